@@ -9,7 +9,8 @@ use tokio::time::Instant;
 
 use super::{ActorName, ExitReason, Histogram, HistogramTotals, now};
 
-/// The actor kinds on the hot path, for which only one poll in `SAMPLE_EVERY` is timed.
+/// The actor kinds on the hot path, for which only one poll in `SAMPLE_EVERY` is timed. An actor's
+/// kind is the first word of its name.
 const HOT_KINDS: [&str; 2] = ["partition", "storage"];
 const SAMPLE_EVERY: u32 = 64;
 
@@ -44,7 +45,8 @@ pub struct KindView {
     pub restarted: u64,
     /// The number of permanent failures.
     pub failed_permanently: u64,
-    /// The durations of the timed polls: all of them, or one in 64.
+    /// The durations of the actors' polls: of all polls, or of one in 64 for the kinds on the hot
+    /// path.
     pub poll_times: HistogramTotals,
 }
 

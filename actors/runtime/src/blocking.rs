@@ -13,12 +13,13 @@ use super::world::work_time;
 use super::{Clock, Cores};
 
 thread_local! {
-    /// This thread's workers, used unless a guest core is running.
+    /// This thread's worker pool. A guest core (one that shares this thread with other tasks) has
+    /// its own pool and does not use this one.
     static WORKERS: ThreadWorkers = ThreadWorkers::default();
 }
 
-/// A thread's worker pool. A core waits for its workers when it exits; any other thread does not,
-/// because the process may be about to exit.
+/// A thread's worker pool. A core's thread waits for its workers when it exits. Any other thread
+/// does not wait, because the process may be about to exit.
 struct ThreadWorkers(Workers);
 
 impl Default for ThreadWorkers {
@@ -47,8 +48,9 @@ impl fmt::Display for BlockingError {
 
 impl Error for BlockingError {}
 
-/// Runs `f` on a worker thread, with this thread's clock. It runs even if the future is dropped,
-/// and its core waits for it at shutdown. If no thread can be spawned, it stays queued.
+/// Runs `f` on a worker thread, with this thread's clock. `f` runs even if the returned future is
+/// dropped, and the calling core waits for `f` at shutdown. If no thread can be spawned, `f` stays
+/// queued.
 ///
 /// # Errors
 /// `f` panicked.
@@ -79,8 +81,9 @@ pub fn blocking<T: Send + 'static>(
     Done::taken(receiver)
 }
 
-/// The result of blocking work. The keep-alive is dropped after the value, which may hold files and
-/// may never be received.
+/// The result of blocking work. `_keep_alive` delays the shutdown of the core that started the
+/// work, and is dropped after `value`, because `value` may hold open files and may never be
+/// received.
 struct Done<T> {
     value: T,
     _keep_alive: Option<KeepAlive>,

@@ -1,9 +1,9 @@
 //! The only place that reads the clocks; everything else is passed a [`Tick`].
 //!
 //! A broker uses the system clocks, but in a test it may have a virtual clock that the test can
-//! advance. A [`Clock`] is thread-local: it is set on the broker's core threads (permanently, or
-//! during each poll for a guest on another arbiter) and on their worker threads. [`now`] reads the
-//! clock of the calling thread.
+//! advance. A [`Clock`] is thread-local: it is set on the broker's core threads and on their worker
+//! threads. A core that shares its thread with other tasks sets the clock only while the core is
+//! polled. [`now`] reads the clock of the calling thread.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -51,8 +51,8 @@ fn system_monotonic_ms() -> u64 {
     (read_ms(ClockId::Monotonic) - origin_ms).unsigned_abs()
 }
 
-/// Reads a clock directly: a request reads the time often, and `Instant` arithmetic costs more than
-/// the read.
+/// Reads a clock with `clock_gettime` instead of through `Instant`: a request reads the time often,
+/// and `Instant` arithmetic takes longer than the read.
 #[expect(clippy::disallowed_methods, reason = "this is where the time comes from")]
 fn read_ms(clock: ClockId) -> i64 {
     let time = clock_gettime(clock);
@@ -106,7 +106,7 @@ impl Clock {
 
     /// Makes this the thread's clock until the guard is dropped.
     pub(super) fn enter_scoped(&self) -> ClockGuard {
-        // The thread may be exiting.
+        // `try_with`, because the thread-local may already be destroyed if the thread is exiting.
         ClockGuard(THREAD_CLOCK.try_with(|inner| inner.replace(self.0.clone())).ok().flatten())
     }
 
@@ -120,7 +120,7 @@ impl Clock {
         )
     }
 
-    /// The simulated machine that uses this clock; 0 for none.
+    /// The number of the simulated machine that uses this clock; 0 for none.
     pub(super) fn machine(&self) -> u8 {
         self.0.as_ref().map_or(0, |inner| inner.machine)
     }
@@ -146,12 +146,12 @@ impl Clock {
         }
     }
 
-    /// The slowdown factor for blocking work.
+    /// The factor by which simulated blocking work takes longer under this clock.
     pub(super) fn slowness(&self) -> u32 {
         self.0.as_ref().map_or(1, |inner| inner.slowness.load(Ordering::Relaxed))
     }
 
-    /// Returns the end of the current pause, if any.
+    /// Returns when the simulated pause of this clock's machine ends, if it is paused.
     pub(super) fn halted(&self) -> Option<tokio::time::Instant> {
         let until = (*self.0.as_ref()?.halted.lock())?;
         (until > tokio::time::Instant::now()).then_some(until)
@@ -261,7 +261,8 @@ struct VirtualClock {
     halted: Mutex<Option<tokio::time::Instant>>,
     slowness: AtomicU32,
     sleepers: Mutex<Sleepers>,
-    /// Notified when a sleeper is removed.
+    /// Notified when a task stops sleeping on this clock, so that `Clock::advance` can wait for all
+    /// due timers.
     fired: Notify,
 }
 
@@ -276,6 +277,7 @@ struct Sleeper {
     deadline_ms: u64,
     waker: Waker,
     /// Whether the task runs on one of the broker's threads and so is sure to be polled soon.
+    /// `Clock::advance` waits only for such tasks.
     own: bool,
 }
 
@@ -342,7 +344,8 @@ struct VirtualSleep {
     deadline_ms: u64,
     /// The key of this sleep in the clock's sleepers.
     id: Option<u64>,
-    /// The real timer that wakes the task if the clock ticks by itself and is not advanced.
+    /// A tokio timer that wakes the task when the deadline comes through real time passing rather
+    /// than through `advance`. Unused for a frozen clock.
     real: Option<Pin<Box<tokio::time::Sleep>>>,
 }
 

@@ -19,7 +19,7 @@ thread_local! {
 
 /// Sets this thread's core index and returns the previous one.
 pub(super) fn mark_core(core: Option<usize>) -> Option<usize> {
-    // The thread may be exiting.
+    // `try_with`, because the thread-local may already be destroyed if the thread is exiting.
     HERE.try_with(|here| here.replace(core)).ok().flatten()
 }
 
@@ -55,9 +55,9 @@ impl Cores {
         Ok(Self { backend: Backend::Threads(threads), clock }.with_workers())
     }
 
-    /// Creates a single core without a thread: its actors share the current arbiter with its other
-    /// tasks. Once they have all stopped, `leave` is called on this thread to free thread-local
-    /// resources.
+    /// Creates a guest core: a single core without a thread of its own, whose actors share the
+    /// current arbiter with that arbiter's other tasks. Once the actors have all stopped, `leave`
+    /// is called on this thread to free thread-local resources.
     ///
     /// # Errors
     /// No arbiter runs on this thread.
@@ -96,8 +96,8 @@ impl Cores {
         }
     }
 
-    /// Returns the index of the core running on this thread, including a guest core while it is
-    /// polled; otherwise `None`.
+    /// Returns the index of the core running on this thread, or `None` if there is none. A core
+    /// that shares its thread with other tasks counts only while it is polled.
     #[must_use]
     pub fn here() -> Option<usize> {
         HERE.try_with(Cell::get).ok().flatten()

@@ -1,13 +1,13 @@
 //! One timer per actor, however many deadlines its state machine has.
 //!
-//! actix polls every spawned future of an actor on each wake, so a timer per waiter would make
-//! every message more expensive. The state machine keeps its deadlines in a timer wheel; the driver
-//! arms one timer for the earliest, and none if there are no deadlines.
+//! actix polls every spawned future of an actor on each wake, so a timer per deadline would slow
+//! down every message. Instead, the actor's state machine keeps its deadlines in a timer wheel, and
+//! `DeadlineDriver` arms one timer for the earliest, or none if there are no deadlines.
 //!
-//! If the host or this thread stalls, deadlines expire while the heartbeats that would have met
-//! them sit unread in the sockets. Where deadlines decide whether peers are alive, a late timer is
-//! therefore followed by a grace period as long as the stall, at most [`MAX_GRACE`], so that live
-//! peers are heard first.
+//! If the machine or this thread stalls, deadlines expire while the heartbeats that would have met
+//! them sit unread in the sockets. Where deadlines decide whether peers are alive, a timer that
+//! fires late therefore waits again, for as long as the stall lasted but at most [`MAX_GRACE`]. In
+//! this grace period, the heartbeats of live peers are read.
 
 use std::future::Future;
 use std::time::Duration;
@@ -18,20 +18,23 @@ use tokio::time::Instant;
 use super::clock::{Clock, monotonic_ms};
 use super::timers::run_later;
 
-/// A timer that fires later than this indicates a stall.
+/// A timer that fires more than this long after its deadline indicates that the machine or the
+/// thread stalled.
 const STALL_THRESHOLD: Duration = Duration::from_millis(250);
 
-/// The longest grace period: Kafka's consumers send a heartbeat every three seconds.
+/// The longest grace period, the extra wait after a stall in which peers' heartbeats can arrive.
+/// Kafka's consumers send a heartbeat every three seconds.
 const MAX_GRACE: Duration = Duration::from_secs(3);
 
-/// The maximum number of consecutive grace periods, for a host that keeps stalling.
+/// The maximum number of consecutive grace periods (extra waits after a stall), so that deadlines
+/// still expire on a machine that keeps stalling.
 const MAX_GRACE_PERIODS: u32 = 4;
 
 /// Wakes its actor when the earliest deadline is due.
 #[derive(Debug, Default)]
 pub struct DeadlineDriver {
     armed: Option<(u64, SpawnHandle)>,
-    /// The number of grace periods allowed after a late timer.
+    /// How many times a timer that fired late may wait again before its deadline counts as expired.
     graces: u32,
 }
 
@@ -42,18 +45,20 @@ impl DeadlineDriver {
         Self::default()
     }
 
-    /// A driver with grace periods after stalls, for deadlines that decide whether peers are alive.
+    /// A driver for deadlines that decide whether peers are alive. If the thread stalled past a
+    /// deadline, the driver waits a grace period before it fires, so that unread heartbeats are
+    /// handled first.
     #[must_use]
     pub fn with_grace() -> Self {
         Self { armed: None, graces: MAX_GRACE_PERIODS }
     }
 
     /// Makes sure `fire` runs no later than `next` (monotonic milliseconds, see
-    /// [`now`](super::now)); `fire` calls [`fired`](Self::fired) first, advances its wheel and
-    /// arms again.
+    /// [`now`](super::now)). `fire` must first call [`fired`](Self::fired), then handle the
+    /// deadlines that are due, and call `arm` again.
     ///
-    /// An earlier timer that is already armed is kept: a spurious wake costs less than re-arming
-    /// whenever a deadline is cancelled.
+    /// A timer that is already armed for an earlier time is kept: a spurious wake is less work than
+    /// re-arming whenever a deadline is cancelled.
     pub fn arm<A>(
         &mut self,
         ctx: &mut Context<A>,
@@ -79,14 +84,15 @@ impl DeadlineDriver {
     }
 }
 
-/// Returns the grace period for a timer that fired late; `None` if it was on time.
+/// Returns how much longer to wait after a timer that fired late because of a stall; `None` if the
+/// timer was on time.
 fn grace(started_at: Instant, delay: Duration) -> Option<Duration> {
     let late = started_at.elapsed().saturating_sub(delay);
     (late > STALL_THRESHOLD).then(|| late.min(MAX_GRACE))
 }
 
-/// Awaits an external response for at most `limit`, extended after a stall, since the response may
-/// have arrived unread.
+/// Awaits an external response for at most `limit`. If the thread stalled past the limit, waits
+/// somewhat longer, since the response may have arrived unread.
 pub async fn timeout_with_grace<F: Future>(limit: Duration, response: F) -> Option<F::Output> {
     let mut response = std::pin::pin!(response);
     let mut delay = limit;
@@ -100,7 +106,8 @@ pub async fn timeout_with_grace<F: Future>(limit: Duration, response: F) -> Opti
     None
 }
 
-/// Calls `fire` after `delay`, plus a grace period if the timer fired late.
+/// Calls `fire` after `delay`. If the timer fires late because the thread stalled, first waits an
+/// extra grace period, up to `graces` times.
 fn run_later_with_grace<A>(
     ctx: &mut Context<A>,
     delay: Duration,

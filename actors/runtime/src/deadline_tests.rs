@@ -29,7 +29,7 @@ impl Actor for Judge {
     }
 }
 
-/// Test → judge, tell: a heartbeat.
+/// A heartbeat that the test sends to the `Judge` actor. There is no reply.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct Heartbeat;
@@ -60,7 +60,8 @@ fn who_could_not_be_heard_is_heard_before_the_verdict() {
         tokio::task::yield_now().await;
         tokio::task::yield_now().await;
         stall(Duration::from_millis(600));
-        // The deadline has long passed, and the timer fires before the heartbeat is sent.
+        // The deadline passed during the stall. Sleep so that the actor's timer fires before the
+        // heartbeat is sent: only the grace period lets the heartbeat count.
         tokio::time::sleep(Duration::from_millis(1)).await;
         tell(&judge, Heartbeat);
         assert_eq!(told.await, Ok(true));

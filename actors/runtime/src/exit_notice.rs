@@ -23,7 +23,8 @@ pub enum ExitReason {
 /// What a supervisor does when an actor exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Reaction {
-    /// Nothing: the code that stopped the actor has removed its route.
+    /// Nothing: the code that stopped the actor has already removed its address from the
+    /// `Registry`.
     Ignore,
     /// Restart the actor from its on-disk state after a backoff. Too many restarts fail it
     /// permanently.
@@ -59,8 +60,8 @@ impl fmt::Display for ExitReason {
 
 /// A field of every supervised actor that reports the exit reason when the actor is dropped.
 ///
-/// actix also calls `stopped` while a panic unwinds, on half-updated state; only this field's drop
-/// can tell a panic from a normal stop. An actor that stops on purpose must call
+/// actix also calls `Actor::stopped` while a panic unwinds, on half-updated state, so only dropping
+/// an `ExitNotice` can tell a panic from a normal stop. An actor that stops on purpose must call
 /// [`set_reason`](Self::set_reason) first.
 pub struct ExitNotice {
     reason: ExitReason,

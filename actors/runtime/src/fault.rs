@@ -1,7 +1,8 @@
 //! Fault injection for actors, to test that the broker survives their failures.
 //!
-//! A fault selects actors by name prefix; the next one to be polled panics, before or after
-//! draining its mailbox. While no fault is armed, this costs one flag load per check.
+//! A fault selects actors by name prefix; the next matching actor to be polled panics, before or
+//! after draining its mailbox. While no fault is pending, the check in each poll only loads one
+//! atomic flag.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -46,7 +47,7 @@ pub fn panic_next(name: &str, moment: Moment) {
     arm(Fault { target: Target::Prefix(name.to_owned()), kind: FaultKind::Panic(moment) });
 }
 
-/// Makes exactly this actor, or its next incarnation, fail when it is next polled.
+/// Makes exactly this actor, or its replacement after a restart, fail when it is next polled.
 pub fn inject(name: &ActorName, kind: FaultKind) {
     arm(Fault { target: Target::This(Arc::clone(name)), kind });
 }

@@ -1,9 +1,10 @@
 //! A guest core: a core without its own thread, hosted on an arbiter that also runs other tasks.
 //!
-//! All of its tasks are in one [`LocalSet`], driven by one task of the arbiter. Tasks spawned while
-//! the set is polled join the set, so dropping it stops all of the guest's tasks and none of the
-//! host's. The thread-locals that a dedicated core sets permanently are set only while the set is
-//! polled: the core index, the clock, and panic logging.
+//! All of a guest core's tasks are in one [`LocalSet`], driven by one task of the arbiter that
+//! hosts it. Tasks spawned while the set is polled join the set, so dropping the set stops all of
+//! the guest's tasks and none of the arbiter's others. The thread-locals that a core with its own
+//! thread sets permanently are set only while the set is polled: the core index, the clock, and
+//! panic logging.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -28,20 +29,22 @@ use super::workers::Workers;
 /// The index of the only core.
 const CORE: usize = 0;
 
-/// A token held by everything that a guest's shutdown must wait for.
+/// A token held by everything that the shutdown of a guest core must wait for, such as its blocking
+/// work.
 pub(super) type KeepAlive = Arc<watch::Receiver<()>>;
 
 type Job = Box<dyn FnOnce() + Send>;
 
 thread_local! {
-    /// The context of the guest that is being polled.
+    /// The context of the guest core that is being polled on this thread.
     static CONTEXT: RefCell<Option<Rc<GuestContext>>> = const { RefCell::new(None) };
 }
 
-/// The resources for a guest's blocking work.
+/// The resources for the blocking work of a guest core (a core without its own thread).
 pub(super) struct GuestContext {
     workers: Workers,
-    /// Declared after the workers, so that it is dropped last.
+    /// Declared after `workers`, so that it is dropped last and the guest core's shutdown waits
+    /// until the pool is dropped.
     keep_alive: KeepAlive,
 }
 
@@ -51,7 +54,8 @@ impl GuestContext {
         &self.workers
     }
 
-    /// Returns a token for blocking work to hold until it is done.
+    /// Returns a token for blocking work to hold until it is done, so that the guest core's
+    /// shutdown waits for the work.
     pub(super) fn keep_alive(&self) -> KeepAlive {
         Arc::clone(&self.keep_alive)
     }
@@ -64,10 +68,11 @@ pub(super) fn guest_context() -> Option<Rc<GuestContext>> {
 
 /// The handle to a guest core, usable from any thread.
 pub(super) struct Guest {
-    /// Unbounded, like an arbiter's command queue: jobs are few, mostly actor starts.
+    /// The closures to run on the guest core. Unbounded, like an arbiter's command queue: they are
+    /// few, and mostly start actors.
     jobs: mpsc::UnboundedSender<Job>,
     stop: Mutex<Option<oneshot::Sender<()>>>,
-    /// Closed once all keep-alive tokens are dropped.
+    /// Closed once all `KeepAlive` tokens are dropped, which is what `stop` waits for.
     keep_alives: watch::Sender<()>,
     host: tokio::runtime::Handle,
 }
@@ -97,7 +102,8 @@ impl Guest {
         Ok(Self { jobs, stop: Mutex::new(Some(stop)), keep_alives, host })
     }
 
-    /// Returns the total time that the host thread has been busy.
+    /// Returns the total time that the thread this guest core shares has been busy, with any of its
+    /// tasks.
     pub(super) fn busy(&self) -> Duration {
         self.host.metrics().worker_total_busy_duration(0)
     }
@@ -107,8 +113,8 @@ impl Guest {
         self.jobs.send(Box::new(f)).is_ok()
     }
 
-    /// Stops the guest's tasks and waits for them and their blocking work. Callable from any
-    /// thread; on the host thread, other tasks keep running meanwhile.
+    /// Stops the guest core's tasks and waits for them and their blocking work. Callable from any
+    /// thread; on the thread that the guest shares, other tasks keep running meanwhile.
     pub(super) async fn stop(&self) {
         if let Some(stop) = self.stop.lock().take() {
             // An error means that the guest has already stopped.
@@ -118,14 +124,15 @@ impl Guest {
     }
 }
 
-/// Runs jobs in arrival order, each as its own task, so that a panic affects only one.
+/// Runs the closures passed to `Guest::run` in arrival order, each as its own task, so that a panic
+/// affects only one.
 async fn run_jobs(mut queue: mpsc::UnboundedReceiver<Job>) {
     while let Some(job) = queue.recv().await {
         actix_rt::spawn(async { job() });
     }
 }
 
-/// The task that drives the set until the guest is stopped or the arbiter exits.
+/// The task that drives a guest core's `LocalSet` until the guest is stopped or the arbiter exits.
 struct GuestDriver {
     /// The guest's tasks; `None` once dropped.
     set: Option<LocalSet>,
@@ -134,10 +141,10 @@ struct GuestDriver {
     /// The timer for the end of a simulated pause.
     halt: Option<Pin<Box<tokio::time::Sleep>>>,
     leave: fn(),
-    /// Whether a stop was requested. The caller then awaits the keep-alive tokens, so the drop need
-    /// not block.
+    /// Whether `Guest::stop` was called or the handle dropped. `stop` itself waits for the blocking
+    /// work, so dropping this driver need not block on the workers.
     stop_requested: bool,
-    /// Declared after the set, so that it is dropped last.
+    /// Declared after `set`, so that it is dropped after the guest core's tasks.
     guest_context: Rc<GuestContext>,
 }
 
@@ -169,7 +176,8 @@ impl Drop for GuestDriver {
         drop(self.set.take());
         drop(turn);
         (self.leave)();
-        // If the arbiter itself is exiting, dropping the workers waits for them instead.
+        // `Guest::stop` waits for the blocking work, so do not block on the workers here. If
+        // instead the arbiter itself is exiting, dropping the pool waits for them.
         if self.stop_requested {
             self.guest_context.workers.detach();
         }
@@ -201,7 +209,7 @@ impl Drop for PollGuard {
         mark_core(self.core);
         mark_logged(self.logged);
         let outer = self.guest_context.take();
-        // The thread may be exiting.
+        // `try_with`, because the thread-local may already be destroyed if the thread is exiting.
         drop(CONTEXT.try_with(|cell| cell.replace(outer)));
     }
 }

@@ -1,4 +1,5 @@
-//! Tests of the isolation between a guest core and its host, and of the guest's shutdown.
+//! Tests of a guest core (one without its own thread): its isolation from the other tasks on its
+//! arbiter, and its shutdown.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -17,7 +18,7 @@ fn on_arbiter(test: impl Future<Output = ()>) {
     });
 }
 
-/// Counts itself until it is dropped.
+/// Increments a shared counter when created and decrements it when dropped.
 struct Counted(Arc<AtomicUsize>);
 
 impl Counted {
@@ -99,9 +100,11 @@ fn stop_ends_its_tasks_and_waits_for_its_blocking_work() {
                 let _task = task;
                 let work = blocking(move || {
                     started.store(true, Ordering::SeqCst);
-                    // An error means that the test has failed elsewhere.
+                    // `recv` fails only if the test has already failed elsewhere and dropped the
+                    // sender.
                     _ = wait.recv();
-                    // The result is dropped, because its receiver is gone.
+                    // Return the `Counted` value as the result. It is then dropped, because the
+                    // task that awaited it is gone.
                     job
                 });
                 _ = work.await;
@@ -157,8 +160,8 @@ fn it_ends_with_its_arbiter() {
         let (task, jobs) = (Counted::new(&alive), [Counted::new(&alive), Counted::new(&alive)]);
         let spawn = move || {
             for job in jobs {
-                // The arbiter's exit waits for running work, which here lasts until the task is
-                // dropped.
+                // The arbiter's exit must wait for this blocking work, which lasts until the task
+                // spawned below is dropped.
                 drop(blocking(move || {
                     while job.0.load(Ordering::SeqCst) > 2 {
                         std::thread::yield_now();
@@ -196,7 +199,7 @@ fn guests_of_one_arbiter_have_each_their_own_time() {
                 _ = sender.send((monotonic_ms(), elsewhere.expect("no panic")));
             });
         });
-        // Make sure that the task is sleeping.
+        // Let the task above start sleeping before the clock advances.
         assert_eq!(guests[0].call_on(0, || ()).await, Some(()));
         tokio::task::yield_now().await;
         clocks[0].advance(week).await;

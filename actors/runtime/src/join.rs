@@ -14,7 +14,8 @@ struct State<T> {
     done: Option<Done<T>>,
 }
 
-/// N slots; when the last is filled, a closure is called once with all replies in slot order.
+/// Collects a fixed number of replies, one per slot. When the last slot is filled, a closure is
+/// called once with all replies in slot order.
 pub struct Join<T>(Mutex<State<T>>);
 
 impl<T: Reply> Join<T> {
@@ -52,7 +53,8 @@ impl<T: Reply> Join<T> {
         }
         let replies = std::mem::take(&mut state.slots).into_iter().flatten().collect();
         let done = state.done.take();
-        // The closure may complete other ports, so never call it under the lock.
+        // `done` may send further replies, which run their own callbacks, so never call it under
+        // the lock.
         drop(state);
         if let Some(done) = done {
             done(replies);

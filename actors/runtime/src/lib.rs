@@ -1,8 +1,9 @@
-//! The only module that touches arbiters and supervision: cores (dedicated threads, or a guest on
-//! the caller's arbiter), the supervisor, memory permits, message sending, the clock and timers.
+//! The only module that touches actix arbiters and supervision. It provides cores (event loops on
+//! dedicated threads or on the caller's arbiter), the supervisor, the memory budget, message
+//! sending, the clock and timers.
 //!
-//! Advancing a virtual clock is a single jump: every timer that is due fires, and the call returns
-//! once the broker's threads have handled them. Each engine in a process has its own clock.
+//! Advancing a test's virtual clock is a single jump: every timer that is due fires, and the call
+//! returns once the broker's threads have handled them. Each broker in a process has its own clock.
 //! `clippy.toml` bans the standard clocks, RNGs and hash maps, which would make a simulation
 //! irreproducible.
 

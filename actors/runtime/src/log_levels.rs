@@ -1,7 +1,7 @@
 //! The log levels of this process that can be changed at run time.
 //!
-//! Logging is set up by the host program. If it registers its levels here, clients can change them
-//! (KIP-412).
+//! Logging is set up by the program that runs the broker. If that program calls `share_log_levels`,
+//! clients can change the levels (KIP-412).
 
 use std::sync::OnceLock;
 
@@ -43,7 +43,8 @@ static LEVELS: OnceLock<Box<dyn LogLevels>> = OnceLock::new();
 
 /// Lets the brokers in this process change its log levels. Only the first call takes effect.
 pub fn share_log_levels(levels: Box<dyn LogLevels>) {
-    // Later registrations are ignored and keep their levels.
+    // If levels are already registered, this call is ignored: the brokers cannot change the
+    // `levels` passed here.
     _ = LEVELS.set(levels);
 }
 

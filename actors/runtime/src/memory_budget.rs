@@ -1,11 +1,11 @@
 //! The memory budget for clients: incoming frames, requests in progress, and responses waiting to
 //! be read.
 //!
-//! While less than half of the budget is used, permits are taken freely and cost only a counter
+//! While less than half of the budget is used, memory is reserved at once, with only a counter
 //! update. Beyond that, anything above a small allowance must queue for a [`MemoryGrant`] from the
-//! other half: a quarter of the budget is reserved for request frames and a quarter for responses,
-//! so that neither can starve the other. A grant covers the whole frame or response, so its holder
-//! either finishes or is disconnected as too slow.
+//! other half. That half is split evenly between request frames and responses, so that neither can
+//! starve the other. A grant covers a whole frame or response, so the connection that holds it
+//! either finishes or is closed as too slow.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -19,12 +19,13 @@ use tokio::time::Instant;
 /// The bytes that a connection may always hold, as part of its fixed overhead. Most requests fit,
 /// so they are served even under memory pressure.
 pub const BASE_ALLOWANCE: usize = 4 * 1024;
-/// A holder of more than this must leave half of the shared pool to others.
+/// A frame or response larger than this can be reserved without queueing only while less than a
+/// quarter of the budget is used, rather than half. That leaves room for smaller ones.
 const LARGE_HOLDER_BYTES: u64 = 1024 * 1024;
 /// The minimum interval between low-memory warnings.
 const WARN_INTERVAL_MS: u64 = 60_000;
 
-/// What a memory grant is for.
+/// What a memory grant is for. Each purpose has its own queue and its own quarter of the budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// The frame of a request.
@@ -44,7 +45,7 @@ pub struct MemoryBudget {
     last_warned_ms: AtomicU64,
 }
 
-/// The queue of waiters for a grant.
+/// The queue of frames or responses that wait for a `MemoryGrant` while memory is short.
 #[derive(Debug)]
 struct WaitQueue {
     waiting: AtomicUsize,
@@ -96,7 +97,8 @@ impl MemoryBudget {
         self.limit
     }
 
-    /// Whether a holder of `held` bytes may take more without a grant.
+    /// Whether a caller that already holds `held` bytes may reserve more without queueing for a
+    /// `MemoryGrant`.
     #[must_use]
     pub fn has_capacity(&self, held: usize) -> bool {
         let share = if held as u64 > LARGE_HOLDER_BYTES { 4 } else { 2 };
@@ -129,13 +131,13 @@ impl MemoryBudget {
                 .is_ok()
     }
 
-    /// An empty permit.
+    /// Returns a permit that reserves no bytes yet.
     #[must_use]
     pub fn permit(self: &Arc<Self>) -> MemoryPermit {
         MemoryPermit { budget: Arc::clone(self), bytes: 0, grant: None }
     }
 
-    /// Requests a grant from the reserve for `purpose`.
+    /// Queues for `bytes` from the quarter of the budget that is set aside for `purpose`.
     #[must_use]
     pub fn request_grant(self: &Arc<Self>, purpose: Purpose, bytes: u64) -> MemoryGrant {
         let id =
@@ -143,14 +145,14 @@ impl MemoryBudget {
         MemoryGrant { budget: Arc::clone(self), purpose, id, is_granted: false }
     }
 
-    /// Takes `bytes` if they are available without waiting.
+    /// Reserves `bytes` if they are available without waiting.
     #[must_use]
     pub fn try_take(self: &Arc<Self>, bytes: usize) -> Option<MemoryPermit> {
         let mut permit = self.permit();
         permit.try_grow(bytes).then_some(permit)
     }
 
-    /// Waits until `bytes` are available for `purpose`, and takes them.
+    /// Waits until `bytes` are available for `purpose`, and reserves them.
     pub async fn take(self: &Arc<Self>, purpose: Purpose, bytes: usize) -> MemoryPermit {
         if let Some(permit) = self.try_take(bytes) {
             return permit;
@@ -177,7 +179,8 @@ impl MemoryBudget {
         }
     }
 
-    /// Distributes the free part of the shared pool to waiters, half to each queue.
+    /// Offers what is free in the first half of the budget, which normally needs no queueing, to
+    /// the waiters for a grant: half to the request queue and half to the response queue.
     #[cold]
     fn distribute_spare(&self, used: u64) {
         let spare = (self.limit / 2).saturating_sub(used) / 2;
@@ -190,7 +193,8 @@ impl MemoryBudget {
     }
 }
 
-/// A requested memory grant. Dropping it releases the memory or cancels the request.
+/// A place in the queue for memory while memory is short, and then the memory granted. Dropping it
+/// releases the memory or leaves the queue.
 #[derive(Debug)]
 pub struct MemoryGrant {
     budget: Arc<MemoryBudget>,
@@ -232,8 +236,8 @@ impl Drop for MemoryGrant {
     }
 }
 
-/// Bytes counted against the [`MemoryBudget`] and released on drop, with the grant that backs them
-/// if memory was short.
+/// Bytes reserved from the [`MemoryBudget`] and released on drop. If they had to be queued for, the
+/// permit also holds the `MemoryGrant` that was received.
 #[derive(Debug)]
 pub struct MemoryPermit {
     budget: Arc<MemoryBudget>,
@@ -268,8 +272,9 @@ impl MemoryPermit {
         taken.is_ok()
     }
 
-    /// Releases the grant while the bytes stay counted. Required before waiting for another grant:
-    /// holders that wait for each other would deadlock.
+    /// Releases the permit's `MemoryGrant`, while its bytes stay counted against the budget.
+    /// Required before waiting for another grant: requests that each hold one grant and wait for
+    /// another would deadlock.
     pub fn release_grant(&mut self) {
         self.grant = None;
     }
@@ -279,7 +284,7 @@ impl MemoryPermit {
         self.grant = Some(Box::new(grant));
     }
 
-    /// Whether the permit holds a grant, which others may be waiting for.
+    /// Whether the permit holds a `MemoryGrant`, which other requests may be queued for.
     #[must_use]
     pub fn has_grant(&self) -> bool {
         self.grant.is_some()
@@ -298,8 +303,8 @@ impl Drop for MemoryPermit {
     }
 }
 
-/// The resources of one request: its memory permit, that of its response, and its arrival time.
-/// Dropped after the last byte of the response is sent.
+/// The resources of one request: the memory reserved for its frame and for its response, and its
+/// arrival time. Dropped after the last byte of the response is sent.
 #[derive(Debug)]
 pub struct RequestTicket {
     _memory: Option<MemoryPermit>,

@@ -52,7 +52,8 @@ fn who_waits_is_woken_when_another_is_done() {
     assert!(first.has_grant());
     let mut second = Box::pin(budget.take(Purpose::Response, 600));
     assert!(second.as_mut().poll(cx).is_pending() && second.as_mut().poll(cx).is_pending());
-    // Responses cannot use the reserve for requests.
+    // A request frame gets memory although a response is waiting: each has its own quarter of the
+    // budget.
     let Poll::Ready(request) = pin!(budget.take(Purpose::Request, 600)).poll(cx) else {
         panic!("responses used the reserve for requests");
     };

@@ -32,7 +32,7 @@ pub(crate) fn current_actor() -> Option<ActorName> {
 
 /// Creates a mailbox and its address before the actor exists.
 pub(super) fn mailbox<A: Actor>(capacity: usize) -> (Addr<A>, AddressReceiver<A>) {
-    // actix treats 0 as unbounded.
+    // actix treats a capacity of 0 as unbounded, so use at least 1.
     let (sender, receiver) = channel(capacity.max(1));
     (Addr::new(sender), receiver)
 }
@@ -99,7 +99,7 @@ impl CurrentActorGuard {
 impl Drop for CurrentActorGuard {
     fn drop(&mut self) {
         let outer = self.0.take();
-        // The thread may be exiting.
+        // `try_with`, because the thread-local may already be destroyed if the thread is exiting.
         drop(CURRENT.try_with(|current| current.replace(outer)));
     }
 }

@@ -14,7 +14,7 @@ thread_local! {
 
 /// Sets whether panics on this thread are logged, and returns the previous value.
 pub(super) fn mark_logged(logged: bool) -> bool {
-    // The thread may be exiting.
+    // `try_with`, because the thread-local may already be destroyed if the thread is exiting.
     ON_CORE.try_with(|on_core| on_core.replace(logged)).unwrap_or(false)
 }
 

@@ -13,8 +13,8 @@ use ottla_wire::base::SeededState;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Generation(pub u64);
 
-/// Whether an actor should run. Shared by all its incarnations, so that none is restarted after its
-/// route was removed.
+/// Whether an actor should run. Shared across the actor's restarts, so that it is not restarted
+/// after its address was removed from the `Registry`.
 #[derive(Clone, Debug)]
 pub(super) struct Wanted(Arc<AtomicBool>);
 
@@ -34,18 +34,20 @@ impl Wanted {
     }
 }
 
-/// The route to one actor.
+/// How to reach one actor: its address, generation and core.
 pub struct Route<A: Actor> {
-    /// The address. It is shared because each clone of an `Addr` increases the mailbox capacity.
+    /// The actor's address. It is in an `Arc` because in actix each clone of an `Addr` increases
+    /// the mailbox capacity.
     pub addr: Arc<Addr<A>>,
-    /// The actor's incarnation.
+    /// How many times the supervisor has started the actor.
     pub generation: Generation,
     /// The core that the actor runs on.
     pub core: usize,
     pub(super) wanted: Wanted,
 }
 
-/// Routes by key. A caller that finds its route dead looks it up again.
+/// Actor addresses (`Route`s) by key. A caller that finds its actor stopped looks the key up again,
+/// since a restarted actor has a new address.
 pub struct Registry<K: Eq + Hash, A: Actor>(DashMap<K, Arc<Route<A>>, FixedState>);
 
 impl<K: Eq + Hash, A: Actor> Default for Registry<K, A> {
@@ -71,7 +73,7 @@ impl<K: Eq + Hash, A: Actor> Registry<K, A> {
         self.0.get(key).map(|entry| Arc::clone(entry.value()))
     }
 
-    /// Publishes a route, unless the actor's route has been removed.
+    /// Publishes an actor's address under `key`, unless `remove` has been called for that actor.
     pub fn publish(&self, key: K, route: Route<A>) {
         // Hold the entry's lock across the check and the insert, so that no removal comes in
         // between.

@@ -1,9 +1,10 @@
-//! Reply ports: a port travels inside a message and is completed exactly once.
+//! Reply ports: one-shot reply handles that travel inside an actor message and are completed
+//! exactly once.
 //!
-//! A message sent with actix's own `send()` is skipped if its sender goes away. A write must not
-//! vanish with its client, so it carries a [`ReplyPort`] and is sent with [`offer`](super::offer)
-//! instead. A port that is dropped without a reply, because its actor panicked or stopped, delivers
-//! [`Reply::no_response`], so no caller waits forever.
+//! A message sent with actix's own `send()` is skipped if its sender drops the future. A write must
+//! take effect even if its client disconnects, so its message carries a [`ReplyPort`] and is sent
+//! with [`offer`](super::offer) instead. A port that is dropped without a reply, because its actor
+//! panicked or stopped, delivers [`Reply::no_response`], so no caller waits forever.
 
 use std::fmt;
 use std::future::Future;

@@ -9,9 +9,9 @@ pub struct RestartPolicy {
     pub initial_backoff_ms: u64,
     /// The maximum backoff.
     pub max_backoff_ms: u64,
-    /// The restarts allowed within the window; one more failure is permanent.
+    /// The restarts allowed within `window_ms`; one more failure is permanent.
     pub limit: usize,
-    /// The length of the sliding window.
+    /// The length of the sliding window in which restarts count against `limit`.
     pub window_ms: u64,
 }
 
@@ -30,7 +30,7 @@ pub(crate) enum RestartDecision {
     FailPermanently,
 }
 
-/// The times of one actor's failures within the window.
+/// The times of one actor's failures within the last `RestartPolicy::window_ms`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Restarts {
     recent: VecDeque<u64>,

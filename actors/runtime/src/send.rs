@@ -1,9 +1,10 @@
-//! The three ways to send a message; nothing else in the crate calls actix's own.
+//! The three ways to send a message to an actor; nothing else in the crate calls actix's send
+//! methods.
 //!
 //! | form | bound | use |
 //! |---|---|---|
 //! | [`tell`] | none: the message is always queued | control, few and small |
-//! | [`offer`] | the mailbox, through one long-lived address | data, under a permit |
+//! | [`offer`] | the mailbox, through one long-lived address | data whose memory is reserved |
 //! | [`ask`] | the caller waits | reads and control that need the result |
 //!
 //! Every clone of an `Addr` adds a mailbox slot, so keep one in an `Arc` and never clone it per
@@ -16,7 +17,8 @@ use actix::{Actor, Addr, Handler, MailboxError, Message, Recipient};
 /// Why an offered message was not queued; holds the message.
 #[derive(Debug)]
 pub enum OfferError<M> {
-    /// The mailbox is full: callers hold more permits than it has capacity for.
+    /// The mailbox is full: the memory budget has admitted more messages than the mailbox has
+    /// capacity for.
     Full(M),
     /// The actor has stopped: look up its address again.
     Closed(M),
@@ -46,7 +48,7 @@ where
     to.do_send(message);
 }
 
-/// [`tell`] through a recipient.
+/// Like [`tell`], but to an actix `Recipient` instead of an `Addr`.
 #[expect(clippy::disallowed_methods, reason = "the one caller of do_send")]
 pub fn tell_to<M>(to: &Recipient<M>, message: M)
 where
@@ -70,7 +72,7 @@ where
     to.try_send(message).map_err(OfferError::from)
 }
 
-/// [`offer`] through a recipient.
+/// Like [`offer`], but to an actix `Recipient` instead of an `Addr`.
 ///
 /// # Errors
 /// Returns the message if the mailbox is full or the actor has stopped.

@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use super::panics::mark_logged;
 use super::{Clock, blocking};
 
-/// A thread outside the cores. It exits on drop, or earlier through [`stop`](Self::stop).
+/// A thread with its own event loop, separate from the cores that run the broker's actors. It exits
+/// on drop, or earlier through [`stop`](Self::stop).
 pub struct SideThread {
     handle: ArbiterHandle,
     arbiter: Mutex<Option<Arbiter>>,

@@ -1,11 +1,12 @@
 //! The supervisor: starts actors and handles their exits.
 //!
-//! Each [`ExitReason`] maps to a [`Reaction`]: ignore, restart, or fail permanently. The meaning of
-//! a permanent failure differs between actors, so each must be started with a [`LastResort`].
+//! Each [`ExitReason`] maps to a [`Reaction`]: ignore, restart, or fail permanently. What a
+//! permanent failure should lead to differs between actors, so each actor must be started with a
+//! [`LastResort`] that says so.
 //!
-//! A restarted actor is a new value from its factory, behind a new address that is published with a
-//! higher generation. actix's own `Supervisor` restarts an actor that stopped but not one that
-//! panicked, and it would keep the half-updated value.
+//! A restarted actor is built anew by its factory, and has a new address that is published with a
+//! higher `Generation`. actix's own `Supervisor` is not used: it restarts an actor that stopped but
+//! not one that panicked, and it would keep the actor's half-updated state.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -32,8 +33,9 @@ pub enum LastResort {
     /// Keep restarting at the maximum backoff. For stateless actors, which can do no harm and may
     /// recover later.
     KeepTrying,
-    /// Take the actor's component offline. The function is called once with the last exit reason;
-    /// after that, users of the component must get a permanent error, not a retriable one.
+    /// Take whatever the actor serves offline. The function is called once with the last exit
+    /// reason; after that, requests that need the actor must get a permanent error, not a retriable
+    /// one.
     Offline(Box<dyn Fn(ExitReason) + Send + Sync>),
     /// The actor is essential: report a fatal error, so that the broker stops and is restarted.
     StopBroker,
@@ -89,7 +91,8 @@ impl<A: Actor<Context = Context<A>>> Child<A> {
     }
 }
 
-/// Data messages are bounded by memory permits; a mailbox only needs enough capacity for them.
+/// The default mailbox capacity. The memory budget is what limits the data messages in flight, so a
+/// mailbox only needs to be large enough for them.
 const DEFAULT_MAILBOX: usize = 1_024;
 
 /// Starts actors and restarts them after failures.
@@ -126,7 +129,8 @@ impl Supervisor {
         let mut children = self.0.children.lock();
         if children.len() == children.capacity() {
             children.retain(|name| name.strong_count() > 0);
-            // Room for as many again keeps the cost of pruning constant for each start.
+            // Leave room for as many names again, so that pruning dead names takes amortized
+            // constant time per started actor.
             let living = children.len();
             children.reserve(living);
         }
@@ -202,7 +206,8 @@ fn start<A: Actor<Context = Context<A>>>(
     let wanted = supervised.wanted.clone();
     (child.publish)(Route { addr: Arc::clone(&addr), generation, core: child.core, wanted });
     if !supervised.wanted.get() {
-        // The route was removed concurrently: return a dead address without starting the actor.
+        // The actor was removed from its `Registry` concurrently: return a dead address without
+        // starting the actor.
         return addr;
     }
     supervised.kind.started();
@@ -229,7 +234,8 @@ fn on_exit<A: Actor<Context = Context<A>>>(
     let name = &*supervised.child.name;
     match reason.reaction() {
         Reaction::Ignore => tracing::debug!(actor = name, %reason, "actor stopped"),
-        // The actor's component is being stopped or deleted, or its core is shutting down.
+        // The exit is expected: what the actor serves is being stopped or deleted, or its core is
+        // shutting down.
         _ if !supervised.is_wanted() && reason != ExitReason::Panicked => {
             tracing::debug!(actor = name, %reason, "actor stopped with its component");
         }

@@ -87,7 +87,7 @@ struct SupervisedCounter {
 }
 
 impl SupervisedCounter {
-    /// Starts a counter whose factory panics on the builds for which `fails` returns true.
+    /// Starts a `Counter` actor. Its factory panics on the nth call if `fails(n)` is true.
     fn start(core: usize, supervisor: &Supervisor, fails: fn(u64) -> bool) -> Self {
         let routes = Arc::new(Mutex::new(Vec::new()));
         let offline = Arc::new(Mutex::new(Vec::new()));
@@ -288,7 +288,7 @@ fn an_actor_whose_route_was_taken_away_does_not_come_back() {
         let addr = supervisor.start(child.publish(move |route| published.publish(7, route)));
         assert_eq!(ask(&addr, Count).await.unwrap(), 1);
         tell(&addr, Panic);
-        // Remove the route during the restart backoff.
+        // Remove the actor from the registry while the supervisor waits to restart it.
         until(|| !addr.connected()).await;
         assert!(routes.remove(&7).is_some());
         tokio::time::sleep(Duration::from_millis(60)).await;
@@ -334,7 +334,8 @@ fn an_injected_fault_hits_the_named_actor_once() {
             let addr = supervisor.start(child);
             assert_eq!(ask(&addr, Count).await.unwrap(), 1);
             fault::panic_next(&name, moment);
-            // A message may still be handled in the poll that is already running.
+            // The actor may still answer in a poll that began before the fault was injected, so ask
+            // until it has panicked.
             while ask(&addr, Count).await.is_ok() {}
             while built.load(Ordering::SeqCst) < 2 {
                 tokio::time::sleep(Duration::from_millis(2)).await;

@@ -53,7 +53,7 @@ impl Threads {
             handle.stop();
         }
         for arbiter in self.arbiters.lock().drain(..) {
-            // A thread that panicked has exited too.
+            // Ignore a join error: it means that the thread panicked, so it has exited too.
             drop(arbiter.join());
         }
     }

@@ -1,4 +1,4 @@
-//! A lock-free histogram of durations, for request latencies and actor turns.
+//! A lock-free histogram of durations, for request latencies and the poll times of actors.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

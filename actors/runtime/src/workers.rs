@@ -1,9 +1,9 @@
 //! The worker threads of one core, for blocking work.
 //!
-//! A core never waits for a worker. It would with tokio's blocking pool: that pool's lock is handed
-//! to the most recently woken thread, which on a busy machine must first wait for a CPU, and the
-//! core waits with it (0.1 to 1 ms, several hundred times a second while a consumer reads old
-//! records).
+//! A core never waits for a worker thread, which is why tokio's blocking pool is not used. That
+//! pool's lock is handed to the most recently woken thread. On a busy machine that thread must
+//! first wait for a CPU, and a core that needs the lock waits too (0.1 to 1 ms, several hundred
+//! times a second while a consumer reads old records).
 //!
 //! One worker lives as long as its core, so that work proceeds even if no more threads can be
 //! spawned. If there is no worker at all, work is queued until one can be spawned. A thread that is
@@ -155,7 +155,8 @@ impl Shared {
         if state.threads > 0 || state.queue.is_empty() || state.reviving {
             return;
         }
-        // Without a tokio runtime, the next submission retries.
+        // Without a tokio runtime there is no timer to retry with; the next call to `Workers::run`
+        // tries to spawn a worker again.
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
         state.reviving = true;
         drop(state);

@@ -56,11 +56,13 @@ pub(super) fn work_time() -> Option<Duration> {
 }
 
 fn simulated<T>(draw: impl FnOnce(&mut fastrand::Rng) -> T) -> Option<T> {
-    // An exiting thread has no simulated world.
+    // If the thread is exiting and its thread-local is destroyed, it counts as not being in a
+    // simulation.
     RNG.try_with(|rng| rng.borrow_mut().as_mut().map(draw)).ok().flatten()
 }
 
-/// Keeps this thread in a simulated world until dropped.
+/// Keeps this thread in a deterministic simulation until dropped: time, randomness and blocking
+/// work are all simulated.
 #[derive(Debug)]
 pub struct SimulatedWorld {
     clock: Clock,
@@ -85,24 +87,25 @@ impl SimulatedWorld {
         self.clock.of_machine(machine)
     }
 
-    /// Returns the machine that is currently running on this thread; 0 for none.
+    /// Returns the number of the simulated machine whose code is currently running on this thread;
+    /// 0 for none.
     #[must_use]
     pub fn machine() -> u8 {
         Clock::here().machine()
     }
 
-    /// Pauses the machine of `clock` for `duration`, without notifying it.
+    /// Pauses the simulated machine that uses `clock` for `duration`, without notifying it.
     pub fn pause(&self, clock: &Clock, duration: Duration) {
         clock.halt(duration);
     }
 
-    /// Skews the wall clock of the machine of `clock` forward or backward.
+    /// Skews the wall clock of the simulated machine that uses `clock` forward or backward.
     pub fn skew(&self, clock: &Clock, by_ms: i64) {
         clock.skew(by_ms);
     }
 
-    /// Makes blocking work take `times` as long on the machine of `clock`, to simulate a slow disk;
-    /// 1 restores it.
+    /// Makes blocking work take `times` as long on the simulated machine that uses `clock`, like a
+    /// slow disk; 1 restores normal speed.
     pub fn slow_work(&self, clock: &Clock, times: u32) {
         clock.slow(times);
     }

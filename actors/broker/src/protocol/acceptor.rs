@@ -1,4 +1,5 @@
-//! One listening socket: accepts connections and hands them to hosts.
+//! One listening socket: accepts connections and hands each to a `ConnectionHost`, the actor that
+//! owns the connections of one core.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -29,8 +30,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// The minimum interval between warnings that the connection limit is reached.
 const WARN_INTERVAL_MS: u64 = 60_000;
 
-/// The number of connections per wake-up that start on this core. If more are waiting, they may be
-/// arriving faster than one core can serve them.
+/// How many connections accepted back to back start on the acceptor's own core. Further ones are
+/// spread over all cores, because they may be arriving faster than one core can serve them.
 const LOCAL_ACCEPT_BURST: usize = 8;
 
 /// Options for listening sockets.
@@ -86,7 +87,7 @@ pub(crate) struct AcceptorParts {
     pub listener: Arc<Listener>,
     /// The connection limits to enforce.
     pub quotas: Arc<ConnectionQuotas>,
-    /// The hosts that accepted sockets are handed to.
+    /// The actors, one per core, that accepted sockets are handed to.
     pub hosts: Arc<Hosts>,
 }
 
@@ -158,7 +159,8 @@ async fn accept_all(parts: &AcceptorParts) -> io::Result<()> {
                 backoff = INITIAL_BACKOFF;
                 in_a_row += 1;
                 if fd_reserve::is_reserved(stream.as_fd()) {
-                    // Close at once, so that the client notices and retries.
+                    // The socket got a file descriptor that is reserved for log files. Close it at
+                    // once, so that the client notices and retries.
                     fd_reserve::log_rejection(listener, None);
                     continue;
                 }
@@ -252,8 +254,8 @@ pub(super) fn admit(
     }
 }
 
-/// Hands a socket to this core's host, which avoids waking another core. If `many` connections are
-/// arriving, picks the next core round-robin instead.
+/// Hands a socket to this core's `ConnectionHost`, which avoids waking another core. If `many`
+/// connections are arriving, picks the next core round-robin instead.
 fn hand_over(parts: &AcceptorParts, socket: std::net::TcpStream, peer: SocketAddr, many: bool) {
     let Some((info, permit)) = admit(&parts.quotas, &parts.listener, peer) else { return };
     let here = Cores::here().filter(|_| !many);
@@ -261,7 +263,8 @@ fn hand_over(parts: &AcceptorParts, socket: std::net::TcpStream, peer: SocketAdd
         Some(core) => (core, false),
         None => (parts.hosts.next_core(), true),
     };
-    // A core has no host while it restarts; the client then reconnects.
+    // A core has no `ConnectionHost` while that actor restarts. The socket is then closed, and the
+    // client reconnects.
     if let Some(host) = parts.hosts.get(core) {
         let incoming = Incoming::Tcp(socket);
         tell(&host.addr, Adopt { incoming, info, permit, moves: 0, assigned, pending_input: None });

@@ -1,9 +1,9 @@
 //! Core affinity: decides which core should serve a connection.
 //!
-//! A client that uses one partition and waits for each response costs two thread wake-ups per
+//! A client that uses one partition and waits for each response causes two thread wake-ups per
 //! request if its connection is on a different core than the partition. Such a connection moves to
-//! the partition's core. A connection with many requests in flight stays: the hop costs it little,
-//! and two cores give more throughput than one.
+//! the partition's core. A connection with many requests in flight stays where it is: passing its
+//! requests between cores slows it little, and two cores give more throughput than one.
 
 use std::time::Duration;
 
@@ -12,30 +12,35 @@ use ottla_runtime::monotonic_ms;
 /// The number of consecutive responses from one other core after which a connection considers
 /// moving there.
 const STREAK: u32 = 16;
-/// Each move, and each move declined, doubles the required streak, up to this many times.
+/// A connection considers moving to another core after `STREAK` consecutive responses from there.
+/// That number doubles each time the connection moves or finds the other core too busy, up to this
+/// many times.
 const MAX_DOUBLINGS: u32 = 8;
-/// The minimum period over which the other core's load is measured.
+/// The minimum period over which a core's load is measured before a connection moves to it.
 const SAMPLE_MS: u64 = 5;
 
 /// Tracks a connection's core and the core that its responses come from.
 #[derive(Debug, Default)]
 pub(super) struct CoreAffinity {
     home: usize,
-    /// The core of the last response that came from another core.
+    /// The most recent core, other than `home`, that produced a response for this connection.
     other: usize,
     streak: u32,
     doublings: u32,
-    /// A timestamp, and the total busy time of `other` at that moment.
+    /// The start of a load measurement: a timestamp, and the total busy time of core `other` at
+    /// that moment.
     sample: Option<(u64, Duration)>,
 }
 
 impl CoreAffinity {
-    /// Creates the tracker for a connection on core `home` that has moved `moves` times.
+    /// Creates the tracker for a connection that is on core `home` and has changed cores `moves`
+    /// times to follow its responses.
     pub(super) fn new(home: usize, moves: u32) -> Self {
         Self { home, doublings: moves, ..Self::default() }
     }
 
-    /// Records a response produced on `core`. `None` is a response that gives no hint.
+    /// Records a response produced on `core`. `None` is a response that gives no reason to change
+    /// cores, and resets the count of consecutive responses.
     pub(super) fn record(&mut self, core: Option<usize>) {
         match core {
             Some(core) if core != self.home && core == self.other => self.streak += 1,
@@ -46,13 +51,14 @@ impl CoreAffinity {
         }
     }
 
-    /// Whether it is time to [`decide`](Self::decide).
+    /// Whether enough consecutive responses came from one other core to [`decide`](Self::decide)
+    /// about moving the connection there.
     pub(super) fn wants_to_move(&self) -> bool {
         self.streak >= STREAK << self.doublings.min(MAX_DOUBLINGS)
     }
 
-    /// Returns the core to move to: the other core, if it is idle more than half of the time.
-    /// `busy` returns a core's total busy time.
+    /// Returns the core to move the connection to: the one that produces its responses, if that
+    /// core is idle more than half of the time. `busy` returns a core's total busy time.
     pub(super) fn decide(&mut self, busy: impl Fn(usize) -> Duration) -> Option<usize> {
         if !self.wants_to_move() {
             return None;
@@ -86,7 +92,8 @@ mod tests {
         (0..count).for_each(|_| affinity.record(Some(core)));
     }
 
-    /// Calls `decide` once to take a sample, and again when the sample is old enough.
+    /// Calls `decide` once to start measuring the load of `core`, and again when the measurement
+    /// has lasted long enough.
     fn decide(
         affinity: &mut CoreAffinity,
         core: usize,

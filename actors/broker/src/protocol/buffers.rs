@@ -1,8 +1,8 @@
 //! A per-core pool of reusable receive buffers.
 //!
-//! A request's frame is a slice of such a buffer until it is fully processed. The buffer then
-//! returns to the pool of the core that received it, whichever core drops it. Its pages stay warm:
-//! the next request needs no allocation, zeroing or page fault.
+//! A request's frame is a slice of a pooled buffer until the request is fully processed. The buffer
+//! then returns to the pool of the core that received the request, whichever core drops the frame.
+//! The buffer's pages stay mapped, so the next request needs no allocation, zeroing or page fault.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 
 /// The size in bytes of the smallest pooled buffer, which is also the size of one read.
 pub(super) const SMALLEST: usize = 64 * 1024;
-/// Extra capacity on top of a round size, for the request fields around the records.
+/// Extra capacity on top of each power-of-two buffer size, so that records of exactly that size fit
+/// together with the request fields around them.
 const SLACK: usize = 4 * 1024;
 /// The number of size classes, each twice as large as the previous one.
 const SIZE_CLASSES: usize = 6;
@@ -30,7 +31,8 @@ struct Pool(Mutex<FreeLists>);
 #[derive(Debug, Default)]
 struct FreeLists {
     free: [Vec<Vec<u8>>; SIZE_CLASSES],
-    /// The minimum number of free buffers per size class since the last [`trim`].
+    /// For each size class, the lowest number of free buffers since the last [`trim`]. That many
+    /// were never needed, so the next `trim` frees them.
     min_free: [usize; SIZE_CLASSES],
     bytes: usize,
 }

@@ -25,10 +25,12 @@ use super::{
 
 /// The bytes of unsent responses in memory above which a connection stops reading requests.
 const UNSENT_BYTES: usize = 1024 * 1024;
-/// The maximum read/write rounds per poll.
+/// The maximum rounds of writing responses and reading requests in one poll, before the connection
+/// yields to the core's other tasks.
 const ROUNDS: usize = 8;
-/// The number of requests after which a connection is assigned a core. Short-lived connections are
-/// not worth waking another core for.
+/// The number of requests after which a connection is assigned a core round-robin. Until then it
+/// stays on the core that accepted it: a short-lived connection is not worth waking another core
+/// for.
 const ASSIGN_CORE_AFTER: u32 = 8;
 
 /// Why a connection closed.
@@ -44,7 +46,8 @@ pub(crate) enum CloseReason {
     Request(RequestError),
     /// A request handler died without responding.
     Unanswered(ApiKey),
-    /// The connection held memory that others were waiting for, and made too little progress.
+    /// The connection held memory that other connections were waiting for, and its peer sent or
+    /// read too slowly.
     TooSlow,
     /// Nothing was read or written for `connections.max.idle.ms`.
     Idle,
@@ -64,7 +67,7 @@ impl CloseReason {
                 | Self::Stopping
                 | Self::Failed(_)
                 | Self::Moved
-                // The host logs one warning for all of these.
+                // `ConnectionHost` logs one warning for all the slow connections that it closes.
                 | Self::TooSlow
         )
     }
@@ -88,9 +91,10 @@ impl fmt::Display for CloseReason {
 
 /// The actor that serves one connection.
 ///
-/// Starts on the core that accepted it. After a few requests it moves to a core chosen round-robin,
-/// and may move again to the core that produces its responses. Owned by that core's
-/// [`ConnectionHost`]. Never blocks and is never restarted: the client reconnects.
+/// A connection starts on the core that accepted it. After a few requests it moves to a core chosen
+/// round-robin, and may move again to the core that produces its responses. It is owned by the
+/// [`ConnectionHost`] of its current core. It never blocks and is never restarted: the client
+/// reconnects.
 pub(super) struct Connection {
     /// The APIs served on this connection's listener.
     dispatcher: Box<dyn Dispatcher>,
@@ -102,7 +106,8 @@ pub(super) struct Connection {
     intake: Intake,
     outbox: Arc<Outbox>,
     writer: Writer,
-    /// The memory permit for responses that wait for the socket.
+    /// The bytes reserved from the memory budget for responses that wait for the socket to become
+    /// writable.
     unsent: MemoryPermit,
     /// Whether bytes were read or written in this poll.
     progressed: bool,
@@ -111,12 +116,13 @@ pub(super) struct Connection {
     /// Whether the peer has closed its sending side. It may still read, so all its responses are
     /// sent.
     read_closed: bool,
-    /// The number of a request that must complete before the next one starts.
+    /// The sequence number of a request that must have its response before the next request starts.
     barrier: Option<u64>,
     max_in_flight: usize,
     draining: bool,
     close: Option<CloseReason>,
-    /// The connection quota permit; `None` once the connection has moved.
+    /// This connection's place in the connection limits; `None` once the socket has been handed to
+    /// another core.
     permit: Option<ConnectionPermit>,
     moves: u32,
     /// The number of requests so far, while the connection has no assigned core.
@@ -125,7 +131,7 @@ pub(super) struct Connection {
     moving_to: Option<usize>,
 }
 
-/// The parameters that a host passes to a new connection.
+/// The parameters that a `ConnectionHost` passes to a new connection.
 pub(super) struct Parts {
     pub(super) info: Arc<ConnectionInfo>,
     pub(super) handles: Arc<ConnectionHandles>,
@@ -197,8 +203,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Releases the socket to responding threads. Schedules another poll if there is `more` to do
-    /// or new responses have arrived.
+    /// Ends a poll, after which a thread that completes a response may write to the socket itself
+    /// again. Schedules another poll if there is `more` to do or new responses have arrived.
     fn end_poll(&mut self, cx: &mut TaskContext<'_>, more: bool) {
         let awaits =
             self.draining || self.read_closed || self.intake.awaits_memory() || !self.may_start();
@@ -219,8 +225,8 @@ impl Connection {
         }
     }
 
-    /// Returns the memory held until the peer sends or reads more, and the number of bytes that it
-    /// has yet to send or read.
+    /// Returns two byte counts: the memory that stays in use until the peer sends or reads more,
+    /// and how much the peer has yet to send or read (0 if little memory is held).
     fn held_for_peer(&self) -> (u64, u64) {
         if self.writer.is_empty() {
             return (self.intake.held(), self.intake.owed());
@@ -230,7 +236,8 @@ impl Connection {
         (self.intake.held() + unsent as u64, owed as u64)
     }
 
-    /// Moves the socket to another core if nothing is in flight and that core is a better fit.
+    /// Moves the socket to the core that produces its responses, if nothing is in flight and that
+    /// core is idle enough.
     fn move_if_better(&mut self) -> Result<(), CloseReason> {
         if self.draining || !self.writer.is_empty() || !self.intake.is_between_frames() {
             return Ok(());
@@ -240,7 +247,8 @@ impl Connection {
         self.move_to(core, self.moves + 1)
     }
 
-    /// Counts a request of a connection without an assigned core, and assigns one at the threshold.
+    /// Counts a request of a connection without an assigned core, and assigns one round-robin after
+    /// `ASSIGN_CORE_AFTER` requests.
     fn maybe_assign_core(&mut self) {
         let Some(requests) = &mut self.unassigned_requests else { return };
         *requests += 1;
@@ -251,7 +259,8 @@ impl Connection {
         }
     }
 
-    /// Moves to the assigned core once nothing is in flight. No new request starts until then.
+    /// Moves the connection to its assigned core once no request is in flight. No new request
+    /// starts until then.
     fn maybe_move_to_assigned_core(&mut self) -> Result<(), CloseReason> {
         if self.draining || self.moving_to.is_none() || self.in_flight() > 0 {
             return Ok(());
@@ -260,7 +269,7 @@ impl Connection {
     }
 
     /// Hands the socket and any unprocessed input to another core. Does nothing if that core has no
-    /// host or the transport cannot move.
+    /// `ConnectionHost` running or the transport cannot change cores.
     fn move_to(&mut self, core: usize, moves: u32) -> Result<(), CloseReason> {
         let Some(host) = self.hosts.get(core) else { return Ok(()) };
         let Some(incoming) = self.transport.for_another_core() else { return Ok(()) };
@@ -351,14 +360,15 @@ impl Connection {
         self.maybe_assign_core();
         self.dispatcher.handle(request, &self.info, reply);
         if self.info.take_hold() {
-            // The number of the request that was just started.
+            // The handler called `hold_next`, so the next request must wait for the response to the
+            // one that was just started.
             self.barrier = self.outbox.next_number().checked_sub(1);
         }
         Ok(())
     }
 
-    /// Whether the next request may start: no barrier holds it back, the in-flight limits allow it,
-    /// and the connection is not about to move.
+    /// Whether the next request may start: it need not wait for an earlier response (`barrier`),
+    /// the in-flight limits allow it, and the connection is not about to move to another core.
     fn may_start(&mut self) -> bool {
         if self.barrier.is_some_and(|number| self.outbox.has_response(number)) {
             self.barrier = None;
@@ -369,8 +379,8 @@ impl Connection {
             && (self.writer.is_empty() || self.writer.unsent_bytes() < self.max_unsent())
     }
 
-    /// The limit on unsent bytes. Under memory pressure, a peer must read its responses before it
-    /// gets more.
+    /// The bytes of unsent responses at which no further request starts. The limit is much lower
+    /// under memory pressure, so that a peer must read its responses before it gets more.
     fn max_unsent(&self) -> usize {
         if self.handles.budget.is_tight() { BASE_ALLOWANCE } else { UNSENT_BYTES }
     }
@@ -421,7 +431,8 @@ impl Handler<Close> for Connection {
 impl Handler<Drain> for Connection {
     type Result = ();
 
-    /// The wake-up that delivered this message also polls `IoFuture` next.
+    /// Only sets the flag: the wake-up that delivered this message also polls `IoFuture` next,
+    /// which does the draining.
     fn handle(&mut self, Drain: Drain, _: &mut Self::Context) {
         self.draining = true;
     }

@@ -1,4 +1,5 @@
-//! The interface between a connection and the request handlers, which it does not depend on.
+//! The interface through which a connection passes requests to their handlers, so that the network
+//! layer does not depend on the handlers.
 
 use std::fmt;
 use std::sync::Arc;
@@ -55,7 +56,7 @@ pub(crate) enum RequestError {
     NotServed(ApiKey),
     /// The API version is not supported.
     UnsupportedVersion(ApiKey, i16),
-    /// Fails if the body cannot be parsed.
+    /// The body cannot be parsed.
     Body(ApiKey, WireError),
 }
 

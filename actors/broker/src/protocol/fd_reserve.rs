@@ -1,4 +1,5 @@
-//! Reserves file descriptors for the logs, so that connections cannot exhaust them.
+//! Reserves file descriptors for the partitions' log files, so that connections cannot use them all
+//! up.
 
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -6,9 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::process::{Resource, getrlimit};
 
-/// The minimum reserve, provided that the process limit is at least twice as high.
+/// The minimum number of file descriptors reserved for log files, provided that the process limit
+/// is at least twice as high.
 const MIN_RESERVED: u64 = 64;
-/// The maximum reserve.
+/// The maximum number of file descriptors reserved for log files.
 const MAX_RESERVED: u64 = 4_096;
 
 /// The number of connections rejected, or not accepted, for lack of file descriptors.

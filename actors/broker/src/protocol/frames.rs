@@ -17,8 +17,8 @@ use super::buffers::{self, Buffer, LARGEST};
 
 /// The size in bytes of one read.
 const SCRATCH: usize = buffers::SMALLEST;
-/// Frames at least this long are passed on without a copy. Smaller ones would pin too much of their
-/// receive buffer for as long as any of them lives.
+/// Frames at least this long are passed on as slices of the receive buffer, without a copy. Shorter
+/// ones are copied, because a small slice would keep the whole buffer allocated.
 const SHARE_FROM: usize = SCRATCH / 8;
 /// A partial frame up to this long is kept in a buffer of its own length.
 const SMALL: usize = 4 * 1024;
@@ -48,7 +48,7 @@ impl fmt::Display for FrameError {
             Self::TooLong { length, .. } if is_http_method(*length) => {
                 write!(f, "received an HTTP request on a Kafka protocol port")
             }
-            // 0x16 is a handshake, 0x03 the protocol's version
+            // A TLS record starts with 0x16 (handshake) and 0x03 (the protocol's major version).
             Self::TooLong { length, .. } if length >> 16 == 0x1603 => {
                 write!(f, "received a TLS handshake on a PLAINTEXT listener")
             }
@@ -78,11 +78,12 @@ pub(super) struct Frames {
     filling: Buffer,
     /// Where in `filling` the next frame starts.
     start: usize,
-    /// The size of the last long frame, including its length prefix. The next is likely to be as
-    /// long.
+    /// The size of the last frame that did not fit one read, including its length prefix. The next
+    /// frame is likely to be as long, so its buffer gets this size.
     last_long: usize,
     limit: usize,
-    /// Whether memory is low. If so, more is copied so that less spare capacity is held.
+    /// Whether the memory budget is tight. If so, longer partial frames are also copied to a buffer
+    /// of their own length, so that less spare capacity is held.
     pub(super) low_memory: bool,
     /// Whether `filling` is sized exactly for the partial frame.
     reserved: bool,
@@ -118,7 +119,7 @@ impl Frames {
         }
     }
 
-    /// Takes the bytes not yet returned as frames, for another reader.
+    /// Takes the bytes not yet returned as frames, so that another `Frames` can `resume` with them.
     pub(super) fn take_rest(&mut self) -> Bytes {
         self.reserved = false;
         if self.is_between_frames() {
@@ -134,7 +135,7 @@ impl Frames {
     }
 
     /// The memory held for bytes not yet returned as frames. A long frame's buffer counts only as
-    /// far as it is filled, because the rest is untouched.
+    /// far as it is filled, because its remaining pages have not been touched.
     pub(super) fn held_bytes(&self) -> usize {
         match self.rest().len() {
             0 => 0,
@@ -250,7 +251,8 @@ impl Frames {
         let frame = length(rest).map_or(LENGTH, |size| LENGTH + usize::try_from(size).unwrap_or(0));
         let is_alone = self.shared.is_empty() && self.start == 0;
         if held >= frame {
-            // These are complete requests that may not start yet.
+            // The buffer holds at least one complete request, which the connection may not start
+            // yet.
             if held >= SCRATCH / 2 || is_alone && !self.has_read_buffer() {
                 return;
             }

@@ -34,7 +34,8 @@ fn framed(body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Reads all frames. With `handed_on`, a new reader takes over after each frame.
+/// Reads all frames. With `handed_on`, a new `Frames` takes over the remaining bytes after each
+/// frame, as when a connection moves to another core.
 fn read_all(chunks: Vec<Vec<u8>>, limit: usize, handed_on: bool) -> Result<Vec<Bytes>, FrameError> {
     let mut stream = Chunks(chunks.into_iter().filter(|p| !p.is_empty()).collect());
     let mut frames = Frames::new(limit);

@@ -19,7 +19,7 @@ use super::outbox::Outbox;
 use super::transport::Transport;
 use super::{ConnectionId, Dispatchers, Hosts, RequestCounts, buffers};
 
-/// The maximum interval between sweeps of the connections.
+/// The maximum interval between sweeps, the periodic checks that close idle and slow connections.
 const SWEEP_MS: u64 = 5_000;
 /// The time that a seemingly idle connection gets to read pending input before it is closed.
 const IDLE_GRACE: Duration = Duration::from_millis(10);
@@ -40,13 +40,13 @@ pub(crate) struct ConnectionRules {
 
 /// The parts of a broker that its connections use.
 pub(crate) struct ConnectionHandles {
-    /// The arbiters, between which a connection can move.
+    /// The event loops that run the broker's actors. A connection can move from one to another.
     pub cores: Arc<Cores>,
     /// The memory budget of requests and responses.
     pub budget: Arc<MemoryBudget>,
     /// The request metrics, if they are exported.
     pub requests: Option<Arc<RequestCounts>>,
-    /// The route to the request handlers.
+    /// Creates each connection's dispatcher, which passes its requests to their handlers.
     pub dispatchers: Dispatchers,
 }
 
@@ -58,8 +58,9 @@ struct OpenConnection {
 
 /// The actor that owns the connections of one core.
 ///
-/// Runs on that core under the broker's supervisor and never blocks. If it panics, its connections
-/// continue but are no longer swept, and new ones go to the restarted host.
+/// A host runs on its core under the broker's supervisor and never blocks. If the host panics, its
+/// connections continue but are no longer checked for being idle or slow, and new connections go to
+/// the restarted host.
 pub(crate) struct ConnectionHost {
     handles: Arc<ConnectionHandles>,
     core: usize,
@@ -125,7 +126,8 @@ impl ConnectionHost {
         Ok(())
     }
 
-    /// Starts the sweep timer: one for all connections of a core, and none while there are no
+    /// Starts the timer that periodically closes idle and slow connections and frees unused
+    /// buffers. There is one timer for all connections of a core, and none while there are no
     /// connections.
     fn arm_sweep(&mut self, ctx: &mut Context<Self>) {
         if self.sweep.is_none() {
@@ -143,7 +145,8 @@ impl ConnectionHost {
                 if host.connections.is_empty()
                     && let Some(sweep) = host.sweep.take()
                 {
-                    // Trim again to free the remaining buffers too.
+                    // The last connection is gone and the timer stops, so trim a second time:
+                    // `trim` frees only the buffers that were unused since the previous call.
                     buffers::trim();
                     ctx.cancel_future(sweep);
                 }

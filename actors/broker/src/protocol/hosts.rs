@@ -1,4 +1,5 @@
-//! The connection hosts of all cores, and the round-robin assignment of connections to them.
+//! The `ConnectionHost` actors, each of which owns the connections of one core, and the round-robin
+//! assignment of connections to them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -7,7 +8,7 @@ use ottla_runtime::{Registry, Route};
 
 use super::ConnectionHost;
 
-/// The connection hosts of all cores.
+/// The `ConnectionHost` actor of each core, which owns that core's connections.
 #[derive(Default)]
 pub(crate) struct Hosts {
     by_core: Registry<usize, ConnectionHost>,
@@ -15,18 +16,18 @@ pub(crate) struct Hosts {
 }
 
 impl Hosts {
-    /// Publishes the host of a core.
+    /// Publishes the address of a core's `ConnectionHost`.
     pub(crate) fn publish(&self, core: usize, route: Route<ConnectionHost>) {
         self.by_core.publish(core, route);
     }
 
-    /// Returns the host of a core, or `None` before it has started.
+    /// Returns the `ConnectionHost` of a core, or `None` before that actor has started.
     #[must_use]
     pub(crate) fn get(&self, core: usize) -> Option<Arc<Route<ConnectionHost>>> {
         self.by_core.get(&core)
     }
 
-    /// Returns all hosts.
+    /// Returns the `ConnectionHost` of every core.
     #[must_use]
     pub(crate) fn all(&self) -> Vec<Arc<Route<ConnectionHost>>> {
         self.by_core.all().into_iter().map(|(_, host)| host).collect()

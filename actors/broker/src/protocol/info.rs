@@ -44,7 +44,8 @@ pub(crate) struct ConnectionInfo {
     holds: AtomicBool,
     /// Whether a permanent rejection of this client has been logged.
     warned: AtomicBool,
-    /// When offsets were last set manually on this connection.
+    /// Rate-limits the log lines about offsets that are committed on this connection by a client
+    /// that is not a member of the group.
     pub(crate) set_by_hand: ManualCommitLimiter,
 }
 
@@ -70,13 +71,15 @@ impl ConnectionInfo {
         }
     }
 
-    /// Records that the client was rejected permanently. Returns true the first time.
+    /// Records that the client got an error that retrying cannot fix. Returns true the first time,
+    /// so that it is logged once per connection.
     pub(crate) fn is_first_rejection(&self) -> bool {
         !self.warned.swap(true, Ordering::Relaxed)
     }
 
-    /// Called by a handler before it returns if its request is not queued yet, so that the
-    /// connection's next request cannot overtake it.
+    /// Makes the connection's next request wait for the response to the current one. A handler
+    /// calls this before it returns if it has not passed its request to the actors yet, so that the
+    /// next request cannot overtake it.
     pub(crate) fn hold_next(&self) {
         self.holds.store(true, Ordering::Relaxed);
     }

@@ -13,23 +13,27 @@ use super::messages::PendingInput;
 use super::socket::ReadEnd;
 use super::transport::Transport;
 
-/// The incoming frames of one connection, charged to the memory budget.
+/// The incoming frames of one connection, counted against the memory budget.
 ///
-/// A small amount is always read, so that short requests are served under any memory pressure.
-/// Beyond that, a partial frame must fit the budget, or have arrived completely, or wait for a
-/// grant that covers all of it. A peer that has sent almost nothing does not join the queue, where
-/// it would block others.
+/// Up to `BASE_ALLOWANCE` bytes are always read, so that short requests are served under any memory
+/// pressure. A longer frame is read only if the memory budget has room, or the frame has arrived
+/// completely in the socket, or the connection has queued for and received a `MemoryGrant` for all
+/// that is missing. A peer that has sent almost nothing of its frame does not join that queue,
+/// where it would block others.
 #[derive(Debug)]
 pub(super) struct Intake {
     frames: Frames,
     budget: Arc<MemoryBudget>,
-    /// The permit for the bytes in `frames` beyond the small allowance of every connection.
+    /// The memory reserved from the budget for the bytes in `frames`, beyond the `BASE_ALLOWANCE`
+    /// that every connection may hold.
     permit: MemoryPermit,
-    /// The memory grant for the rest of the partial frame.
+    /// The reservation, still queued or already granted, of memory for the rest of the partial
+    /// frame.
     grant: Option<MemoryGrant>,
     /// Whether the peer has sent more data that cannot be read for lack of memory.
     awaits_memory: bool,
-    /// Whether the event loop's readiness state may miss data that has arrived.
+    /// Whether the socket's readiness was cleared while data was still unread, so that the next
+    /// read must ask the socket instead of waiting for the event loop.
     readiness_cleared: bool,
 }
 
@@ -70,7 +74,8 @@ impl Intake {
         let mut memory = self.budget.permit();
         memory.hold(frame.len());
         if let Some(grant) = self.grant.take().filter(MemoryGrant::is_granted) {
-            // Hold the grant until the response, so that waiters do not outrun request processing.
+            // Keep the frame's memory grant until the response is sent, so that connections that
+            // queue for memory are not read faster than their requests are processed.
             memory.attach(grant);
         }
         Ok(Some((frame, memory)))
@@ -101,7 +106,9 @@ impl Intake {
         }
     }
 
-    /// Waits for memory or for more input, because the frame may arrive completely first, or never.
+    /// Waits while there is no memory to read into. More input also wakes the task: the frame may
+    /// arrive completely before memory is granted, or the peer may disconnect before sending all of
+    /// it.
     fn wait(&mut self, transport: &Transport, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let Some(missing) = self.frames.missing() else {
             transport.watch_peer(cx);
@@ -127,7 +134,8 @@ impl Intake {
             return Some(usize::MAX);
         }
         let Some(missing) = self.frames.missing() else {
-            // A connection with requests in flight is woken when they complete.
+            // Memory is short, so read the start of a new frame only if nothing is in flight. A
+            // connection with requests in flight is woken when they complete.
             self.awaits_memory = !is_idle();
             return (!self.awaits_memory).then_some(BASE_ALLOWANCE);
         };
@@ -136,7 +144,8 @@ impl Intake {
         }
         let arrived = transport.arrived(cx);
         if arrived >= missing && self.budget.used() < self.budget.limit() {
-            // The frame has arrived completely, so it is held only while it is processed.
+            // The rest of the frame is already in the socket, so reading it holds memory only while
+            // the request is processed, not while a slow peer sends it.
             return Some(missing);
         }
         if self.grant.is_none() && arrived < missing.min(BASE_ALLOWANCE) {
@@ -154,8 +163,8 @@ impl Intake {
         self.update_permit();
     }
 
-    /// Updates the memory permit. The small allowance is not charged, so that many connections that
-    /// each hold little cannot exhaust the shared budget.
+    /// Updates the bytes reserved from the memory budget. The first `BASE_ALLOWANCE` bytes are not
+    /// counted, so that many connections that each hold little cannot exhaust the budget.
     pub(super) fn update_permit(&mut self) {
         self.permit.hold(self.frames.held_bytes().saturating_sub(BASE_ALLOWANCE));
     }
@@ -165,8 +174,9 @@ impl Intake {
         self.frames.held_bytes() as u64
     }
 
-    /// The bytes of a frame that the peer has yet to send. Zero unless much memory is held for the
-    /// frame and the broker is not throttling the peer.
+    /// The bytes of the partial frame that the peer has yet to send, for detecting slow peers. Zero
+    /// if at most `BASE_ALLOWANCE` is buffered, or if the broker itself has paused reading for lack
+    /// of memory.
     pub(super) fn owed(&self) -> u64 {
         let is_owed = !self.awaits_memory && self.frames.held_bytes() > BASE_ALLOWANCE;
         self.frames.missing().filter(|_| is_owed).unwrap_or(0) as u64

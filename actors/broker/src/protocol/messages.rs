@@ -1,4 +1,4 @@
-//! The messages between acceptors, hosts and connections.
+//! The messages between the acceptors, the `ConnectionHost` of each core, and the connections.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use super::quotas::ConnectionPermit;
 use super::transport::Incoming;
 use super::{ConnectionId, ConnectionInfo};
 
-/// Acceptor, server or moving connection → a core's host, one-way: serve this connection.
+/// Asks a core's `ConnectionHost` to serve this connection. Sent by an acceptor, by the server, or
+/// by a connection that moves to that core. There is no reply.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Adopt {
@@ -26,30 +27,32 @@ pub(super) struct Adopt {
     pub(super) pending_input: Option<PendingInput>,
 }
 
-/// Unprocessed request bytes that a moving connection takes along, with their memory permit.
+/// Unprocessed request bytes that a connection takes along to another core, with the memory
+/// reserved for them.
 #[derive(Debug)]
 pub(super) struct PendingInput {
     pub(super) bytes: Bytes,
     pub(super) memory: MemoryPermit,
 }
 
-/// Connection → its host, one-way: the connection has closed.
+/// Tells a `ConnectionHost` that one of its connections has closed. There is no reply.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct Closed(pub(super) ConnectionId);
 
-/// Host → connection, one-way: close immediately.
+/// Sent by a `ConnectionHost` to make a connection close immediately. There is no reply.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct Close(pub(super) CloseReason);
 
-/// Broker → host, host → connection, one-way: stop reading, finish in-flight requests, then close.
+/// Sent by a `ConnectionHost` to make a connection stop reading, finish its in-flight requests,
+/// then close. There is no reply.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct Drain;
 
-/// Broker → host: drain all connections, and close the rest after `deadline_ms`. Replies when no
-/// connection is left.
+/// Sent at shutdown to a `ConnectionHost`: let all connections finish their in-flight requests, and
+/// close those that remain after `deadline_ms`. Replies when no connection is left.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct DrainAll {

@@ -1,15 +1,18 @@
 //! The network layer: listeners, connections and response ordering.
 //!
-//! An [`Acceptor`] hands each socket to the [`ConnectionHost`] of its own core. There a connection
-//! actor splits the stream into frames, starts their handlers and writes the responses in request
-//! order. A connection that lasts more than a few requests is assigned a core round-robin.
+//! Each core (an event loop that runs actors) has a [`ConnectionHost`], the actor that owns the
+//! core's connections. An [`Acceptor`] hands each socket to the host on the acceptor's own core.
+//! There a connection actor splits the stream into frames, starts their handlers and writes the
+//! responses in request order. A connection that lasts more than a few requests is assigned a core
+//! round-robin.
 //!
-//! That happens at its eighth request, or at once if many sockets are waiting to be accepted. It
-//! may later move to the core of the partitions that it uses (`affinity.rs`).
+//! A connection is assigned its core at its eighth request, or at once if many sockets are waiting
+//! to be accepted. It may later move to the core of the partitions that it uses (`affinity.rs`).
 //!
-//! If a response is the only one in flight, the thread that completes it also sends it, without
-//! waking the writer. A long response yields to the core's other sockets every 512 KB, or every 1
-//! MB through a pipe.
+//! If a response is the only one in flight on its connection, the thread that completes the
+//! response also sends it, without waking the connection's task. While a long response is written,
+//! the task yields to the core's other sockets every 512 KB, or every 1 MB if file data is spliced
+//! through a pipe.
 //!
 //! A connection works over any byte stream (`Server::connect`). If the stream is not a plain TCP
 //! socket, the connection's own task writes every response, file ranges are copied through memory,

@@ -55,7 +55,8 @@ pub(super) enum RequestFailure {
     Unanswered(ApiKey),
 }
 
-/// A completed response, with the ticket that is released once its last byte is written.
+/// A completed response, with the memory reserved for its request (`ticket`), which is released
+/// once the response's last byte is written.
 #[derive(Debug)]
 pub(super) struct Finished {
     /// The response with its 4-byte length prefix; empty if the request has no response.
@@ -80,7 +81,7 @@ fn bytes_in_memory(segments: &[Segment]) -> usize {
 }
 
 /// The number of consecutive requests with no other in flight after which a client counts as not
-/// pipelining.
+/// pipelining. Its responses are then sent directly by the thread that produces them.
 const DIRECT_SEND_AFTER: u8 = 16;
 
 /// The state of a connection at the end of a poll of its I/O future.
@@ -90,7 +91,8 @@ pub(super) struct PollEnd {
     pub(super) progressed: bool,
     /// Whether responses are waiting for the socket.
     pub(super) unsent: bool,
-    /// Whether no request may start until another response completes.
+    /// Whether the connection cannot go on until another response completes, so that the next
+    /// response must wake it.
     pub(super) awaits: bool,
     /// Whether a request was started or a response was fully written.
     pub(super) done: bool,
@@ -98,7 +100,8 @@ pub(super) struct PollEnd {
     pub(super) read_closed: bool,
     /// Whether reading is paused for lack of memory.
     pub(super) muted: bool,
-    /// The memory held until the peer has sent or read `owed` bytes. `owed` is 0 if little is held.
+    /// `holds` is the memory that stays in use until the peer has sent or read `owed` more bytes.
+    /// `owed` is 0 if little memory is held.
     pub(super) holds: u64,
     pub(super) owed: u64,
 }
@@ -106,7 +109,8 @@ pub(super) struct PollEnd {
 /// The party that may write to the socket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum WriteOwner {
-    /// No owner: the only outstanding response may be sent by the thread that produces it.
+    /// No owner: if only one request is in flight, the thread that produces its response may write
+    /// it to the socket.
     #[default]
     Free,
     /// The I/O future is being polled, and checks for new responses before it returns.
@@ -117,15 +121,15 @@ enum WriteOwner {
 
 #[derive(Default)]
 struct State {
-    /// The number of the request at the front of `responses`.
+    /// The sequence number of the request at the front of `responses`.
     front: u64,
     /// One slot per in-flight request; `None` while it is processed or its response is being sent.
     responses: VecDeque<Option<Finished>>,
     /// The failure of a request that will never get a response.
     failure: Option<RequestFailure>,
     owner: WriteOwner,
-    /// The number of further requests that must find nothing in flight before responses are sent
-    /// directly.
+    /// How many more requests must arrive with no other in flight before responses are written to
+    /// the socket by the thread that produces them.
     direct_send_countdown: u8,
     /// Whether a response was stored since the I/O future last collected them.
     has_new: bool,
@@ -137,7 +141,8 @@ struct State {
     read_closed: bool,
     /// Whether reading is paused for lack of memory.
     muted: bool,
-    /// The memory held until the peer makes progress, and its rate of progress.
+    /// `holds` is the memory that stays in use until the peer sends or reads more; `pace` tracks
+    /// how fast the peer does so.
     holds: u64,
     pace: Option<TransferProgress>,
     affinity: CoreAffinity,
@@ -147,9 +152,10 @@ struct State {
 
 /// The pending responses of one connection, bounded by its limit on in-flight requests.
 ///
-/// If the client waits for each response, the thread that produces it also sends it. That saves
-/// waking the I/O future, which matters most when it runs on another core. With many requests in
-/// flight, responses wait for the I/O future, which writes them in one system call.
+/// If the client waits for each response, the thread that produces a response also writes it to the
+/// socket. That saves waking the connection's I/O future, which matters most when the future runs
+/// on another core. With many requests in flight, responses wait for the I/O future, which writes
+/// them in one system call.
 pub(super) struct Outbox {
     state: Mutex<State>,
     waker: AtomicWaker,
@@ -188,7 +194,7 @@ impl Outbox {
         ReplySlot { number, api_key, core: None, open: Some((Arc::clone(self), ticket)) }
     }
 
-    /// The number the next request will get.
+    /// The sequence number that the connection's next request will get.
     pub(super) fn next_number(&self) -> u64 {
         let state = self.state.lock();
         state.front + state.responses.len() as u64
@@ -202,8 +208,9 @@ impl Outbox {
         state.responses.get(index).is_some_and(Option::is_some)
     }
 
-    /// Moves the responses that are next in order to `out`, and takes write ownership for this
-    /// poll. Returns whether the connection may want to move to another core.
+    /// Moves the responses that are next in request order to `out`, and keeps other threads from
+    /// writing to the socket during this poll. Returns whether the connection may want to move to
+    /// another core.
     ///
     /// # Errors
     /// Returns the failure of a request that will never get a response. The connection must then be
@@ -222,8 +229,9 @@ impl Outbox {
         Ok(state.affinity.wants_to_move())
     }
 
-    /// Ends a poll of the I/O future. Returns false if a response arrived meanwhile: another poll
-    /// is then needed, after the core's other tasks, when there may be more to write.
+    /// Ends a poll of the connection's I/O future. Returns false if a response or a failure arrived
+    /// during the poll. The future must then be polled again, but after the core's other tasks, so
+    /// that more responses may be ready to write.
     pub(super) fn release(&self, end: &PollEnd) -> bool {
         let mut state = self.state.lock();
         state.owner = if end.unsent { WriteOwner::AwaitingWritable } else { WriteOwner::Free };
@@ -249,8 +257,9 @@ impl Outbox {
         self.state.lock().responses.len()
     }
 
-    /// Whether there was no I/O for `limit_ms` and the peer is the cause. A peer that waits for a
-    /// response or for memory is not idle as long as it stays connected.
+    /// Whether there was no I/O for `limit_ms` and the peer is the cause. A peer is not idle while
+    /// it stays connected and waits for the broker, either for a response or for memory to read its
+    /// request into.
     pub(super) fn is_idle(&self, now_ms: u64, limit_ms: u64) -> bool {
         let state = self.state.lock();
         if now_ms.saturating_sub(state.progress_ms) < limit_ms {
@@ -263,8 +272,8 @@ impl Outbox {
             || state.transport.as_ref().is_none_or(|transport| transport.has_hung_up())
     }
 
-    /// Returns the memory held until the peer makes progress, and whether the peer is too slow to
-    /// wait for.
+    /// Returns the memory that stays in use until the peer sends or reads more, and whether the
+    /// peer is too slow to wait for.
     pub(super) fn held_for_peer(&self, now_ms: u64) -> (u64, bool) {
         let state = self.state.lock();
         (state.holds, state.pace.is_some_and(|pace| pace.is_too_slow(now_ms)))
@@ -286,7 +295,8 @@ impl Outbox {
         let mut state = self.state.lock();
         let transport = state.transport.take();
         let responses = std::mem::take(&mut state.responses);
-        // Releasing tickets wakes other connections, so do it outside the lock.
+        // Dropping the responses releases their memory, which wakes other connections, so do it
+        // outside the lock.
         drop(state);
         if let Some(transport) = transport.as_ref().filter(|_| !responses.is_empty()) {
             // Let handlers that are still waiting for data see that the client is gone.
@@ -298,7 +308,8 @@ impl Outbox {
     fn respond(&self, number: u64, core: Option<usize>, finished: Finished) {
         let mut guard = self.state.lock();
         let state = &mut *guard;
-        // An in-process stream is written only by the I/O future, and stays on its core.
+        // Only a plain TCP socket can be written from this thread or move to another core. Any
+        // other stream is written by the connection's I/O future.
         let tcp = state.transport.as_ref().and_then(|transport| transport.tcp());
         let alone = state.responses.len() == 1 && state.direct_send_countdown == 0 && tcp.is_some();
         state.affinity.record(core.filter(|_| alone));
@@ -322,10 +333,12 @@ impl Outbox {
         }
     }
 
-    /// Sends the only outstanding response directly. Nothing else writes meanwhile: the I/O future
-    /// takes responses in order, and this one has not been stored.
+    /// Writes the only outstanding response to the socket from the calling thread. Nothing else
+    /// writes meanwhile: the connection's I/O future takes responses in order, and this one has not
+    /// been stored for it to take.
     fn send_now(&self, transport: &Transport, mut finished: Finished) {
-        // Anything left unsent goes to the I/O future, which then hits the same error.
+        // Anything left unsent goes to the connection's I/O future. So a send error can be ignored
+        // here: the future hits it again.
         let sent = transport.tcp().is_some_and(|tcp| send_whole(tcp, &mut finished.segments));
         let mut state = self.state.lock();
         let mut wake = state.awaited || state.affinity.wants_to_move();
@@ -381,7 +394,8 @@ impl ReplySlot {
             }
             copy_short(&mut segments);
             if let Some(memory) = ticket.response_permit_mut() {
-                // Replace the estimate with the actual size.
+                // The memory reserved for the response was an estimate: resize it to the actual
+                // size.
                 memory.hold(bytes_in_memory(&segments));
             }
             let core = self.core.or_else(Cores::here);
@@ -399,13 +413,14 @@ impl ReplySlot {
         }
     }
 
-    /// Whether other requests may have to wait for the memory that this response holds.
+    /// Whether this response's memory was granted while memory was short, so that other requests
+    /// may be queued for it.
     pub(crate) fn is_rationed(&mut self) -> bool {
         let ticket = self.open.as_mut().map(|(_, ticket)| ticket);
         ticket.and_then(RequestTicket::response_permit_mut).is_some_and(|memory| memory.has_grant())
     }
 
-    /// Charges the response to `memory` until its last byte is written.
+    /// Keeps `memory` reserved from the budget until the response's last byte is written.
     pub(crate) fn charge(&mut self, memory: MemoryPermit) {
         if let Some((_, ticket)) = &mut self.open {
             ticket.set_response_permit(memory);
@@ -417,7 +432,8 @@ impl ReplySlot {
         self.send(Vec::new());
     }
 
-    /// Records that `core` processes the request, although the response is sent from elsewhere.
+    /// Records that `core` processes the request, although the response is sent from elsewhere. The
+    /// connection uses this to decide which core to move to.
     pub(crate) fn served_by(&mut self, core: usize) {
         self.core = Some(core);
     }

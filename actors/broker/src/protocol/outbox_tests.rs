@@ -118,7 +118,8 @@ fn a_lone_answer_is_sent_by_the_thread_that_gives_it() {
         fixture.open().none();
         assert_eq!(fixture.outbox.in_flight(), 0);
         assert!(!fixture.woken());
-        // The I/O future is still woken if it is waiting for the response.
+        // A response that is sent directly still wakes the connection's I/O future if the future is
+        // waiting for it.
         fixture.taken();
         assert!(fixture.outbox.release(&PollEnd { awaits: true, ..QUIET }));
         fixture.open().send(bytes("two"));
@@ -162,7 +163,8 @@ fn what_is_no_socket_is_written_by_the_pump_alone() {
         assert_eq!(fixture.taken().len(), 1);
         assert!(fixture.outbox.release(&QUIET));
     }
-    // The connection also never considers moving to the core that produces its responses.
+    // A connection that is not a TCP socket also never considers moving to the core that produces
+    // its responses.
     assert!(!fixture.outbox.take(&mut VecDeque::new()).unwrap());
 }
 

@@ -1,7 +1,7 @@
 //! Pipes for splicing pages of log files to sockets.
 //!
-//! `sendfile` looks up and sends 16 pages at a time. A peer that reads as fast as that sleeps
-//! between any two chunks, and each wake-up costs more than sending the pages. With its own pipe, a
+//! `sendfile` looks up and sends 16 pages at a time. A peer that keeps up with that goes to sleep
+//! between any two chunks, and waking it takes longer than sending the pages. With its own pipe, a
 //! connection looks up many pages first and then sends them in one call. Both methods are
 //! zero-copy.
 

@@ -33,7 +33,7 @@ fn one_that_still_holds_bytes_is_not_lent_again() {
     let before = kept();
     drop(pipe);
     assert_eq!(kept(), if held == 0 { before + 1 } else { before });
-    // The next pipe borrowed is empty in either case.
+    // Whether the dropped pipe was pooled or closed, the next pipe borrowed is empty.
     let mut next = Pipe::borrow().unwrap();
     assert_eq!(next.held(), 0);
     assert_eq!(next.fill(&file, 9_000, 5_000).unwrap(), 1_000);

@@ -64,7 +64,8 @@ impl ConnectionQuotas {
             if self.has_capacity(listener) {
                 return;
             }
-            // A timeout is also a reason to check again.
+            // Check again after a timeout too: the limit may have been raised, which sends no
+            // notification.
             drop(tokio::time::timeout(RECHECK_INTERVAL, room).await);
         }
     }
@@ -149,8 +150,8 @@ pub(crate) struct ConnectionPermit {
 }
 
 impl ConnectionPermit {
-    /// Records a move to the core that produces the connection's responses. The connection stays
-    /// counted.
+    /// Records that the connection has moved to the core that produces its responses. It still
+    /// counts against the limits.
     pub(super) fn record_move(&self) {
         self.quotas.moves.fetch_add(1, Ordering::Relaxed);
     }

@@ -1,4 +1,5 @@
-//! All listeners and hosts of a broker, started and stopped together.
+//! A broker's acceptors (one per listener) and `ConnectionHost` actors (one per core), started and
+//! stopped together.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use super::quotas::ConnectionQuotas;
 use super::transport::Incoming;
 use super::{ConnectionHandles, Hosts, Listener};
 
-/// The slot in which the supervisor publishes a listener's acceptor.
+/// Holds the address of a listener's acceptor actor, which the supervisor updates at every restart.
 type AcceptorSlot = Arc<Mutex<Option<Arc<Addr<Acceptor>>>>>;
 
 /// The listeners and connections of a broker.
@@ -63,7 +64,8 @@ impl Server {
         self.quotas.capacity_available(listener).await;
         let Some((info, permit)) = admit(&self.quotas, listener, peer) else { return };
         let incoming = Incoming::Stream(stream);
-        // A stream cannot move, so its core is assigned right away.
+        // Only a TCP socket can move to another core later, so this stream's core is assigned right
+        // away.
         let adopt = Adopt { incoming, info, permit, moves: 0, assigned: true, pending_input: None };
         if let Some(host) = self.hosts.get(self.hosts.next_core()) {
             tell(&host.addr, adopt);

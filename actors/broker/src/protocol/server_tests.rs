@@ -176,7 +176,8 @@ fn a_client_that_keeps_sending_leaves_its_core_turns_for_others() {
         });
         read.read_exact(&mut answers).await.unwrap();
         let seen = std::iter::zip(count(), before).map(|(now, then)| now - then);
-        // One poll handles at most eight times the in-flight limit.
+        // One poll of a connection handles at most 8 rounds of 64 in-flight requests, so each core
+        // must have polled its sockets many times meanwhile.
         let least = seen.min().unwrap();
         assert!(least >= REQUESTS / (8 * 64) / 2, "{least} polls");
         drop((sending.await.unwrap(), going));
@@ -186,7 +187,7 @@ fn a_client_that_keeps_sending_leaves_its_core_turns_for_others() {
 #[test]
 fn connections_that_stay_are_given_cores_in_turn_and_lose_nothing() {
     with_server(rules(), |address, node, server| async move {
-        // Short-lived connections do not advance the round-robin.
+        // Short-lived connections are not assigned a core.
         for _ in 0..3 {
             let mut visitor = TcpStream::connect(address).await.unwrap();
             for id in 0..2 {
@@ -195,8 +196,8 @@ fn connections_that_stay_are_given_cores_in_turn_and_lose_nothing() {
             }
         }
         assert_eq!(server.assigned(), 0);
-        // Two of four consecutive connections move off the accepting core, taking along complete
-        // requests and a partial one.
+        // Cores are assigned round-robin, so two of four consecutive connections move off the core
+        // that accepted them, taking along complete requests and a partial one.
         let burst: Vec<u8> = (0..100).flat_map(|id| api_versions(4, id, "test")).collect();
         let (most, rest) = burst.split_at(burst.len() - 10);
         let mut clients = Vec::new();
@@ -342,7 +343,8 @@ fn promised_bytes_set_nothing_aside() {
             client.write_all(&[0; 5_000]).await.unwrap();
             clients.push(client);
         }
-        // Each connection has a small uncharged allowance.
+        // The first `BASE_ALLOWANCE` bytes of each connection are not counted against the memory
+        // budget.
         until(|| node.budget.used() >= 200 * (5_004 - BASE_ALLOWANCE as u64)).await;
         assert!(node.budget.used() < 200 * 65_536, "{}", node.budget.used());
         drop(clients);

@@ -6,18 +6,19 @@ use bytes::Bytes;
 
 use super::Segment;
 
-/// Responses up to this size are copied. Sending a file range takes its own system call, which
-/// costs more than reading so few bytes. A single buffer can also be sent directly by the
-/// responding thread.
+/// Responses up to this size are copied into one buffer. Sending a range of a log file takes its
+/// own system call, which is slower than reading so few bytes. A single buffer can also be sent
+/// directly by the thread that produces the response.
 const SHORT: usize = 8 * 1024;
-/// The copy allowance per file range, for responses with many ranges such as a follower's fetch of
-/// many partitions.
+/// A response above `SHORT` is still copied into one buffer if it has at most this many bytes per
+/// file range. This is for responses with many ranges, such as a follower's fetch of many
+/// partitions.
 const PER_RANGE: usize = 2 * 1024;
 /// The largest response that is ever copied: a client that does not read keeps the copy in memory.
 const MAX_COPIED: usize = 64 * 1024;
 
 /// Copies a short response into one buffer. If a file cannot be read, the response is left as it
-/// is: the sender hits the same error and closes the connection.
+/// is: writing it to the socket then hits the same error, which closes the connection.
 pub(super) fn copy_short(segments: &mut Vec<Segment>) {
     if matches!(segments.as_slice(), [] | [Segment::Bytes(_)]) {
         return;

@@ -73,7 +73,8 @@ pub(super) fn await_more(stream: &TcpStream, cx: &mut Context<'_>) {
 
 /// Resolves when the peer has closed its sending side or disconnected.
 pub(super) async fn hung_up(stream: &TcpStream) {
-    // Of the events that this interest covers, only end of stream ever occurs.
+    // Wait with `PRIORITY` interest, which ordinary data does not wake: of the events that it
+    // covers, only end of stream ever occurs.
     while let Ok(ready) = stream.ready(Interest::PRIORITY).await {
         if ready.is_read_closed() {
             return;
@@ -87,8 +88,8 @@ pub(super) fn has_hung_up(stream: &TcpStream) -> bool {
     hung_up(stream).now_or_never().is_some()
 }
 
-/// Wakes the task after this core's other sockets have been polled. A plain wake would run the task
-/// again dozens of times before that.
+/// Wakes the task after this core's other sockets have been polled. With a plain wake, tokio would
+/// run the task again dozens of times before it polls them.
 pub(super) fn wake_behind_others(cx: &mut Context<'_>) {
     let mut turn = pin!(tokio::task::yield_now());
     if turn.as_mut().poll(cx).is_ready() {

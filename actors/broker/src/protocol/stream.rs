@@ -14,9 +14,9 @@ use tokio::sync::watch;
 /// A stream shared by the components of a connection.
 ///
 /// Only the connection's own task reads and writes, because the stream stores one waker per
-/// direction. Other tasks learn here when the stream has ended. Only a read can detect that, so the
-/// task reads ahead a little while it may not start another request. An end behind more data than
-/// that is detected later.
+/// direction. Other tasks learn from this type when the stream has ended. Only a read can detect
+/// the end, so the connection's task reads ahead up to `BASE_ALLOWANCE` bytes while it may not
+/// start another request. If more data than that precedes the end, the end is detected later.
 pub(super) struct AnyStream {
     inner: Mutex<Inner>,
     /// Whether the peer has closed its sending side or disconnected.
@@ -35,15 +35,16 @@ impl AnyStream {
         Self { inner, ended: watch::Sender::new(false) }
     }
 
-    /// Reads ahead and returns the number of bytes buffered. Unless that is already
-    /// [`BASE_ALLOWANCE`], the task is woken when more arrive or the stream ends.
+    /// Reads ahead and returns the number of bytes buffered. Unless [`BASE_ALLOWANCE`] bytes are
+    /// already buffered, the task is woken when more arrive or the stream ends.
     pub(super) fn read_ahead(&self, cx: &mut Context<'_>) -> usize {
         let Inner { stream, ahead } = &mut *self.inner.lock();
         while ahead.len() < BASE_ALLOWANCE && !self.has_ended() {
             let room = BASE_ALLOWANCE - ahead.len();
             match pin!(stream.read_buf(&mut (&mut *ahead).limit(room))).poll(cx) {
                 Poll::Ready(Ok(1..)) => {}
-                // No data follows an error either, and the writer hits the error too.
+                // Treat a read error as end of stream: no data follows it, and the next write hits
+                // the error too.
                 Poll::Ready(Ok(0) | Err(_)) => self.end(),
                 Poll::Pending => break,
             }

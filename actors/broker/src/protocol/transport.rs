@@ -69,7 +69,8 @@ impl Transport {
         }
     }
 
-    /// Watches for a disconnect while nothing is read. For a socket, the event loop does that.
+    /// Watches for a disconnect while the connection is not reading, by reading ahead on a
+    /// non-socket stream. For a socket, the event loop reports the disconnect.
     pub(super) fn watch_peer(&self, cx: &mut Context<'_>) {
         if let Self::Stream(stream) = self {
             stream.read_ahead(cx);

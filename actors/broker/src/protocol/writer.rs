@@ -2,8 +2,8 @@
 //! `sendfile` or, if they are long, through a pipe.
 //!
 //! Nothing is copied here unless the transport is not a socket. A response stays queued until it is
-//! written, and its ticket is released after its last byte. A peer that never reads therefore keeps
-//! its tickets, and its connection stops reading.
+//! written, and the memory reserved for its request is released after its last byte. A peer that
+//! never reads therefore keeps that memory reserved, and its connection stops reading requests.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -26,8 +26,9 @@ use super::transport::Transport;
 
 /// The maximum segments per vectored send.
 const VECTOR: usize = 64;
-/// The maximum bytes per system call and per poll, so that one reader cannot hog a core. Copying
-/// this much takes 0.1 ms. A pipe's contents are still sent in one call.
+/// The maximum bytes written per system call and per poll, so that one client cannot monopolize a
+/// core. Copying this much takes 0.1 ms. File data that was spliced into a pipe is still sent in
+/// one call.
 const CALL_BYTES: usize = 512 * 1024;
 /// File ranges up to this size are sent without a pipe, because one call suffices.
 const SMALL_FILE: usize = 64 * 1024;
@@ -39,10 +40,11 @@ const LOCAL_BUFFER: usize = 256 * 1024;
 /// The maximum system calls per poll.
 const CALLS: usize = 16;
 
-/// The largest response that the responding thread sends directly.
+/// The largest response that the thread that produces it writes to the socket itself.
 const SMALL: usize = 16 * 1024;
 
-/// Whether a response is small enough for the responding thread to send directly.
+/// Whether a response is small enough for the thread that produces it to write it to the socket
+/// itself.
 pub(super) fn is_small(segments: &[Segment]) -> bool {
     match segments {
         [] => true,
@@ -56,7 +58,8 @@ pub(super) fn is_small(segments: &[Segment]) -> bool {
 pub(super) fn send_whole(stream: &TcpStream, segments: &mut [Segment]) -> bool {
     segments.iter_mut().all(|segment| {
         let Segment::Bytes(bytes) = segment else { return false };
-        // The I/O future hits any error again and closes the connection.
+        // An error can be ignored here: the connection's I/O future gets the unsent bytes, hits the
+        // error again and closes the connection.
         let sent = rustix::net::send(stream, bytes, SendFlags::NOSIGNAL | SendFlags::DONTWAIT);
         bytes.advance(sent.unwrap_or(0));
         bytes.is_empty()
@@ -68,7 +71,8 @@ pub(super) fn send_whole(stream: &TcpStream, segments: &mut [Segment]) -> bool {
 pub(super) enum Written {
     /// All responses were written.
     All,
-    /// This poll's limit is reached, although the socket would accept more.
+    /// The limit on bytes or system calls per poll is reached, although the socket would accept
+    /// more.
     Yielded,
 }
 
@@ -114,7 +118,8 @@ impl Writer {
         self.copied.len() + self.queue.iter().map(Finished::bytes_in_memory).sum::<usize>()
     }
 
-    /// The unsent bytes in memory that no other memory permit covers.
+    /// The unsent bytes in memory, except those of responses that have their own reservation from
+    /// the memory budget.
     pub(super) fn uncharged_bytes(&self) -> usize {
         let unpaid = self.queue.iter().filter(|reply| !reply.ticket.has_response_permit());
         self.copied.len() + unpaid.map(Finished::bytes_in_memory).sum::<usize>()
@@ -326,7 +331,8 @@ fn copy_next(copied: &mut Bytes, slice: &LogSlice) -> io::Result<()> {
     Ok(())
 }
 
-/// A file that ends before the range does was truncated, so the declared bytes cannot be sent.
+/// Fails if a transfer from a file range moved 0 bytes: the file was truncated, so the bytes that
+/// the response has declared cannot be sent.
 fn check_not_truncated(bytes: usize) -> io::Result<usize> {
     if bytes == 0 { Err(io::Error::from(io::ErrorKind::UnexpectedEof)) } else { Ok(bytes) }
 }

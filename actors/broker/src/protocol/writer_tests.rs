@@ -257,7 +257,8 @@ fn a_turn_is_over_before_one_reader_has_kept_the_core_for_long() {
             loop {
                 let written = poll_fn(|cx| turn(&mut writer, &server, cx)).await.unwrap();
                 let sent = writer.sent() - before;
-                // A pipe's contents are sent in one call.
+                // One poll may exceed `CALL_BYTES` by the 1 MiB in a pipe, whose contents are sent
+                // in one call.
                 assert!(sent < (CALL_BYTES + (1 << 20)) as u64, "{sent} in one poll");
                 before = writer.sent();
                 if written == Written::All {

@@ -12,8 +12,9 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for requests that do not specify one.
 pub(super) const DEFAULT_TIMEOUT_MS: i32 = 30_000;
 
-/// The shortest wait for the controller. A command stays queued after its request has timed out, so
-/// a connection whose requests time out at once could fill the controller's mailbox.
+/// The shortest time that a request waits for the controller, whatever its own timeout. The
+/// request's command stays in the controller's mailbox after a timeout, so a connection whose
+/// requests time out at once could fill that mailbox.
 const MIN_CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a request with this `timeout_ms` waits for the controller.

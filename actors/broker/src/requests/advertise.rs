@@ -1,10 +1,12 @@
 //! Chooses the host to advertise for this broker when `advertised.listeners` names none.
 //!
 //! Clients on the same machine get `localhost`, which works whatever the host name is; remote
-//! clients get the host name. (`localhost` is two addresses and some clients try only one, so the
-//! listener must cover both.) A container named after its id is resolvable by that name only on its
-//! own networks. Any other client came through a published port from the container's host machine,
-//! and also gets `localhost`.
+//! clients get the host name. `localhost` is both an IPv4 and an IPv6 address, and some clients try
+//! only one, so the listener must cover both.
+//!
+//! If the broker runs in a container whose host name is the container id, that name resolves only
+//! on the container's own networks. A client from outside those networks came through a published
+//! port from the container's host machine, and also gets `localhost`.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::OnceLock;
@@ -39,7 +41,8 @@ pub(super) fn host<'a>(
     if is_here { LOCALHOST } else { &endpoint.host }
 }
 
-/// Whether this is a container and the client connects from its host machine.
+/// Whether the broker runs in a container and the client connects from the container's host
+/// machine.
 fn comes_by_published_port(peer: IpAddr) -> bool {
     static NETWORKS: OnceLock<Option<ContainerNetworks>> = OnceLock::new();
     let neighbours = NETWORKS.get_or_init(ContainerNetworks::of_container).as_ref();
@@ -113,7 +116,8 @@ eth0\t000012AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0
         let all = ContainerNetworks::read(ROUTES);
         let has = |address: &str| all.has(address.parse().unwrap());
         assert!(has("172.18.0.3"));
-        // These peers come through a published port.
+        // These peers are the gateway or outside the container's network, so they come through a
+        // published port.
         assert!(!has("172.18.0.1") && !has("192.168.1.7") && !has("fe80::1"));
         assert!(!ContainerNetworks::read("").has(Ipv4Addr::new(172, 18, 0, 3).into()));
     }

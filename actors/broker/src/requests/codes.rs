@@ -20,7 +20,8 @@ pub(crate) trait Codes {
     fn each_code(&self, note: &mut dyn FnMut(i16));
 }
 
-/// Follows a path of nested lists down to an error code.
+/// Calls `$note` with each error code at the end of a path of nested list fields, such as `topics
+/// partitions error_code`.
 macro_rules! walk {
     ($it:expr, $note:ident, $code:ident) => {
         $note($it.$code)

@@ -236,7 +236,8 @@ fn fetches_and_idle_connections_go_by_the_clock_of_their_broker() {
         assert!(offsets(&response).is_empty());
         // Exceed `connections.max.idle.ms`.
         for passed in 0.. {
-            // Likewise, the connection may not have noticed yet that it is idle.
+            // The connection may not have become idle yet when the clock advances, so keep
+            // advancing it.
             assert!(passed < 1_000, "the connection was not closed");
             clock.advance(Duration::from_secs(601)).await;
             let soon = Duration::from_millis(10);
@@ -293,7 +294,8 @@ fn what_is_not_there_is_refused_as_kafka_does() {
 fn without_acks_nothing_is_answered_and_an_error_closes() {
     with_broker(|mut client, topic| async move {
         client.send(ApiKey::Produce, 9, &produce(9, &topic, 0, 0, batch(2))).await;
-        // The next response on the connection belongs to the next request.
+        // The produce with `acks=0` got no response, so the next response on the connection belongs
+        // to the next request.
         assert_eq!(client.produce(9, &topic, 0).await, (0, 2));
         client.send(ApiKey::Produce, 9, &produce(9, &topic, 77, 0, batch(2))).await;
         assert_eq!(client.0.read(&mut [0; 1]).await.unwrap(), 0);

@@ -1,5 +1,5 @@
-//! Sends one message per entry of a request, without filling a mailbox or outrunning the memory
-//! budget.
+//! Sends one actor message per entry of a request, without filling an actor's mailbox or exceeding
+//! the memory budget.
 
 use std::sync::Arc;
 
@@ -14,12 +14,17 @@ use crate::node::Node;
 pub(super) const WINDOW: usize = 64;
 
 impl Request {
-    /// Calls `send` for each entry, a window at a time, and returns the replies in order.
+    /// Calls `send` for each entry, with at most `WINDOW` messages in flight, and returns the
+    /// replies in order.
     ///
-    /// Only the replying actor knows how large a reply is, so its `memory` is paid on that actor's
-    /// thread, before the actor builds another. A reply that cannot be paid for is only measured
-    /// and dropped. The result is then `None`, and the request starts over once the total is
-    /// available, as with [`Request::reserve`]. Messages that change something must cost 0.
+    /// `memory` returns the size of a reply. That size is known only once an actor has built the
+    /// reply, so it is reserved from the memory budget on the actor's thread, before the actor
+    /// builds another.
+    ///
+    /// If the budget has no room, the reply is only measured and dropped. The result is then
+    /// `None`, and the handler runs again once there is memory for all replies, as with
+    /// [`Request::reserve`]. For messages that change something, `memory` must return 0, so that
+    /// they are never sent twice.
     pub(super) async fn fan_out<E, T: Reply>(
         mut self,
         entries: impl IntoIterator<Item = E>,

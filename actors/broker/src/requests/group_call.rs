@@ -54,7 +54,7 @@ pub(super) fn forward<T: super::Response>(
 }
 
 /// Sends each read-only call to the coordinator of its group, and returns the responses in order.
-/// `None` means that the request starts over: see [`Request::fan_out`].
+/// `None` means that memory was short and the handler will be run again: see [`Request::fan_out`].
 pub(super) async fn query_each(
     request: Request,
     calls: impl Iterator<Item = group::Request>,
@@ -68,7 +68,8 @@ pub(super) async fn query_each(
     Some((request, responses.into_iter().flatten()))
 }
 
-/// The memory of a coordinator's response to a read-only call: decoded, and once more encoded.
+/// The memory to reserve for a coordinator's response to a read-only call: once as structs, and
+/// once more encoded.
 pub(super) fn response_memory(response: &Option<Response>) -> usize {
     fn data<R: Message>(part: &impl Encodable) -> usize {
         2 * part.compute_size(R::VERSIONS.max).unwrap_or(0)

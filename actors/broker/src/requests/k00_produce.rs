@@ -52,8 +52,9 @@ const RECORD_ERRORS: i16 = 8;
 
 /// The approximate memory in bytes to append to one partition and respond, excluding the records.
 const PARTITION_BYTES: usize = 256;
-/// Requests with up to this many batches are not checked for repeated partitions: all that a
-/// connection may have in flight fill only a quarter of a partition's mailbox.
+/// Requests with up to this many batches are not checked for naming a partition repeatedly. Even if
+/// every request that a connection may have in flight sent this many batches to one partition, they
+/// would fill only a quarter of that partition's mailbox.
 const MAX_UNCHECKED_BATCHES: usize = 32;
 
 /// Appends the batches. With acks=0 there is no response, and an error closes the connection.
@@ -114,7 +115,8 @@ fn handle_single(request: Request, single: SingleProduce) {
     targets::deliver(&node, &target, append);
 }
 
-/// Batches with more bytes to validate than this, a few milliseconds' work, are offloaded.
+/// A batch with more bytes to validate than this, a few milliseconds' work, is validated on a
+/// worker thread so that it does not block the core.
 const OFFLOAD_BYTES: usize = 4 << 20;
 
 fn needs_offload(append: &Append) -> bool {
@@ -132,7 +134,8 @@ fn append_checked(node: Arc<Node>, appends: Vec<(Result<Target, PartitionError>,
                 let records = std::mem::replace(records, Bytes::new().into());
                 let rules = spec.records.validation.clone();
                 let checked = run_on_worker(move || records.checked(&rules, now().wall_ms)).await;
-                // Dropping the append drops its reply port, which reports the error.
+                // If the worker failed, skip the append. Dropping it drops its reply port, which
+                // then replies with an error.
                 let Ok(checked) = checked else { continue };
                 append.records = checked;
             }
@@ -141,7 +144,8 @@ fn append_checked(node: Arc<Node>, appends: Vec<(Result<Target, PartitionError>,
     });
 }
 
-/// Rebuilds a single-partition request as the general codec would decode it, without its records.
+/// Rebuilds the topic entry of a request that took the single-partition fast path, as the general
+/// decoder would return it but without its records.
 fn topic_data_for(topic: &ProducedTopic, partition: i32) -> TopicProduceData {
     let partition = PartitionProduceData::default().with_index(partition);
     let data = TopicProduceData::default().with_partition_data(vec![partition]);
@@ -214,7 +218,8 @@ struct AppendOptions {
 }
 
 impl AppendOptions {
-    /// Builds the append for each batch, except those that are rejected through their port at once.
+    /// Builds the append message for each batch. A zstd batch in a request version that predates
+    /// zstd gets none: it is rejected through its reply port at once.
     fn appends(
         self,
         batches: Vec<Batch>,
@@ -233,16 +238,18 @@ impl AppendOptions {
     }
 }
 
-/// Whether a partition has several batches, which no producer sends.
+/// Whether the request has several batches for the same partition, which no normal producer sends.
 fn repeats_a_partition(batches: &[Batch]) -> bool {
-    // The targets share their topic's name with the image, so its address identifies the topic.
+    // All targets of one topic share the metadata image's allocation of the topic name, so the
+    // name's pointer identifies the topic.
     let key = |target: &Target| (target.partition.topic.as_ptr(), target.partition.partition);
     let mut keys: Vec<_> = batches.iter().flat_map(|batch| &batch.target).map(key).collect();
     keys.sort_unstable();
     keys.windows(2).any(|pair| pair[0] == pair[1])
 }
 
-/// Appends a window of batches at a time, so that they cannot fill a partition's mailbox.
+/// Appends at most `WINDOW` batches at a time, so that they cannot fill the mailbox of a
+/// partition's actor.
 async fn append_in_windows(
     node: Arc<Node>,
     batches: Vec<Batch>,

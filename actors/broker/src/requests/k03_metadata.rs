@@ -68,7 +68,8 @@ fn describe(mut request: Request) {
 
 /// Requests with more topic names than this are looked up on a worker thread.
 const MAX_INLINE_NAMES: usize = 1_000;
-/// The approximate size in bytes of a topic or partition in a response.
+/// The approximate size in bytes of a topic or partition in a response. Converts the response size
+/// to the number of work steps that `offload_if_long` takes.
 const STEP_BYTES: usize = 64;
 
 /// Creates the missing topics, if any, and responds.
@@ -97,8 +98,9 @@ fn respond(request: Request, body: MetadataRequest) {
     });
 }
 
-/// Estimates the wire size of the existing topics in the response, each of which appears once. The
-/// request's cost covers the unknown ones.
+/// Estimates the wire size of the existing topics in the response, each of which appears once.
+/// Memory for unknown topics was reserved before the handler ran, in proportion to the request's
+/// size.
 fn estimate(request: &Request, body: &MetadataRequest) -> usize {
     let image = request.node.image.load();
     let topic = |topic: &TopicImage| {
@@ -182,8 +184,9 @@ fn build_response(request: &Request, body: &MetadataRequest) -> MetadataResponse
         true => ALL_CLUSTER_OPERATIONS,
         false => OPERATIONS_OMITTED,
     };
-    // librdkafka ignores a partition's new leader if the old one disappears from the broker list in
-    // the same response, and only retries a second later.
+    // Keep listing recently fenced brokers for librdkafka. It ignores a partition's new leader if
+    // the old one disappears from the broker list in the same response, and only retries a second
+    // later.
     let seeks_leaders = body.topics.as_ref().is_some_and(|topics| !topics.is_empty());
     let with_recently_fenced = seeks_leaders && request.session.is_librdkafka();
     MetadataResponse::default()
@@ -298,8 +301,8 @@ impl View<'_> {
     ) -> MetadataResponsePartition {
         let mut view = self.image.partition_view(partition, self.listener);
         if self.node.partitions.is_offline(&topic.name, index) {
-            // No other broker knows that the partition is offline and there is no other leader, so
-            // report it here.
+            // The partition is offline on this broker. No other broker knows that and there is no
+            // other leader, so report the error in this response.
             view.error = Some(ResponseError::KafkaStorageError);
             view.offline_replicas.push(self.node.broker_id);
         }

@@ -42,7 +42,8 @@ pub(crate) fn handle(mut request: Request) {
     });
 }
 
-/// The requester, group id and offsets of a manual offset commit.
+/// The requester, group id and offsets of an offset commit by a client that is not a member of the
+/// group.
 type ManualCommit = (Requester, String, Vec<(String, i32, i64)>);
 
 /// Returns what to log about offsets committed by a non-member. Rate-limited: an administrator sets
@@ -60,8 +61,8 @@ fn manual_commit(request: &Request, body: &OffsetCommitRequest) -> Option<Manual
     Some((request.requester(), body.group_id.to_string(), offsets.collect()))
 }
 
-/// Removes unknown partitions from a request, which may become empty. Known topics get their ids,
-/// which are stored with the offsets.
+/// Removes unknown partitions from a request, which may become empty, and returns their error
+/// entries. Known topics get their ids, which are stored with the offsets.
 fn split_unknown(
     body: &mut OffsetCommitRequest,
     image: &MetadataImage,
@@ -90,7 +91,8 @@ fn split_unknown(
     unknown
 }
 
-/// Merges into one entry per topic with rejected partitions first, as Kafka does.
+/// Merges the errors for `unknown` partitions into the coordinator's response: one entry per topic,
+/// with the unknown partitions first, as Kafka does.
 fn merge(
     mut response: OffsetCommitResponse,
     unknown: Vec<OffsetCommitResponseTopic>,

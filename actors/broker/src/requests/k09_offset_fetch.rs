@@ -53,9 +53,10 @@ async fn serve(request: Request, groups: Vec<OffsetFetchRequestGroup>, stable: b
     request.respond(&response);
 }
 
-/// Merges the entries of each group and keeps the first mention of each partition, because every
-/// repetition would return the offset's metadata again. Kafka repeats them; clients look offsets up
-/// by group and partition. An entry for all topics stays apart from one that lists topics.
+/// Merges the entries of each group and keeps only the first mention of each partition, because
+/// every repetition would return the offset's metadata again. Kafka does return the repetitions,
+/// but clients look offsets up by group and partition. A group's entry that asks for all topics is
+/// not merged with one that lists topics.
 fn dedup(groups: Vec<OffsetFetchRequestGroup>) -> Vec<OffsetFetchRequestGroup> {
     let mut positions = HashMap::default();
     let mut merged: Vec<OffsetFetchRequestGroup> = Vec::new();

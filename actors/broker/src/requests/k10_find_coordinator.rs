@@ -54,7 +54,8 @@ fn look_up(mut request: Request) {
         };
         let Some(refusal) = refusal else { return find_and_respond(request, &body) };
         tracing::warn!(code = ?refusal.code, reason = %refusal, "cannot create the offsets topic");
-        // The brokers needed for the replicas may still register.
+        // Too few brokers for the replication factor is temporary too: more may still register.
+        // Respond with the retriable "coordinator not available".
         if refusal.code.is_retriable() || refusal.code == ResponseError::InvalidReplicationFactor {
             find_and_respond(request, &body);
         } else {
@@ -160,8 +161,8 @@ fn coordinator(key: &StrBytes, found: Found) -> Coordinator {
     }
 }
 
-/// Builds the single-key response of older versions. On success, Kafka's message is the name of the
-/// error code.
+/// Builds the single-key response of older versions. On success the error message is "NONE", the
+/// name of error code 0, as in Kafka.
 fn single(found: Coordinator, version: i16, message: &str) -> FindCoordinatorResponse {
     let message = match ResponseError::try_from_code(found.error_code) {
         None => "NONE",

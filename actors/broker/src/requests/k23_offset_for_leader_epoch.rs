@@ -29,8 +29,8 @@ async fn serve(request: Request, body: OffsetForLeaderEpochRequest) {
     let requested = requested.map(|(topic, partition)| {
         (targets::by_name(&image, topic.topic.as_str(), partition.partition), partition)
     });
-    // A partition may be named many times, with different epochs. The request's cost covers the
-    // replies.
+    // A partition may be named many times, with different epochs. The replies need no more memory
+    // (`|_| 0`): it was reserved before the handler ran, in proportion to the request's size.
     let replies = request.fan_out(
         requested,
         |_| 0,

@@ -27,7 +27,8 @@ const LOG_BYTES: usize = 128;
 /// Responds once every storage actor has replied.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<DescribeLogDirsRequest>() else { return };
-    // Every log is listed, whichever are requested.
+    // Reserve memory for every log on this broker: the storage actors list them all, whichever
+    // partitions are requested.
     let hosted = request.node.partitions.list();
     let bytes = hosted.iter().map(|partition| LOG_BYTES + partition.topic.len()).sum();
     let Some(request) = request.reserve(bytes) else { return };
@@ -55,9 +56,10 @@ async fn serve(request: Request, body: DescribeLogDirsRequest) {
     });
 }
 
-/// Corrects for moves that complete while the directories are listed one by one. A future replica
-/// that has just replaced its log may be open in neither directory: it is listed in the new one. A
-/// future replica already listed in its destination is no longer a future replica.
+/// Corrects the listing for replicas that finish moving to another log directory while the
+/// directories are listed one by one, and returns the future replicas that remain. A future replica
+/// that has just replaced its log may appear in neither directory, and is added to the new one. A
+/// future replica whose log is already listed in its destination is no longer a future replica.
 fn reconcile(listed: &mut [DirListing], futures: Vec<FutureReplicaView>) -> Vec<FutureReplicaView> {
     let mut left = Vec::new();
     for future in futures {

@@ -41,7 +41,8 @@ async fn serve(request: Request, groups: Vec<GroupId>) {
             });
         });
     };
-    // The request's cost covers the results.
+    // The results need no more memory (`|_| 0`): it was reserved before the handler ran, in
+    // proportion to the request's size.
     let Some((request, results)) = request.fan_out(groups, |_| 0, send).await else { return };
     let results = results.into_iter().flatten().collect();
     request.respond(&DeleteGroupsResponse::default().with_results(results));

@@ -48,7 +48,8 @@ fn directory_of(node: &Node, id: i32) -> Option<Uuid> {
 /// Queries the quorum leader for the progress of voters and observers.
 pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<DescribeQuorumRequest>() else { return };
-    // Describe the metadata partition once: each mention would list every node again.
+    // Drop repeated mentions of the metadata partition: each would list every node in the response
+    // again.
     let mut seen = HashSet::default();
     for topic in body.topics.iter_mut().filter(|it| it.topic_name.as_str() == CLUSTER_METADATA) {
         topic.partitions.retain(|partition| seen.insert(partition.partition_index));

@@ -13,7 +13,7 @@ use crate::storage::replies::{DescribeProducersReply, ProducerInfo};
 /// Responds once every partition has replied.
 pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<DescribeProducersRequest>() else { return };
-    // Deduplicate partitions, because each may have many producers.
+    // Drop repeated partitions: each repetition would list all of the partition's producers again.
     let mut seen = HashSet::default();
     for topic in &mut body.topics {
         let name = &topic.name;
@@ -42,7 +42,8 @@ async fn serve(request: Request, body: DescribeProducersRequest) {
     request.respond(&response);
 }
 
-/// The memory of a partition's producers: in its reply, in the response, and encoded.
+/// The memory to reserve for a partition's producers, which exist three times: in the partition
+/// actor's reply, in the response struct, and encoded.
 fn reply_memory(reply: &DescribeProducersReply) -> usize {
     let per_producer = 2 * size_of::<ProducerInfo>() + size_of::<ProducerState>();
     reply.as_ref().map_or(0, |producers| producers.len() * per_producer)

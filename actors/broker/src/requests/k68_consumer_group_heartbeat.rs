@@ -1,9 +1,9 @@
 //! ConsumerGroupHeartbeat (key 68), versions 0–1: the KIP-848 group protocol, which is always
 //! rejected.
 //!
-//! Other clients fail at once if a broker does not advertise this API. librdkafka silently waits
-//! forever, and the broker would never learn why. So the API is advertised to librdkafka only,
-//! which gets the response of a Kafka broker with that protocol disabled.
+//! Most clients fail at once if a broker does not advertise this API, but librdkafka silently waits
+//! forever, and the broker would have no request to log the reason for. So the API is advertised to
+//! librdkafka only, which gets the response of a Kafka broker with the KIP-848 protocol disabled.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{ApiKey, ConsumerGroupHeartbeatResponse};

@@ -51,7 +51,7 @@ pub(crate) fn handle(mut request: Request) {
 /// Estimates the wire size of a page of at most `max` partitions.
 fn estimate(image: &MetadataImage, body: &DescribeTopicPartitionsRequest, max: i32) -> usize {
     let limit = usize::try_from(body.response_partition_limit.clamp(1, max)).unwrap_or(1);
-    // Every topic has a partition, so this many topics fill a page.
+    // Every topic has at least one partition, so `limit` topics are enough to fill a page.
     let all = image.topics().take(if body.topics.is_empty() { limit } else { 0 });
     let topics = all.chain(body.topics.iter().filter_map(|topic| image.topic(&topic.name)));
     topics.map(|topic| topic.partitions.len()).sum::<usize>().min(limit) * PARTITION_BYTES
@@ -75,8 +75,9 @@ fn names(
     if !listed.is_empty() {
         return listed.range(from..).map(|name| (*name).to_owned()).collect();
     }
-    // Every topic adds at least one partition, except perhaps the cursor's. One more is needed for
-    // the next cursor.
+    // Keep two more topics than the page has room for partitions. Every topic adds at least one
+    // partition, except perhaps the one that the request's cursor names, and one more topic is
+    // needed for the response's cursor.
     let max = remaining.saturating_add(2);
     let mut first = BinaryHeap::new();
     for name in image.topics().map(|topic| &*topic.name).filter(|name| *name >= from) {

@@ -114,7 +114,8 @@ fn who_sends_no_more_gets_all_its_answers() {
             for _ in 0..200 {
                 client.send(ApiKey::Metadata, 4, &MetadataRequest::default()).await;
             }
-            // There is nothing to fetch, and a half-closed connection does not wait for it.
+            // There is nothing to fetch, but once the client has closed its sending side, the fetch
+            // returns without waiting for records.
             client.send(ApiKey::Fetch, 12, &long_poll(&topic, &[(1, 0)], 600_000)).await;
             client.send(ApiKey::Produce, 9, &produce(9, &topic, 0, 1, batch(1))).await;
             SockRef::from(&client.0).shutdown(Shutdown::Write).unwrap();

@@ -1,14 +1,16 @@
-//! Pays for a response from the memory budget before it is built.
+//! Reserves a response's memory from the memory budget before the response is built.
 //!
-//! 1. The part that grows with the request is paid before the handler runs. Every row of the
-//!    handler table has a [`Cost`].
-//! 2. The part that grows with the broker's state is paid by the handler, with
-//!    [`Request::reserve`], or by [`Request::fan_out`] as replies arrive. A name that repeats is
-//!    described once, so this part never exceeds the state itself.
-//! 3. [`Request::respond`] encodes nothing that is not paid for, whatever the handler estimated.
+//! 1. The memory that grows with the request is reserved before the handler runs. Every row of the
+//!    handler table has a [`Cost`] that says how much.
+//! 2. The memory that grows with the broker's state is reserved by the handler, with
+//!    [`Request::reserve`], or by [`Request::fan_out`] as replies arrive. A name that the request
+//!    repeats is described once, so this part never exceeds the size of the state itself.
+//! 3. [`Request::respond`] encodes a response only once its actual size is reserved, whatever the
+//!    handler estimated.
 //!
-//! A request that must wait in step 1 or 2 keeps only its frame, and starts over once it has the
-//! memory. So waiting requests hold nothing unaccounted, and never a grant that another needs.
+//! A request that must wait for memory before or in its handler (steps 1 and 2) keeps only its
+//! frame, and is started again once it has the memory. So a waiting request holds no memory that
+//! the budget does not count, and no response `MemoryGrant` that another request is waiting for.
 
 use std::sync::Arc;
 
@@ -23,26 +25,30 @@ use crate::protocol::RequestError;
 /// Responses up to this size are built without reserving memory.
 const SMALL_RESPONSE: usize = 64 * 1024;
 
-/// Request bodies up to this size have too few entries to be worth measuring.
+/// Request bodies up to this size have so few entries that no memory is reserved for them before
+/// the handler runs.
 const SMALL_REQUEST: usize = 128;
 
-/// The copies of a name while it is served: in a message to an actor, in the response, and encoded.
+/// How many copies of a string from the request, such as a topic name, exist while the request is
+/// served: in a message to an actor, in the response struct, and encoded.
 const TEXT_COPIES: usize = 3;
 
 /// How the memory needed to serve an API grows with the request.
 #[derive(Clone, Copy)]
 pub(super) enum Cost {
-    /// The response has no entry for each entry of the request.
+    /// The response does not grow with the number of entries in the request, so nothing is reserved
+    /// before the handler runs.
     Flat,
     /// Each field of the request takes `bytes` bytes, from decoding to the encoded response.
     PerField { measure: fn(&Bytes, i16) -> Result<RequestSize, WireError>, bytes: usize },
-    /// The handler alone pays, and its response never waits. For the hot paths, and required for
-    /// pipelined requests: a later response may hold the memory until this one is written.
+    /// Only the handler reserves memory, and the finished response never waits for more. For the
+    /// hot paths, and required for pipelined requests: a later response on the connection may hold
+    /// the memory until this one is written, so waiting could deadlock.
     InHandler,
 }
 
 impl Cost {
-    /// The cost of a request of type `T` whose fields take `bytes` bytes each.
+    /// The memory rule for a request of type `T`: reserve `bytes` bytes for each of its fields.
     pub(super) const fn per_field<T: Decodable + HeaderVersion + 'static>(bytes: usize) -> Self {
         Self::PerField { measure: codec::measure::<T>, bytes }
     }
@@ -56,13 +62,15 @@ pub(super) struct ResponseMemory {
 }
 
 impl ResponseMemory {
-    /// Adds `bytes` to the need. Returns false if the budget cannot cover the total at once.
+    /// Adds `bytes` to the memory that the response needs. Returns false if the new total cannot be
+    /// reserved from the budget without waiting.
     pub(super) fn add(&mut self, budget: &Arc<MemoryBudget>, bytes: usize) -> bool {
         self.needed = self.needed.saturating_add(bytes);
         self.covers(budget, self.needed)
     }
 
-    /// Whether `total` bytes are paid for, after taking any that are missing without waiting.
+    /// Whether a response of `total` bytes may be built: it is small, or that much is reserved from
+    /// the budget. Reserves any missing bytes if that needs no waiting.
     pub(super) fn covers(&mut self, budget: &Arc<MemoryBudget>, total: usize) -> bool {
         total <= SMALL_RESPONSE
             || self.permit.get_or_insert_with(|| budget.permit()).try_grow(total)
@@ -70,7 +78,7 @@ impl ResponseMemory {
 }
 
 impl Request {
-    /// Pays the request's [`Cost`] and runs its handler.
+    /// Reserves the memory that the request's [`Cost`] calls for, and runs its handler.
     pub(super) fn start(mut self) {
         let entry = self.entry;
         let (measure, per_field) = match entry.cost {
@@ -91,10 +99,12 @@ impl Request {
         }
     }
 
-    /// Pays for `bytes` more of the response: its wire size, too high if in doubt.
+    /// Reserves `bytes` more from the memory budget for the response. Pass the wire size, and
+    /// overestimate if in doubt.
     ///
-    /// On `None` the handler must return. It is run again once the memory is available, so it must
-    /// not have done anything that cannot be repeated. Must be called on a core.
+    /// On `None`, memory is short and the handler must return. The handler is run again once the
+    /// memory is available, so it must not have done anything that cannot be repeated. Must be
+    /// called on a core's thread.
     ///
     /// ```text
     /// let Some(request) = request.reserve(400 * topics.len()) else { return };
@@ -108,12 +118,13 @@ impl Request {
         None
     }
 
-    /// Releases the request's memory, waits for all that it has turned out to need, and starts it
-    /// again.
+    /// Releases the memory reserved for the response, waits until everything that the response has
+    /// turned out to need can be reserved, and runs the handler again.
     pub(super) fn restart_with_memory(mut self) {
         let needed = std::mem::take(&mut self.memory).needed;
         actix_rt::spawn(async move {
-            // The margin avoids another restart if the broker's state grows meanwhile.
+            // Reserve a quarter extra, so that the handler need not run yet again if the broker's
+            // state grows meanwhile.
             let bytes = needed.saturating_add(needed / 4);
             let budget = Arc::clone(&self.node.budget);
             self.memory.permit = Some(budget.take(Purpose::Response, bytes).await);
@@ -131,7 +142,8 @@ impl Request {
         actix_rt::spawn(async move { build(self.wait_for_memory(bytes).await) });
     }
 
-    /// Calls `send` on a core once `bytes` bytes are paid for. Callable from any thread.
+    /// Calls `send` on a core's thread once `bytes` bytes are reserved from the memory budget.
+    /// Callable from any thread.
     pub(super) fn send_with_memory(self, bytes: usize, send: impl FnOnce(Self) + Send + 'static) {
         let cores = Arc::clone(&self.node.cores);
         // If the core has stopped, dropping the request closes its connection.
@@ -150,7 +162,8 @@ impl Request {
         self
     }
 
-    /// Moves the permit to the reply, which holds the actual size until its last byte is written.
+    /// Hands the response's memory reservation to the reply slot, which resizes it to the actual
+    /// response and keeps it until the last byte is written.
     pub(super) fn charge_reply(&mut self) {
         if let Some(permit) = self.memory.permit.take() {
             self.reply.charge(permit);

@@ -1,4 +1,5 @@
-//! Tests that no request outruns the memory budget or fills a mailbox, whatever it repeats.
+//! Tests that no request exceeds the memory budget or fills an actor's mailbox, however often it
+//! repeats an entry.
 
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
@@ -264,7 +265,7 @@ fn responses_that_grow_with_the_state_wait_for_memory() {
         let response = internals.waits_for_memory(0, &producers).await;
         assert_eq!(response.topics[0].partitions[0].active_producers.len(), 500);
 
-        // Small requests are served all along.
+        // Requests with small responses are served even while the memory budget is exhausted.
         let _exhausted = internals.exhaust_memory().await;
         assert_eq!(client.commit("other", "").await, 0);
         assert_eq!(client.ask(5, &describe(vec![group("other")])).await.groups.len(), 1);
@@ -275,7 +276,8 @@ fn responses_that_grow_with_the_state_wait_for_memory() {
 fn responses_that_grow_with_the_request_wait_for_memory() {
     with_internals(SETTINGS, |broker, mut client, _| async move {
         client.await_coordinator().await;
-        // Sends a request whose `$list` is long, or has one entry whose `$inner` list is.
+        // Checks that a request waits for memory if its `$list` is long, or if that list has one
+        // entry whose `$inner` list is long.
         macro_rules! check {
             ($request:ident, $version:expr, $list:ident $(. $inner:ident)?) => {{
                 let mut request = wire::$request::default();

@@ -1,8 +1,8 @@
 //! Request handling: one file per API key, and one dispatch table.
 //!
-//! Each `kNN_name.rs` exports `handle`, which runs on the connection's core. It sends messages and
-//! returns, or spawns a future. The response goes through [`Request::respond`]; `memory.rs`
-//! describes how it is paid for.
+//! Each `kNN_name.rs` exports `handle`, which runs on the connection's core. It sends messages to
+//! actors and returns, or spawns a future. The response goes through [`Request::respond`];
+//! `memory.rs` describes how its memory is reserved from the memory budget.
 
 mod admin;
 mod advertise;
@@ -97,7 +97,7 @@ pub(crate) struct Request {
     pub reply: ReplySlot,
     /// The request's row in the handler table.
     entry: &'static Entry,
-    /// The memory paid for the response so far.
+    /// The memory reserved from the budget for the response so far.
     memory: ResponseMemory,
 }
 
@@ -125,8 +125,8 @@ impl Request {
         })
     }
 
-    /// Continues at once or, if a broker has just died, when its partitions have new leaders. The
-    /// client then gets the new leaders instead of retrying a second later.
+    /// Calls `proceed` at once or, if a broker has just died, when that broker's partitions have
+    /// new leaders. The client then gets the new leaders instead of retrying a second later.
     pub(crate) fn after_failover(self, proceed: fn(Self)) {
         let is_settled = |node: &Node| {
             let cluster = node.controller.cluster();
@@ -143,7 +143,7 @@ impl Request {
         });
     }
 
-    /// The client that sent this request, for the log of changes.
+    /// The client that sent this request, for log lines that say who changed what.
     pub(crate) fn requester(&self) -> Requester {
         Requester::client(self.header.client_id.as_deref().unwrap_or_default(), self.peer)
     }
@@ -159,7 +159,8 @@ impl Request {
     /// Encodes and sends the response, once the memory budget covers its encoded size.
     pub(crate) fn respond<T: Response>(mut self, response: &T) {
         if !matches!(self.entry.cost, Cost::InHandler) {
-            // A response that has no size cannot be encoded either, which `send` reports.
+            // If the size cannot be computed, the response cannot be encoded either, and `send`
+            // reports that error.
             let bytes = response.compute_size(self.header.version).unwrap_or(0);
             if !self.memory.covers(&self.node.budget, bytes) {
                 let response = response.clone();
@@ -177,7 +178,7 @@ impl Request {
         }
         match encode(api_key, version, correlation_id, response) {
             Ok(bytes) => self.reply.send(vec![Segment::Bytes(bytes)]),
-            // Dropping the slot closes the connection.
+            // Dropping `self.reply` without a response closes the connection.
             Err(error) => tracing::error!(?api_key, %error, "cannot encode response"),
         }
     }

@@ -28,8 +28,9 @@ fn with_two_cores<F: Future<Output = ()>>(
     });
 }
 
-/// Produces one request at a time, alternating between the partitions in runs, until the connection
-/// has moved `moves` times. It does not matter which partition is on the other core.
+/// Sends one produce request at a time, switching between the two partitions every 100 requests,
+/// until the connection has changed cores `moves` times. So it does not matter which partition is
+/// on the other core.
 async fn move_about(client: &mut Client, topic: &Topic, server: &Server, moves: u64) {
     let mut next = [0, 0];
     for partition in [0_usize, 1].into_iter().cycle() {

@@ -8,13 +8,13 @@ use tokio::sync::Semaphore;
 
 use super::Request;
 
-/// The maximum steps that a core runs inline. A step is looking up a name or describing a
-/// partition, setting or group: about a microsecond.
+/// The most steps of work that a core runs itself; longer work goes to a worker thread. A step is
+/// looking up a name or describing a partition, setting or group: about a microsecond.
 const MAX_INLINE_STEPS: usize = 1_000;
 
 thread_local! {
-    /// Limits each core to one offloaded job at a time, so that workers do not starve the cores of
-    /// CPU.
+    /// Lets each core run only one request's work on a worker thread at a time, so that workers do
+    /// not starve the cores of CPU.
     static TURN: Arc<Semaphore> = Arc::new(Semaphore::new(1));
 }
 
@@ -39,7 +39,8 @@ impl Request {
             return serve(self);
         }
         actix_rt::spawn(async move {
-            // A request dropped by a panic closes its connection, as it would inline.
+            // If `serve` panics, the request is dropped, which closes its connection just as a
+            // panic on the core would.
             _ = run_on_worker(move || serve(self)).await;
         });
     }

@@ -30,7 +30,7 @@ pub(crate) struct Entry {
     key: ApiKey,
     /// When the connection's next request may start.
     stage: Stage,
-    /// The memory that is paid before the handler runs.
+    /// How much to reserve from the memory budget before the handler runs.
     pub(super) cost: Cost,
     pub(super) handler: Handler,
 }
@@ -207,7 +207,8 @@ pub(crate) fn advertised(
     served.iter().filter_map(move |row| find(row.key))
 }
 
-/// The versions of an API that get a response, even if it is always an error.
+/// The versions of an API that get a response. Unlike `Api::find`, this includes
+/// ConsumerGroupHeartbeat, whose response is always an error.
 fn handled_versions(key: ApiKey) -> Option<&'static Api> {
     let refused = &k68_consumer_group_heartbeat::API;
     if key == refused.key { Some(refused) } else { Api::find(key) }
@@ -228,8 +229,8 @@ struct TableDispatcher {
 }
 
 impl Dispatcher for TableDispatcher {
-    /// Only ApiVersions passes with any version: its handler responds to an unknown version in
-    /// version 0, so that client and broker can agree on one (KIP-511).
+    /// Rejects unsupported versions, except for ApiVersions: its handler responds to an unknown
+    /// version in version 0, so that client and broker can agree on one (KIP-511).
     fn route(&self, mut frame: Bytes) -> Result<Routed, RequestError> {
         let header = codec::decode_header(&mut frame).map_err(RequestError::Header)?;
         let (key, version) = (header.api_key, header.version);

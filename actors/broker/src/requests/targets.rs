@@ -82,7 +82,8 @@ pub(super) fn gather<T: Reply>(
 ) -> (impl Iterator<Item = ReplyPort<T>>, oneshot::Receiver<Vec<T>>) {
     let (sender, receiver) = oneshot::channel();
     let ports = Join::ports(count, move |replies| {
-        // The request may have been dropped; its operations took effect regardless.
+        // Sending fails if the request was dropped meanwhile. That is harmless: its operations took
+        // effect regardless.
         drop(sender.send(replies));
     });
     (ports, receiver)

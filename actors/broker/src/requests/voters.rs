@@ -73,8 +73,8 @@ pub(super) async fn change_role(
     given.unwrap_or(Err(NotChanged::Later)).map_err(|why| to_error(why, change))
 }
 
-/// Rejects a change that would leave no live majority of voters: the quorum could then commit
-/// nothing, not even the reversal.
+/// Rejects a role change that would leave no live majority of voters: the quorum could then commit
+/// nothing, not even a change that undoes this one.
 fn check_majority(
     standing: &Standing,
     change: RoleChange,

@@ -1,4 +1,4 @@
-//! Decides which of the ranges read fit into the response (KIP-74).
+//! Decides how much of the log range read from each partition fits into a fetch response (KIP-74).
 
 use ottla_log::storage::LogSlice;
 use ottla_wire::record::BatchHeader;
@@ -16,8 +16,9 @@ impl Budget {
         Self { left: max_bytes, empty: true }
     }
 
-    /// Returns as much of a range as fits: all, a prefix or nothing. As in Kafka, the last batch
-    /// may be truncated; a truncated first batch would be useless.
+    /// Returns as much of a log range as fits the response's and the partition's byte limits: all,
+    /// a prefix or nothing. As in Kafka, the prefix may end in the middle of a batch, but not of
+    /// the range's first batch, which would give the client nothing to read.
     pub(super) fn take(&mut self, mut slice: LogSlice, partition_max: i32) -> Option<LogSlice> {
         let partition_max = u32::try_from(partition_max).unwrap_or(0);
         let limit = self.left.min(partition_max);
@@ -36,7 +37,8 @@ impl Budget {
     }
 }
 
-/// The size of the first batch, or `None` if it cannot be read, which the client will find out.
+/// The size of the first batch in `slice`, or `None` if its header cannot be read. The error is not
+/// reported here: the client will run into it.
 fn first_batch(slice: &LogSlice) -> Option<u32> {
     let mut header = [0; BatchHeader::SIZE];
     let read = slice.file.read_at(&mut header, slice.position).ok()?;

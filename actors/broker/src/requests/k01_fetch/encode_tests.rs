@@ -1,4 +1,5 @@
-//! Tests that the message library can decode the segments, in every version.
+//! Tests that the `kafka_protocol` crate can decode the hand-encoded fetch response, in every
+//! version.
 
 use std::sync::Arc;
 

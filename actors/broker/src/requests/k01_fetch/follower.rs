@@ -1,7 +1,8 @@
 //! Serves fetches from followers.
 //!
-//! Only changed partitions are read: those that the follower lists, and those whose watchers fired.
-//! An idle partition keeps its watcher from one request to the next.
+//! Only changed partitions are read: those that the follower lists in its request, and those that
+//! have reported a change through a `FollowerWatcher`. An idle partition keeps its watcher from one
+//! request to the next.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +23,8 @@ use crate::node::Node;
 use crate::partition::{FollowerWatch, FollowerWatcher, OpenSession};
 use crate::throttle::Limit;
 
-/// The maximum time before an idle partition is read again.
+/// The maximum time before a partition in a follower's fetch session is read again although it has
+/// reported no change.
 const MAX_IDLE_MS: u64 = 60 * 60 * 1_000;
 
 /// Serves one fetch from the follower `replica`.
@@ -61,7 +63,7 @@ pub(super) async fn serve(
             open.session.on_new_data(number, watcher);
         }
         let read = read(&node, &mut open, limits, version, replica, &mut budget).await;
-        // The broker is stopping.
+        // `read` returns `None` only if the broker is stopping.
         let Some(found) = read else { return };
         partitions.extend(found);
         if propagates_promptly {
@@ -96,7 +98,8 @@ pub(super) async fn serve(
     let response =
         FetchResponseData { session_id: open.id, partitions, ..FetchResponseData::default() };
     let segments = response.encode(version, request.header.correlation_id);
-    // Return the session first: the next request may arrive before `send` returns.
+    // Release the fetch session before responding: the follower's next request needs it, and may
+    // arrive before `send` returns.
     sessions.release(open);
     request.reply.send(segments);
 }
@@ -120,8 +123,8 @@ fn high_watermark_updates(node: &Node, open: &mut OpenSession) -> Vec<PartitionR
     responses.collect()
 }
 
-/// Reads the partitions that are due and returns their responses. Unchanged partitions get a
-/// watcher.
+/// Reads the session's partitions that may have changed, and returns their responses. A partition
+/// with nothing new gets a `FollowerWatcher`, which reports its next change.
 async fn read(
     node: &Node,
     open: &mut OpenSession,
@@ -156,7 +159,8 @@ async fn read(
         if !watchers.is_empty() {
             actix::spawn(async move {
                 sleep(pause).await;
-                // Dropping the watchers fires them.
+                // The throttle pause is over. Dropping a watcher marks its partition as changed, so
+                // the throttled partitions are read again.
                 drop(watchers);
             });
         }

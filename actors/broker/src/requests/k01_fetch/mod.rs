@@ -11,9 +11,9 @@
 //! | 15, 17, 18 | fields for replicas |
 //! | 16 | leader and endpoints on NOT_LEADER_OR_FOLLOWER (KIP-951) |
 //!
-//! All partitions are read concurrently, and each returns a file range. If that is not enough data,
-//! a watcher is registered on each, and only those that change are read again. Follower fetches are
-//! served separately (`follower.rs`).
+//! All partitions are read concurrently, and each returns a range of a log file. If that is less
+//! than `min_bytes`, the fetch asks each partition to notify it of changes, and reads only the
+//! changed ones again. Follower fetches are served separately (`follower.rs`).
 
 mod budget;
 mod consumer;
@@ -38,14 +38,15 @@ const TOPIC_IDS: i16 = 13;
 /// The first version in which consumers can be redirected to a follower and fetch from it.
 const FOLLOWER_FETCHING: i16 = 11;
 
-/// The maximum wait of any fetch. A longer one gets an empty response by then, and the client
-/// fetches again.
+/// The maximum wait of any fetch. A fetch that asks to wait longer gets an empty response after
+/// this time, and the client fetches again.
 const MAX_WAIT_MS: u64 = 10 * 60 * 1_000;
 
-/// The memory needed to read, watch and respond for one partition, excluding its records.
+/// The memory that a fetch needs per partition to read it, wait for its new records and build its
+/// response, excluding the records.
 const PARTITION_BYTES: usize = 512;
-/// The maximum wait of a fetch that may block others, because it holds memory for many partitions
-/// while memory is low.
+/// The maximum wait for records of a fetch that holds memory for many partitions while memory is
+/// low, because other requests may be queued for that memory.
 const LOW_MEMORY_WAIT_MS: u64 = 500;
 
 /// The parameters of a fetch other than its partitions.

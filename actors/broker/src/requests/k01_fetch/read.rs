@@ -17,8 +17,9 @@ use crate::partition::messages::{Read, Unwatch, Watch};
 use crate::partition::{FetchWait, FetchWatcher, FollowerRead};
 use crate::storage::replies::ReadReply;
 
-/// The maximum number of waits per fetch. A fetch waits again if it is woken with too little data:
-/// an append between its read and its watch wakes it regardless of size.
+/// The maximum number of times that one fetch waits for data. A fetch waits again if it is woken
+/// with less than `min_bytes`. That can happen because an append between reading a partition and
+/// registering for its changes wakes the fetch regardless of size.
 const ROUNDS: usize = 16;
 
 /// The partitions of one fetch and their read results.
@@ -92,7 +93,8 @@ impl<'a> FetchRead<'a> {
             let watcher = FetchWatcher { wait, index, deadline_ms };
             targets::deliver(self.node, target, Watch { seen, watcher });
         }
-        // Changed partitions are reread however the wait ends.
+        // Wait for enough data, a disconnect or the timeout. In each case, the partitions that
+        // changed are read again below.
         let end = async {
             tokio::select! {
                 biased;
@@ -114,8 +116,8 @@ impl<'a> FetchRead<'a> {
         Some(end)
     }
 
-    /// Removes the remaining watchers, except that of the partition that ended the wait. On a
-    /// timeout, the partitions remove them themselves.
+    /// Tells the partitions to stop notifying this fetch, except the one that ended the wait. Not
+    /// needed after a timeout, when the partitions drop their watchers themselves.
     fn unwatch(&self, wait: &Arc<FetchWait>, ended_by: Option<u32>) {
         for (index, (target, found)) in (0u32..).zip(self.targets.iter().zip(&self.found)) {
             if found.is_ok() && ended_by != Some(index) {
