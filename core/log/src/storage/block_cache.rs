@@ -1,16 +1,17 @@
 //! An in-memory cache of the index file blocks that lookups have touched.
 //!
-//! Mapping the file itself would kill the process (`SIGBUS`) if a page is unreadable or the file is
-//! truncated externally. So this is an anonymous mapping of the file's length, filled on demand,
-//! one block at a time, by ordinary reads that can fail. A binary search touches few blocks, and
-//! untouched blocks use no memory.
+//! Mapping the index file itself would kill the process (`SIGBUS`) if a page is unreadable or the
+//! file is truncated externally. So the cache is an anonymous mapping of the file's length, filled
+//! on demand, one block at a time, by ordinary reads that can fail. A binary search touches few
+//! blocks, and untouched blocks use no memory.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use memmap2::{MmapMut, MmapOptions};
 
-/// The unit of reading: one page, rounded down to whole entries.
+/// The number of bytes read from an index file at once: one page. Each cache rounds it down to a
+/// whole number of index entries.
 const BLOCK: usize = 4096;
 /// The maximum number of cached blocks across all indexes of the process: 64 MiB.
 const MAX_BLOCKS: usize = 16_384;
@@ -39,7 +40,8 @@ impl BlockCache {
             return None;
         }
         let block = BLOCK / entry * entry;
-        // Leave space for the file to grow.
+        // Map more than the file's current length, so that the cache still covers the file after it
+        // grows.
         let len = len.next_power_of_two().max(block);
         let memory = MmapOptions::new().len(len).no_reserve_swap().map_anon().ok()?;
         let held = vec![0; len.div_ceil(block).div_ceil(64)];
@@ -82,7 +84,8 @@ impl BlockCache {
         }
     }
 
-    /// Invalidates the last block after the file has grown past `end`.
+    /// Invalidates the block that contains `end`, the file's previous length, so that the next
+    /// lookup reads the entries appended since.
     pub(crate) fn invalidate_tail(&mut self, end: usize) {
         let number = end / self.block;
         if self.holds(number)

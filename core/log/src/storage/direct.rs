@@ -2,7 +2,7 @@
 //!
 //! Reading through the page cache allocates fresh pages for every byte and evicts pages that others
 //! use. On a VM that returns free memory to its host, faulting in fresh pages stalls all cores.
-//! These buffers are reused instead.
+//! Direct reads avoid both problems by reusing the buffers of this pool.
 
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
@@ -16,15 +16,16 @@ use super::DiskFile;
 
 /// The alignment of the position, length and address of a direct read.
 const BLOCK: u64 = 4096;
-/// The limit on all buffers of the process, in use or idle. Beyond it, reads go through the page
-/// cache.
+/// The limit on the total size of this process's direct I/O buffers, in use or idle. Beyond it,
+/// reads go through the page cache.
 const MAX_POOL_BYTES: usize = 64 << 20;
 /// The limit on idle buffers kept for reuse.
 const MAX_IDLE_BYTES: usize = 16 << 20;
 /// The largest direct read. Longer reads (a larger `max.partition.fetch.bytes`, or very large
 /// batches) go through the page cache.
 const MAX_READ_BYTES: usize = 8 << 20;
-/// Buffer sizes are rounded up to a multiple of this, so that a buffer also fits the next read.
+/// Buffer sizes are rounded up to a multiple of this, so that a buffer can be reused for a later
+/// read of a slightly different length.
 const STEP: usize = 256 << 10;
 
 static POOL: Mutex<Pool> = Mutex::new(Pool { free: Vec::new(), bytes: 0 });
@@ -55,7 +56,8 @@ impl Pool {
         true
     }
 
-    /// Keeps a buffer for reuse, or returns it to be unmapped if enough are idle.
+    /// Keeps a buffer for reuse. If the idle buffers would then exceed `MAX_IDLE_BYTES`, returns
+    /// the buffer instead, for the caller to unmap.
     fn release(&mut self, map: MmapMut) -> Option<MmapMut> {
         let kept: usize = self.free.iter().map(|map| map.len()).sum();
         if kept + map.len() <= MAX_IDLE_BYTES {

@@ -100,7 +100,8 @@ pub enum StorageError {
     },
     /// The metadata log is unusable.
     Metadata(MetadataFault),
-    /// The log directories and the metadata are inconsistent; nothing was changed.
+    /// Startup was refused because the log directories contradict the cluster metadata; nothing on
+    /// disk was changed.
     Refused(Box<StartupConflict>),
 }
 
@@ -188,7 +189,8 @@ impl StorageError {
         if self.may_pass() { Ok(()) } else { Err(self) }
     }
 
-    /// Copies the error, to report it to another affected caller.
+    /// Copies the error, so that one failure can be reported to several callers (`io::Error` is not
+    /// `Clone`).
     pub(crate) fn duplicate(&self) -> Self {
         match self {
             Self::Io { action, path, source } => {

@@ -6,8 +6,8 @@ use rustix::io::Errno;
 
 /// What an I/O error means for the disk.
 ///
-/// A failed sync counts as [`ErrorClass::DiskFailure`] regardless of its error code: see
-/// [`DirHealth`](super::DirHealth).
+/// A failed sync counts as [`ErrorClass::Damage`] regardless of its error code, because the kernel
+/// may have dropped the dirty pages: see [`DirHealth`](super::DirHealth).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ErrorClass {

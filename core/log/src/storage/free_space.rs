@@ -1,10 +1,11 @@
 //! Free space management for a log directory: a minimum that clients must leave to the broker, and
 //! a reserve file for when other programs fill the disk.
 //!
-//! Below the minimum, client records are rejected so that the broker can still write its own data:
-//! metadata, committed offsets and checkpoints. Another program may use up that space too. The
-//! broker then draws on `ottla.reserve`, a file that exists only to be shrunk: each internal write
-//! that hits a full disk releases a chunk of it and is retried.
+//! When free space falls below the configured minimum, client records are rejected so that the
+//! broker can still write its own data: metadata, committed offsets and checkpoints. Another
+//! program may use up the remaining space too. For that case the broker keeps `ottla.reserve`, a
+//! file that only occupies space: when one of the broker's own writes hits a full disk, the file is
+//! shrunk by one chunk and the write is retried.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,11 +18,12 @@ use super::{Disk, OpenMode, StorageError};
 
 /// The reserve file, which is shrunk when the disk is full.
 pub(super) const RESERVE: &str = "ottla.reserve";
-/// The free space minimum and the reserve are each capped at the disk size divided by this.
+/// The minimum free space and the size of the reserve file are each capped at the disk size divided
+/// by this, so that a small disk stays usable.
 const DISK_SHARE_DIVISOR: u64 = 16;
-/// The number of chunks in which the reserve is released.
+/// The number of steps in which the reserve file is shrunk to zero on a full disk.
 const RESERVE_CHUNKS: u64 = 16;
-/// The smallest chunk released at once.
+/// The minimum number of bytes by which the reserve file is shrunk in one step.
 const MIN_RESERVE_CHUNK: u64 = 64 << 10;
 
 /// The free and total space of a file system.
@@ -69,7 +71,8 @@ pub struct FreeSpaceConfig {
 }
 
 impl FreeSpaceConfig {
-    /// Caps both values for a disk of this size, so that a small disk stays usable.
+    /// Caps `min_free` and `reserve` at a fraction of the size of `disk`, so that a small disk
+    /// stays usable.
     #[must_use]
     pub fn capped_for(self, disk: DiskSpace) -> Self {
         let cap = disk.total / DISK_SHARE_DIVISOR;
@@ -88,7 +91,8 @@ pub(super) struct SpaceGuard {
     bytes_until_poll: PaddedCounter,
     /// The current size of the reserve file.
     reserve_bytes: Mutex<u64>,
-    /// Whether part of the reserve was released; clients must not use that space.
+    /// Whether the reserve file was shrunk to free space for the broker's own writes; client
+    /// records must not use that space.
     reserve_used: AtomicBool,
 }
 
@@ -157,14 +161,16 @@ impl SpaceGuard {
             .fetch_sub(bytes.min(i64::MAX as u64).cast_signed(), Ordering::Relaxed);
     }
 
-    /// Polls the free space. To leave the low state, there must also be space to refill the
-    /// reserve, plus some hysteresis so that not every deletion admits a few records.
+    /// Polls the free space and returns the change, if any, in whether client records are rejected.
+    /// Once they are rejected, accepting them again takes the minimum free space, space to refill
+    /// the reserve file, and a margin so that the state does not flip with every deletion.
     pub(super) fn poll(&self) -> Option<SpaceTransition> {
         let space = self.space()?;
         let FreeSpaceConfig { min_free, reserve } = self.rules;
         let missing = match reserve.saturating_sub(*self.reserve_bytes.lock()) {
             0 => 0,
-            // The most recently released chunk counts as free space, but is not for clients.
+            // The chunk last cut from the reserve file shows up as free space but is meant for the
+            // broker's own writes, so require that much more.
             missing => missing + self.chunk_size(),
         };
         let was_low = self.is_low();
@@ -187,12 +193,13 @@ impl SpaceGuard {
         })
     }
 
-    /// Whether `bytes` can be preallocated without getting close to the minimum.
+    /// Whether `bytes` can be preallocated with a wide margin: the free space must exceed twice the
+    /// sum of `bytes` and the configured minimum.
     pub(super) fn can_spare(&self, bytes: u64) -> bool {
         self.space().is_none_or(|space| space.free / 2 > bytes.saturating_add(self.rules.min_free))
     }
 
-    /// Whether `bytes` can be written without reaching the minimum.
+    /// Whether the free space stays above the configured minimum after writing `bytes`.
     pub(super) fn has_room_for(&self, bytes: u64) -> bool {
         self.space().is_none_or(|space| space.free > bytes.saturating_add(self.rules.min_free))
     }
@@ -228,13 +235,14 @@ impl SpaceGuard {
         }
     }
 
-    /// The number of bytes released at once.
+    /// The number of bytes by which the reserve file is shrunk in one step.
     fn chunk_size(&self) -> u64 {
         (self.rules.reserve / RESERVE_CHUNKS).max(MIN_RESERVE_CHUNK)
     }
 
-    /// Releases a chunk of the reserve for a write of `bytes`. Returns false if the reserve is
-    /// exhausted, or if the write is so large that it can only be client records.
+    /// Shrinks the reserve file by one chunk to make room for a write of `bytes`. Returns false if
+    /// the file is already empty, or if the write is larger than a chunk and so can only be client
+    /// records.
     pub(super) fn release_chunk(&self, bytes: usize) -> bool {
         let chunk = self.chunk_size();
         let mut held = self.reserve_bytes.lock();
@@ -245,7 +253,8 @@ impl SpaceGuard {
         let path = self.dir.join(RESERVE);
         let cut = self.disk.open(&path, OpenMode::Write).and_then(|file| file.set_len(rest));
         if cut.is_err() {
-            // If even truncation fails, release the whole reserve.
+            // If the reserve file cannot even be truncated, delete it, which frees all of its
+            // space.
             drop(self.disk.remove_file(&path));
         }
         *held = if cut.is_ok() { rest } else { 0 };

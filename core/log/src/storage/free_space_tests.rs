@@ -120,13 +120,15 @@ fn the_broker_lives_on_its_reserve_when_others_have_filled_the_disk() {
     let (health, own) = kept(&disk);
     disk.set_free(0);
     assert!(write(&own, 2 << 20).is_err(), "the reserve is not for records");
-    // The full disk has not been detected before this write.
+    // The space guard has not noticed the full disk yet. This write hits it, and succeeds by
+    // shrinking the reserve file.
     write(&own, 4_000).expect("there is a reserve");
     assert!(health.check_free_space().is_err());
     let written = (0..).take_while(|_| write(&own, 4_000).is_ok()).count();
     assert!((200..270).contains(&written), "{written}");
     assert_eq!(disk.disk.stat(&Path::new("/d").join(RESERVE)).unwrap().unwrap().len, 0);
-    // Records stay rejected until there is also space to refill the whole reserve.
+    // Client records stay rejected until there is also space to grow the reserve file back to its
+    // full size.
     disk.set_free(2 * MB);
     health.maintain_free_space();
     assert!(health.check_free_space().is_err());

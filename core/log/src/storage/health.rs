@@ -31,9 +31,10 @@ pub struct DirHealth {
     writes_failing: AtomicBool,
     /// How many times the directory has started to reject records.
     rejection_episodes: AtomicU64,
-    /// Whether the current rejection episode has been logged.
+    /// Whether a warning has been logged for the current period of rejecting records.
     rejection_logged: AtomicBool,
-    /// The free space guard, if enabled.
+    /// Tracks the free space and the reserve file; unset unless `enable_space_guard` has enabled
+    /// it.
     space_guard: OnceLock<SpaceGuard>,
 }
 
@@ -52,8 +53,9 @@ impl DirHealth {
         })
     }
 
-    /// Enables the free space guard and returns the disk that this directory's logs must use. Does
-    /// nothing if the disk does not report its free space.
+    /// Starts rejecting client records whenever free space is low. Returns the disk that this
+    /// directory's logs must use: a wrapper that shrinks the reserve file when a write hits a full
+    /// disk. Does nothing if the disk does not report its free space.
     #[must_use]
     pub fn enable_space_guard(
         self: &Arc<Self>,
@@ -83,8 +85,8 @@ impl DirHealth {
         Err(StorageError::Offline { dir: self.dir.clone(), reason })
     }
 
-    /// Like [`Self::check`], but also fails when free space is low. For client records, which are
-    /// rejected first.
+    /// Like [`Self::check`], but also fails when free space is low. Used for client records, which
+    /// are rejected early so that the broker's own writes still find space.
     pub(crate) fn check_free_space(&self) -> Result<(), StorageError> {
         self.check()?;
         match self.space_guard.get().filter(|guard| guard.is_low()) {
@@ -193,8 +195,9 @@ impl DirHealth {
         });
     }
 
-    /// Logs that records are rejected, once per episode and exponentially less often if the state
-    /// flaps: a nearly full disk can accept one batch and reject the next for hours.
+    /// Calls `log` to warn that records are rejected, at most once per period of rejection. Only
+    /// the 1st, 2nd, 4th, 8th … period is logged, because a nearly full disk can accept one batch
+    /// and reject the next for hours.
     fn log_rejecting(&self, log: impl FnOnce(std::path::Display<'_>)) {
         if self.rejection_logged.load(Ordering::Relaxed) {
             return;
@@ -257,8 +260,8 @@ impl DirHealth {
     }
 }
 
-/// The disk of a log directory with a free space guard. A write that hits a full disk is retried
-/// after releasing a chunk of the reserve file.
+/// A wrapper around a log directory's disk. When a write hits a full disk, it frees space by
+/// shrinking the reserve file (`ottla.reserve`) and retries the write.
 #[derive(Clone, Debug)]
 struct ReserveBackedDisk {
     disk: Arc<dyn Disk>,
@@ -275,7 +278,8 @@ impl DiskLayer for ReserveBackedDisk {
             self.health.space_guard.get().filter(|_| ErrorClass::of(error) == ErrorClass::Full);
         let is_given = guard.is_some_and(|guard| guard.release_chunk(bytes));
         if is_given {
-            // Client records must not use up the rest of the released chunk.
+            // Poll now so that client records are rejected before they use up the space just freed
+            // from the reserve file.
             self.health.poll_free_space();
         }
         is_given

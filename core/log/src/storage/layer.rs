@@ -121,7 +121,8 @@ pub trait DiskLayer: Clone + fmt::Debug + Send + Sync + 'static {
     }
 }
 
-/// Makes a call that writes `bytes`, and retries it for as long as the layer says so.
+/// Runs `call`, a disk operation that writes `bytes` bytes, and repeats it after each error for
+/// which `layer.should_retry` returns true.
 fn with_retries<T>(
     layer: &impl DiskLayer,
     bytes: usize,

@@ -51,7 +51,8 @@ pub(super) fn take(path: &Path) -> io::Result<Option<Box<dyn DirLock>>> {
     Ok(Some(Box::new(LockFile { file: Some(file), inode })))
 }
 
-/// Takes both locks, or only one on file systems where they are the same lock (NFS, SMB, 9P).
+/// Takes both the `fcntl` lock and the `flock` lock, or only the former on file systems where they
+/// are the same lock (NFS, SMB, 9P). Returns false if the file is locked by someone else.
 fn lock(file: &File) -> io::Result<bool> {
     let exclusive = FlockOperation::NonBlockingLockExclusive;
     let taken = |result| match result {
@@ -85,7 +86,8 @@ impl DirLock for LockFile {
 
 impl Drop for LockFile {
     fn drop(&mut self) {
-        // Close the file before another thread may open it.
+        // Close the file while holding `HELD`. Otherwise another thread could lock the file first,
+        // and this close would drop its `fcntl` lock.
         let mut held = HELD.lock();
         self.file = None;
         held.retain(|inode| *inode != self.inode);

@@ -27,9 +27,9 @@
 //!   <topic>-<partition>.<uuid>-future/      a future replica, copied from another log directory
 //! ```
 //!
-//! A [`Log`] is owned by one actor and does bounded work per call. Slow work is offloaded:
-//! [`FlushJob`]s (fsync) and [`DeleteJob`]s run on another thread, and so does recovery in
-//! [`Log::open`].
+//! A [`Log`] is owned by one actor and does bounded work per call. Slow work runs on another
+//! thread: [`FlushJob`]s (fsync), [`DeleteJob`]s (file removal), and the recovery that
+//! [`Log::open`] performs.
 #![deny(clippy::indexing_slicing)]
 
 mod block_cache;

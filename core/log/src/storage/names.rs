@@ -18,7 +18,8 @@ pub(crate) const DELETED: &str = ".deleted";
 pub(crate) const CLEANED: &str = ".cleaned";
 /// Added to a cleaned segment that is about to replace the original.
 pub(crate) const SWAP: &str = ".swap";
-/// Added to a quarantined segment file, which is kept but is no longer part of its log.
+/// Added to a segment file whose records were removed from the log by recovery or a truncation, but
+/// are kept on disk (quarantined).
 pub(crate) const ASIDE: &str = ".aside";
 /// Suffix of a partition directory that is scheduled for deletion.
 pub(crate) const DELETE_DIR: &str = "-delete";
@@ -39,7 +40,7 @@ const UNIQUE: usize = 32;
 /// The maximum length of a file name.
 const MAX_NAME: usize = 255;
 
-/// `%020d.suffix`.
+/// The name of a segment's file: the base offset padded to 20 digits, a dot, and `suffix`.
 #[must_use]
 pub(crate) fn segment_file(base_offset: Offset, suffix: &str) -> String {
     format!("{:020}.{suffix}", base_offset.0)

@@ -48,7 +48,8 @@ fn limits(own: &str, read: impl Fn(&Path) -> Option<String>) -> impl Iterator<It
 /// unsupported; the kernel then writes it later.
 pub(super) fn write_back(file: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {
     let (Ok(from), Ok(len)) = (from.try_into(), len.try_into()) else { return Ok(()) };
-    // Use two calls, because write-back that is waited for at once takes priority over other reads.
+    // Start the write-back and wait for it in two separate calls. Write-back that is started and
+    // awaited in one call would take priority over reads from the disk.
     for step in [libc::SYNC_FILE_RANGE_WRITE, libc::SYNC_FILE_RANGE_WAIT_BEFORE] {
         loop {
             // SAFETY: the call takes numbers only, and the descriptor is open while it is borrowed.
@@ -92,7 +93,7 @@ mod tests {
         };
         let own = "1:name=systemd:/x\n0::/system.slice/log.service\n";
         assert_eq!(limits(own, files).min(), Some(1000));
-        // The view from inside a container.
+        // Inside a container, the process sees its own cgroup as the root.
         assert_eq!(limits("0::/\n", files).min(), Some(3000));
         assert_eq!(limits("3:memory:/docker/1\n", files).min(), None);
         assert!(allowance() > 0);

@@ -26,11 +26,11 @@ const MAX_SLICES: usize = 64;
 
 /// Long writes are split into chunks that end at multiples of this size.
 ///
-/// A file system with large folios sizes a new folio by the remaining length of the write.
-/// Four-page chunks come from the allocator's per-CPU lists, whose pages are warm. A megabyte in
-/// one call takes large cold blocks, which the host of a VM has reclaimed and must fault back in
-/// page by page. On such a machine a megabyte took 0.4 to 0.5 ms in 16 KB chunks, and 2.1 to 2.5 ms
-/// in one call.
+/// A file system with large folios sizes a new folio by the remaining length of the write. A
+/// four-page folio comes from the page allocator's per-CPU lists, which hold recently used pages.
+/// Writing a megabyte in one call instead allocates large, long-unused blocks of memory, which the
+/// host of a VM has reclaimed and must fault back in page by page. On such a VM a megabyte took 0.4
+/// to 0.5 ms in 16 KB chunks, and 2.1 to 2.5 ms in one call.
 const WRITE_CHUNK: usize = 16 * 1024;
 
 /// The size of one direct read, bounded so that other I/O on the device does not wait long. A short
@@ -69,7 +69,8 @@ impl Disk for RealDisk {
         for entry in retry_on_shortage(|| fs::read_dir(dir))? {
             let entry = entry?;
             let Ok(name) = entry.file_name().into_string() else { continue };
-            // A file may vanish between the two calls, because another thread deletes old segments.
+            // A file may vanish between listing the directory and reading the file's metadata,
+            // because another thread deletes old segments.
             let metadata = match entry.metadata() {
                 Ok(metadata) => metadata,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
@@ -254,13 +255,14 @@ impl DiskFile for RealFile {
         let mut byte = [0];
         let mut bufs = [IoSliceMut::new(&mut byte)];
         let read = rustix::io::preadv2(&self.0, &mut bufs, position, ReadWriteFlags::NOWAIT);
-        // Any other error will be reported by the actual read.
+        // Only `EAGAIN` means that the page is not cached. Any other error will be reported by the
+        // actual read.
         !matches!(read, Err(Errno::AGAIN))
     }
 
     fn read_direct(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        // Reopen the file: `O_DIRECT` applies per open file, and this one also serves writes and
-        // `sendfile`.
+        // Open the file a second time: `O_DIRECT` applies to a whole open file, and the existing
+        // handle also serves writes and `sendfile`, which must use the page cache.
         let path = format!("/proc/self/fd/{}", self.0.as_raw_fd());
         let flag = i32::try_from(OFlags::DIRECT.bits()).unwrap_or(0);
         let file = OpenOptions::new().read(true).custom_flags(flag).open(path)?;
@@ -294,7 +296,8 @@ fn chunk_len_at(position: u64, remaining: usize) -> usize {
     if remaining < 2 * WRITE_CHUNK { remaining } else { WRITE_CHUNK - into }
 }
 
-/// Up to [`MAX_SLICES`] slices on the stack, which advance past partial writes.
+/// Up to [`MAX_SLICES`] I/O slices on the stack, with a cursor that skips the bytes that a partial
+/// write has already written.
 struct Slices<'a> {
     slices: [IoSlice<'a>; MAX_SLICES],
     first: usize,

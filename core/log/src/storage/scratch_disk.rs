@@ -4,8 +4,8 @@ use std::path::Path;
 
 use super::{Disk, DiskLayer, DiskSpace, RealDisk};
 
-/// [`RealDisk`] without syncs. What a test broker writes survives its process in the page cache,
-/// and its directory is deleted soon anyway.
+/// [`RealDisk`] without syncs, for brokers in tests. Their writes survive a process exit in the
+/// page cache, and their directories are deleted soon anyway.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ScratchDisk;
 
@@ -18,7 +18,8 @@ impl DiskLayer for ScratchDisk {
         false
     }
 
-    /// No free space is reserved for temporary data.
+    /// Reports the free space as unknown, so that no minimum is enforced and no reserve file is
+    /// created for temporary data.
     fn space(&self, _: &Path) -> Option<DiskSpace> {
         None
     }

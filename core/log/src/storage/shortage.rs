@@ -12,8 +12,8 @@ use super::ErrorClass;
 /// The initial backoff, doubled up to [`MAX_BACKOFF`].
 const INITIAL_BACKOFF: Duration = Duration::from_millis(2);
 const MAX_BACKOFF: Duration = Duration::from_millis(250);
-/// The total time a thread waits for one file. By then, the components that can free descriptors
-/// have checked several times.
+/// The total time a thread keeps retrying one file operation. That is long enough for the
+/// components that cache open files to notice the shortage and close some.
 const MAX_TOTAL_WAIT: Duration = Duration::from_secs(10);
 
 /// The number of calls that hit a resource shortage.

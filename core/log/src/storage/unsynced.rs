@@ -17,9 +17,11 @@ const WRITE_BACK_CHUNK: u32 = 8 << 20;
 pub(crate) enum Unsynced {
     /// A file that has stayed open since it was written.
     Open(Arc<dyn DiskFile>),
-    /// Like [`Self::Open`], for a file that is complete at the given size.
+    /// Like [`Self::Open`], for the file of a closed segment, which no longer grows; holds its
+    /// final size in bytes.
     Full(Arc<dyn DiskFile>, u32),
-    /// A file written by an earlier process, or one whose loss is detected on read.
+    /// A file that is reopened by path for the sync. A write-back error may then go unreported, so
+    /// this is only for files written by an earlier process, or whose loss is detected on read.
     Closed(PathBuf),
 }
 
@@ -29,7 +31,8 @@ impl Unsynced {
         match self {
             Self::Open(file) => file.sync_data(),
             Self::Full(file, size) => {
-                // A plain fsync would queue the whole file at once and stall other I/O on the disk.
+                // Write the file back one chunk at a time first: a plain fsync would queue the
+                // whole file at once and stall other I/O on the disk.
                 for from in (0..*size).step_by(WRITE_BACK_CHUNK as usize) {
                     file.write_back(from.into(), WRITE_BACK_CHUNK.into())?;
                 }

@@ -79,7 +79,8 @@ struct Found {
 }
 
 impl Found {
-    /// Records that a valid batch at `at` follows the corruption found so far.
+    /// Sets `at`, the base offset of a valid batch, as the next readable offset of the corrupt
+    /// ranges that have none yet.
     fn resume_at(&mut self, at: Offset) {
         for corruption in self.corruptions.iter_mut().rev() {
             if corruption.next.is_some() {

@@ -55,7 +55,8 @@ pub enum FindingKind {
     Unclean,
     /// The directory has logs but no `meta.properties`.
     NoMeta,
-    /// A stray log that was not in the broker's metadata at its last start.
+    /// The directory of a log that was set aside as stray, because the broker's metadata did not
+    /// list it at startup.
     Stray,
     /// A range of a segment that does not consist of valid batches.
     Batches {

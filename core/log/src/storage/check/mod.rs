@@ -1,4 +1,5 @@
-//! A read-only check of a log directory that reports what is wrong and where, without opening it.
+//! A read-only check of a log directory that reports what is wrong and where, without opening the
+//! directory as a broker would.
 //!
 //! The check reads the same files with the same code as [`LogDir::open`](super::LogDir::open) and
 //! log recovery, but changes nothing: a batch that recovery would truncate becomes a [`Finding`].

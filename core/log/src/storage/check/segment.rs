@@ -65,7 +65,7 @@ pub(super) fn check(
             }
         }
     }
-    // Progress also counts bytes that are not valid batches.
+    // Report the rest of the file as progress, including any bytes that are not valid batches.
     (context.read)(len - u64::from(seen.reported));
     checked.segments += 1;
     let is_whole = seen.corruptions.is_empty();
@@ -78,7 +78,8 @@ pub(super) fn check(
             checked.add(Severity::Warning, &location.path(base, suffix), FindingKind::NoIndex);
         }
     }
-    // In a corrupt segment, dangling index entries are only a symptom.
+    // Check the indexes only if the segment is intact and not in use. In a corrupt segment, wrong
+    // index entries are just a symptom of the corruption already reported.
     if is_whole && !context.in_use {
         if let Some(entry) = entries.wrong() {
             let path = location.path(base, names::INDEX);
@@ -180,7 +181,8 @@ impl OffsetEntries {
         found
     }
 
-    /// Matches the entries against the segment's next batch.
+    /// Checks the index entries up to `position` against the batch that starts there and has the
+    /// last offset `last`, and remembers the first mismatch.
     fn see(&mut self, base: Offset, position: u32, last: Offset) {
         while let Some(entry) = self.entries.get(self.next).filter(|e| e.position <= position) {
             let leads_here =

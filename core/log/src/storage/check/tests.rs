@@ -97,7 +97,8 @@ fn a_directory_that_was_closed_is_whole() {
     assert_eq!(checked.partitions, [TopicPartition::new("t", 0)]);
     assert_eq!(checked.segments, fixture.segments.len() as u64);
     assert_eq!(checked.batches, 100);
-    // Nothing was written: the clean shutdown marker is still there.
+    // The check changed nothing: the clean shutdown marker, which opening the directory would
+    // remove, is still there.
     assert!(RealDisk.exists(&fixture.dir.path().join(CLEAN_SHUTDOWN)).unwrap());
 }
 

@@ -68,7 +68,8 @@ fn a_removed_directory_is_gone_with_all_that_lay_in_it() {
     assert!(disk.list(inner).is_err());
 }
 
-/// A journaling file system rolls back only the rename.
+/// When a power loss undoes an unsynced rename of a directory, its files reappear under the old
+/// name, as on a journaling file system.
 #[test]
 fn a_directory_whose_new_name_is_lost_keeps_what_lies_in_it() {
     let disk = CrashDisk::new();

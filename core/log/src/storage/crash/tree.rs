@@ -99,8 +99,9 @@ impl Op {
         }
     }
 
-    /// Keeps only the first `count` bytes of a write. With `zeros` the file still grows to its full
-    /// size, and the lost part starts at a sector boundary, because sectors are written atomically.
+    /// Simulates a torn write by keeping only its first `count` bytes. With `zeros`, the file still
+    /// grows by the whole write and the lost part reads as zeros; that part then starts at a sector
+    /// boundary, because sectors are written atomically.
     fn torn(&self, count: usize, zeros: bool) -> Self {
         match self {
             Self::Write(at, bytes) => {

@@ -10,7 +10,7 @@ use crate::storage::{Disk, StorageError};
 
 /// The file that stores the kernel's boot id.
 const BOOT: &str = ".boot";
-/// The size limit for reading that file.
+/// The size limit, in bytes, for reading the boot id file.
 const MAX_FILE: usize = 1 << 10;
 
 /// The current boot, compared with the one in which the directory was last used.
@@ -20,12 +20,14 @@ pub(super) struct Boot {
     lost_power: bool,
     /// The boot id to persist once every log has been recovered.
     pending: Mutex<Option<String>>,
-    /// Whether other brokers have yet to learn of the loss.
+    /// Whether other brokers have yet to learn that this directory may have lost unsynced writes in
+    /// a reboot.
     is_unreported: AtomicBool,
 }
 
 impl Boot {
-    /// Compares the stored boot id with the current one. If either is unknown, no loss is assumed.
+    /// Compares the stored boot id with the current one to detect a reboot, which may have lost
+    /// unsynced writes. If either id is unknown, no reboot is assumed.
     pub(super) fn detect(disk: &dyn Disk, dir: &Path) -> Result<Self, StorageError> {
         // Treat an unreadable file as missing.
         let before = layout::read_text(disk, &dir.join(BOOT), MAX_FILE).unwrap_or_default();
@@ -43,13 +45,14 @@ impl Boot {
         self.lost_power
     }
 
-    /// While other brokers do not know of the loss, the new boot id is not persisted.
+    /// Sets whether other brokers have yet to learn of the power loss. Until they do, the new boot
+    /// id is not persisted, so that the next start detects the power loss again.
     pub(super) fn set_unreported(&self, is_unreported: bool) {
         self.is_unreported.store(is_unreported, Ordering::Relaxed);
     }
 
-    /// Persists the boot id once every log has been recovered, so that this loss is not detected
-    /// again.
+    /// Writes the current boot id to disk, so that the next start does not detect the same reboot
+    /// again. After a reboot, call it only once every log has been recovered.
     pub(super) fn persist(&self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
         if self.is_unreported.load(Ordering::Relaxed) {
             return Ok(());

@@ -50,7 +50,8 @@ fn another_brokers_directory_is_refused() {
     assert!(matches!(open_as_other(), Err(StorageError::WrongOwner { key: "node.id", .. })));
     let peeked = LogDir::peek(&RealDisk, dir.path()).unwrap().unwrap();
     assert_eq!(peeked.directory_id, Uuid::from_u128(7));
-    // A start that was rejected for its `node.id` leaves a directory without logs.
+    // A directory without logs, such as a start with a wrong `node.id` leaves behind, can be taken
+    // over by another node.
     std::fs::remove_dir(&log).unwrap();
     assert_eq!(open_as_other().unwrap().meta().node_id, 2);
 }

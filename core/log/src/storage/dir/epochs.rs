@@ -67,8 +67,8 @@ pub(crate) fn write_leader_epochs(
     }
     let path = partition_dir.join(LEADER_EPOCH_CHECKPOINT);
     match epochs {
-        // A new log's file is written in place: if a crash tears it, it is rebuilt from the few
-        // batches.
+        // A new log's file (one epoch, from offset 0) is written in place, without a temporary
+        // file. If a crash tears it, it is rebuilt from the log's few batches.
         [EpochStart { start_offset: Offset::ZERO, .. }] => {
             layout::write_new(disk, &path, text.as_bytes())
         }

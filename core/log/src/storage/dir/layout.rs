@@ -21,8 +21,8 @@ pub(super) fn write_atomically(
     synced.map_err(|error| StorageError::io("sync", path, error))
 }
 
-/// Replaces a file in the same way but leaves the syncs to a later flush of its directory, because
-/// one partition's small file is not worth two fsyncs.
+/// Replaces a file by renaming a temporary file over it, but leaves the syncs to a later flush of
+/// its directory, because one partition's small file is not worth two fsyncs.
 pub(in crate::storage) fn write_unsynced(
     disk: &dyn Disk,
     path: &Path,
@@ -116,8 +116,9 @@ pub fn write_partition_metadata(
     write_new(disk, &partition_dir.join(PARTITION_METADATA), text.as_bytes())
 }
 
-/// Reads a partition's `partition.metadata`; `None` if it is missing or malformed. That is
-/// tolerated because the file is not synced on creation and the metadata log has the id.
+/// Reads the topic id from a partition's `partition.metadata`; `None` if the file is missing or
+/// malformed. Neither is an error, because the file is not synced on creation and the metadata log
+/// also has the id.
 pub fn read_partition_metadata(
     disk: &dyn Disk,
     partition_dir: &Path,

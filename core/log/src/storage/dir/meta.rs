@@ -38,7 +38,8 @@ pub struct MetaProperties {
 /// Formats a UUID as Kafka does: 22 base64 characters.
 #[must_use]
 pub fn base64_uuid(id: Uuid) -> String {
-    // 128 bits make 21 digits of 6 bits, and 2 bits that fill the top of the last digit.
+    // The UUID's 128 bits fill 21 base64 digits of 6 bits each; the remaining 2 bits are the high
+    // bits of the 22nd digit.
     let bits = id.as_u128();
     (0..22)
         .map(|digit| {
@@ -73,7 +74,7 @@ pub(super) fn path(dir: &Path) -> PathBuf {
     dir.join(FILE)
 }
 
-/// Reads the file; `None` if there is none.
+/// Reads a directory's `meta.properties`; `None` if there is none.
 pub(super) fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<MetaProperties>, StorageError> {
     let path = path(dir);
     let lines = layout::read_lines(disk, &path, MAX_FILE)?;
@@ -106,8 +107,9 @@ pub(super) fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<MetaProperties>
     Ok(Some(MetaProperties { cluster_id, node_id, directory_id }))
 }
 
-/// Reads the file and checks that it names `owner`. Writes a new one if it is missing, has no
-/// `directory.id` yet, or names another node of the cluster that has stored nothing here.
+/// Reads `meta.properties` and checks that it names `owner`. Writes a new file if it is missing,
+/// has no `directory.id` yet, or names another node of the same cluster while the directory holds
+/// no logs.
 pub(super) fn load_or_create(
     disk: &dyn Disk,
     dir: &Path,
@@ -152,7 +154,7 @@ pub(super) fn load_or_create(
     Ok(meta)
 }
 
-/// Durably removes the file.
+/// Durably removes a directory's `meta.properties`.
 pub(super) fn remove(disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
     let removed = disk.remove_file(&path(dir)).and_then(|()| disk.sync_dir(dir));
     removed.map_err(|error| StorageError::io("remove", &path(dir), error))
@@ -174,7 +176,8 @@ fn java_date(wall_ms: i64) -> String {
     const DAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
     let seconds = wall_ms.div_euclid(1000);
     let (days, time) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
-    // days since 1 March of year 0, in eras of 400 years: leap days then fall at a year's end
+    // Count days from 1 March of year 0, in eras of 400 years. Starting the year in March puts each
+    // leap day at a year's end.
     let shifted = days + 719_468;
     let era = shifted.div_euclid(146_097);
     let day_of_era = shifted.rem_euclid(146_097);

@@ -46,7 +46,7 @@ pub struct Owner {
     pub cluster_id: String,
 }
 
-/// An open log directory, shared by the owners of all its logs.
+/// An open log directory (one entry of `log.dirs`), shared by the actors that own its logs.
 #[derive(Debug)]
 pub struct LogDir {
     env: LogEnv,
@@ -148,13 +148,14 @@ impl LogDir {
         })
     }
 
-    /// Enables the free space guard on this directory's disk. Call it before opening any log.
+    /// Makes the directory reject client records when its disk is low on free space, as set by
+    /// `rules`. Call it before opening any log, because it replaces the disk handle that logs copy.
     pub fn enable_space_guard(&mut self, rules: FreeSpaceConfig) {
         self.env.disk = self.env.health.enable_space_guard(&self.env.disk, rules);
     }
 
-    /// Reads a directory's `meta.properties` without opening it; `None` if there is none yet. The
-    /// first directory that has one determines the cluster id.
+    /// Reads a directory's `meta.properties` without opening the directory; `None` if there is no
+    /// such file yet. At startup, the first directory that has the file determines the cluster id.
     pub(crate) fn peek(
         disk: &dyn Disk,
         path: &Path,
@@ -233,7 +234,8 @@ impl LogDir {
     }
 
     /// Sets whether other brokers have yet to learn that this directory [lost
-    /// power](Self::lost_power). While that is so, the next start must detect the loss again.
+    /// power](Self::lost_power). While they do not know, the new boot id is not written to disk, so
+    /// that the next start detects the power loss again.
     pub fn set_loss_unreported(&self, is_unreported: bool) {
         self.boot.set_unreported(is_unreported);
     }
@@ -271,7 +273,8 @@ impl LogDir {
         let mut checkpoints = self.checkpoints.lock();
         let Some(map) = checkpoints.entries.get_mut(which.index()) else { return };
         let changed = match offset {
-            // Most partitions are idle, so compare before cloning the name.
+            // The offset is usually unchanged because most partitions are idle, so compare first
+            // and avoid cloning the partition's name.
             Some(offset) if map.get(partition) == Some(&offset) => false,
             Some(offset) => {
                 map.insert(partition.clone(), offset);
@@ -345,8 +348,9 @@ impl LogDir {
         self.write_checkpoints()
     }
 
-    /// Truncates a log after lowering its recovery point on disk. Otherwise recovery after a crash
-    /// would skip the records later written at those offsets. Blocks on fsync.
+    /// Truncates a log, first lowering its checkpointed recovery point on disk. With the old
+    /// recovery point, recovery after a crash would not verify the new records written at the
+    /// truncated offsets. Blocks on fsync.
     pub(crate) fn truncate(
         &self,
         log: &mut Log,
@@ -363,8 +367,8 @@ impl LogDir {
         log.truncate_to(now, end, cause)
     }
 
-    /// Empties a log and restarts it at `offset`, with the same precautions as
-    /// [`LogDir::truncate`].
+    /// Empties a log and restarts it at `offset`. Like [`LogDir::truncate`], it first lowers the
+    /// log's checkpoints on disk, so that recovery after a crash verifies the new records.
     pub(crate) fn truncate_fully(
         &self,
         log: &mut Log,
@@ -417,9 +421,9 @@ impl LogDir {
     /// Deletes a partition's log: its directory is renamed at once and removed after
     /// `file.delete.delay.ms`.
     ///
-    /// The rename is not synced, because many logs may be deleted at once. If the old name
-    /// reappears after a power loss, its topic id identifies it and [`LogDir::mark_stray`] renames
-    /// it.
+    /// The rename is not synced, because many logs may be deleted at once. If a power loss undoes
+    /// the rename, the topic id stored in the directory shows that it belongs to a deleted topic,
+    /// and [`LogDir::mark_stray`] sets it aside.
     pub fn delete_log(&self, log: Log, unique: Uuid, now: Tick) -> Result<(), StorageError> {
         let partition = log.partition().clone();
         let delay = log.config().file_delete_delay_ms;
@@ -453,7 +457,7 @@ impl LogDir {
     }
 
     /// Like [`Self::mark_stray`], for a directory found at startup that belongs to no topic. The
-    /// rename is synced, and the partition is dropped from the list of those found.
+    /// rename is synced, and the partition is removed from the list that `partitions` returns.
     pub fn mark_stray_at_startup(
         &mut self,
         partition: &TopicPartition,
@@ -513,11 +517,13 @@ fn create(disk: &dyn Disk, path: &Path) -> std::io::Result<()> {
         return Ok(());
     }
     disk.create_dir_all(path)?;
-    // Every ancestor's entry must be as durable as the data below it.
+    // Sync every ancestor directory: a power loss that drops any entry on the path would lose all
+    // the data below it.
     for parent in path.ancestors().skip(1) {
         let synced = disk.sync_dir(parent);
-        // Nothing was created in an unreadable or read-only ancestor, and a read-only file system
-        // that only hosts mount points does not support fsync.
+        // Ignore the errors of an ancestor that is unreadable or read-only, since nothing was
+        // created in it. `InvalidInput` comes from a read-only file system that only hosts mount
+        // points and does not support fsync.
         let is_foreign = |error: &std::io::Error| {
             use ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
             matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem | InvalidInput)
@@ -556,8 +562,8 @@ fn scan(disk: &dyn Disk, path: &Path) -> Result<Scan, StorageError> {
     Ok(scan)
 }
 
-/// Durably removes the clean shutdown marker and returns whether it existed. This precedes any
-/// write, so that a later crash is seen as unclean.
+/// Durably removes the clean shutdown marker and returns whether it existed. This must happen
+/// before any log is written, so that a later crash is not mistaken for a clean shutdown.
 fn take_clean_mark(disk: &dyn Disk, path: &Path) -> Result<bool, StorageError> {
     let mark = path.join(CLEAN_SHUTDOWN);
     let there = disk.exists(&mark).map_err(|error| StorageError::io("stat", &mark, error))?;

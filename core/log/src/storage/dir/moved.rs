@@ -10,8 +10,8 @@ use super::{Checkpoint, LogDir, base64_uuid, parse_base64_uuid};
 use crate::storage::names::{self, MOVED};
 use crate::storage::{Disk, Log, StorageError};
 
-/// Reads the move marker: the id of the log directory whose future replica was about to replace
-/// this log.
+/// Reads a partition directory's `ottla.moved` marker file: the id of the log directory whose
+/// future replica was about to replace this log.
 pub(in crate::storage) fn read_move_target(disk: &dyn Disk, partition_dir: &Path) -> Option<Uuid> {
     let text = read_text(disk, &partition_dir.join(MOVED), 64).ok()?;
     parse_base64_uuid(text.trim())
@@ -29,7 +29,8 @@ impl LogDir {
         self.futures.lock().push((partition, path));
     }
 
-    /// Discards a future replica: its directory is renamed now and removed with the next deletions.
+    /// Discards a future replica: its directory is renamed now, and removed by the next job that
+    /// `take_deletions` returns.
     ///
     /// # Errors
     /// Fails if the directory cannot be renamed.
@@ -64,8 +65,8 @@ impl LogDir {
         high_watermark: Option<Offset>,
     ) -> Result<(), StorageError> {
         let partition = log.partition();
-        // Write the target's checkpoints first: they apply as soon as the future replica is
-        // renamed.
+        // Write the checkpoints of the target log directory first, because after a crash they apply
+        // to the future replica as soon as it has been renamed.
         to.clear_stale_checkpoints(partition)?;
         to.update_log_checkpoints(log);
         to.update_checkpoint(Checkpoint::HighWatermark, partition, high_watermark);
@@ -94,14 +95,16 @@ impl LogDir {
             self.env.health.handle_error(StorageError::io("rename", path, error))
         })?;
         self.env.disk.sync_dir(&self.path).map_err(|error| {
-            // The rollback is best effort; reporting the sync failure matters more.
+            // Try to undo the rename. Ignore an error in doing so, because the sync failure is the
+            // one to report.
             drop(self.env.disk.rename(&target, path));
             self.env.health.fail(StorageError::io("sync", &self.path, error))
         })
     }
 
-    /// Removes the move marker, so that the log in this directory remains current. With the marker
-    /// present, the next start might choose the future replica.
+    /// Removes the `ottla.moved` marker file after a failed move to another log directory, so that
+    /// the log in this directory remains current. With the marker present, the next start might
+    /// choose the future replica instead.
     fn remove_move_marker(&self, partition: &TopicPartition) -> Result<(), StorageError> {
         let home = self.partition_dir(partition);
         let mark = home.join(MOVED);
@@ -114,8 +117,8 @@ impl LogDir {
     }
 }
 
-/// Completes moves interrupted by a crash: deletes each log that a future replica in another of
-/// these directories has already replaced.
+/// Completes moves of partitions between log directories that a crash interrupted: deletes each log
+/// that a future replica in another of `dirs` has already replaced.
 ///
 /// # Errors
 /// Fails if a replaced log cannot be renamed.

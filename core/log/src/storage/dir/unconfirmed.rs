@@ -1,9 +1,10 @@
-//! Which entries of the high watermark checkpoint can be taken at their word.
+//! Tracks which entries of the high watermark checkpoint are confirmed, meaning that the log has no
+//! committed record above them.
 //!
 //! The checkpoint is written periodically, so after a crash any entry may lag. A clean shutdown
-//! writes current values, but a replica may not have known them: it crashed earlier and has not
-//! caught up since, or its leader had yet to tell it. Such partitions are listed in
-//! `ottla.unconfirmed`, one per line, before the clean shutdown marker is written.
+//! writes each replica's current high watermark, but that may lag too: the replica crashed earlier
+//! and has not caught up since, or its leader had yet to send the latest value. Such partitions are
+//! listed in `ottla.unconfirmed`, one per line, before the clean shutdown marker is written.
 
 use std::path::Path;
 
@@ -15,10 +16,12 @@ use crate::storage::names::{self, DirKind};
 use crate::storage::{Disk, StorageError};
 
 const UNCONFIRMED: &str = "ottla.unconfirmed";
-/// The largest list that is read: a million partitions with names of the maximum length.
+/// The size limit for reading `ottla.unconfirmed`: enough for a million partitions with names of
+/// the maximum length.
 const MAX_BYTES: usize = 256 << 20;
 
-/// The `partitions` of a cleanly closed directory that are not listed; none if the list is
+/// Returns those `partitions` of a cleanly closed directory whose checkpointed high watermark does
+/// not lag, that is, those not listed in `ottla.unconfirmed`. Returns none if that file is
 /// unreadable.
 pub(super) fn read_confirmed(
     disk: &dyn Disk,
@@ -41,9 +44,9 @@ pub(super) fn read_confirmed(
 }
 
 impl LogDir {
-    /// Whether no record above a partition's checkpointed high watermark was committed when its log
-    /// was closed. Call it when the log is opened: from then on the checkpoint may lag, so a second
-    /// call returns false.
+    /// Whether the partition's checkpointed high watermark is known to have covered all committed
+    /// records when its log was closed. Call it when the log is opened. Once the log is open the
+    /// checkpoint may lag again, so a second call returns false.
     pub fn take_high_watermark_confirmation(&self, partition: &TopicPartition) -> bool {
         self.confirmed.lock().remove(partition)
             && self.checkpoint(Checkpoint::HighWatermark, partition).is_some()
@@ -54,7 +57,8 @@ impl LogDir {
         self.confirmed.lock().insert(partition.clone());
     }
 
-    /// Durably lists the partitions whose checkpointed high watermark is not confirmed.
+    /// Durably writes `ottla.unconfirmed`, the list of partitions that may have committed records
+    /// above their checkpointed high watermark.
     pub(super) fn write_unconfirmed(&self) -> Result<(), StorageError> {
         let text: String = {
             let (checkpoints, confirmed) = (self.checkpoints.lock(), self.confirmed.lock());
@@ -65,7 +69,8 @@ impl LogDir {
         };
         let path = self.path.join(UNCONFIRMED);
         if text.is_empty() {
-            // A list that stays, or reappears after a power loss, only errs towards keeping.
+            // The removal may fail or be undone by a power loss. That is safe: an outdated list
+            // only makes the next start distrust high watermarks that were accurate.
             drop(self.env.disk.remove_file(&path));
             return Ok(());
         }

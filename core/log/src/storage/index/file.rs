@@ -1,4 +1,5 @@
-//! A file of fixed-size ascending entries with an in-memory tail.
+//! An index file of fixed-size ascending entries. The newest entries (the tail) are buffered in
+//! memory until they are written.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::path::{Path, PathBuf};
@@ -184,12 +185,14 @@ impl<E: Entry> IndexFile<E> {
         self.dirty = true;
     }
 
-    /// Whether the tail should be written before more is added.
+    /// Whether enough entries are buffered in memory that they should be written to the file before
+    /// more are added.
     pub(crate) fn tail_is_full(&self) -> bool {
         self.tail.len() >= TAIL
     }
 
-    /// Writes the tail to the file, which exists afterwards even if the index is empty.
+    /// Appends the entries buffered in memory to the file. The file exists afterwards even if the
+    /// index is empty.
     pub(crate) fn write_tail(
         &mut self,
         location: LogLocation<'_>,
@@ -263,8 +266,9 @@ impl<E: Entry> IndexFile<E> {
         Ok(file)
     }
 
-    /// Frees the resources used by lookups and writes; the tail must already be written. A file
-    /// with unsynced writes stays open.
+    /// Frees the lookup cache, the entry buffer and the file handle; buffered entries must already
+    /// be written. A file with unsynced writes stays open, so that its sync can report write-back
+    /// errors.
     pub(crate) fn release(&mut self) {
         if self.tail.is_empty() {
             self.tail = Vec::new();
@@ -306,8 +310,8 @@ impl<E: Entry> IndexFile<E> {
         self.warm = true;
     }
 
-    /// Writes the entries that the next sync must cover. Does all the fallible work before
-    /// [`Self::take_unsynced`].
+    /// Writes the buffered entries to the file, so that the next sync covers them. Call it before
+    /// [`Self::take_unsynced`], which marks the file clean and so must not fail.
     pub(crate) fn prepare_sync(
         &mut self,
         location: LogLocation<'_>,
@@ -436,8 +440,9 @@ pub(super) fn corrupt(path: &Path, position: u64) -> StorageError {
     StorageError::Corrupt { path: path.to_owned(), position, problem: Problem::Index }
 }
 
-/// The error for an unreadable index. A bad sector counts as mere index corruption, since the index
-/// can be rebuilt from the segment; transient errors stay I/O errors.
+/// Converts an error from reading an index file. A disk failure such as a bad sector is reported
+/// only as index corruption, since the index can be rebuilt from the segment. Transient errors stay
+/// I/O errors.
 pub(super) fn unreadable(path: &Path, error: io::Error) -> StorageError {
     if ErrorClass::of(&error) != ErrorClass::Damage {
         return StorageError::io("read", path, error);

@@ -112,7 +112,8 @@ impl<E: Entry> IndexFile<E> {
         };
         let entry = found.map(E::decode);
         let entry = entry.map_err(|error| unreadable(&location.path(base, E::SUFFIX), error))?;
-        // Zeros appear where a write never reached the disk.
+        // An all-zero entry after the first one means that a write never reached the disk, so
+        // report the index as corrupt.
         let whole = entry.filter(|entry| at == 0 || !entry.is_blank());
         whole.ok_or_else(|| corrupt(&location.path(base, E::SUFFIX), start as u64))
     }
@@ -139,7 +140,8 @@ impl<E: Entry> IndexFile<E> {
         self.keep_first(location, base, entries, last)
     }
 
-    /// The number of trusted entries in the file, and the last of them.
+    /// The number of leading entries in the file that are valid, ascending and satisfy `keep`, and
+    /// the last of them.
     fn trusted(
         &mut self,
         location: LogLocation<'_>,

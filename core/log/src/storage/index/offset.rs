@@ -7,8 +7,9 @@
 //! +----------------+----------------+
 //! ```
 //!
-//! The offset is the *last* of the batch at that position (`LogSegment.append`), so the batch that
-//! holds an offset starts at or after the entry with the greatest offset not above it.
+//! An entry holds the *last* offset of the batch at its position, as in Kafka's
+//! `LogSegment.append`. To find an offset, take the last entry whose offset is not above it, and
+//! scan the segment forward from that entry's position.
 
 use ottla_wire::base::{Bug, Offset};
 
@@ -51,7 +52,9 @@ impl Entry for OffsetEntry {
     }
 
     fn is_sane(self) -> bool {
-        // both are i32 on disk; `OffsetIndex.sanityCheck` refuses an entry at the base offset
+        // Both fields are `i32` on disk, so larger values are invalid. Kafka's
+        // `OffsetIndex.sanityCheck` also refuses an entry at the base offset; that is not checked
+        // here.
         self.relative_offset <= i32::MAX as u32 && self.position <= i32::MAX as u32
     }
 }
@@ -72,8 +75,9 @@ impl IndexFile<OffsetEntry> {
         self.last_where(location, base, |entry| i64::from(entry.relative_offset) <= target)
     }
 
-    /// An upper bound on the end position of a read from `offset`, covering both the batch that
-    /// contains it and `max_bytes` from its start. `None` if that may be past the last entry.
+    /// An upper bound on the file position at which a read from `offset` ends. It covers the whole
+    /// batch that contains `offset`, and `max_bytes` from that batch's start. `None` if the index
+    /// has no entry that is certain to come after that batch.
     pub(crate) fn read_end_bound(
         &mut self,
         location: LogLocation<'_>,
@@ -83,8 +87,9 @@ impl IndexFile<OffsetEntry> {
     ) -> Result<Option<u64>, StorageError> {
         let target = offset.0.saturating_sub(base.0);
         let before = |entry: &OffsetEntry| i64::from(entry.relative_offset) < target;
-        // Older Kafka versions wrote one entry per set of batches, at its start, so only the second
-        // entry is certain to come after the batch.
+        // Take the second entry at or after `offset`. Older Kafka versions wrote one entry per set
+        // of batches, pointing at the set's start, so the first such entry may still point before
+        // the wanted batch.
         let second = self.beyond(location, base, 1, before)?;
         Ok(second.map(|second| u64::from(second.position) + u64::from(max_bytes)))
     }

@@ -58,7 +58,8 @@ impl Log {
         Ok(())
     }
 
-    /// Closes the files of inactive segments that were opened for reading after the first `held`.
+    /// Closes the files of the inactive segments that were opened for reading since `open_files`
+    /// had `held` entries.
     fn close_opened_since(&mut self, held: usize) {
         for base in self.open_files.split_off(held.min(self.open_files.len())) {
             if let Some(segment) = self.closed_at(base) {

@@ -10,7 +10,8 @@ use crate::storage::direct::BufferedFile;
 use crate::storage::segment::Segment;
 use crate::storage::{DiskFile, LogSlice, StorageError};
 
-/// The maximum distance between page cache probes and, for a short range, the minimum.
+/// The maximum distance in bytes between the positions at which a file range is probed for being in
+/// the page cache. `SHORT_STRIDE` is the minimum, used for short ranges.
 const STRIDE: u64 = 256 * 1024;
 const SHORT_STRIDE: u64 = 64 * 1024;
 /// The size of one read. It bounds the device queue per reading thread, so that other I/O does not
@@ -22,10 +23,12 @@ const SLACK: u64 = 16 * 1024;
 const READ_AHEAD: u64 = 1024 * 1024;
 /// Shorter reads go through the page cache, where read-ahead benefits the reads that follow.
 const MIN_DIRECT_BYTES: u64 = 256 * 1024;
-/// The maximum size of a cold read while appends are going on, except for a larger first batch.
-/// Consumers of old records then advance in small steps, and no append waits behind a long read.
+/// The maximum size of a fetch that must read from the disk while the same thread is serving
+/// appends, unless its first batch is larger. Consumers of old records then advance in small steps,
+/// and no append waits behind a long read.
 const STEP: u32 = 256 * 1024;
-/// How long a direct read counts as recent.
+/// For this long after a direct I/O read, reads that start at or before its offset go through the
+/// page cache.
 const RECENT_MS: u64 = 10_000;
 /// A log without appends for this long counts as idle.
 const IDLE_MS: u64 = 1_000;
@@ -42,7 +45,8 @@ pub struct ColdRange {
     is_index: bool,
     /// Whether the range may be read with direct I/O.
     direct: bool,
-    /// The log's truncation generation when the range was requested.
+    /// The log's `generation` token when the range was requested. If the log has replaced it since,
+    /// the log was truncated and the loaded bytes are stale.
     generation: Arc<()>,
     buffer: Option<Arc<BufferedFile>>,
 }
@@ -69,14 +73,16 @@ impl AppendActivity {
 /// The plan for a read that may have to go to the disk.
 #[derive(Debug)]
 pub struct ColdRead {
-    /// The maximum bytes to read; less than requested if the consumer must advance in small steps.
+    /// The maximum bytes to read. It is less than requested if appends are going on, so that they
+    /// do not wait behind a long read from the disk.
     pub max_bytes: u32,
     /// The range to load into memory first, if any.
     pub range: Option<ColdRange>,
 }
 
-/// Chooses which cold reads use direct I/O: those of the consumer that is furthest ahead in the
-/// log. Consumers behind it use the page cache, because more may follow them.
+/// Chooses which reads of uncached data use direct I/O: those of the consumer that is furthest
+/// ahead in the log. A consumer behind it reads through the page cache, because further consumers
+/// may want the same data.
 #[derive(Debug, Default)]
 pub(super) struct DirectReads {
     /// The start offset and time of the furthest direct read.
@@ -97,7 +103,8 @@ impl DirectReads {
 }
 
 impl ColdRange {
-    /// Loads the range into memory. The actual read will hit any error again.
+    /// Loads the range into memory. The caller may ignore an error, because the read that follows
+    /// will hit it again.
     ///
     /// # Errors
     /// Fails if the file cannot be read.
@@ -108,7 +115,8 @@ impl ColdRange {
             self.buffer = Some(Arc::new(held));
             return Ok(());
         }
-        // The kernel's own read-ahead fetches megabytes, which fill the device queue.
+        // Disable the kernel's own read-ahead, which fetches megabytes at once and fills the device
+        // queue.
         self.file.no_read_ahead();
         let mut chunk = vec![0; CHUNK];
         let mut at = self.position;
@@ -126,14 +134,15 @@ impl ColdRange {
         Ok(())
     }
 
-    /// Returns a range to load through the page cache if the records found are not all in the
-    /// direct read buffer.
+    /// Checks whether the records that a read returned (`found`) were all in this range's direct
+    /// I/O buffer. If not, returns a range that covers them, to load through the page cache.
     #[must_use]
     pub fn missed(&self, found: &LogSlice) -> Option<Self> {
         if self.buffer.is_none() || found.is_empty() || found.held().is_some() {
             return None;
         }
-        // The next read searches for the records again, starting at the index position.
+        // The retried read scans forward from the index entry's position again, so in the same
+        // segment keep this range's start.
         let same = found.segment_base_offset == self.base;
         let file = if same { &self.file } else { &found.file };
         Some(Self {
@@ -166,9 +175,10 @@ impl ColdRange {
 
 impl Log {
     /// Returns what must be loaded from the disk before a read from `start` can be served without
-    /// blocking: first the offset index and then, on the next call, the records. Reads at the tail
-    /// need nothing and cost no system call, since those pages were just written. While appends are
-    /// going on (`appending`), the read is shortened if part of it is not in memory.
+    /// blocking: first the offset index and then, on the next call, the records. Reads of the
+    /// newest batches need no loading and no system call, since those pages were just written.
+    /// While appends are going on (`appending`), the read is shortened if part of it is not in
+    /// memory.
     ///
     /// # Errors
     /// Fails if a segment or index file cannot be read.
@@ -229,7 +239,8 @@ impl Log {
         if range.is_index || range.end - range.position < MIN_DIRECT_BYTES {
             return range;
         }
-        // A direct read blocks appends to the same file.
+        // A direct read blocks appends to the same file, so use the page cache for an active
+        // segment that was appended to recently.
         let is_active = range.base == self.active.base_offset();
         let written = self.appended_ms.filter(|_| is_active);
         if written.is_some_and(|then| now.monotonic_ms.saturating_sub(then) < IDLE_MS) {
@@ -239,9 +250,10 @@ impl Log {
         ColdRange { direct: reads.goes_direct(now.monotonic_ms, start), ..range }
     }
 
-    /// Makes reads of a segment use the loaded buffer, until [`Self::restore_file`]. Returns the
-    /// segment's own file handle, which may not be open; `None` if there is no buffer or the log
-    /// has been truncated since.
+    /// Makes reads of the range's segment use the buffer that `range` has loaded, until
+    /// [`Self::restore_file`]. Returns `None` if there is no buffer or the log has been truncated
+    /// since it was loaded. Otherwise returns the segment's own file handle, an inner `None` if its
+    /// file was not open.
     pub(crate) fn install_buffer(
         &mut self,
         range: &ColdRange,

@@ -101,7 +101,7 @@ fn one_reader_goes_past_the_cache_and_who_follows_it_does_not() {
     let mut reads = DirectReads::default();
     assert!(reads.goes_direct(0, Offset(500)));
     assert!(reads.goes_direct(1, Offset(900)));
-    // The same read again, and another consumer behind it.
+    // Neither a repeat of the same read nor a consumer at an earlier offset uses direct I/O.
     assert!(!reads.goes_direct(2, Offset(900)));
     assert!(!reads.goes_direct(3, Offset(100)));
     assert!(reads.goes_direct(4, Offset(7_000)));
@@ -250,7 +250,8 @@ fn a_reader_of_old_records_comes_in_small_steps_while_others_append() {
     assert!(most == 1 << 20 && end.unwrap() > 900_000);
     let (most, end) = ask(0, 1 << 20, busy);
     assert!(most == STEP && end.unwrap() < 400_000);
-    // A resident range is read in full, and a resident prefix is read without waiting for the rest.
+    // A range that is fully in the page cache is read in full. If only its start is cached, a
+    // shortened read is served at once, with nothing to load.
     assert_eq!(ask(1_000_000, 1 << 20, busy), (1 << 20, None));
     assert_eq!(ask(400_000, 1 << 20, busy), (STEP, None));
     // A small request is not shortened.

@@ -34,7 +34,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// Some sixty batches of one to three records in four segments.
+    /// Creates a log of 60 batches, of one to three records each, in four segments.
     fn new() -> Self {
         let disk = CrashDisk::new();
         let env = LogEnv { disk: Arc::new(disk.clone()), health: DirHealth::new("/data".as_ref()) };
@@ -145,7 +145,8 @@ impl Fixture {
         got
     }
 
-    /// Handles a read error as the log's owner does.
+    /// Handles a read error as the actor that owns a log does: runs a corruption scan of the
+    /// segment and applies the result.
     fn handle_read_error(&mut self, error: &StorageError) {
         match self.log.request_scan(Tick::at(5), error).unwrap() {
             ScanDecision::Start(job) => {
@@ -211,7 +212,8 @@ fn who_stands_at_the_damage_is_told_where_it_ends() {
     let second = fixture.batches[&batches[0]].len();
     // Corrupt the active segment.
     fixture.flip(&path, second + 16, 1);
-    // The batch is located without the ring of recent batches.
+    // Make the read locate the batch in the segment file, not through the in-memory list of
+    // recently appended batches.
     fixture.log.release_closed_handles();
     let end = fixture.log.log_end_offset();
     let error = fixture.log.read(Offset(batches[1]), 1, end, true).unwrap_err();

@@ -33,14 +33,16 @@ pub(super) struct FlushState {
     new_dir: bool,
     /// Whether a segment got its final index entries since the last flush.
     sealed: bool,
-    /// The auxiliary files replaced since the last flush.
+    /// The names of the auxiliary files (such as producer snapshots and the leader epoch
+    /// checkpoint) replaced since the last flush.
     aux_files: Vec<Cow<'static, str>>,
     /// Whether the partition directory has been renamed; shared with flush jobs.
     moved: Arc<AtomicBool>,
     /// The number of flush jobs in flight.
     in_flight: u32,
-    /// The number of in-flight jobs that predate the last truncation, and the offset truncated to.
-    /// Those jobs have not synced the records now past that offset.
+    /// The number of in-flight flush jobs that started before the last truncation, and the offset
+    /// that the log was truncated to. Records from that offset on were written after those jobs
+    /// started, so their completion must not mark them durable.
     stale: (u32, Offset),
 }
 
@@ -81,8 +83,8 @@ impl FlushState {
         self.stale = (self.in_flight, if older > 0 { lowest.min(end) } else { end });
     }
 
-    /// Records a completed job and returns the offset up to which it covers the log's current
-    /// contents.
+    /// Records the completion of a flush job that synced up to `upto`. Returns the offset up to
+    /// which the log is now durable, which is lower if the log was truncated after the job started.
     fn job_completed(&mut self, upto: Offset) -> Offset {
         assert!(self.in_flight > 0, "a flush completed that was never started");
         self.in_flight -= 1;
@@ -133,9 +135,9 @@ pub struct FlushJob {
 
 impl FlushJob {
     /// Syncs the files. A failure takes the log directory offline, because the kernel may have
-    /// dropped the dirty pages and a retry would prove nothing. A missing directory is not a
-    /// failure if the log was deleted meanwhile. If only a file descriptor is lacking, a thread
-    /// that may block retries until it gets one.
+    /// dropped the dirty pages and a retry could report success for lost data. A missing partition
+    /// directory is not a failure if the log was deleted meanwhile. If the process is only out of
+    /// file descriptors, a thread that may block retries until it gets one.
     pub fn run(self) -> Result<Offset, StorageError> {
         loop {
             self.health.check()?;
@@ -214,8 +216,8 @@ impl Log {
             return Ok(None);
         }
         self.env.health.check()?;
-        // Do the fallible work first, because a file that has been marked clean must end up in a
-        // job.
+        // Do everything that can fail first. The loop below marks files as clean, and an error
+        // after that would leave them out of every flush job.
         let (location, mut segments) = self.segments_before(upto);
         let prepared = segments.try_for_each(|segment| segment.prepare_sync(location));
         drop(segments);
@@ -228,7 +230,9 @@ impl Log {
             let is_closed = segment.base_offset() < last;
             segment.take_unsynced(location, is_closed, &mut files);
         }
-        // A torn or missing auxiliary file is detected on read and rebuilt from the log.
+        // Auxiliary files (producer snapshots, leader epochs) are reopened by path for the sync.
+        // Missing a write-back error that way is harmless: a torn or missing one is detected on
+        // read and rebuilt from the log.
         let beside = std::mem::take(&mut self.flush.aux_files);
         files.extend(beside.into_iter().map(|name| Unsynced::Closed(self.dir.join(&*name))));
         let job = FlushJob {
@@ -246,8 +250,9 @@ impl Log {
         self.flush.new_dir = false;
         self.flush.sealed = false;
         if upto == self.next_offset {
-            // Only reset these on a full flush: a job that stops at the active segment may run
-            // before that segment's file is created.
+            // Reset the flush state only if the job covers the whole log. A job that stops before
+            // the active segment may run before that segment's file is created, so the directory
+            // still needs a later sync.
             self.flush.new_files = false;
             self.flush.pending = 0;
             self.flush.last_ms = now.monotonic_ms;

@@ -9,15 +9,16 @@ use crate::storage::names::{self, CLEANED, FileKind, SWAP};
 use crate::storage::segment::Walk;
 use crate::storage::{DirEntry, OpenMode, StorageError};
 
-/// Removes `.deleted` and `.cleaned` files, completes interrupted swaps, and lists the remaining
-/// files.
+/// Removes `.deleted` and `.cleaned` files, renames finished `.swap` files (cleaned segments) into
+/// place, and lists the remaining files.
 pub(super) fn clear(location: LogLocation<'_>) -> Result<Vec<DirEntry>, StorageError> {
     let files = list(location)?;
     let leftover = |kind| matches!(kind, FileKind::Deleted | FileKind::Cleaned | FileKind::Swap);
     if !files.iter().any(|file| leftover(names::classify(&file.name))) {
         return Ok(files);
     }
-    // A swap file at or after a `.cleaned` file belongs to an unfinished segment split.
+    // A `.swap` file whose base offset is at or above that of a `.cleaned` file belongs to an
+    // unfinished segment split, so it is removed instead of being renamed into place.
     let unfinished = files
         .iter()
         .filter(|file| file.name.ends_with(CLEANED))

@@ -192,7 +192,8 @@ fn room_taken_ahead_does_not_show_and_is_given_back() {
         assert!(log.take_reserve_job().is_none());
         let (taken, len) = held(dir.path());
         assert_eq!(len, log.size_in_bytes());
-        // A file system without preallocation has nothing to release.
+        // Only an upper bound can be asserted, because the file system may not support
+        // preallocation.
         assert!(taken <= 2 * len + SLACK);
         fill(&mut log, 10);
         let end = log.log_end_offset();
@@ -207,8 +208,8 @@ fn room_taken_ahead_does_not_show_and_is_given_back() {
                 now: Tick::at(2),
                 progress: &RecoveryProgress::default(),
             };
-            // These batches have no checksum, so recovery truncates the file, as it trims a valid
-            // one.
+            // These test batches have no valid checksum, so recovery truncates the file. That
+            // releases the preallocated space, as trimming a valid file would.
             drop(Log::open(&open, &mut ()).unwrap());
         } else {
             log.close(Tick::at(1)).unwrap().unwrap().run().unwrap();

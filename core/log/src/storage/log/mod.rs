@@ -1,18 +1,19 @@
 //! One partition's log: an ordered list of segments, of which the last is the active one.
 //!
-//! A `Log` is owned by one actor and is not shared. It makes decisions and writes, reads only small
-//! headers, and returns slow work as jobs. Each concern has its own file: [`append`](self), read,
-//! roll, flush, retention, truncate, recovery.
+//! A `Log` is owned by one actor and is not shared. On that actor's thread it writes batches and
+//! reads only small headers; slow work is returned as job values, such as `FlushJob`, to run on
+//! another thread. Each concern has its own file: [`append`](self), read, roll, flush, retention,
+//! truncate, recovery.
 //!
-//! Data that is not in the page cache is loaded by a worker, normally with direct I/O into reused
-//! buffers. It goes through the page cache instead if another reader has just read it, the segment
-//! was appended to in the last second, the range is long, or the file system lacks direct I/O.
-//! While the core is also serving appends, a cold read is limited to 256 KB or one batch, so that
-//! producers never wait long behind it.
+//! Data that is not in the page cache is loaded on a thread that may block, normally with direct
+//! I/O into reused buffers. It goes through the page cache instead if another reader has just read
+//! it, the segment was appended to in the last second, the range is long, or the file system lacks
+//! direct I/O. While the log's CPU core is also serving appends, such a read from the disk is
+//! limited to 256 KB or one batch, so that producers never wait long behind it.
 //!
-//! A read that meets corruption changes no segment. A worker scans the whole segment and builds new
-//! indexes next to the old ones; later reads skip the corrupt range, and a fetch inside it gets
-//! CORRUPT_MESSAGE.
+//! A read that meets corruption changes no segment file. Instead, a thread that may block scans the
+//! whole segment and builds new indexes next to the old ones. Later reads skip the corrupt range,
+//! and a fetch inside that range gets `CORRUPT_MESSAGE`.
 
 mod append;
 mod close;
@@ -103,14 +104,16 @@ pub struct Log {
     open_files: VecDeque<Offset>,
     log_start: Offset,
     next_offset: Offset,
-    /// The offset where the records ended, if offsets were skipped because the log's tail was lost.
+    /// If the log's newest records were lost and the log end offset was moved past their offsets,
+    /// the offset at which the surviving records end.
     lost_from: Option<Offset>,
     /// The time of the last append since the log was opened.
     appended_ms: Option<u64>,
     flush: flush::FlushState,
     write_back: write_back::WriteBack,
     deletions: retention::Deletions,
-    /// A token replaced on every truncation, which invalidates data read before it.
+    /// A token that is replaced on every truncation. Background reads and scans keep a clone, and
+    /// their results are discarded if it is no longer the current one.
     generation: Arc<()>,
     direct_reads: Option<Box<cold::DirectReads>>,
 }
@@ -181,8 +184,8 @@ impl Log {
         behind.saturating_sub(1)
     }
 
-    /// The offset where the records end, if the log's tail was lost and nothing has been appended
-    /// since.
+    /// The offset at which the surviving records end, if the log's newest records were lost and
+    /// nothing has been appended since.
     #[must_use]
     pub fn lost_tail_start(&self) -> Option<Offset> {
         self.lost_from.filter(|from| *from < self.next_offset && self.active.size() == 0)

@@ -200,7 +200,8 @@ impl Run {
             added.push((base, (base + i64::from(records), batch)));
             base += i64::from(records);
         }
-        // Update the model first, because a failed append may still survive intact.
+        // Add the batches to the model before appending, because even a failed append may leave
+        // them intact on disk.
         self.model.history.extend(added.clone());
         let result = self.log.append(now, &bytes, &metas);
         if let Err(error) = result {
@@ -248,7 +249,8 @@ impl Run {
         self.dir.mark_clean(1)?;
         self.model.start_on_disk = start.0;
         let disk = self.disk.clone();
-        // Release the lock before reopening the directory.
+        // Swap in a log on an unrelated disk first. That drops the old `LogDir` and releases its
+        // lock, so the directory can be reopened.
         let nowhere = CrashDisk::new();
         (self.dir, self.log) = open(&nowhere, now)?;
         (self.dir, self.log) = open(&disk, now)?;
@@ -320,7 +322,8 @@ fn check_found(disk: &CrashDisk, model: &Model, context: &str) {
     assert!(goes_on, "{context}: contents differ after appending and reopening");
 }
 
-/// Runs `ops` with `fault` at `call`, then checks the log under each survival mode.
+/// Runs `ops`, injecting the fault in `call` at the disk call with that number. Then checks the log
+/// that a restart finds under each `Survival` mode.
 fn run_with_fault(ops: &[Op], call: Option<(u64, Fault)>) -> u64 {
     let disk = CrashDisk::new();
     if let Some((call, fault)) = call {

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Recovery;
 
-/// Progress is logged each time this many more bytes have been scanned, a few seconds' work.
+/// Recovery progress is logged each time this many more bytes have been scanned, which takes a few
+/// seconds.
 const LINE_EVERY: u64 = 4 << 30;
 
 /// Counters of a log directory's recovery. Logs progress during a long recovery, and a summary once

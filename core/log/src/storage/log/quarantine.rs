@@ -1,10 +1,11 @@
-//! Keeping the tail that a truncation removes, because it may be the last copy of its records.
+//! Quarantine: saving the records that a truncation removes from the end of a log (its tail),
+//! because they may be the last copy.
 //!
-//! The tail stays in the partition's directory as `<first offset>.log.aside[.N]`, one file per
-//! segment. The segment in which the tail starts is copied from there on, and the copy is durable
-//! before the log changes. Later segments are synced and then renamed by the truncation itself, so
-//! a tail of any length needs the time and space of one segment at most. At every moment, each
-//! record is in the log or in such a file.
+//! The removed records stay in the partition's directory as `<first offset>.log.aside[.N]`, one
+//! file per segment. The segment that contains the truncation point is copied from that point on,
+//! and the copy is durable before the log changes. Later segments are not copied: they are synced,
+//! and the truncation renames them. So keeping any number of records takes at most the time and
+//! space of copying one segment. At every moment, each record is in the log or in an `.aside` file.
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -20,16 +21,16 @@ use crate::storage::{DiskFile, LogEnv, OpenMode, StorageError};
 /// The buffer size for copying.
 const COPY_CHUNK: u64 = 1 << 20;
 
-/// The part of a log that a truncation keeps.
+/// The records that a truncation removes from the log but saves in `.log.aside` files.
 #[derive(Debug, Default)]
 pub(super) struct KeptTail {
     /// The base offsets of the segments that are to be renamed instead of deleted, ascending.
     pub(super) segments: Vec<Offset>,
-    /// The files that hold the tail so far, each with its first offset.
+    /// The `.log.aside` files written so far for the truncated records, each with its first offset.
     pub(super) files: Vec<KeptFile>,
 }
 
-/// A quarantined file.
+/// A `.log.aside` file, which holds records that were removed from the log but kept.
 #[derive(Debug)]
 pub(super) struct KeptFile {
     pub(super) first_offset: Offset,
@@ -44,8 +45,9 @@ struct Source<'a> {
 }
 
 impl Log {
-    /// Prepares to keep the batch that contains `from` and all later ones. The log is unchanged,
-    /// also after an error. Blocks on the copy and on fsync.
+    /// Prepares a truncation that saves the batch containing `from` and all later ones: copies the
+    /// rest of that batch's segment to a `.log.aside` file and syncs the later segments. The log is
+    /// unchanged, also after an error. Blocks on the copy and on fsync.
     pub(super) fn keep_tail(&mut self, from: Offset) -> Result<KeptTail, StorageError> {
         let env = self.env.clone();
         let first = self.segment_for(from);
@@ -53,7 +55,8 @@ impl Log {
         let mut segments = closed.iter_mut().chain([active]).skip(first);
         let Some(partial) = segments.next() else { return Ok(KeptTail::default()) };
         let mut kept = KeptTail::default();
-        // The copy comes last, so that a retry after a failed sync does not make a second one.
+        // Sync the later segments before copying the partially truncated one, so that a retry after
+        // a failed sync does not make a second copy.
         for whole in segments.filter(|segment| segment.size() > 0) {
             let Some(file) = open_if_present(location, whole.base_offset())? else { continue };
             let path = location.path(whole.base_offset(), names::LOG);
@@ -64,8 +67,8 @@ impl Log {
         Ok(kept)
     }
 
-    /// Copies this log's quarantined files to the directory of `future`, which is about to replace
-    /// it. Blocks on the copies and on fsync.
+    /// Copies this log's quarantined (`.log.aside`) files to the directory of `future`, the future
+    /// replica that is about to replace this log. Blocks on the copies and on fsync.
     pub(crate) fn copy_quarantined_to(&self, future: &Self) -> Result<(), StorageError> {
         let listed = self.env.disk.list(&self.dir);
         for entry in listed.map_err(|error| StorageError::io("list", &self.dir, error))? {
@@ -124,7 +127,8 @@ fn write_quarantined(
     source: &Source<'_>,
 ) -> Result<PathBuf, StorageError> {
     let bytes = source.bytes.end.saturating_sub(source.bytes.start);
-    // A copy that cannot fit must not fill the disk for the other logs on every retry.
+    // Check for space first. Otherwise every retry of a copy that cannot fit would fill the disk
+    // and fail the other logs' writes.
     if !env.health.has_room_for(bytes) {
         let why = format!(
             "the disk has no room for a copy of {bytes} bytes whose records may exist nowhere \
@@ -133,7 +137,8 @@ fn write_quarantined(
         let full = io::Error::new(io::ErrorKind::StorageFull, why);
         return Err(StorageError::io("keep the tail of", source.path, full));
     }
-    // Opening a log removes `.deleted` files, so a crash leaves no partial copy behind.
+    // Write the copy under a `.deleted` name until it is complete. Opening a log removes such
+    // files, so a crash leaves no partial copy behind.
     let suffix = [names::LOG, names::ASIDE, names::DELETED].concat();
     let partial = location.path(first_offset, &suffix);
     let written = copy(env, source, &partial).and_then(|()| {
@@ -142,7 +147,8 @@ fn write_quarantined(
         renamed.map_err(|error| StorageError::io("rename", &partial, error))?;
         Ok(path)
     });
-    // If the removal fails too, the next attempt overwrites the file.
+    // On failure, remove the partial copy. If the removal fails too, the next attempt overwrites
+    // the file.
     let path = written.inspect_err(|_| drop(env.disk.remove_file(&partial)))?;
     let synced = env.disk.sync_dir(location.dir);
     synced.map_err(|error| env.health.fail(StorageError::io("sync", location.dir, error)))?;

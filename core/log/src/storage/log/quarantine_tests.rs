@@ -271,7 +271,8 @@ fn a_full_disk_delays_the_truncation() {
     let error = replica.apply(Cut::To(8), below(END)).expect_err("the copy does not fit");
     assert!(error.may_pass() && error.to_string().contains("no room"), "{error}");
 
-    // Another program takes the space just as the copy is written: after two syncs and a create.
+    // Simulate another program filling the disk just as the `.aside` copy is written. That write is
+    // the fourth disk call, after two syncs and a create.
     *disk.1.lock() = 1 << 20;
     disk.0.fault_at(disk.0.calls() + 3, Fault::NoSpace);
     let error = replica.apply(Cut::To(8), below(END)).expect_err("the write fails");
@@ -317,7 +318,9 @@ fn kept_files_move_to_another_log_directory_with_their_log() {
 fn only_a_confirmed_high_watermark_is_trusted_after_a_restart() {
     let mut disk = CrashDisk::new();
     drop(Replica::filled(&disk));
-    // Each step: whether the start trusts the checkpoint, and how the run then ends.
+    // Each step is one broker run: whether its start trusts the checkpointed high watermark, and
+    // whether it ends in a crash or in a clean shutdown with the high watermark confirmed or
+    // unconfirmed.
     let (confirmed, unconfirmed, crash) = (Some(true), Some(false), None);
     let steps = [
         (false, confirmed),

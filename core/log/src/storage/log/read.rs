@@ -7,7 +7,8 @@ use crate::storage::index::LogLocation;
 use crate::storage::segment::Segment;
 use crate::storage::{LogSlice, Problem, StorageError, names};
 
-/// The maximum number of closed segments with open files per log. The logs' owner bounds the total.
+/// The maximum number of closed segments with open files per log. The actor that owns the logs
+/// separately limits their combined number of open files.
 const OPEN_FILES: usize = 1_024;
 
 impl Log {
@@ -46,7 +47,8 @@ impl Log {
         if start >= upper || start == self.next_offset {
             return self.empty_slice();
         }
-        // Start at the segment that may contain the offset; compaction may have removed the offset.
+        // Start at the segment that may contain the offset, and continue with later segments,
+        // because compaction may have removed that offset and those after it.
         let first = self.segment_for(start);
         for at in first..=self.closed.len() {
             let next_base = self.end_of(at);
@@ -99,8 +101,8 @@ impl Log {
         self.open_files.len() + usize::from(self.active.is_open())
     }
 
-    /// Closes the log's files, except those with unsynced writes; they are reopened on demand.
-    /// Outstanding slices and jobs keep their handles.
+    /// Closes the log's files, except those with unsynced writes; they are reopened on demand. Any
+    /// `LogSlice` or background job already handed out keeps its own file handle.
     pub(crate) fn release_synced_handles(&mut self) {
         self.release_closed_handles();
         self.active.release_files();
@@ -200,7 +202,8 @@ fn read_segment(
     }
     let Some(first) = segment.find(location, range.start)? else { return Ok(None) };
     if first.base_offset >= range.next_base {
-        // The base offset is corrupt; the checksum does not cover it.
+        // The batch's base offset lies beyond this segment, so that field is corrupt. The checksum
+        // does not cover it.
         return Err(StorageError::Corrupt {
             path: location.path(segment.base_offset(), names::LOG),
             position: first.position.into(),

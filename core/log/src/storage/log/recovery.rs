@@ -2,8 +2,9 @@
 //!
 //! Synced data cannot be torn, so recovery only truncates trailing bytes that are not a valid batch
 //! and come after the last sync. Everything else stays in place: reads skip corrupt ranges and
-//! missing segments, as in Kafka. Only after a power loss must the log be a prefix of its former
-//! self; segments that follow one with a lost tail are then quarantined by renaming them.
+//! missing segments, as in Kafka. A power loss is the exception, because the recovered log must
+//! then be a prefix of what was written. If a segment has lost its last records, the segments after
+//! it are quarantined, that is, renamed to `.log.aside`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -199,7 +200,8 @@ impl<'a> Opening<'a> {
 
     /// Recovers after an unclean shutdown, scanning from the segment that holds the last record
     /// before the recovery point. Kafka starts at the segment that holds the recovery point itself,
-    /// but a fully synced segment gets its final index entries later, when it is rolled.
+    /// which may be the next one. That would skip a segment whose records were all synced, but
+    /// whose final index entries, written later when it was rolled, were not.
     fn recover(&mut self, visitor: &mut dyn BatchVisitor) -> Result<(), StorageError> {
         if !self.open.state.lost_power {
             self.drop_empty_front()?;
@@ -271,11 +273,12 @@ impl<'a> Opening<'a> {
             let next = self.base_at(at + 1);
             let Some(segment) = self.segments.get_mut(at) else { break };
             let base = segment.base_offset();
-            // A gap can be legitimate: compaction leaves them, and a segment may have been deleted
-            // by hand.
+            // An offset gap between segments does not by itself end the log: compaction leaves
+            // gaps, and a segment may have been deleted by hand.
             let hole = expected.is_some_and(|end| end != base);
             let lost_end = lost_power && expected >= Some(synced) && !self.open.config.compact;
-            // An empty last segment may be left over from an unfinished truncation.
+            // An empty last segment after a gap may be left over from an unfinished truncation, so
+            // the scan stops before it.
             let is_empty = next.is_none() && segment.size() == 0;
             if hole && (lost_end || is_empty || Bug::GapEndsLog.is_planted()) {
                 break;
@@ -292,7 +295,8 @@ impl<'a> Opening<'a> {
                 progress: &count,
             };
             let scanned = segment.recover(&mut scan, start)?;
-            // a log may have more segments than this process may open files
+            // Close each segment after its scan, because a log may have more segments than this
+            // process may open files.
             segment.close();
             good += 1;
             expected = Some(scanned.end_offset);
@@ -348,8 +352,8 @@ impl<'a> Opening<'a> {
             Truncated { partition, cause, old_end, new_end, kept }.log();
         }
         if self.recovery.removed_segments > 0 {
-            // A segment that reappeared after a power loss would follow the records written in its
-            // place.
+            // Make the removals durable. Otherwise a power loss could bring a removed segment back,
+            // behind new records written at its offsets.
             let synced = location.disk.sync_dir(location.dir);
             synced.map_err(|error| StorageError::io("sync", location.dir, error))?;
         }
@@ -396,8 +400,9 @@ impl<'a> Opening<'a> {
         log.opened_at(self.end, point, open.state);
         log.lost_from = lost_from;
         if log.skip_lost_tail(open.now, open.state.end)? {
-            // Flush the intentional gap, so that the next recovery does not take it for a lost tail
-            // and drop what follows.
+            // The log end offset was just moved past lost records, which leaves an offset gap.
+            // Flush now, so that the next recovery does not mistake that gap for a new loss and
+            // remove the segments after it.
             if let Some(job) = log.take_flush_job(open.now, log.next_offset)? {
                 log.flushed(job.run()?);
             }
@@ -409,18 +414,20 @@ impl<'a> Opening<'a> {
 }
 
 impl Opening<'_> {
-    /// The offset where the records end, if the log skipped a lost tail and has had no appends
-    /// since. Followers still have to fetch past that gap.
+    /// The offset at which the surviving records end, if the log end offset was moved past lost
+    /// records and nothing has been appended since. Followers still have to fetch past that gap.
     fn lost_from(&mut self, active: &Segment) -> Option<Offset> {
         let location = self.location();
         let may_have = active.size() == 0 && !self.open.config.compact;
         let last = self.segments.back_mut().filter(|_| may_have)?;
-        // An unreadable segment has lost more than its tail.
+        // Report no gap if the last closed segment cannot be read, because it has then lost more
+        // than its newest records.
         last.load_end(location).ok().filter(|end| *end < active.base_offset())
     }
 
-    /// Loads the state needed to append to the last segment. The recovery scan may have started
-    /// after corruption near its front.
+    /// Loads the state needed to append to the last segment. That reads the segment's front, where
+    /// the recovery scan may have missed corruption because it started later; the segment is then
+    /// scanned in full.
     fn load_last(&mut self, mut last: Segment) -> Result<Segment, StorageError> {
         let location = self.location();
         match last.load_end(location) {

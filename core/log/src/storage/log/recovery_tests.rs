@@ -96,7 +96,8 @@ impl Fixture {
     }
 }
 
-/// Queries a log and scans on corruption, as the log's owner does.
+/// Runs a query on a log. If it hits corruption, scans the segment and retries, as the actor that
+/// owns a log does.
 fn ask<T>(log: &mut Log, question: impl Fn(&mut Log) -> Result<T, StorageError>) -> T {
     loop {
         match question(log) {
@@ -419,7 +420,8 @@ fn messages_of_an_old_format_are_not_cut_off() {
     let active = fixture.segment(log.active_base_offset(), names::LOG);
     let end = usize::try_from(log.active.size()).unwrap();
     drop(log);
-    // offset, length, crc, magic 1, attributes, timestamp, no key, a value of one byte
+    // Build a message of format 1: offset, length, CRC, magic 1, attributes, timestamp, no key, and
+    // a value of one byte.
     let mut message = Vec::from(200_i64.to_be_bytes());
     message.extend(23_i32.to_be_bytes());
     let mut covered = vec![1, 0];

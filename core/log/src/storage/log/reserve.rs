@@ -1,7 +1,7 @@
 //! Preallocation of disk space ahead of appends.
 //!
-//! Without it the file system allocates blocks during write-back while holding the file's extent
-//! lock, which can stall an append to that file for tens of milliseconds.
+//! Without preallocation, the file system allocates blocks during write-back while holding the
+//! file's extent lock, which can stall an append to that file for tens of milliseconds.
 
 use std::io;
 use std::sync::Arc;
@@ -26,8 +26,9 @@ pub struct ReserveJob {
     health: Arc<DirHealth>,
 }
 
-/// Whether a segment is sealed. Space preallocated after sealing would leak, and space released
-/// before sealing may be in use.
+/// Whether a segment is sealed, meaning that it takes no more appends; shared with background jobs.
+/// They must not preallocate space for a sealed segment, where it would leak, nor release the space
+/// of an unsealed one, where appends may be using it.
 #[derive(Debug, Default)]
 pub(crate) struct Seal(Mutex<bool>);
 
@@ -53,9 +54,11 @@ pub(crate) struct Excess {
 }
 
 impl Excess {
-    /// Releases the space, unless a truncation has made the segment active again.
+    /// Releases the preallocated space past the end of the file, unless a log truncation has made
+    /// the segment active again.
     pub(crate) fn release(&self) -> io::Result<()> {
-        // Hold the lock so that the segment is not reopened between the check and the truncation.
+        // Hold the lock so that the segment cannot become active again between this check and
+        // `set_len`, which would cut off new appends.
         let sealed = self.seal.0.lock();
         if *sealed { self.file.set_len(self.size.into()) } else { Ok(()) }
     }
@@ -69,8 +72,9 @@ pub(crate) struct Reserved {
 }
 
 impl Reserved {
-    /// The next range to preallocate for a segment of `size` bytes: as much again as it holds,
-    /// before the current range runs out.
+    /// The start and length of the next range to preallocate for a segment of `size` bytes, if one
+    /// is due. The length is the segment's current size, up to `MAX_STEP`. A range is due once the
+    /// unused preallocated space is down to half that length.
     fn next(&mut self, size: u32, limit: u32) -> Option<(u32, u32)> {
         if size < MIN_PREALLOCATE_SIZE || self.upto >= limit {
             return None;
@@ -89,7 +93,8 @@ impl Reserved {
         Arc::clone(self.seal.get_or_insert_default())
     }
 
-    /// Marks the segment as sealed.
+    /// Marks the segment as sealed: it takes no more appends, so preallocation stops and its unused
+    /// space may be released.
     pub(crate) fn close(&self) {
         if let Some(seal) = &self.seal {
             *seal.0.lock() = true;
@@ -98,7 +103,8 @@ impl Reserved {
 
     /// Whether [`Self::take_seal`] will report that there may be space to release.
     pub(crate) fn is_sealed(&self) -> bool {
-        // Check `upto` first: a job can only hold the lock once space has been preallocated.
+        // Check `upto` first to avoid the lock when possible: a background job can only be holding
+        // it once space has been preallocated.
         self.upto > 0 && self.seal.as_ref().is_some_and(|seal| *seal.0.lock())
     }
 
@@ -110,8 +116,9 @@ impl Reserved {
         }
     }
 
-    /// Returns the seal if the segment is sealed and may have space to release. A reference stays
-    /// here, because the segment may become active again before the release.
+    /// If the segment is sealed (takes no more appends) and may have preallocated space to release,
+    /// returns the shared flag that says so. `self` keeps its own reference, so that it can cancel
+    /// the release if the segment becomes active again first.
     pub(crate) fn take_seal(&mut self) -> Option<Arc<Seal>> {
         let sealed = self.is_sealed();
         self.upto = if sealed { 0 } else { self.upto };

@@ -84,9 +84,9 @@ impl Log {
     /// The value for the log start offset checkpoint; `None` if nothing was ever deleted from the
     /// log.
     ///
-    /// Kafka omits a log whose start offset equals its first segment's base offset. But the
-    /// deletion of earlier segments may not survive a power loss, and deleted records would then
-    /// reappear.
+    /// Kafka leaves a log out of this checkpoint if its start offset equals its first segment's
+    /// base offset. Ottla lists it anyway, because a power loss may undo the deletion of earlier
+    /// segments, and their deleted records would then reappear.
     #[must_use]
     pub(crate) fn log_start_to_checkpoint(&self) -> Option<Offset> {
         (self.log_start > Offset::ZERO).then_some(self.log_start)
@@ -103,7 +103,9 @@ impl Log {
         self.retain(now, high_watermark, high_watermark)
     }
 
-    /// Like [`Self::apply_retention`], but at or beyond `settled` segments are only deleted by age.
+    /// Like [`Self::apply_retention`], but deletion by size or by log start offset only takes
+    /// segments that end at or before `settled`. Deletion by age is still bounded only by the high
+    /// watermark.
     pub(crate) fn retain(
         &mut self,
         now: Tick,
@@ -190,8 +192,8 @@ impl Log {
         retired: &mut Retired,
     ) -> Result<(), StorageError> {
         if count > self.closed.len() {
-            // A log always needs an active segment. If the disk is too full to roll, delete only
-            // the others.
+            // All segments are to be deleted, but a log always needs an active one, so roll a new
+            // segment first. If the disk is too full for that, delete only the closed segments.
             let rolled = self.roll_at(now, self.next_offset).map(drop);
             rolled.or_else(StorageError::ignore_if_transient)?;
         }

@@ -37,11 +37,12 @@ impl Log {
             || !active.can_hold(last_offset)
     }
 
-    /// Whether so many closed segments await a sync, with their files open, that rolling is
-    /// deferred while the active segment can still grow. Settings can demand a segment per batch,
-    /// faster than any disk can sync.
+    /// Whether `MAX_UNSYNCED_SEGMENTS` closed segments still have open files that await a sync.
+    /// Rolling is then deferred for as long as the active segment can grow. Otherwise settings that
+    /// demand a new segment per batch would open files faster than any disk can sync them.
     fn has_flush_backlog(&self) -> bool {
-        // An in-flight flush keeps those files open too.
+        // Segments covered by an in-flight flush count as waiting too, because the flush job keeps
+        // their files open.
         let synced = if self.is_flushing() { self.recovery_point() } else { self.next_offset };
         let waits = |segment: &Segment| {
             segment.is_open() && (segment.is_unsynced() || segment.base_offset() >= synced)
@@ -50,8 +51,9 @@ impl Log {
             && self.closed.iter().rev().take(MAX_UNSYNCED_SEGMENTS).all(waits)
     }
 
-    /// Whether `bytes`, which include `batches` earlier batches not yet written and end at offset
-    /// `last`, fit in the active segment. The first batch of a segment is always written alone.
+    /// Whether a coalesced write of `bytes` bytes that ends at offset `last` fits in the active
+    /// segment without a roll. `batches` is the number of batches in the write before its last one.
+    /// Always false for an empty segment, whose first batch is written alone.
     pub(in crate::storage) fn fits_active_segment(
         &self,
         now: Tick,
@@ -62,7 +64,7 @@ impl Log {
     ) -> bool {
         /// The size of a time index entry, the larger of the two kinds.
         const ENTRY: usize = 12;
-        // Each batch may get an entry.
+        // Leave index space for the batches not yet written, each of which may get an index entry.
         let taken = u32::try_from(batches.saturating_mul(ENTRY)).unwrap_or(u32::MAX);
         let left = self.config.segment_index_bytes.saturating_sub(taken);
         let begun = self.active.size() > 0;
@@ -80,8 +82,9 @@ impl Log {
     pub(super) fn roll_at(&mut self, now: Tick, first: Offset) -> Result<Offset, StorageError> {
         let base = first.max(self.next_offset);
         if self.active.size() == 0 && self.active.base_offset() == base {
-            // An empty segment needs no roll; an append only gets here if an absurd setting makes
-            // an empty index full.
+            // The active segment is empty and already starts at `base`, so there is nothing to
+            // roll. An append only gets here if `segment.index.bytes` is so small that an empty
+            // index counts as full.
             return Ok(base);
         }
         let (location, _, active) = self.parts();
@@ -105,8 +108,9 @@ impl Log {
 
 impl Log {
     /// Ensures that the next record gets an offset of at least `end`, which the log is known to
-    /// have reached, so that no offset is reused. The extent of corruption at the tail is unknown,
-    /// so nothing is appended after it in the same file. Returns true if this leaves a gap.
+    /// have reached, so that the offsets of lost records are not reused. Also rolls a new segment
+    /// if the active one ends in corrupt bytes, because their extent is unknown. Returns true if
+    /// this leaves a gap in the offsets.
     pub(super) fn skip_lost_tail(&mut self, now: Tick, end: Offset) -> Result<bool, StorageError> {
         let active = &self.active;
         let ends_whole = active.corruptions().last().is_none_or(|damage| damage.next.is_some());
@@ -127,8 +131,8 @@ impl Log {
         Ok(true)
     }
 
-    /// Creates a new segment and its file at once: after older segments are deleted, only that
-    /// file's name records the log end offset.
+    /// Creates a new segment and creates its file immediately rather than on the first write. Once
+    /// the older segments are deleted, that file's name is the only record of the log end offset.
     pub(super) fn fresh_segment(&self, now: Tick, base: Offset) -> Result<Segment, StorageError> {
         let jitter = jitter(&self.config, &self.partition, base);
         let mut fresh = Segment::new(base, now.wall_ms, jitter);
@@ -139,7 +143,8 @@ impl Log {
 }
 
 /// The jitter subtracted from `segment.ms` for one segment, up to `segment.jitter.ms`, so that many
-/// partitions do not roll at once. Kafka picks it at random; core has no RNG and uses a hash.
+/// partitions do not roll at once. Kafka picks it at random; this code has no random number
+/// generator, so it hashes the partition and the base offset.
 pub(super) fn jitter(config: &LogConfig, partition: &TopicPartition, base: Offset) -> i64 {
     let max = config.segment_jitter_ms.min(config.segment_ms);
     if max <= 0 {

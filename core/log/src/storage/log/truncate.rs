@@ -1,7 +1,7 @@
 //! Log truncation, as done by a follower whose log diverges from the leader's.
 //!
-//! Both entry points keep a tail that may be committed (see [`quarantine`](super::quarantine)) and
-//! log the truncation, so their callers do neither.
+//! `truncate_to` and `truncate_fully` both save removed records that may be committed (see
+//! [`quarantine`](super::quarantine)) and log the truncation, so their callers need to do neither.
 
 use std::sync::Arc;
 
@@ -76,8 +76,8 @@ impl Log {
     }
 
     /// Removes all records and restarts the log at `offset`; see
-    /// [`LogDir::truncate_fully`](crate::storage::LogDir::truncate_fully). The records below
-    /// `offset` are never kept: the log that this one replicates has deleted them.
+    /// [`LogDir::truncate_fully`](crate::storage::LogDir::truncate_fully). Records below `offset`
+    /// are never saved in `.log.aside` files, because the log being replicated has deleted them.
     pub fn truncate_fully(
         &mut self,
         now: Tick,
@@ -97,7 +97,8 @@ impl Log {
         }
         self.fail_dir_on_io_error(removed)?;
         if reuses_name {
-            // The new segment opened the file of an old one, which has just been renamed.
+            // The new segment has the same base offset as an old one, so it opened the old
+            // segment's file, which has just been renamed. Reopen it to create a file of its own.
             let (location, _, active) = self.parts();
             active.close();
             let created = active.file(location);
@@ -112,8 +113,8 @@ impl Log {
         Ok(())
     }
 
-    /// Prepares to keep the records from `offset` on, if any of them may be committed. Records
-    /// below the log start offset were deleted on purpose and do not count.
+    /// Prepares to save the records from `offset` on in `.log.aside` files, if any of them may be
+    /// committed. Records below the log start offset were deleted on purpose and do not count.
     fn keep_if_committed(
         &mut self,
         offset: Offset,
@@ -127,7 +128,8 @@ impl Log {
         self.poison(kept)
     }
 
-    /// Quarantines a segment if it is part of the kept tail, and deletes it otherwise.
+    /// Removes a segment from the log. If `kept` lists it, its file is renamed to `.log.aside` to
+    /// save its records; otherwise it is deleted.
     fn remove_segment(
         &mut self,
         now: Tick,
@@ -149,8 +151,8 @@ impl Log {
         Truncated { partition, cause, old_end, new_end, kept: kept.files }.log();
     }
 
-    /// Makes the truncation durable. If it were lost after the next roll, old records would precede
-    /// new ones with the same offsets.
+    /// Makes the truncation of the active segment durable. If a power loss undid it after the next
+    /// roll, the old records would reappear in front of new ones with the same offsets.
     fn sync_truncation(&mut self) -> Result<(), StorageError> {
         let mut files = Vec::new();
         let (location, _, active) = self.parts();
@@ -163,8 +165,9 @@ impl Log {
         )
     }
 
-    /// Makes the segment deletions durable: a deleted segment that reappeared after a power loss
-    /// would append old records to the new ones. Truncation is rare, so the cost is acceptable.
+    /// Syncs the partition directory to make the segment deletions durable. A deleted segment that
+    /// reappeared after a power loss would put old records behind the new ones. Truncation is rare,
+    /// so blocking on the sync is acceptable.
     fn sync_partition_dir(&self) -> Result<(), StorageError> {
         let synced = self.env.disk.sync_dir(&self.dir);
         self.fail_dir_on_io_error(

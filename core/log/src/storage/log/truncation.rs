@@ -45,7 +45,8 @@ impl fmt::Display for TruncationReason {
     }
 }
 
-/// The reason for a truncation, and what decides whether the removed tail is kept.
+/// The reason for a truncation, and the offsets that decide whether the removed records may be
+/// committed and so must be saved in `.log.aside` files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Truncation {
     /// Why the log is truncated.
@@ -57,14 +58,16 @@ pub struct Truncation {
 }
 
 impl Truncation {
-    /// Whether a tail that starts at `from` must be kept.
+    /// Whether the records removed from offset `from` on may include committed ones, and so must be
+    /// saved in `.log.aside` files.
     pub(super) fn keeps(&self, from: Offset) -> bool {
         from < self.high_watermark.max(self.unconfirmed_end)
     }
 }
 
 impl From<TruncationReason> for Truncation {
-    /// A truncation that removes no committed record, or none that would then be lost.
+    /// Builds a truncation that saves none of the removed records, for when none is committed or
+    /// none would be lost by removing it.
     fn from(reason: TruncationReason) -> Self {
         Self { reason, high_watermark: Offset::ZERO, unconfirmed_end: Offset::ZERO }
     }
@@ -80,7 +83,8 @@ pub(super) struct Truncated<'a> {
 }
 
 impl Truncated<'_> {
-    /// Logs the truncation: as a warning if records were kept, since an operator has to look.
+    /// Logs the truncation. It is a warning if possibly committed records were saved in
+    /// `.log.aside` files, since an operator has to review them.
     pub(super) fn log(self) {
         let Self { partition, cause, old_end, new_end, mut kept } = self;
         let reason = cause.reason;

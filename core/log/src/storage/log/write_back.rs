@@ -10,8 +10,8 @@ use ottla_wire::base::Offset;
 use super::Log;
 use crate::storage::{DirHealth, DiskFile, StorageError};
 
-/// The page size. A segment's last page will be written again, so its write-back waits until it is
-/// full.
+/// The page size. The next append rewrites the active segment's last, partly filled page, so that
+/// page is not written back until it is full.
 const PAGE: u32 = 4096;
 
 /// A log's write-back progress.
@@ -19,11 +19,12 @@ const PAGE: u32 = 4096;
 pub(super) struct WriteBack {
     /// Bytes appended since the log was opened.
     appended: u64,
-    /// The appended bytes that were handed to jobs.
+    /// The appended bytes that have been handed to a `WriteBackJob`.
     taken: u64,
     /// The appended bytes whose write-back has completed.
     done: u64,
-    /// The segment and position at which to continue.
+    /// The base offset of the segment, and the byte position in it, at which the next write-back
+    /// starts.
     next: (Offset, u32),
 }
 
@@ -100,7 +101,8 @@ impl Log {
         }
         let state = &mut self.write_back;
         state.next = next;
-        // If budget remains, everything except the last page was taken.
+        // If the job is smaller than `max_bytes`, it covers all appended bytes except the last
+        // partial page, so count them all as handed to a job.
         state.taken = if budget > 0 { state.appended } else { state.taken + u64::from(max_bytes) };
         state.taken = state.taken.min(state.appended);
         let (health, dir) = (Arc::clone(&self.env.health), Arc::clone(&self.dir));

@@ -1,8 +1,8 @@
 //! The marker of a node that joined its cluster with empty directories and has not registered yet.
 //!
-//! Such a node may have lost its disks. Until the cluster knows that, its metadata refers to logs
-//! that no longer exist, and it lacks votes and entries that other nodes rely on. This state must
-//! survive a restart.
+//! A node that starts with empty directories may have lost its disks. Until the cluster knows that,
+//! the cluster metadata refers to logs that the node no longer has, and the node lacks Raft votes
+//! and entries that other nodes rely on. The marker makes the node remember this across a restart.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,8 @@ use crate::storage::{Disk, OpenMode, StorageError};
 /// The marker is an empty file next to the metadata log's segments.
 const FILE: &str = "joining";
 
-/// The joining marker of one metadata log.
+/// The marker file, in a metadata log's directory, which says that the node joined its cluster with
+/// empty directories and has not registered yet.
 #[derive(Clone, Debug)]
 pub struct JoiningMark(PathBuf);
 

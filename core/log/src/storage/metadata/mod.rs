@@ -28,8 +28,8 @@ pub struct MetadataScan {
     /// The metadata image at the end of the log. After a fault it is best effort and skips
     /// unreadable entries.
     pub image: MetadataImage,
-    /// Whether the log has lost all its entries: there is a stored vote, which always follows the
-    /// first entry.
+    /// Whether the log has lost all its entries: it has none, yet a Raft vote is stored, and a vote
+    /// is only ever stored after the first entry.
     pub is_empty: bool,
     /// Whether the [`JoiningMark`] is set.
     pub is_joining: bool,

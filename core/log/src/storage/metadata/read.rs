@@ -123,12 +123,12 @@ struct Reading {
     next: Offset,
 }
 
-/// Bytes of a segment that are no valid batch.
+/// A byte range of a segment that is not a valid batch.
 #[derive(Clone, Copy)]
 struct BadRange {
     position: usize,
     problem: Problem,
-    /// Whether an interrupted write explains them.
+    /// Whether the range can be explained by a write that a crash interrupted.
     torn: bool,
 }
 
@@ -168,7 +168,8 @@ impl Reading {
             self.missing(None, path);
             self.next = base;
         }
-        // The next valid batch or the next segment reveals which entries the invalid bytes held.
+        // Remember an invalid byte range until the next valid batch or the next segment, whose
+        // offset shows which entries the range held.
         let mut bad = None;
         for piece in pieces(bytes, base) {
             match piece {
@@ -182,7 +183,8 @@ impl Reading {
                         self.missing(bad, path);
                     }
                     bad = None;
-                    // No checksum covers the epoch, but it must never decrease.
+                    // No checksum covers the leader epoch field. Epochs never decrease, so a lower
+                    // epoch than the previous entry's means corruption.
                     if header.partition_leader_epoch < self.epoch && offset > self.needed {
                         self.missing(
                             Some(BadRange { position, problem: Problem::Header, torn: false }),
@@ -228,7 +230,8 @@ impl Reading {
             Ok(_) => Vec::new(),
             Err(_) => {
                 self.fault(MetadataFault::Foreign { path: path.to_owned() });
-                // Treat each record as a separate entry.
+                // The batch is not in Ottla's entry format, so salvage its readable records and
+                // treat each as a separate entry.
                 readable(batch).into_iter().map(|record| vec![record]).collect()
             }
         };
@@ -262,7 +265,8 @@ impl Reading {
     }
 }
 
-/// The recognized metadata records of a batch that stores one per Kafka record.
+/// Decodes the recognized metadata records of a batch in Kafka's layout, in which each record's
+/// value holds one metadata record.
 fn readable(batch: &[u8]) -> Vec<MetadataRecord> {
     let read = || {
         let batch = BatchIter::new(batch).next()?.ok()?;

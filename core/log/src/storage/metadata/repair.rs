@@ -10,12 +10,12 @@ use super::read::{Files, fault_of, read_file};
 use crate::storage::names::{self, FileKind};
 use crate::storage::{Disk, OpenMode, StorageError};
 
-/// Prepares a metadata log for opening, which stops at the first bad batch. If a snapshot covers
-/// that batch, the valid entries after the snapshot are copied to a new segment and the earlier
-/// segments are deleted. Returns whether that happened.
+/// Repairs a metadata log before it is opened, since opening stops at the first corrupt batch. If a
+/// snapshot covers the corrupt entries, the valid entries after the snapshot are copied to a new
+/// segment and the earlier segments are deleted. Returns whether that happened.
 ///
-/// A crash midway leaves both; the newer segment takes precedence, and the next call completes the
-/// work.
+/// A crash midway leaves both the new segment and the old ones. The new segment takes precedence,
+/// and the next call completes the repair.
 ///
 /// # Errors
 /// Fails if required entries are corrupt, or if a file cannot be read or written.

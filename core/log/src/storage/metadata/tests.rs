@@ -70,7 +70,8 @@ fn a_byte_that_was_turned_over_is_found_wherever_it_is() {
         damaged[at] ^= 0x10;
         let seen = read(&with_log(&damaged), true);
         let Some(MetadataFault::Damaged { position, .. }) = seen.fault else {
-            // No checksum covers the epoch, so a raised epoch is only detected by the next entry.
+            // Only the last entry's leader epoch may be corrupted unnoticed: no checksum covers
+            // that field, so a raised epoch is only detected by comparing it with the next entry's.
             assert!((last + 12..last + 16).contains(&at), "byte {at}: {:?}", seen.fault);
             continue;
         };

@@ -60,7 +60,8 @@ impl PartitionLog {
                     break;
                 }
             };
-            // Only skip at the front, because a run must be one contiguous range of the response.
+            // Skip batches that are already in the log, but only while `run` is empty, because the
+            // batches of one write must be contiguous in the response.
             if run.metas.is_empty() && batch.header.last_offset() < self.log.log_end_offset() {
                 continue;
             }
@@ -125,15 +126,15 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Starts a leader epoch at the log end offset when this broker becomes leader. Followers that
-    /// fetch before its first record already learn of it.
+    /// Starts a leader epoch at the log end offset when this broker becomes leader, so that
+    /// followers learn of the epoch even before it has any record.
     pub fn begin_epoch(&mut self, epoch: LeaderEpoch) {
         self.epochs_dirty |= self.epochs.assign(epoch, self.log.log_end_offset());
     }
 
-    /// Appends an empty batch at the log end offset if the log's tail was lost. Followers can only
-    /// reach the log end offset by fetching a batch there, and without them the leader may have to
-    /// reject every further write.
+    /// Appends an empty batch if the log end offset was moved past lost records and nothing has
+    /// been appended since. Followers can only cross that offset gap by fetching a batch beyond it,
+    /// and until they have caught up the leader may have to reject every further write.
     ///
     /// # Errors
     /// Fails on a log directory error.
@@ -184,11 +185,12 @@ impl PartitionLog {
     }
 
     /// Like [`truncate_to`](Self::truncate_to), but first lowers the checkpoints of `dir`, so that
-    /// recovery does not skip the records written next. Blocks on fsync, and on copying a
-    /// tail that is kept.
+    /// recovery does not skip the records written next. Blocks on fsync, and on copying removed
+    /// records that may be committed to a `.log.aside` file.
     ///
     /// # Errors
-    /// Fails on a log directory error. If a tail cannot be kept, the log is unchanged.
+    /// Fails on a log directory error. If the removed records have to be saved and cannot be, the
+    /// log is unchanged.
     pub fn truncate_in(
         &mut self,
         dir: &LogDir,

@@ -128,7 +128,7 @@ fn batches_that_go_back_on_their_way_are_not_written() {
     let twice = [records.as_slice(), &records].concat();
     assert!(follower.append_as_follower(Tick::at(1), &twice).is_err());
     assert!(records.starts_with(&whole(&mut follower)));
-    // The error fails neither the log nor its directory.
+    // The rejected append leaves both the log and its directory usable.
     follower.append_as_follower(Tick::at(1), &records).expect("appended");
     assert_eq!(whole(&mut follower), records);
 }
@@ -162,8 +162,8 @@ fn a_log_that_begins_inside_a_batch_is_followed() {
     assert_eq!(log.begins_inside(&records), None, "the log is not empty");
 }
 
-/// Writes are rejected until enough replicas reach the log end offset, and no other replica has the
-/// lost tail.
+/// A leader has lost its newest records, and no other replica has them. Followers must still be
+/// able to reach its log end offset, because writes are rejected until enough of them do.
 #[test]
 fn followers_reach_an_end_that_was_lost() {
     let (disk, mut leader) = fresh();

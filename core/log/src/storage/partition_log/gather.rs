@@ -1,7 +1,7 @@
 //! Coalesces several appends into one write.
 //!
-//! A write costs the kernel about the same for one small batch as for many, and filling a page at
-//! once costs half as much as filling it piecemeal.
+//! In the kernel, one write of many small batches takes about as long as a write of one, and
+//! filling a page with one write takes half as long as filling it piecemeal.
 
 use std::io::IoSlice;
 
@@ -31,9 +31,9 @@ struct Staged {
     batches: Vec<(BatchMeta, [u8; BatchHeader::SIZE], Bytes)>,
     bytes: usize,
     epoch: LeaderEpoch,
-    /// The index of the first staged batch's outcome.
+    /// The index in the `outcomes` list of the first staged batch's result.
     from: usize,
-    /// The previous state of their producers, for rollback.
+    /// The state of the staged batches' producers before staging, restored if the write fails.
     before: ProducerUndo,
 }
 
@@ -81,7 +81,9 @@ impl PartitionLog {
         for (records, context) in appends {
             let epoch = context.leader_epoch;
             if self.log.health().is_rejecting() {
-                // Write the staged batches first, because a rejection updates the producer's state.
+                // The directory is rejecting records, so this append may be refused. Write the
+                // staged batches first, because a refusal updates the producer's state, which must
+                // reflect their result.
                 self.write_staged(now, &mut staged, outcomes);
             }
             let examined = match self.log.health().check() {
@@ -103,7 +105,8 @@ impl PartitionLog {
                     if joins {
                         Ok(self.stage(&mut staged, checked, producer, epoch, outcomes.len()))
                     } else {
-                        // The first batch of a segment is written alone.
+                        // The batch cannot be staged even on its own, because it will be the first
+                        // batch of a segment. Such a batch is written alone.
                         self.write(now, &mut checked, producer, epoch)
                     }
                 }
@@ -180,7 +183,8 @@ impl PartitionLog {
             self.producers.roll_back(before, producers, first.base_offset);
             rejected.iter().for_each(|batch| self.producers.on_rejected(batch));
         }
-        // Appends that were already rejected keep their own error.
+        // Fail every append since the first staged one. Appends that were already rejected keep
+        // their own error.
         let affected = outcomes.iter_mut().skip(from).filter(|outcome| outcome.is_ok());
         for (at, outcome) in affected.enumerate() {
             let offline = self.log.health().check().err().filter(|_| at > 0);

@@ -5,7 +5,8 @@
 //! open:   Log::open, visiting each scanned batch -> newest snapshot -> replay missing batches
 //! ```
 //!
-//! The log has one synchronous owner; slow work is returned as a job of [`Log`].
+//! A `PartitionLog` has one owner, which calls it synchronously. Slow work, such as a flush, is
+//! returned as one of the job types of [`Log`], to run on another thread.
 
 mod append;
 mod follow;
@@ -47,16 +48,17 @@ pub struct PartitionLog {
     epochs: LeaderEpochCache,
     /// Offsets of the producer snapshots on disk.
     snapshots: BTreeSet<Offset>,
-    /// The newest snapshot that is durable, and the one that the in-flight flush covers.
+    /// The offsets of the newest producer snapshot that is durable, and of the newest one that the
+    /// in-flight flush covers.
     synced: Synced,
     /// Whether the log has changed since the last clean shutdown, so that closing it has work to
     /// do.
     changed: bool,
     /// Whether the leader epoch checkpoint is out of date and must still be written.
     epochs_dirty: bool,
-    /// Whether the checkpoint still lists epochs before the log start offset. They are harmless and
-    /// ignored on read, so they are only dropped with the next necessary write: replacing a file
-    /// can block for as long as the disk is busy.
+    /// Whether the leader epoch checkpoint still lists epochs before the log start offset. They are
+    /// harmless and ignored on read. So they are only dropped when the file has to be rewritten
+    /// anyway, because replacing a file can block for as long as the disk is busy.
     has_old_epochs: bool,
 }
 
@@ -117,8 +119,9 @@ impl PartitionLog {
     }
 
     /// Deletes the segments outside the retention settings. A segment is kept until a durable
-    /// snapshot covers its producers; otherwise their retries after a power loss would not be
-    /// deduplicated. Deletion by age does not wait, since no producer retries records that old.
+    /// producer snapshot covers it; otherwise a power loss could erase its producers' state, and
+    /// their retries would not be deduplicated. Deletion by age does not wait for a snapshot, since
+    /// no producer retries records that old.
     ///
     /// # Errors
     /// Fails on a log directory error.
@@ -313,7 +316,8 @@ impl PartitionLog {
         self.snapshot_at(self.log.log_end_offset())
     }
 
-    /// Kafka writes a snapshot for every segment but the first, even without any producers.
+    /// Writes a producer snapshot at `offset`, unless one exists at or after it. As in Kafka, every
+    /// segment but the first gets a snapshot, even if there are no producers.
     fn snapshot_at(&mut self, offset: Offset) -> Result<(), StorageError> {
         if offset > self.newest_snapshot() {
             self.log.write_snapshot(offset, &encode_snapshot(&self.producers))?;
@@ -343,7 +347,8 @@ impl PartitionLog {
         start: Offset,
     ) -> Result<(), StorageError> {
         let snapshot = written.rolled.map_or(Ok(()), |base| self.snapshot_at(base));
-        // The snapshot is optional: an older one plus a longer replay gives the same state.
+        // A transient failure to write the producer snapshot is ignored: an older snapshot plus a
+        // longer replay gives the same state.
         snapshot.or_else(StorageError::ignore_if_transient)?;
         if self.epochs.assign(epoch, start) || self.epochs_dirty {
             self.write_epochs().or_else(StorageError::ignore_if_transient)?;

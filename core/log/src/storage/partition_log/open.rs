@@ -63,7 +63,8 @@ impl PartitionLog {
         let on_disk = snapshots_of(&files);
         let written = load_epochs(open, &files)?;
         let epochs = written.clone().unwrap_or_default();
-        // After a power loss the renamed checkpoint may exist without its content.
+        // After an unclean shutdown, do not trust an empty leader epoch checkpoint: a power loss
+        // may have kept the file's rename but lost its contents.
         let believed = written.is_some() && (open.state.clean || !epochs.entries().is_empty());
         let mut rebuild = Rebuild {
             open,
@@ -110,10 +111,12 @@ impl PartitionLog {
             this.log.leader_epochs_unsynced();
         }
         match scanned_from {
-            // The scan started at the snapshot or at the start of the log, so nothing is missing.
+            // The recovery scan started at a producer snapshot or at the start of the log, so the
+            // producer state is already complete.
             Some(from) if covered || from <= this.log.first_base_offset() => {}
             Some(_) => this.rebuild_producers(open.now)?,
-            // Nothing was scanned, and a directory without any snapshot predates KIP-98.
+            // Nothing was scanned, and a cleanly closed log without any snapshot predates
+            // idempotent producers (KIP-98), so there is no producer state to rebuild.
             None if open.state.clean && this.snapshots.is_empty() => {}
             None => this.rebuild_producers(open.now)?,
         }
@@ -126,9 +129,9 @@ impl PartitionLog {
             this.log.snapshot_unsynced(this.newest_snapshot());
         }
         if !open.state.clean && open.config.flush_messages <= 1 {
-            // With this setting an acknowledged record must be durable. A killed process may have
-            // left records only in the page cache, which will now be served and acknowledged to
-            // retrying producers.
+            // With `flush.messages` at 1, an acknowledged record must be durable. A killed process
+            // may have left records only in the page cache. They are about to be served, and
+            // acknowledged to producers that retry them, so flush them first.
             if let Some(job) = this.take_flush_job(open.now)? {
                 this.flushed(job.run()?);
             }
@@ -247,7 +250,8 @@ struct Rebuild<'a> {
     producers: ProducerStates,
     epochs: LeaderEpochCache,
     scanned_from: Option<Offset>,
-    /// Whether snapshot and scan together cover the log.
+    /// Whether the loaded producer snapshot reaches the offset at which the scan started, so that
+    /// no batch is missing from the producer state.
     covered: bool,
     applied_from: Offset,
 }
@@ -255,7 +259,8 @@ struct Rebuild<'a> {
 impl BatchVisitor for Rebuild<'_> {
     fn begin(&mut self, from: Offset) {
         self.producers.clear();
-        // The scanned batches are more reliable than the checkpoint's entries for them.
+        // Drop the checkpointed leader epochs from the scan's start offset on. They are rebuilt
+        // from the scanned batches, which are more reliable.
         self.epochs.truncate_from_end(from);
         let (at, entries) = self.newest_snapshot(from).unwrap_or_default();
         self.covered = at >= from;

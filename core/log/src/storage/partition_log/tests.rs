@@ -166,7 +166,7 @@ fn what_was_deleted_is_known_when_it_is_sent_again_after_a_loss_of_power() {
     }
     let (start, end) = (log.log().active_base_offset(), log.log().log_end_offset());
     log.advance_log_start(start).expect("moved");
-    // No durable snapshot covers the producer's writes yet.
+    // Retention deletes nothing yet, because no durable producer snapshot covers the segments.
     assert_eq!(log.apply_retention(now, end).expect("healthy").segments, 0);
     let job = log.take_closed_flush_job(now).expect("healthy").expect("something to sync");
     log.flushed(job.run().expect("synced"));
@@ -218,7 +218,8 @@ fn a_log_whose_epochs_and_records_are_gone_can_be_flushed() {
     let (disk, mut log) = fresh();
     append(&mut log, 0, batch(7, 0, 0, 4)).expect("appended");
     log.close(Tick::at(1000)).expect("closed").expect("something to sync").run().expect("synced");
-    // A power loss removed the file, and the records before the log start offset were deleted.
+    // Simulate a power loss that removed the leader epoch checkpoint, in a log whose records all
+    // precede the log start offset and so count as deleted.
     disk.remove_file(&Path::new(DIR).join(LEADER_EPOCH_CHECKPOINT)).expect("removed");
     let mut log = open(&disk, LogState { log_start: Offset(9), ..LogState::default() });
     assert_eq!((log.log().log_end_offset(), log.epochs().entries()), (Offset(9), &[][..]));
@@ -357,7 +358,8 @@ impl Play {
         }
         let known = self.log.epochs().entries();
         let said = oracle.epochs.entries();
-        // Segments that reappear after a power loss may predate the first known epoch start.
+        // The oldest known epoch may start later than the records say, because a power loss can
+        // bring back deleted segments that precede its cached start offset.
         let agrees = said.iter().rev().zip(known.iter().rev()).enumerate().all(|(at, (s, k))| {
             s == k || at + 1 == known.len() && s.epoch == k.epoch && k.start_offset > s.start_offset
         });
@@ -368,7 +370,8 @@ impl Play {
 }
 
 proptest! {
-    /// The state matches the records, both live and after any kind of recovery.
+    /// The producer state and leader epochs match the records, both while the log is running and
+    /// after any kind of recovery.
     #[test]
     fn recovered_state_is_live_state(ops in proptest::collection::vec(op(), 1..80)) {
         let (disk, log) = fresh();

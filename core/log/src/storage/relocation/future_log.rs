@@ -13,7 +13,8 @@ use crate::storage::{
     RecoveryProgress, StorageError, names, read_partition_metadata, write_partition_metadata,
 };
 
-/// The read size for the final catch-up during promotion.
+/// The read size for copying the last records just before the future replica replaces the current
+/// log.
 const READ_CHUNK: u32 = 1 << 20;
 
 /// The future replica of a partition's log in another log directory. All its operations block.
@@ -63,7 +64,8 @@ impl FutureLog {
             dir.discard_future(partition, &other, Uuid::from_u128(unique.as_u128() ^ 1), now)?;
         }
         if dir.has_partition_dir(partition)? {
-            // A topic of the same name left this directory where the future replica has to go.
+            // An earlier topic of the same name left a directory at the path that the future
+            // replica will be renamed to, so set it aside.
             dir.mark_stray(partition, Uuid::from_u128(unique.as_u128() ^ 2))?;
         }
         let is_new = found.is_none();
@@ -172,9 +174,10 @@ impl FutureLog {
         dir.discard_future(&partition, &path, unique, now)
     }
 
-    /// Copies the rest of `log`, which is in `from`, and then replaces it. There must be no
+    /// Makes this future replica the partition's current log: copies the remaining records from
+    /// `log`, which is in the log directory `from`, and then replaces `log`. There must be no
     /// concurrent appends. Afterwards the caller opens the partition's log in the new log directory
-    /// and deletes the old one.
+    /// and deletes the old log.
     ///
     /// # Errors
     /// Fails on an error in either directory; the original log then remains current.
@@ -213,7 +216,8 @@ impl FutureLog {
             let upto = job.run()?;
             self.log.flushed(upto);
         }
-        // The old directory is deleted, and with it what may be the last copy of some records.
+        // Copy the quarantined `.log.aside` files too: the old partition directory is about to be
+        // deleted, and they may hold the last copy of some records.
         log.log().copy_quarantined_to(self.log.log())?;
         from.replace_with_future(&self.dir, self.log.log(), &self.path, high_watermark)
     }

@@ -13,8 +13,9 @@
 //! 4  /data1/orders-0.<uuid>-delete/
 //! ```
 //!
-//! After a crash at any point, one of the two logs is complete. Up to step 2 it is the old one. If
-//! both have the partition's name, the marker in the old one shows that the new one is current.
+//! After a crash at any point, one of the two logs is complete. Up to step 2 that is the old log.
+//! If both directories have the partition's name, the `ottla.moved` marker in the old one shows
+//! that the new log is current.
 
 mod decision;
 mod future_log;

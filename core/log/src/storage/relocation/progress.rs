@@ -1,8 +1,10 @@
-//! The state machine of a future replica that catches up with a log under appends.
+//! The state machine of a future replica that catches up with the current log while that log keeps
+//! taking appends.
 
 use ottla_wire::base::{LeaderEpoch, Offset};
 
-/// The maximum unsynced bytes at promotion, because appends are paused while they are synced.
+/// The most unsynced bytes that a future replica may have when it replaces the current log. Appends
+/// are paused while those bytes are synced.
 const MAX_UNSYNCED_AT_SWAP: u64 = 1 << 20;
 
 /// The unsynced bytes beyond which the future replica is flushed while catching up.
@@ -31,7 +33,7 @@ pub enum Change {
     TruncateFully(Offset),
 }
 
-/// The next step of a move.
+/// The next step in moving a replica to another log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
     /// Read from the future replica's log end offset.
@@ -42,10 +44,11 @@ pub enum Next {
     Swap,
 }
 
-/// The progress of a future replica that catches up with a log under appends.
+/// The progress of a future replica that catches up with the current log while that log keeps
+/// taking appends.
 ///
-/// Promotion happens between two appends. To keep that pause short, nearly all of the future
-/// replica must be flushed beforehand.
+/// Appends are paused while the future replica replaces the current log. To keep that pause short,
+/// nearly all of the future replica must be flushed beforehand.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MoveProgress {
     unsynced: u64,

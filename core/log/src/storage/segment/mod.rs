@@ -185,8 +185,8 @@ impl Segment {
         batches: &[BatchMeta],
         index_interval: u32,
     ) -> Result<u32, StorageError> {
-        // Write the indexes first, so that a full disk fails the append before the batch is
-        // written.
+        // Write any full buffer of index entries first, so that a full disk fails the append before
+        // the batch is written.
         if self.offset_index.tail_is_full() || self.time_index.tail_is_full() {
             self.write_indexes(location)?;
         }
@@ -195,7 +195,8 @@ impl Segment {
         let position = self.size;
         self.dirty = true;
         if let Err(error) = file.write_at(parts, u64::from(position)) {
-            // Neither readers nor the next start may find a torn batch at the end.
+            // Cut off whatever was partially written, so that neither readers nor the next start
+            // find a torn batch at the end.
             let cut = file.set_len(u64::from(position));
             let error = match cut {
                 Ok(()) => error,
@@ -285,7 +286,8 @@ impl Segment {
         self.write_indexes(location)
     }
 
-    /// Marks the segment as sealed and frees the resources that only appends need.
+    /// Marks the segment as sealed, meaning that it takes no more appends, and frees the resources
+    /// that only appends need.
     pub(crate) fn sealed(&mut self) {
         if !self.is_untouched() {
             self.reserved.close();
@@ -299,14 +301,15 @@ impl Segment {
         self.file.is_none() && self.recent.is_none() && self.size > 0
     }
 
-    /// Closes the files, except those with unsynced writes; they are reopened on demand.
-    /// Outstanding slices keep their handles.
+    /// Closes the files, except those with unsynced writes; they are reopened on demand. Any
+    /// `LogSlice` already returned keeps its own file handle.
     pub(crate) fn release(&mut self) {
         self.recent = None;
         self.release_files();
     }
 
-    /// Like [`Self::release`], for the active segment: keeps the ring of recent batches.
+    /// Like [`Self::release`], for the active segment: keeps the in-memory positions of the last
+    /// few batches, which serve reads at the log's end.
     pub(crate) fn release_files(&mut self) {
         if !self.dirty {
             self.file = None;
@@ -344,13 +347,13 @@ impl Segment {
         self.dirty
     }
 
-    /// Writes the data that the next sync must cover. Does all the fallible work before
-    /// [`Self::take_unsynced`].
+    /// Creates missing files and writes buffered index entries, so that the next sync covers them.
+    /// Call it before [`Self::take_unsynced`], which marks the files clean and so must not fail.
     pub(crate) fn prepare_sync(&mut self, location: LogLocation<'_>) -> Result<(), StorageError> {
         if self.dirty && self.size == 0 || self.reserved.is_sealed() {
             match self.file(location) {
-                // A new segment's file is created lazily. A file deleted externally is reported by
-                // the next read.
+                // This call creates a new segment's file, which may not exist yet. `Corrupt` means
+                // that the file was deleted externally; the next read reports that.
                 Ok(_) | Err(StorageError::Corrupt { .. }) => {}
                 Err(error) => return Err(error),
             }
@@ -358,8 +361,8 @@ impl Segment {
         self.offset_index.prepare_sync(location, self.base_offset)?;
         self.time_index.prepare_sync(location, self.base_offset)?;
         if self.file.is_none() {
-            // After a crash there can be more unsynced segments than the process has file
-            // descriptors.
+            // The segment's own file is closed, so close its index files too. After a crash there
+            // can be more unsynced segments than the process has file descriptors.
             self.offset_index.close();
             self.time_index.close();
         }

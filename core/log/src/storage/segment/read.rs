@@ -28,8 +28,9 @@ impl Segment {
         while let Some(step) = self.next_step(location, &mut walk)? {
             if step.last_offset >= offset {
                 if step.base_offset > offset || !step.is_dense {
-                    // This is either compaction or a corrupt offset, which the next batch would
-                    // contradict.
+                    // The batch starts after `offset` or has fewer records than offsets. Either
+                    // compaction removed records or its header is corrupt. Read the next header
+                    // too, which fails if its offsets contradict this batch's.
                     self.next_step(location, &mut walk)?;
                 }
                 return Ok(Some(step.found()));

@@ -46,7 +46,8 @@ impl Recent {
         }
     }
 
-    /// The first batch that ends at or after `offset`; `None` if it may be older than the ring.
+    /// The first batch that ends at or after `offset`; `None` if there is none, or if it may be
+    /// older than the batches remembered here.
     pub(crate) fn find(&self, offset: Offset) -> Option<Found> {
         let kept = self.count.min(BATCHES);
         // Search newest first, since most reads are at the tail.

@@ -93,7 +93,7 @@ impl Segment {
                 ScanStart::of_segment(base)
             }
         };
-        // The trusted prefix counts as progress.
+        // Count the bytes before the scan's start, which need no validation, as recovery progress.
         (scan.progress)(u64::from(start.position));
         let scanned = self.scan(scan, start)?;
         self.reject_old_format(location, scanned.torn)?;
@@ -139,8 +139,8 @@ impl Segment {
         matches.then_some((entry, step))
     }
 
-    /// Fails on messages of format 0 or 1. They are not corruption, so the log must not be opened
-    /// without them.
+    /// Fails if the segment holds messages of format 0 or 1. They are valid data that Ottla cannot
+    /// read, so the log must not be opened with them skipped or truncated as corruption.
     pub(crate) fn reject_old_format(
         &self,
         location: LogLocation<'_>,

@@ -1,9 +1,9 @@
 //! Splits a segment into valid batches and the corrupt ranges between them.
 //!
-//! A corrupt byte costs only its own batch. After a bad batch, the scanner looks for the next valid
-//! one where the bad batch's length points, or else byte by byte. A batch is valid if its checksum
-//! matches and its offsets fit between its neighbours', since the checksum does not cover the base
-//! offset.
+//! A corrupt byte makes only its own batch unreadable. After a bad batch, the scanner looks for the
+//! next valid one where the bad batch's length field points, or else byte by byte. A batch is valid
+//! if its checksum matches and its offsets fit between those of its neighbours; the second test is
+//! needed because the checksum does not cover the base offset.
 
 use std::io;
 use std::sync::Arc;
@@ -129,7 +129,8 @@ impl SegmentScanner {
                     problem
                 }
             };
-            // Return the held batch first; the next call reads the bad one again.
+            // If a valid batch is still held back from before the bad one, return it first. The
+            // next call then reads the bad batch again.
             let given = self.emit_held();
             return match given {
                 Some(given) => Ok(Some(given)),
@@ -146,8 +147,9 @@ impl SegmentScanner {
         } else if last.0.saturating_sub(self.base.0) > i64::from(i32::MAX) {
             Err(Problem::OffsetOverflow)
         } else if last >= self.limit && first > floor {
-            // Only a batch after a gap is suspect; a contiguous one is valid whatever the next base
-            // offset.
+            // The batch reaches into the next segment's offsets and follows an offset gap, so its
+            // base offset is corrupt. A batch that directly follows its predecessor is accepted
+            // wherever the next segment starts.
             Err(Problem::Offsets)
         } else {
             Ok(())
@@ -160,8 +162,9 @@ impl SegmentScanner {
         Some(Part::Batch(held))
     }
 
-    /// Resolves two valid batches with contradictory offsets: the first is the corrupt one if it
-    /// left a gap before itself and the second fits without it.
+    /// Decides which of two batches with valid checksums but contradictory offsets is corrupt.
+    /// Takes and returns the held (earlier) batch if it follows an offset gap and `next` fits once
+    /// it is left out. Otherwise returns `None`, and `next` is the corrupt one.
     fn take_misplaced(&mut self, next: &BatchHeader) -> Option<ValidBatch> {
         let fits = self.fits(next, self.end_offset).is_ok();
         let leaves_gap = |held: &mut ValidBatch| held.header.base_offset > self.end_offset;

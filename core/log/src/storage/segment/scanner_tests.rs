@@ -1,4 +1,4 @@
-//! Tests that one corrupt byte, at any position, costs exactly one batch.
+//! Tests that one corrupt byte, at any position, makes exactly one batch unreadable.
 
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
@@ -73,7 +73,8 @@ fn every_wrong_byte_costs_its_batch_and_no_other() {
             damaged[at] ^= flip;
             let (good, damages) = scan(&damaged, Some(end));
             if epoch {
-                // No checksum covers the epoch, and readers do not need it.
+                // A changed leader epoch goes unnoticed and loses no batch: no checksum covers that
+                // field, and readers do not need it.
                 assert_eq!((good, damages), (all.clone(), Vec::new()), "byte {at}");
                 continue;
             }

@@ -105,7 +105,8 @@ impl Segment {
     ) -> Result<Vec<PathBuf>, StorageError> {
         self.close();
         let mut renamed = Vec::new();
-        // Rename the log file first, because an index without it is cleaned up as an orphan.
+        // Rename the `.log` file first. After a crash midway, the remaining indexes are then
+        // orphans, which opening the log removes.
         let suffixes =
             [names::LOG, names::INDEX, names::TIME_INDEX, names::TXN_INDEX, names::SNAPSHOT];
         for suffix in suffixes {
@@ -163,8 +164,8 @@ impl Segment {
     /// Whether the newest record is older than `retention_ms`, by the time index or, without
     /// timestamps, by the file's modification time (`LogSegment.largestTimestamp`).
     ///
-    /// Fails with `Corrupt` if the index says so but the batch it points to does not: index
-    /// corruption must not expire records early.
+    /// Fails with `Corrupt` if the time index says that the segment is too old but the batch it
+    /// points to has a different timestamp, because index corruption must not expire records early.
     pub(crate) fn is_too_old(
         &mut self,
         location: LogLocation<'_>,
@@ -182,8 +183,9 @@ impl Segment {
         if too_old(written) || largest.timestamp < 0 {
             return Ok(too_old(written));
         }
-        // A recently written file has old timestamps. That is possible, but verify it against the
-        // batch.
+        // The time index says that the records have expired, yet the file was written recently.
+        // Producers may send old timestamps, but the index may also be corrupt, so check it against
+        // the batch.
         let step = self.find_step(location, largest.offset)?;
         if step.is_some_and(|step| step.max_timestamp == largest.timestamp) {
             return Ok(true);

@@ -11,7 +11,7 @@ use super::recent::Found;
 use crate::storage::error::Problem;
 use crate::storage::{DiskFile, StorageError};
 
-/// The read-ahead per step, so that many small batches cost one read.
+/// The number of bytes read at once, so that one read covers the headers of many small batches.
 const CHUNK: usize = 4096;
 /// Bytes of a batch header in format 2.
 const HEADER: usize = 61;
@@ -26,8 +26,8 @@ pub(crate) struct Step {
     pub(crate) base_offset: Offset,
     pub(crate) last_offset: Offset,
     pub(crate) max_timestamp: i64,
-    /// Whether the header claims a record for each offset. If not, either compaction removed some
-    /// or one of the two fields is corrupt.
+    /// Whether the header's record count equals its number of offsets. If not, either compaction
+    /// removed records, or the record count or last offset delta is corrupt.
     pub(crate) is_dense: bool,
 }
 
@@ -73,7 +73,8 @@ pub(crate) struct Walk<'a> {
     floor: Offset,
     /// The highest valid last offset for the next batch.
     ceiling: Offset,
-    /// The read buffer, on the heap because a walk is moved often; empty before the first step.
+    /// The read buffer; empty before the first batch is read. It is on the heap so that a `Walk`,
+    /// which is often passed by value, stays small.
     chunk: Vec<u8>,
     chunk_at: u32,
     chunk_len: usize,
@@ -92,9 +93,10 @@ impl<'a> Walk<'a> {
         Self { corruptions, floor: base, ..self }
     }
 
-    /// Requires the first batch to end by `last_offset`, as its index entry claims, because a
-    /// corrupt index would make a reader miss batches. It may end earlier: older Kafka versions
-    /// wrote one entry per set of batches, at its start.
+    /// Requires the first batch to end at or before `last_offset`, the offset in the index entry
+    /// that points to it. A later batch would mean a corrupt index, which would make a reader miss
+    /// batches. An earlier one is valid: older Kafka versions wrote one entry per set of batches,
+    /// pointing at the set's start.
     pub(super) fn expect_last_offset(self, last_offset: Offset) -> Self {
         Self { ceiling: last_offset, ..self }
     }
@@ -147,7 +149,8 @@ impl<'a> Walk<'a> {
             Some(start) if start + HEADER <= self.chunk_len => start,
             _ => {
                 let rest = (self.end - self.position) as usize;
-                // After a batch much longer than a chunk, the next one is likely to be long too.
+                // After a batch much longer than `CHUNK`, the next one is likely to be long too, so
+                // read only its header instead of a whole chunk.
                 let is_far = self.chunk_len > 0 && in_chunk.is_some_and(|at| at >= 2 * CHUNK);
                 self.chunk.resize(rest.min(if is_far { HEADER } else { CHUNK }), 0);
                 self.chunk_len = self.file.read_at(&mut self.chunk, u64::from(self.position))?;

@@ -59,7 +59,8 @@ pub enum StartupConflict {
         /// The directory that contains the metadata log.
         found: PathBuf,
     },
-    /// A new directory is directly above or below one with data.
+    /// A new log directory is the parent or a direct child of a directory with data, which suggests
+    /// a volume mounted one level too high or too low.
     Level {
         /// The new directory.
         dir: PathBuf,

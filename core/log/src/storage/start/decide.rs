@@ -81,11 +81,13 @@ pub fn decide(settings: &StartupSettings, seen: &Inventory) -> Result<Plan, Star
     };
     sort_logs(settings, seen, &mut plan)?;
     if let Some(metadata) = metadata {
-        // A node that has yet to join has never had the logs that its metadata refers to.
+        // Skip the search for missing logs on a node that joined with empty directories and has not
+        // registered yet: it never had the logs that the metadata assigns to it.
         if !metadata.is_joining {
             lost::find(settings, seen, metadata, &mut plan)?;
         }
-        // Replace a log that has lost all entries, since a new one can bootstrap.
+        // Also replace a metadata log that has lost all its entries, because a new log, unlike that
+        // one, can bootstrap the cluster.
         plan.renew_metadata |= metadata.is_empty;
     }
     Ok(plan)
@@ -131,7 +133,8 @@ fn owner(
             second: ((*second).clone(), whose(other)),
         });
     }
-    // A start that was rejected for its `node.id` leaves only `meta.properties` behind.
+    // Reject another node's id only if the directories hold data. An earlier start with a wrong
+    // `node.id` leaves only `meta.properties` behind, and must not block a corrected start.
     let is_used = dirs.iter().any(|dir| dir.has_metadata || !dir.partitions.is_empty());
     if theirs.node_id != settings.node_id && is_used {
         let (found, settings) = (theirs.node_id, settings.node_id);
@@ -239,7 +242,8 @@ fn claim(metadata: Option<&MetadataScan>, log: &FoundLog) -> Claim {
     let Some(metadata) = metadata else { return Claim::None };
     let FoundLog { partition, topic_id, .. } = log;
     let topic = metadata.image.topic(&partition.topic);
-    // A log without a topic id is matched by name, because the id file is not synced on creation.
+    // A log without a topic id is matched by topic name, because `partition.metadata` is not synced
+    // on creation and a crash may have lost it.
     let same = topic.filter(|topic| topic_id.is_none_or(|id| id == topic.id));
     let index = usize::try_from(partition.partition).unwrap_or(usize::MAX);
     match same {

@@ -161,8 +161,9 @@ fn find_nearby_log_dir(
     })
 }
 
-/// Drops directories that are named like a partition, such as `backup-2024`, but hold no log. A
-/// known partition's directory is kept regardless of its contents.
+/// Removes from the inventory the directories that are named like a partition, such as
+/// `backup-2024`, but hold no log. The directory of a partition in the metadata stays listed
+/// regardless of its contents.
 fn drop_foreign_dirs(disk: &dyn Disk, seen: &mut Inventory) {
     let image = seen.metadata.as_ref().map(|metadata| &metadata.image);
     let known = |partition: &TopicPartition| {
@@ -178,7 +179,8 @@ fn drop_foreign_dirs(disk: &dyn Disk, seen: &mut Inventory) {
     }
 }
 
-/// Drops the logs that a future replica in another directory has replaced.
+/// Removes from the inventory the logs that a future replica in another log directory has already
+/// replaced.
 fn drop_moved_logs(disk: &dyn Disk, seen: &mut Inventory) {
     let mut moved = Vec::new();
     for dir in &seen.dirs {
@@ -187,7 +189,8 @@ fn drop_moved_logs(disk: &dyn Disk, seen: &mut Inventory) {
                 other.path != dir.path && other.partitions.contains_key(partition)
             };
             let mut others = seen.dirs.iter().filter(is_other).peekable();
-            // Only read the move marker if the partition exists twice.
+            // Only read the `ottla.moved` marker file if the partition also exists in another log
+            // directory.
             let target = others
                 .peek()
                 .and_then(|_| read_move_target(disk, &dir.path.join(partition.dir_name())));
@@ -208,7 +211,8 @@ fn holds_log(disk: &dyn Disk, dir: &Path) -> bool {
 }
 
 impl FoundLog {
-    /// Reads the leader epoch and producer id below which the imported topic must not start.
+    /// Reads this log's last leader epoch and highest producer id. Once the log is imported as a
+    /// topic, new leader epochs and producer ids must not start below them.
     #[must_use]
     pub fn traces(&self, disk: &dyn Disk) -> ImportHints {
         let dir = self.dir.join(self.partition.dir_name());

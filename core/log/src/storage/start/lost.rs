@@ -25,7 +25,8 @@ pub(super) fn find(
     for (assigned, partitions) in missing(settings, seen, metadata, plan) {
         let here = seen.dirs.iter().find(|dir| dir.id() == Some(assigned));
         let location = match here {
-            // A failed directory keeps its partitions until it is back.
+            // The log directory has failed, so its partitions are neither reported as missing nor
+            // recreated; they stay assigned to it until it is usable again.
             Some(dir) if dir.unusable.is_some() => continue,
             Some(dir) => {
                 in_place(seen, plan, dir, &partitions, had_failed(settings, metadata, dir))
@@ -84,9 +85,10 @@ fn had_failed(settings: &StartupSettings, metadata: &MetadataScan, dir: &DirInve
     !usable.is_empty() && dir.id().is_some_and(|id| !usable.contains(&id))
 }
 
-/// Handles partitions missing from a directory that exists. That is expected after a crash or a
-/// directory failure, since a topic is committed before its directories are created. Otherwise they
-/// were removed externally.
+/// Handles partitions missing from a log directory that exists. Returns `None` if a crash or a
+/// directory failure explains that, since a topic is committed to the metadata before its partition
+/// directories are created. Otherwise the partitions were removed externally, and the result says
+/// where they should be.
 fn in_place(
     seen: &Inventory,
     plan: &Plan,
@@ -125,7 +127,8 @@ fn elsewhere(
                 ExpectedLocation::Covered { dir, mount: now }
             })
         }
-        // Another directory with its own partitions is at that path, so the disks were swapped.
+        // The path now holds a different log directory, to which the metadata assigns partitions of
+        // its own. So the disks were swapped, not replaced by an empty one.
         _ if dir.id().is_some_and(|id| is_in_use(metadata, id)) => {
             Some(ExpectedLocation::Unnamed(assigned))
         }

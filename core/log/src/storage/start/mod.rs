@@ -1,9 +1,9 @@
 //! Startup checks, before anything is opened, that the log directories and the metadata are
 //! consistent.
 //!
-//! [`inspect`] only reads. [`decide`] turns its findings into a plan or a reason not to start: a
-//! start never hides, renames or empties data that was in use just because one side knows less than
-//! the other. The order of `log.dirs` is irrelevant.
+//! [`inspect`] only reads. [`decide`] turns its findings into a plan or a reason not to start.
+//! Startup never hides, renames or empties data that was in use merely because the metadata lacks a
+//! log that is on disk, or the other way round. The order of `log.dirs` is irrelevant.
 
 mod conflict;
 mod decide;

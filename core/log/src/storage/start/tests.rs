@@ -169,7 +169,7 @@ fn a_replaced_disk_begins_anew_and_nothing_else_does() {
         let anew = StartupSettings { missing: MissingLogsPolicy::MakeAnew, ..asked() };
         assert_eq!(start(&anew, dirs, known()).unwrap().recreate, [partition(0, 1)]);
     }
-    // A failed disk keeps its partitions.
+    // The partitions of a failed log directory are neither recreated nor treated as lost.
     let failed = DirInventory { unusable: Some("I/O error".into()), ..fresh("/b") };
     let plan = start(&asked(), vec![a(), failed], known()).unwrap();
     assert!(plan.recreate.is_empty() && plan.lost_dirs.is_empty());
@@ -179,7 +179,8 @@ fn a_replaced_disk_begins_anew_and_nothing_else_does() {
 fn what_was_taken_out_of_a_directory_is_missed() {
     let known = || metadata(&[&[A]]);
     let empty = || home_of(dir("/a", A, &[]));
-    // The topic was committed just before a crash.
+    // After an unclean shutdown the partition is recreated, because its topic may have been
+    // committed to the metadata just before the crash.
     assert_eq!(start(&asked(), vec![empty()], known()).unwrap().recreate, [partition(0, 0)]);
     let closed = DirInventory { was_closed: true, ..empty() };
     let flushed =
