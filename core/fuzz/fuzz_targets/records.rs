@@ -3,15 +3,13 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use ottla_wire::record::{
-    BatchIter, RecordIter, ValidationRules, batch_crc, validate, verify_crc,
-};
+use ottla_wire::record::{BatchIter, RecordIter, ValidationRules, batch_crc, validate, verify_crc};
 
 const LIMIT: usize = 1 << 20;
 
 fuzz_target!(|data: &[u8]| {
     let mut records = data.to_vec();
-    // Fix up the CRC: the fuzzer would never find a valid one.
+    // Write the correct CRC into the batch header: the fuzzer would never find a valid one.
     if let Ok(crc) = batch_crc(&records)
         && let Some(place) = records.get_mut(17..21)
     {

@@ -134,8 +134,10 @@ fn alter_one(
     Ok(wanted.into_iter().filter(changed).map(record).collect())
 }
 
-/// Checks that all leaders and the controller go on using the same `min.insync.replicas`, as the
-/// ELR requires. Without the cluster-wide value each broker would fall back to its property file.
+/// Rejects config changes after which partition leaders and the controller could use different
+/// values of `min.insync.replicas`; the eligible leader replicas (ELR) are only valid if they
+/// agree. So the setting cannot be set for one broker, and the cluster-wide value cannot be
+/// deleted, as each broker would then fall back to its property file.
 fn check_min_isr(
     resource: &ConfigResource,
     after: &BTreeMap<String, String>,

@@ -323,8 +323,9 @@ impl MetadataImage {
     }
 }
 
-/// Like Kafka's `PartitionRegistration.merge`: setting the leader bumps the leader epoch, and any
-/// change bumps the partition epoch. Epochs come from disk, so they saturate instead of wrapping.
+/// Applies a partition change, like Kafka's `PartitionRegistration.merge`: setting the leader bumps
+/// the leader epoch, and any change bumps the partition epoch. Epochs read from disk may have any
+/// value, so they saturate instead of wrapping.
 fn merge(partition: &mut PartitionImage, r: &PartitionChangeRecord) {
     if let Some(isr) = &r.isr {
         for replica in std::mem::replace(&mut partition.isr, isr.clone()) {

@@ -20,8 +20,8 @@ const METADATA_VERSION: i16 = 30;
 
 /// Returns the records that register a broker, preceded on a new cluster by the metadata version.
 ///
-/// After an unclean shutdown the partitions it led may have lost their log tail, so their leader
-/// epoch is bumped. That lets clients detect log truncation (KIP-320).
+/// After an unclean shutdown, the partitions that the broker led may have lost their log tail, so
+/// their leader epoch is bumped. The new epoch lets clients detect log truncation (KIP-320).
 #[must_use]
 pub fn register_broker(
     image: &MetadataImage,
@@ -30,7 +30,8 @@ pub fn register_broker(
     min_insync_replicas: i32,
 ) -> Vec<MetadataRecord> {
     let broker = registration.broker_id;
-    // The image may include pending records that its offset does not count yet.
+    // The new broker epoch must exceed the previous one as well as the image's offset, because the
+    // image may include a pending registration that its offset does not count yet.
     let previous = image.broker(broker).map_or(0, |known| known.epoch);
     registration.broker_epoch = image.offset().0.max(previous).saturating_add(1);
     let mut records = Vec::new();
@@ -39,7 +40,8 @@ pub fn register_broker(
             name: "metadata.version".to_owned(),
             level: METADATA_VERSION,
         });
-        // Kafka 4 sets this cluster-wide when the cluster is formatted (KIP-966).
+        // Kafka 4 sets a cluster-wide `min.insync.replicas` when the cluster is formatted
+        // (KIP-966).
         records.push(MetadataRecord::Config(ConfigRecord {
             resource_type: ResourceType::Broker.code(),
             resource_name: String::new(),
@@ -57,7 +59,8 @@ pub fn register_broker(
         let may_lead =
             !partition.has_leader() && (in_isr_or_elr || partition.unclean_election_enabled());
         if !usable {
-            // The replica's directory is gone and its data lost, so it must not have followers.
+            // The replica's log directory is gone and its data lost. It must not lead, or followers
+            // would copy its empty log, so remove it from the leadership, the ISR and the ELR.
             let lost = [broker];
             records.extend(remove_from_isr(partition, &lost, &lost));
         } else if may_lead || (leads && unclean) {
@@ -131,8 +134,9 @@ pub fn log_dirs_failed(
     records
 }
 
-/// Gives up leadership and ISR membership for replicas in the temporarily unwritable directories
-/// `full`, where another live ISR member exists. The broker keeps its data and catches up later.
+/// Removes `broker` from the leadership and ISR of its replicas in the temporarily unwritable log
+/// directories `full`, wherever the partition has another live ISR member. The broker keeps its
+/// data and catches up later.
 #[must_use]
 pub fn resign_in_dirs(
     image: &MetadataImage,

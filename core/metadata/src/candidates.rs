@@ -1,7 +1,8 @@
 //! Ranks replicas for an election in which none is known to have all committed records.
 //!
-//! A replica had every committed record until it left the ISR, so the one that left last lacks the
-//! fewest. The image derives that order from the ISR changes it applies, as [`IsrExit`]s.
+//! A replica had every committed record until it left the ISR, so the replica that left last lacks
+//! the fewest. The metadata image records when each replica left, as an [`IsrExit`], while it
+//! applies ISR changes.
 //!
 //! [`IsrExit`]: super::record::IsrExit
 
@@ -13,15 +14,16 @@ use super::partition_ref::PartitionRef;
 /// What the metadata shows about the log of a replica, from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Evidence {
-    /// Its broker is unregistered, or no longer has the log directory that held the log.
+    /// The replica's broker is unregistered, or no longer has the log directory that held the
+    /// replica.
     Lost,
-    /// A reassignment is still copying it for the first time.
+    /// A reassignment is adding the replica, and it has not caught up yet.
     Adding,
-    /// It is not known to have been in the ISR.
+    /// The replica is not known to have ever been in the ISR.
     Unknown,
-    /// It was in the ISR until this partition epoch.
+    /// The replica was in the ISR until this partition epoch.
     InSyncUntil(i32),
-    /// It is in the ISR or the ELR.
+    /// The replica is in the ISR or the ELR, so it has all committed records.
     Complete,
 }
 
@@ -44,14 +46,16 @@ impl PartitionRef<'_> {
         }
     }
 
-    /// The replicas with the best evidence among those that pass `filter`, in assignment order.
+    /// Of the replicas that pass `filter`, returns those likely to lack the fewest committed
+    /// records (the highest `Evidence`), in assignment order.
     pub(super) fn best_replicas(&self, filter: impl Fn(BrokerId) -> bool) -> Vec<BrokerId> {
         let candidates = || self.replicas.iter().copied().filter(|id| filter(*id));
         let best = candidates().map(|id| self.evidence(id)).max();
         candidates().filter(|id| Some(self.evidence(*id)) == best).collect()
     }
 
-    /// The winner of an unclean election: the best live replica that is not `excluded`.
+    /// The winner of an unclean election: of the live replicas that are not `excluded`, the one
+    /// likely to lack the fewest committed records.
     pub(super) fn best_live_replica(&self, excluded: &[BrokerId]) -> Option<BrokerId> {
         self.best_replicas(|id| self.image.is_alive(id) && !excluded.contains(&id)).first().copied()
     }

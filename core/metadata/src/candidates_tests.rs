@@ -58,7 +58,8 @@ fn the_partition_waits_for_a_better_replica_that_is_down() {
     assert_eq!(leader(&waiting), -1);
     assert_eq!(leader(&restart(&waiting, 2)), 2);
 
-    // An unclean election ends the wait, and does not choose the emptied preferred replica.
+    // An unclean election does not wait for broker 2, which is down. It picks broker 3, not the
+    // preferred replica on broker 1, which lost its disk.
     let operation = PartitionOperation::ElectLeader { unclean: true };
     let election = PartitionAlteration { topic: "t".into(), partition: 0, operation };
     assert_eq!(leader(&after(&waiting, &alter_partitions(&waiting, &[election]).records)), 3);
@@ -93,7 +94,8 @@ fn a_replica_that_lost_its_own_disk_is_the_last_choice() {
     assert_eq!(leader(&lose_disk(&image, 1)), 3);
 }
 
-/// As after a snapshot of an earlier release, the image has no ISR history.
+/// The image does not say when replicas left the ISR, as after loading a snapshot written by an
+/// earlier release.
 #[test]
 fn a_replica_that_is_being_added_does_not_lead_before_an_original_one() {
     let image = image_with(PartitionRecord {

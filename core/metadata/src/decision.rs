@@ -1,4 +1,5 @@
-//! The input and the result of a controller decision.
+//! The input and the result of a controller decision: the handling of one request, which yields
+//! metadata records and a response.
 
 use ottla_wire::base::BrokerId;
 
@@ -11,7 +12,7 @@ use super::rules::{ConfigRules, TopicDefaults};
 /// The maximum number of partitions one request may create (`ReplicationControlManager`).
 pub const MAX_PARTITIONS_PER_REQUEST: usize = 10_000;
 
-/// All inputs of a decision, apart from the request.
+/// Everything that the controller needs to handle a request, apart from the request itself.
 pub struct DecisionContext<'a> {
     /// The image to which the decision's records will be applied.
     pub image: &'a MetadataImage,
@@ -34,8 +35,9 @@ pub struct Decision<T> {
     pub response: T,
 }
 
-/// The records of a decision with several items, and the image after them. A request may name a
-/// partition twice, and the second item must then be decided on the result of the first.
+/// The metadata records produced so far for a request with several items, and the image with those
+/// records applied. A request may name a partition twice, and the second item must then see the
+/// result of the first.
 pub(super) struct Draft {
     pub(super) image: MetadataImage,
     pub(super) records: Vec<MetadataRecord>,
@@ -46,7 +48,7 @@ impl Draft {
         Self { image: image.clone(), records: Vec::new() }
     }
 
-    /// Adds a record that was decided on `self.image`.
+    /// Adds a record that was built from `self.image`, and applies it to that image.
     pub(super) fn push(&mut self, record: MetadataRecord) {
         let applied = self.image.apply_one(&record, &mut ImageDelta::default());
         assert!(applied.is_ok(), "{record:?} does not fit the image it was decided on");

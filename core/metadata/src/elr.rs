@@ -10,8 +10,9 @@ use super::record::{MetadataRecord, PartitionChangeRecord};
 /// The key of the setting on which the ELR depends.
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
 
-/// Returns the records that clear the ELR of each partition whose minimum ISR size differs between
-/// the images. Under another minimum the leader may commit records that the ELR lacks.
+/// Returns the records that clear the ELR of each partition whose effective `min.insync.replicas`
+/// differs between `before` and `after`. With a different minimum, the leader may commit records
+/// that the ELR members lack.
 pub(super) fn clear_outdated_elrs(
     before: &MetadataImage,
     after: &MetadataImage,
@@ -55,8 +56,9 @@ impl<'a> PartitionRef<'a> {
         self.isr.iter().chain(self.elr()).copied()
     }
 
-    /// The smallest ISR with which any of `replicas` would commit a record as the leader. New
-    /// per-broker values are rejected, but the metadata may hold some from an earlier release.
+    /// The effective `min.insync.replicas`: the smallest ISR size with which any of `replicas`
+    /// would commit a record as the leader. Per-broker values are considered because the metadata
+    /// may hold some from an earlier release, although new ones are rejected.
     fn min_isr(&self, replicas: &[BrokerId]) -> usize {
         let of = |resource| self.image.setting::<usize>(&resource, MIN_ISR);
         let configured = of(ConfigResource::topic(&self.topic.name)).or_else(|| {
@@ -76,7 +78,8 @@ impl<'a> PartitionRef<'a> {
     }
 
     /// Puts `isr` and the ELR that follows from it into `record`, unless both are unchanged.
-    /// Brokers in `lost` have lost data and stay out of the ELR. New replicas must be set first.
+    /// Brokers in `lost` have lost data and stay out of the ELR. If `record` also changes the
+    /// replicas, set `record.replicas` first, because the ELR is chosen from them.
     pub(super) fn set_isr(
         &self,
         record: &mut PartitionChangeRecord,

@@ -37,7 +37,7 @@ fn alter(
     )
 }
 
-/// A partition on three brokers, in a cluster with a minimum of 2.
+/// A partition on three brokers, in a cluster with `min.insync.replicas=2`.
 fn healthy() -> MetadataImage {
     let topic = MetadataRecord::Topic(TopicRecord { name: "t".into(), topic_id: TOPIC });
     let partition = MetadataRecord::Partition(placed(TOPIC, 0, &[1, 2, 3]));

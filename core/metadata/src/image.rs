@@ -29,7 +29,8 @@ pub struct MetadataImage {
     pub(super) elr: Arc<BTreeMap<PartitionKey, Vec<BrokerId>>>,
 }
 
-/// Identifies a partition in the maps that hold state of only a few partitions.
+/// Identifies a partition in the image's sparse maps, such as `elr`, which have entries for only a
+/// few partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PartitionKey {
     pub(super) topic_id: TopicId,
@@ -63,7 +64,7 @@ pub struct PartitionImage {
     pub replicas: Vec<BrokerId>,
     /// The in-sync replicas (ISR).
     pub isr: Vec<BrokerId>,
-    /// When the replicas outside the ISR left it, as far as that is known.
+    /// For each replica outside the ISR, when it left the ISR, if that is known.
     pub isr_exits: Vec<IsrExit>,
     /// The replicas that an ongoing reassignment removes.
     pub removing_replicas: Vec<BrokerId>,
@@ -328,7 +329,8 @@ impl MetadataImage {
     }
 }
 
-/// The key on which topic names collide, if `name` can collide at all (`Topic.hasCollisionChars`).
+/// Returns `name` with `.` replaced by `_`: topics with equal results have colliding metric names.
+/// `None` if `name` has neither character (`Topic.hasCollisionChars`).
 pub(super) fn collision_key(name: &str) -> Option<String> {
     name.contains(['.', '_']).then(|| name.replace('.', "_"))
 }

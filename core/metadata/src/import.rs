@@ -1,4 +1,5 @@
-//! Imports topics from their partition logs into a metadata log that has lost them.
+//! Rebuilds topic metadata from the partition logs on disk, when the metadata log has lost those
+//! topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

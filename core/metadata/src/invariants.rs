@@ -1,7 +1,7 @@
 //! The invariants that every controller decision must preserve.
 //!
-//! They are asserted before a decision is written, never when a record is applied: a log may hold
-//! violations from an earlier release, and it must still be readable.
+//! The invariants are asserted before the controller writes new records, never when a record is
+//! applied: a log may hold violations from an earlier release, and it must still be readable.
 
 use ottla_wire::base::{BrokerId, Bug};
 
@@ -9,8 +9,8 @@ use super::apply::ImageDelta;
 use super::image::MetadataImage;
 use super::partition_ref::PartitionRef;
 
-/// Asserts that a decision which turns `before` into `after` lowers no epoch and leaves every
-/// consistent partition consistent.
+/// Asserts that the controller's change from `before` to `after` lowers no epoch, and that every
+/// partition that satisfied the invariants still does.
 pub(super) fn assert_preserved(before: &MetadataImage, after: &MetadataImage, delta: &ImageDelta) {
     for id in &delta.changed_brokers {
         if let Some((old, new)) = before.broker(*id).zip(after.broker(*id)) {
@@ -44,7 +44,8 @@ fn transition_violation(
         Some(old) if new.partition_epoch < old.partition_epoch => {
             Some("the partition epoch decreases")
         }
-        // A decision is not at fault for what follows from an inconsistent state.
+        // The partition already violated an invariant, so a violation in its new state is not
+        // blamed on this change.
         Some(old) if violation(old).is_some() => None,
         _ => violation(new),
     }
@@ -53,7 +54,8 @@ fn transition_violation(
 /// Returns the first invariant that the state of `partition` violates.
 pub(super) fn violation(partition: PartitionRef<'_>) -> Option<&'static str> {
     let are_replicas = |ids: &[BrokerId]| ids.iter().all(|id| partition.replicas.contains(id));
-    // The planted bug has to reach the simulator's own checks, which it exists to test.
+    // `Bug::OutOfSyncLeader` is a deliberate bug that tests whether the simulator's checks notice
+    // it, so this invariant must not catch it first.
     let is_led_from_isr =
         partition.isr.contains(&partition.leader) || Bug::OutOfSyncLeader.is_planted();
     if partition.has_leader() && !is_led_from_isr {

@@ -61,7 +61,8 @@ fn a_lower_broker_epoch_is_caught() {
     decide(&cluster(1), vec![MetadataRecord::RegisterBroker(stale)]);
 }
 
-/// The input of one decision; `kind` selects it.
+/// One random controller operation: `kind` selects it in `records_of`, and the other fields are its
+/// arguments.
 #[derive(Clone, Debug)]
 struct Step {
     kind: u8,

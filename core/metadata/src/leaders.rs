@@ -34,8 +34,9 @@ pub fn fence_brokers(image: &MetadataImage, gone: &[BrokerId]) -> Vec<MetadataRe
     records
 }
 
-/// Handles a broker that lost unflushed data in a power loss: it loses leadership and leaves the
-/// ISR and ELR wherever another replica has all committed records. It keeps the other partitions.
+/// Handles a broker that lost unflushed data in a power loss. In each partition where another
+/// replica has all committed records, the broker loses leadership and leaves the ISR and ELR. The
+/// other partitions are unchanged.
 #[must_use]
 pub fn power_lost(image: &MetadataImage, broker: BrokerId) -> Vec<MetadataRecord> {
     if Bug::PowerLossIgnored.is_planted() {
@@ -50,8 +51,8 @@ pub fn power_lost(image: &MetadataImage, broker: BrokerId) -> Vec<MetadataRecord
 
 /// Handles the permanent loss of the log directories `gone` of a broker (`None`: all of them). The
 /// broker loses leadership and stays out of the ISR until it has caught up. Where it had the only
-/// complete replica, the best of the others takes its place, although it may lack the log tail.
-/// If that one is down the partition waits for it, unless unclean elections are enabled.
+/// replica with all committed records, the replica likely to lack the fewest takes its place. If
+/// that replica is down, the partition waits for it, unless unclean elections are enabled.
 #[must_use]
 pub fn logs_lost(
     image: &MetadataImage,
@@ -104,7 +105,8 @@ pub fn sole_replicas_lost(
 }
 
 /// Moves leadership and ISR membership away from `broker` for partitions that have one of the
-/// `running` brokers in their ISR. It keeps the rest, whose other replicas may never return.
+/// `running` brokers in their ISR. `broker` keeps its place in the remaining partitions, because
+/// their other replicas may never return.
 #[must_use]
 pub fn transfer_leadership(
     image: &MetadataImage,
@@ -121,7 +123,8 @@ pub fn transfer_leadership(
 
 /// Returns the partition change that removes the brokers `gone` from leadership and the ISR, and
 /// the brokers `lost`, which have lost data, from the ELR. The new leader comes from the ISR, or
-/// else the ELR. If there is none, the partition waits for the last complete replicas to return.
+/// else the ELR. If neither has a live candidate, the partition stays leaderless until a replica
+/// with all committed records returns, unless unclean elections are enabled.
 pub(super) fn remove_from_isr(
     partition: PartitionRef<'_>,
     gone: &[BrokerId],

@@ -180,7 +180,8 @@ fn who_has_everything_may_lead_though_it_is_not_in_sync() {
         [3]
     );
 
-    // The ELR is cleared once the ISR is large enough, and snapshots preserve both.
+    // The ELR is cleared once the ISR reaches `min.insync.replicas` again, and snapshots preserve
+    // both the ISR and the ELR.
     let change = |to: &[i32]| IsrChange {
         topic_id: TOPIC,
         partition: 0,

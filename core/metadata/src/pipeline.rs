@@ -1,11 +1,13 @@
 //! The write pipeline of the controller: decide on the latest state, write, commit, apply, respond.
 //!
-//! One entry is in flight at a time. Decisions made meanwhile are batched into the next entry, so a
-//! burst of requests costs one fsync. Each decision is based on the state that all earlier entries
-//! will produce; if an entry fails to be written, all later ones fail too.
+//! One metadata log entry is in flight at a time. The records of decisions (handled requests) made
+//! meanwhile are batched into the next entry, so a burst of requests needs only one fsync. Each
+//! decision is based on the state that all earlier entries will produce, so if an entry fails to be
+//! written, all later ones fail too.
 //!
-//! When several nodes make decisions, each on its own view, an entry is only written if it directly
-//! follows the entry it was based on. A node that loses the race decides again.
+//! When several nodes act as controller, each on its own copy of the metadata, an entry is only
+//! written if it directly follows the entry it was based on. If another node's entry was written
+//! first, the node handles its requests again on the newer metadata.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,7 +30,8 @@ pub enum PipelineOutput<W> {
     Fail(W),
 }
 
-/// Tracks decisions until they are committed and applied.
+/// Tracks the records of the controller's decisions, and the requests that wait for them, until the
+/// records are committed and applied.
 #[derive(Debug)]
 pub struct Pipeline<W> {
     tip: Arc<MetadataImage>,
@@ -39,7 +42,8 @@ pub struct Pipeline<W> {
     applied: Offset,
     /// The offset of the entry that the next proposal must follow.
     base: Offset,
-    /// A newer image from the log, adopted as the tip once no local decision is pending.
+    /// A newer image from the metadata log. It replaces `tip` once none of this node's own records
+    /// are pending or in flight.
     newer: Option<Arc<MetadataImage>>,
     is_shared: bool,
 }
@@ -62,14 +66,16 @@ impl<W> Pipeline<W> {
         }
     }
 
-    /// Like [`new`](Self::new), for one of several deciding nodes. A decision without records is
-    /// also checked for staleness, by proposing an empty entry that is never written.
+    /// Like [`new`](Self::new), for a cluster in which several nodes make controller decisions.
+    /// Even a decision without records may be based on stale metadata, so it is checked by
+    /// proposing an empty entry that is never written.
     #[must_use]
     pub fn shared(image: Arc<MetadataImage>) -> Self {
         Self { is_shared: true, ..Self::new(image) }
     }
 
-    /// The offset of the entry that a proposal is based on and must follow.
+    /// The offset of the metadata log entry that this node's next proposed entry is based on and
+    /// must directly follow.
     #[must_use]
     pub fn base(&self) -> Offset {
         self.base
@@ -81,8 +87,9 @@ impl<W> Pipeline<W> {
         &self.tip
     }
 
-    /// Submits the `records` of a decision; `waiter` is released once they are applied. A decision
-    /// without records waits for the entries it was based on.
+    /// Submits the `records` of a decision; `waiter` gets its response once they are applied. If
+    /// there are no records, `waiter` still waits for the pending entries that the decision was
+    /// based on.
     ///
     /// # Panics
     /// If the records violate an invariant of the metadata. They are then not written.
@@ -144,7 +151,8 @@ impl<W> Pipeline<W> {
         self.maybe_adopt_newer();
     }
 
-    /// Adopts the newer image as the tip, unless a local decision is pending.
+    /// Replaces `tip`, the image that new decisions are based on, with the newer image from the
+    /// log, unless this node's own records are pending or in flight.
     fn maybe_adopt_newer(&mut self) {
         if self.in_flight.is_some() || !self.pending_waiters.is_empty() {
             return;

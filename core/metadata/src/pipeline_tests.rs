@@ -1,4 +1,5 @@
-//! Tests of when the pipeline releases its waiters; no disk or clock is involved.
+//! Tests of when the controller's write pipeline lets waiting requests respond; no disk or clock is
+//! involved.
 
 use std::sync::Arc;
 
@@ -89,14 +90,16 @@ fn what_others_wrote_is_decided_on_when_nothing_is_on_its_way() {
     pipeline.arrived(&other);
     assert_eq!(pipeline.base(), Offset(3), "the in-flight entry keeps its base");
 
-    // The proposal lost the race and is decided again.
+    // Another node's entry was written first, so this node's proposal fails and is made again on
+    // the newer image.
     let mut out = Vec::new();
     pipeline.failed(Arc::clone(&other), &mut out);
     assert_eq!(out, [PipelineOutput::Fail("a")]);
     assert_eq!(decide(&mut pipeline, feature("a"), "a"), [PipelineOutput::Propose(feature("a"))]);
     assert_eq!(pipeline.base(), Offset(4));
 
-    // The node's own entry and a later one arrive from the log before the commit notice.
+    // The node's own entry and a later one arrive from the log before the node is told that its own
+    // entry is committed.
     let own = wrote(&other, "a", 5);
     let next = wrote(&own, "c", 6);
     pipeline.arrived(&own);
@@ -107,6 +110,7 @@ fn what_others_wrote_is_decided_on_when_nothing_is_on_its_way() {
     pipeline.arrived(&own);
     assert_eq!(pipeline.base(), Offset(6), "the base never moves back");
 
-    // A decision without records is still checked for staleness.
+    // A decision without records proposes an empty entry, which checks that it was not based on
+    // stale metadata.
     assert_eq!(decide(&mut pipeline, Vec::new(), "d"), [PipelineOutput::Propose(Vec::new())]);
 }

@@ -150,7 +150,8 @@ impl Placer {
         let mut index = self.offset;
         let mut idle = 0;
         while out.len() < replicas && idle <= n + 1 {
-            // Skip the leader's rack in the first round only.
+            // The leader's rack already has a replica, so skip it in the first round over the
+            // racks, but only then.
             if first_rack == Some(index) {
                 first_rack = None;
             } else if let Some(rack) = self.racks.get_mut(index) {

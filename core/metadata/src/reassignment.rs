@@ -26,7 +26,8 @@ pub struct PartitionAlteration {
 pub enum PartitionOperation {
     /// Elects the preferred leader.
     ElectLeader {
-        /// Instead elects a live replica of a leaderless partition, even one outside the ISR.
+        /// If true, elects a live replica of a leaderless partition, even one outside the ISR,
+        /// instead of the preferred leader.
         unclean: bool,
     },
     /// Starts or cancels a reassignment.
@@ -147,8 +148,9 @@ fn reassign(
     if let Some(record) = try_set_replicas(partition, target, &partition.isr) {
         return Ok(record);
     }
-    // Every present replica stays until the reassignment completes, also one that an earlier target
-    // was adding: it may be the leader, or the only replica with all records.
+    // Every current replica stays until the reassignment completes, even one that an earlier,
+    // unfinished reassignment was adding: that replica may be the leader, or the only one with all
+    // records.
     let (adding, removing) = (without(target, &before), without(&partition.replicas, target));
     let replicas: Vec<_> = target.iter().chain(&removing).copied().collect();
     let mut record = partition.change();

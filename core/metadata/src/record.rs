@@ -128,8 +128,8 @@ pub struct PartitionRecord {
     pub isr: Vec<BrokerId>,
     /// The eligible leader replicas (ELR).
     pub elr: Vec<BrokerId>,
-    /// When former ISR members left it. Only snapshots have any: in the log they follow from the
-    /// ISR changes.
+    /// When each former ISR member left the ISR. Only set in snapshots: when the log is replayed,
+    /// this is derived from the ISR changes.
     pub isr_exits: Vec<IsrExit>,
     /// The replicas that an ongoing reassignment removes.
     pub removing_replicas: Vec<BrokerId>,

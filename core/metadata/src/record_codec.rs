@@ -18,7 +18,8 @@ use super::record::{
 
 const FRAME_VERSION: u32 = 1;
 
-/// The tag of a partition's ISR exits, far above Kafka's tags. Readers skip tags they do not know.
+/// The tagged field of a partition record that holds `isr_exits`, an Ottla extension. Its number is
+/// far above Kafka's tags, and readers skip tags they do not know.
 const ISR_EXITS_TAG: u32 = 10_000;
 
 /// Encodes `records` as consecutive frames.

@@ -12,8 +12,8 @@ type Hasher = foldhash::quality::FixedState;
 #[expect(clippy::disallowed_types, reason = "this hasher gives the same order in each run")]
 type HashMap<K, V> = std::collections::HashMap<K, V, Hasher>;
 
-/// A map in 256 shared shards. Copying costs 256 reference counts; changing one entry of a copy
-/// copies one shard.
+/// A hash map split into 256 shards, each behind an `Arc`. Cloning the map only increments 256
+/// reference counts; changing one entry of a clone copies one shard.
 #[derive(Clone, Debug)]
 pub(super) struct SharedMap<K, V> {
     shards: Vec<Arc<HashMap<K, V>>>,
@@ -28,7 +28,8 @@ impl<K, V> Default for SharedMap<K, V> {
 
 impl<K: Clone + Eq + Hash, V: Clone> SharedMap<K, V> {
     fn shard<Q: Hash + ?Sized>(key: &Q) -> usize {
-        // The shard itself uses the lowest and the highest bits.
+        // Pick the shard from the middle bits of the hash, because the `HashMap` inside a shard
+        // uses the lowest and the highest bits.
         (Hasher::default().hash_one(key) >> 32) as usize % SHARDS
     }
 

@@ -1,4 +1,4 @@
-//! The image as clients of one listener see it.
+//! The cluster metadata as reported to clients that connect through one listener.
 
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::BrokerId;

@@ -36,7 +36,8 @@ impl Request {
 fn reduce_filter(filter: &[StrBytes], known: &[&str]) -> Vec<String> {
     let is_named = |name: &&str| filter.iter().any(|named| named.eq_ignore_ascii_case(name));
     let named = known.iter().copied().filter(is_named).map(str::to_owned);
-    // The first name is always kept, since an empty filter would match every group.
+    // The first name in `filter` is kept even if it is unknown: otherwise the result could be
+    // empty, and an empty filter matches every group.
     named.chain(filter.first().map(ToString::to_string)).collect()
 }
 

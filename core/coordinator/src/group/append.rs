@@ -14,7 +14,8 @@ use super::{
     Response, Waiter, membership,
 };
 
-/// The maximum number of queued operations and parked calls per coordinator.
+/// The maximum number of queued writes plus client calls that wait for such writes, per
+/// coordinator.
 const MAX_WAITING: usize = 10_000;
 
 /// The maximum record size in bytes. Far above any legitimate group, and small enough that a batch
@@ -61,12 +62,13 @@ pub(super) enum Completion {
     Assign(PendingAssignment),
     /// Complete the replacement of a static member's id.
     Replaced(membership::Replacement),
-    /// Retry the removal of these offsets of deleted topics if it failed.
+    /// The records were tombstones for these offsets of deleted topics: schedule a retry if the
+    /// write failed.
     OffsetsPurged(Vec<OffsetKey>),
 }
 
-/// An operation failed before all its records were written. Records are written in order, so a
-/// prefix of them is in the log.
+/// The error of a write to the offsets log that failed before all its records were written. Records
+/// are written in order, so a prefix of them is in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PartialWrite {
     /// The number of records written.
@@ -77,8 +79,9 @@ pub(super) struct PartialWrite {
 
 /// The records that one call writes for one group.
 ///
-/// An operation may span several batches. It completes once, when the outcome of every record is
-/// known; after a failed batch, none of its remaining records are written.
+/// An operation's records may span several record batches. The operation completes once, when the
+/// outcome of every record is known; after a failed batch, none of its remaining records are
+/// written.
 #[derive(Debug)]
 pub(super) struct Operation {
     group: GroupId,
@@ -168,7 +171,8 @@ impl Operation {
     }
 }
 
-/// The pending operations, oldest first, and the calls parked behind them.
+/// The pending writes to the offsets log, oldest first, and the parked calls: those that must wait
+/// until their group's writes are done.
 #[derive(Debug, Default)]
 pub(super) struct Appends {
     queue: VecDeque<Operation>,
@@ -181,15 +185,17 @@ pub(super) struct Appends {
 }
 
 impl Appends {
-    /// Returns the call if it may run now. `Err(None)`: it was parked. `Err(Some)`: the queue is
-    /// full.
+    /// Returns the call if it may run now. `Err(None)`: the call was parked until its group's
+    /// pending writes are done. `Err(Some)`: too many writes and calls are waiting, and the call is
+    /// handed back to be rejected.
     #[expect(clippy::result_large_err, reason = "a call is handed back, not an error")]
     pub(super) fn gate(&mut self, call: Call) -> Result<Call, Option<Call>> {
         let Some(group) = call.request.group() else { return Ok(call) };
         let behind_others = self.parked.contains_key(group) || self.deleting.contains(group);
         let too_early = call.request.waits_for_pending_writes() && self.busy.contains_key(group);
         let full = self.queue.len() + self.parked_count >= MAX_WAITING;
-        // Internal calls bypass the limit: they are few, and nothing would retry them.
+        // Calls that the coordinator makes itself have no waiter and bypass `MAX_WAITING`: they are
+        // few, and nothing would retry them.
         if full && call.waiter != Waiter::NONE {
             return Err(Some(call));
         }
@@ -260,7 +266,8 @@ impl GroupCoordinator {
         then: Completion,
     ) {
         if records.iter().any(|record| matches!(record, GroupRecord::Group(..))) {
-            // A group has a single type, so first delete any records it has of another type.
+            // A group has a single type, so before writing a classic group's record, delete the
+            // records that an unsupported group type (such as KIP-848) left under the same id.
             let foreign = self.foreign.tombstones(group);
             records.splice(0..0, foreign);
         }
@@ -268,7 +275,8 @@ impl GroupCoordinator {
         self.appends.queue.push_back(Operation::new(group, records, then));
     }
 
-    /// Responds when the most recently queued operation completes. It must not have a waiter yet.
+    /// Sends `response` to `waiter` when the most recently queued write completes. That write's
+    /// completion must still be `Completion::Nothing`, because it is overwritten.
     pub(super) fn reply_with_last(&mut self, waiter: Waiter, response: Response) {
         let last = self.appends.queue.back_mut().expect("an operation was just queued");
         debug_assert!(
@@ -324,7 +332,9 @@ impl GroupCoordinator {
                 self.apply(record);
             }
             if !operation.left.is_empty() {
-                // Only a batch's last operation can be partial; it resumes before any other.
+                // This operation has more records than fit in the batch. Put it back at the front
+                // of the queue to keep the write order; only the last operation of a batch can be
+                // split.
                 self.appends.queue.push_front(operation);
                 continue;
             }
@@ -377,7 +387,8 @@ impl GroupCoordinator {
         match response {
             Response::Commit(mut commit) => {
                 let partitions = commit.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
-                // Each partition without an earlier error has one record, in this order.
+                // Each partition without an earlier error has one record, in the order of the
+                // response, so all but the first `partial.stored` of them were not written.
                 let written = partitions.filter(|partition| partition.error_code == 0);
                 for partition in written.skip(partial.stored) {
                     partition.error_code = error.code();

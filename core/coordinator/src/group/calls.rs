@@ -17,7 +17,8 @@ use uuid::Uuid;
 
 use super::{EncodedRecord, GroupId};
 
-/// Identifies a waiter for a response. The caller chooses the numbers; 0 means no waiter.
+/// Identifies a request that waits for its response from the coordinator. The sender of the request
+/// chooses the number; 0 means that no response is wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Waiter(pub u64);
 
@@ -48,7 +49,8 @@ pub enum Request {
     Sync(SyncGroupRequest),
     /// Heartbeat.
     Heartbeat(HeartbeatRequest),
-    /// LeaveGroup, with the members in its list regardless of the request version.
+    /// LeaveGroup. The leaving members are always in `members`, even for request versions that have
+    /// no such list.
     Leave(LeaveGroupRequest),
     /// OffsetCommit, for existing partitions only.
     Commit(OffsetCommitRequest),
@@ -182,14 +184,16 @@ pub enum Response {
     Done,
 }
 
-/// An action for the coordinator's owner to perform.
+/// An action for the code that drives the coordinator to perform, since the coordinator does no
+/// I/O.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
     /// Send a response to a waiter.
     Reply(Waiter, Response),
     /// Append these records as one batch with `acks=all`, and report the result.
     Append(Vec<EncodedRecord>),
-    /// All live records are at or above this offset, so the log start offset may advance to it.
+    /// Every record that is still the latest for its key is at or above this offset, so the log
+    /// start offset may advance to it.
     TrimLog(Offset),
 }
 

@@ -37,12 +37,16 @@ pub struct GroupSettings {
     pub offsets_retention_ms: i64,
     /// `offsets.retention.check.interval.ms`
     pub retention_check_interval_ms: u64,
-    /// The maximum bytes of call records per append. A single record may be larger, and a chunk of
-    /// a log rewrite may be added: client size limits do not apply to the broker's own writes.
+    /// The maximum bytes of records that requests contribute to one append to the offsets log. An
+    /// append can still be larger, if a single record is, or if it also carries records copied by a
+    /// log rewrite (the coordinator's compaction): client size limits do not apply to the broker's
+    /// own writes.
     pub append_max_bytes: usize,
-    /// The log is only rewritten once it holds more than this many records.
+    /// The offsets log is only compacted, by appending its live records again, once it holds more
+    /// than this many records.
     pub rewrite_min_records: i64,
-    /// The log is only rewritten once it holds more than this many records per live record.
+    /// The offsets log is only compacted once it holds more than this many records per live record
+    /// (the latest record for a key).
     pub rewrite_ratio: i64,
 }
 
@@ -71,7 +75,8 @@ pub(super) enum Timer {
     Session(GroupId, MemberId),
     /// The rebalance timeout expired before all members joined.
     Join(GroupId),
-    /// The first rebalance of an empty group has waited for `delay_ms`; `remaining_ms` are left.
+    /// The first rebalance of an empty group has waited `delay_ms` for more members to join, and
+    /// may wait at most `remaining_ms` longer.
     InitialJoin { group: GroupId, delay_ms: u64, remaining_ms: u64 },
     /// The time for the members of a generation to send SyncGroup expired.
     Sync(GroupId, i32),
@@ -95,7 +100,8 @@ pub struct GroupCoordinator {
     pub(super) pending_members: PendingMembers,
     /// The memory accounting for members, shared by all coordinators of the broker.
     pub(super) held: MemberMemory,
-    /// Offsets of deleted topics that could not be removed.
+    /// Committed offsets of deleted topics whose tombstones could not be written; retried at the
+    /// next check for expired offsets.
     pub(super) purge_retries: Vec<(OffsetKey, CommittedOffset)>,
     loaded: bool,
 }
@@ -151,7 +157,9 @@ impl GroupCoordinator {
                 if let Some(group) = self.groups.remove(&id) {
                     self.cancel_timers(&group);
                 }
-                // After a log rewrite, the group's offsets and its tombstone may be out of order.
+                // A log rewrite (compaction by appending the live records again) may put the
+                // group's offsets and its tombstone out of order. If offsets remain, keep an empty
+                // group for them.
                 if self.offsets.of_group(&id).is_some() {
                     self.groups.insert(Arc::clone(&id), Group::new(id));
                 }
@@ -231,7 +239,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Fires every due timer, unless an earlier one cancelled it.
+    /// Fires every due timer, except those that the handler of an earlier timer cancels.
     pub fn on_time(&mut self, now: Tick, out: &mut Outputs) {
         // Bound the loop: timers armed by these handlers fire on the next call.
         for _ in 0..self.timers.len() {

@@ -13,8 +13,9 @@ use ottla_wire::base::{Tick, TimerId, TopicName};
 use super::coordinator::{Timer, reject};
 use super::{Call, GroupCoordinator, Outputs};
 
-/// The maximum wait, counted from the first deferred call; after that, all calls are rejected until
-/// the log is loaded. Below any member's session timeout, so that heartbeats can wait too.
+/// How long calls may wait for the offsets log to load, counted from the first waiting call; after
+/// that, all calls are rejected until the log is loaded. Below any member's session timeout, so
+/// that heartbeats can wait too.
 const LOAD_WAIT_MS: u64 = 3_000;
 
 /// The maximum number of deferred calls.
@@ -24,7 +25,8 @@ const MAX_WAITING: usize = 10_000;
 #[derive(Debug, Default)]
 pub(super) struct Deferred {
     calls: Vec<Call>,
-    /// The topics deleted meanwhile; bounded by the number of topics that existed.
+    /// The topics deleted while the offsets log was loading; bounded by the number of topics that
+    /// existed.
     deleted: Vec<Arc<[TopicName]>>,
     timer: Option<TimerId>,
     timed_out: bool,
@@ -33,8 +35,9 @@ pub(super) struct Deferred {
 }
 
 impl Deferred {
-    /// The error for rejected calls. A loading coordinator will serve soon, and its members are
-    /// trusted meanwhile; that cannot be assumed if its log is unreadable.
+    /// The error for calls rejected before the offsets log is loaded. `CoordinatorLoadInProgress`
+    /// implies that the coordinator will serve soon and that members may carry on meanwhile. That
+    /// cannot be assumed if the log is unreadable, so the error is then `CoordinatorNotAvailable`.
     fn error(&self) -> ResponseError {
         match self.unreadable {
             true => ResponseError::CoordinatorNotAvailable,
@@ -56,7 +59,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Defers a topic deletion until all committed offsets are loaded.
+    /// Defers removing the committed offsets of deleted topics until the offsets log is loaded.
     pub(super) fn defer_purge(&mut self, topics: &Arc<[TopicName]>) {
         self.deferred.deleted.push(Arc::clone(topics));
     }

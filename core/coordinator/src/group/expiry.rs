@@ -19,7 +19,8 @@ impl GroupCoordinator {
         self.retry_purges();
         let ids: Vec<GroupId> = self.groups.keys().cloned().collect();
         for id in ids {
-            // A group with pending writes is checked next time.
+            // Skip a group with pending writes, since its offsets may be about to change; the next
+            // expiry check covers it.
             if !self.appends.is_busy(&id) {
                 self.expire_group(now, &id);
             }
@@ -96,8 +97,8 @@ impl GroupCoordinator {
         self.purge_retries.extend(left);
     }
 
-    /// Retries failed removals, except for offsets committed again since: the topic may have been
-    /// recreated under the same name.
+    /// Retries the failed removals of deleted topics' offsets, except for offsets committed again
+    /// since: the topic may have been recreated under the same name.
     fn retry_purges(&mut self) {
         let mut groups: BTreeMap<GroupId, Vec<OffsetKey>> = BTreeMap::new();
         for (key, offset) in std::mem::take(&mut self.purge_retries) {

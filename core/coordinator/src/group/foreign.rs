@@ -13,7 +13,8 @@ use super::{EncodedRecord, GroupId, GroupRecord};
 /// A record's sort key: its group, if the key names one, and the raw key.
 pub(super) type ForeignKey = (Option<GroupId>, Bytes);
 
-/// The latest value of each unsupported record, by key.
+/// The latest value, by key, of each record in the offsets log that this coordinator does not
+/// support, such as those of KIP-848 groups.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct ForeignRecords(BTreeMap<ForeignKey, Bytes>);
 

@@ -50,7 +50,8 @@ impl GroupCoordinator {
                 self.restart_session(now, &id, &request.member_id);
                 Err(ResponseError::RebalanceInProgress)
             }
-            // Consumers start sending heartbeats as soon as they get the JoinGroup response.
+            // `CompletingRebalance` is not an error here: consumers start sending heartbeats as
+            // soon as they get the JoinGroup response.
             GroupState::CompletingRebalance | GroupState::Stable => {
                 self.restart_session(now, &id, &request.member_id);
                 Ok(())

@@ -44,7 +44,8 @@ impl GroupCoordinator {
         }
         let response = Response::Leave(LeaveGroupResponse::default().with_members(responses));
         match self.appends.queued() > queued {
-            // The last member left: respond once the empty group is stored.
+            // A write was queued, which means that the last member left: respond once the empty
+            // group is stored.
             true => self.reply_with_last(waiter, response),
             false => reply(out, waiter, response),
         }

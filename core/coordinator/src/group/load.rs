@@ -58,7 +58,8 @@ impl GroupCoordinator {
                     break;
                 }
             };
-            // Always advance: a batch with a lower offset would otherwise be read forever.
+            // Always advance by at least one: if a batch's offsets are below `part.next`, loading
+            // would otherwise read the same batch forever.
             let next = batch.header.next_offset().max(part.next.plus(1));
             if !batch.header.is_control() {
                 self.load_batch(&batch, &mut part.skipped);
@@ -71,7 +72,8 @@ impl GroupCoordinator {
     fn load_batch(&mut self, batch: &Batch<'_>, skipped: &mut Vec<(Offset, Unreadable)>) {
         let mut at = batch.header.base_offset;
         let section = verify_crc(batch.bytes).and_then(|()| {
-            // Use the limit of the append path, so that every accepted batch can be loaded.
+            // Use the same decompression limit as the validation of appends, so that every batch
+            // that was accepted can be loaded.
             let limit = ValidationRules::default().decompressed_limit;
             record::decompress(batch.header.compression()?, batch.payload(), limit)
         });

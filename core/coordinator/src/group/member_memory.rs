@@ -1,7 +1,7 @@
 //! Accounts for the memory used by the members of all groups on a broker.
 //!
-//! Kafka has no such limit: it keeps a member's metadata until the session expires, which may take
-//! half an hour. The limit here is far above what legitimate members need.
+//! Kafka does not limit this memory: it keeps a member's metadata until the session expires, which
+//! may take half an hour. The limit here is far above what legitimate members need.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,15 +14,15 @@ use super::GroupId;
 /// The maximum bytes for all group members on a broker: enough for a million typical members.
 const MAX_TOTAL_BYTES: usize = 512 << 20;
 
-/// Members above this size are only admitted up to half the limit, so that a few large members
-/// cannot lock out many small ones.
+/// Members above this size are only admitted while all members together stay within half of
+/// `MAX_TOTAL_BYTES`, so that a few large members cannot lock out many small ones.
 pub(super) const LARGE_MEMBER_BYTES: usize = 16 << 10;
 
 /// Tracks the memory used by members. Clones share the counter.
 #[derive(Clone, Debug, Default)]
 pub struct MemberMemory {
     held: Arc<AtomicUsize>,
-    /// The minute in which the limit was last logged.
+    /// The minute of the monotonic clock in which a warning about the memory limit was last logged.
     last_warned: Arc<AtomicU64>,
 }
 

@@ -23,7 +23,8 @@ use super::{
 /// not stay forever if it is dead (Kafka: `classicGroupNewMemberJoinTimeoutMs`).
 const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60 * 1_000;
 
-/// The maximum string length. The log format allows 32,767 bytes, and ids append a UUID.
+/// The maximum length of a string in a JoinGroup request. The offsets log allows 32,767 bytes; the
+/// margin leaves room for the UUID that is appended to form a member id.
 const MAX_STRING_BYTES: usize = 32_000;
 
 /// The maximum number of characters of a client id used in a member id. Kafka has no limit, but the
@@ -150,7 +151,8 @@ impl GroupCoordinator {
     fn join_existing(&mut self, now: Tick, joining: Joining, out: &mut Outputs) {
         let Some(group) = self.groups.get(&joining.group) else { return };
         if group.pending_join.contains_key(&joining.member) {
-            // A static member is never asked to rejoin with an assigned id.
+            // Only dynamic members are asked to rejoin with an assigned id, so a pending member
+            // that sends an instance id is an error.
             return match joining.instance {
                 Some(_) => {
                     let error = ResponseError::UnknownServerError;
@@ -283,7 +285,8 @@ impl GroupCoordinator {
             if skips {
                 response.skip_assignment = leads;
             } else {
-                // An old client must not see itself as the leader, or it would reassign.
+                // A client too old for `skip_assignment` is told the previous leader's id: if it
+                // saw itself as the leader, it would compute a new assignment.
                 response.leader = wire_string(change.old_leader.as_deref().unwrap_or_default());
             }
             let waiter = group.take_join(&change.new_id).unwrap_or(Waiter::NONE);
@@ -308,7 +311,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Removes a full or pending member and cancels its session timer.
+    /// Removes a member, including a pending one (which was given an id but has not joined with it
+    /// yet), and cancels its session timer.
     pub(super) fn drop_member(&mut self, id: &GroupId, member: &str) -> Option<Member> {
         let group = self.groups.get_mut(id)?;
         let pending = group.pending_join.remove(member).flatten();
@@ -471,7 +475,8 @@ impl GroupMetadata {
     }
 }
 
-/// Whether the member fits in the memory limit, and in the group's record with the other members.
+/// Whether the joining member fits in the broker's memory limit for members and, together with the
+/// group's other members, in one record of the offsets log.
 fn fits_size_limits(held: &MemberMemory, group: &Group, joining: &Joining) -> bool {
     let of = |member: &Member| member.reservation.bytes();
     let (before, after) = (group.members.get(&joining.member).map_or(0, of), joining.size());

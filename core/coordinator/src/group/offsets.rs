@@ -37,7 +37,8 @@ const KNOWS_GROUP_ID_NOT_FOUND: i16 = 9;
 /// a small request can cause a large write; 100,000 partitions with long names are far below this.
 const MAX_COMMIT_BYTES: usize = 256 << 20;
 
-/// The maximum metadata length of an offset with an expiry time, which uses an older format.
+/// The maximum metadata length of an offset with an expiry time. Such an offset is stored in an
+/// older record format, whose strings have an `i16` length.
 const MAX_EXPIRING_METADATA_BYTES: usize = i16::MAX as usize;
 
 /// The offsets of one group, by topic and partition.
@@ -183,7 +184,8 @@ impl GroupCoordinator {
         }
         let Some(group) = self.groups.get(request.group_id.as_str()) else {
             return match (generation < 0, caller.version >= KNOWS_GROUP_ID_NOT_FOUND) {
-                // An admin client or a manually assigned consumer creates a simple group.
+                // A negative generation comes from an admin client or a manually assigned consumer;
+                // its commit creates a group without members.
                 (true, _) => Ok(()),
                 (false, true) => Err(ResponseError::GroupIdNotFound),
                 (false, false) => Err(ResponseError::IllegalGeneration),
@@ -263,7 +265,8 @@ impl GroupCoordinator {
         let id = Arc::clone(&group.id);
         let offsets = self.offsets.of_group(&id);
         let mut records = Vec::new();
-        // One tombstone per offset, however often it is named: each repeats the group id.
+        // Write one tombstone per offset, however often the request names it: each tombstone
+        // repeats the group id, so duplicates would turn a small request into a large write.
         let mut deleted = HashSet::default();
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {

@@ -1,6 +1,6 @@
 //! Pending members, which were assigned an id and must rejoin with it (KIP-394). Most rejoin at
-//! once; of those that never do, only the most recent are kept. Groups created by a rejected join
-//! count towards the same limit.
+//! once; those that never do are limited in number, by evicting the oldest. Empty groups created by
+//! a rejected join count towards that limit too.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use super::{GroupCoordinator, GroupId, GroupState, MemberId, Outputs};
 /// The maximum number of pending members per coordinator.
 const MAX_PENDING: usize = 10_000;
 
-/// The maximum total size of their member ids and group ids, in bytes.
+/// The maximum total size of the pending members' member ids and group ids, in bytes.
 const MAX_PENDING_BYTES: usize = 16 << 20;
 
 /// The members that were assigned an id, oldest first. Members that have since joined stay in the
-/// queue: they cost little and are evicted in turn.
+/// queue: their entries are small and are evicted in turn.
 #[derive(Debug, Default)]
 pub(super) struct PendingMembers {
     queue: VecDeque<(GroupId, MemberId)>,
@@ -61,7 +61,8 @@ impl GroupCoordinator {
         self.evict_excess(now, out);
     }
 
-    /// Tracks a group that was created by a rejected join.
+    /// Queues a group that was created by a rejected join under an empty member id, so that such
+    /// groups count towards the limit on pending members.
     pub(super) fn track_rejected_join(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
         self.pending_members.push(id, &MemberId::from(""));
         self.evict_excess(now, out);
@@ -95,7 +96,8 @@ impl GroupCoordinator {
         }
         match group.state {
             GroupState::PreparingRebalance => self.maybe_complete_join(now, id, out),
-            // The group was created only for this member.
+            // The group may have been created only for the evicted member or rejected join: delete
+            // it if it is unused.
             GroupState::Empty if !self.appends.is_busy(id) => self.expire_group(now, id),
             _ => {}
         }

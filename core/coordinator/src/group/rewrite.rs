@@ -1,10 +1,10 @@
 //! Compacts the offsets log: when it has grown far beyond its live records, they are appended again
 //! and the log start offset moves up to them.
 //!
-//! This is crash-safe at every point. The log start offset only moves once the last part is
-//! written, and until then the rewritten records merely repeat existing state. Each part is built
-//! while no append is in flight and goes ahead of the queued records, so it never overwrites a
-//! newer record.
+//! The log rewrite is crash-safe at every point. The live records are appended in parts, and the
+//! log start offset only moves once the last part is written; until then the copies merely repeat
+//! existing state. Each part is built while no append is in flight and goes ahead of the queued
+//! records, so it never overwrites a newer record.
 
 use std::ops::{Bound, Range};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::{
     Outputs,
 };
 
-/// The progress of a rewrite.
+/// The progress of a log rewrite, which appends the live records again in several parts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Stage {
     /// No rewrite is running.
@@ -28,7 +28,7 @@ enum Stage {
     Offsets(Option<OffsetKey>),
     /// The records of unsupported group types after this key remain to be written.
     Foreign(Option<ForeignKey>),
-    /// The last part is in flight.
+    /// The append with the rewrite's last records is in flight.
     Last,
 }
 
@@ -39,7 +39,8 @@ pub(super) struct Rewrite {
     stage: Stage,
     /// Whether the in-flight append contains a part of the rewrite.
     in_flight: bool,
-    /// The base offset of the first part.
+    /// The offset of the first record that the rewrite appended; it becomes the log start offset
+    /// when the rewrite finishes.
     first: Option<Offset>,
 }
 
@@ -79,7 +80,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Builds the next part of a rewrite, at most half a batch.
+    /// Returns the next live records that a running log rewrite must append again, up to half of
+    /// `append_max_bytes`.
     pub(super) fn rewrite_part(&mut self) -> Vec<EncodedRecord> {
         let mut capacity = self.settings.append_max_bytes / 2;
         let mut part = Vec::new();
@@ -95,7 +97,8 @@ impl GroupCoordinator {
         }
         self.rewrite.in_flight = !part.is_empty();
         self.rewrite.stage = match (stage, part.is_empty()) {
-            // The remaining records were deleted meanwhile; the next append tries again.
+            // The records left to copy were deleted meanwhile, so no append will finish this
+            // rewrite. Abandon it; a new one can start after the next append.
             (Stage::Last, true) => Stage::Idle,
             (stage, _) => stage,
         };
@@ -155,8 +158,8 @@ impl GroupCoordinator {
         Stage::Last
     }
 
-    /// Handles a completed append. If it held a part, the rewrite continues, finishes or is
-    /// aborted.
+    /// Handles a completed append. If the append carried records of a log rewrite, the rewrite
+    /// continues, finishes or is aborted.
     pub(super) fn rewrite_appended(
         &mut self,
         result: &Result<(Offset, i64), AppendFailure>,
@@ -182,8 +185,8 @@ impl GroupCoordinator {
     }
 }
 
-/// Adds a record if it fits or the part is empty. A record that cannot be encoded was never stored,
-/// so it is skipped.
+/// Adds a record to `part` if it fits in `capacity` or `part` is empty; returns false otherwise. A
+/// record that cannot be encoded was never stored, so it is skipped.
 fn push(record: &GroupRecord, capacity: &mut usize, part: &mut Vec<EncodedRecord>) -> bool {
     let Ok(encoded) = record.encode() else { return true };
     let size = encoded.size();

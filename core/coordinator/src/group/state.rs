@@ -110,11 +110,11 @@ pub(super) struct Member {
     pub(super) assignment: Bytes,
     pub(super) awaiting_join: Option<Waiter>,
     pub(super) awaiting_sync: Option<Waiter>,
-    /// Whether the member has yet to complete a join. It does not know its id, so it may expire
-    /// while parked.
+    /// Whether the member has yet to complete a join. Such a member does not know its id, so unlike
+    /// other members it may expire while waiting for its JoinGroup response.
     pub(super) is_new: bool,
     pub(super) timer: Option<TimerId>,
-    /// The memory last accounted to this member.
+    /// The member's share of the broker's memory limit for group members, as last computed.
     pub(super) reservation: Reservation,
 }
 
@@ -196,7 +196,8 @@ pub(super) struct Group {
     pub(super) subscribed_topics: Option<BTreeSet<TopicName>>,
     pub(super) join_timer: Option<TimerId>,
     pub(super) sync_timer: Option<TimerId>,
-    /// The reasons for the next rebalance.
+    /// The membership changes since the last completed rebalance, to be logged when the next one
+    /// completes.
     pub(super) rebalance_reasons: RebalanceReasons,
     /// The generation last appended to the log: changed by [`Group::store`] only.
     stored: Option<GroupMetadata>,

@@ -126,7 +126,8 @@ impl GroupCoordinator {
         self.append(id, vec![record], Completion::Assign(assigned));
     }
 
-    /// Handles the result of writing an assignment. The group may have moved on meanwhile.
+    /// Handles the result of writing an assignment to the offsets log. The group may have started
+    /// another rebalance meanwhile, in which case the result is ignored.
     pub(super) fn assignment_stored(
         &mut self,
         now: Tick,
@@ -136,7 +137,8 @@ impl GroupCoordinator {
         out: &mut Outputs,
     ) {
         let Some(group) = self.groups.get_mut(id) else { return };
-        // The difference wraps as the generation does: the log may hold any value.
+        // Use a wrapping difference: a generation loaded from the log may have any value, and
+        // incrementing it wraps.
         let advanced = group.generation.wrapping_sub(assigned.generation);
         assert!(advanced >= 0, "the generation fell while an assignment was written");
         if !group.is(GroupState::CompletingRebalance) || group.generation != assigned.generation {
@@ -190,7 +192,8 @@ impl GroupCoordinator {
                 Some(error) => reject_sync(out, waiter, error),
                 None => reply(out, waiter, Response::Sync(group.assignment_of(&member))),
             }
-            // The member's session timeout did not apply while it waited.
+            // The member's session timeout did not apply while it waited for its SyncGroup
+            // response, so restart it now.
             self.restart_session(now, id, &member);
         }
     }

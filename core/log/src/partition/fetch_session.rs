@@ -92,7 +92,8 @@ impl SessionPartition {
             must_respond = true;
         }
         if found.failed {
-            // Include the partition again after the error clears, even with unchanged offsets.
+            // Forget the high watermark that was sent, so that the partition is included in a
+            // response again after the error clears, even with unchanged offsets.
             self.sent_high_watermark = Offset::NONE;
             must_respond = true;
         }

@@ -1,8 +1,9 @@
 //! The leader's state for one follower broker, kept between its fetches.
 //!
-//! A consumer's session (KIP-227) omits unchanged partitions from the request, but still reads all
-//! of them. A follower has thousands of partitions, of which few get records at a time, so here a
-//! partition is only read when the follower's request lists it or when it has new data.
+//! A consumer's fetch session (KIP-227) omits unchanged partitions from the request, but the broker
+//! still reads all of them. A follower has thousands of partitions, of which few get records at a
+//! time, so in a follower's session a partition is only read when the request lists it or when it
+//! has new data.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,8 @@ use super::fetch_session::{FetchRequestPartition, FetchedState, TopicRef};
 enum State {
     /// The partition must be read.
     Due,
-    /// The follower is caught up; a watcher reports new data.
+    /// The follower is caught up; a watcher (a long poll registered with the partition) reports
+    /// when there is new data.
     Watched,
     /// The follower was sent records, an error or a diverging epoch, and will list the partition
     /// again.
@@ -26,7 +28,8 @@ enum State {
 struct Slot {
     request: FetchRequestPartition,
     state: State,
-    /// The generation of the current watcher; notifications from older watchers are stale.
+    /// A counter that identifies the long poll now registered with the partition; notifications
+    /// that carry an older value are stale.
     watcher: u32,
     /// The leader's log start offset and log end offset, as of the last read.
     log: (Offset, Offset),
@@ -34,12 +37,13 @@ struct Slot {
     sent: (Offset, Offset),
 }
 
-/// What to do with the result of a read.
+/// What the leader does with the result of reading one partition for a follower's fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadAction {
     /// Include the result in the response.
     Respond,
-    /// There is nothing to send: register a watcher with this generation.
+    /// There is nothing to send: watch the partition for new data, and pass this number to
+    /// `on_new_data` to identify the watcher.
     Watch(u32),
 }
 
@@ -51,12 +55,14 @@ pub struct FollowerSession {
     free: Vec<u32>,
     numbers: HashMap<(TopicRef, i32), u32>,
     due: BTreeSet<u32>,
-    /// The slots whose latest high watermark the follower may not know yet.
+    /// The slot numbers of the partitions whose latest high watermark the follower may not know
+    /// yet.
     watermark_pending: BTreeSet<u32>,
 }
 
 impl FollowerSession {
-    /// Adds or updates a partition that the follower's request lists, and marks it due.
+    /// Adds or updates a partition that the follower's request lists, and marks it as due to be
+    /// read.
     pub fn upsert(&mut self, request: FetchRequestPartition) {
         let key = (request.topic.clone(), request.partition);
         let number = self.numbers.get(&key).copied().unwrap_or_else(|| {
@@ -90,7 +96,8 @@ impl FollowerSession {
         self.watermark_pending.remove(&number);
     }
 
-    /// Marks a partition due when its current watcher reports new data.
+    /// Marks the partition in slot `number` as due to be read, because it has new data. Ignored
+    /// unless `watcher` identifies the long poll now registered with the partition.
     pub fn on_new_data(&mut self, number: u32, watcher: u32) {
         let Some(slot) = self.slot_mut(number) else { return };
         if slot.state == State::Watched && slot.watcher == watcher {
@@ -118,7 +125,8 @@ impl FollowerSession {
         if found.failed || found.has_records || found.diverging {
             slot.state = State::Sent;
             slot.sent = (found.high_watermark, found.log_start);
-            // The follower learns later how much of this is committed.
+            // The records sent may not be committed yet, so the follower must be told the high
+            // watermark later.
             self.watermark_pending.insert(number);
             return Some(ReadAction::Respond);
         }
@@ -129,7 +137,8 @@ impl FollowerSession {
         Some(ReadAction::Watch(watcher))
     }
 
-    /// Defers a result that did not fit in the response; it is read again on the next request.
+    /// Marks the partition in slot `number` to be read again on the next request, because its
+    /// result did not fit in the response.
     pub fn defer(&mut self, number: u32) {
         if let Some(slot) = self.slot_mut(number) {
             slot.state = State::Due;
@@ -137,7 +146,8 @@ impl FollowerSession {
         }
     }
 
-    /// Delays reading a partition until the watcher with the returned generation fires.
+    /// Delays reading the partition in slot `number` until `on_new_data` is called with the
+    /// returned watcher number.
     pub fn hold(&mut self, number: u32) -> Option<u32> {
         let slot = self.slot_mut(number)?;
         slot.state = State::Watched;

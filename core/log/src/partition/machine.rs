@@ -1,9 +1,10 @@
 //! The state machine of one partition: leadership, the high watermark and delayed responses.
 //!
-//! The machine holds no records. Its actor consults it before an append
+//! The machine holds no records. The partition's actor consults it before an append
 //! ([`PartitionMachine::admit`]) or a read ([`PartitionMachine::plan_read`]), lets the storage
-//! actor do the work, and reports the outcome ([`PartitionMachine::on_appended`]). Replies of type
-//! `A` and watchers of type `W` are parked here and come back as [`Output`]s, each exactly once.
+//! actor do the work, and reports the outcome ([`PartitionMachine::on_appended`]). Handles for
+//! acks=all replies (type `A`) and for waking long polls (watchers, type `W`) wait in the machine
+//! and come back as [`Output`]s, each exactly once.
 //!
 //! The machine asserts invariants of the state that it derives itself. A [`Leadership`] is decided
 //! by whichever node is the controller, so an inconsistent one must not cause a panic here.
@@ -26,7 +27,7 @@ pub enum Output<A, W> {
     },
     /// Wake a long poll.
     Wake {
-        /// The watcher of the long poll.
+        /// The handle through which the waiting fetch request is notified.
         watcher: W,
         /// Why the long poll is woken.
         reason: WakeReason,
@@ -76,7 +77,8 @@ pub struct LongPoll<W> {
 /// Why a long poll is woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WakeReason {
-    /// More data is readable at the watched offset; watch again from `from` if it is not enough.
+    /// More records became readable. If they are not enough for the fetch request, it waits again
+    /// from offset `from`.
     Data {
         /// The number of bytes that became readable.
         bytes: u64,
@@ -85,8 +87,8 @@ pub enum WakeReason {
     },
     /// The partition's leadership or log changed, or it already has more data: read again now.
     Changed,
-    /// Too many watchers are parked, so the request gets no further notifications from this
-    /// partition.
+    /// Too many long polls already wait on this partition, so the request gets no further
+    /// notifications from it.
     TooManyWatchers,
     /// The long poll's deadline has passed.
     Expired,
@@ -226,7 +228,8 @@ pub struct ReadPlan {
     pub last_stable_offset: Offset,
     /// The log start offset for the response.
     pub log_start: Offset,
-    /// Whether the log must be consulted; if false, the response is empty.
+    /// Whether the log must be consulted, for records or to check for a diverging epoch; if false,
+    /// the response is empty.
     pub lookup: bool,
 }
 
@@ -244,7 +247,8 @@ pub struct PartitionMachine<A, W> {
     pub(super) role: Role,
     rules: PartitionRules,
     pub(super) log: LogState,
-    /// Whether the metadata lease has expired, so that another broker may be the leader by now.
+    /// Whether this broker's metadata lease has expired: its metadata may be stale, so another
+    /// broker may be the leader by now.
     pub(super) lease_expired: bool,
     pub(super) bounds: LogBounds,
     pub(super) purgatory: Purgatory<A, W>,
@@ -299,7 +303,7 @@ impl<A, W> PartitionMachine<A, W> {
         deadlines.into_iter().flatten().min()
     }
 
-    /// The numbers of parked acks and watchers.
+    /// The numbers of waiting acks=all replies and of waiting long polls.
     #[must_use]
     pub fn parked(&self) -> (usize, usize) {
         let (acks, watchers) = self.purgatory.len();
@@ -385,7 +389,8 @@ impl<A, W> PartitionMachine<A, W> {
         self.bounds.log_start = self.bounds.log_start.max(log_start);
         self.bounds.high_watermark = self.bounds.high_watermark.max(log_start);
         self.bounds.check();
-        // Watchers below the new start must learn that their offset is out of range.
+        // Wake the long polls that wait below the new log start offset: their offset is now out of
+        // range.
         wake(&mut self.purgatory, log_start, WakeReason::Changed, out);
         // Followers must learn the new log start offset.
         wake(&mut self.followers, Offset(i64::MAX), WakeReason::Changed, out);
@@ -445,8 +450,8 @@ impl<A, W> PartitionMachine<A, W> {
         Ok(self.leadership.epoch)
     }
 
-    /// Handles a completed append. With acks=all, the reply in `ack` comes back as
-    /// [`Output::Acked`], now or later; otherwise pass `None`.
+    /// Handles a completed append. With acks=all, pass the reply as `ack`: it comes back as
+    /// [`Output::Acked`], now or once the records are committed. With other acks, pass `None`.
     pub fn on_appended(
         &mut self,
         effect: AppendEffect,
@@ -483,7 +488,8 @@ impl<A, W> PartitionMachine<A, W> {
     /// (KIP-392).
     ///
     /// # Errors
-    /// As [`Self::plan_read`]; also when this follower has no leader or its lease has expired.
+    /// As [`Self::plan_read`]; also when this follower has no leader, or when the broker's metadata
+    /// lease has expired, so that its metadata may be stale.
     pub fn plan_follower_read(&self, request: &ReadRequest) -> Result<ReadPlan, PartitionError> {
         if !self.is_readable_follower() {
             return self.plan_read(request);
@@ -499,8 +505,9 @@ impl<A, W> PartitionMachine<A, W> {
 
     fn plan(&self, request: &ReadRequest) -> Result<ReadPlan, PartitionError> {
         let from = request.fetch_offset;
-        // With a last fetched epoch, an offset past the end may mean divergence; the log checks
-        // that first.
+        // If the request has a last fetched epoch, an offset past the log end may mean that the
+        // reader's log has diverged. It is not rejected here, because the log checks for divergence
+        // first.
         let is_past_end = from > self.bounds.log_end && request.last_fetched_epoch.0 < 0;
         if from < self.bounds.log_start || is_past_end {
             let log_start = self.bounds.log_start;
@@ -540,7 +547,8 @@ impl<A, W> PartitionMachine<A, W> {
         watch(&mut self.followers, has_more, poll, out);
     }
 
-    /// Removes and returns the watcher of a finished request, if it is still parked.
+    /// Removes and returns the long-poll watcher of a finished fetch request, if it is still
+    /// waiting.
     pub fn on_request_finished(&mut self, request: RequestId) -> Option<W> {
         self.purgatory.take_watcher(request).or_else(|| self.followers.take_watcher(request))
     }
@@ -561,8 +569,8 @@ impl<A, W> PartitionMachine<A, W> {
         self.plan_trim(offset)
     }
 
-    /// Returns the offset up to which the partition's coordinator may delete; -1 means the high
-    /// watermark.
+    /// Returns the offset up to which a coordinator that keeps its state in this partition may
+    /// delete records; an `offset` of -1 means the high watermark.
     ///
     /// # Errors
     /// As [`Self::check_leader`]; when the offset is above the high watermark.
@@ -577,7 +585,7 @@ impl<A, W> PartitionMachine<A, W> {
         Ok(target)
     }
 
-    /// Expires the parked acks and watchers whose deadline has passed.
+    /// Expires the waiting acks=all replies and long polls whose deadline has passed.
     pub fn on_tick(&mut self, now: Tick, out: &mut Vec<Output<A, W>>) {
         let (mut acks, mut watchers) = (Vec::new(), Vec::new());
         for parked in [&mut self.purgatory, &mut self.followers] {
@@ -624,9 +632,9 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
-    /// Advances the high watermark to the lowest log end offset in the ISR. It never moves back,
-    /// and stays put while the ISR is below the minimum, so any replica that has reached it may
-    /// lead later (KIP-966).
+    /// Advances the high watermark to the lowest log end offset in the ISR. The high watermark
+    /// never moves back, and does not advance while the ISR is below `min.insync.replicas`, so any
+    /// replica that has reached it may lead later (KIP-966).
     pub(super) fn advance_high_watermark(&mut self, out: &mut Vec<Output<A, W>>) {
         let may_advance =
             self.log == LogState::Ready && self.isr_size() >= self.effective_min_isr();
@@ -638,7 +646,8 @@ impl<A, W> PartitionMachine<A, W> {
         }
         self.bounds.high_watermark = committed;
         self.bounds.check();
-        // Bytes written before the log was opened are not tracked, so report at least 1.
+        // The number of newly committed bytes, for the long polls woken below. Bytes written before
+        // the log was opened are not tracked, so report at least 1.
         let bytes = leading.commit(committed).max(1);
         while let Some(port) = self.purgatory.pop_acked(committed) {
             out.push(Output::Acked { port, result: self.committed() });
@@ -657,7 +666,7 @@ impl<A, W> PartitionMachine<A, W> {
     }
 }
 
-/// Wakes the watchers whose offset is below `end`.
+/// Wakes the long polls in `parked` that wait at an offset below `end`.
 pub(super) fn wake<A, W>(
     parked: &mut Purgatory<A, W>,
     end: Offset,

@@ -6,13 +6,15 @@
 //! * [`FetchSessions`]: incremental fetch sessions (KIP-227).
 //! * [`FollowerSession`]: the fetch session of a follower broker.
 //!
-//! Sequence checks and offset assignment belong to `PartitionLog`, not to the machine. An append is
-//! then one synchronous call whose state is exactly what the log holds, so a restarted partition
-//! has nothing to reconcile. The machine keeps only state that needs no file.
+//! Sequence checks and offset assignment belong to `PartitionLog`, not to `PartitionMachine`. An
+//! append is then one synchronous call, and the state behind those checks always matches the log,
+//! so a restarted partition has nothing to reconcile. `PartitionMachine` keeps only state that is
+//! not stored in files.
 //!
 //! A follower joins the ISR when it has reached both the high watermark and the start of the
-//! leader's epoch, and only under the broker epoch that it fetched with (KIP-903). Its session
-//! names only partitions that have changed, so idle partitions cost neither side anything.
+//! leader's epoch, and only under the broker epoch that it fetched with (KIP-903). Fetches in a
+//! follower's session name only partitions that have changed, so idle partitions cause no work for
+//! the leader or the follower.
 
 #![deny(clippy::indexing_slicing)]
 

@@ -11,8 +11,9 @@
 //!
 //! Big endian; the CRC is CRC-32C over all bytes after it; the version is 1. Kafka writes one entry
 //! per producer, with its newest batch. Here a recently active producer gets one entry per retained
-//! batch, oldest first, because it may retry any of them after a broker restart. Kafka keeps the
-//! last entry, which is the one it would have written.
+//! batch, oldest first, because it may retry any of them after a broker restart. If Kafka reads
+//! such a file, it keeps each producer's last entry, which is the one Kafka itself would have
+//! written.
 
 use std::fmt;
 

@@ -39,7 +39,8 @@ fn all_batches_that_a_recent_producer_may_send_again_are_known_after_it() {
     let before = states(&[(1, 0, 0, 0, 4), (1, 0, 5, 5, 0), (2, 0, 0, 6, 0), (1, 0, 6, 7, 1)]);
     let bytes = encode_snapshot(&before);
     assert_eq!(bytes.len(), 10 + 4 * 46);
-    // Kafka keeps a producer's last entry, which holds its newest batch.
+    // When Kafka reads the file it keeps only a producer's last entry, so that entry must hold the
+    // newest batch.
     assert_eq!(bytes[10 + 2 * 46 + 10..][..4], 7_i32.to_be_bytes());
     let read = decode_snapshot(&bytes).expect("just written");
     let mut after = ProducerStates::new(i64::MAX);

@@ -418,9 +418,10 @@ impl ProducerStates {
         }
     }
 
-    /// Undoes the pending batches of these producers from offset `from` on. A producer with
-    /// [`BATCHES_TO_RETAIN`] batches may lose the oldest one, which is harmless: it was
-    /// acknowledged before the producer sent that many more.
+    /// Undoes the batches of `producers` from offset `from` on, which were recorded with
+    /// `apply_pending` but not written. If such a batch displaced the oldest of a producer's
+    /// [`BATCHES_TO_RETAIN`] retained batches, that one is not restored. This is harmless: it was
+    /// acknowledged before the producer sent that many more, so it will not be retried.
     pub(crate) fn roll_back(
         &mut self,
         before: ProducerUndo,
@@ -440,8 +441,9 @@ impl ProducerStates {
         }
     }
 
-    /// Records that a batch was rejected with a transient error. If it was the first of its
-    /// producer or epoch, the batches pipelined after it must not be accepted ahead of it.
+    /// Records that a batch was rejected with a transient error. If it was the first batch of its
+    /// producer or epoch, the producer's epoch is recorded, so that the batches pipelined after it
+    /// fail the sequence check instead of being written ahead of its retry.
     pub(crate) fn on_rejected(&mut self, batch: &ProducerBatch) {
         if batch.producer_id.0 < 0 || batch.base_sequence != 0 {
             return;

@@ -7,12 +7,13 @@ use std::collections::BTreeMap;
 
 use ottla_wire::base::{HashMap, Offset, TimerId, TimerWheel};
 
-/// The maximum number of parked replies, and of long polls, per partition. A connection has one
-/// long poll at a time, which watches a partition once, and no broker has this many connections.
+/// The maximum number of waiting acks=all replies per partition, and separately of long polls. Long
+/// polls should never reach it: a connection has one at a time, which is registered once per
+/// partition, and no broker has this many connections.
 pub const DEFAULT_MAX_WAITERS: usize = 1_000_000;
 
-/// Identifies the request that a watcher belongs to, for removing the watcher. Concurrent requests
-/// have distinct ids.
+/// Identifies the fetch request that a long-poll watcher belongs to, so that the watcher can be
+/// removed when the request finishes. Concurrent requests have distinct ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RequestId(pub u64);
 
@@ -29,7 +30,7 @@ struct Parked<T> {
     timer: TimerId,
 }
 
-/// A watcher and the request it belongs to.
+/// A handle for waking a long poll, and the fetch request it belongs to.
 struct Watching<W> {
     request: RequestId,
     item: W,
@@ -47,7 +48,8 @@ pub(crate) struct Purgatory<A, W> {
 }
 
 impl<A, W> Purgatory<A, W> {
-    /// Creates an empty purgatory for at most `max_waiters` of each kind.
+    /// Creates an empty purgatory for at most `max_waiters` acks=all replies and as many long
+    /// polls.
     #[must_use]
     pub(crate) fn new(max_waiters: usize) -> Self {
         Self {
@@ -68,7 +70,7 @@ impl<A, W> Purgatory<A, W> {
     /// Parks a reply until the high watermark reaches `required`.
     ///
     /// # Errors
-    /// Returns the reply if the limit is reached.
+    /// Hands the reply back if `max_waiters` replies are already waiting.
     pub(crate) fn park_ack(
         &mut self,
         required: Offset,
@@ -87,7 +89,7 @@ impl<A, W> Purgatory<A, W> {
     /// Parks a request's watcher until `offset` becomes readable, replacing its previous watcher.
     ///
     /// # Errors
-    /// Returns the watcher if the limit is reached.
+    /// Hands the watcher back if `max_waiters` long polls are already waiting.
     pub(crate) fn park_watcher(
         &mut self,
         offset: Offset,

@@ -32,8 +32,8 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
-    /// Whether `leadership` promotes this follower to leader. Replicated writes or truncations may
-    /// still be in flight, so the log end offset must be read again after them.
+    /// Whether `leadership` promotes this follower to leader. If so, the caller must read the log
+    /// end offset again once any replicated writes or truncations still in flight have finished.
     #[must_use]
     pub fn is_promoted_by(&self, leadership: &Leadership) -> bool {
         matches!(self.role, Role::Following)
@@ -53,14 +53,16 @@ impl<A, W> PartitionMachine<A, W> {
         self.bounds.high_watermark = committed.clamp(log_start, log_end);
         self.bounds.check();
         if self.bounds.high_watermark != before {
-            // Consumers may fetch from this follower; they check how much is readable.
+            // Consumers may fetch from this follower (KIP-392): wake their long polls, so that they
+            // check how much is readable now.
             wake(&mut self.purgatory, self.bounds.high_watermark, WakeReason::Changed, out);
         }
     }
 
-    /// The metadata lease has expired or been renewed. While another broker may be the leader,
-    /// appends are rejected because they could be lost, and parked requests are released because
-    /// the followers may have switched leaders.
+    /// Records whether the broker's metadata lease has expired, that is, whether its metadata may
+    /// be stale and another broker may be the leader. While that is so, appends are rejected
+    /// because they could be lost, and waiting requests are released because the followers may have
+    /// switched leaders.
     pub fn set_lease_expired(&mut self, expired: bool, out: &mut Vec<Output<A, W>>) {
         // A leader that is the only ISR member cannot be replaced, so it carries on.
         let other_may_lead = !self.is_leader() || self.isr_size() > 1;
@@ -94,8 +96,9 @@ impl<A, W> PartitionMachine<A, W> {
     /// Proposes an ISR expansion if follower `id`, which has just fetched, has caught up. Only this
     /// follower is considered: the offsets of others may predate a crash in which they lost data.
     ///
-    /// From then on the follower counts towards the high watermark, as the controller may commit
-    /// the change before this broker learns of it. Does nothing while a proposal is in flight.
+    /// Once the expansion is proposed, the follower counts towards the high watermark, as the
+    /// controller may commit the change before this broker learns of it. Does nothing while another
+    /// ISR proposal is in flight.
     pub fn maybe_expand_isr(
         &mut self,
         id: BrokerId,
@@ -121,7 +124,8 @@ impl<A, W> PartitionMachine<A, W> {
         out: &mut Vec<Output<A, W>>,
     ) {
         let end = self.bounds.log_end;
-        // Any client can claim a replica id, including the leader's own.
+        // Check that `id` is really a follower: any client can claim a replica id, including the
+        // leader's own.
         if id != self.local
             && self.leadership.replicas.contains(&id)
             && let Some(leading) = self.role.leading()

@@ -80,7 +80,8 @@ fn a_follower_joins_when_it_has_what_was_there_at_the_start() {
     assert_eq!(proposed(&mut machine, IDS[2]), Some(IDS.to_vec()));
     assert_eq!(proposed(&mut machine, IDS[2]), None, "one at a time");
 
-    // The controller may have accepted already, so commits wait for the new ISR member.
+    // The controller may already have accepted the ISR expansion, so the high watermark waits for
+    // the joining follower.
     append(&mut machine, 12);
     machine.update_follower_offset(IDS[1], Offset(12), out);
     assert_eq!(machine.bounds().high_watermark, Offset(10));
@@ -187,7 +188,8 @@ fn a_follower_that_lags_leaves_after_a_while() {
     let out = &mut Vec::new();
     assert_eq!(shrunk(&mut machine, 1_000), None, "new followers get a grace period");
     machine.on_follower_fetch(at(1_400), IDS[1], Offset(10), out);
-    // Broker 3 is always slightly behind, but reaches the log end offset of its previous fetch.
+    // Broker 3 is always slightly behind, but each fetch reaches what was the leader's log end
+    // offset at its previous fetch, so it counts as caught up.
     machine.on_follower_fetch(at(1_400), IDS[2], Offset(8), out);
     append(&mut machine, 12);
     machine.on_follower_fetch(at(1_700), IDS[2], Offset(10), out);

@@ -81,9 +81,9 @@ impl Leading {
         self.followers.entry(follower).or_default().end = end;
     }
 
-    /// Records a follower's fetch at `end` while the leader's log ends at `log_end`. If it has
-    /// reached the leader's log end offset of its previous fetch, it was caught up at the time of
-    /// that fetch.
+    /// Records a follower's fetch at offset `end` while the leader's log ends at `log_end`. A
+    /// follower that is behind now, but has everything the leader had at the time of the previous
+    /// fetch, counts as caught up at that earlier time.
     pub(super) fn record_fetch(
         &mut self,
         now_ms: u64,

@@ -101,16 +101,17 @@ pub struct FetchContext {
     pub partitions: Vec<FetchRequestPartition>,
 }
 
-/// The session's contribution to a fetch response.
+/// What the fetch session decides about a response: its session id and which partitions it
+/// includes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchConclusion {
     /// The session id for the response.
     pub session_id: i32,
-    /// For each partition of the context, whether the response includes it.
+    /// For each partition of the `FetchContext`, in order, whether the response includes it.
     pub included: Vec<bool>,
 }
 
-/// One shard of the broker's sessions.
+/// One shard of the broker's cache of fetch sessions.
 #[derive(Debug)]
 pub struct FetchSessions {
     sessions: HashMap<i32, FetchSession>,
@@ -184,7 +185,8 @@ impl FetchSessions {
             return Ok(context(SessionKind::Sessionless, partitions));
         }
         if self.partitions > self.max_partitions() {
-            // The client falls back to a full fetch and is served without a session.
+            // The cache now holds too many partitions: close the session. The client falls back to
+            // a full fetch and is served without a session.
             self.remove(id);
             return Err(SessionError::NotFound);
         }
@@ -195,8 +197,9 @@ impl FetchSessions {
         Ok(context(kind, session.partitions().cloned().collect()))
     }
 
-    /// Decides which results go into the response; `found` is in the context's order. A full fetch
-    /// gets a session if there is capacity, with an id drawn from `random`.
+    /// Decides which partition results go into the fetch response; `found` is in the order of
+    /// `context.partitions`. A full fetch gets a new session if there is capacity, with an id drawn
+    /// from `random`.
     ///
     /// # Errors
     /// When another request has advanced the session epoch meanwhile.
@@ -249,7 +252,8 @@ impl FetchSessions {
         let mut session = FetchSession::new(now_ms, context.uses_topic_ids, context.privileged);
         for (requested, found) in context.partitions.iter().zip(found) {
             session.set(requested.clone());
-            // Record the offsets sent, without changing the client's partition order.
+            // Record the offsets sent. `has_records` is cleared because a partition with records
+            // would move to the end and change the client's partition order.
             let told = FetchedState { has_records: false, ..*found };
             session.update_for_response(&requested.topic, requested.partition, &told);
         }
@@ -268,7 +272,7 @@ impl FetchSessions {
         removed.is_some()
     }
 
-    /// This shard's share of the partition limit.
+    /// This shard's share of `MAX_CACHED_PARTITIONS`.
     fn max_partitions(&self) -> usize {
         MAX_CACHED_PARTITIONS / usize::try_from(self.shards).unwrap_or(1)
     }
@@ -282,8 +286,10 @@ impl FetchSessions {
         })
     }
 
-    /// Evicts a session to admit one of `size` partitions: the least recently used if it is stale,
-    /// otherwise the smallest one that is no longer protected and is smaller than the new one.
+    /// Evicts one session to make room for a new one of `size` partitions. Takes the least recently
+    /// used session if it has been idle for over `EVICTION_MS`. Otherwise takes the smallest
+    /// session that is older than `EVICTION_MS` and smaller than the new one. A follower's
+    /// (`privileged`) session outranks a consumer's, whatever their age and size.
     fn evict(&mut self, now_ms: u64, privileged: bool, size: usize) -> bool {
         let stale = self
             .sessions
@@ -308,7 +314,7 @@ impl FetchSessions {
     }
 }
 
-/// Epochs run from 1 and wrap to 1.
+/// Returns the fetch session epoch after `epoch`: epochs count from 1 and wrap back to 1.
 fn next_epoch(epoch: i32) -> i32 {
     match epoch {
         i32::MIN..0 => FINAL_EPOCH,

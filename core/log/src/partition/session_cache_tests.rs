@@ -112,12 +112,13 @@ fn a_full_cache_gives_no_session_until_one_may_go() {
     // Both sessions are too new to be evicted.
     let two = vec![part("b", 0, 0), part("b", 1, 0)];
     assert_eq!(open(&mut cache, 10, two.clone()), 0);
-    // Both are active but no longer protected: the smaller is evicted for a larger one.
+    // Both sessions are in use, but now older than `EVICTION_MS`: the smaller is evicted for a
+    // larger new one.
     cache.begin(110_000, request(small, 1, Vec::new())).expect("session");
     cache.begin(110_000, request(large, 1, Vec::new())).expect("session");
     assert!(open(&mut cache, 121_000, two) > 0);
     assert!(cache.begin(121_001, request(small, 2, Vec::new())).is_err());
-    // A stale session is evicted for a session of any size.
+    // A session idle for longer than `EVICTION_MS` is evicted for a new session of any size.
     assert!(open(&mut cache, 240_000, vec![part("c", 0, 0)]) > 0);
     assert_eq!(cache.len(), 2);
     assert!(cache.begin(240_001, request(large, 2, Vec::new())).is_err());
@@ -160,7 +161,8 @@ fn sessions_remember_a_bounded_number_of_partitions() {
     let second = open(&mut cache, 1, many(4));
     let grown = cache.begin(2, request(second, 1, many(5)));
     assert_eq!((grown, cache.len()), (Err(SessionError::NotFound), 1));
-    // A stale session is evicted to free its partitions.
+    // A session idle for longer than `EVICTION_MS` is evicted to make room for the new session's
+    // partitions.
     assert!(open(&mut cache, EVICTION_MS + 1, many(5)) > 0);
     assert_eq!(cache.len(), 1);
 }

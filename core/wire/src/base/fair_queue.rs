@@ -1,22 +1,27 @@
 //! Fair queueing for scarce memory, and detection of clients that hold memory for too long.
 //!
-//! Requests are granted in FIFO order. A grant is all or nothing, so a holder never waits for more
-//! from the same queue and holders cannot deadlock. Large requests are granted one at a time,
-//! outside the capacity: they never block small ones, and no request is too large to be granted.
+//! Requests for memory are granted in FIFO order. A request is granted in full or not at all, so a
+//! holder never waits for more from the same queue and holders cannot deadlock. Large requests
+//! (over half the capacity) are granted one at a time and do not count against the capacity: they
+//! never block small ones, and no request is too large to be granted.
 
 use std::collections::BTreeMap;
 
 use super::HashMap;
 
-/// A request is large if it exceeds the capacity divided by this value.
+/// A request for memory is large if it exceeds the queue's capacity divided by this value. Large
+/// requests are granted one at a time, outside the capacity.
 const LARGE_DIVISOR: u64 = 2;
-/// The longest a client may take for a transfer that holds memory. By then the client has timed out
-/// anyway: Kafka's clients wait at most two minutes (`delivery.timeout.ms`).
+/// The longest a client may take to send a request or read a response for which the broker holds
+/// memory. By then the client has timed out anyway: Kafka's clients wait at most two minutes
+/// (`delivery.timeout.ms`).
 const TRANSFER_TIMEOUT_MS: u64 = 120_000;
-/// The grace period before a client's transfer rate is judged. Also the window over which the rate
-/// is measured, so a fast start does not count for longer.
+/// How long a client may send a request or read a response before it can be judged too slow. The
+/// transfer rate is also measured afresh after each such period, so a fast start cannot hide a
+/// later slowdown.
 const GRACE_MS: u64 = 15_000;
-/// The grace period for transfers above [`LARGE_TRANSFER`], which are expected on fast links only.
+/// Replaces `GRACE_MS` for transfers above [`LARGE_TRANSFER`] bytes. It is shorter because such
+/// transfers are expected on fast links only.
 const LARGE_TRANSFER_GRACE_MS: u64 = 5_000;
 const LARGE_TRANSFER: u64 = 1024 * 1024;
 
@@ -28,11 +33,12 @@ pub struct GrantId(u64);
 #[derive(Debug)]
 pub struct FairQueue {
     size: u64,
-    /// The total bytes of all small grants.
+    /// The total bytes granted from the capacity, which excludes the one large grant.
     granted: u64,
     /// The small grants currently held, with their sizes in bytes.
     held: HashMap<GrantId, u64>,
-    /// The single large grant currently held.
+    /// The one large request (over half the capacity) that is currently granted; it does not count
+    /// against the capacity.
     large: Option<GrantId>,
     waiting_small: BTreeMap<GrantId, u64>,
     waiting_large: BTreeMap<GrantId, u64>,
@@ -40,7 +46,8 @@ pub struct FairQueue {
 }
 
 impl FairQueue {
-    /// Creates a queue with a capacity of `size` bytes, plus one large grant.
+    /// Creates a queue that grants up to `size` bytes in total, and in addition one request at a
+    /// time that is larger than half of `size`.
     #[must_use]
     pub fn new(size: u64) -> Self {
         Self {
@@ -80,7 +87,8 @@ impl FairQueue {
         self.grant_waiting(granted);
     }
 
-    /// Offers `spare` bytes from outside the capacity to the longest-waiting requests.
+    /// Grants the longest-waiting requests from `spare` bytes of memory that the caller has outside
+    /// this queue's capacity. Stops at the first request that does not fit.
     pub fn on_spare(&mut self, mut spare: u64, granted: &mut Vec<GrantId>) {
         while let Some(id) = self.first_waiting() {
             let small = self.waiting_small.get(&id);
@@ -149,7 +157,8 @@ impl FairQueue {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransferProgress {
     since_ms: u64,
-    /// The bytes that remained at `since_ms`.
+    /// The bytes that were left to transfer at `since_ms`, the start of the current rate
+    /// measurement.
     total: u64,
     left: u64,
     last_progress_ms: u64,
@@ -164,8 +173,8 @@ impl TransferProgress {
         Self { since_ms: now_ms, total: bytes, left: bytes, last_progress_ms: now_ms, grace_ms }
     }
 
-    /// Records that `left` bytes remain. Returns false if that is more than before, which means
-    /// that a new transfer has started.
+    /// Records that `left` bytes remain to be transferred. Returns false if more bytes remain than
+    /// at the last update, which means that a new transfer has started.
     pub fn update(&mut self, now_ms: u64, left: u64) -> bool {
         if left > self.left {
             return false;
@@ -180,7 +189,8 @@ impl TransferProgress {
         true
     }
 
-    /// Whether the client has stalled, or at its current rate would exceed any client's timeout.
+    /// Whether the client's transfer has stalled, or at its current rate would take longer than
+    /// `TRANSFER_TIMEOUT_MS`.
     #[must_use]
     pub fn is_too_slow(&self, now_ms: u64) -> bool {
         let elapsed_ms = now_ms.saturating_sub(self.since_ms);

@@ -48,7 +48,7 @@ impl<'a, E: From<FieldError>> Reader<'a, E> {
         Self { bytes, flexible: true, error: PhantomData }
     }
 
-    /// Starts at the first byte of `bytes`, in the classic encoding.
+    /// Starts at the first byte of `bytes`, in the classic (non-flexible, before KIP-482) encoding.
     #[must_use]
     pub fn classic(bytes: &'a [u8]) -> Self {
         Self { flexible: false, ..Self::new(bytes) }
@@ -255,7 +255,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Creates a writer for the classic encoding.
+    /// Creates a writer for the classic (non-flexible, before KIP-482) encoding.
     #[must_use]
     pub fn classic() -> Self {
         Self { bytes: Vec::new(), classic: true }

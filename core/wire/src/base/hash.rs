@@ -28,7 +28,8 @@ impl Default for SeededState {
     fn default() -> Self {
         static PROCESS: OnceLock<u64> = OnceLock::new();
         let of_process = || *PROCESS.get_or_init(|| RandomState::new().hash_one(0u8));
-        // The thread-local is unavailable while the thread exits.
+        // Fall back to the process seed if this thread has none, or if the thread-local is
+        // unavailable because the thread is exiting.
         Self(SEED.try_with(Cell::get).ok().flatten().unwrap_or_else(of_process))
     }
 }

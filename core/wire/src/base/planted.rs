@@ -1,9 +1,10 @@
 //! Deliberately planted bugs, used to check that the simulation detects them.
 //!
-//! A bug is only active in a build with the feature `planted-bugs`, on a thread that enabled it. In
-//! all other builds the checks are compiled out.
+//! A planted bug is only active in a build with debug assertions, on a thread that enabled it. In
+//! all other builds the code for these bugs is compiled out.
 
-/// A kind of bug that has caused data loss in other systems.
+/// A bug that tests can switch on deliberately, to check that the simulation detects it. Each is of
+/// a kind that has caused data loss in other systems.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// A read that finds corruption truncates the log there.

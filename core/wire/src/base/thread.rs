@@ -1,5 +1,6 @@
-//! Whether the current thread may block. The runtime marks its worker threads, and storage reads
-//! the mark to choose between waiting out a resource shortage and failing at once.
+//! A per-thread flag that says whether the thread may block. The runtime sets it on its worker
+//! threads, and storage code reads it to choose between waiting out a resource shortage and failing
+//! at once.
 
 use std::cell::Cell;
 
@@ -18,8 +19,9 @@ pub fn may_block() -> bool {
     MAY_BLOCK.get()
 }
 
-/// Runs `work` with the mark cleared. Work on a log uses this when waiting could not end, because
-/// the file descriptors it would wait for are held by that same log.
+/// Runs `work` with `may_block` returning false, so that a resource shortage fails at once. Used
+/// for operations on a partition log that would otherwise wait forever for file descriptors held by
+/// that same log.
 pub fn without_blocking<T>(work: impl FnOnce() -> T) -> T {
     struct Restore(bool);
     impl Drop for Restore {

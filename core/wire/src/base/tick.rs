@@ -1,4 +1,4 @@
-//! Time as an input: core reads no clock.
+//! Time as an input: the state machines in the `core` crates never read a clock themselves.
 
 /// A reading of the monotonic and the wall clock, taken by an actor and passed to a state machine.
 ///

@@ -1,4 +1,5 @@
-//! A hierarchical timer wheel: many deadlines, one armed timer.
+//! A hierarchical timer wheel: it tracks many deadlines, so that its owner needs only one runtime
+//! timer, for the earliest.
 //!
 //! Eleven levels of 64 slots cover every `u64` millisecond. A deadline is stored on the level of
 //! the highest bit in which it differs from the wheel's current time, so inserting and cancelling
@@ -30,7 +31,8 @@ pub struct TimerWheel<K> {
     entries: Vec<Entry<K>>,
     free: u32,
     len: usize,
-    /// Counts every timer ever armed, so that an id is not used twice.
+    /// The number of timers ever inserted. It is each new timer's `generation`, so that a stale
+    /// `TimerId` does not match a reused entry.
     armed: u32,
 }
 
@@ -158,8 +160,9 @@ impl<K> TimerWheel<K> {
         None
     }
 
-    /// When to call [`TimerWheel::next_due`] next: never later than the earliest deadline, and
-    /// earlier only after that deadline was cancelled. `None` if no timers are pending.
+    /// When to call [`TimerWheel::next_due`] next. This is the earliest pending deadline, or an
+    /// earlier time if a timer with an earlier deadline was cancelled. `None` if no timers are
+    /// pending.
     #[must_use]
     pub fn next_deadline(&self) -> Option<u64> {
         if self.due.head != NIL {
@@ -169,7 +172,8 @@ impl<K> TimerWheel<K> {
         self.slot(level, slot).map(|slot| slot.earliest)
     }
 
-    /// Reinserts every entry of a detached list according to the current time.
+    /// Reinserts every entry of the list at `head`, just taken from a slot, on the level that its
+    /// deadline belongs to at the current time.
     fn cascade(&mut self, head: u32) {
         let mut index = head;
         while let Some(entry) = self.entries.get(index as usize) {

@@ -14,7 +14,8 @@ pub enum WireError {
         /// The request version.
         version: i16,
     },
-    /// A count or length is too large for the frame, or all entries together for one request.
+    /// A declared count or length is too large for the frame, or the request has too many entries
+    /// in total.
     Count {
         /// The declared count or length.
         announced: i64,

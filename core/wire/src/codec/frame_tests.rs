@@ -77,6 +77,7 @@ fn a_client_id_that_is_not_utf8_gets_replacement_characters() {
         decode_header(&mut frame.into()).unwrap().client_id.unwrap().to_string()
     };
     assert_eq!(client_id(b"caf\xe9"), "caf\u{fffd}");
-    // The result must still fit in a group's record and in a DescribeGroups response.
+    // Each invalid byte becomes a three-byte replacement character, so the client id is truncated:
+    // it must still fit in a group's record and in a DescribeGroups response.
     assert_eq!(client_id(&[0xff; 32_767]), "\u{fffd}".repeat(10_922));
 }

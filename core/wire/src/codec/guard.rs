@@ -1,8 +1,9 @@
 //! Protects the `kafka-protocol` decoders from excessive element counts in untrusted input.
 //!
-//! The library preallocates an array for its declared count before reading any element. The guard
-//! passes it the same bytes, but inspects every count first. A count is *large* if it exceeds
-//! [`largest_count`]; a small count allocates little, and decoding fails when the input runs out.
+//! The `kafka-protocol` library preallocates an array for its declared count before reading any
+//! element. `Guard` is the buffer that the library reads from: it passes on the same bytes, but
+//! inspects every count first. A count is *large* if it exceeds [`largest_count`]; a small count
+//! allocates little, and decoding fails when the input runs out.
 //!
 //! - **Flexible versions** encode every count and length as an unsigned varint. A large one is
 //!   replaced by 1, which means "empty" for arrays, strings and bytes alike. If the library then
@@ -15,7 +16,8 @@
 //!   and a second pass decodes the real values. Long byte fields, whose lengths may be large and
 //!   valid, are detected as in flexible versions, by substituting 0.
 //!
-//! Nested arrays multiply, so the guard also counts the fields of a whole request.
+//! Nested arrays that are each within the count limit can still multiply to a huge total, so the
+//! guard also limits the number of fields in a whole request.
 
 use bytes::{Buf, Bytes, TryGetError};
 use kafka_protocol::protocol::buf::{ByteBuf, NotEnoughBytesError};
@@ -24,7 +26,7 @@ use kafka_protocol::protocol::{Decodable, HeaderVersion, Request};
 use super::WireError;
 use super::strings::{LONGEST_TEXT, Replacements, long_byte_fields};
 
-/// Counts up to this value are always accepted.
+/// Declared array counts up to this value are always accepted, however few bytes follow.
 const SMALL_COUNT: usize = 4_096;
 /// The maximum accepted count, above the size of any array in a legitimate request.
 const MAX_COUNT: usize = 262_144;
@@ -39,12 +41,13 @@ pub struct RequestSize {
     /// The number of 32-bit integers, varints and strings: at least one for each name, partition
     /// or other entry.
     pub fields: usize,
-    /// The length of all strings, each counted again for every 32-bit integer that follows it,
-    /// because a topic name may be repeated in the error message of each of its partitions.
+    /// An estimate of the string bytes in the response. Each string's length is counted once, and
+    /// again for every 32-bit integer (such as a partition index) up to the next string, because a
+    /// topic name may be repeated in the error message of each of its partitions.
     pub text_bytes: usize,
 }
 
-/// The largest count accepted when `remaining` bytes follow.
+/// The largest declared array count that is accepted when `remaining` bytes of input follow it.
 fn largest_count(remaining: usize) -> usize {
     SMALL_COUNT.max(remaining.min(MAX_COUNT))
 }
@@ -58,7 +61,8 @@ pub fn decode<T: Decodable + HeaderVersion + 'static>(
     request(body, version).map(|(message, _)| message)
 }
 
-/// Measures a request body whose bulk is names and numbers, without keeping the decoded request.
+/// Decodes a request body only to return its `RequestSize`, from which the memory needed to serve
+/// it is estimated. Meant for requests that consist mostly of names and numbers.
 pub fn measure<T: Decodable + HeaderVersion + 'static>(
     body: &Bytes,
     version: i16,
@@ -78,14 +82,16 @@ fn request<T: Decodable + HeaderVersion + 'static>(
     // Requests use header version 2 from their first flexible version on (KIP-482).
     let passes = if T::header_version(version) < 2 { classic::<T> } else { flexible::<T> };
     let (mut message, seen) = match passes(body, version, Input::Request) {
-        // The library reports invalid UTF-8 like any other error. Valid requests skip this pass.
+        // The `kafka-protocol` crate reports invalid UTF-8 like any other error, so decode again
+        // with invalid UTF-8 replaced. Valid requests never need this second attempt.
         Err(WireError::Body { .. }) => passes(body, version, Input::LossyRequest)?,
         decoded => decoded?,
     };
     if let Some(replacements) = seen.replacements {
         replacements.restore_byte_fields(&mut message)?;
     }
-    // Any overlong field that is not a known bytes field must be a string.
+    // `seen.long` counts the string and bytes fields longer than `LONGEST_TEXT`. Only bytes fields
+    // may be that long, so if they do not account for all of them, a string is too long.
     if seen.long > 0 && seen.long != long_byte_fields(&mut message) {
         return Err(WireError::Text);
     }
@@ -132,7 +138,8 @@ fn classic<T: Decodable>(
         (first, probe)
     };
     body.advance(seen.read.min(body.len()));
-    // A classic string cannot exceed the limit: its length has 16 bits.
+    // Report no overlong strings: in a classic (non-flexible) version a string's length has 16
+    // bits, so it cannot exceed `LONGEST_TEXT`.
     Ok((message, PassResult { long: 0, ..seen }))
 }
 
@@ -161,18 +168,23 @@ enum Input {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
-    /// Inspect varints; pass fixed-width numbers through.
+    /// For flexible versions, where every count is a varint: inspect varints, and pass fixed-width
+    /// numbers through.
     Flexible,
-    /// Replace large numbers by 0 if they could be lengths, otherwise by -2, and observe the next
-    /// read.
+    /// The first pass over a classic version. A 32-bit number too large to be an accepted array
+    /// count is replaced: by 0 if it could be the length of a bytes field, which the decoder's next
+    /// read reveals, otherwise by -2, which makes decoding fail if it is a count.
     Probing,
-    /// Replace large numbers by -2, except for known lengths.
+    /// The second pass over a classic version, if the first left doubt. Every 32-bit number too
+    /// large to be an accepted array count is replaced by -2, which makes decoding fail if it is a
+    /// count. Numbers known to be lengths of bytes fields are exempt.
     Poisoning,
-    /// Pass large numbers through: they are proven not to be counts.
+    /// The last pass over a classic version: pass large 32-bit numbers through, because the earlier
+    /// passes proved that they are not array counts.
     Trusting,
 }
 
-/// The findings of one decoding pass.
+/// What the `Guard` observed during one run of the decoder over a message.
 struct PassResult {
     read: usize,
     lengths: Vec<usize>,
@@ -184,7 +196,8 @@ struct PassResult {
     replacements: Option<Replacements>,
 }
 
-/// A number that was replaced by a placeholder; the next read reveals what it was.
+/// A large number in the input for which the decoder was given a small placeholder. The decoder's
+/// next read reveals whether the number was a length.
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     position: usize,
@@ -197,7 +210,8 @@ struct Guard {
     total: usize,
     mode: Mode,
     pending: Option<Pending>,
-    /// The remaining bytes of an inspected varint that is being passed through.
+    /// How many bytes of the current varint, which has already been checked, the decoder has yet to
+    /// read.
     varint_left: usize,
     /// The last varint that was passed through unchanged.
     varint: u64,
@@ -253,7 +267,9 @@ impl Guard {
         result.map(|message| (message, seen)).map_err(|_| failed)
     }
 
-    /// Resolves the pending number as not a length, because the next read was not for its bytes.
+    /// Handles a large number that was replaced by a placeholder and turned out not to be a length,
+    /// because the decoder did not read bytes next. It may be an array count: reject the message
+    /// or, in `Mode::Probing`, leave the decision to another pass.
     fn resolve_pending(&mut self) {
         let Some(pending) = self.pending.take() else { return };
         if self.mode == Mode::Probing {
@@ -282,7 +298,9 @@ impl Guard {
         TryGetError { requested: usize::MAX, available: self.bytes.len() }
     }
 
-    /// Returns the value to give the library for a 32-bit number in a classic version.
+    /// Returns the value to give the `kafka-protocol` decoder for a 32-bit `number` in a classic
+    /// version: the number itself or, if it would be too large as an array count, a placeholder
+    /// that depends on `self.mode`.
     fn substitute(&mut self, position: usize, number: i32) -> i32 {
         let remaining = self.bytes.len();
         let large = usize::try_from(number).ok().filter(|n| *n > largest_count(remaining));
@@ -307,7 +325,9 @@ impl Guard {
         }
     }
 
-    /// Inspects the varint at the current position; a large one is consumed and replaced by 1.
+    /// Inspects the varint at the current position. If it is too large to be an accepted array
+    /// count, consumes it and returns the placeholder 1 ("empty") for the decoder to read instead;
+    /// otherwise returns `None`.
     fn varint(&mut self) -> Result<Option<u8>, TryGetError> {
         self.count_field()?;
         let mut value = 0u64;
@@ -388,7 +408,8 @@ impl ByteBuf for Guard {
 
     fn try_get_bytes(&mut self, size: usize) -> Result<Bytes, NotEnoughBytesError> {
         let is_flexible = self.mode == Mode::Flexible;
-        // A tagged field's size equals its varint; that of a string or bytes field is one less.
+        // Tell tagged fields from strings and bytes fields by the preceding varint: for a tagged
+        // field it equals the requested `size`, for the others it is `size + 1`.
         let varint = if self.pending.is_some() { 1 } else { self.varint };
         let is_tagged = is_flexible && varint == size as u64;
         let size = match self.pending.take() {
@@ -400,7 +421,8 @@ impl ByteBuf for Guard {
             }
             Some(pending) => self.announced_size(pending, size),
         };
-        // In a flexible version, the length has already been counted as a varint.
+        // Count this field towards `max_fields` only in a classic version; in a flexible one, it
+        // was already counted when its varint length was read.
         if size > self.bytes.len() || !is_flexible && self.count_field().is_err() {
             return Err(NotEnoughBytesError);
         }
@@ -421,7 +443,8 @@ impl Guard {
         self.long += usize::from(length > LONGEST_TEXT);
     }
 
-    /// Returns the declared size, when the library reads the size that the placeholder implied.
+    /// Returns the size that the input really declares for a field whose length was replaced by a
+    /// placeholder. `requested` is the size that the decoder derived from that placeholder.
     fn announced_size(&mut self, pending: Pending, requested: usize) -> usize {
         let announced = match (self.mode, requested) {
             // A compact length is the size plus one; a tagged field's size is exact.

@@ -1,4 +1,4 @@
-//! Tests of which inputs the guard accepts and rejects.
+//! Tests of which inputs the checks in front of the `kafka-protocol` decoders accept and reject.
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -74,7 +74,8 @@ fn texts_that_older_versions_cannot_carry_are_refused() {
         let topic = MetadataRequestTopic::default().with_name(Some(TopicName(long())));
         let request = MetadataRequest::default().with_topics(Some(vec![topic]));
         assert_eq!(read(&request, 9).map(drop), expected);
-        // Strings are also checked next to bytes fields, which have no such limit.
+        // An overlong string is also rejected in a request that has long bytes fields, to which the
+        // string limit does not apply.
         let metadata = Bytes::from(vec![1; 70_000]);
         let protocol = |name| {
             JoinGroupRequestProtocol::default().with_name(name).with_metadata(metadata.clone())
@@ -162,7 +163,8 @@ fn absurd_counts_are_refused() {
 
 #[test]
 fn an_odd_boolean_cannot_shift_the_guard() {
-    // CreateTopics is used because it ends in a boolean, just before the tagged fields.
+    // CreateTopics ends in a boolean, just before the tagged fields. The boolean is set to 0xff,
+    // which looks like the start of a varint, and followed by a huge count of tagged fields.
     let request = CreateTopicsRequest::default().with_validate_only(true);
     let mut bytes = BytesMut::new();
     request.encode(&mut bytes, 5).unwrap();
@@ -186,7 +188,8 @@ fn lengths_below_zero_and_truncated_text_are_errors() {
 }
 
 proptest! {
-    /// The guard does not change how small frames decode.
+    /// Any small frame that the guarded `decode` accepts decodes to the same message with
+    /// `kafka-protocol` alone.
     #[test]
     fn agrees_with_the_library_on_noise(
         noise in prop::collection::vec(prop_oneof![0u8..4, any::<u8>()], 0..200),

@@ -1,8 +1,8 @@
 //! Decoding of requests and encoding of responses.
 //!
 //! The `kafka-protocol` crate does the decoding, but preallocates arrays for whatever element count
-//! the input declares, so [`decode`] puts a guard in front of it. Byte fields share the frame's
-//! buffer, so the records of a Produce request are never copied.
+//! the input declares, so [`decode`] checks each count before the crate sees it. Byte fields share
+//! the frame's buffer, so the records of a Produce request are never copied.
 #![deny(clippy::indexing_slicing)]
 
 pub mod api;

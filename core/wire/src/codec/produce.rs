@@ -1,7 +1,8 @@
 //! A zero-copy fast path for the common produce request: one batch for one partition.
 //!
-//! Decoding does not allocate: the records and the topic name are slices of the frame. Any other or
-//! malformed request falls back to the general codec, which reports the error.
+//! Decoding does not allocate: the records and the topic name are slices of the frame. A request of
+//! any other shape, or a malformed one, falls back to the general `kafka-protocol` decoder, which
+//! reports any error.
 
 use bytes::{BufMut, Bytes};
 use uuid::Uuid;
@@ -102,7 +103,7 @@ impl<'a> Reader<'a> {
         Some(*head)
     }
 
-    /// A length or count that is not null.
+    /// Reads a length or an array count; `None` if it is null or malformed.
     fn length(&mut self) -> Option<usize> {
         if !self.flexible {
             return usize::try_from(i32::from_be_bytes(self.fixed()?)).ok();
@@ -112,7 +113,8 @@ impl<'a> Reader<'a> {
             let [byte] = self.fixed()?;
             value |= usize::from(byte & 0x7f) << shift;
             if byte < 0x80 {
-                // Leave values above 32 bits to the general codec.
+                // A varint above 32 bits yields `None`, which leaves the request to the general
+                // `kafka-protocol` decoder.
                 return u32::try_from(value).ok().and(value.checked_sub(1));
             }
         }
@@ -121,7 +123,7 @@ impl<'a> Reader<'a> {
 
     fn string(&mut self) -> Option<&'a [u8]> {
         let length = if self.flexible {
-            // The general codec rejects longer strings.
+            // Leave longer strings to the general request decoder, which rejects them.
             self.length().filter(|length| *length <= LONGEST_TEXT)?
         } else {
             usize::try_from(i16::from_be_bytes(self.fixed()?)).ok()?
@@ -129,7 +131,8 @@ impl<'a> Reader<'a> {
         self.take(length)
     }
 
-    /// Accepts only a null transactional id: transactions are rare and left to the general codec.
+    /// Accepts only a null transactional id: transactional requests are rare and left to the
+    /// general `kafka-protocol` decoder.
     fn transactional_id(&mut self) -> Option<()> {
         let is_null =
             if self.flexible { self.fixed()? == [0] } else { self.fixed()? == [0xff, 0xff] };
@@ -224,7 +227,8 @@ fn response_size(version: i16, topic: &ProducedTopic) -> usize {
         RECORD_ERRORS.. => 6,
         _ => 0,
     };
-    // length, correlation id, partition, error code, offset, append time, throttle time
+    // 8 bytes for the length and the correlation id; 22 for the partition index, error code, base
+    // offset and append time; 4 for the throttle time.
     8 + 22 + 4 + counts + topic + log_start + rest
 }
 
@@ -236,7 +240,8 @@ fn put_topic(out: &mut Vec<u8>, flexible: bool, topic: &ProducedTopic) {
     match topic {
         ProducedTopic::Id(id) => out.put_slice(id.as_bytes()),
         ProducedTopic::Name(name) => {
-            // The name was decoded with the same length type, so it fits.
+            // The name came from a request of the same version, which encodes its length the same
+            // way, so the length fits.
             if flexible {
                 let mut length = name.len() + 1;
                 while length >= 0x80 {

@@ -1,10 +1,12 @@
 //! Strings in requests: their length limit, and the replacement of bytes that are not UTF-8.
 //!
-//! The limit is the most that classic API versions can encode and Java clients can read. Flexible
-//! versions could carry far longer strings. Once accepted, such a string would appear in responses
-//! to every client, and Kafka's own clients could not parse them.
+//! The string length limit, `LONGEST_TEXT`, is the most that non-flexible API versions can encode
+//! and Java clients can read. Flexible versions could carry far longer strings. Once accepted, such
+//! a string would appear in responses to every client, and Kafka's own clients could not parse
+//! those responses.
 //!
-//! Kafka reads invalid UTF-8 as U+FFFD, so clients that send ids in another encoding work there.
+//! Invalid UTF-8 is replaced by U+FFFD because Kafka does the same, so clients that send ids in
+//! another encoding work with Kafka.
 
 use std::any::Any;
 use std::borrow::Cow;
@@ -57,11 +59,13 @@ pub(super) fn client_id(bytes: Bytes) -> StrBytes {
 
 /// The fields of one request in which invalid UTF-8 was replaced.
 ///
-/// Strings and bytes fields look alike to the decoder's input, so both are replaced while decoding,
-/// and the bytes fields are restored afterwards.
+/// The buffer that feeds the decoder cannot tell strings from bytes fields, so invalid UTF-8 is
+/// replaced in both while decoding, and the bytes fields get their original contents back
+/// afterwards.
 #[derive(Debug, Default)]
 pub(super) struct Replacements {
-    /// Keyed by the address of the replaced field, which the entry keeps allocated.
+    /// Keyed by the memory address of the replacement bytes. The entry keeps those bytes allocated,
+    /// so no other field can have that address.
     fields: HashMap<usize, Replacement>,
 }
 
@@ -84,7 +88,8 @@ impl Replacements {
         replaced
     }
 
-    /// Restores the bytes fields of `message`. Fails if a string has outgrown the limit.
+    /// Gives the bytes fields of `message` their original contents back. Fails if replacing invalid
+    /// UTF-8 made a string longer than `LONGEST_TEXT`.
     pub(super) fn restore_byte_fields(mut self, message: &mut dyn Any) -> Result<(), WireError> {
         each_byte_field(message, |bytes| {
             if let Some(field) = self.fields.remove(&bytes.as_ptr().addr()) {

@@ -170,7 +170,8 @@ impl BatchBuilder {
 
     /// Reserves space for the header and the expected records, each `body` bytes plus its length.
     fn reserve(&mut self, body: usize) {
-        /// The maximum size to reserve on an estimate.
+        /// The most bytes to preallocate on the basis of the expected record count, which is only
+        /// an estimate.
         const MAX_RESERVE: usize = 1 << 20;
         let each = body + varint::size_signed(length(body)) + 1;
         let guess = each.saturating_mul(self.expected.max(1)).min(MAX_RESERVE.max(each));
@@ -235,8 +236,8 @@ impl BatchBuilder {
         Bytes::from(out)
     }
 
-    /// Finishes the batch as a trusted one that needs no parsing on append. Uncompressed records
-    /// are not copied.
+    /// Finishes the batch as a `BuiltBatch`, which is known to be well formed and so need not be
+    /// parsed when it is appended to a log. Uncompressed records are not copied.
     #[must_use]
     pub fn finish(mut self, compression: Compression) -> BuiltBatch {
         self.buffer.resize(self.buffer.len().max(BatchHeader::SIZE), 0);

@@ -10,8 +10,8 @@ use super::{
 
 /// A batch finished by a [`BatchBuilder`](super::BatchBuilder) in this process.
 ///
-/// There is no other way to construct one, so its checksum is valid and its records are well
-/// formed, and neither is checked again on append. Clones share the records.
+/// A `BuiltBatch` can only come from a `BatchBuilder`, so its checksum is valid and its records are
+/// well formed, and neither is checked again on append. Clones share the records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BuiltBatch {
     pub(super) header: BatchHeader,
@@ -98,7 +98,8 @@ impl Records {
         }
     }
 
-    /// Validates a client's records ahead of the append, with the same checks.
+    /// Validates a client's records now, with the checks that the append would otherwise run, and
+    /// returns the result as `Records::Checked`.
     #[must_use]
     pub fn checked(self, rules: &ValidationRules, now_wall_ms: i64) -> Self {
         match self {

@@ -78,9 +78,9 @@ impl InvalidRecord {
 
 /// The rejected records of a batch: their total count, and details of the first ones.
 ///
-/// A small compressed batch may hold millions of records, so the number of errors in a response is
-/// proportional to the batch's size on the wire. That normally covers all records of an
-/// uncompressed batch.
+/// A small compressed batch may hold millions of records, so the number of record errors in a
+/// response is limited in proportion to the batch's size on the wire. For an uncompressed batch,
+/// that limit normally covers all records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultyRecords {
     reported: Vec<InvalidRecord>,
@@ -90,9 +90,9 @@ pub struct FaultyRecords {
 }
 
 impl FaultyRecords {
-    /// The lower bound of the limit on reported records.
+    /// However small the batch, up to this many invalid records are reported in the response.
     const MIN_REPORTED: usize = 64;
-    /// The upper bound of the limit on reported records.
+    /// However large the batch, at most this many invalid records are reported in the response.
     const MAX_REPORTED: usize = 10_000;
     /// The approximate minimum size of an uncompressed record, in bytes.
     const MIN_RECORD_BYTES: usize = 8;
@@ -198,8 +198,8 @@ impl InvalidRecords {
     }
 
     /// The response's `error_message`. Kafka only sends one along with `record_errors`; Ottla also
-    /// sends one for codec settings that consumers cannot read, which the code alone does not
-    /// explain.
+    /// sends one for compression settings that consumers cannot read, because the error code alone
+    /// does not explain that.
     #[must_use]
     pub fn message(&self, partition: &TopicPartition) -> Option<String> {
         let records = match self {

@@ -1,11 +1,12 @@
 //! Zero-copy parsing of the records in a batch's record section.
 //!
-//! This is the hot path for every record. Inlining is forced, which the compiler would not do by
-//! itself, so that the slices stay in registers and unused records are never materialized.
+//! This is the hot path for every record. The parsing functions are marked `#[inline(always)]`
+//! because the compiler would not inline them by itself; inlined, the slices stay in registers and
+//! unused records are never materialized.
 
 use super::{RecordError, varint};
 
-/// A record's fields as slices of the section.
+/// A record's fields, as slices of the batch's uncompressed record bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RawRecord<'a> {
     pub(super) attributes: i8,

@@ -13,7 +13,7 @@ pub struct Header {
     pub value: Option<Bytes>,
 }
 
-/// One record, its bytes shared with the section it was read from.
+/// One record of a batch. Its key, value and headers share the buffer that it was read from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// Unused by Kafka; 0.

@@ -94,8 +94,9 @@ impl Validated {
         self.header.partition_leader_epoch = leader_epoch;
     }
 
-    /// The offset delta that the time index stores for the largest timestamp. It is the last
-    /// record's, because the index only resolves batches (`shallowOffsetOfMaxTimestamp`).
+    /// The offset delta that the time index stores for the batch's largest timestamp. It is always
+    /// the last record's delta, because the index points to batches, not to single records
+    /// (`shallowOffsetOfMaxTimestamp`).
     #[must_use]
     #[cfg(test)]
     pub(crate) fn offset_delta_of_max_timestamp(&self) -> i32 {
@@ -135,9 +136,10 @@ pub fn validate_internal(
     check(records, &rules, Origin::Internal, now_wall_ms)
 }
 
-/// Validates a batch built in this process. It is known to be well formed, so only the rules are
-/// checked. A batch that may violate a rule, or is unusual, takes the full validation and so gets
-/// the same errors.
+/// Validates a batch built in this process. It is known to be well formed, so its records are not
+/// parsed and only `rules` is checked. A batch that may violate a rule, or is unusual (see
+/// `passes_fast_path`), goes through `validate` instead and so gets the same errors as a client's
+/// batch.
 pub fn validate_built(
     batch: BuiltBatch,
     rules: &ValidationRules,
@@ -277,7 +279,8 @@ fn check_batch(
         return Err(InvalidRecords::Corrupt(error));
     }
     let (last, count) = (header.last_offset_delta, header.records_count);
-    // An internal batch may have offset gaps, but no negative values.
+    // A batch from one of the broker's own coordinators may have offset gaps, so only a client's
+    // last offset delta must match its record count.
     let agree = i64::from(last) + 1 == i64::from(count) || !from_client;
     if last < 0 || count <= 0 || !agree {
         return Err(InvalidRecords::OffsetRange { last_offset_delta: last, count });
@@ -321,7 +324,8 @@ impl<'r> RecordScan<'r> {
             base_timestamp: header.base_timestamp,
             append_time,
             index: 0,
-            // A gap at the end is only visible in the header.
+            // The last record's offset delta may be below the header's `last_offset_delta`.
+            // Scanning the records would not show that gap, so check the header.
             contiguous: header.last_offset_delta == header.records_count - 1,
             max_timestamp: NO_TIMESTAMP,
             faulty: FaultyRecords::of_batch(batch.bytes.len()),
@@ -380,7 +384,8 @@ fn in_place(
             now
         }
         TimestampType::CreateTime => {
-            // Do not trust the producer's values: the time index relies on them.
+            // Overwrite the producer's timestamp type and largest timestamp with verified values:
+            // the time index relies on them.
             wanted.attributes &= !LOG_APPEND_TIME;
             wanted.max_timestamp = max_timestamp;
             NO_TIMESTAMP

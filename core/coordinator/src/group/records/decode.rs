@@ -32,7 +32,8 @@ impl GroupRecord {
         }
     }
 
-    /// Wraps a record of unknown type. The bytes are copied so that they do not pin their batch.
+    /// Wraps a record of unknown type. The bytes are copied so that they do not keep their whole
+    /// batch in memory.
     pub(in crate::group) fn unknown(key: &Bytes, value: Option<&Bytes>) -> Self {
         let copy = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
         Self::Unknown(EncodedRecord { key: copy(key), value: value.map(copy) })
@@ -56,7 +57,7 @@ fn text(reader: &mut Reader<'_>) -> Result<Arc<str>, RecordError> {
     nullable_text(reader)?.ok_or_else(|| FieldError::UnexpectedNull.into())
 }
 
-/// Reads a bytes field, copied so that it does not pin its batch.
+/// Reads a bytes field, copied so that it does not keep its whole batch in memory.
 fn bytes(reader: &mut Reader<'_>) -> Result<Bytes, RecordError> {
     let length = reader.count()?;
     reader.take(length).map(Bytes::copy_from_slice)

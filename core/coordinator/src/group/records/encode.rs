@@ -54,7 +54,8 @@ fn text(out: &mut Writer, text: &str) -> Result<(), RecordError> {
     nullable_text(out, Some(text))
 }
 
-/// Writes a string. The classic encoding's lower length limit is enforced for both encodings.
+/// Writes a string. The `i16` length limit of the non-flexible encoding is enforced for the
+/// flexible one too.
 fn nullable_text(out: &mut Writer, text: Option<&str>) -> Result<(), RecordError> {
     let length = text.map_or(0, str::len);
     if length > i16::MAX as usize {

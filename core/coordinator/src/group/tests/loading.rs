@@ -76,7 +76,8 @@ fn records_of_other_kinds_of_groups_outlive_a_rewrite() {
     let left = &harness.log[usize::try_from(harness.start).unwrap()..];
     assert!(kept.iter().all(|record| left.contains(record)));
     assert!(!left.contains(&gone[0]));
-    // The records also survive when the coordinator has no offsets or groups of its own.
+    // The records of unsupported group types also survive when the coordinator has no classic
+    // groups or offsets left.
     harness.call("c", Request::Delete(Arc::from(GROUP)));
     let again = harness.reloaded();
     assert_eq!(again.machine.foreign.len(), 2);

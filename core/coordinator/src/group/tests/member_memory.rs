@@ -18,7 +18,7 @@ fn pending_members_are_bounded() {
     let pending = harness.machine.groups.values().map(|group| group.pending_join.len());
     assert_eq!(pending.sum::<usize>(), 10_000);
     assert_eq!(harness.machine.groups.len(), 10_000, "empty groups are removed too");
-    // An evicted pending member must start over.
+    // The first pending member was evicted, so its assigned id is no longer known.
     let id = first.unwrap();
     let late = harness.join(joining(&id).with_group_id(text("g0").into()));
     let code = ResponseError::UnknownMemberId.code();

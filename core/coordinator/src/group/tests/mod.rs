@@ -247,7 +247,8 @@ impl Harness {
         }
     }
 
-    /// Requests a member id and joins with it; the join is parked.
+    /// Requests a member id and joins with it. Returns the id and the waiter of that second
+    /// JoinGroup, which waits for the rebalance.
     pub(super) fn enter(&mut self) -> (String, Waiter) {
         let asked = self.join(joining(""));
         let response = self.joined(asked).expect("an id");

@@ -51,7 +51,7 @@ fn name(group: u8) -> String {
     format!("g{group}")
 }
 
-/// The stored state according to the responses.
+/// The offsets that must be stored, judging by the coordinator's responses.
 #[derive(Debug, Default)]
 struct Acknowledged {
     offsets: BTreeMap<(String, i32), i64>,
@@ -151,8 +151,8 @@ proptest! {
         }
         harness.hold = false;
         harness.finish_append(Ok(()));
-        // Operations are written and acknowledged in arrival order, except deletions, which wait.
-        // Either way, the response order is the log order.
+        // Replay the responses in the order they were sent, which is the log order. It differs from
+        // the arrival order only for deletions, which wait for pending writes.
         for waiter in std::mem::take(&mut harness.order) {
             let (step, at) = &asked[&waiter];
             told.record_response(step, *at, &harness.responses[&waiter]);

@@ -1,9 +1,9 @@
 //! LZ4 frames. Kafka's Java reader rejects linked blocks, so frames are written with independent 64
 //! KiB blocks and no content checksum.
 //!
-//! That reader decodes one frame, ignores trailing bytes, and verifies neither the content size nor
-//! the content checksum. New data must be readable by it ([`check`]); data that is already stored
-//! is decoded here even if it is not.
+//! Kafka's Java reader decodes one frame, ignores trailing bytes, and verifies neither the content
+//! size nor the content checksum. Newly produced data must be readable by Java ([`check`]); data
+//! that is already stored is decoded here even if Java cannot read it.
 
 use std::io::{self, Read, Write};
 
@@ -27,7 +27,8 @@ pub(super) fn check(input: &[u8]) -> Result<(), RecordError> {
 
 /// An upper bound of the decompressed size, assuming that all blocks are full.
 pub(super) fn decompressed_bound(input: &[u8]) -> usize {
-    // A rejected frame is never decompressed.
+    // A frame that `scan_blocks` rejects fails validation before it is decompressed, so its bound
+    // is 0.
     scan_blocks(input).unwrap_or(0)
 }
 
@@ -41,7 +42,7 @@ fn scan_blocks(input: &[u8]) -> Result<usize, RecordError> {
     if flags & INDEPENDENT == 0 {
         return Err(RecordError::LinkedBlocks);
     }
-    // 64 KiB, 256 KiB, 1 MiB or 4 MiB
+    // The frame's maximum block size: 64 KiB, 256 KiB, 1 MiB or 4 MiB.
     let full = 1usize << (2 * (block_size >> 4 & 7) + 8);
     // Flags, block size, optional content size, header checksum.
     let header = if flags & CONTENT_SIZE == 0 { 3 } else { 11 };

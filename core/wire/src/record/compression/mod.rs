@@ -111,8 +111,9 @@ pub(super) fn check_java_readable(codec: Compression, input: &[u8]) -> Result<()
     }
 }
 
-/// An upper bound of a section's decompressed size, from its block headers. For gzip it is the size
-/// in the trailer, which may be false, in which case decompression takes longer than expected.
+/// An upper bound of the decompressed size of a batch's records, from their block headers. For gzip
+/// it is the size declared in the trailer; if that is false, decompression takes longer than the
+/// caller expected.
 pub(super) fn decompressed_bound(codec: Compression, input: &[u8]) -> usize {
     match codec {
         Compression::None => input.len(),
@@ -123,7 +124,8 @@ pub(super) fn decompressed_bound(codec: Compression, input: &[u8]) -> usize {
     }
 }
 
-/// Checks the output, which was read up to one byte past `limit`, against the limit.
+/// Fails if the decompressed output exceeds `limit`. Callers read up to one byte past `limit`, so
+/// that exceeding it can be detected.
 fn check_limit(out: Vec<u8>, limit: usize) -> Result<Vec<u8>, RecordError> {
     if out.len() > limit { Err(RecordError::DecompressedTooLarge { limit }) } else { Ok(out) }
 }

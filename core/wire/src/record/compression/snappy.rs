@@ -24,8 +24,8 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordEr
     Ok(out)
 }
 
-/// Sums the sizes that the blocks declare, up to the first corrupt one; no block may exceed its
-/// size.
+/// Sums the decompressed sizes that the blocks declare, up to the first corrupt block. This is an
+/// upper bound, because decompression fails if a block exceeds its declared size.
 pub(super) fn decompressed_bound(input: &[u8]) -> usize {
     let mut bound = 0usize;
     let sum = |block: &[u8]| {

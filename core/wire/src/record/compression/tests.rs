@@ -37,7 +37,8 @@ fn names_and_ids_go_both_ways() {
 
 const DATA: &[u8] = b"one espresso, one espresso, one espresso";
 
-/// Whether a section may be stored; if so, asserts that it decompresses to `content`.
+/// Whether a producer's `compressed` records would be accepted; if so, asserts that they decompress
+/// to `content`.
 fn storable(codec: Compression, compressed: &[u8], content: &[u8]) -> bool {
     let read = check_java_readable(codec, compressed)
         .and_then(|()| decompress(codec, compressed, 1 << 20));
@@ -55,7 +56,8 @@ fn lz4_frames_are_as_java_reads_them() {
     let frame = |mode| lz4(FrameInfo::new().block_mode(mode).content_checksum(true), DATA);
     let linked = frame(BlockMode::Linked);
     assert_eq!(check_java_readable(Compression::Lz4, &linked), Err(RecordError::LinkedBlocks));
-    // Data that is already stored can still be read.
+    // Linked blocks are rejected from producers, but can still be decompressed in case they are
+    // already stored.
     assert_eq!(&decompress(Compression::Lz4, &linked, 1 << 20).unwrap()[..], DATA);
 
     let good = frame(BlockMode::Independent);

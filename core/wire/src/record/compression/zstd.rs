@@ -27,7 +27,7 @@ pub(super) fn check(mut input: &[u8]) -> Result<(), RecordError> {
             Some(bytes) if bytes > LARGEST_WINDOW => return Err(RecordError::Window(bytes)),
             _ => {}
         }
-        // This reads the headers of blocks only.
+        // Finding the end of the frame reads only the block headers and decompresses nothing.
         let size = zstd_safe::find_frame_compressed_size(input).map_err(|_| BROKEN)?;
         input = input.get(size.max(1)..).ok_or(BROKEN)?;
     }
@@ -107,7 +107,9 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordEr
         return Ok(Vec::new());
     }
     let guess = input.len().saturating_mul(INITIAL_RATIO).max(INITIAL_CAPACITY);
-    // A frame that declares its size needs one attempt; the size is only trusted up to the guess.
+    // Size the output buffer from the frame's declared size, if any, so that one decompression
+    // attempt suffices. The declared size is untrusted, so it is capped at `guess`; the loop below
+    // grows the buffer if needed.
     let mut capacity = match zstd_safe::get_frame_content_size(input) {
         Ok(Some(size)) => usize::try_from(size).unwrap_or(usize::MAX).clamp(64, guess),
         Ok(None) => guess,
