@@ -66,7 +66,8 @@ fn with_base_offset(batch: &[u8], offset: i64) -> Vec<u8> {
 /// Returns the segment and batch that sample number `sample` reads, in a log of `segments` full
 /// segments.
 fn sample_position(sample: u64, segments: u64) -> (u64, u64) {
-    // scattered, and the same in every run
+    // hash the sample number, so that the reads are scattered over the segment but identical in
+    // every run
     let scattered = sample.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 20;
     (sample % segments, scattered % SEGMENT_BATCHES)
 }
@@ -102,7 +103,8 @@ fn create_log(dir: &Path, segments: u64, batch: &[u8]) -> Outcome {
         let (segment, at) = sample_position(sample, segments);
         let name = format!("{:020}.log", first_offset(segment, 0));
         let file = File::options().write(true).open(dir.join(name))?;
-        // a lookup starts at the last index entry before the offset, which is the previous batch
+        // write the sampled batch and the one before it: a lookup starts scanning at the last index
+        // entry before the offset, which points to the previous batch
         for at in at.saturating_sub(1)..=at {
             file.write_all_at(&with_base_offset(batch, first_offset(segment, at)), at * size)?;
         }
@@ -175,7 +177,8 @@ fn logs(dir: &Path) -> Outcome {
         let begun = Instant::now();
         let mut log = open(&home)?;
         let opened = begun.elapsed();
-        // warm up by reading every segment: a broker keeps as many files open as it can
+        // untimed warm-up that opens every segment's files, because a running broker also keeps as
+        // many files open as it can
         read(&mut log, segments, size)?;
         logs.push((name, segments, home, log, opened, Vec::new(), Vec::new()));
     }
@@ -269,7 +272,8 @@ fn brokers(ottla: &Path, dir: &Path) -> Outcome {
         let home = dir.join("growth-broker");
         fs::create_dir_all(&home)?;
         let broker = Broker::start(ottla, &home)?;
-        // one request can create at most 10,000 partitions
+        // one CreateTopics request can create at most 10,000 partitions, so the rest go into a
+        // second topic that is not written to
         let written = partitions.min(10_000).to_string();
         if partitions > 10_000 {
             broker.bench("topics", &["--partitions", &written, "--topic", "more", "--keep"])?;

@@ -308,7 +308,8 @@ impl Server {
         push(ring, &entry)
     }
 
-    /// Submits the appends as a linked chain that ends with the responses.
+    /// Submits one write per complete request, linked with `IO_LINK` so that the responses, which
+    /// the caller submits next, are sent after the writes. Returns the number of requests.
     fn submit_appends(&mut self, ring: &mut IoUring, at: usize) -> Outcome<usize> {
         let file = types::Fd(self.file.as_raw_fd());
         let size = self.size;

@@ -55,7 +55,8 @@ mod tests {
             assert_eq!(header.records_count, 16);
             assert_eq!(header.size_in_bytes(), batch.len());
             let plain = compression_type == Compression::None;
-            // lz4 and snappy have no entropy coding, so they cannot compress these values
+            // check only the uncompressed size: lz4 and snappy have no entropy coding, so they do
+            // not make these values smaller
             assert!(!plain || batch.len() > 16_000, "{compression_type:?} {}", batch.len());
         }
     }

@@ -49,7 +49,8 @@ pub struct BatchingOptions {
     pub seconds: f64,
 }
 
-/// The bench actor that lingers and then sends, with one request in flight.
+/// The load-generating actor that waits for the linger time and then sends a batch, with one
+/// request in flight.
 struct Gatherer {
     client: Option<Client>,
 }
@@ -58,7 +59,8 @@ impl Actor for Gatherer {
     type Context = Context<Self>;
 }
 
-/// driver → Gatherer, request: runs one measurement and responds when the window ends.
+/// Request from the benchmark's main task to the `Gatherer`: runs one measurement and responds when
+/// the measurement window ends.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<Gathered, BenchError>")]
 struct Gather {
@@ -69,7 +71,8 @@ struct Gather {
     window: Arc<Window>,
 }
 
-/// The result of one of the four measurements.
+/// The result of one measurement: single records or full batches, with or without the simulated
+/// network delay.
 #[derive(Debug)]
 struct Gathered {
     requests: u64,
@@ -136,7 +139,8 @@ async fn gather(client: &mut Client, order: &Gather) -> Result<Gathered, BenchEr
     Ok(Gathered { requests, seconds: seconds(now() - begun), latencies })
 }
 
-/// Runs the four measurements.
+/// Runs four measurements: single records and full batches, each with and without the simulated
+/// network delay.
 pub(crate) async fn run(options: &BatchingOptions, stop: &Stop) -> Result<Report, BenchError> {
     let times = [options.linger, options.network, options.seconds];
     if !times.iter().all(|time| (0.0..1e6).contains(time)) || options.acks == 0 {

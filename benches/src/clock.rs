@@ -1,4 +1,5 @@
-//! The benchmark clock, and a timer precise enough to pace an open loop.
+//! The benchmark clock, and a timer precise enough to send requests on a fixed schedule (an open
+//! loop).
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -36,8 +37,8 @@ pub(crate) async fn sleep_until(at: u64) {
 
 /// The measurement window: when load is sent, and when responses count towards the result.
 ///
-/// The window is opened after all actors have connected, so that setting up thousands of
-/// connections is not measured.
+/// The measurement window is opened after all load-generating actors have connected, so that
+/// setting up thousands of connections is not measured.
 #[derive(Debug)]
 pub(crate) struct Window {
     warmup: u64,
@@ -49,21 +50,20 @@ pub(crate) struct Window {
 }
 
 impl Window {
-    /// Creates a window that measures for `seconds` after `warmup`. It does not start until it is
-    /// opened.
+    /// Creates a measurement window of `warmup` seconds followed by `seconds` measured seconds. The
+    /// time does not run until `open` is called.
     pub(crate) fn new(warmup: f64, seconds: f64) -> Self {
         let (warmup, length) = (nanoseconds(warmup), nanoseconds(seconds));
         Self { warmup, length, start: AtomicU64::new(u64::MAX), end: AtomicU64::new(u64::MAX) }
     }
 
-    /// Schedules the window to start shortly.
+    /// Schedules the measurement window, beginning with its warm-up, to start 50 ms from now.
     pub(crate) fn open(&self) {
         self.start.store(now() + 50_000_000, Ordering::Relaxed);
         self.end.store(self.warmup_end().saturating_add(self.length), Ordering::Relaxed);
     }
 
-    /// Returns the time at which the first request is due, or `u64::MAX` before the window is
-    /// opened.
+    /// Returns the time at which the first request is due, or `u64::MAX` before `open` is called.
     pub(crate) fn start(&self) -> u64 {
         self.start.load(Ordering::Relaxed)
     }
@@ -73,22 +73,22 @@ impl Window {
         self.start().saturating_add(self.warmup)
     }
 
-    /// Returns the time at which the window ends.
+    /// Returns the time at which the measurement window ends.
     pub(crate) fn end(&self) -> u64 {
         self.end.load(Ordering::Relaxed)
     }
 
-    /// Ends the window now, unless it has already ended.
+    /// Ends the measurement window now, unless it has already ended.
     pub(crate) fn end_now(&self) {
         self.end.fetch_min(now(), Ordering::Relaxed);
     }
 
-    /// Whether `at` is in the measured part of the window.
+    /// Whether `at` is after the warm-up and before the end of the measurement window.
     pub(crate) fn contains(&self, at: u64) -> bool {
         at >= self.warmup_end() && at < self.end()
     }
 
-    /// Returns the length of the measured part in seconds.
+    /// Returns the length of the measurement window in seconds, excluding the warm-up.
     pub(crate) fn seconds(&self) -> f64 {
         seconds(self.end().saturating_sub(self.warmup_end()))
     }
@@ -133,7 +133,8 @@ impl Pacer {
             self.armed = at;
         }
         loop {
-            // an earlier deadline's expiry may still be reported
+            // the timer may be readable because an earlier deadline expired, so check the clock
+            // again
             ready!(self.timer.poll_read_ready(cx))?.clear_ready();
             if now() >= at {
                 return Poll::Ready(Ok(()));

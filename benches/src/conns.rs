@@ -46,8 +46,8 @@ impl Actor for Idler {
     type Context = Context<Self>;
 }
 
-/// driver → Idler, request: pings the broker, connecting first if necessary, and responds when the
-/// broker has.
+/// Request from the benchmark's main task to an `Idler`: pings the broker, connecting first if
+/// necessary, and responds once the broker has answered.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), BenchError>")]
 struct Ping;

@@ -54,7 +54,8 @@ pub struct E2eOptions {
 /// The maximum number of in-flight requests per producer.
 const IN_FLIGHT: usize = 10_000;
 
-/// The bench actor that fetches the records of its paired producer.
+/// The actor that fetches the records that one producer sends to its partition, and records their
+/// latency.
 struct Tailer {
     version: i16,
     topic: String,
@@ -114,7 +115,9 @@ struct Tail {
 }
 
 impl Tail {
-    /// Whether more records are expected. A deadline ends the wait for a lost record.
+    /// Whether the producer is still sending or has sent records that have not arrived yet. False
+    /// from 5 seconds after the measurement window ends, so that a lost record cannot block the
+    /// run.
     fn expects_more(&self) -> bool {
         let window = &self.plan.window;
         let had = u64::try_from(self.next - self.base).unwrap_or(0);
@@ -158,8 +161,9 @@ impl Tail {
         }
     }
 
-    /// Records the latency of the offsets from `before` on, received at `at`. Each scheduled send
-    /// time is derived from the offset.
+    /// Records the latency of the records from offset `before` up to `self.next`, all received at
+    /// time `at`. The producer sends on a fixed schedule, so a record's offset determines its
+    /// scheduled send time.
     fn record_latencies(&self, before: i64, at: u64) {
         let mut recorder = self.recorder.lock();
         recorder.counts.completed += 1;

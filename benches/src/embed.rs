@@ -30,7 +30,8 @@ pub trait Embedder: Sync {
         dir: Option<PathBuf>,
     ) -> LocalFuture<Result<Box<dyn Embedded>, String>>;
 
-    /// Starts an ephemeral broker as tests do, with or without a listener.
+    /// Starts a short-lived broker the way a test would, with a network listener if `listens` is
+    /// set.
     fn ephemeral(&self, listens: bool) -> LocalFuture<Result<Box<dyn Ephemeral>, String>>;
 }
 

@@ -1,4 +1,4 @@
-//! Ephemeral engine benchmark: starts and stops embedded test brokers one after another, and
+//! Benchmark that starts and stops short-lived embedded brokers ("engines") one after another, and
 //! measures time, CPU and resource leaks.
 
 use std::time::Duration;
@@ -32,17 +32,19 @@ pub struct EnginesOptions {
 /// Seconds to wait after the last stop for threads and file descriptors to be released.
 const RELEASE_TIMEOUT_S: f64 = 15.0;
 
-/// Starts, uses and stops engines. Must be called inside a running actix system.
+/// Starts embedded brokers ("engines") one after another, appends to each and stops it. Must be
+/// called inside a running actix system.
 ///
 /// # Errors
-/// An engine fails to start or rejects a record.
+/// An embedded broker fails to start or rejects a record.
 pub async fn engines(
     options: &EnginesOptions,
     embedder: &dyn Embedder,
 ) -> Result<Report, BenchError> {
     let stop = Stop::listen();
     let mut spans = Spans::default();
-    // warm up: the first engine's blocking threads and memory are reused by the others
+    // run one embedded broker unmeasured: it creates the blocking threads and memory that later
+    // ones reuse, which must not count as leaks
     run_one(options, embedder, &mut Spans::default()).await?;
     let own = std::process::id();
     let (begun, cpu, held) = (now(), Cpu::of(own).unwrap_or_default(), Resources::now());
@@ -80,7 +82,7 @@ pub async fn engines(
     Ok(report)
 }
 
-/// The latencies of each phase.
+/// The latencies of starting an embedded broker, of its first append, and of stopping it.
 #[derive(Default)]
 struct Spans {
     start: Latencies,

@@ -1,4 +1,4 @@
-//! The threads that run bench actors, and their counters.
+//! The threads that run the load-generating actors ("bench actors"), and their counters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +12,14 @@ use crate::clock::Window;
 use crate::error::BenchError;
 use crate::histogram::Latencies;
 
-/// driver → bench actor, request: opens the actor's connection and responds once it is open.
+/// Request from the benchmark's main task to a load-generating actor: opens the actor's connection
+/// and responds once it is open.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), BenchError>")]
 pub(crate) struct Connect;
 
-/// driver → bench actor, request: runs the actor's share of the load and responds after the last
-/// response has arrived.
+/// Request from the benchmark's main task to a load-generating actor: runs the actor's share of the
+/// load and responds after the broker's last response has arrived.
 #[derive(Debug, Message)]
 #[rtype(result = "Result<(), BenchError>")]
 pub(crate) struct StartLoad;
@@ -31,15 +32,16 @@ pub(crate) trait LoadActor:
 
 impl<A: Actor<Context = Context<A>> + Handler<Connect> + Handler<StartLoad>> LoadActor for A {}
 
-/// The counters of all actors on one thread, read by the driver. They are shared because a
-/// histogram for each of thousands of connections would use more memory than the broker.
+/// The counters of all load-generating actors on one thread, read by the benchmark's main task. The
+/// actors share the counters and the latency histograms, because a histogram for each of thousands
+/// of connections would use more memory than the broker.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Counts {
     /// Requests written to the socket.
     pub(crate) sent: u64,
     /// Requests that have completed, successfully or not.
     pub(crate) completed: u64,
-    /// Requests that completed successfully inside the window.
+    /// Requests that completed successfully inside the measurement window.
     pub(crate) counted: u64,
     /// Responses with an error code.
     pub(crate) errors: u64,
@@ -102,18 +104,18 @@ impl Counts {
 #[derive(Debug, Default)]
 pub(crate) struct Recorder {
     pub(crate) counts: Counts,
-    /// Latencies inside the window.
+    /// Latencies inside the measurement window.
     pub(crate) latencies: Latencies,
     /// The delay between the scheduled and actual send times in an open loop.
     pub(crate) lag: Latencies,
-    /// Latencies since the live view was last updated.
+    /// Latencies since the progress line on the terminal was last updated.
     pub(crate) recent: Latencies,
 }
 
-/// A recorder that the actors of one thread share.
+/// The counts and latencies that the actors of one thread share.
 pub(crate) type SharedRecorder = Arc<Mutex<Recorder>>;
 
-/// The threads that run bench actors, each with its recorder.
+/// The threads that run the load-generating actors, each thread with its own counts and latencies.
 pub(crate) struct Fleet {
     /// The owned arbiters; empty if the actors run on the caller's arbiter.
     arbiters: Vec<Arbiter>,
@@ -131,8 +133,8 @@ impl Fleet {
         Self { arbiters, handles, recorders }
     }
 
-    /// Creates a fleet without its own threads. Its actors run on the current arbiter and stop when
-    /// their addresses are dropped.
+    /// Creates a `Fleet` that starts no threads. Its actors run on the current arbiter and stop
+    /// when their addresses are dropped.
     pub(crate) fn on_current_arbiter() -> Self {
         let (handles, recorders) = (vec![Arbiter::current()], vec![SharedRecorder::default()]);
         Self { arbiters: Vec::new(), handles, recorders }
@@ -156,7 +158,8 @@ impl Fleet {
         all
     }
 
-    /// Returns the latencies inside the window and the send lag, merged over all threads.
+    /// Returns the latencies inside the measurement window, and the delays between scheduled and
+    /// actual send times, each merged over all threads.
     pub(crate) fn latencies(&self) -> (Latencies, Latencies) {
         let (mut latencies, mut lag) = (Latencies::new(), Latencies::new());
         for recorder in &self.recorders {
@@ -201,11 +204,11 @@ pub(crate) async fn connect_all<A: LoadActor>(actors: &[Addr<A>]) -> Result<(), 
     Ok(())
 }
 
-/// How long to wait for outstanding responses after the window ends.
+/// How long to wait for outstanding responses after the measurement window ends.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Starts the load on all actors. Returns the first failure once all have finished, or times out if
-/// they are still running long after the window has ended.
+/// any is still running `DRAIN_TIMEOUT` after the measurement window has ended.
 pub(crate) async fn start_all<A: LoadActor>(
     actors: Vec<Addr<A>>,
     window: Arc<Window>,

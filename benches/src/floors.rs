@@ -1,7 +1,7 @@
 //! Machine baselines ("floors"): the minimum cost of a request or a megabyte, without any broker.
 //!
-//! The measurements use blocking threads on plain sockets and files. The CPU time is that of the
-//! thread in the broker's role.
+//! The measurements use blocking threads on plain sockets and files. Only the CPU time of the
+//! thread that does the broker's side of the work is counted.
 
 use std::fs::File;
 use std::hint::black_box;

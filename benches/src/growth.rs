@@ -30,7 +30,7 @@ pub struct GrowthOptions {
     pub time: TimeOptions,
 }
 
-/// Runs the benchmark for each size in turn.
+/// Runs the produce benchmark once for each partition count and once for each connection count.
 pub(crate) async fn run(options: &GrowthOptions, stop: &Stop) -> Result<Report, BenchError> {
     let mut report = Report::new("growth");
     let mut valid = true;
@@ -111,7 +111,8 @@ fn point(size: u64, result: &Value) -> Value {
     })
 }
 
-/// Returns the ratio of the cost per request at the largest size to that at the smallest.
+/// Returns the broker's CPU time per request at the last partition or connection count, divided by
+/// that at the first.
 fn growth(points: &[Value]) -> Option<f64> {
     let cost = |point: Option<&Value>| point?.get("cpu_us_per_req")?.as_f64();
     let (first, last) = (cost(points.first())?, cost(points.last())?);

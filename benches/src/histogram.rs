@@ -13,7 +13,8 @@ impl Default for Latencies {
     }
 }
 
-/// The highest trackable latency: two minutes, longer than any wait.
+/// The highest trackable latency in microseconds: two minutes, longer than any benchmark waits for
+/// a response.
 const HIGHEST: u64 = 120_000_000;
 
 impl Latencies {
@@ -21,7 +22,7 @@ impl Latencies {
     pub(crate) fn new() -> Self {
         match Histogram::new_with_bounds(1, HIGHEST, 3) {
             Ok(histogram) => Self(histogram),
-            // the bounds are valid constants
+            // cannot fail: the bounds are valid constants
             Err(error) => unreachable!("{error:?}"),
         }
     }
@@ -50,7 +51,8 @@ impl Latencies {
         self.0.value_at_quantile(quantile)
     }
 
-    /// Returns the summary for a result, or null if there are no samples.
+    /// Returns the percentiles, maximum, mean and sample count as JSON, or null if there are no
+    /// samples.
     pub(crate) fn to_json(&self) -> Value {
         if self.0.is_empty() {
             return Value::Null;

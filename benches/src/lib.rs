@@ -1,11 +1,12 @@
-//! Bench actors: a load generator for any Kafka-compatible broker that also measures the broker's
-//! resource usage.
+//! A load generator for any Kafka-compatible broker that also measures the broker's resource usage.
+//! The actors that generate the load are called bench actors.
 //!
 //! Each bench actor drives one connection with a minimal client (`wire` supports seven request
-//! types), so that a broker and its load fit on one small machine: the batch is encoded once, a
-//! request is sent unmodified with one vectored write, and responses are parsed in place. The
-//! actors are spread over the threads of a fleet. The driver tells them to connect and then to
-//! start, and samples the clock, `/proc` and the counters.
+//! types), so that a broker and its load fit on one small machine. The batch is encoded once, a
+//! request is sent unmodified with one vectored write, and responses are parsed in place.
+//!
+//! The actors are spread over a set of threads, the `Fleet`. The benchmark's main task tells the
+//! actors to connect and then to start, and samples the clock, `/proc` and the actors' counters.
 //!
 //! A closed loop sends whenever an in-flight slot is free. An open loop sends on a fixed schedule
 //! and measures latency from the scheduled rather than the actual send time, so a broker stall

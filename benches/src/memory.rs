@@ -1,8 +1,9 @@
 //! Pre-faults memory before a measurement.
 //!
 //! A virtual machine returns unused memory to its host and faults it back in page by page. That
-//! costs a microsecond or more per page, ten times as much as appending to the page. Without
-//! pre-faulting, the first of two brokers would pay this cost for the second.
+//! takes a microsecond or more per page, ten times as long as appending to the page. Without
+//! pre-faulting, the broker that is measured first would take these page faults, and the next
+//! broker would find the memory ready.
 
 use std::fs;
 
@@ -13,8 +14,9 @@ const CHUNK: usize = 64 << 20;
 /// The distance between touched bytes: no more than one page.
 const STRIDE: usize = 4096;
 
-/// Touches `megabytes` of memory, at most a third of what is available, then returns it to the OS
-/// so that the page cache can use it for the broker's appends.
+/// Writes to every page of `megabytes` of memory, at most a third of what is available. Then frees
+/// the memory, so that the page cache gets pages already backed by the VM host for the broker's
+/// appends.
 ///
 /// The memory is mapped and unmapped directly, because an allocator would retain it for a while and
 /// make it unavailable during the benchmark.
@@ -23,7 +25,7 @@ pub(crate) fn touch(megabytes: u64) {
     let chunks = usize::try_from(wanted).unwrap_or(0) / CHUNK;
     let mut held = Vec::with_capacity(chunks);
     for _ in 0..chunks {
-        // best effort: the benchmark pays for any remaining page faults
+        // best effort: if the mapping fails, the remaining page faults happen during the benchmark
         let Ok(mut chunk) = MmapMut::map_anon(CHUNK) else { break };
         for byte in chunk.iter_mut().step_by(STRIDE) {
             *byte = 1;

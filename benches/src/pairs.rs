@@ -1,4 +1,5 @@
-//! Runs sender and reader pairs of either protocol, and reports their end-to-end latency.
+//! Runs pairs of one producer and one consumer, for Kafka or NATS, and reports their end-to-end
+//! latency.
 
 use std::sync::Arc;
 
@@ -15,8 +16,8 @@ use crate::run::{Observed, observe};
 use crate::stop::Stop;
 use crate::usage::Work;
 
-/// Paired senders and readers. Each side has its own threads, so that neither side's CPU time shows
-/// up as broker latency.
+/// Pairs of one producer (sender) and one consumer (reader). Producers and consumers run on
+/// separate threads, so that neither's CPU time delays the other and shows up as broker latency.
 pub(crate) struct Pairs<S: Actor, R: Actor> {
     senders: Fleet,
     readers: Fleet,
@@ -25,7 +26,8 @@ pub(crate) struct Pairs<S: Actor, R: Actor> {
 }
 
 impl<S: LoadActor, R: LoadActor> Pairs<S, R> {
-    /// Starts `threads` threads for each side, with no pairs yet.
+    /// Starts `threads` threads for the producers and as many for the consumers, without any actors
+    /// yet.
     pub(crate) fn start(threads: usize) -> Self {
         Self {
             senders: Fleet::start(threads),
@@ -35,7 +37,7 @@ impl<S: LoadActor, R: LoadActor> Pairs<S, R> {
         }
     }
 
-    /// Starts one more pair.
+    /// Starts one more producer and the consumer that reads its records.
     pub(crate) fn add(
         &mut self,
         sender: impl FnOnce(SharedRecorder) -> S + Send + 'static,
@@ -46,8 +48,8 @@ impl<S: LoadActor, R: LoadActor> Pairs<S, R> {
         self.reading.push(self.readers.spawn(index, reader));
     }
 
-    /// Connects all pairs, runs them for the window, and stops them. `record_size` is used to
-    /// compute the result.
+    /// Connects all producers and consumers, runs them until the measurement window ends, and stops
+    /// them. `record_size` converts the message count into megabytes for the result.
     pub(crate) async fn run(
         mut self,
         window: &Arc<Window>,
@@ -97,7 +99,8 @@ impl<S: LoadActor, R: LoadActor> Pairs<S, R> {
         report.latencies("ack_us", &acks);
         report.set("send_lag_us", lag.to_json());
         observed.write(&mut report, stop);
-        // report the senders' errors; a reader fails the run at its first error
+        // report the producers' error counts; consumers have none, because their first error fails
+        // the run
         report.set("errors", sent.errors);
         if sent.errors > 0 {
             report.set("first_error", sent.first_error);
@@ -114,7 +117,7 @@ impl<S: LoadActor, R: LoadActor> Pairs<S, R> {
     }
 }
 
-/// Rejects a pair count or rate that would generate no load.
+/// Rejects a number of producer and consumer pairs, or a send rate, that would generate no load.
 pub(crate) fn check(pairs: u16, rate: f64) -> Result<(), BenchError> {
     if pairs == 0 || !(rate > 0.0 && rate < 1e9) {
         return Err(BenchError::options("--pairs must be at least 1, and --rate must be positive"));

@@ -35,7 +35,8 @@ impl Report {
         self.curves.push((name.trim_end_matches("_us").to_owned(), latencies.curve()));
     }
 
-    /// Copies `curve` from another result under `name`, replacing any curve with that name.
+    /// Copies the latency percentile curve named `curve` from `other` and stores it as `name`,
+    /// replacing any curve already called `name`.
     pub(crate) fn take_curve(&mut self, curve: &str, other: &Self, name: &str) {
         self.curves.retain(|(kept, _)| kept != name);
         let found = other.curves.iter().filter(|(of, _)| of == curve);

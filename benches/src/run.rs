@@ -1,5 +1,5 @@
-//! Drives one run of a fleet: connects the actors, opens the window, starts the load and measures
-//! it.
+//! Drives one benchmark run: connects the load-generating actors, opens the measurement window,
+//! starts the load and measures it.
 
 use std::sync::Arc;
 
@@ -18,15 +18,17 @@ use crate::usage::{Meter, Usage};
 /// The outcome of a run.
 pub(crate) struct Run {
     pub(crate) observed: Observed,
-    /// The request latencies, and the send lag of an open loop.
+    /// The request latencies, and the delays between scheduled and actual send times when sending
+    /// at a fixed rate.
     pub(crate) latencies: (Latencies, Latencies),
 }
 
 /// The measurements common to every kind of load.
 pub(crate) struct Observed {
-    /// The resource usage inside the window; `None` if the run ended during the warm-up.
+    /// The resource usage inside the measurement window; `None` if the run ended during the
+    /// warm-up.
     pub(crate) used: Option<Usage>,
-    /// The counts inside the window.
+    /// The counts inside the measurement window.
     pub(crate) in_window: Counts,
     /// The counts of the whole run.
     pub(crate) total: Counts,
@@ -72,7 +74,8 @@ pub(crate) async fn run_fleet<A: LoadActor>(
     run
 }
 
-/// Measures for the duration of the window while `work` runs, then waits for `work` to finish.
+/// Samples resource usage and counters over the measurement window while `work` generates the load,
+/// then waits for `work` to finish.
 pub(crate) async fn observe(
     fleet: &Fleet,
     window: &Window,
@@ -84,7 +87,8 @@ pub(crate) async fn observe(
     let ended = Notify::new();
     let until = async |at| {
         tokio::select! {
-            // after a machine stall all branches may be ready; the timer takes priority
+            // after the whole machine was paused, all branches may be ready at once; check the
+            // timer first, so that reaching `at` is not mistaken for an early end
             biased;
             () = crate::clock::sleep_until(at) => true,
             () = stop.wait() => false,

@@ -23,9 +23,10 @@ use crate::report::Report;
 /// The sleep interval in nanoseconds. Waking an idle core costs a virtual machine about 20 µs, and
 /// the stalls of interest are long enough to be detected at this interval.
 const SLEEP_NS: u64 = 2_000_000;
-/// A wake-up that is late by more than this many nanoseconds counts as a gap.
+/// A wake-up that is late by more than this many nanoseconds is recorded as a stall of the core (a
+/// "gap").
 const GAP: u64 = 4_000_000;
-/// The maximum number of gaps recorded per core.
+/// The maximum number of stalls recorded per core.
 const MAX_GAPS: usize = 10_000;
 
 /// The running stall detection threads.
@@ -38,7 +39,7 @@ pub(crate) struct StallMeter {
 #[derive(Debug, Default)]
 struct Core {
     late: Latencies,
-    /// The scheduled and the actual wake-up time of each gap.
+    /// The scheduled and the actual time of each wake-up that was more than `GAP` late.
     gaps: Vec<(u64, u64)>,
     real_time: bool,
     /// The fraction of the core that the measuring thread itself used.

@@ -1,5 +1,5 @@
-//! Ctrl-C handling: the first ends the benchmark early with a partial result; the second exits the
-//! process.
+//! Ctrl-C handling: the first Ctrl-C ends the benchmark early with a partial result; the second
+//! exits the process.
 
 use std::sync::Arc;
 
@@ -19,13 +19,14 @@ impl Stop {
         let (asked, stop) = watch::channel(false);
         actix::spawn(async move {
             let kinds = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
-            // without handlers, the signals keep their default action and end the process
+            // if the handlers cannot be installed, the signals keep their default action and end
+            // the process
             let (Ok(mut interrupt), Ok(mut terminate)) = kinds else { return };
             tokio::select! {
                 _ = interrupt.recv() => {}
                 _ = terminate.recv() => {}
             }
-            // there may be no receiver left if the run has finished
+            // `send_replace` works without receivers, and none is left if the run has finished
             asked.send_replace(true);
             tokio::select! {
                 _ = interrupt.recv() => {}
@@ -36,7 +37,8 @@ impl Stop {
         Self(stop)
     }
 
-    /// Creates a child signal, triggered either by this signal or by the returned sender.
+    /// Creates a `Stop` for one part of a run. It is triggered together with `self`, or on its own
+    /// through the returned sender.
     pub(crate) fn child(&self) -> (Arc<watch::Sender<bool>>, Self) {
         let (asked, part) = watch::channel(false);
         let asked = Arc::new(asked);

@@ -150,8 +150,8 @@ pub(crate) struct Chart<'a> {
     pub(crate) rows: &'a [Row],
 }
 
-/// Plots grouped bars. Each row is scaled from zero to its longest bar, because the chart compares
-/// series, not rows.
+/// Plots grouped bars. Each row has its own scale, from zero to its longest bar, because bars are
+/// meant to be compared within a row, not across rows.
 pub(crate) fn bars(chart: &Chart<'_>) -> String {
     const BAR: f64 = 14.0;
     let (left, right, top) = (230.0, WIDTH - 210.0, 84.0);

@@ -77,7 +77,8 @@ fn with(out: &mut Vec<String>, value: Option<f64>, show: impl FnOnce(f64) -> Str
     }
 }
 
-/// Returns the parts of a result, each starting with a one-word heading.
+/// Formats a result as one string per subject, such as throughput or latency, each starting with a
+/// one-word heading.
 fn parts(result: &Value) -> Vec<String> {
     let mut parts = Vec::new();
     if let Some(error) = result.get("error").and_then(Value::as_str) {
@@ -176,7 +177,8 @@ fn figures(result: &Value) -> Vec<String> {
     parts.into_iter().map(|(word, shown)| format!("{word} {}", shown.join(", "))).collect()
 }
 
-/// Formats the cost per request at each size of a scalability benchmark.
+/// Formats the broker's CPU time per request at each partition or connection count of the
+/// scalability benchmark.
 fn growth(result: &Value, list: &str) -> Vec<String> {
     let points = result.get(list).and_then(Value::as_array);
     let shown = points.into_iter().flatten().map(|point| {

@@ -76,7 +76,7 @@ impl Memory {
         }
     }
 
-    /// Returns the summary for a result.
+    /// Returns the memory figures, in megabytes, and the thread count as JSON.
     pub(crate) fn to_json(self) -> Value {
         let mb = |bytes: u64| rounded(as_f64(bytes) / 1e6);
         json!({
@@ -126,8 +126,9 @@ pub(crate) fn dirty_mb() -> f64 {
 /// is marked as disturbed.
 const DISTURBING: [(&str, f64); 2] = [("other_cpu_pct", 25.0), ("steal_pct", 5.0)];
 
-/// Returns how much other processes or the VM host disturbed a measurement. Above 1, the result is
-/// marked.
+/// Returns how much other processes or the VM host disturbed a measurement, as the highest ratio of
+/// their CPU usage to its limit in `DISTURBING`. A result with a ratio above 1 is marked as
+/// disturbed.
 pub(crate) fn disturbance(result: &Value) -> f64 {
     let share = |(name, most): &(&str, f64)| result.get(*name)?.as_f64().map(|part| part / most);
     DISTURBING.iter().filter_map(share).fold(0.0, f64::max)
@@ -164,7 +165,8 @@ impl Meter {
     /// Starts measuring, and resets the broker's peak RSS.
     pub(crate) fn start(pid: Option<u32>) -> Self {
         if let Some(pid) = pid {
-            // only the process's owner may do this; otherwise the peak covers its whole lifetime
+            // writing 5 resets the peak RSS, which only the process's owner may do; if it fails,
+            // the peak covers the broker's whole lifetime
             _ = fs::write(format!("/proc/{pid}/clear_refs"), "5");
         }
         Self {
@@ -214,7 +216,8 @@ impl Usage {
     pub(crate) fn write(&self, out: &mut Map<String, Value>, work: Work) {
         let percent = |s: f64| json!(rounded(s / self.seconds.max(1e-9) * 100.0));
         out.insert("client_cpu_pct".into(), percent(self.client.total()));
-        // the remainder is other processes, or the kernel's own work
+        // CPU time used by neither the broker nor this client belongs to other processes or the
+        // kernel
         let known = self.broker.unwrap_or_default().total() + self.client.total();
         out.insert("other_cpu_pct".into(), percent(self.machine - known));
         if self.stolen > 0.0 {

@@ -22,9 +22,10 @@ pub struct OttlaCluster {
     first_controller_port: u16,
 }
 
-/// Returns ports that are free now and that no other test in this process gets. Voter addresses
-/// must be known before any voter starts, so the OS cannot assign them. The ports lie below the
-/// ephemeral range, so the OS does not hand them out in the meantime.
+/// Returns ports that are free now and that no other test in this process gets. Binding port 0 is
+/// not an option, because every voter's address must be configured before any voter starts. The
+/// ports lie below the ephemeral range, so the OS does not hand them out before the brokers bind
+/// them.
 fn free_ports(count: usize) -> Vec<u16> {
     static GIVEN: AtomicU16 = AtomicU16::new(0);
     let first = 20_000 + u16::try_from(std::process::id() % 10_000).unwrap_or(0);
@@ -55,8 +56,8 @@ impl OttlaCluster {
         })
     }
 
-    /// Starts brokers that list all controllers in the setting `key`, with `prefix` before each
-    /// address.
+    /// Starts brokers that list all controller addresses in the setting `key`. `prefix` maps a node
+    /// id to the text before its address, such as `1@`.
     #[track_caller]
     fn form(options: &[OttlaOptions], key: &str, prefix: fn(u32) -> String) -> Self {
         let count = options.len();

@@ -242,7 +242,8 @@ pub fn batch(producer: Option<Producer>, values: &[Bytes]) -> Bytes {
             producer_epoch: producer.map_or(-1, |p| p.epoch),
             timestamp_type: TimestampType::Creation,
             offset: i64::from(at),
-            // The encoder would start a new batch at a gap in the sequence numbers.
+            // Number the records consecutively even without a producer, because the encoder starts
+            // a new batch at a gap in the sequence numbers.
             sequence: producer.map_or(-1, |p| p.sequence) + at,
             timestamp: now_ms(),
             key: None,

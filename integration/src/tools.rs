@@ -1,9 +1,10 @@
 //! Fetches the clients the tests use, each through its own package manager, into the target
 //! directory.
 //!
-//! Nothing is fetched twice: each toolkit has a stamp file that holds its manifest, and a file lock
-//! serializes concurrent runs. If a runtime is missing, the test is skipped with one line that says
-//! what to install; under `CI=true` it fails instead.
+//! Nothing is fetched twice: the clients of each language have a stamp file that holds the manifest
+//! they were built from, and a file lock serializes concurrent runs. If a language runtime is
+//! missing, the test is skipped with one line that says what to install; under `CI=true` it fails
+//! instead.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -13,7 +14,7 @@ use std::sync::OnceLock;
 
 use crate::binary::{target_dir, workspace_dir};
 
-/// Why a toolkit is unavailable. It displays as a hint on what to install.
+/// Why a client or tool that a test needs is unavailable. It displays as a hint on what to install.
 #[derive(Clone, Debug)]
 pub enum Missing {
     /// A program is not installed: its name and the Debian package that provides it.
@@ -146,7 +147,8 @@ pub fn kcat() -> Result<Command, Missing> {
     Ok(Command::new("kcat"))
 }
 
-/// Returns the toolkit, or prints what to install and returns `None`.
+/// Returns the fetched client or tool. If it is missing, prints what to install and returns `None`,
+/// so that the test can skip itself.
 ///
 /// # Panics
 /// Under `CI=true`, where every client must be available.
@@ -237,7 +239,8 @@ fn go() -> Result<Go, Missing> {
     Ok(Go { program: dir.join("clients") })
 }
 
-/// Returns the directory of a toolkit, rebuilt by `fill` unless its stamp file matches `inputs`.
+/// Returns the directory of the client installation `name`. Calls `fill` to rebuild the directory
+/// unless the contents of the `inputs` files match the stamp file saved by the last build.
 fn kit(
     name: &str,
     inputs: &[&Path],

@@ -1,4 +1,5 @@
-//! Well-behaved clients that produce, consume and commit, and record every result in the history.
+//! Well-behaved simulated clients that produce, consume and commit, and record every result in a
+//! `History`, which checks the invariants.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -81,7 +82,7 @@ impl Clients {
                 let partition = i32::try_from(random() % PARTITIONS as u64).unwrap_or(0);
                 let mut record = NewRecord::new(TOPIC, id.value());
                 record.partition = Some(partition);
-                // a record that is rejected here was never sent
+                // nothing to record: a record that `send` rejects never reached a broker
                 let Ok(delivery) = client.send(record).await else { continue };
                 let history = Rc::clone(&self.history);
                 waiting.push(actix_rt::spawn(async move {
@@ -178,7 +179,8 @@ impl Clients {
                         history.commit(partition.partition, committed.offset.0);
                     }
                 }
-                // rebalances can fail commits in the first seconds, while members join
+                // without faults a commit must not fail, except in the first seconds, when joining
+                // members cause rebalances
                 Err(error) if self.is_fault_free && begun.elapsed() > Duration::from_secs(10) => {
                     history.add_violation(format!(
                         "offset commit failed in a run without faults: {error}"

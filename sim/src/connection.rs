@@ -76,7 +76,8 @@ struct Connection {
 }
 
 impl Connection {
-    /// Checks the bytes written by one side, which arrive at `at`.
+    /// Passes the bytes that the client (side 0) or the broker wrote to the check that each request
+    /// gets one response, in order. `at` is their arrival time.
     fn check_bytes(&mut self, side: usize, bytes: &[u8], at: Instant) {
         if side == 0 {
             self.wire.on_request_bytes(bytes, at);
@@ -139,7 +140,8 @@ impl Handle {
         conn.wake();
     }
 
-    /// Silently drops all further data from the broker, or at random from both sides.
+    /// Silently drops all further data that the broker sends. With probability one half, also drops
+    /// what the client sends.
     pub(crate) fn silence(&self) {
         let first = usize::from(random().is_multiple_of(2));
         self.0
@@ -306,7 +308,8 @@ impl Drop for End {
     fn drop(&mut self) {
         self.end();
         let mut conn = self.connection.lock();
-        // the reader is gone, so wake a writer that is blocked on the window
+        // this end stops reading, so wake the peer's writer if it is blocked because `WINDOW` bytes
+        // are in flight
         let direction = &mut conn.directions[1 - self.side];
         direction.reader_closed = true;
         if let Some(writer) = direction.writer.take() {

@@ -98,8 +98,8 @@ impl SimDisk {
             .all(|dir| self.content(&Path::new(ROOT).join(dir.name).join(".boot")).ok() == now)
     }
 
-    /// Returns a bit position near `bit` that is outside any batch's base offset, which no checksum
-    /// covers.
+    /// Picks a bit to corrupt near position `bit` of a segment file. Avoids each batch's base
+    /// offset, because no checksum covers it and the broker could not detect the corruption.
     pub(crate) fn detectable_bit(&self, path: &Path, bit: u64) -> io::Result<u64> {
         let content = self.content(path)?;
         let (mut start, wanted) = (0, usize::try_from(bit).unwrap_or(0) / 8 % content.len().max(1));

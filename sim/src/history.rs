@@ -195,8 +195,8 @@ impl History {
         }
     }
 
-    /// Checks that size-based retention kept enough data, and treats the records it removed as
-    /// deleted.
+    /// Checks that size-based retention kept enough data. Then marks the records that retention
+    /// removed as deleted, so that they are not reported as lost.
     fn check_retention(&mut self, partition: Partition, log: &[(i64, Bytes)]) {
         let (Some(bytes), Some((start, _))) = (self.retention, log.first()) else { return };
         let deleted = self.deleted.get(&partition).copied().unwrap_or(0);
@@ -222,7 +222,8 @@ impl History {
         for (id, &(partition, offset)) in &self.acknowledged {
             let found = there.get(id).filter(|(there, _)| *there == partition).map(|(_, at)| *at);
             let is_there = found.is_some_and(|at| offset.is_none_or(|offset| offset == at));
-            // without an offset, there is no telling whether the record was deleted
+            // a record acknowledged without an offset is treated as offset 0: once any records were
+            // deleted, it may have been among them
             let deleted = self.deleted.get(&partition).copied().unwrap_or(0);
             if !is_there && offset.unwrap_or(0) >= deleted {
                 let found = there.get(id);

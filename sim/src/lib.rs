@@ -3,9 +3,9 @@
 //!
 //! The simulation runs the production actors and clients on simulated machines: time advances when
 //! all tasks are idle, the disk distinguishes written from fsynced bytes, and connections have
-//! latency and can fail. The same seed reproduces the same run, down to every byte written, as the
-//! [trace](Outcome::trace) hash verifies. The results that clients received are checked against the
-//! final logs.
+//! latency and can fail. The same seed reproduces the same run, down to every byte written; the
+//! [trace](Outcome::trace), a hash of all disk calls and network sends, verifies that. The results
+//! that clients received are checked against the final logs.
 //!
 //! | module | purpose |
 //! |---|---|
@@ -70,7 +70,8 @@ pub struct Options {
 pub struct Outcome {
     /// The seed of the run.
     pub seed: u64,
-    /// The trace hash, equal for two runs that behaved identically.
+    /// A hash of the run's steps, such as disk calls and network sends. It is equal for two runs
+    /// that behaved identically.
     pub trace: u64,
     /// The number of traced steps, such as disk calls and network sends.
     pub steps: u64,

@@ -25,7 +25,8 @@ use crate::trace::Trace;
 const FAULT_DURATION: Duration = Duration::from_secs(3);
 /// The slowdown factor of a slow disk.
 const SLOWDOWN: u32 = 100;
-/// The maximum clock skew. A broker that is an hour behind rejects records, as Kafka does.
+/// The maximum clock skew. It stays below an hour, because a broker whose clock is an hour behind
+/// rejects records as too far in the future, as Kafka does.
 const SKEW_MS: i64 = 30 * 60 * 1_000;
 /// The number of failed start attempts after which the run fails.
 const MAX_START_ATTEMPTS: u32 = 60;
@@ -233,7 +234,7 @@ impl Machine {
         partitions.sort_unstable();
         for partition in partitions {
             let to = pick(self.dirs.iter()).filter(|_| random().is_multiple_of(2));
-            // an offline replica cannot be moved
+            // ignore the result: the request fails for an offline replica, which cannot be moved
             to.map(|name| {
                 broker.alter_replica_log_dir(&partition, &format!("{ROOT}/{name}")).is_ok()
             });
@@ -250,18 +251,21 @@ impl Machine {
         self.disk.flip(file, bit)?;
         tokio::time::sleep(FAULT_DURATION).await;
         self.stop().await;
-        // the segment may be pending deletion, which a power loss could undo
+        // the segment may have been renamed to `.deleted`; repair it there too, because a power
+        // loss could undo the deletion
         let removed = PathBuf::from(format!("{}.deleted", file.display()));
         let healed = self.disk.flip(file, bit).or_else(|_| self.disk.flip(&removed, bit));
         healed.or_else(|error| if error.kind() == NotFound { Ok(()) } else { Err(error) })?;
         Ok(self.start().await)
     }
 
-    /// Removes a segment from the middle of a log and restores it later. Only fully acknowledged
-    /// segments are chosen, because without the segment the broker could not deduplicate a retry. A
-    /// log that is moving to another directory is skipped, because its copy would lack the segment.
+    /// Removes a segment from the middle of a log and restores it later. Only segments whose
+    /// records are all acknowledged are chosen, because the broker could not deduplicate a
+    /// producer's retry of a record in the missing segment. A log that is moving to another log
+    /// directory is skipped, because its copy would lack the segment.
     async fn lose_segment(&mut self) -> io::Result<Result<(), String>> {
-        // wait for recovery, or the missing segment would be attributed to the power loss
+        // wait until the broker has recovered from any earlier power loss, or it would treat the
+        // missing segment as lost in that power loss
         for _ in 0..MAX_START_ATTEMPTS {
             if self.disk.is_recovered() {
                 break;
@@ -284,8 +288,8 @@ impl Machine {
         }
         tokio::time::sleep(FAULT_DURATION).await;
         self.stop_or_crash().await;
-        // restore it, unless DeleteRecords has since removed all earlier segments and would have
-        // removed this one too
+        // restore the segment only if an earlier one still exists; otherwise DeleteRecords has
+        // removed the earlier segments and would have removed this one too
         let logs = self.disk.segments(TOPIC);
         let is_before = |other: &PathBuf| other.parent() == file.parent() && other < file;
         if logs.iter().flatten().any(is_before) {

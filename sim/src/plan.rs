@@ -112,8 +112,8 @@ impl fmt::Display for Event {
 /// once.
 pub(crate) fn draw(seed: u64, options: &Options) -> Vec<Event> {
     let Options { length, machines, .. } = *options;
-    // no missing segments in a cluster: a leader would pass the gap on to followers that have not
-    // fetched that range yet
+    // never remove a segment (`Fault::Gap`) in a cluster: a leader would pass the gap on to
+    // followers that have not fetched that range yet
     let fits = |fault: &&Fault| match machines {
         1 => fault.applies_to_single_broker(),
         _ => **fault != Fault::Gap,
@@ -124,8 +124,10 @@ pub(crate) fn draw(seed: u64, options: &Options) -> Vec<Event> {
     if faults.is_empty() {
         return plan;
     }
-    // limit data loss: a second power loss may take what the first left unsynced, and new disks may
-    // take what other brokers have not replicated yet
+    // Limit the faults that lose data. A run has at most one `NewDisks`, since that may erase what
+    // other brokers have not replicated yet. Half of the cluster runs (`one_loss`) have at most one
+    // data-losing fault of any kind, since a second power loss may erase what was still unsynced
+    // after the first.
     let (one_loss, mut lost, mut emptied) = (machines > 1 && rng.bool(), false, false);
     let mut at = 0;
     let end = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);

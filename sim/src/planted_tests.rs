@@ -12,8 +12,8 @@ use super::*;
 const SEEDS: u64 = 2_000;
 
 fn search(bug: Bug, (machines, faults): (u8, &[Fault])) -> Option<(u64, String)> {
-    // `StaleLatestOffset` shows only if a leader was elected just before the run ends, which is
-    // more likely with short runs
+    // the `StaleLatestOffset` bug shows only if a leader was elected just before the run ends,
+    // which is more likely with short runs
     let length = Duration::from_secs(if bug == Bug::StaleLatestOffset { 10 } else { 60 });
     let options = Options { length, faults: faults.to_vec(), machines };
     (0..SEEDS).find_map(|seed| {
@@ -33,7 +33,8 @@ fn planted_bugs_are_found() {
             Bug::RecoveryTruncatesTooMuch => (1, &[Fault::Kill]),
             Bug::ProducerStateLost => (1, &[Fault::Silence, Fault::Restart]),
             Bug::AckBeforeFsync | Bug::StaleSync => (1, &[Fault::Power, Fault::SlowDisk]),
-            // this bug evicts group members, which faults could also cause legitimately
+            // always search without faults: this bug shows as evicted group members, which faults
+            // could also cause legitimately
             Bug::CancelledTimer => return (1, &[]),
             Bug::IndexOffByOne
             | Bug::PartialOffsetCommit

@@ -24,8 +24,9 @@ pub(crate) struct RunConfig {
     fetchers: u8,
 }
 
-/// Whether one machine loses power while another has a failed disk or is still catching up after
-/// one. Only two replicas of a record are guaranteed, so only fsync can save it then.
+/// Whether the schedule has one machine lose power within `NEAR` of a disk failure on another,
+/// which may still be catching up. An acknowledged record is guaranteed only two replicas, so both
+/// could be hit, and then only fsync can save the record.
 fn two_replicas_fail(plan: &[Event]) -> bool {
     const NEAR: Duration = Duration::from_secs(10);
     let all = |fault| plan.iter().filter(move |event| event.fault == fault);

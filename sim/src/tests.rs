@@ -18,7 +18,7 @@ fn a_calm_minute_breaks_nothing() {
     assert_no_violations(1, &options(&[]));
 }
 
-/// The trace must not depend on earlier runs in the same process.
+/// The hash of a run's events must not depend on earlier runs in the same process.
 #[test]
 fn the_same_seed_gives_the_same_run() {
     let options = options(&FAULTS.map(|(_, fault)| fault));

@@ -14,7 +14,7 @@ pub(crate) fn elapsed_text() -> String {
     format!("{:.3} s", since as f64 / 1000.0)
 }
 
-/// The trace of one run. Clones share the same state.
+/// A running hash of the events of one simulation run. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Trace(Arc<Mutex<State>>);
 

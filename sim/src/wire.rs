@@ -10,8 +10,8 @@ const REQUEST_HEADER_SIZE: usize = 12;
 /// The size of a response's length and correlation id.
 const RESPONSE_HEADER_SIZE: usize = 8;
 
-/// The grace period for a new request: the broker may close an idle connection just as a request
-/// arrives.
+/// A request this recent does not count as left unanswered when the broker closes the connection,
+/// because the broker may close an idle connection just as a request arrives.
 const GRACE_PERIOD: Duration = Duration::from_millis(100);
 
 /// Tracks the requests of a connection that await a response.
@@ -44,7 +44,7 @@ impl Wire {
         violation
     }
 
-    /// Returns the number of requests without a response, excluding those in the grace period.
+    /// Returns the number of requests without a response that arrived more than `GRACE_PERIOD` ago.
     pub(crate) fn pending(&self) -> usize {
         let now = Instant::now();
         self.pending.iter().filter(|(_, at)| *at + GRACE_PERIOD < now).count()

@@ -1,9 +1,9 @@
 //! The bare server: a baseline that does only the kernel work that every broker needs.
 //!
-//! One thread receives complete requests, verifies each batch's checksum, appends the batch to its
-//! partition's file, and responds to all requests of one receive with one send. The bench actors
-//! drive it like a broker, so its results are the minimum cost of that load on this machine at that
-//! time.
+//! One thread receives complete requests, verifies each batch's checksum, and appends the batch to
+//! its partition's file. All requests read by one `recv` call are answered with one `send` call.
+//! The benchmarks load this server like a broker, so its CPU time is the minimum that any broker
+//! would need for the same load on this machine.
 
 mod protocol;
 mod server;

@@ -1,5 +1,5 @@
-//! The bare server's subset of the Kafka protocol: one version of each request that the bench
-//! actors send.
+//! The subset of the Kafka protocol that the bare server (the benchmarks' minimal baseline server)
+//! supports: one version of each request that the benchmarks send.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -192,7 +192,8 @@ fn handle_other(
 ) -> Result<(), CloseReason> {
     match spoken {
         API_VERSIONS => versions(0, out),
-        // respond with version 0, which every client can parse
+        // unsupported ApiVersions version: send the error in version 0, which every client can
+        // parse
         (key, _) if key == API_VERSIONS.0 => versions(UNSUPPORTED_VERSION, out),
         METADATA => return metadata(request, topics, port, out),
         CREATE_TOPICS => create(request, topics, out)?,

@@ -1,4 +1,5 @@
-//! Tests of the bare server's responses, and of the requests that make it close a connection.
+//! Tests of the responses of the bare (baseline) server, and of the requests that make it close a
+//! connection.
 
 use bytes::Bytes;
 use ottla_wire::record::Compression;

@@ -1,4 +1,4 @@
-//! The bare server's single-threaded event loop: wait, receive, append, respond.
+//! The single-threaded event loop of the bare (baseline) server: wait, receive, append, respond.
 
 use std::io;
 use std::net::TcpListener;

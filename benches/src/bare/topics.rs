@@ -1,4 +1,4 @@
-//! The bare server's topics: a file and a log end offset for each partition.
+//! The topics of the bare (baseline) server: a file and a log end offset for each partition.
 
 use std::collections::HashMap;
 use std::io::{self, IoSlice};
@@ -98,8 +98,8 @@ impl Topics {
 }
 
 impl Partition {
-    /// Validates a batch and assigns its base offset. Batches are appended later, in the same
-    /// order.
+    /// Validates a batch, advances the log end offset past it, and returns its base offset. The
+    /// caller must later pass the batches to `append` in the same order.
     pub(super) fn assign_offsets(&mut self, batch: &[u8]) -> Result<i64, i16> {
         let header = BatchHeader::parse(batch).map_err(|_| CORRUPT)?;
         let whole = header.size_in_bytes() == batch.len() && header.last_offset_delta >= 0;
@@ -111,7 +111,8 @@ impl Partition {
         Ok(first)
     }
 
-    /// Appends batches with one call. More than 32 KB in total is written in chunks of 16 KB.
+    /// Appends batches with one `write_at` call, which writes in chunks of 16 KB if the total
+    /// exceeds 32 KB.
     pub(super) fn append(&mut self, batches: &[IoSlice<'_>]) -> io::Result<()> {
         self.file.write_at(batches, self.size)?;
         self.size += batches.iter().map(|batch| batch.len() as u64).sum::<u64>();

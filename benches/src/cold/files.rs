@@ -15,7 +15,8 @@ use crate::error::BenchError;
 const CHUNK: usize = 256 * 1024;
 /// The number of positions per file that are probed for being cached.
 const PROBES: u64 = 16;
-/// Eviction attempts. Pages that a CPU holds briefly are evicted on a retry.
+/// The number of attempts to evict the files from the page cache. A page that a CPU still holds
+/// briefly survives one attempt and is evicted by the next.
 const ATTEMPTS: usize = 3;
 
 /// The log files of a topic.

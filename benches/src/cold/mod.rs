@@ -86,7 +86,8 @@ pub struct ColdOptions {
     pub time: TimeOptions,
 }
 
-/// The minimum duration of a scenario, even if its reader finishes sooner.
+/// The minimum time for which the producer is measured, even if the concurrent reader of the
+/// uncached topic finishes sooner.
 const MIN_DURATION: u64 = SECOND;
 /// The disk space to leave free, in bytes.
 const SPARE: f64 = 1e9;
@@ -175,7 +176,8 @@ fn topic(name: Option<String>, partitions: u16) -> TopicOptions {
     TopicOptions { topic: name, partitions, replication_factor: 1, settings: vec![], keep: false }
 }
 
-/// Fills a topic and runs the scenarios.
+/// Fills a topic, then measures a producer in each scenario: alone, alongside a plain reader of
+/// that topic's files, and alongside a consumer of it.
 pub(crate) async fn run(options: &ColdOptions, stop: &Stop) -> Result<Report, BenchError> {
     options.check()?;
     let mut client = Client::connect(&options.common.bootstrap_server).await?;
@@ -196,7 +198,8 @@ async fn filled(
     cold: &RunTopic,
     hot: &RunTopic,
 ) -> Result<Report, BenchError> {
-    // detect a missing partition directory before writing gigabytes
+    // write to each partition and look for its directory now, so that a wrong `--log-dir` fails
+    // before gigabytes are written
     produce::prime(client, &cold.topic).await?;
     Files::find(&options.log_dir, &cold.topic.name, options.cold_partitions)?;
     let rate = consume::fill(client, cold, &options.records(), options.fill, stop).await?;
@@ -242,7 +245,8 @@ fn print_progress(line: &Value) {
     eprintln!("{turn:<8} {}", crate::text::line(line));
 }
 
-/// Runs one scenario. Returns `None` if it was interrupted.
+/// Evicts the `cold` topic from the page cache, then measures a producer to the `hot` topic
+/// alongside the reader that `turn` selects. Returns `None` if it was interrupted.
 async fn run_scenario(
     options: &ColdOptions,
     stop: &Stop,
@@ -285,7 +289,8 @@ async fn run_scenario(
         return Ok(None);
     }
     let (mut report, rate) = (explain_early_end(produced)?, read?);
-    // it is normal for the reader to end the scenario
+    // the producer reports "interrupted" when the reader finishes first and stops it, which is
+    // normal here
     report.fields().remove("interrupted");
     report.set("mode", "cold");
     report.set("turn", turn.name());
@@ -302,7 +307,8 @@ async fn run_scenario(
     Ok(Some(report))
 }
 
-/// Explains a missing result when the reader finished during the producer's warm-up.
+/// Replaces the producer's `Interrupted` error with advice: it means that the reader finished, and
+/// stopped the producer, during the producer's warm-up.
 fn explain_early_end(produced: Result<Report, BenchError>) -> Result<Report, BenchError> {
     produced.map_err(|error| match error {
         BenchError::Interrupted => BenchError::options(
@@ -312,8 +318,8 @@ fn explain_early_end(produced: Result<Report, BenchError>) -> Result<Report, Ben
     })
 }
 
-/// Reads the cold topic once, or until the scenario ends. Returns MB/s, or `None` if the scenario
-/// has no reader.
+/// Reads the topic that was evicted from the page cache once, or until `part` is triggered. Returns
+/// MB/s, or `None` if the producer runs alone.
 async fn read(
     options: &ColdOptions,
     part: &Stop,

@@ -7,14 +7,16 @@ use serde_json::Value;
 use crate::report::{digits, time};
 use crate::usage::disturbance;
 
-/// The name and row label of each scenario.
+/// The JSON name and the row label of each load that runs alongside the producer.
 const ROWS: [(&str, &str); 3] =
     [("alone", "nothing"), ("bare", "a bare reader"), ("consumer", "a consumer")];
 
-/// A function that selects one figure from the rounds of a scenario.
+/// A function that reduces the results of a scenario's repeated runs to one value of the field at a
+/// JSON path, such as the median.
 type Pick = fn(&[&Value], &str) -> Option<f64>;
 
-/// Renders a Markdown table with two rows per scenario: the least disturbed round and the medians.
+/// Renders a Markdown table with two rows per scenario: the run least disturbed by other CPU load,
+/// and the medians over all runs.
 pub(crate) fn table(turns: &[Value]) -> String {
     let mut out = String::from(
         "| beside the producer | of the rounds | p50 | p99 | p99.9 | max | sent late, p99 \
@@ -63,7 +65,8 @@ fn shown(value: Option<f64>, show: fn(f64) -> String) -> String {
     value.map_or_else(|| "–".to_owned(), show)
 }
 
-/// A pseudo path for the disturbance, which is computed rather than stored.
+/// Stands in for a JSON path to select how much other CPU load disturbed a run. That value is
+/// computed, not stored in the result.
 const DISTURBANCE: &str = "disturbance";
 const STEAL: &str = "/steal_pct";
 
@@ -77,7 +80,7 @@ fn number(line: &Value, path: &str) -> Option<f64> {
     }
 }
 
-/// Returns the figure of the least disturbed round.
+/// Returns the value at `path` from the run that other processes and the VM host disturbed least.
 fn least_disturbed(rounds: &[&Value], path: &str) -> Option<f64> {
     let calm = rounds.iter().min_by(|a, b| disturbance(a).total_cmp(&disturbance(b)))?;
     number(calm, path)

@@ -2,33 +2,36 @@
 
 use crate::handshake::Protocol;
 
-/// One benchmark of the matrix.
+/// One benchmark of a comparison, and one row of its result table.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Row {
-    /// The row's label. `PART` and `CONN` are placeholders.
+    /// The benchmark's label. `PART` and `CONN` are replaced by the partition and connection
+    /// counts.
     label: &'static str,
-    /// The arguments to `ottla bench`. `TIME`, `FILL`, `TENTH`, `JIT`, `PART` and `CONN` are
-    /// placeholders.
+    /// The arguments to `ottla bench`. `expand_placeholders` replaces `TIME`, `FILL`, `TENTH`,
+    /// `JIT`, `PART` and `CONN` with durations and sizes.
     command: &'static str,
     /// The equivalent arguments for NATS, if a fair comparison is possible.
     nats: Option<&'static str>,
     /// The arguments of an unmeasured background load on the same broker.
     background: Option<&'static str>,
-    /// Whether the short form includes this row.
+    /// Whether this benchmark also runs with `--short`.
     pub(super) short: bool,
-    /// How to compute the row's minimum cost without the bare server.
+    /// How to compute the benchmark's minimum CPU cost if the bare (baseline) server has no result
+    /// for it.
     pub(super) floor: Floor,
 }
 
-/// How a row's minimum cost is computed when the bare server has no result for it.
+/// How a benchmark's minimum CPU cost is computed from plain socket and file measurements, when the
+/// bare (baseline) server has no result for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Floor {
     None,
-    /// Per request: receive, append and checksum.
+    /// The CPU time to receive, append and checksum the bytes of one request.
     Append,
-    /// Per request: the server side of a plain round trip.
+    /// The server's CPU time for one round trip on a plain socket.
     RoundTrip,
-    /// Per megabyte: sendfile.
+    /// The CPU time to send one megabyte with `sendfile`.
     SendFile,
 }
 
@@ -54,9 +57,10 @@ const WARM_UP: &str = "warm-up";
 
 use Floor::{Append, None, RoundTrip, SendFile};
 
-/// All rows, in order. A NATS publisher may have at least as many unacknowledged messages as the
-/// Kafka producer of the same row. Each NATS connection uses a single stream, so four connections
-/// use four streams where the topic has 16 partitions.
+/// All benchmarks of a comparison, in the order in which they run. For fairness, a NATS publisher's
+/// limit on unacknowledged messages is at least that of the Kafka producer in the same benchmark.
+/// Each NATS connection writes to a single stream, so four connections use four streams where the
+/// Kafka topic has 16 partitions.
 pub(super) const ROWS: &[Row] = &[
     both("rss-idle", "idle --after 1 --seconds 4", None).nats("idle --after 1 --seconds 4"),
     both(WARM_UP, "produce --partitions 4 --seconds JIT --warmup 0", None)
@@ -217,7 +221,7 @@ impl Row {
         self.label == WARM_UP
     }
 
-    /// Whether the bare server can run this row too.
+    /// Whether the bare (baseline) server, which supports no fetches, also runs this benchmark.
     pub(super) fn is_for_bare(&self) -> bool {
         ["produce-", "single-", "rate-", "conns-"].iter().any(|kind| self.label.starts_with(kind))
     }

@@ -1,4 +1,5 @@
-//! Runs the whole benchmark matrix on Ottla and other brokers, alternating between them.
+//! Runs a fixed list of benchmarks (the matrix) on Ottla and other brokers, alternating between the
+//! brokers.
 
 mod machine;
 mod matrix;
@@ -107,7 +108,8 @@ struct Broker {
     started: BrokerProcess,
 }
 
-/// The name of the bare server, which has no columns of its own.
+/// The broker name in the results of the bare server, the minimal baseline server. The comparison
+/// table has no column for it.
 const BARE: &str = "bare";
 
 /// The name, version and protocol of a broker.
@@ -177,13 +179,14 @@ pub struct Comparison {
     pub table: String,
     /// The path of the written page.
     pub page: PathBuf,
-    /// Whether no record was lost and no row failed. Performance does not affect this.
+    /// Whether no record was lost and no benchmark failed. Performance does not affect this.
     pub valid: bool,
-    /// Whether Ctrl-C interrupted the comparison before its last row.
+    /// Whether Ctrl-C interrupted the comparison before its last benchmark.
     pub interrupted: bool,
 }
 
-/// Runs the matrix. Must be called inside a running actix system.
+/// Runs the selected benchmarks on every broker and writes the result page. Must be called inside a
+/// running actix system.
 ///
 /// # Errors
 /// A broker fails to start, or the page cannot be written.
@@ -257,7 +260,8 @@ async fn start_all(
     match start_bare(scratch, stop, lines).await {
         Ok(bare) => brokers.push(bare),
         Err(BenchError::Interrupted) => return Err(BenchError::Interrupted),
-        // fall back to the baselines measured at the start
+        // not fatal: without the bare server, each benchmark's minimum CPU cost is computed from
+        // the socket and file measurements taken at the start
         Err(error) => eprintln!("cannot start the bare server: {error}"),
     }
     Ok(brokers)
@@ -307,7 +311,7 @@ pub(crate) fn ottla(port: u16, scratch: &Path) -> Result<Command, BenchError> {
         format!("listeners=PLAINTEXT://127.0.0.1:{port}"),
         format!("log.dirs={}", scratch.join("ottla").display()),
         "offsets.topic.num.partitions=8".to_owned(),
-        // reclaim a deleted topic's disk space before the next row
+        // reclaim a deleted topic's disk space before the next benchmark
         "log.segment.delete.delay.ms=1000".to_owned(),
     ] {
         command.arg("--override").arg(setting);
@@ -328,7 +332,8 @@ async fn measure_floors(options: &CompareOptions, scratch: &Path) -> Result<Valu
     Ok(report.json())
 }
 
-/// Runs one row on one broker, if the row applies to it. A failure also yields a result line.
+/// Runs one benchmark on one broker and returns its JSON result, or `None` if the benchmark has no
+/// form for the broker's protocol. A failure is returned as a result with an `error` field.
 async fn measure(
     options: &CompareOptions,
     row: &Row,
@@ -351,7 +356,8 @@ async fn measure(
         let _locked = Locked::take(options.lock.as_deref()).await?;
         quiet(options.quiet.unwrap_or(if options.short { 3.0 } else { 20.0 })).await;
         if row.floor == matrix::Floor::Append {
-            // do this last: the VM host reclaims free memory gradually, every two seconds
+            // pre-fault memory right before the benchmark, because every two seconds the VM host
+            // takes back some of the free memory
             touch_memory(options.short).await;
         }
         let Some(mut args) = row.background_args(&scale) else {
@@ -372,7 +378,7 @@ async fn measure(
 /// Pre-faults memory for the page cache that the appends will use.
 async fn touch_memory(short: bool) {
     let megabytes = if short { 1_500 } else { 8_000 };
-    // best effort: the benchmark pays for any remaining page faults
+    // best effort: if this fails, the remaining page faults happen during the benchmark
     _ = tokio::task::spawn_blocking(move || crate::memory::touch(megabytes)).await;
 }
 

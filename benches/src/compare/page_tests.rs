@@ -22,7 +22,7 @@ pub(crate) fn lines() -> Vec<Value> {
     ]
 }
 
-/// Returns the scale of the full (not short) form.
+/// Returns the durations and sizes of a comparison without `--short`.
 pub(crate) fn scale() -> Scale {
     options(&[]).scale()
 }

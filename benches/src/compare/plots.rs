@@ -1,5 +1,5 @@
-//! The plots of a comparison: those on the result page, with every row that was run, and the three
-//! for the README, with selected rows.
+//! The plots of a broker comparison: those on the result page, with every benchmark that was run,
+//! and three for the README, with selected benchmarks.
 
 use serde_json::Value;
 
@@ -22,8 +22,8 @@ const MEGABYTE_COST: Shown =
 const PRODUCE_P99: Shown = Shown { pointer: "/lat_us/p99", format: time };
 const DELIVERY_P99: Shown = Shown { pointer: "/e2e_us/p99", format: time };
 
-/// A plot on the page: its file name suffix, title, plotted value, and the label prefixes of its
-/// rows.
+/// A plot on the result page: its file name suffix, title, plotted value, and the label prefixes
+/// that select its benchmarks.
 struct Plot {
     kind: &'static str,
     title: &'static str,
@@ -60,7 +60,8 @@ const PLOTS: &[Plot] = &[
     },
 ];
 
-/// A row of a README plot: its caption, its matrix label, and the plotted value.
+/// A row of a README plot: its caption, the label of its benchmark in `matrix::ROWS`, and the
+/// plotted value.
 type Pick = (&'static str, &'static str, Shown);
 
 /// The README plots: file name suffix, title and rows.
@@ -105,7 +106,7 @@ pub(super) struct Drawn {
     pub(super) svg: String,
 }
 
-/// Renders the plots of the page, omitting those without rows.
+/// Renders the plots of the result page, omitting those for which no benchmark was run.
 pub(super) fn of_page(
     name: &str,
     note: &str,
@@ -148,8 +149,8 @@ fn draw(
     Some(Drawn { file, title, svg })
 }
 
-/// Returns the bars of a row, each showing the median and range of its rounds, or `None` if no
-/// broker ran the row.
+/// Returns one bar per broker for the benchmark `label`, showing the median and range over the
+/// repeated runs, or `None` if no broker ran the benchmark.
 fn row(
     brokers: &[&str],
     lines: &[Value],

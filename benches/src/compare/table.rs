@@ -1,5 +1,5 @@
-//! The table of a comparison: one row per benchmark, with the first broker's ratio to each other
-//! broker and to the row's minimum cost.
+//! The table of a broker comparison, with one row per benchmark. A row shows each broker's result,
+//! and the first broker's ratios to the other brokers and to the minimum CPU cost of that load.
 
 use std::fmt::Write;
 
@@ -10,13 +10,13 @@ use super::matrix::{Floor, ROWS, Scale};
 use crate::report::{digits, is_valid};
 use crate::usage::disturbance;
 
-/// Returns the result lines of all rounds of a row on one broker.
+/// Returns the results of all repeated runs (rounds) of the benchmark `label` on one broker.
 pub(super) fn rounds<'a>(lines: &'a [Value], label: &str, broker: &str) -> Vec<&'a Value> {
     lines.iter().filter(|line| line["label"] == label && line["broker_name"] == broker).collect()
 }
 
-/// Returns the round with the median `figure`, among those that have it. Of two middle rounds, the
-/// less disturbed one is chosen.
+/// Returns the run with the median `figure`, ignoring runs without that figure. With an even count,
+/// picks whichever of the two middle runs was less disturbed by other CPU load.
 pub(super) fn median<'a>(
     rounds: &[&'a Value],
     figure: impl Fn(&Value) -> Option<f64>,
@@ -27,15 +27,16 @@ pub(super) fn median<'a>(
     middle.iter().map(|(_, line)| *line).min_by(|a, b| disturbance(a).total_cmp(&disturbance(b)))
 }
 
-/// Returns the result to report for a row: the round with the median speed, or a failed round if
-/// all failed.
+/// Returns the result to report for a benchmark on one broker: the run with the median speed, or a
+/// failed run if all failed.
 fn line<'a>(lines: &'a [Value], label: &str, broker: &str) -> Option<&'a Value> {
     let rounds = rounds(lines, label, broker);
     let speed = |line: &Value| line.get("error").is_none().then(|| speed(line).unwrap_or(0.0));
     median(&rounds, speed).or(rounds.first().copied())
 }
 
-/// Returns the table's row labels in order, each with its floor.
+/// Returns the table's row labels in order, each with the method for computing that benchmark's
+/// minimum CPU cost.
 pub(super) fn labels(scale: &Scale) -> Vec<(String, Floor)> {
     let rows = ROWS.iter().filter(|row| !row.is_warm_up());
     std::iter::once(("startup".to_owned(), Floor::None))
@@ -77,8 +78,8 @@ fn cell(line: &Value) -> String {
     crate::text::cell(line).replace('|', "\\|").replace('\n', " ")
 }
 
-/// Renders a table that compares the broker named `own` with the bare server, or returns `None` if
-/// the bare server ran no row.
+/// Renders a table that compares the broker named `own` with the bare (baseline) server, or returns
+/// `None` if that server ran no benchmark.
 pub(super) fn beside_bare(scale: &Scale, own: &str, lines: &[Value]) -> Option<String> {
     let mut rows = String::new();
     for (label, _) in labels(scale) {
@@ -91,12 +92,14 @@ pub(super) fn beside_bare(scale: &Scale, own: &str, lines: &[Value]) -> Option<S
     (!rows.is_empty()).then(|| head + &rows)
 }
 
-/// Returns the broker's cost as a multiple of the bare server's.
+/// Returns the broker's CPU time as a multiple of the bare (baseline) server's in the same
+/// benchmark.
 fn factor(ours: &Value, bare: &Value) -> Option<f64> {
     Some(cost(ours)? / cost(bare)?)
 }
 
-/// Formats the bare server's cost in a row as that row's floor.
+/// Formats a cell of the "floor" column: the CPU time of the bare (baseline) server, and the
+/// broker's as a multiple of it.
 fn of_bare(ours: &Value, bare: &Value) -> Option<String> {
     let least = cost(bare).filter(|_| is_valid(bare))?;
     let unit = if bare["mode"] == "conns" { "connection" } else { "request" };
@@ -120,13 +123,15 @@ fn gains(ours: &Value, theirs: &Value) -> (Option<f64>, Option<f64>) {
     (ratio(&speed), ratio(&|result| cost(result).map(|cost| 1.0 / cost)))
 }
 
-/// Returns a score where higher is better: the row's rate, or the inverse of its time or memory.
+/// Returns a score where higher is better: the result's rate, or else the inverse of its latency,
+/// duration or memory usage.
 fn speed(result: &Value) -> Option<f64> {
     let rate = |name: &str| result.get(name).and_then(Value::as_f64);
     let inverse =
         |pointer: &str| result.pointer(pointer)?.as_f64().map(|time| 1.0 / time.max(1e-9));
     if result.get("behind_reqs").is_some() {
-        // at a fixed rate, compare latency
+        // only fixed-rate benchmarks report `behind_reqs`; their throughput is given, so compare
+        // latency
         return inverse("/lat_us/p99").or_else(|| inverse("/e2e_us/p99"));
     }
     rate("msgs_per_s")
@@ -145,14 +150,15 @@ fn cost(result: &Value) -> Option<f64> {
     found.next().filter(|cost| *cost > 0.0)
 }
 
-/// Returns the broker's CPU time per message, or the row's usual cost if it has no messages.
+/// Returns the broker's CPU time per message, or falls back to `cost` for a benchmark without
+/// messages.
 fn message_cost(result: &Value) -> Option<f64> {
     let message = result.pointer("/broker/cpu_us_per_msg").and_then(Value::as_f64);
     message.filter(|cost| *cost > 0.0).or_else(|| cost(result))
 }
 
-/// Formats a row's minimum cost, computed from the baselines at the start of the run, and the
-/// broker's cost as a multiple of it.
+/// Formats a benchmark's minimum CPU cost, computed from the plain socket and file measurements in
+/// `floors`, and the broker's CPU time as a multiple of that minimum.
 fn minimum_cost(floor: Floor, result: &Value, floors: &Value) -> Option<String> {
     let of = |name: &str| floors.get(name).and_then(Value::as_f64);
     let (least, unit) = match floor {

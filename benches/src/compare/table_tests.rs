@@ -1,4 +1,5 @@
-//! Tests of which round the table reports and how it computes ratios.
+//! Tests of which of a benchmark's repeated runs the comparison table reports, and how it computes
+//! ratios.
 
 use serde_json::json;
 

@@ -19,7 +19,8 @@ pub(crate) struct FetchPlan {
     pub(crate) topic: String,
     pub(crate) limits: FetchLimits,
     pub(crate) verify: bool,
-    /// Whether to read to the end once, instead of repeatedly until the window ends.
+    /// Whether to read to the end of the partitions once, instead of repeatedly until the
+    /// measurement window ends.
     pub(crate) once: bool,
     /// The size of the receive buffer in bytes.
     pub(crate) buffer: usize,
@@ -169,8 +170,9 @@ fn on_fetched(ranges: &mut [Range], fetched: Fetched) -> Result<(u64, usize), Be
     }
 }
 
-/// Rewinds partitions that have reached their end, or drops them with `once`. Partitions that
-/// returned records move to the end of the list, as in Kafka's consumer.
+/// Prepares the next fetch. Partitions that were read to their end restart from the beginning, or
+/// are removed if `once` is set. Partitions that returned records move to the end of the list, as
+/// in Kafka's consumer, so that the others are not starved.
 fn next_round(ranges: &mut Vec<Range>, once: bool) {
     if once {
         ranges.retain(|range| range.next < range.end);

@@ -189,7 +189,7 @@ fn write(plan: &FetchPlan, run: Run, report: &mut Report, stop: &Stop) -> Result
     report.set("empty_fetches", counts.empty);
     report.latencies("fetch_lat_us", &latencies);
     used.write(report.fields(), Work { messages, megabytes, requests });
-    // a fetcher fails at the first offset gap
+    // a fetcher fails at the first offset gap, so a run without a failure had contiguous offsets
     report.set("offsets_contiguous", observed.failed.is_none());
     observed.write(report, stop);
     Ok(())

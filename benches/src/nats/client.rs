@@ -90,7 +90,8 @@ impl Client {
         let answered = async {
             loop {
                 let message = self.link.message().await?;
-                // ignore late messages from an earlier pull
+                // accept only the reply to this request: messages from an earlier consumer pull
+                // request may still arrive
                 if message.subscription == RESPONSES
                     && self.link.inbox.part(&message.subject) == reply.as_bytes()
                 {

@@ -49,10 +49,11 @@ pub struct NatsE2eOptions {
 const IN_FLIGHT: usize = 10_000;
 /// The number of messages requested per pull.
 const BATCH: u64 = 500;
-/// Seconds to wait for in-flight messages after the window ends.
+/// Seconds to wait for in-flight messages after the measurement window ends.
 const DRAIN_TIMEOUT_S: u64 = 5;
 
-/// The bench actor that consumes the messages of its paired publisher.
+/// The actor that consumes the messages that one publisher sends to its stream, and records their
+/// latency.
 struct Tailer {
     plan: Arc<Plan>,
     task: Arc<Task>,
@@ -113,7 +114,8 @@ struct Tail {
 }
 
 impl Tail {
-    /// Whether more messages are expected. A deadline ends the wait for a lost message.
+    /// Whether the publisher is still sending or has sent messages that have not arrived yet. False
+    /// after the deadline, so that a lost message cannot block the run.
     fn expects_more(&self, next: u64) -> bool {
         next - self.first < self.task.sent.load(Ordering::Acquire) && now() < self.deadline()
     }
@@ -133,7 +135,8 @@ impl Tail {
                 client.link.send(&request).await?;
             }
             let before = pulls.next;
-            // time out, because the window may end early and a lost message never arrives
+            // wait only briefly and then recheck `expects_more`: the measurement may have ended
+            // early, or the awaited message may be lost
             let waited = tokio::time::timeout(TICK, client.link.message());
             let Ok(message) = waited.await else { continue };
             let mut message = Some(message?);
@@ -148,8 +151,9 @@ impl Tail {
         Ok(())
     }
 
-    /// Records the latency of the messages from `before` to `next`, received at `at`. Each
-    /// scheduled send time is derived from the sequence number.
+    /// Records the latency of the messages with sequence numbers `before..next`, all received at
+    /// time `at`. The publisher sends on a fixed schedule, so a sequence number determines the
+    /// scheduled send time.
     fn record_latencies(&self, before: u64, next: u64, at: u64) {
         let mut recorder = self.recorder.lock();
         recorder.counts.completed += 1;

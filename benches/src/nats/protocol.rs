@@ -144,9 +144,9 @@ pub(super) fn acknowledged(payload: &[u8]) -> Option<u64> {
     std::str::from_utf8(rest.get(..length)?).ok()?.parse().ok()
 }
 
-/// Returns the stream sequence number in a delivered message's reply subject:
-/// `$JS.ACK.stream.consumer.deliveries.STREAM.consumer.time.pending`. A server with domains inserts
-/// the domain and the account hash before the stream, and appends a token.
+/// Returns the stream sequence number in a delivered message's reply subject, shown as `STREAM` in
+/// `$JS.ACK.stream.consumer.deliveries.STREAM.consumer.time.pending`. A server with JetStream
+/// domains inserts the domain and the account hash before the stream name, and appends a token.
 pub(super) fn delivered(reply: &[u8]) -> Option<u64> {
     let mut tokens = reply.split(|byte| *byte == b'.');
     let count = reply.iter().filter(|byte| **byte == b'.').count() + 1;

@@ -89,7 +89,8 @@ impl PublishOptions {
     }
 }
 
-/// Builds the publishers' plan. The Kafka-specific `version` and `acks` are unused.
+/// Builds the load settings that all publishers share. The Kafka-specific fields `version` and
+/// `acks` are unused.
 pub(super) fn plan(in_flight: usize, connections: usize, rate: f64, window: Window) -> Arc<Plan> {
     Arc::new(Plan {
         version: 0,
@@ -101,7 +102,7 @@ pub(super) fn plan(in_flight: usize, connections: usize, rate: f64, window: Wind
     })
 }
 
-/// Creates one task per connection, assigning the streams round-robin.
+/// Creates the workload of each connection, assigning the streams round-robin.
 pub(super) fn tasks(
     address: &str,
     streams: &[String],
@@ -127,7 +128,8 @@ pub(super) fn tasks(
     turns.map(task).collect()
 }
 
-/// Runs publishers according to a plan.
+/// Starts one publisher actor per entry of `tasks`, and measures the load that they send at the
+/// rate and for the duration in `plan`.
 pub(super) async fn drive(
     plan: &Arc<Plan>,
     tasks: &[Arc<Task>],

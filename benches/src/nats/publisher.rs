@@ -47,7 +47,7 @@ impl Task {
     }
 }
 
-/// The bench actor that publishes one task's messages.
+/// The actor that publishes messages to one stream over one connection.
 pub(super) struct Publisher {
     plan: Arc<Plan>,
     task: Arc<Task>,

@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// Drains `length` bytes, never more at a time than the buffer offers.
+/// Moves `length` bytes from the send buffer to `left` as socket writes would, taking at most what
+/// `next` returns in each step.
 fn drain(out: &mut SendBuffer, mut length: usize, left: &mut Vec<u8>) {
     while length > 0 {
         let next = out.next();

@@ -119,7 +119,7 @@ async fn fill(
 ) -> Result<f64, BenchError> {
     let messages = (options.fill / u64::try_from(options.record_size.max(1)).unwrap_or(1)).max(1);
     let address = &options.common.bootstrap_server;
-    // at least one connection per stream
+    // use at least one connection per stream, because each connection publishes to a single stream
     let connections = streams.names.len().max(4);
     let tasks = publish::tasks(
         address,

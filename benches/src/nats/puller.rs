@@ -13,7 +13,7 @@ use crate::clock::{SECOND, Window, now};
 use crate::error::BenchError;
 use crate::fleet::{Connect, SharedRecorder, StartLoad};
 
-/// The settings shared by all pullers.
+/// The settings shared by all consuming actors.
 #[derive(Debug)]
 pub(super) struct PullPlan {
     pub(super) address: String,
@@ -21,7 +21,8 @@ pub(super) struct PullPlan {
     pub(super) batch: u64,
     /// The number of in-flight pulls per connection.
     pub(super) pulls: usize,
-    /// Whether to read to the end once, instead of repeatedly until the window ends.
+    /// Whether to read to the end of the stream once, instead of repeatedly until the measurement
+    /// window ends.
     pub(super) once: bool,
     /// The size of the receive buffer in bytes.
     pub(super) buffer: usize,
@@ -122,8 +123,9 @@ impl Pulls {
         self.next <= self.last
     }
 
-    /// Registers a pull sent at `now` and returns its batch size, or `None` if no further pull is
-    /// needed.
+    /// Registers a pull request sent at `now` and returns how many messages to ask for, at most
+    /// `batch`. Returns `None` if all messages are already requested or `pulls` requests are in
+    /// flight.
     pub(super) fn next_pull(&mut self, batch: u64, pulls: usize, now: u64) -> Option<u64> {
         let batch = batch.min(self.unrequested);
         if batch == 0 || self.in_flight.len() >= pulls {
@@ -134,8 +136,8 @@ impl Pulls {
         Some(batch)
     }
 
-    /// Accepts the message with this sequence number. If it completes a pull, returns that pull's
-    /// send time.
+    /// Checks that `sequence` is the next expected message and counts it. If it is the last message
+    /// of a pull request, returns the time at which that request was sent.
     pub(super) fn take(&mut self, sequence: u64) -> Result<Option<u64>, BenchError> {
         if sequence != self.next {
             let (stream, next) = (&self.stream, self.next);

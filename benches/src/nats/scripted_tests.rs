@@ -1,4 +1,4 @@
-//! Tests of the bench actors against a mock JetStream server that counts messages and can inject
+//! Tests of the NATS benchmarks against a mock JetStream server that counts messages and can inject
 //! faults.
 
 use std::collections::HashMap;
@@ -88,7 +88,7 @@ impl Peer {
     }
 
     fn send(&mut self, bytes: &[u8]) {
-        // the bench actor may have disconnected
+        // ignore write errors: the benchmark client may have disconnected
         _ = self.write.write_all(bytes);
     }
 
@@ -141,7 +141,8 @@ impl Peer {
             Fault::Full => {
                 json!({"error": {"code": 503, "err_code": 10_077, "description": "maximum bytes"}})
             }
-            // duplicate sequence numbers would end the run before the count is checked
+            // acknowledge with increasing numbers even for dropped messages: a repeated sequence
+            // number would end the run before the stored count is checked
             Fault::Forgets => json!({"stream": subject, "seq": self.published}),
             _ => json!({"stream": subject, "seq": sequence}),
         };

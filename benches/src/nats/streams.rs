@@ -94,7 +94,8 @@ impl RunStreams {
         report: &mut Report,
     ) -> Result<(), BenchError> {
         let mut stored = 0;
-        // messages that were unacknowledged when the run ended may still be in flight
+        // poll until the stored count stops changing: messages that were unacknowledged when the
+        // run ended may still be in flight
         for _ in 0..50 {
             let now = self.messages(client).await?.saturating_sub(before);
             let settled = now == stored;

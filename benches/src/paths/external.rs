@@ -103,8 +103,8 @@ async fn timed(
     let mut child = KillOnDrop(child);
     let mut cpu = 0.0;
     let status = loop {
-        // sample while it runs, because an exited process has no statistics; this misses its last
-        // moments
+        // sample the CPU time on every poll, because `/proc` has no entry for a reaped process; the
+        // time after the last sample is missed
         cpu = Cpu::of(child.0.id()).map_or(cpu, Cpu::total);
         if let Some(status) =
             child.0.try_wait().map_err(BenchError::system("cannot wait for the producer"))?

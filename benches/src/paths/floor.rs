@@ -1,4 +1,5 @@
-//! The cost of writing the same bytes to a plain file: the lower bound for every produce path.
+//! The CPU cost of writing the same batches to a plain file: a lower bound for every way of
+//! producing to a broker.
 
 use std::fs::File;
 use std::io::{self, IoSlice};
@@ -37,7 +38,8 @@ pub(super) async fn measure(
     };
     let bytes = batch::encode(&records, batch::wall_ms());
     let path = scratch.join("floor");
-    // run for less time than a row, because this writes faster than any path
+    // run for less time than the broker measurements, because a plain file takes data faster than
+    // any of them
     let span = (options.seconds / 2.0).clamp(0.01, 2.0);
     let measured = tokio::task::spawn_blocking(move || {
         let measured = append(&bytes, span, &path);

@@ -1,5 +1,6 @@
-//! Compares all produce paths in one table: the bench actors' wire client, third-party clients, the
-//! native client, and in-process messages.
+//! Compares in one table the ways in which records can reach the broker ("paths"): the benchmarks'
+//! minimal Kafka client, third-party clients, Ottla's own client library, and actor messages to an
+//! embedded broker.
 
 mod external;
 mod floor;
@@ -65,7 +66,8 @@ pub struct PathsOptions {
     pub json: bool,
 }
 
-/// A workload that runs on every path.
+/// A workload that is run over each way of reaching the broker: sockets, client library or
+/// in-process messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Workload {
     /// Records of 100 bytes, 150 per batch, with five batches in flight per bench actor.
@@ -102,21 +104,23 @@ impl Workload {
     }
 }
 
-/// The outcome of the path comparison.
+/// The outcome of comparing the ways in which records can reach the broker.
 #[derive(Debug)]
 pub struct Paths {
-    /// The results, one per row and workload.
+    /// The JSON results, one per produce path (the way records reach the broker), workload and
+    /// round.
     pub lines: Vec<Value>,
     /// The result table.
     pub table: String,
-    /// Whether no record was lost and no row failed. Performance does not affect this.
+    /// Whether no record was lost and no measurement failed. Performance does not affect this.
     pub valid: bool,
 }
 
-/// Benchmarks all paths. Must be called inside a running actix system.
+/// Benchmarks every way in which records can reach the broker. Must be called inside a running
+/// actix system.
 ///
 /// # Errors
-/// The broker fails to start, or a row has no result.
+/// The broker fails to start, or a measurement ends without a result.
 pub async fn paths(options: &PathsOptions, embedder: &dyn Embedder) -> Result<Paths, BenchError> {
     crate::raise_open_files();
     let stop = Stop::listen();
@@ -140,7 +144,8 @@ pub async fn paths(options: &PathsOptions, embedder: &dyn Embedder) -> Result<Pa
     Ok(Paths { table: table::of(&lines), lines, valid })
 }
 
-/// The paths to measure for each workload, in order.
+/// The `--path` values (ways for records to reach the broker) to measure for each workload, in
+/// order.
 const PATHS: [&str; 7] = [
     "wire",
     "engine-sealed",
@@ -151,7 +156,7 @@ const PATHS: [&str; 7] = [
     "engine-here",
 ];
 
-/// One round through all rows.
+/// One pass that measures every workload over every way of reaching the broker.
 struct Round<'a> {
     options: &'a PathsOptions,
     round: u32,
@@ -190,22 +195,25 @@ impl Round<'_> {
     }
 }
 
-/// Waits for the previous row's dirty pages to be written back, and pre-faults memory for this row.
-/// Otherwise chance would decide which path pays these costs.
+/// Waits for the previous measurement's dirty pages to be written back, and pre-faults memory for
+/// the next one. Otherwise write-back and page faults would slow down whichever measurement they
+/// happen to hit.
 async fn settle(work: Workload) {
-    /// More than a row appends at the default duration.
+    /// The memory to pre-fault: more than one measurement appends at the default duration.
     const MEGABYTES: u64 = 3_000;
-    /// A deleted topic's files are removed a second later, which must not overlap the next row.
+    /// The pause before a measurement. The previous measurement's topic has its files removed a
+    /// second after its deletion, and that I/O must not overlap the next measurement.
     const DELETED: std::time::Duration = std::time::Duration::from_millis(2_500);
     tokio::time::sleep(DELETED).await;
     crate::compare::quiet(3.0).await;
     if work == Workload::Batches {
-        // best effort: the benchmark pays for any remaining page faults
+        // best effort: if this fails, the remaining page faults happen during the benchmark
         _ = tokio::task::spawn_blocking(|| crate::memory::touch(MEGABYTES)).await;
     }
 }
 
-/// Runs one workload on one path.
+/// Runs one workload as a produce benchmark with `--path` set to `path`, and returns its JSON
+/// result.
 async fn measure(
     options: &PathsOptions,
     path: &str,

@@ -1,10 +1,11 @@
-//! The result table of the path comparison.
+//! The result table that compares the ways in which records can reach the broker.
 
 use serde_json::Value;
 
 use crate::report::{count, digits, time};
 
-/// Renders a Markdown table with one row per path, showing the medians of its rounds.
+/// Renders a Markdown table with one row per produce path (the way records reach the broker),
+/// showing the medians over its repeated runs.
 pub(super) fn of(lines: &[Value]) -> String {
     let mut paths: Vec<&str> = Vec::new();
     for line in lines {
@@ -43,8 +44,9 @@ pub(super) fn of(lines: &[Value]) -> String {
     table
 }
 
-/// Pairs of an in-process path and its socket equivalent, both for pre-encoded batches and for
-/// records submitted individually.
+/// The `--path` values that are compared directly: an embedded broker, and the equivalent over a
+/// socket. Pre-encoded batches are compared with `wire`, and records submitted individually with
+/// `client`.
 const PAIRS: [(&str, &str); 5] = [
     ("engine-sealed", "wire"),
     ("engine-encoded", "wire"),
@@ -78,7 +80,8 @@ fn text<'a>(line: &'a Value, name: &str) -> &'a str {
     line.get(name).and_then(Value::as_str).unwrap_or_default()
 }
 
-/// Returns the median of all rounds; for an even count, the larger of the two middle values.
+/// Returns the median of the JSON field `name` over the repeated runs of one produce path and
+/// workload; for an even count, the larger of the two middle values.
 fn median(lines: &[Value], path: &str, work: &str, name: &str) -> Option<f64> {
     let of_row = |line: &&Value| text(line, "path") == path && text(line, "work") == work;
     let value = |line: &Value| line.pointer(name).and_then(Value::as_f64);

@@ -89,7 +89,7 @@ struct Pipe {
     pacer: Option<Pacer>,
     /// The requests that are not completely written yet.
     out: VecDeque<QueuedRequest>,
-    /// The number of bytes of the first such request already written.
+    /// The number of bytes already written of the first request in `out`.
     written: usize,
     /// The scheduled send time and correlation id of each request that awaits a response.
     in_flight: VecDeque<(u64, i32)>,
@@ -149,7 +149,8 @@ impl Pipe {
         }
     }
 
-    /// Returns the scheduled send time of this connection's request `k` in an open loop.
+    /// Returns the scheduled send time of this connection's request number `k`, when sending at a
+    /// fixed rate.
     fn due(&self, k: u64) -> u64 {
         self.plan.due(self.share.index, k)
     }

@@ -1,5 +1,5 @@
-//! A producer actor without its own connection, which passes batches to the native client or to an
-//! embedded broker.
+//! A producer actor without its own connection, which passes batches to Ottla's client library or
+//! to an embedded broker.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI16, Ordering};
@@ -23,13 +23,13 @@ const UNKNOWN: i16 = -1;
 
 /// The destination of a bench actor's batches.
 pub(crate) enum Sink {
-    /// The native client, which batches the records itself.
+    /// Ottla's own client library, which batches the records itself.
     Client(NativeClient),
     /// An embedded broker.
     Engine(Box<dyn Appender>),
 }
 
-/// The configuration of a native client.
+/// The configuration of a producer from Ottla's own client library.
 pub(crate) struct NativeClient {
     pub(crate) bootstrap: String,
     pub(crate) acks: i16,
@@ -41,7 +41,8 @@ pub(crate) struct NativeClient {
     pub(crate) in_flight: usize,
 }
 
-/// A sink that has been opened on the actor's thread.
+/// A destination for batches that is ready for use. A client library producer is started on the
+/// thread of the actor that sends to it.
 enum OpenSink {
     Client(Producer, NewRecord, Arc<[Bytes]>),
     Engine(Box<dyn Appender>),
@@ -83,8 +84,8 @@ impl OpenSink {
     }
 }
 
-/// Sends records one by one and waits for the result of the last. The others are in the same batch
-/// or an earlier one.
+/// Sends records one by one and waits only for the delivery of the last, because the others are in
+/// the same batch or an earlier one. Returns an error code, or 0.
 async fn send_records(producer: Producer, record: NewRecord, values: Arc<[Bytes]>) -> i16 {
     let failed = Arc::new(AtomicI16::new(0));
     let Some((last, others)) = values.split_last() else { return 0 };
@@ -105,7 +106,7 @@ async fn send_records(producer: Producer, record: NewRecord, values: Arc<[Bytes]
     if delivery.await.is_ok() { failed.load(Ordering::Relaxed) } else { UNKNOWN }
 }
 
-/// The bench actor that sends batches to a sink.
+/// The actor that sends batches to a client library producer or to an embedded broker.
 pub(crate) struct Feeder {
     plan: Arc<Plan>,
     recorder: SharedRecorder,
@@ -114,7 +115,7 @@ pub(crate) struct Feeder {
 }
 
 impl Feeder {
-    /// Creates a feeder whose sink is not open yet.
+    /// Creates the actor. Its destination, `sink`, is opened when it receives `Connect`.
     pub(crate) fn new(plan: Arc<Plan>, sink: Sink, recorder: SharedRecorder) -> Self {
         Self { plan, recorder, sink: Some(sink), open: None }
     }
@@ -150,7 +151,8 @@ impl Handler<StartLoad> for Feeder {
     }
 }
 
-/// Keeps the planned number of batches in flight until the window ends. Returns the number sent.
+/// Keeps `plan.in_flight` batches in flight until the measurement window ends. Returns the number
+/// of batches sent.
 async fn feed(open: &OpenSink, plan: &Plan, recorder: &SharedRecorder) -> u64 {
     let mut in_flight = FuturesUnordered::new();
     let mut sent = 0;

@@ -107,7 +107,8 @@ impl ProduceOptions {
         Ok(())
     }
 
-    /// Returns the messages and bytes per request, for the live view.
+    /// Returns the messages per request and the bytes per message, for the progress line on the
+    /// terminal.
     fn unit(&self) -> Unit {
         let messages = as_f64(u64::try_from(self.records.batch_records).unwrap_or(0));
         Unit::Requests { messages, bytes: self.records.record_size as f64 }
@@ -245,7 +246,8 @@ fn rates(
     Ok(())
 }
 
-/// Runs producers according to a plan.
+/// Starts one producer actor per entry of `shares`, and measures the load that they send at the
+/// rate and for the duration in `plan`.
 pub(crate) async fn drive(
     plan: &Arc<Plan>,
     shares: Vec<Arc<Share>>,
@@ -294,7 +296,7 @@ async fn verify_stored(
 ) -> Result<(), BenchError> {
     let SendTotals { sent, succeeded, .. } = totals;
     let mut stored = -1;
-    // unacknowledged records may still be in flight
+    // poll until the stored count stops changing: unacknowledged records may still be in flight
     for _ in 0..50 {
         let after = client.offsets(&topic.topic.name, &topic.partitions(), LATEST).await?;
         let now: i64 = after.iter().zip(before).map(|(after, before)| after - before).sum();

@@ -1,4 +1,5 @@
-//! Produce paths other than the bench actors' own wire client.
+//! Produce benchmarks through Ottla's client library or an embedded broker, instead of the
+//! benchmarks' own minimal Kafka client.
 
 use std::sync::Arc;
 
@@ -57,7 +58,7 @@ impl Path {
     }
 }
 
-/// Returns the record values of the batch that the wire path sends.
+/// Returns the same record values that the pre-encoded batch of `--path wire` contains.
 fn values(options: &ProduceOptions) -> Result<Arc<[Bytes]>, BenchError> {
     let records = crate::RecordOptions {
         compression_type: ottla_wire::record::Compression::None,
@@ -85,7 +86,8 @@ fn plan(options: &ProduceOptions) -> Arc<Plan> {
     })
 }
 
-/// Runs bench actors that send to sinks.
+/// Starts one `Feeder` actor per connection, each sending to the client library producer or
+/// embedded broker that `sink` returns, and measures the load.
 async fn drive(
     options: &ProduceOptions,
     plan: &Arc<Plan>,
@@ -110,7 +112,7 @@ async fn drive(
     Ok((report, SendTotals::of(&run.observed.total, records)))
 }
 
-/// Runs the benchmark with native clients.
+/// Runs the produce benchmark through Ottla's own client library.
 pub(super) async fn client(
     options: &ProduceOptions,
     stop: &Stop,
@@ -120,7 +122,8 @@ pub(super) async fn client(
     let values = values(options)?;
     let partitions = topic.partitions();
     let before = client.offsets(&topic.topic.name, &partitions, LATEST).await?;
-    // size the batch to hold exactly the requested number of records
+    // use the encoded size as the producer's `batch_size`, so that each batch holds exactly the
+    // requested number of records
     let size = batch::encode(&options.records, batch::wall_ms()).len();
     let plan = plan(options);
     let name = topic.topic.name.to_string();

@@ -1,4 +1,4 @@
-//! The requests that a fleet of producers sends, and their schedule.
+//! The requests that the producer actors of a benchmark send, and their schedule.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -19,7 +19,8 @@ pub(crate) struct Plan {
     /// The maximum number of in-flight requests per connection.
     pub(crate) in_flight: usize,
     pub(crate) connections: u64,
-    /// Nanoseconds between requests, across all connections; 0 means a closed loop.
+    /// Nanoseconds between requests, across all connections; 0 means sending whenever an in-flight
+    /// slot is free.
     pub(crate) interval: f64,
     pub(crate) window: Arc<Window>,
 }
@@ -38,13 +39,15 @@ pub(crate) struct Share {
 }
 
 impl Plan {
-    /// Returns the scheduled send time of request `k` of connection `index` in an open loop.
+    /// Returns the scheduled send time of request number `k` of connection `index`, when sending at
+    /// a fixed rate.
     pub(crate) fn due(&self, index: u64, k: u64) -> u64 {
         let position = index + k * self.connections;
         self.window.start() + (as_f64(position) * self.interval) as u64
     }
 
-    /// Returns how many requests of connection `index` were due inside the window but not sent.
+    /// Returns how many requests of connection `index` were due before the end of the measurement
+    /// window but not sent.
     pub(crate) fn behind(&self, index: u64, sent: u64) -> u64 {
         let left = self.window.end().saturating_sub(self.due(index, sent));
         let step = self.interval * as_f64(self.connections);
@@ -129,7 +132,8 @@ fn whole_requests(partitions: &[i32], per_request: usize) -> Vec<i32> {
     partitions.iter().copied().cycle().take(filled).collect()
 }
 
-/// Creates one share per partition, addressed to its leader.
+/// Creates the workload of one producer connection per partition, addressed to that partition's
+/// leader.
 pub(crate) async fn pairs(
     client: &mut Client,
     topic: &Topic,

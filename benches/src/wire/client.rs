@@ -1,4 +1,5 @@
-//! A connection for control requests, with one request in flight.
+//! A connection for the requests that set up and check a benchmark, such as Metadata and
+//! CreateTopics, with one request in flight.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use super::messages::{self, Api, Metadata, Topic, Versions};
 use crate::clock::{SECOND, now};
 use crate::error::BenchError;
 
-/// The timeout of a control request.
+/// The timeout for connecting and for each request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for a new topic to have leaders.
 const LEADER_TIMEOUT: u64 = 90 * SECOND;

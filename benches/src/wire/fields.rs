@@ -18,7 +18,7 @@ impl From<FieldError> for Truncated {
 
 /// Writes a string.
 pub(crate) fn put_string(out: &mut Vec<u8>, text: &str) {
-    // topic and setting names always fit
+    // the fallback is never used: topic and setting names always fit an `i16` length
     out.put_i16(i16::try_from(text.len()).unwrap_or(i16::MAX));
     out.put_slice(text.as_bytes());
 }
@@ -37,8 +37,8 @@ pub(crate) fn put_header(out: &mut Vec<u8>, key: i16, version: i16, correlation:
     put_string(out, "ottla-bench");
 }
 
-/// Fills in the length prefix of the frame that starts with `frame` and continues for `elsewhere`
-/// bytes in other buffers.
+/// Fills in a frame's length prefix, the first four bytes of `frame`. `elsewhere` is the number of
+/// further bytes of the frame that are in other buffers.
 pub(crate) fn close_frame(frame: &mut [u8], elsewhere: usize) {
     let length = i32::try_from(frame.len() + elsewhere - 4).unwrap_or(i32::MAX);
     if let Some(front) = frame.first_chunk_mut::<4>() {

@@ -1,4 +1,5 @@
-//! Control requests and their responses.
+//! The requests that set up and check a benchmark (ApiVersions, Metadata, CreateTopics,
+//! DeleteTopics and ListOffsets), and their responses.
 
 use std::collections::BTreeMap;
 

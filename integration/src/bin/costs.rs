@@ -1,12 +1,14 @@
-//! Prints what each request costs the broker, in every version, when it consists of many small
-//! elements: `costs [NAME] [ELEMENTS]`. Exits with code 1 if a row exceeds its bounds.
+//! Prints the broker's CPU time and response size for each request type and version, when the
+//! request lists many small elements such as topics or partitions: `costs [NAME] [ELEMENTS]`. Exits
+//! with code 1 if any request exceeds its bounds.
 
 use std::process::ExitCode;
 
 use ottla_integration::OttlaOptions;
 use ottla_integration::costs::{Cost, Plan, measure};
 
-/// The default number of elements in the smaller request of each row.
+/// The default number of elements, such as topics or partitions, in a request. Each request is also
+/// sent in a larger size, to measure how its cost grows.
 const ELEMENTS: usize = 2_000;
 
 fn main() -> ExitCode {

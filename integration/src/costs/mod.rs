@@ -1,10 +1,10 @@
 //! Measures what each request costs the broker, in every advertised version: response bytes and CPU
 //! microseconds per request byte, for requests that consist of many small elements.
 //!
-//! Each shape is sent in two sizes. The ratio of response growth to request growth is bounded, and
-//! a request four times as large may take about four times the work, never sixteen times. Work is
-//! the CPU time of the broker's threads, not wall-clock time. A second client, the neighbour, sends
-//! a request every 50 ms and reports its latency during the measurement.
+//! Each request is sent in two sizes. The response may grow only by a bounded number of bytes per
+//! additional request byte. A request four times as large may take about four times the CPU time of
+//! the broker's threads, never sixteen times; wall-clock time is not used. A second client, the
+//! neighbour, sends a request every 50 ms and reports its latency during the measurement.
 
 mod groups;
 mod neighbour;
@@ -23,16 +23,18 @@ use crate::OttlaProcess;
 use crate::raw::RawClient;
 use crate::wait::poll_until;
 
-/// The larger request has this many times the elements of the smaller one.
+/// Each request is measured in two sizes; the larger has this many times the elements of the
+/// smaller.
 const STEP: usize = 4;
-/// Below this CPU time, growth cannot be measured reliably.
+/// If a request takes less broker CPU time than this, the growth of its CPU time with its size
+/// cannot be measured reliably.
 const MIN_WORK: Duration = Duration::from_millis(20);
-/// How much faster than the request size the work may grow. This allows for noise; quadratic work
-/// grows faster by [`STEP`].
+/// The factor by which the broker's CPU time may grow faster than the request size. Linear work
+/// gives 1 and quadratic work gives [`STEP`]; the margin above 1 allows for noise.
 const MAX_GROWTH: f64 = 2.5;
 /// How long to wait for the broker to become idle before measuring it anyway.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(200);
-/// How often each request is sent; the cheapest run counts.
+/// How often each request is sent; the run with the lowest CPU time counts.
 const TRIES: usize = 3;
 
 /// The cost of one request in one version.
@@ -42,23 +44,24 @@ pub struct Cost {
     pub request: String,
     /// The kind of elements that the request consists of.
     pub form: Form,
-    /// The size of the larger request, in bytes.
+    /// The size in bytes of the larger of the two request sizes measured.
     pub request_bytes: u64,
     /// Response bytes per additional request byte.
     pub answered: f64,
-    /// CPU time per byte of the larger request, in microseconds.
+    /// The broker's CPU time in microseconds per request byte, for the larger of the two request
+    /// sizes measured.
     pub work: f64,
-    /// How much faster than the request size the work grows; `None` if there is too little work to
-    /// tell.
+    /// The factor by which the broker's CPU time grows faster than the request size; `None` if the
+    /// CPU time is too short to tell.
     pub growth: Option<f64>,
-    /// The highest latency that the neighbour client saw.
+    /// The highest latency that an unrelated client saw while this request was measured.
     pub waited: Duration,
     /// The maximum response bytes allowed per additional request byte.
     pub bound: f64,
 }
 
 impl Cost {
-    /// Whether the response size and the work stay within their bounds.
+    /// Whether the response size and the growth of the CPU time stay within their bounds.
     #[must_use]
     pub fn passes(&self) -> bool {
         self.answered <= self.bound && self.growth.is_none_or(|growth| growth <= MAX_GROWTH)
@@ -94,7 +97,8 @@ impl fmt::Display for Cost {
 /// Which requests are measured, and how large they are.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan<'a> {
-    /// The number of elements in the smaller request.
+    /// The number of elements, such as topics or partitions, in the smaller of the two request
+    /// sizes measured.
     pub elements: usize,
     /// Measure only requests whose names contain this text.
     pub only: &'a str,
@@ -102,7 +106,8 @@ pub struct Plan<'a> {
     pub ends: bool,
 }
 
-/// Sends every request shape and passes its cost to `each`.
+/// Sends every request that `plan` selects, in each version and with each kind of element, and
+/// passes its measured cost to `each`.
 ///
 /// # Errors
 /// The broker closed a connection, or did not respond within 30 s.
@@ -141,8 +146,8 @@ fn prepare(broker: &OttlaProcess) -> io::Result<Topic> {
     Ok(Topic { name: name.to_owned(), id, partitions: 1 })
 }
 
-/// The broker's CPU time once its threads are idle: the CPU time of a running thread is reported
-/// late.
+/// Returns the broker's CPU time once it has stopped changing, because the kernel reports the CPU
+/// time of a running thread late.
 fn work_done(broker: &OttlaProcess) -> Duration {
     let mut last = [Duration::ZERO; 2];
     let rests = poll_until(IDLE_TIMEOUT, || {

@@ -37,7 +37,7 @@ impl fmt::Display for Form {
 pub(super) struct Topic {
     pub(super) name: String,
     pub(super) id: TopicId,
-    /// How many times its first partition is listed.
+    /// How many times the request lists partition 0 of this topic.
     pub(super) partitions: usize,
 }
 
@@ -127,11 +127,12 @@ const fn up_to(bound: f64, shape: Shape) -> Shape {
     Shape { bound, ..shape }
 }
 
-/// Every request that can list multiple elements. DescribeConfigs for a group without overrides
-/// returns all settings in effect for it.
+/// Every request that can list multiple elements. DescribeConfigs for groups has a higher response
+/// size bound, because it returns all settings in effect even for a group without overrides.
 pub(super) static SHAPES: &[Shape] = &[
     partitions(ApiKey::Produce, topics::produce),
-    // Each invalid record gets an error message in the response.
+    // A higher response size bound, because each invalid record gets an error message in the
+    // response.
     up_to(150.0, partitions(ApiKey::Produce, topics::produce_late)),
     partitions(ApiKey::Fetch, topics::fetch),
     partitions(ApiKey::ListOffsets, topics::list_offsets),
@@ -144,7 +145,8 @@ pub(super) static SHAPES: &[Shape] = &[
     names(ApiKey::SyncGroup, groups::sync),
     names(ApiKey::DescribeGroups, groups::describe),
     since(4, names(ApiKey::ListGroups, groups::list)),
-    // The response includes the settings of each topic that could be created.
+    // A higher response size bound, because the response includes the settings of each topic that
+    // could be created.
     up_to(400.0, names(ApiKey::CreateTopics, topics::create_topics)),
     names(ApiKey::DeleteTopics, topics::delete_topics),
     partitions(ApiKey::DeleteRecords, topics::delete_records),

@@ -51,7 +51,7 @@ pub(super) fn produce_late(version: i16, elements: &Elements) -> Vec<u8> {
     for _ in 0..2_000 {
         late.push(now_ms() + 86_400_000, None, None, &[]);
     }
-    // Use gzip, since zstd requires version 7.
+    // Use gzip, since zstd requires Produce version 7 and older versions are measured too.
     let records = late.build(Offset::ZERO, LeaderEpoch::NONE, Compression::Gzip);
     with_records(version, elements, &records)
 }
@@ -89,7 +89,8 @@ pub(super) fn metadata(version: i16, elements: &Elements) -> Vec<u8> {
     let topics =
         elements.map(|topic| MetadataRequestTopic::default().with_name(Some(topic.topic())));
     let request = MetadataRequest::default().with_topics(Some(topics));
-    // Before version 4 the broker's setting decides, and it runs with auto-creation disabled.
+    // Metadata has no auto-creation flag before version 4. There the broker's
+    // `auto.create.topics.enable` decides, which is disabled for this measurement.
     let request =
         if version >= 4 { request.with_allow_auto_topic_creation(false) } else { request };
     frame(version, &request)
@@ -147,7 +148,8 @@ pub(super) fn describe_groups(version: i16, elements: &Elements) -> Vec<u8> {
 
 fn describe(version: i16, kind: i8, elements: &Elements) -> Vec<u8> {
     let resources = elements.map(|topic| {
-        // The known element stands for broker 1; the unknown ones already have numeric names.
+        // For a broker resource, replace the name of the existing topic "t" with that of the
+        // existing broker, "1". The nonexistent names are already numeric, as broker ids must be.
         let own = kind == BROKER && topic.name == "t";
         let name = if own { StrBytes::from_static_str("1") } else { topic.text() };
         DescribeConfigsResource::default()

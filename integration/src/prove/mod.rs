@@ -1,6 +1,7 @@
 //! Performance limits that the broker must meet, each measured on a running process.
 //!
-//! `integration/scripts/` runs them at full size on a release build; the tests run the cheap ones.
+//! The scripts in `integration/scripts/` measure these limits at full size on a release build; the
+//! tests check only those that are quick to measure.
 
 mod footprint;
 mod recovery;

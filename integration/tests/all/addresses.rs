@@ -34,7 +34,7 @@ fn the_rust_log_of_another_program_silences_nothing() {
 struct Started {
     dir: TempDir,
     child: ChildProcess,
-    /// The contents of the broker's port file.
+    /// The contents of the file in which the broker writes its listener addresses once it is ready.
     port_file: String,
 }
 
@@ -73,7 +73,8 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-/// Returns currently free ports, since these settings name the ports before they are bound.
+/// Returns currently free ports. Port 0 will not do, since the settings under test must name the
+/// ports before the broker binds them.
 fn free_ports() -> [u16; 2] {
     let bound = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
     bound.map(|listener| listener.local_addr().expect("it is bound").port())

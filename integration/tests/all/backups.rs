@@ -48,7 +48,8 @@ fn the_leader_of_the_quorum_takes_nothing_back_with_its_snapshot() {
     assert!(command_output("topics", &cluster.node(id).bootstrap()).contains("late"));
 }
 
-/// The other brokers did not see the restored broker go down, so it is still in the ISR.
+/// Broker 1's data is replaced by an older backup while all brokers are down. The others did not
+/// see broker 1 go down, so it is still in the ISR, yet no record may be lost.
 #[test]
 fn a_backup_put_back_while_all_are_down_takes_nothing_back() {
     let mut cluster = cluster_with_records(&replicated().set("num.partitions", 3));
@@ -100,7 +101,8 @@ fn partitions_whose_only_replica_is_gone_are_named() {
     let options = OttlaOptions::default().set("offsets.topic.replication.factor", 1);
     let mut cluster = OttlaCluster::start_single(&options);
     let bootstrap = cluster.node(1).bootstrap();
-    // Create the offsets topic while there is only one broker, so that it is placed there.
+    // Commit group offsets now, so that `__consumer_offsets` is created while broker 1 is the only
+    // broker and is placed there.
     command_output("topics --create --topic first", &bootstrap);
     command_output("groups g --reset-offsets --topic first --to-earliest --execute", &bootstrap);
     cluster.join(&options, false);

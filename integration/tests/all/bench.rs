@@ -90,7 +90,8 @@ fn cold_reads_are_taken_in_turns_and_leave_nothing() {
     let dir = broker.data_dir();
     let more = ["--fill", "1e6", "--rounds", "1", "--settle", "0", "--quiet", "0"];
     let place = ["--rate", "2000", "--log-dir", dir.to_str().expect("a name")];
-    // Run long enough for the reader to connect before the producer finishes.
+    // Run long enough for the concurrent reader of the uncached topic to connect before the
+    // producer finishes.
     let seconds = ["--seconds", "3", "--warmup", "0.1", "--json"];
     let arguments = [&["cold"], &seconds[..], &more, &place].concat();
     let output = bench(&arguments, &broker.bootstrap());
@@ -127,7 +128,8 @@ fn ctrl_c_ends_a_run_with_what_there_is() {
     command.args(["--bootstrap-server", &broker.bootstrap()]);
     let log = dir.path().join("log");
     let mut run = ChildProcess::start("bench", &mut command, &log).expect("the binary runs");
-    // Once its topic exists, the benchmark handles signals and is about to produce.
+    // Wait for the benchmark's topic: once it exists, the benchmark has installed its signal
+    // handlers and is about to produce.
     let began = poll_until(Duration::from_secs(20), || {
         let topics = std::fs::read_dir(broker.data_dir()).ok()?;
         let mut names = topics.filter_map(|entry| entry.ok()?.file_name().into_string().ok());

@@ -11,7 +11,7 @@ use ottla_integration::{OttlaCluster, OttlaOptions, binary, poll_until, tools};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
-/// The number of lines that are produced in one phase.
+/// The number of lines, one record each, that a call to `send` produces.
 pub(crate) const LINES: u32 = 400;
 
 /// Starts kcat as a producer that sends each input line with acks=all.
@@ -103,9 +103,9 @@ fn a_client_goes_on_while_brokers_die_and_come_back() {
     assert_has(&cluster, topic, 0..5 * LINES);
 }
 
-/// All brokers lose power, and with it their unflushed data. Writes are rejected while the ISR is
-/// too small, so the followers must reach the leader's log end offset although its last records are
-/// lost.
+/// Simulates a power loss on all brokers by killing them and emptying the partition's log. The
+/// followers must still catch up to the leader's log end offset, although the records before that
+/// offset are gone. Otherwise the ISR would stay too small, and writes would be rejected.
 #[test]
 fn a_topic_whose_end_went_with_the_power_takes_new_records() {
     let lag = Duration::from_millis(1_500);
@@ -132,7 +132,8 @@ fn a_topic_whose_end_went_with_the_power_takes_new_records() {
         std::fs::File::options().write(true).open(log).expect("the log").set_len(0).expect("cut");
     }
     cluster.start_again(&[1, 2, 3]);
-    // The former quorum leader briefly gives up its partitions.
+    // Wait for a full ISR first: after the restart, the broker that led the metadata quorum briefly
+    // gives up its partitions.
     cluster.wait_for_isr(topic, 3);
     let lost = || cluster.partitions(topic).iter().any(|it| it.1.len() < 3).then_some(());
     assert!(poll_until(2 * lag, lost).is_none(), "a replica fell behind: there is nothing to get");
@@ -140,8 +141,9 @@ fn a_topic_whose_end_went_with_the_power_takes_new_records() {
     assert_has(&cluster, topic, LINES..2 * LINES);
 }
 
-/// Only the first broker has the latest metadata, since the second has lost its disk. The others
-/// must wait for the first and then replicate what they lack.
+/// Only broker 1 has the latest metadata: broker 3 was down when it was written, and broker 2 has
+/// lost its disk. Although they form a majority, brokers 2 and 3 must wait for broker 1 and then
+/// replicate what they lack.
 #[test]
 fn a_voter_without_its_disk_decides_nothing_alone() {
     let mut cluster = OttlaCluster::start(3, &replicated());
@@ -275,7 +277,8 @@ fn a_single_broker_grows_into_a_cluster_and_outlives_itself() {
     cluster.node(1).kill();
     cluster.wait_for_isr(topic, 2);
 
-    // The other nodes find each other after a restart, although their settings name only the first.
+    // Nodes 2 to 4 must find each other after a restart, although their settings name only node 1,
+    // which is down.
     (2..=4).for_each(|id| cluster.node(id).kill());
     cluster.start_again(&[2, 3, 4]);
     cluster.wait_for_isr(topic, 2);
@@ -335,7 +338,8 @@ fn one_command_starts_all_hosts_of_a_list() {
     let port = port.expect("six free ports");
     let shell = dir.path().join("shell");
     let data = dir.path().join("on");
-    // The host is always 127.0.0.1; each broker's directory is derived from its port.
+    // A stand-in for ssh that ignores the host argument, always 127.0.0.1, and runs the command
+    // locally. Each broker's directory is derived from its port.
     std::fs::write(&shell, "#!/bin/sh\nexec sh -c \"$2\"\n").expect("written");
     let executable = std::os::unix::fs::PermissionsExt::from_mode(0o755);
     std::fs::set_permissions(&shell, executable).expect("made executable");

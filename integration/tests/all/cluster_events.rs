@@ -28,7 +28,8 @@ fn each_event_is_logged_with_its_broker_and_cause() {
     let mut cluster = OttlaCluster::start(3, &replicated());
     grep(&mut cluster, &["active controller elected", "controller=", "epoch="]);
     grep(&mut cluster, &["broker registered broker=3", "PLAINTEXT://", "joined the cluster"]);
-    // A fourth broker is never the active controller, so another node always reports its events.
+    // Use a fourth broker that is not a quorum voter. It is never the active controller, so events
+    // about it are always logged by one of the three nodes that `grep` searches.
     cluster.join(&replicated(), false);
     run(&cluster, "topics --create --topic orders --replica-assignment 4:1:2");
     cluster.wait_for_isr("orders", 3);

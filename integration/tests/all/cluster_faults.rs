@@ -65,7 +65,9 @@ fn a_second_node_with_one_id_is_refused() {
     cluster.wait_for_isr(TOPIC, 3);
 }
 
-/// Otherwise leaders would count the old process's fetches as progress of its replacement.
+/// A paused broker whose node id a new process has taken must have its fetches rejected, and must
+/// exit when it resumes. Otherwise leaders would count the old process's fetches as progress of its
+/// replacement.
 #[test]
 fn a_paused_node_whose_id_was_taken_counts_for_nothing_and_ends() {
     let mut cluster = cluster_with_records(&replicated());
@@ -95,7 +97,7 @@ fn a_paused_node_whose_id_was_taken_counts_for_nothing_and_ends() {
 
 #[test]
 fn new_voters_that_wait_for_a_single_broker_join_its_cluster() {
-    // This cluster only provides the settings for three nodes.
+    // This cluster is started and killed only to obtain the settings for three nodes.
     let options = OttlaOptions::default().env("KAFKA_MIN_INSYNC_REPLICAS", 2);
     let mut cluster = OttlaCluster::start(3, &options);
     (1..=3).for_each(|id| cluster.node(id).kill());
@@ -115,7 +117,8 @@ fn new_voters_that_wait_for_a_single_broker_join_its_cluster() {
     let third = cluster.node(3).bootstrap();
     assert_eq!(command_output("topics", &third), format!("{TOPIC}\n"));
 
-    // The cluster keeps the value that the single broker was bootstrapped with.
+    // The cluster keeps the `min.insync.replicas` that the single broker started with, so the value
+    // in the environment has no effect and must be reported.
     let unused = "min.insync.replicas=2";
     wait_for_line(&format!("{unused} (set "), || first.output());
     wait_for_line(&format!("{unused} has no effect"), || command_output("doctor", &third));
@@ -128,7 +131,7 @@ fn new_voters_that_wait_for_a_single_broker_join_its_cluster() {
 #[test]
 fn voters_that_have_only_waited_take_the_cluster_id_that_is_set_later() {
     const ID: &str = "MkU3OEVBNTcwNTJENDM2Qk";
-    // This cluster only provides the settings for two nodes.
+    // This cluster is started and killed only to obtain the settings for two nodes.
     let mut cluster = OttlaCluster::start(2, &OttlaOptions::default());
     (1..=2).for_each(|id| cluster.node(id).kill());
     let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
@@ -152,8 +155,8 @@ fn a_node_that_stays_a_cluster_of_its_own_says_so() {
     wait_for_line("belongs to another cluster, which this node will not join", || apart.log());
 }
 
-/// The first node's settings name no other node, so it cannot find the cluster that it
-/// bootstrapped.
+/// Node 1's settings name no other node, so after losing its disk it cannot find its old cluster
+/// and bootstraps a new one. It must log that the old cluster still treats it as a member.
 #[test]
 fn a_first_node_that_lost_its_disk_and_began_anew_is_told_by_the_others() {
     let mut cluster = OttlaCluster::start_single(&OttlaOptions::default());
@@ -219,8 +222,8 @@ fn a_node_of_another_cluster_is_kept_out() {
     assert_still_serves(&mut cluster);
 }
 
-/// The metadata defines the voters: a node whose settings list only itself must not bootstrap its
-/// own cluster.
+/// The set of voters comes from the metadata log, not from the settings. So a node whose
+/// `controller.quorum.voters` lists only itself must not bootstrap its own cluster.
 #[test]
 fn a_voter_list_that_differs_splits_nothing() {
     let mut cluster = cluster_with_records(&replicated());
@@ -238,7 +241,7 @@ fn a_voter_list_that_differs_splits_nothing() {
 fn a_voter_that_moved_in_its_own_file_alone_holds_nobody_up() {
     let mut cluster = cluster_with_records(&replicated());
     (1..=3).for_each(|id| cluster.node(id).kill());
-    // The first voter is the first to stand for election.
+    // Change the ports of voter 1, because it is the first to stand for election.
     let (data, dir) = (cluster.node(1).data_dir(), tempfile::tempdir().expect("a directory"));
     let options = cluster.node(1).options().clone().data_dir(data);
     let elsewhere = options.set("listeners", format!("{ANY_PORT},CONTROLLER://127.0.0.1:0"));
@@ -250,8 +253,8 @@ fn a_voter_that_moved_in_its_own_file_alone_holds_nobody_up() {
     assert_still_serves(&mut cluster);
 }
 
-/// The leader has deleted all records that the node had, and the metadata it lacks is in a
-/// snapshot.
+/// While node 3 is down, the leader deletes all records that node 3 has, and the metadata that node
+/// 3 lacks is compacted into a snapshot.
 #[test]
 fn a_node_that_was_away_for_long_catches_up() {
     let mut cluster = cluster_with_records(&replicated());
@@ -331,7 +334,8 @@ fn a_silent_broker_keeps_its_partitions_for_the_session_that_was_set() {
     assert!(begun.elapsed() > Duration::from_secs(7), "after {:?}", begun.elapsed());
 }
 
-/// The surviving node was the quorum leader and has not learned otherwise.
+/// The node that survives is the metadata quorum's leader, and has not learned that it lost that
+/// role when the other two die.
 #[test]
 fn commands_name_dead_brokers_and_a_lost_quorum() {
     let mut cluster = cluster_with_records(&replicated().set("num.partitions", 3));
@@ -362,7 +366,8 @@ fn a_node_with_a_new_disk_that_is_killed_while_it_joins_gets_everything() {
     (2..=3).for_each(|id| cluster.node(id).kill());
     let data = cluster.node(3).data_dir();
     std::fs::remove_dir_all(&data).expect("its data");
-    // Without the second voter it gets no further than to open its metadata log.
+    // While voter 2 is down, node 3 cannot finish joining: it only opens its metadata log, which
+    // leaves the `joining` marker file.
     let dir = tempfile::tempdir().expect("a directory");
     let mut joining = cluster.node(3).options().clone().data_dir(&data).spawn(dir.path());
     let mark = data.join("__cluster_metadata-0/joining");

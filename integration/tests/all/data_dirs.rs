@@ -67,7 +67,8 @@ impl Data {
         for name in ["a", "b"] {
             copy(&self.path(name), root.path());
         }
-        // The broker records the paths of its directories, so rewrite them for the copy.
+        // Each log directory records the paths of all log directories in `ottla.directories`, so
+        // rewrite those paths for the copy.
         for dir in ["a", "b"] {
             let notes = root.path().join(dir).join("ottla.directories");
             let text = fs::read_to_string(&notes).expect("notes");
@@ -96,7 +97,8 @@ impl Data {
         overrides.iter().fold(options, |options, (key, value)| options.set(key, value)).start()
     }
 
-    /// The record count of each partition.
+    /// Starts a broker on the log directories `names`, and returns the end offset of each partition
+    /// of topic `t` as a `topic:partition:offset` line.
     #[track_caller]
     fn counts(&self, names: &str, overrides: &[(&str, &str)]) -> Vec<String> {
         let mut broker = self.start(names, overrides);
@@ -106,8 +108,8 @@ impl Data {
         counts
     }
 
-    /// Asserts that startup fails with this line, `doctor` reports the same, and nothing changes on
-    /// disk.
+    /// Asserts that startup fails with an error line that starts with `expected`, that `doctor`
+    /// reports the same error, and that nothing changes on disk.
     #[track_caller]
     fn assert_start_fails(&self, names: &str, more: &str, expected: &str) {
         let before = entries(self.root.path());
@@ -177,7 +179,8 @@ fn a_start_that_would_hide_data_is_refused_and_changes_nothing() {
     let expected =
         "the metadata log is corrupt: a/__cluster_metadata-0/00000000000000000000.log at";
     data.assert_start_fails("a,b", "", expected);
-    // Apply the remedy that the error suggests.
+    // Apply the remedy that the error suggests: `ottla.unknown.logs=take-in` recreates the topics
+    // from their partition logs.
     let take_in = [("ottla.unknown.logs", "take-in")];
     assert_eq!(data.counts("a,b", &take_in), INTACT);
     assert_eq!(data.counts("a,b", &[]), INTACT);

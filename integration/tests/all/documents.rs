@@ -57,7 +57,8 @@ fn links_lead_somewhere() {
             let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
             let target = if file.is_empty() { path.into() } else { folder.join(file) };
             let there = root().join(&target).exists();
-            // The book contains only the files in its own folder.
+            // The published book contains only the files in `docs/`, so a link from there to a
+            // parent folder would be broken.
             let outside = path.starts_with("docs/") && file.starts_with("..");
             let known = anchor.is_empty()
                 || documents
@@ -109,7 +110,8 @@ fn commands(text: &str) -> Vec<Vec<String>> {
     found
 }
 
-/// The arguments of an Ottla command; the first is its name without `kafka-` and `.sh`.
+/// If `text` is an Ottla command line, returns the subcommand name followed by its arguments. For a
+/// script such as `kafka-topics.sh`, the name is `topics`.
 fn command_of(text: &str) -> Option<Vec<String>> {
     let plain = |word: &str| word.trim_matches(['"', '\'', ',', '.']).to_owned();
     let words: Vec<String> = text.split_whitespace().map(plain).collect();

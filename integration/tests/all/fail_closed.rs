@@ -10,8 +10,9 @@ use tempfile::TempDir;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// A working and home directory for commands. Its current context points at `decoy`, so that a
-/// command that ignores its address reaches that, and never the default port.
+/// A working and home directory for commands. The saved default broker address (the current
+/// context) points at the `decoy` listener. So a command that ignores the address it was given
+/// connects to `decoy`, never to the default port.
 struct Home {
     dir: TempDir,
     decoy: TcpListener,
@@ -124,6 +125,7 @@ fn commands_do_not_connect_in_the_clear_when_asked_for_tls() {
         home.fails(line, &[], "security.protocol=SSL");
     }
     assert!(home.decoy.accept().is_err(), "a command connected");
-    // The doctor checks that the port is open before it reads client settings.
+    // Check `doctor` only after the assertion above, because it connects to test that the port is
+    // open before it reads client settings.
     home.fails("doctor --context tls --command-config other", &[], "security.protocol=SSL");
 }

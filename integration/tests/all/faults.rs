@@ -162,7 +162,8 @@ fn assert_nothing_lost(address: SocketAddr, seen: &[Seen]) {
     }
 }
 
-/// A single test, because faults are armed for the whole process.
+/// All cases are in a single test, because injected panics are armed for the whole process and
+/// would hit tests that run in parallel.
 #[test]
 fn every_kind_of_actor_may_panic_under_load() {
     // Set RUST_LOG to see the broker's log.

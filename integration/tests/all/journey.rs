@@ -12,8 +12,9 @@ use serde_json::{Value, json};
 
 /// The number of records per combination of codec and acks.
 const RECORDS: u64 = 100_000;
-/// The acks setting, and whether the producer is idempotent. acks=0 is not first: a client that
-/// does not wait for a response loses what it sends to a partition that is still starting.
+/// The acks setting, and whether the producer is idempotent. acks=0 must not come first: the new
+/// topic's partitions may still be starting, and a client that does not wait for a response would
+/// lose those records without retrying.
 const MODES: [(&str, bool); 4] = [("1", false), ("0", false), ("all", false), ("all", true)];
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 /// A timeout far above what a step takes on a busy machine.
@@ -227,7 +228,8 @@ fn group_survives_a_killed_member(
     poll_members_until("every record at least once", &mut members, |members| {
         let mut seen = union(members);
         seen.extend(&victim.delivered);
-        // Records that the victim received but did not commit must be redelivered to the others.
+        // Records that the killed member received but did not commit must be redelivered to the
+        // others.
         let given: usize = members.iter().map(|member| member.delivered.len()).sum();
         seen.len() == all.len() && given + committed_by(&victim) >= all.len()
     });
@@ -245,7 +247,8 @@ fn group_survives_a_killed_member(
     members
 }
 
-/// How many records the member committed: its partitions were at 0 when it joined.
+/// Returns how many records the member committed. This is the sum of its committed offsets, because
+/// its partitions were at offset 0 when it joined.
 fn committed_by(member: &Member) -> usize {
     usize::try_from(member.committed.values().sum::<u64>()).expect("few records")
 }

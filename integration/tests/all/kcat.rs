@@ -118,7 +118,8 @@ fn codecs(log: &[u8]) -> impl Iterator<Item = &'static str> {
     })
 }
 
-/// One of three members is killed part-way. It stalls before that because nobody reads its output.
+/// One of three group members is killed part-way through the topic. It cannot finish earlier,
+/// because the test stops reading its output and it blocks on the pipe.
 #[test]
 fn kcat_group_survives_a_killed_member_and_a_restart() {
     if or_skip(tools::kcat()).is_none() {
@@ -133,7 +134,8 @@ fn kcat_group_survives_a_killed_member_and_a_restart() {
     let mut others: Vec<Reader> = (0..2).map(|_| Reader::new(kcat.member("grouped"))).collect();
     let stdout = victim.0.stdout.take().expect("its output is a pipe");
     let mut lines = BufReader::new(stdout).lines().map_while(Result::ok);
-    // Read in a separate thread: this may block forever if the others got all partitions first.
+    // Read the output of the member to be killed in a separate thread: the read may block forever
+    // if the other members got all partitions first.
     let (sender, receiver) = std::sync::mpsc::channel();
     std::thread::spawn(move || {
         let few: Vec<[usize; 3]> = lines.by_ref().take(1000).map(|line| numbers(&line)).collect();
@@ -143,7 +145,7 @@ fn kcat_group_survives_a_killed_member_and_a_restart() {
     let (mut few, lines) = receiver.recv_timeout(TIMEOUT).expect("the first member reads");
     assert_eq!(few.len(), 1000);
     drop(victim);
-    // Collect what the victim printed before it died; the last line may be truncated.
+    // Collect what the killed member printed before it died; the last line may be truncated.
     few.extend(lines.filter_map(|line| try_numbers(&line)));
     few.pop();
 
@@ -154,8 +156,8 @@ fn kcat_group_survives_a_killed_member_and_a_restart() {
         seen.for_each(|&[_, _, id]| there[id] = true);
         there[from..].iter().filter(|&&t| !t).count()
     };
-    // librdkafka commits a record once it is handed to kcat, so the one about to be printed may be
-    // lost.
+    // Allow two missing records: librdkafka commits a record once it is handed to kcat, so the
+    // killed member may have committed one that it had not printed yet.
     wait_for("the rest of the records", TIMEOUT, || {
         (missing_of(&mut others, 0, RECORDS) <= 2).then_some(())
     });
@@ -173,8 +175,8 @@ fn kcat_group_survives_a_killed_member_and_a_restart() {
     assert_eq!(read.len(), RECORDS + 1000, "from a time before all records");
 }
 
-/// Records that are not cached are read from disk: the first reader bypasses the page cache, and
-/// the next one reads through it.
+/// Records that are not in the page cache are read from disk. The topic is read twice, because the
+/// broker bypasses the page cache for the first consumer and reads through it for the next.
 #[test]
 fn kcat_reads_old_records_that_are_on_disk_only() {
     if or_skip(tools::kcat()).is_none() {

@@ -1,5 +1,5 @@
-//! The order of crates and of modules: each imports only from those before it, so there is no
-//! cycle, and a change rebuilds only what comes after it.
+//! Checks the layering of crates and of modules: each may import only from those listed before it.
+//! So there is no cycle, and a change rebuilds only what is listed after it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::packages::cargo;
 use crate::tidy::{fail_on, rust_sources};
 
-/// The crates, lowest first.
+/// The workspace's crates in dependency order: each may depend only on those before it.
 const CRATES: [&str; 14] = [
     "ottla-config",
     "ottla-wire",
@@ -33,7 +33,8 @@ const PUBLIC: [&str; 2] = ["ottla", "ottla-config"];
 const PURE: [&str; 5] =
     ["ottla-config", "ottla-wire", "ottla-metadata", "ottla-log", "ottla-coordinator"];
 
-/// A folder of modules, its path in `use` declarations, and its modules, lowest first.
+/// A folder of modules, its path in `use` declarations, and its modules in dependency order: each
+/// may import only from those before it.
 struct Layers {
     folder: &'static str,
     path: &'static str,

@@ -128,7 +128,8 @@ fn the_warning_about_compaction_recommends_no_deletion() {
     let create = ["topics", "--create", "--topic", "state", "--config", "cleanup.policy=compact"];
     tool(&broker, &create);
     let line = only_line(&broker, "compaction");
-    // With "compact,delete", retention would remove the only record of an old key.
+    // The warning must not suggest "compact,delete", because retention would then remove the only
+    // record of an old key.
     assert!(line.contains("keeps all its records") && !line.contains("delete"), "{line}");
 }
 

@@ -1,5 +1,5 @@
-//! The native client against a real broker: Ottla, or Apache Kafka if `OTTLA_TEST_BROKER` selects
-//! it.
+//! Ottla's own client library against a real broker: Ottla, or Apache Kafka if `OTTLA_TEST_BROKER`
+//! selects it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -97,7 +97,8 @@ async fn produces(bootstrap: &str, admin: &Admin, codec: Compression, acks: Acks
             assert!(end < Offset(count), "{partition}: {end}");
         }
     }
-    // The protocol library is built without decompression here.
+    // Read back only uncompressed topics, because the protocol library that `RawClient` uses is
+    // built without decompression.
     if codec == Compression::None {
         reads_back(bootstrap, &topic);
     }

@@ -1,8 +1,9 @@
 //! Checks that the product's wording is original: none of its sentences also appears in Kafka's
 //! jars.
 //!
-//! The test compares runs of words in string literals and documents. Identifiers do not count as
-//! words, so lists of options and settings may match, as may the formats in `SHARED`.
+//! The test compares sequences of consecutive words in string literals and documents with those in
+//! the jars. Identifiers do not count as words, so lists of options and settings may match, as may
+//! the output formats in `SHARED`.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -16,7 +17,8 @@ use crate::tidy::{files, root};
 
 /// This many identical consecutive words count as a copied sentence.
 const RUN: usize = 8;
-/// The minimum number of plain words, as opposed to identifiers, in a run.
+/// A sequence of `RUN` words is compared only if at least this many are plain words, as opposed to
+/// identifiers.
 const PLAIN: usize = 6;
 /// The name prefixes of the jars to scan.
 const VENDORS: [&str; 5] = ["kafka", "connect", "jackson", "jopt", "argparse4j"];
@@ -88,7 +90,8 @@ fn words(text: &str) -> Vec<String> {
     words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
 }
 
-/// The start index and hash of each run that has enough plain words.
+/// Returns the start index and hash of each sequence of `RUN` consecutive words of which at least
+/// `PLAIN` are not identifiers.
 fn runs(words: &[String]) -> Vec<(usize, u64)> {
     // Identifiers contain dots, digits or inner capitals.
     let plain = |word: &&String| {
@@ -172,7 +175,7 @@ fn classes(jar: &Path) -> Vec<Vec<u8>> {
     classes
 }
 
-/// The strings in a class's constant pool that are long enough to hold a run.
+/// The strings in a class's constant pool that have at least `RUN` words.
 fn constants(class: &[u8]) -> Vec<String> {
     let big = |at: usize| usize::from(class[at]) << 8 | usize::from(class[at + 1]);
     let (mut left, mut at, mut texts) = (big(8) - 1, 10, Vec::new());

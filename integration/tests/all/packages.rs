@@ -52,7 +52,7 @@ fn the_engine_comes_without_what_only_the_program_needs() {
     let tree = String::from_utf8_lossy(&tree.stdout);
     let has = |name: &&str| tree.lines().any(|line| line.starts_with(name));
     assert!(has(&"ottla-broker"), "{tree}");
-    // clap itself is not listed, because openraft depends on it.
+    // clap is not among the unwanted crates, because the library gets it anyway through openraft.
     let unwanted = [
         "clap_complete",
         "clap_mangen",
@@ -82,7 +82,8 @@ fn every_selection_of_packages_has_the_same_features() {
     let all = features(&["--workspace"]);
     let own = all.iter().filter(|line| line.starts_with("ottla"));
     let own = own.filter_map(|line| line.split(' ').next());
-    // The first is what a plain `cargo build` selects.
+    // Check each crate on its own, and first `--edges no-dev`, which matches what a plain `cargo
+    // build` selects.
     let selections = std::iter::once(["--edges", "no-dev"]).chain(own.map(|name| ["-p", name]));
     for selection in selections {
         let different: Vec<_> = features(&selection).difference(&all).cloned().collect();

@@ -12,7 +12,8 @@ fn all_pass(findings: &[Finding]) {
 
 #[test]
 fn memory_at_rest() {
-    // Skip the startup time, which the script checks on an otherwise idle machine.
+    // Skip the first finding, the startup time. It needs an otherwise idle machine, so
+    // `integration/scripts/` checks it.
     let findings = prove::idle();
     all_pass(&findings[1..]);
 }

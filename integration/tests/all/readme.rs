@@ -1,22 +1,23 @@
-//! Runs the tours in README.md and the manual's first pages verbatim against a fresh broker, and
-//! checks that each command prints the documented output.
+//! Runs the example console sessions ("tours") in README.md and the manual's first pages verbatim
+//! against a fresh broker, and checks that each command prints the documented output.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use ottla_integration::{OttlaOptions, binary};
 
-/// The pages that contain a tour.
+/// The pages whose example console sessions are run.
 const PAGES: [&str; 2] = ["README.md", "docs/start.md"];
-/// The broker address used in the tours.
+/// The broker address that the documented examples use.
 const ADDRESS: &str = "localhost:9092";
-/// The name of the context that points commands at the test's broker.
+/// The name of the `ottla context` (a saved broker address) that points commands at the test's
+/// broker.
 const CONTEXT: &str = "tour";
-/// The commands that the tours must demonstrate.
+/// The commands that the documented examples must demonstrate.
 const SHOWN: [&str; 7] =
     ["topics --create", "produce", "consume", "groups", "get-offsets", "cat ", "dump-log"];
 
-/// A command of the tour and its expected output.
+/// A command from a documented console session, and its expected output.
 struct Step {
     command: String,
     prints: String,
@@ -95,13 +96,15 @@ fn check_tour(page: &str) {
     std::os::unix::fs::symlink(binary::ottla(), dir.path().join("bin/ottla")).expect("a link");
     let mut broker = None;
     for Step { command, prints } in &steps {
-        // The test starts the broker itself, on a free port and with the tour's data directory.
+        // Instead of running the documented `ottla start`, start the broker here, on a free port
+        // and with the data directory that the later examples expect.
         if command.starts_with("ottla start") && command.ends_with('&') {
             let started = OttlaOptions::default()
                 .set("group.initial.rebalance.delay.ms", 0)
                 .data_dir(dir.path().join("data"))
                 .start();
-            // The port differs from the one on the page, so point commands at it with a context.
+            // The port differs from the one on the page, so save the broker's address as the
+            // default for later commands with `ottla context`.
             let at = started.bootstrap();
             let told = format!("ottla context add {CONTEXT} --bootstrap-server {at}");
             let said = format!("Saved context {CONTEXT} ({at}).\nSwitched to context {CONTEXT}.\n");

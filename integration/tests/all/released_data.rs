@@ -1,12 +1,15 @@
-//! Data that a release wrote opens whole: the archives in `integration/fixtures`.
+//! Checks that data written by a released version opens without loss, using the archives in
+//! `integration/fixtures`.
 //!
-//! Each has a `stopped` and a `killed` state. Both hold the topic `plain` with the numbers 1 to 600
-//! over three partitions, `packed` with the numbers 1 to 200 from an idempotent producer in batches
-//! of every codec, and the group `readers` at the end of `plain`.
+//! Each archive has the data of a `stopped` and of a `killed` broker or cluster. Both hold the
+//! topic `plain` with the numbers 1 to 600 over three partitions, the topic `packed` with the
+//! numbers 1 to 200 from an idempotent producer in batches of every codec, and the group `readers`
+//! committed at the end of `plain`.
 //!
 //! `format-1.tar.gz` is a single broker. `format-2.tar.gz` has the directories `node-1` to `node-3`
 //! of a cluster whose metadata log also holds a deleted topic, a reassignment, a failover and the
-//! unregistration of broker 4. Its stopped state was shut down node by node, which fills the ELR.
+//! unregistration of broker 4. For the `stopped` data, that cluster was shut down node by node, so
+//! its partitions have eligible leader replicas (ELR).
 
 use std::path::Path;
 use std::process::Command;
@@ -96,7 +99,8 @@ fn cluster_opens_whole(state: &str) {
     assert_eq!(topics.lines().collect::<Vec<_>>(), ["packed", "plain"]);
     let brokers = tool(cluster.node(1), "cluster list-endpoints --include-fenced-brokers");
     assert_eq!(brokers.matches("127.0.0.1").count(), 3, "{brokers}");
-    // Node 1 led some partitions, so this reads the copies of other nodes.
+    // Node 1 led some partitions, so stopping it makes the next check read the replicas on other
+    // nodes.
     cluster.node(1).stop();
     assert_intact(cluster.node(2));
     for id in 1..=3 {

@@ -17,12 +17,13 @@ const TOPIC: &str = "orders";
 /// The record size in bytes, and the number of records per batch.
 const VALUE: usize = 10_000;
 const BATCH: u64 = 10;
-/// The number of records written before the move starts.
+/// The number of records written before the replica starts moving to the other log directory.
 const BEFORE: u64 = 600;
-/// The throttle in bytes per second, low enough for the test to catch the copy in progress.
+/// The throttle for copying the replica to the other log directory, in bytes per second. It is low
+/// enough for the test to catch the copy in progress.
 const RATE: &str = "4000000";
-/// The interval between batches. The copy never catches up with a log that grows faster than the
-/// throttle.
+/// The interval between produced batches. The producer is paced because a throttled copy to another
+/// log directory never catches up with a log that grows faster than the throttle.
 const PACE: Duration = Duration::from_millis(20);
 
 /// Starts a broker with two log directories, the first of which holds the metadata.
@@ -134,7 +135,8 @@ fn a_replica_changes_its_disk_under_load_and_a_kill() {
 
         broker.crash();
         assert_eq!(found(root, from), ["orders-0"]);
-        // Requested again with a much higher throttle, the move resumes.
+        // Request the move to the other log directory again, with a much higher throttle; the
+        // interrupted copy must resume.
         let fast = ["--execute", "--replica-alter-log-dirs-throttle", "1000000000"];
         reassign(&broker, &there, &fast);
         let done = "Reassignment of replica orders-0-1 completed successfully.";

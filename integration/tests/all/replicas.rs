@@ -24,7 +24,8 @@ fn segments(data: &Path) -> BTreeMap<OsString, Vec<u8>> {
     logs.map(|file| (file.file_name(), fs::read(file.path()).expect("a segment"))).collect()
 }
 
-/// One follower fetches the batches one by one, the other all at once after a restart.
+/// Both followers must roll segments at the same offsets as the leader, although one fetches the
+/// batches one by one and the other all at once after a restart.
 #[test]
 fn followers_begin_segments_where_their_leader_did() {
     let mut cluster = OttlaCluster::start(3, &replicated().set("log.segment.bytes", 1 << 20));

@@ -108,7 +108,8 @@ fn limit_threads(broker: &OttlaProcess, max: Option<u32>) {
 fn work_is_done_while_the_system_gives_no_thread() {
     let mut options = OttlaOptions::default();
     if getuid().is_root() {
-        // Apart from its resource limits, this user has root's file access.
+        // Let the unprivileged user keep root's file access, so that only its resource limits
+        // differ from root.
         let files = ["--inh-caps=+dac_override", "--ambient-caps=+dac_override"];
         options = options.under(&UNPRIVILEGED.into_iter().chain(files).collect::<Vec<_>>());
     }
@@ -118,7 +119,8 @@ fn work_is_done_while_the_system_gives_no_thread() {
     append(&mut client, "t", b"first");
 
     limit_threads(&broker, Some(1));
-    // Run longer than both the idle timeout of a worker thread and the housekeeping interval.
+    // Keep appending for longer than both a worker thread's idle timeout and the interval of the
+    // broker's periodic maintenance, so that both occur under the thread limit.
     let housekeeping = std::time::Instant::now();
     let mut written = 1;
     while housekeeping.elapsed() < Duration::from_secs(7) {
@@ -262,7 +264,7 @@ fn a_broker_starts_on_a_disk_without_a_free_byte_and_gets_room_by_deleting() {
     assert_eq!(refused, Err(STORAGE_ERROR));
     broker.restart();
 
-    // The ballast file stays; deleting a topic must free enough space.
+    // The file with which `fill` used up the disk stays; deleting a topic must free enough space.
     let mut client = connect(&broker);
     delete_topic(&mut client, "old");
     append(&mut client, "kept", b"another");

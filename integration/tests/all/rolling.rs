@@ -23,7 +23,8 @@ struct Pair {
     member: [Member; 1],
 }
 
-/// The commands that start the program of each library whose runtime is installed.
+/// Returns the command that starts the test program of each client library whose runtime is
+/// installed. Each is listed twice: for the producer and for the consumer.
 fn libraries() -> Vec<(&'static str, Command)> {
     let mut found = Vec::new();
     let mut both = |name, make: &dyn Fn() -> Command| {
@@ -72,9 +73,9 @@ fn clients_of_all_libraries_go_through_a_rolling_restart() {
     let mut programs = libraries().into_iter();
     let mut pairs = Vec::new();
     while let (Some((name, producer)), Some((_, member))) = (programs.next(), programs.next()) {
-        // Use one partition for KafkaJS. It drops the records of a partition whose leader moves,
-        // during a retry, to a broker that has already responded for another partition of the same
-        // call.
+        // Use one partition for KafkaJS, which can lose records of a send to several partitions. If
+        // one partition's leader moves during a retry to a broker that has already responded for
+        // another partition of that send, KafkaJS drops the first partition's records.
         let partitions = if name == "kafkajs" { "1" } else { "3" };
         let create = ["topics", "--create", "--partitions", partitions, "--topic", name];
         let mut create_topic = Command::new(binary::ottla());
@@ -97,7 +98,8 @@ fn clients_of_all_libraries_go_through_a_rolling_restart() {
             "count": RECORDS, "slowly": true,
         }));
     }
-    // Once records flow, each library knows all brokers, not only its bootstrap broker.
+    // Wait for records before restarting any broker: once records flow, each library knows all
+    // brokers, not only its bootstrap broker.
     for Pair { name, member, .. } in &mut pairs {
         poll_members_until(&format!("records of {name}"), member, |all| !union(all).is_empty());
     }
@@ -115,7 +117,7 @@ fn clients_of_all_libraries_go_through_a_rolling_restart() {
         let told = producer.next_event(left).expect("the producer ends");
         assert_eq!(told["acked"], RECORDS, "{name}: {told}");
         let mut stored = stored(&bootstrap, name);
-        // kafka-go has no idempotent producer
+        // kafka-go has no idempotent producer, so its retries may write duplicates
         if *name == "kafka-go" {
             stored.dedup();
         }

@@ -24,7 +24,7 @@ fn a_second_sigterm_changes_nothing() {
         (!broker.is_alive()).then_some(())
     });
     assert_eq!(ended, Some(()));
-    // Assert exit code 0.
+    // The broker has already exited; `stop` only asserts that its exit code is 0.
     broker.stop();
 }
 
@@ -41,7 +41,8 @@ fn a_start_says_whether_there_was_data() {
     assert!(broker.log().contains(&format!("found 1 topic in {data}")), "{}", broker.log());
 }
 
-/// After the hangup nobody reads the broker's output, which must not keep it from closing its logs.
+/// When the terminal closes (SIGHUP), nobody reads the broker's output any more. That must not keep
+/// the broker from closing its partition logs cleanly.
 #[test]
 fn closing_the_terminal_stops_the_broker_in_order() {
     let dir = tempfile::tempdir().expect("a temporary directory");

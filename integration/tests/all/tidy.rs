@@ -1,4 +1,5 @@
-//! Checks of the source itself: line width, overviews, banned calls and the message map.
+//! Checks of the source itself: line width, module doc comments, banned calls, and the list of
+//! actor messages in `docs/messages.md`.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -117,7 +118,9 @@ fn only_the_runtime_sends_past_the_mailbox_bound() {
     fail_on(problems);
 }
 
-/// A task spawned outside its core would outlive a core that has no thread of its own.
+/// Actor code must spawn through `ottla_runtime` or `actix_rt`, not directly through tokio. The
+/// event loops ("cores") that run a broker's actors may share a thread, and a task spawned directly
+/// would outlive a core that has no thread of its own.
 #[test]
 fn only_the_runtime_spawns_past_the_core_it_is_on() {
     let beside = ["spawn_blocking(", "tokio::spawn(", "tokio::task::spawn("];

@@ -24,7 +24,7 @@ async fn tiny_records_hold_what_the_buffer_allows() {
             Err(error) => break assert_eq!(error, ProduceError::BufferFull),
         }
         if deliveries.len() % 100 == 0 {
-            // Let the actor drain the inbox.
+            // Yield, so that the producer's actor can take the queued records.
             tokio::task::yield_now().await;
         }
     }

@@ -17,8 +17,9 @@ fn peak(work: impl FnOnce()) -> usize {
     PEAK.get() - before
 }
 
-/// Three nested arrays at the largest trusted count, with elements of at most 256 bytes, would take
-/// 192 MiB; no message has such elements on every level.
+/// The constant part of the allocation limit. The decoder preallocates an array for its declared
+/// count, up to the largest count that it accepts. Three nested arrays of that count, with elements
+/// of 256 bytes, would take 192 MiB, but no message has such large elements on every level.
 const FIXED: usize = 64 << 20;
 
 fn check<T: Message + Decodable + HeaderVersion + 'static>(

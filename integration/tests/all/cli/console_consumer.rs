@@ -11,10 +11,10 @@ use super::{Pair, difference, linked};
 use crate::kafka_tools::run_tool;
 use crate::kafka_tools::table::{Compare, class_of};
 
-/// The cases, each a mark and the arguments. The mark selects how stdout is compared. With `*`,
-/// stderr may be worded differently; with `-`, it is not compared, since Kafka's tool only logs.
-/// With `+`, stdout must not be empty, since two consumers that both timed out would match
-/// trivially.
+/// The test cases, each a comparison mark and the arguments. `=` compares stdout line by line, and
+/// `~` in any order. With `*`, stderr may be worded differently; with `-`, stderr is not compared,
+/// since Kafka's tool only logs the error. With `+`, stdout must not be empty, since two consumers
+/// that both timed out would match trivially.
 const CALLS: &[(&str, &str)] = &[
     ("=*", "--topic one --from-beginning --max-messages 6"),
     ("=", "--topic one --partition 0 --offset 2 --max-messages 3"),

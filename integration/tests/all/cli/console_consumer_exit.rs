@@ -124,7 +124,8 @@ fn stalled_pipe(at: &str) {
     ];
     let mut child = begin(at, "stalled", &session);
     let mut pipe = child.stdout.take().expect("a pipe");
-    // A pipe's effective capacity depends on the sizes of the writes.
+    // Treat the pipe as full well below its nominal size, because its effective capacity depends on
+    // the sizes of the writes.
     let full = || (rustix::io::ioctl_fionread(&pipe).expect("a pipe") >= 30_000).then_some(());
     wait_for("a full pipe", LIMIT, full);
     let left = || (group(at, "stalled").1 == 0).then_some(());
@@ -140,7 +141,8 @@ fn stalled_pipe(at: &str) {
     assert_eq!(said, format!("Processed a total of {committed} messages"));
 }
 
-/// A single new line is printed immediately, and SIGTERM commits it.
+/// An idle consumer prints a single new record immediately, and commits its offset when it receives
+/// SIGTERM.
 fn idle(at: &str) {
     let mut child = begin(at, "idle", &["--command-property", "auto.commit.interval.ms=3600000"]);
     let mut lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();

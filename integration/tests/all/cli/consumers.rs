@@ -31,7 +31,8 @@ fn consumer_perf_test_does_what_kafkas_does() {
     ] {
         let [wanted, found] = pair.both("consumer-perf-test", call);
         assert_eq!((found.exit, found.err.as_str()), (0, ""), "{call}");
-        // The number of records per poll differs between the two, so compare only the shape.
+        // The number of records per poll differs between Kafka's tool and Ottla's, so compare the
+        // output with all numbers masked.
         same_shape(call, &wanted, &found);
     }
     // Compare only the header and the first line; the number of further lines depends on timing.

@@ -62,7 +62,8 @@ fn doctor_finds_damage_and_changes_nothing() {
     assert!(sound.exit == 0 && sound.out.ends_with("nothing wrong\n"), "{sound:?}");
     let log = data.join("orders-0/00000000000000000000.log");
     let mut bytes = std::fs::read(&log).expect("a segment");
-    // Corrupt the first record, since there may be one batch or several.
+    // Corrupt the first record, so that the error is in the batch at byte 0 whether kcat sent one
+    // batch or several.
     bytes[62] ^= 0xff;
     std::fs::write(&log, bytes).expect("a segment");
     let before = content(&data);

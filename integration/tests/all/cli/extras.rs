@@ -1,4 +1,4 @@
-//! Symlinks, shell completions, manual pages and contexts.
+//! Symlinks, shell completions, manual pages and contexts (broker addresses saved under a name).
 
 use std::fs::OpenOptions;
 use std::os::unix::process::CommandExt;
@@ -50,7 +50,8 @@ fn a_context_gives_the_address() {
     let broker = OttlaProcess::with_defaults();
     let dir = tempfile::tempdir().expect("a temporary directory");
     let run = |words: &[&str]| run(dir.path(), words);
-    // Under Kafka's name, the command has no default address.
+    // Under the name `kafka-topics`, the command has no default broker address, so it fails until
+    // one is saved and selected with `ottla context`.
     let list = || linked(dir.path(), &["--list"]).output().expect("the binary runs");
     assert_eq!(list().status.code(), Some(1));
     let add = ["context", "add", "here", "--bootstrap-server", &broker.bootstrap()];
@@ -62,7 +63,8 @@ fn a_context_gives_the_address() {
     assert_eq!(out(&run(&["topics", "--list"])), "a\n");
     assert!(out(&run(&["cluster", "cluster-id"])).starts_with("Cluster ID: "));
     assert_eq!(out(&run(&["context", "list"])), format!("* here\t{}\n", broker.bootstrap()));
-    // With a context, these commands need no arguments.
+    // With a saved default broker address (the current context), these commands need no
+    // `--bootstrap-server`.
     assert!(out(&run(&["broker-api-versions"])).starts_with(&broker.bootstrap()));
     assert_eq!(out(&run(&["get-offsets"])), "a:0:0\n");
     assert!(out(&run(&["cat", "-L"])).contains("topic \"a\" with 1 partitions"));

@@ -1,4 +1,5 @@
-//! A fixture that runs `ottla NAME` with its own broker and context.
+//! A fixture that runs `ottla` commands against its own broker, whose address is saved as the
+//! default with `ottla context`.
 
 use std::io::Write;
 use std::path::Path;
@@ -7,7 +8,7 @@ use std::process::{Command, Output, Stdio};
 use ottla_integration::{OttlaOptions, OttlaProcess, binary};
 use serde_json::Value;
 
-/// A broker, and a directory with a context that points to it.
+/// A broker, and a config directory in which its address is saved as the default for commands.
 pub(super) struct Fixture {
     pub(super) broker: OttlaProcess,
     pub(super) dir: tempfile::TempDir,
@@ -68,7 +69,8 @@ impl Fixture {
         std::fs::write(self.dir.path().join(name), text).expect("written");
     }
 
-    /// The suffix with which messages name the cluster.
+    /// The text with which a command's message ends to name the cluster: the saved context's name
+    /// and the broker address.
     pub(super) fn cluster_suffix(&self) -> String {
         format!("on prod ({}).\n", self.broker.bootstrap())
     }

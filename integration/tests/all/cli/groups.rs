@@ -99,8 +99,9 @@ r! consumer-groups --validate-regex a(b
 
 /// Invocations that reset or delete, and that show the result.
 ///
-/// Failures are reported on stdout. Kafka's tool also prints a stack trace, which Ottla's does not.
-/// It also logs when an offset was clamped to the log's range, which this JVM's logger suppresses.
+/// Failures are reported on stdout. Lines marked `-` skip the stderr comparison: Kafka's tool also
+/// prints a stack trace, which Ottla's does not, and its warning about an offset clamped to the
+/// log's range is suppressed by this JVM's logger.
 const CHANGES: &str = "
 =* consumer-groups --reset-offsets
 =* consumer-groups --reset-offsets --group g1

@@ -43,7 +43,8 @@ fn a_broker_is_found_and_stopped_by_its_data_directory() {
     assert!(!broker.is_alive() && other.is_alive());
     assert!(broker.log().contains("stopped"), "{}", broker.log());
 
-    // With this broker stopped, the commands point to the one that is still running.
+    // With this broker stopped, `status` and `stop` must fail and mention the other broker, which
+    // is still running.
     for command in ["status", "stop"] {
         let gone = run(&data, &[command]);
         assert_eq!(gone.status.code(), Some(3), "{gone:?}");
@@ -59,7 +60,7 @@ fn a_broker_is_found_and_stopped_by_its_data_directory() {
 #[test]
 fn a_process_that_is_no_broker_is_left_alone() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    // Hold the lock as a program that embeds the engine would.
+    // Hold the data directory's lock, as a program that embeds Ottla as a library would.
     let lock = File::create(dir.path().join(".lock")).expect("a file");
     fcntl_lock(&lock, FlockOperation::NonBlockingLockExclusive).expect("nobody has it");
     for command in ["status", "stop", "logs"] {

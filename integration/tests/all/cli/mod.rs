@@ -1,10 +1,12 @@
 //! Compares Ottla's commands with Kafka's own tool classes: the same arguments on the same state
 //! must give the same result.
 //!
-//! A [`Pair`] is two brokers with the same settings. Every line of a test's table runs against one
-//! as Kafka's class in a JVM and against the other as `kafka-NAME …`, so both see the same changes.
-//! Exit codes must be equal, and so must the output: columns, values and names exactly, and
-//! sentences by the facts they mention ([`Sentences`]). Only the first line of stderr is compared,
+//! A [`Pair`] is two brokers with the same settings. A test lists command lines in a table. Each
+//! line runs as Kafka's tool class in a JVM against one broker, and as Ottla's `kafka-NAME …`
+//! against the other, so both brokers see the same changes.
+//!
+//! Exit codes must be equal. Columns, values and names in the output must match exactly; sentences
+//! need only mention the same facts ([`Sentences`]). Only the first line of stderr is compared,
 //! since it carries the message.
 
 mod cat;
@@ -71,12 +73,14 @@ impl Pair {
         &mut self.brokers
     }
 
-    /// A directory for the test's files, written `SCRATCH` in a table.
+    /// A directory for the test's files. `SCRATCH` in a command line passed to `table` is replaced
+    /// by this path.
     pub(crate) fn scratch(&self) -> &std::path::Path {
         self.dir.path()
     }
 
-    /// Runs a table in which each line has a mark, a command and its arguments.
+    /// Runs each line of `text` with Kafka's tool and with Ottla's command, and records the
+    /// differences. A line has a comparison mark, a command and its arguments.
     ///
     /// The mark selects how stdout is compared:
     ///
@@ -88,7 +92,8 @@ impl Pair {
     /// Modifiers may follow the mark:
     ///
     /// - `!`: the arguments are complete; otherwise `--bootstrap-server` is appended.
-    /// - `*`: sentences need not mention the same facts as Kafka's, only appear where Kafka's do.
+    /// - `*`: Ottla's sentences need not mention the same arguments, numbers and errors as Kafka's;
+    ///   they only have to appear where Kafka's do.
     /// - `-`: stderr is not compared, as Kafka's tool prints a stack trace for the error on stdout.
     ///
     /// BOOTSTRAP, DATA and SCRATCH are replaced per broker, `·` stands for a space within an
@@ -119,7 +124,7 @@ impl Pair {
         [run_tool(&mut self.tools, class_of(tool), &wanted, ""), linked(tool, &found, "")]
     }
 
-    /// Runs a Kafka tool against both brokers to set up the state that a table expects.
+    /// Runs a Kafka tool against both brokers, to set up the state that later comparisons expect.
     #[track_caller]
     pub(crate) fn prepare(&mut self, line: &str) {
         let (tool, words) = line.split_once(' ').expect("a command and its words");
@@ -155,7 +160,8 @@ pub(crate) fn linked(name: &str, args: &[String], stdin: &str) -> Outcome {
 
 fn outcome(mut command: Command, args: &[String], stdin: &str) -> Outcome {
     command.args(args).stdin(Stdio::piped());
-    // Ignore any contexts of the user who runs the tests.
+    // Hide the config directory of the user who runs the tests, so that commands ignore the broker
+    // addresses saved there with `ottla context`.
     command.env("XDG_CONFIG_HOME", "/nonexistent");
     command.stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().expect("the binary runs");
@@ -171,7 +177,8 @@ fn outcome(mut command: Command, args: &[String], stdin: &str) -> Outcome {
     }
 }
 
-/// One line of a table.
+/// One test case: a command line to run with both Kafka's tool and Ottla's command, and how to
+/// compare the outcomes.
 pub(crate) struct Line<'a> {
     text: &'a str,
     mark: &'a str,

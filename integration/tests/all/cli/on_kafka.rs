@@ -1,8 +1,9 @@
 //! Tests commands against Apache Kafka for features that Ottla lacks: quotas, credentials, client
 //! metrics.
 //!
-//! Each table runs against one broker, first with Kafka's classes and then with Ottla's commands.
-//! It undoes its own changes, so both runs start from the same state.
+//! The command lines in `TABLE` run twice against one Kafka broker, first with Kafka's tool classes
+//! and then with Ottla's commands. The last lines undo all changes, so both runs start from the
+//! same state.
 
 use ottla_integration::tools::{Java, or_skip};
 use ottla_integration::{KafkaProcess, poll_until};
@@ -122,8 +123,8 @@ fn what_only_kafka_has_is_shown_and_changed_as_kafka_does() {
             line.difference(wanted, place.normalise(line.compare, found))
         };
         let mut said = look(wanted.clone());
-        // Kafka acknowledges a change before its broker has applied it, so either read may be
-        // stale: retry.
+        // Kafka acknowledges a change before its broker has applied it, so either tool may have
+        // read stale state: rerun both.
         if said.is_some() && is_read_only(&line.args(&place)) {
             poll_until(LIMIT, || {
                 wanted = theirs(&line);

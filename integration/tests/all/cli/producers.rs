@@ -11,7 +11,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::{Outcome, Pair, linked};
 use crate::kafka_tools::sentences::Sentences;
 
-/// Invalid invocations, and input lines in every format. Each line is sent before the next is read.
+/// Invalid invocations, and input lines in every format. With `--sync`, each input line is sent
+/// before the next is read.
 const CALLS: &str = "
 =! console-producer
 =! console-producer --help

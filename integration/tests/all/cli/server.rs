@@ -124,7 +124,8 @@ fn a_broker_whose_file_is_gone_does_not_stand_before_another() {
     let ended = poll_until(LIMIT, || TcpStream::connect(&meant).err());
     assert!(ended.is_some(), "{}", sandbox.console_output());
 
-    // Without its file the broker cannot be identified, and no other broker is stopped instead.
+    // Without its property file, the second broker's node id cannot be read, so `server-stop` must
+    // fail and stop nothing.
     let unknown = sandbox.stop(&Sandbox::id(BOTH[1]), "TERM");
     assert_eq!(unknown.status.code(), Some(1), "{unknown:?}");
     let said = String::from_utf8_lossy(&unknown.stderr).into_owned();

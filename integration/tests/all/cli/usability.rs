@@ -90,7 +90,7 @@ fn every_day_takes_few_words() {
     let orders = orders.expect("a row");
     assert!(orders["bytes"].as_i64() > Some(0) && orders["oldestRecord"].is_i64(), "{orders}");
     assert!(place.out("log-dirs", "").starts_with("TOPIC "));
-    // Programs have parsed this format since the first release.
+    // Programs parse this JSON output of `log-dirs --describe`, so its format must not change.
     let document = place.out("log-dirs --describe --topic-list orders", "");
     assert!(document.lines().last().is_some_and(|line| line.starts_with("{\"brokers\":[")));
 
@@ -168,7 +168,8 @@ fn a_protected_cluster_wants_to_be_asked_whoever_names_it() {
     assert!(!run("context add web http://HERE").status.success());
     let listed = text(&run("context list").stdout);
     assert_eq!(listed, format!("  prod\t{address}\tprotected\n"));
-    // Creating and listing need no confirmation, since they delete and overwrite nothing.
+    // Even on a cluster saved with `--protected`, creating and listing need no confirmation, since
+    // they delete and overwrite nothing.
     for words in ["topics --create --topic a", "topics --create --topic b", "topics"] {
         assert!(run(&format!("{words} --bootstrap-server HERE")).status.success(), "{words}");
     }
@@ -193,8 +194,8 @@ fn a_protected_cluster_wants_to_be_asked_whoever_names_it() {
     assert!(sure.status.success(), "{sure:?}");
     let sure = run("configs --alter --topic b --add-config retention.ms=5 --yes --context prod");
     assert!(sure.status.success(), "{sure:?}");
-    // Protection does not apply under Kafka's script names, since existing scripts do not expect
-    // it.
+    // `--protected` requires no confirmation under Kafka's script names, since existing scripts do
+    // not expect to be asked.
     let mut linked = Command::new(binary::ottla());
     linked.arg0("kafka-topics.sh").args(["--delete", "--topic", "b", "--bootstrap-server"]);
     let linked = linked.arg(&address).env("XDG_CONFIG_HOME", dir.path()).output();
@@ -208,16 +209,17 @@ fn a_group_is_deleted_right_after_its_consumers_have_ended() {
     let place = Fixture::new();
     place.out("topics --create --topic orders", "");
     place.out("produce orders", "1\n2\n");
-    // A consumer has left its group by the time it exits.
+    // A consumer has left its group by the time it exits, so the group can be deleted at once.
     place.out("consume orders --group done --max-messages 1", "");
     let deleted = place.run("groups done --delete", "");
     assert!(deleted.status.success() && deleted.stderr.is_empty(), "{deleted:?}");
-    // The same holds if it exits while joining.
+    // A consumer that exits while it is still joining must not remain a member either.
     place.run("consume orders --group hasty --timeout-ms 1", "");
     let left = place.run("groups hasty --delete", "");
     assert!(!text(&left.stderr).contains("waiting"), "{left:?}");
 
-    // Deletion waits for a remaining member and names it.
+    // Deleting a group that still has a member waits for that member to leave, and prints which one
+    // it is.
     let ottla = |words: &str| {
         let mut command = Command::new(binary::ottla());
         command.args(words.split(' ')).env("XDG_CONFIG_HOME", place.dir.path());

@@ -85,7 +85,8 @@ fn a_full_buffer_blocks_or_fails() {
             producer.try_send(record(Some(0), &value)).unwrap_err(),
             ProduceError::BufferFull
         );
-        // Waiting for buffer space sends the lingering batches, which frees it.
+        // The buffer is full, so this send waits. Waiting makes the producer send its lingering
+        // batches, which frees buffer space.
         let third = producer.send(record(Some(0), &value)).await.unwrap();
         assert!(first.await.is_ok() && second.await.is_ok());
         let never = producer.send(record(Some(0), &value.repeat(4))).await.unwrap_err();
@@ -144,8 +145,9 @@ fn a_producer_that_is_dropped_gives_up_and_blocks_nobody() {
     });
 }
 
-/// Installs a transport and returns a weak reference that lives as long as the producer's actor and
-/// its connections.
+/// Installs a transport and returns a weak reference to it. The transport stays alive as long as
+/// the producer's actor or any of its connections does, so the reference shows when they have
+/// ended.
 fn watched(config: &mut ProducerConfig) -> Weak<dyn Transport> {
     let transport: Arc<dyn Transport> = Arc::new(Tcp);
     let watch = Arc::downgrade(&transport);
@@ -153,7 +155,8 @@ fn watched(config: &mut ProducerConfig) -> Weak<dyn Transport> {
     watch
 }
 
-/// Waits until the producer is fully dropped. Its metadata timer alone would keep it for minutes.
+/// Waits until the producer's actor and its connections are dropped. If they were not stopped, the
+/// metadata refresh timer would keep them alive for minutes.
 async fn ended(watch: &Weak<dyn Transport>) {
     let gone = async || (watch.strong_count() == 0).then_some(());
     eventually("the producer has stopped", gone).await;

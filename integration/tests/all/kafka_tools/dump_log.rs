@@ -212,7 +212,8 @@ fn dump_log_is_clean_after_rolled_segments() {
         assert!(logs.len() > 1, "no segment rolled: {logs:?}");
     }
     let mut tools = start_tools(java, dir.path());
-    // Kafka pads its open indexes with zeroes, which its own tool cannot handle.
+    // Check the files of a running broker only for Ottla: Kafka pads its open indexes with zeroes,
+    // which its own dump-log cannot handle.
     if matches!(broker, Broker::Ottla(_)) {
         check_all(&mut tools, &data);
     }

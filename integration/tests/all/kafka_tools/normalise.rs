@@ -25,7 +25,8 @@ impl Installation {
         place
     }
 
-    /// Substitutes this broker's address and paths into an argument from a table.
+    /// Replaces the placeholders `BOOTSTRAP`, `DATA` and `SCRATCH` in a test's command argument
+    /// with this broker's address and paths, and `·` with a space.
     pub(crate) fn fill(&self, word: &str) -> String {
         word.replace("BOOTSTRAP", &self.bootstrap)
             .replace("DATA", &self.data.display().to_string())

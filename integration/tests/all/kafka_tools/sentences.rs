@@ -4,9 +4,11 @@
 //! line with several consecutive plain words is a sentence. Ottla's sentence must mention the same
 //! facts as Kafka's (command-line arguments, numbers, errors) and may word the rest freely.
 
-/// This many consecutive plain words make a line of Kafka's a sentence; table rows have fewer.
+/// An output line of Kafka's tool counts as a sentence, which Ottla may word differently, if it has
+/// this many consecutive plain words. Table rows have fewer.
 const RUN: usize = 4;
-/// Lines with these prefixes count as sentences, however short.
+/// Output lines with these prefixes count as sentences, which Ottla may word differently, however
+/// short they are.
 const COMPLAINTS: [&str; 4] = ["Error: ", "Warning: ", "WARNING: ", "WARN: "];
 
 /// Prefixes that scripts search for: if Kafka's line begins with one, Ottla's must too.
@@ -40,7 +42,8 @@ const FIRST_WORDS: [&str; 24] = [
 /// The package prefix of Kafka's exception names.
 const ERROR: &str = "org.apache.kafka.common.errors.";
 
-/// The comparison for one command line.
+/// Compares the output of Kafka's tool and of Ottla for one command line, allowing sentences to be
+/// worded differently.
 pub(crate) struct Sentences<'a> {
     typed: Vec<&'a str>,
     free: bool,
@@ -53,12 +56,14 @@ impl<'a> Sentences<'a> {
         Self { typed: parts.filter(|part| part.len() > 1).collect(), free: false }
     }
 
-    /// With `free`, sentences need not mention the same facts as Kafka's.
+    /// If `free` is set, Ottla's sentences need not mention the same arguments, numbers and
+    /// exception names as Kafka's.
     pub(crate) fn free(self, free: bool) -> Self {
         Self { free, ..self }
     }
 
-    /// Whether two outputs of data and sentences match, line by line.
+    /// Whether Kafka's output `wanted` and Ottla's output `found` match line by line: data lines
+    /// exactly, and sentences in the facts that they mention.
     pub(crate) fn same(&self, wanted: &str, found: &str) -> bool {
         let (mut wanted, mut found) = (wanted.lines(), found.lines());
         loop {
@@ -78,7 +83,8 @@ impl<'a> Sentences<'a> {
             let at = at.or_else(|| left.iter().position(|found| self.same_line(line, found)));
             at.map(|at| left.swap_remove(at)).is_some()
         };
-        // Match data lines first, so that none of them is paired with a sentence.
+        // Match Kafka's data lines before its sentences, so that a loosely matched sentence cannot
+        // use up the line that a data line needs.
         let (said, data): (Vec<&str>, Vec<&str>) = wanted.lines().partition(|l| is_sentence(l));
         data.into_iter().chain(said).all(|line| takes(line, &mut left)) && left.is_empty()
     }
@@ -88,8 +94,8 @@ impl<'a> Sentences<'a> {
             || is_sentence(wanted) && has_words(found, 2) && self.is_equivalent(wanted, found)
     }
 
-    /// Whether the sentence `found` has the prefix that scripts expect and mentions the facts in
-    /// `wanted`.
+    /// Whether Ottla's sentence `found` keeps any prefix of Kafka's sentence `wanted` that scripts
+    /// search for, and mentions the same arguments, numbers and exception names.
     pub(crate) fn is_equivalent(&self, wanted: &str, found: &str) -> bool {
         let begins = |line: &str, words: &str| line.trim_start().starts_with(words);
         FIRST_WORDS.iter().all(|words| !begins(wanted, words) || begins(found, words))

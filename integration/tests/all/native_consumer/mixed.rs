@@ -1,5 +1,5 @@
-//! Native, librdkafka and Java consumers in one group. Whichever is the group leader, all must
-//! agree on the assignment.
+//! Ottla's own ("native") consumer in one group with librdkafka and Java consumers. Whichever is
+//! the group leader, all must agree on the assignment.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -97,7 +97,8 @@ async fn shares(
     group.wait_until_stable(3, stock).await;
     produce(at, &topic, Compression::None, SOME..2 * SOME, value).await;
     group.wait_for_records(2 * SOME, stock).await;
-    // The others must continue without the native member, which may have been the leader.
+    // The librdkafka and Java members must continue without Ottla's consumer, which may have been
+    // the group leader.
     let native = group.native.take().expect("it has joined");
     native.close().await;
     group.wait_until_stable(2, stock).await;
@@ -125,7 +126,7 @@ fn value(_: i32, offset: i64) -> String {
     format!("{offset}:")
 }
 
-/// A group of native and standard clients.
+/// A consumer group of Ottla's own consumer and the librdkafka and Java consumers.
 struct Mixed<'a> {
     admin: &'a Admin,
     /// The name of both the group and its topic.
@@ -166,8 +167,9 @@ impl Mixed<'_> {
         }
     }
 
-    /// Waits until `members` members share all partitions, as the native assignor would divide
-    /// them.
+    /// Waits until the group is stable with `members` members that share all partitions evenly. For
+    /// the range assignor, also asserts that the assignment is the one that Ottla's client
+    /// computes.
     async fn wait_until_stable(&mut self, members: usize, stock: &mut [ClientProgram]) {
         loop {
             self.listen(stock).await;
@@ -182,8 +184,9 @@ impl Mixed<'_> {
             let id = self.native.as_ref().and_then(Consumer::group_metadata);
             let id = id.map(|identity| identity.member_id).unwrap_or_default();
             let knows = found.get(&id).is_none_or(|given| given.iter().eq(&native));
-            // Cooperative members revoke partitions first, and the new owners get them in a second
-            // rebalance.
+            // Keep waiting if the assignment is incomplete or Ottla's consumer has not seen it yet.
+            // Only a cooperative assignor may leave partitions unassigned: members revoke them
+            // first, and the new owners get them in a second rebalance.
             if !settled || !knows {
                 assert!(self.assignor.is_cooperative() || settled, "{found:?}");
                 continue;
@@ -208,7 +211,7 @@ impl Mixed<'_> {
         members.collect()
     }
 
-    /// The assignment that the native assignor computes for these members.
+    /// The assignment that Ottla's own implementation of the assignor computes for these members.
     fn expected_assignment(&self, described: &DescribedGroup) -> Assignment {
         let counts = PartitionCounts::from([(self.name.as_str().into(), PARTITIONS)]);
         let members = described.members.iter().map(|member| {

@@ -1,5 +1,5 @@
-//! The native consumer against a real broker: Ottla, or Apache Kafka if `OTTLA_TEST_BROKER` selects
-//! it.
+//! The consumer of Ottla's own client library against a real broker: Ottla, or Apache Kafka if
+//! `OTTLA_TEST_BROKER` selects it.
 
 mod mixed;
 
