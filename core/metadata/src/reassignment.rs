@@ -26,7 +26,8 @@ pub struct PartitionAlteration {
 pub enum PartitionOperation {
     /// Elects the preferred leader.
     ElectLeader {
-        /// Instead elects a live replica of a leaderless partition, even one outside the ISR.
+        /// If true, elects a live replica of a leaderless partition, even one outside the ISR,
+        /// instead of the preferred leader.
         unclean: bool,
     },
     /// Starts or cancels a reassignment.
