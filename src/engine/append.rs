@@ -23,7 +23,7 @@ use super::{Batch, EngineError, Partition, Topic};
 /// let log = engine.topic("log");
 /// let appended = log.clone().acks(Acks::Leader).append(Batch::value("ready")).await?;
 /// assert_eq!(appended.first_offset, Offset(0));
-/// no acknowledgement, so no offset
+/// // no acknowledgement, so no offset
 /// let sent = log.acks(Acks::None).append(Batch::value("steady")).await?;
 /// assert_eq!(sent.first_offset, Offset(-1));
 /// # engine.stop().await;

@@ -72,7 +72,7 @@ const ASSIGNORS: [Assignor; 3] = [Assignor::Range, Assignor::RoundRobin, Assigno
 /// let member: Membership = billing.join(&["orders"], bill.recipient()).await?;
 /// assert_eq!(member.assignment()["orders"], [0]);
 /// assert_eq!(delivered.recv().await.expect("a delivery").records.len(), 1);
-/// leaving commits the offsets of the processed records
+/// // leaving commits the offsets of the processed records
 /// member.leave().await?;
 /// assert_eq!(billing.committed("orders").await?[&0].offset, Offset(1));
 /// # engine.stop().await;

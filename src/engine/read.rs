@@ -34,7 +34,7 @@ const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 /// # let engine = Engine::ephemeral().without_listener().start().await?;
 /// let log = engine.topic("log").partition(0);
 /// log.append(["a", "b"].into_iter().collect()).await?;
-/// waits up to five seconds for a kilobyte, which is not there yet
+/// // waits up to five seconds for a kilobyte, which is not there yet
 /// let options = ReadOptions { min_bytes: 1_000, ..ReadOptions::wait(Duration::from_secs(5)) };
 /// let waiting = actix::spawn(log.read_with(Offset(0), options));
 /// log.append(Batch::value([0_u8; 1_000])).await?;
@@ -84,7 +84,7 @@ impl ReadOptions {
 /// let read: Read = log.read(Offset(1)).await?;
 /// assert_eq!(read.records[0].value.as_deref(), Some(&b"b"[..]));
 /// assert_eq!((read.next_offset, read.high_watermark), (Offset(2), Offset(2)));
-/// reading at the end of the log returns no records, not an error
+/// // reading at the end of the log returns no records, not an error
 /// assert!(log.read(read.next_offset).await?.records.is_empty());
 /// # engine.stop().await;
 /// # Ok(())

@@ -197,7 +197,7 @@ type Positions = Arc<Mutex<BTreeMap<i32, Offset>>>;
 /// let first = Bill(sender.clone()).start().recipient();
 /// let subscription = orders.subscribe(first, StartAt::Earliest).await?;
 /// delivered.recv().await.expect("a delivery");
-/// end this subscription, and resume from its positions with another
+/// // end this subscription, and resume from its positions with another
 /// let positions = subscription.unsubscribe();
 /// let second = Bill(sender).start().recipient();
 /// let subscription = orders.subscribe(second, StartAt::Offsets(positions)).await?;

@@ -32,7 +32,7 @@ const TIMEOUT_MS: u32 = 30_000;
 /// engine.admin().create_topic(NewTopic::new("orders").partitions(3)).await?;
 /// let orders = engine.topic("orders").acks(Acks::Leader);
 /// let appended = orders.append(Batch::keyed("table 4", "one espresso")).await?;
-/// a key maps to the same partition as with Kafka's Java producer
+/// // a key maps to the same partition as with Kafka's Java producer
 /// assert_eq!(orders.partition_for("table 4")?.index(), appended.partition);
 /// # engine.stop().await;
 /// # Ok(())

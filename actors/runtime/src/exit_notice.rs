@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-/// Why an actor exited. [`reaction`](Self::reaction) says what its supervisor does about it.
+/// Why an actor exited. `reaction` says what its supervisor does about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ExitReason {
     /// The actor was told to stop, or was no longer needed.

@@ -1,9 +1,9 @@
 //! The client's state machines, without I/O: partitioning, batching, fetching and group membership.
 //!
-//! [`Accumulator`] is the producer: it turns records into batches and requests, and responses into
-//! results. [`Fetcher`] is the fetch side of a consumer: it turns positions into requests, and
-//! responses into records. [`Membership`] runs the group protocol. [`assignor`] assigns partitions
-//! to group members as Kafka's assignors do. [`Metadata`] caches the partition leaders.
+//! `Accumulator` is the producer: it turns records into batches and requests, and responses into
+//! results. `Fetcher` is the fetch side of a consumer: it turns positions into requests, and
+//! responses into records. `Membership` runs the group protocol. [`assignor`] assigns partitions
+//! to group members as Kafka's assignors do. `Metadata` caches the partition leaders.
 #![deny(clippy::indexing_slicing)]
 
 pub mod accumulator;

@@ -31,7 +31,7 @@ pub enum InvalidTopicName {
     Empty,
     /// The name is `.` or `..`.
     Dots(String),
-    /// The name is longer than [`MAX_TOPIC_NAME`].
+    /// The name is longer than `MAX_TOPIC_NAME`.
     TooLong(String),
     /// The name has a character other than an ASCII letter, a digit, `.`, `_` or `-`.
     IllegalCharacter(String),

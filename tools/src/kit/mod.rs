@@ -33,39 +33,39 @@
 //! }
 //! ```
 //!
-//! - **Modes** ([`ParsedArgs::is_native`]): invoked by a Kafka script name, a command behaves like
+//! - **Modes** (`ParsedArgs::is_native`): invoked by a Kafka script name, a command behaves like
 //!   Kafka's tool; invoked as `ottla NAME` (native mode), it is adapted to interactive use.
 //!   Machine-readable output is the same in both. For native mode, a command adds
-//!   [`Spec::examples`], [`Spec::short_help`] and [`Spec::implicit`], reports where it changed
-//!   something ([`ParsedArgs::cluster_label`]), asks for confirmation before deleting
-//!   ([`ParsedArgs::confirm`]), and calls [`Out::fail`] where Kafka's tool would exit with 0
+//!   `Spec::examples`, `Spec::short_help` and `Spec::implicit`, reports where it changed
+//!   something (`ParsedArgs::cluster_label`), asks for confirmation before deleting
+//!   (`ParsedArgs::confirm`), and calls `Out::fail` where Kafka's tool would exit with 0
 //!   despite an error.
 //! - **Wording**: options, values, columns, error names and exit codes are Kafka's, and so are the
 //!   line prefixes that scripts match on. The sentences are our own, and say what went wrong and
 //!   what to do.
-//! - **Options** ([`Spec`], [`ParsedArgs`]): [`Spec::joptsimple`] and [`Spec::argparse4j`] accept
+//! - **Options** ([`Spec`], [`ParsedArgs`]): [`Spec::joptsimple`] and `Spec::argparse4j` accept
 //!   what the parsers of Kafka's tools accept, including `--help` and `--version`. `run` is called
 //!   once the command line has been parsed. Each command chooses the order of its checks:
-//!   [`ParsedArgs::require`], [`ParsedArgs::require_one`], [`ParsedArgs::exclude`] and
-//!   [`ParsedArgs::usage`]. For argparse4j subcommands, see [`ParsedArgs::command`]. Options that
+//!   `ParsedArgs::require`, `ParsedArgs::require_one`, `ParsedArgs::exclude` and
+//!   [`ParsedArgs::usage`]. For argparse4j subcommands, see `ParsedArgs::command`. Options that
 //!   Kafka lacks are marked [`Spec::ottla_only`].
 //! - **Addresses**: `--bootstrap-server a:1,b:2` (the first may be down). `--broker-list` is
 //!   accepted as its old name unless the spec uses that name itself. `--zookeeper` is rejected with
 //!   a hint before `run` is called. Without `--bootstrap-server`, the address is filled in before
 //!   `run` is called: from client settings, a context or the default (see `address.rs`).
 //! - **Settings** ([`Properties`]): options that carry client settings are declared with
-//!   [`Spec::command_config`], [`Spec::command_property`] and [`Spec::old_name`], and read only
-//!   through [`ParsedArgs::properties`], [`ParsedArgs::client`] or [`ParsedArgs::admin`]. For
+//!   `Spec::command_config`, `Spec::command_property` and `Spec::old_name`, and read only
+//!   through `ParsedArgs::properties`, `ParsedArgs::client` or `ParsedArgs::admin`. For
 //!   producers: `let p = given.properties()?;` then `ProducerConfig { client:
-//!   given.client_with(&p)?, .. }`, [`Properties::producer`], and [`Properties::warn_of_unused`]
+//!   given.client_with(&p)?, .. }`, `Properties::producer`, and [`Properties::warn_of_unused`]
 //!   once all settings have been read.
 //! - **Running** ([`block_on`], [`interrupted`]): one actix system on the current thread. Ctrl-C
 //!   exits the process unless the command awaits `interrupted()`.
-//! - **Output** ([`Out`], [`left`], [`widest`], [`Output`]): stdout is buffered and flushed at the
+//! - **Output** ([`Out`], `left`, `widest`, `Output`): stdout is buffered and flushed at the
 //!   end; flush it explicitly where a reader waits for a line. With `--output json`, only
-//!   [`Output::print`] and [`ParsedArgs::report`] write to it. For stderr, use `eprintln!`.
+//!   `Output::print` and `ParsedArgs::report` write to it. For stderr, use `eprintln!`.
 //! - **Errors** ([`Stop`]): [`Stop::error`] prints one message to stderr and exits with 1, never
-//!   with a stack trace. Where Kafka's tool prints its error elsewhere, print [`Stop::reason`] and
+//!   with a stack trace. Where Kafka's tool prints its error elsewhere, print `Stop::reason` and
 //!   return [`Stop::Exit`]. [`exception`] has the names of Kafka's errors, [`java`] reproduces the
 //!   iteration order of Java hash maps, and [`times`] parses dates and durations.
 

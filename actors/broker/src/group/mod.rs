@@ -5,7 +5,7 @@
 //! restores all of its groups at once. A single group has no log to recover from, and thousands of
 //! groups would be thousands of actors.
 //!
-//! [`GroupsHandle`] finds the coordinator of a group; [`GroupCoordinatorActor`] carries out what
+//! [`GroupsHandle`] finds the coordinator of a group; `GroupCoordinatorActor` carries out what
 //! `ottla_coordinator::group` decides.
 
 mod handle;

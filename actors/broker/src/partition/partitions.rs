@@ -174,7 +174,7 @@ impl Partitions {
         self.send_or(partition, message, PartitionError::UnknownPartition);
     }
 
-    /// Like [`Self::send`], with `missing` as the error if this broker has no actor for the
+    /// Like `Self::send`, with `missing` as the error if this broker has no actor for the
     /// partition.
     pub fn send_or<M>(&self, partition: &TopicPartition, message: M, missing: PartitionError)
     where

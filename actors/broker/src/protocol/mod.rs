@@ -1,7 +1,7 @@
 //! The network layer: listeners, connections and response ordering.
 //!
-//! Each core (an event loop that runs actors) has a [`ConnectionHost`], the actor that owns the
-//! core's connections. An [`Acceptor`] hands each socket to the host on the acceptor's own core.
+//! Each core (an event loop that runs actors) has a `ConnectionHost`, the actor that owns the
+//! core's connections. An `Acceptor` hands each socket to the host on the acceptor's own core.
 //! There a connection actor splits the stream into frames, starts their handlers and writes the
 //! responses in request order. A connection that lasts more than a few requests is assigned a core
 //! round-robin.

@@ -70,7 +70,7 @@ pub(super) struct Order {
 }
 
 impl Fetchers {
-    /// An empty set; fetchers are started under `guardian` as partitions need them.
+    /// An empty set; fetchers are started under `supervisor` as partitions need them.
     pub(crate) fn new(
         handles: FetcherHandles,
         supervisor: Supervisor,

@@ -1,7 +1,7 @@
 //! Request handling: one file per API key, and one dispatch table.
 //!
 //! Each `kNN_name.rs` exports `handle`, which runs on the connection's core. It sends messages to
-//! actors and returns, or spawns a future. The response goes through [`Request::respond`];
+//! actors and returns, or spawns a future. The response goes through `Request::respond`;
 //! `memory.rs` describes how its memory is reserved from the memory budget.
 
 mod admin;

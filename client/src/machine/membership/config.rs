@@ -2,7 +2,7 @@
 
 use crate::machine::assignor::Assignor;
 
-/// The settings of a [`Membership`](super::Membership), with Kafka 4.3's defaults.
+/// The settings of a `Membership`, with Kafka 4.3's defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembershipConfig {
     /// The group id (`group.id`).

@@ -4,7 +4,7 @@
 //! `GroupCoordinatorShard`). Calls come in with a [`Waiter`]; responses, appends to the partition
 //! and timers go out as [`Output`]s.
 //!
-//! *Persistent state* is only changed by [`GroupCoordinator::apply`], once the record is in the
+//! *Persistent state* is only changed by `GroupCoordinator::apply`, once the record is in the
 //! log: during loading and after each successful append. At most one append is in flight; later
 //! records are queued for the next one, so they are applied in log order. A call that must see all
 //! writes (a deletion, a stable fetch) waits until its group has nothing queued, and every call

@@ -118,7 +118,7 @@ fn put_entry(
     out.put_i64(state.current_txn_first_offset.map_or(-1, |offset| offset.0));
 }
 
-/// Decodes the entries of a snapshot file, to be passed to [`ProducerStates::restore`] in order.
+/// Decodes the entries of a snapshot file, to be passed to `ProducerStates::restore` in order.
 ///
 /// # Errors
 /// When the file is corrupt or has another version.

@@ -178,7 +178,7 @@ pub(crate) fn has_future_dir(partition: &TopicPartition) -> bool {
     partition.len() + 1 + UNIQUE + FUTURE_DIR.len() <= MAX_NAME
 }
 
-/// Parses the partition from a [`future_dir`] name.
+/// Parses the partition from a `future_dir` name.
 #[must_use]
 pub fn partition_of_future(name: &str) -> Option<TopicPartition> {
     let (partition, _) = name.strip_suffix(FUTURE_DIR)?.rsplit_once('.')?;

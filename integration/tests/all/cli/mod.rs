@@ -252,7 +252,10 @@ fn difference(
     if !same_out {
         text.push_str(&format!("out of kafka:\n{}\nof ottla:\n{}\n", wanted.out, found.out));
     }
-    let first = |text: &str| text.lines().find(|line| !line.trim().is_empty()).map(str::to_owned);
+    // Ottla warns when a broker is slow to respond, which depends only on the machine's load.
+    let is_progress = |line: &str| line.contains("does not respond") && line.ends_with("trying");
+    let is_message = |line: &&str| !line.trim().is_empty() && !is_progress(line);
+    let first = |text: &str| text.lines().find(is_message).map(str::to_owned);
     let [said, ours] = [first(&wanted.err), first(&found.err)];
     let same_err = match (&said, &ours) {
         (Some(said), Some(ours)) => free || sentences.is_equivalent(said, ours),

@@ -20,7 +20,7 @@ const MAX_LOGGED_RANGES: usize = 10;
 /// What to do after a read has hit corruption.
 #[derive(Debug)]
 pub enum ScanDecision {
-    /// Run this job, pass the result to [`Log::complete_scan`], and retry the read.
+    /// Run this job, pass the result to `Log::complete_scan`, and retry the read.
     Start(ScanJob),
     /// A scan is already in flight; retry when it completes.
     InFlight,
@@ -41,7 +41,7 @@ pub struct ScanJob {
     generation: Arc<()>,
 }
 
-/// The result of a segment scan, for [`Log::complete_scan`].
+/// The result of a segment scan, for `Log::complete_scan`.
 #[derive(Debug)]
 pub struct ScanResult {
     base: Offset,

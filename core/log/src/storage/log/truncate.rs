@@ -19,7 +19,7 @@ impl Log {
     ///
     /// The log end offset becomes `offset`, or the base offset of the batch that contained it. The
     /// recovery point on disk must not exceed that;
-    /// [`LogDir::truncate`](crate::storage::LogDir::truncate) ensures this.
+    /// `LogDir::truncate` ensures this.
     pub fn truncate_to(
         &mut self,
         now: Tick,
@@ -76,7 +76,7 @@ impl Log {
     }
 
     /// Removes all records and restarts the log at `offset`; see
-    /// [`LogDir::truncate_fully`](crate::storage::LogDir::truncate_fully). Records below `offset`
+    /// `LogDir::truncate_fully`. Records below `offset`
     /// are never saved in `.log.aside` files, because the log being replicated has deleted them.
     pub fn truncate_fully(
         &mut self,

@@ -39,7 +39,7 @@ impl WriteBack {
     }
 }
 
-/// Ranges to write back on a thread that may block. Report completion with [`Log::written_back`].
+/// Ranges to write back on a thread that may block. Report completion with `Log::written_back`.
 #[derive(Debug)]
 pub struct WriteBackJob {
     /// The file, start position and length of each range.

@@ -184,7 +184,7 @@ impl PartitionLog {
         own.map_or(own_end, |(_, own_until)| own_until).min(end).min(own_end)
     }
 
-    /// Like [`truncate_to`](Self::truncate_to), but first lowers the checkpoints of `dir`, so that
+    /// Like `truncate_to`, but first lowers the checkpoints of `dir`, so that
     /// recovery does not skip the records written next. Blocks on fsync, and on copying removed
     /// records that may be committed to a `.log.aside` file.
     ///

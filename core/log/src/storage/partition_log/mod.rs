@@ -191,7 +191,7 @@ impl PartitionLog {
         }
     }
 
-    /// See [`Log::request_scan`].
+    /// See `Log::request_scan`.
     ///
     /// # Errors
     /// Fails if a new segment cannot be created.
@@ -208,7 +208,7 @@ impl PartitionLog {
         Ok(decision)
     }
 
-    /// See [`Log::complete_scan`].
+    /// See `Log::complete_scan`.
     ///
     /// # Errors
     /// Fails if the scan could not read the segment.
@@ -221,12 +221,12 @@ impl PartitionLog {
         self.log.take_reserve_job()
     }
 
-    /// See [`Log::take_write_back_job`].
+    /// See `Log::take_write_back_job`.
     pub fn take_write_back_job(&mut self, max_bytes: u32) -> super::WriteBackJob {
         self.log.take_write_back_job(max_bytes)
     }
 
-    /// See [`Log::written_back`].
+    /// See `Log::written_back`.
     pub fn written_back(&mut self, upto: u64) {
         self.log.written_back(upto);
     }
@@ -237,17 +237,17 @@ impl PartitionLog {
         self.changed
     }
 
-    /// See [`Log::release_handles`].
+    /// See `Log::release_handles`.
     pub fn release_handles(&mut self) {
         self.log.release_handles();
     }
 
-    /// See [`Log::release_synced_handles`].
+    /// See `Log::release_synced_handles`.
     pub fn release_synced_handles(&mut self) {
         self.log.release_synced_handles();
     }
 
-    /// See [`Log::evict_idle_indexes`].
+    /// See `Log::evict_idle_indexes`.
     pub fn evict_idle_indexes(&mut self) {
         self.log.evict_idle_indexes();
     }

@@ -57,7 +57,7 @@ impl PartitionLog {
         self.log.read(start, max_bytes, limit, true)
     }
 
-    /// See [`Log::cold_read`](crate::storage::Log::cold_read).
+    /// See `Log::cold_read`.
     ///
     /// # Errors
     /// Fails if a segment or index file cannot be read.
@@ -86,15 +86,15 @@ impl PartitionLog {
         result
     }
 
-    /// See [`Log::warmed`](crate::storage::Log::warmed).
+    /// See `Log::warmed`.
     pub fn warmed(&mut self, range: &ColdRange) -> bool {
         self.log.warmed(range)
     }
 
-    /// Like [`Self::read`], but first checks the fetcher's last fetched epoch for divergence.
+    /// Like `Self::read`, but first checks the fetcher's last fetched epoch for divergence.
     ///
     /// # Errors
-    /// Fails like [`Self::read`], and also if the epoch is unknown.
+    /// Fails like `Self::read`, and also if the epoch is unknown.
     pub fn read_after(
         &mut self,
         start: Offset,
