@@ -249,7 +249,8 @@ async fn run_until(machine: &mut Machine, until: Instant) -> Result<(), String> 
     }
 }
 
-#[cfg(test)]
+// Only builds with debug assertions can plant bugs.
+#[cfg(all(test, debug_assertions))]
 mod planted_tests;
 #[cfg(test)]
 mod tests;

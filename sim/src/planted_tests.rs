@@ -11,12 +11,31 @@ use super::*;
 /// The number of seeds within which each bug must be found.
 const SEEDS: u64 = 2_000;
 
-fn search(bug: Bug, (machines, faults): (u8, &[Fault])) -> Option<(u64, String)> {
+/// The seed at which the search for `bug` starts: one that is known to expose it. A stale entry
+/// only costs time, because the search goes on through all seeds; the test prints the current ones.
+fn first_seed(bug: Bug) -> u64 {
+    match bug {
+        Bug::ProducerStateLost => 2,
+        Bug::StaleSync => 3,
+        Bug::PartialOffsetCommit => 1,
+        Bug::ReadTruncatesLog => 6,
+        Bug::RetainTooLittle => 11,
+        Bug::FollowerSkipsProducerState => 14,
+        Bug::PowerLossIgnored => 10,
+        Bug::ZombieCoordinator => 2,
+        Bug::StaleLatestOffset => 134,
+        Bug::TruncateToHighWatermark => 12,
+        Bug::KeepsDivergentRecords => 8,
+        _ => 0,
+    }
+}
+
+fn search(bug: Bug, machines: u8, faults: &[Fault]) -> Option<(u64, String)> {
     // the `StaleLatestOffset` bug shows only if a leader was elected just before the run ends,
     // which is more likely with short runs
     let length = Duration::from_secs(if bug == Bug::StaleLatestOffset { 10 } else { 60 });
     let options = Options { length, faults: faults.to_vec(), machines };
-    (0..SEEDS).find_map(|seed| {
+    (first_seed(bug)..SEEDS).chain(0..first_seed(bug)).find_map(|seed| {
         let outcome = run_after(move || plant(Some(bug)), seed, &options);
         Some((seed, outcome.violations.into_iter().next()?))
     })
@@ -50,7 +69,8 @@ fn planted_bugs_are_found() {
     let (left, missed) = (Mutex::new(Bug::ALL.iter()), Mutex::new(Vec::new()));
     let work = || {
         while let Some(bug) = { left.lock().next() } {
-            match search(*bug, faults(*bug)) {
+            let (machines, faults) = faults(*bug);
+            match search(*bug, machines, faults) {
                 Some((seed, violation)) => println!("{bug:?}: seed {seed}, {violation:.100}"),
                 None => missed.lock().push(bug),
             }
