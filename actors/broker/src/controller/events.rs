@@ -87,7 +87,9 @@ impl Change<'_> {
     /// The events of one partition; `elr` is its ELR before the change.
     fn events_of(self, old: &PartitionImage, new: &PartitionImage, elr: &[BrokerId]) -> Vec<Event> {
         let mut events = reassignment_events(old, new);
-        let joined = new.isr.iter().filter(|id| !old.isr.contains(id));
+        // A replica that enters the ISR by being elected has not caught up with anything.
+        let is_elected = |id: BrokerId| id == new.leader && !is_handover(old, new);
+        let joined = new.isr.iter().filter(|id| !old.isr.contains(id) && !is_elected(**id));
         events.extend(joined.map(|&broker| Event::IsrExpanded { broker }));
         for &broker in old.isr.iter().filter(|id| !new.isr.contains(id)) {
             let reason = self.removal_reason(broker, new).unwrap_or(match broker == old.leader {
@@ -106,7 +108,8 @@ impl Change<'_> {
         if !new.has_leader() {
             return Event::Offline;
         }
-        if !old.isr.contains(&new.leader) && !elr.contains(&new.leader) {
+        let is_complete = old.isr.contains(&new.leader) || elr.contains(&new.leader);
+        if !is_complete && !is_handover(old, new) {
             return Event::UncleanElection;
         }
         let is_preferred = new.replicas.first() == Some(&new.leader);
@@ -143,6 +146,12 @@ fn reassignment_events(old: &PartitionImage, new: &PartitionImage) -> Vec<Event>
         }
         _ => Vec::new(),
     }
+}
+
+/// Whether a reassignment completed and removed the leader. The replica that caught up last joins
+/// the ISR in that same change, and may take over.
+fn is_handover(old: &PartitionImage, new: &PartitionImage) -> bool {
+    old.removing_replicas.contains(&old.leader) && !new.replicas.contains(&old.leader)
 }
 
 fn is_reassigning(partition: &PartitionImage) -> bool {
@@ -276,5 +285,9 @@ mod tests {
         assert_eq!(change.leader_event(&old, &new, &[]), Event::UncleanElection);
         let clean = change.leader_event(&old, &new, &ids(&[2]));
         assert!(matches!(clean, Event::LeaderChanged { .. }), "{clean:?}");
+
+        let moving = PartitionImage { replicas: ids(&[3, 1]), ..partition(&[1], &[3], &[1]) };
+        let handover = change.leader_event(&moving, &partition(&[3], &[], &[]), &[]);
+        assert_eq!(handover, Event::LeaderChanged { reason: "reassignment" });
     }
 }
