@@ -12,7 +12,7 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
 }
 
 /// Computes the checksum of the batch at the start of `batch`.
-pub(crate) fn batch_crc(batch: &[u8]) -> Result<u32, RecordError> {
+pub fn batch_crc(batch: &[u8]) -> Result<u32, RecordError> {
     let header = BatchHeader::parse(batch)?;
     let size = header.size_in_bytes();
     match batch.get(CRC_START..size) {

@@ -39,7 +39,7 @@ pub use builder::BatchBuilder;
 pub use built::{BuiltBatch, Records};
 pub(crate) use compression::compress;
 pub use compression::{Compression, decompress};
-pub use crc::{crc32c, verify_crc};
+pub use crc::{batch_crc, crc32c, verify_crc};
 pub use error::RecordError;
 pub use header::{BatchHeader, TimestampType};
 pub use invalid::{FaultyRecords, InvalidRecord, InvalidRecords};

@@ -83,8 +83,7 @@ impl Validated {
 
     /// Copies the whole batch into one contiguous buffer.
     #[must_use]
-    #[cfg(test)]
-    pub(crate) fn to_bytes(&self) -> Bytes {
+    pub fn to_bytes(&self) -> Bytes {
         self.header.with_payload(&self.payload)
     }
 
