@@ -13,8 +13,8 @@ use super::log::{BatchStored, LogBatch};
 /// The reply port of a call; receives `None` if the coordinator died before responding.
 pub(crate) type ResponsePort = ReplyPort<Option<Response>>;
 
-/// Request handler → coordinator, offer: a group request. The state machine responds immediately,
-/// when a rebalance phase completes, or once the records are in the log.
+/// Sent by a request handler to the group coordinator: a group request. The state machine responds
+/// immediately, when a rebalance phase completes, or once the records are in the log.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct GroupCall {
@@ -26,7 +26,7 @@ pub(crate) struct GroupCall {
     pub reply: ResponsePort,
 }
 
-/// Coordinator → itself, tell: a read of the log has completed or failed.
+/// Sent by the group coordinator to itself: a read of the log has completed or failed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Loaded {
@@ -36,7 +36,7 @@ pub(crate) struct Loaded {
     pub result: Result<LogBatch, ResponseError>,
 }
 
-/// Coordinator → itself, tell: the in-flight append has completed.
+/// Sent by the group coordinator to itself: the in-flight append has completed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Appended {
@@ -46,18 +46,20 @@ pub(crate) struct Appended {
     pub result: Result<BatchStored, ResponseError>,
 }
 
-/// Groups → coordinator, tell: delete the committed offsets of these deleted topics.
+/// Sent by the set of group coordinators to the group coordinator: delete the committed offsets of
+/// these deleted topics.
 #[derive(Clone, Message)]
 #[rtype(result = "()")]
 pub(crate) struct TopicsDeleted(pub Arc<[TopicName]>);
 
-/// Groups → coordinator, tell: stop, because the partition has a new leader or was deleted.
+/// Sent by the set of group coordinators to the group coordinator: stop, because the partition has
+/// a new leader or was deleted.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Resign;
 
-/// Metrics → coordinator, offer: replies immediately with the next page of groups after `after`,
-/// ordered by name. An empty page marks the end.
+/// Sent by the metrics thread to the group coordinator: replies immediately with the next page of
+/// groups after `after`, ordered by name. An empty page marks the end.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct ScanGroups {

@@ -18,8 +18,8 @@ use crate::storage::events::LogFollowed;
 use crate::storage::replies::{ReadReply, ReplicateReply};
 use crate::storage::{BeginEpoch, FollowLog, FollowerAction};
 
-/// Request handler → partition, offer: like [`Read`], from the follower `replica`. Its fetch offset
-/// shows that it has all earlier records.
+/// Sent by a request handler to the partition actor: like [`Read`], from the follower `replica`.
+/// Its fetch offset shows that it has all earlier records.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct FollowerRead {
@@ -31,7 +31,8 @@ pub(crate) struct FollowerRead {
     pub(crate) reply: ReplyPort<ReadReply>,
 }
 
-/// Request handler → partition, offer: notify this follower when the log end offset passes `seen`.
+/// Sent by a request handler to the partition actor: notify this follower when the log end offset
+/// passes `seen`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct FollowerWatch {
@@ -41,7 +42,8 @@ pub(crate) struct FollowerWatch {
     pub(crate) watcher: FollowerWatcher,
 }
 
-/// Partition → itself, tell: a follower's log matches that of the leader of `epoch` up to `end`.
+/// Sent by the partition actor to itself: a follower's log matches that of the leader of `epoch` up
+/// to `end`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct FollowerFetched {
@@ -51,25 +53,26 @@ pub(crate) struct FollowerFetched {
     end: Offset,
 }
 
-/// Broker timer → partition, tell: remove followers that have lagged for this many milliseconds
-/// from the ISR.
+/// Sent by a periodic task of the broker to the partition actor: remove followers that have lagged
+/// for this many milliseconds from the ISR.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct ShrinkIsr(pub(crate) u64);
 
-/// Broker timer → partition, tell: a follower has stopped fetching.
+/// Sent by a periodic task of the broker to the partition actor: a follower has stopped fetching.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct FollowerAbsent(pub(crate) BrokerId);
 
-/// Broker timer → partition, tell: the metadata lease has expired (true), so another broker may be
-/// the leader, or it was renewed (false).
+/// Sent by a periodic task of the broker to the partition actor: the metadata lease has expired
+/// (true), so another broker may be the leader, or it was renewed (false).
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct LeaseExpired(pub(crate) bool);
 
-/// Replica fetcher → partition, offer: apply `action`, such as an append or a truncation, to this
-/// follower's log. Replies when it is done and, if the topic's flush settings require it, fsynced.
+/// Sent by a replica fetcher to the partition actor: apply `action`, such as an append or a
+/// truncation, to this follower's log. Replies when it is done and, if the topic's flush settings
+/// require it, fsynced.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Replicate {
@@ -90,8 +93,8 @@ pub(crate) struct PendingIsrChange {
     pub(crate) change: IsrChange,
 }
 
-/// Proposal sender → partition, tell: the controller has responded to the ISR change proposed in
-/// this leader epoch.
+/// Sent by the task that sends ISR proposals to the partition actor: the controller has responded
+/// to the ISR change proposed in this leader epoch.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct IsrProposalCompleted(pub(crate) LeaderEpoch);

@@ -16,8 +16,9 @@ pub(crate) use crate::storage::replies::{
     ReadReply,
 };
 
-/// Request handler, coordinator → partition, offer: append records. Replies when as many replicas
-/// as `acks` requires have them. The append happens even if the sender has gone away.
+/// Sent by a request handler or the group coordinator to the partition actor: append records.
+/// Replies when as many replicas as `acks` requires have them. The append happens even if the
+/// sender has gone away.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Append {
@@ -33,7 +34,8 @@ pub struct Append {
     pub reply: ReplyPort<AppendReply>,
 }
 
-/// Request handler → partition, offer: read records. Replies immediately, with or without any.
+/// Sent by a request handler to the partition actor: read records. Replies immediately, with or
+/// without any.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Read {
@@ -47,7 +49,7 @@ pub struct Read {
     pub reply: ReplyPort<ReadReply>,
 }
 
-/// Request handler → partition, offer, no reply: wake the watcher when there are records beyond
+/// Sent by a request handler to the partition actor: wake the watcher when there are records beyond
 /// `seen`, and drop it at its deadline.
 #[derive(Message)]
 #[rtype(result = "()")]
@@ -58,13 +60,13 @@ pub struct Watch {
     pub watcher: FetchWatcher,
 }
 
-/// Request handler → partition, offer, no reply: the request has stopped waiting, so remove its
+/// Sent by a request handler to the partition actor: the request has stopped waiting, so remove its
 /// watcher.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct Unwatch(pub Arc<FetchWait>);
 
-/// Request handler → partition, offer: ListOffsets. Replies immediately.
+/// Sent by a request handler to the partition actor: ListOffsets. Replies immediately.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct ListOffset {
@@ -78,8 +80,8 @@ pub struct ListOffset {
     pub reply: ReplyPort<ListOffsetReply>,
 }
 
-/// Request handler → partition, offer: DeleteRecords. Replies once the log start offset has
-/// advanced.
+/// Sent by a request handler to the partition actor: DeleteRecords. Replies once the log start
+/// offset has advanced.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct DeleteRecords {
@@ -89,8 +91,8 @@ pub struct DeleteRecords {
     pub reply: ReplyPort<DeleteRecordsReply>,
 }
 
-/// Coordinator → partition, offer: fsync the whole log, advance its start offset, then reply. For
-/// internal topics, which reject [`DeleteRecords`].
+/// Sent by the group coordinator to the partition actor: fsync the whole log, advance its start
+/// offset, then reply. For internal topics, which reject [`DeleteRecords`].
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct TrimLog {
@@ -100,7 +102,7 @@ pub(crate) struct TrimLog {
     pub reply: ReplyPort<DeleteRecordsReply>,
 }
 
-/// Request handler → partition, offer: OffsetForLeaderEpoch. Replies immediately.
+/// Sent by a request handler to the partition actor: OffsetForLeaderEpoch. Replies immediately.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct EpochEnd {
@@ -112,7 +114,7 @@ pub(crate) struct EpochEnd {
     pub reply: ReplyPort<EpochEndReply>,
 }
 
-/// Request handler → partition, offer: DescribeProducers. Replies immediately.
+/// Sent by a request handler to the partition actor: DescribeProducers. Replies immediately.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct DescribeProducers {
@@ -120,12 +122,14 @@ pub(crate) struct DescribeProducers {
     pub reply: ReplyPort<DescribeProducersReply>,
 }
 
-/// Partitions → partition, tell: the partition's `PartitionSpec` (leader, settings) has changed.
+/// Sent by the set of hosted partitions to the partition actor: the partition's `PartitionSpec`
+/// (leader, settings) has changed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct SpecChanged;
 
-/// Partitions → partition, tell: reply when the log is open or has failed to open.
+/// Sent by the set of hosted partitions to the partition actor: reply when the log is open or has
+/// failed to open.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct WhenOpen(pub ReplyPort<OpenReply>);
@@ -133,8 +137,8 @@ pub(crate) struct WhenOpen(pub ReplyPort<OpenReply>);
 /// The reply to [`WhenOpen`].
 pub(crate) type OpenReply = Result<LogBounds, PartitionError>;
 
-/// Partitions → partition, tell: release the log and stop. Replies when the log is closed or, with
-/// `delete`, renamed for deletion.
+/// Sent by the set of hosted partitions to the partition actor: release the log and stop. Replies
+/// when the log is closed or, with `delete`, renamed for deletion.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Stop {

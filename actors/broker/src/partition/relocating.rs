@@ -16,8 +16,8 @@ use crate::storage::events::SwapResult;
 use crate::storage::replies::ReadReply;
 use crate::storage::{LogId, PendingSwap, ReadLog, StorageActor, StorageDir, SwapLog};
 
-/// Relocation → partition, offer: read what follows the end of a future replica. Replies
-/// immediately, with or without records.
+/// Sent by a log directory move to the partition actor: read what follows the end of a future
+/// replica. Replies immediately, with or without records.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct ReadForFutureReplica {
@@ -29,8 +29,8 @@ pub(crate) struct ReadForFutureReplica {
     pub(crate) reply: ReplyPort<ReadReply>,
 }
 
-/// Relocation → partition, offer: replace the log with its future replica. Replies when the log is
-/// open in the new directory, or cannot be moved now.
+/// Sent by a log directory move to the partition actor: replace the log with its future replica.
+/// Replies when the log is open in the new directory, or cannot be moved now.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Relocate {
@@ -104,7 +104,8 @@ impl Handler<ReadForFutureReplica> for PartitionActor {
     }
 }
 
-/// Storage → partition, tell: retry a read whose log has moved to another directory.
+/// Sent by the storage actor to the partition actor: retry a read whose log has moved to another
+/// directory.
 impl Handler<ReadLog> for PartitionActor {
     type Result = ();
 

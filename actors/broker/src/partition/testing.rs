@@ -170,7 +170,8 @@ pub(crate) async fn parked(partitions: &Partitions, partition: &TopicPartition) 
     response.await.expect("it lives")
 }
 
-/// Test → partition, tell: count the acks=all replies and the long polls that are waiting.
+/// Sent by a test to the partition actor: count the acks=all replies and the long polls that are
+/// waiting.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct CountParked(ReplyPort<Option<(usize, usize)>>);
@@ -183,7 +184,7 @@ impl Handler<CountParked> for PartitionActor {
     }
 }
 
-/// Test → partition, tell: panic now.
+/// Sent by a test to the partition actor: panic now.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct PanicNow;

@@ -60,7 +60,7 @@ pub(super) struct DrainAll {
     pub(super) done: ReplyPort<()>,
 }
 
-/// Broker → acceptor, one-way: stop accepting connections.
+/// Sent by the broker to the acceptor: stop accepting connections.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct StopAccepting;

@@ -42,7 +42,7 @@ where
     }
 }
 
-/// Storage → partition, tell: the reply to `Attach`.
+/// Sent by the storage actor to the partition actor: the reply to `Attach`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Attached {
@@ -58,8 +58,8 @@ pub(crate) struct AttachedLog {
     pub(crate) bounds: LogBounds,
 }
 
-/// Storage → partition, tell: opening the log failed transiently. [`LogLost::Reattach`] follows
-/// when it is time to retry.
+/// Sent by the storage actor to the partition actor: opening the log failed transiently.
+/// [`LogLost::Reattach`] follows when it is time to retry.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct NotOpenYet {
@@ -67,7 +67,7 @@ pub(crate) struct NotOpenYet {
     pub(crate) storage: Arc<Addr<StorageActor>>,
 }
 
-/// Storage → partition, tell: the reply to `AppendLog`, in append order.
+/// Sent by the storage actor to the partition actor: the reply to `AppendLog`, in append order.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct LogAppended {
@@ -77,12 +77,12 @@ pub(crate) struct LogAppended {
     pub(crate) ack: AckPort,
 }
 
-/// Storage → partition, tell: the log start offset has advanced.
+/// Sent by the storage actor to the partition actor: the log start offset has advanced.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct LogStartMoved(pub(crate) Offset);
 
-/// Storage → partition, tell: the log is no longer available.
+/// Sent by the storage actor to the partition actor: the log is no longer available.
 #[derive(Clone, Copy, Debug, Message, PartialEq, Eq)]
 #[rtype(result = "()")]
 pub(crate) enum LogLost {
@@ -92,7 +92,7 @@ pub(crate) enum LogLost {
     Failed,
 }
 
-/// Storage → partition, tell: the reply to `FollowLog`.
+/// Sent by the storage actor to the partition actor: the reply to `FollowLog`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct LogFollowed {
@@ -103,7 +103,7 @@ pub(crate) struct LogFollowed {
     pub(crate) reply: ReplyPort<ReplicateReply>,
 }
 
-/// Storage → partition, tell: the reply to `SwapLog`.
+/// Sent by the storage actor to the partition actor: the reply to `SwapLog`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) enum SwapResult {

@@ -32,7 +32,8 @@ pub(crate) enum FollowerAction {
     TruncateFullyAndStartAt(Offset),
 }
 
-/// Partition → storage, tell: apply a follower action; the reply is `LogFollowed`.
+/// Sent by the partition actor to the storage actor: apply a follower action; the reply is
+/// `LogFollowed`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct FollowLog {
@@ -44,7 +45,8 @@ pub(crate) struct FollowLog {
     pub(crate) reply: ReplyPort<ReplicateReply>,
 }
 
-/// Partition → storage, tell: this broker's leader epoch starts at the log end offset.
+/// Sent by the partition actor to the storage actor: this broker's leader epoch starts at the log
+/// end offset.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct BeginEpoch {

@@ -66,7 +66,8 @@ pub(crate) struct LogSpec {
     pub rules: PartitionLogRules,
 }
 
-/// Partition → storage, tell: open the log, or attach to it if it is open; the reply is `Attached`.
+/// Sent by the partition actor to the storage actor: open the log, or attach to it if it is open;
+/// the reply is `Attached`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Attach {
@@ -89,7 +90,7 @@ pub(crate) struct AckPort {
     pub reply: ReplyPort<AppendReply>,
 }
 
-/// Partition → storage, tell: append records; the reply is `LogAppended`.
+/// Sent by the partition actor to the storage actor: append records; the reply is `LogAppended`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct AppendLog {
@@ -103,12 +104,12 @@ pub(crate) struct AppendLog {
     pub ack: AckPort,
 }
 
-/// Storage → storage, tell: write the appends that are queued for a log.
+/// Sent by the storage actor to itself: write the appends that are queued for a log.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct WriteOut(pub(super) LogId);
 
-/// Partition → storage, tell: read records; replies through the port.
+/// Sent by the partition actor to the storage actor: read records; replies through the port.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct ReadLog {
@@ -128,7 +129,8 @@ pub(crate) struct ReadLog {
     pub reply: ReplyPort<ReadReply>,
 }
 
-/// Partition → storage, tell: look up an offset below `limit`; replies through the port.
+/// Sent by the partition actor to the storage actor: look up an offset below `limit`; replies
+/// through the port.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct FindOffset {
@@ -142,8 +144,8 @@ pub(crate) struct FindOffset {
     pub reply: ReplyPort<ListOffsetReply>,
 }
 
-/// Partition → storage, tell: advance the log start offset; replies through the port and with
-/// `LogStartMoved`.
+/// Sent by the partition actor to the storage actor: advance the log start offset; replies through
+/// the port and with `LogStartMoved`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct MoveLogStart {
@@ -157,7 +159,8 @@ pub(crate) struct MoveLogStart {
     pub reply: ReplyPort<DeleteRecordsReply>,
 }
 
-/// Partition → storage, tell: look up the end offset of a leader epoch; replies through the port.
+/// Sent by the partition actor to the storage actor: look up the end offset of a leader epoch;
+/// replies through the port.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct FindEpochEnd {
@@ -169,7 +172,7 @@ pub(crate) struct FindEpochEnd {
     pub reply: ReplyPort<EpochEndReply>,
 }
 
-/// Partition → storage, tell: list the producers; replies through the port.
+/// Sent by the partition actor to the storage actor: list the producers; replies through the port.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct ListProducers {
@@ -179,7 +182,7 @@ pub(crate) struct ListProducers {
     pub reply: ReplyPort<DescribeProducersReply>,
 }
 
-/// Partition → storage, tell: apply new settings.
+/// Sent by the partition actor to the storage actor: apply new settings.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Reconfigure {
@@ -191,7 +194,8 @@ pub(crate) struct Reconfigure {
     pub rules: PartitionLogRules,
 }
 
-/// Partition → storage, tell: close or delete the log; replies through the port.
+/// Sent by the partition actor to the storage actor: close or delete the log; replies through the
+/// port.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Release {
@@ -203,8 +207,8 @@ pub(crate) struct Release {
     pub reply: ReplyPort<Option<()>>,
 }
 
-/// Partitions → storage, tell: close or delete the log of a partition whose actor is dead; replies
-/// through the port.
+/// Sent by the set of hosted partitions to the storage actor: close or delete the log of a
+/// partition whose actor is dead; replies through the port.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Evict {
@@ -216,7 +220,8 @@ pub(crate) struct Evict {
     pub reply: ReplyPort<Option<()>>,
 }
 
-/// Request handler, engine → storage, ask: the sizes of all logs (DescribeLogDirs).
+/// Sent by a request handler or the embedded engine to the storage actor: the sizes of all logs
+/// (DescribeLogDirs).
 #[derive(Message)]
 #[rtype(result = "Vec<LogSize>")]
 pub(crate) struct ListLogs;
@@ -232,18 +237,18 @@ pub struct LogSize {
     pub lag: i64,
 }
 
-/// Storage set → storage, tell: close every log cleanly and accept no more. Replies when all are
-/// fsynced, with false if anything failed.
+/// Sent by the set of storage actors to the storage actor: close every log cleanly and accept no
+/// more. Replies when all are fsynced, with false if anything failed.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct CloseAll(pub ReplyPort<Option<bool>>);
 
-/// Another arbiter's storage actor → storage, tell: the directory went offline.
+/// Sent by another arbiter's storage actor to the storage actor: the directory went offline.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct DirectoryFailed;
 
-/// Test harness → storage, tell: panic now.
+/// Sent by a test to the storage actor: panic now.
 #[cfg(test)]
 #[derive(Message)]
 #[rtype(result = "()")]

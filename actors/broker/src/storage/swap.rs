@@ -19,7 +19,8 @@ use super::{StorageActor, StorageDir};
 /// them can be redirected. Such work finishes within seconds.
 const MAX_MOVED_LOGS: usize = 64;
 
-/// Partition → storage, tell: replace the log with its future replica; the reply is `SwapResult`.
+/// Sent by the partition actor to the storage actor: replace the log with its future replica; the
+/// reply is `SwapResult`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct SwapLog {

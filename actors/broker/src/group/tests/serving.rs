@@ -12,7 +12,7 @@ use super::*;
 use crate::group::GroupCoordinatorActor;
 use crate::partition::messages::ListOffset;
 
-/// Test → coordinator, tell: panic now.
+/// Sent by a test to the group coordinator: panic now.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct PanicNow;
