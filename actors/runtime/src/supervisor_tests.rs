@@ -138,7 +138,7 @@ fn unique_id() -> u64 {
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
-/// Runs `test` on both kinds of cores: dedicated threads, and the test's arbiter.
+/// Runs `test` twice: with actors on their own threads, and on the test's thread.
 fn run<F: Future<Output = ()>>(test: impl Fn(Supervisor) -> F) {
     actix::System::new().block_on(async {
         let threads = Cores::start(2, false).unwrap();

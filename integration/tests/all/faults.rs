@@ -1,5 +1,5 @@
-//! Every kind of actor panics under load: other actors are unaffected, the actor restarts from its
-//! state on disk, and no acknowledged record is lost.
+//! Injects a panic into each kind of actor under load, and checks that other actors are unaffected,
+//! that the actor restarts from its state on disk, and that no acknowledged record is lost.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -60,8 +60,8 @@ impl PartitionLog {
                     break;
                 }
             };
-            // Skip batches that are already in the log, but only while `run` is empty, because the
-            // batches of one write must be contiguous in the response.
+            // Skip batches that are already in the log, but only while `run` is empty: its batches
+            // are written as one contiguous range of the fetched bytes.
             if run.metas.is_empty() && batch.header.last_offset() < self.log.log_end_offset() {
                 continue;
             }
