@@ -26,6 +26,8 @@ use crate::storage::Storage;
 pub struct Node {
     /// The broker id.
     pub broker_id: BrokerId,
+    /// Identifies this run of the process; it differs after each start.
+    pub incarnation_id: uuid::Uuid,
     /// The cluster id, from `meta.properties`.
     pub cluster_id: Arc<str>,
     /// The static settings the broker was started with.

@@ -21,6 +21,7 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
     let supervisor = Supervisor::new(Arc::clone(&cores), RestartPolicy::default());
     let broker_id = BrokerId(settings.node_id);
     Arc::new(Node {
+        incarnation_id: ottla_runtime::new_id(),
         broker_id,
         cluster_id: "test-cluster".into(),
         dynamic: Arc::new(ArcSwap::new(Arc::clone(&settings))),

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::error::ResponseError;
+use ottla_wire::base::Bug;
 use ottla_wire::codec::LONGEST_TEXT;
 
 use super::ApiError;
@@ -72,7 +73,7 @@ pub fn alter_configs(
     let Draft { image, mut records } = draft;
     if validate_only {
         records.clear();
-    } else if !records.is_empty() {
+    } else if !records.is_empty() && !Bug::StaleElr.is_planted() {
         records.extend(clear_outdated_elrs(context.image, &image));
     }
     Decision { records, response }

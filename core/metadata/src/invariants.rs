@@ -54,11 +54,13 @@ fn transition_violation(
 /// Returns the first invariant that the state of `partition` violates.
 pub(super) fn violation(partition: PartitionRef<'_>) -> Option<&'static str> {
     let are_replicas = |ids: &[BrokerId]| ids.iter().all(|id| partition.replicas.contains(id));
-    // `Bug::OutOfSyncLeader` is a deliberate bug that tests whether the simulator's checks notice
-    // it, so this invariant must not catch it first.
+    // Planted bugs test whether the simulator's checks notice them, so the invariants must not
+    // catch them first.
     let is_led_from_isr =
         partition.isr.contains(&partition.leader) || Bug::OutOfSyncLeader.is_planted();
-    if partition.has_leader() && !is_led_from_isr {
+    if Bug::ReplacedReassignmentDropsReplicas.is_planted() {
+        None
+    } else if partition.has_leader() && !is_led_from_isr {
         Some("the leader is not in the ISR")
     } else if !are_replicas(&partition.isr) {
         Some("an ISR member is not a replica")

@@ -21,6 +21,7 @@ mod image;
 mod import;
 mod invariants;
 mod leaders;
+mod level;
 mod names;
 mod partition_ref;
 mod pipeline;
@@ -61,6 +62,7 @@ pub use leaders::{
     IsrChange, alter_isr, elect_preferred_leaders, fence_brokers, logs_lost, power_lost,
     sole_replicas_lost, transfer_leadership,
 };
+pub use level::{METADATA_LEVEL_FEATURE, MetadataLevel};
 pub use names::{
     CLUSTER_METADATA, CONSUMER_OFFSETS, InvalidTopicName, is_internal_topic, validate_topic_name,
 };

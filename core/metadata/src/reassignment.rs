@@ -1,7 +1,7 @@
 //! Admin operations on single partitions: leader election and reassignment.
 
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::{BrokerId, TopicName};
+use ottla_wire::base::{BrokerId, Bug, TopicName};
 
 use super::api_error::ApiError;
 use super::assignment::validate_manual;
@@ -151,7 +151,8 @@ fn reassign(
     // Every present replica stays until the reassignment completes, also one that an earlier target
     // was adding: it may be the leader, or the only replica with all records.
     // Such a replica is both adding and removing, so that it never counts as an original one.
-    let removing = without(&partition.replicas, target);
+    let is_planted = Bug::ReplacedReassignmentDropsReplicas.is_planted();
+    let removing = without(if is_planted { &before } else { &partition.replicas }, target);
     let replicas: Vec<_> = target.iter().chain(&removing).copied().collect();
     let adding = without(&replicas, &before);
     let mut record = partition.change();

@@ -501,6 +501,7 @@ fn make_node(
     let broker_id = BrokerId(settings.node_id);
     let slots = settings.max_incremental_fetch_session_cache_slots;
     Arc::new(Node {
+        incarnation_id: ottla_runtime::new_id(),
         broker_id,
         cluster_id: opened.cluster_id,
         dynamic: Arc::new(ArcSwap::new(Arc::clone(&settings))),

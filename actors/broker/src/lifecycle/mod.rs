@@ -3,6 +3,7 @@
 
 mod duties;
 mod loss;
+mod registration;
 mod start;
 
 pub(crate) use start::{join_cluster, start, twin, twin_runs};

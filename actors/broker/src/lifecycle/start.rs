@@ -6,18 +6,15 @@ use std::sync::Arc;
 use actix::Addr;
 use arc_swap::ArcSwapOption;
 use ottla_client::Transport;
-use ottla_config::SecurityProtocol;
 use ottla_log::storage::{DirHealth, LogEnv};
-use ottla_metadata::{
-    BrokerEndpoint, CLUSTER_METADATA, MetadataImage, MetadataImport, RegisterBrokerRecord,
-};
+use ottla_metadata::{CLUSTER_METADATA, MetadataImage, MetadataImport};
 use ottla_quorum::{LogLease, RaftSettings};
-use ottla_runtime::{Child, Cores, LastResort, Route, Supervisor, new_id, tell};
+use ottla_runtime::{Child, Cores, LastResort, Route, Supervisor, tell};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::duties;
-use super::loss::Loss;
+use super::registration::{self, serves, usable};
 use crate::controller::cluster::{Cluster, ClusterParts};
 use crate::controller::{
     CONTROL_CORE, ControllerActor, ControllerContext, ControllerError, SettingsRules,
@@ -71,10 +68,7 @@ pub(crate) async fn start(
         }),
     };
     let (handle, own) = (node.controller.clone(), node.controller.clone());
-    let mut lost = node.storage.dirs().to_vec();
-    let cluster_is_there = handle.cluster().is_some();
-    lost.retain(|dir| cluster_is_there && dir.log_dir().lost_power());
-    lost.iter().for_each(|dir| dir.log_dir().set_loss_unreported(true));
+    registration::prepare(node);
     let child =
         Child::new("controller", CONTROL_CORE, LastResort::StopBroker, move |_, exit_notice| {
             ControllerActor::behind(&own, context.clone(), exit_notice)
@@ -83,26 +77,13 @@ pub(crate) async fn start(
         handle.direct_to(Some(route.addr.as_ref().clone().recipient()));
     };
     supervisor.start(child.publish(publish));
-    let clean = node.storage.dirs().iter().all(|dir| dir.log_dir().was_clean());
     // What a second node with this id lacks, the broker has not lost.
     if let Some(cluster) = node.controller.cluster()
         && cluster.is_registered_elsewhere().await
     {
         return Err(ControllerError::Unavailable);
     }
-    // before anybody follows this broker, or waits for what it had
-    let loss = Loss::of(node, clean, !lost.is_empty()).await;
-    if let Some(loss) = &loss {
-        node.controller.request(loss.before_registration()).await;
-    }
-    let registration = registration(node);
-    let incarnation = registration.incarnation_id;
-    node.controller.register_broker(registration, !clean).await?;
-    if let Some(loss) = loss
-        && node.controller.request(loss.after_registration()).await
-    {
-        lost.iter().for_each(|dir| dir.log_dir().set_loss_unreported(false));
-    }
+    registration::register(node).await?;
     if let Some(cluster) = node.controller.cluster() {
         // With the mark, the next start would declare lost what this broker gets from now on.
         let voter = cluster.voter.load_full().ok_or(ControllerError::Unavailable)?;
@@ -110,7 +91,7 @@ pub(crate) async fn start(
             node.controller.failure.note(&error);
             ControllerError::StorageFailed
         })?;
-        cluster.has_registered(incarnation, &node.image.load());
+        cluster.has_registered(node.incarnation_id, &node.image.load());
         cluster.take_part(serves(node));
         cluster.compare_voters();
         duties::begin(node);
@@ -194,48 +175,6 @@ fn raft_settings(node: &Node) -> RaftSettings {
         entries_per_snapshot: ENTRIES_PER_SNAPSHOT,
         lease: LogLease::default(),
     }
-}
-
-/// Whether this node is a broker, and not only a controller.
-fn serves(node: &Node) -> bool {
-    !node.settings.listeners.is_empty()
-}
-
-fn registration(node: &Node) -> RegisterBrokerRecord {
-    let listeners = node.listeners.get().map(Vec::as_slice).unwrap_or_default();
-    let endpoints = listeners
-        .iter()
-        .chain(node.controller.cluster().and_then(|cluster| cluster.listener()))
-        .map(|listener| BrokerEndpoint {
-            name: listener.name.clone(),
-            host: listener.advertised_host.clone(),
-            port: listener.advertised_port,
-            security_protocol: protocol_id(listener.protocol),
-        })
-        .collect();
-    let record = RegisterBrokerRecord {
-        broker_id: node.broker_id,
-        incarnation_id: new_id(),
-        endpoints,
-        rack: node.settings.broker_rack.clone(),
-        log_dirs: usable(node),
-        ..RegisterBrokerRecord::default()
-    };
-    if serves(node) { record } else { record.controller_only() }
-}
-
-/// Kafka's numbers (`SecurityProtocol.id`).
-fn protocol_id(protocol: SecurityProtocol) -> i16 {
-    match protocol {
-        SecurityProtocol::Plaintext => 0,
-        SecurityProtocol::Ssl => 1,
-        SecurityProtocol::SaslPlaintext => 2,
-        SecurityProtocol::SaslSsl => 3,
-    }
-}
-
-fn usable(node: &Node) -> Vec<Uuid> {
-    node.storage.dirs().iter().filter(|dir| dir.is_online()).map(|dir| dir.id()).collect()
 }
 
 /// From now on a log directory that fails is made known to the cluster.

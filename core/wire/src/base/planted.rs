@@ -49,11 +49,21 @@ pub enum Bug {
     KeepsDivergentRecords,
     /// A broker with replaced disks leads as if it still had its records.
     EmptyDiskLeader,
+    /// The ELR is kept when `min.insync.replicas` changes.
+    StaleElr,
+    /// A new target for a reassignment drops the replicas that the previous target was adding.
+    ReplacedReassignmentDropsReplicas,
+    /// A replica whose partition directory was recreated empty keeps its place in the ISR.
+    RecreatedLogLeads,
+    /// When the last complete replica loses its data, the first live replica is elected.
+    LaggardLeads,
+    /// A replica is trusted after a crash because the boot id is unchanged.
+    BootIdTrusted,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 26] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -75,6 +85,11 @@ impl Bug {
         Self::TruncateToHighWatermark,
         Self::KeepsDivergentRecords,
         Self::EmptyDiskLeader,
+        Self::StaleElr,
+        Self::ReplacedReassignmentDropsReplicas,
+        Self::RecreatedLogLeads,
+        Self::LaggardLeads,
+        Self::BootIdTrusted,
     ];
 
     /// Whether this bug is enabled on the current thread.
