@@ -13,7 +13,7 @@ use crate::error::SettingError;
 type Pairs = Vec<(String, String)>;
 
 /// Settings that name directories.
-const DIRECTORIES: [&str; 3] = ["log.dir", "log.dirs", "metadata.log.dir"];
+pub(crate) const DIRECTORIES: [&str; 3] = ["log.dir", "log.dirs", "metadata.log.dir"];
 
 /// Reads a text file as UTF-8, or in the encoding given by its byte-order mark.
 ///
@@ -33,6 +33,11 @@ pub fn read_text(path: &Path) -> io::Result<String> {
 pub fn read_properties(path: &Path) -> Result<Vec<(String, String)>, SettingError> {
     let saved = FileContents::read(path).map_err(unreadable(path))?;
     properties(path, &saved.text())
+}
+
+/// [`read_properties`] for a file that is UTF-8 unless a byte-order mark says otherwise.
+pub(crate) fn read_properties_as_utf8(path: &Path) -> Result<Pairs, SettingError> {
+    properties(path, &read_text(path).map_err(unreadable(path))?)
 }
 
 /// [`read_properties`] for a broker. Directory names are decoded as Kafka decodes them (Latin-1),

@@ -11,6 +11,9 @@ mod layers;
 mod listener;
 mod load;
 mod log_level;
+mod placeholder;
+#[cfg(test)]
+mod provider_tests;
 mod settings;
 mod table;
 mod topic;

@@ -71,6 +71,8 @@ pub struct Values {
     pinned: Source,
     /// Each derived key, with the keys that it is derived from.
     causes: BTreeMap<String, Vec<String>>,
+    /// Each static key that a config provider resolved, with its text as written.
+    resolved: BTreeMap<String, String>,
     cluster: BTreeMap<String, String>,
     broker: BTreeMap<String, String>,
     /// The effective values: all layers merged over the defaults.
@@ -94,6 +96,7 @@ impl Values {
             fixed: BTreeMap::new(),
             pinned,
             causes: BTreeMap::new(),
+            resolved: BTreeMap::new(),
             cluster: BTreeMap::new(),
             broker: BTreeMap::new(),
             effective: Source::default(),
@@ -136,6 +139,37 @@ impl Values {
         self.start.set_derived(key, text, latest);
         self.causes.insert(key.to_owned(), causes.iter().map(|&cause| cause.to_owned()).collect());
         self.merge_layers();
+    }
+
+    /// Replaces the static value of `key`, which has placeholders, by its resolved `text`.
+    pub(crate) fn set_resolved(&mut self, key: &str, text: &str) {
+        let Some(written) = self.fixed.get(key) else { return };
+        self.resolved.insert(key.to_owned(), written.text.clone());
+        self.start.set_derived(key, text, key);
+        if self.is_pinned(key) {
+            self.pinned.set_derived(key, text, key);
+        }
+        self.merge_layers();
+    }
+
+    /// Every key whose value was set literally, not by a config provider, with that value.
+    pub(crate) fn literal(&self) -> impl Iterator<Item = (&str, &str)> {
+        let fixed = self.fixed().filter(|(key, _)| !self.resolved.contains_key(*key));
+        let dynamic = self.cluster.iter().chain(&self.broker);
+        fixed
+            .map(|(key, given)| (key, given.text.as_str()))
+            .chain(dynamic.map(|(key, text)| (key.as_str(), text.as_str())))
+    }
+
+    /// Makes an error about a resolved key quote the placeholder: the value may be a secret.
+    pub(crate) fn redact(&self, mut error: SettingError) -> SettingError {
+        if let SettingError::Invalid { key, value, .. } | SettingError::Conflict { key, value, .. } =
+            &mut error
+            && let Some(written) = self.resolved.get(key.as_str())
+        {
+            value.clone_from(written);
+        }
+        error
     }
 
     /// The keys that `key` is derived from, if it was not set explicitly. For example, `listeners`

@@ -3,6 +3,7 @@
 mod environment;
 mod legacy;
 mod notice;
+mod providers;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -66,7 +67,7 @@ impl LoadError {
             let line = file.filter(|_| layer == Layer::File).and_then(|file| line_of(file, key));
             Some(line.map(|line| format!("{place}, line {line}")).unwrap_or(place))
         });
-        Self { place, ..error.into() }
+        Self { place, ..values.redact(error).into() }
     }
 }
 
@@ -114,7 +115,13 @@ impl Settings {
         let path = sources.file.as_deref();
         let unapplied = layers.check_unapplied(&unapplied, path);
         let mut values = Values::of([layers.file, layers.environment], layers.overrides);
+        let unresolved = providers::resolve(&mut values, &sources.environment, &mut notices);
         notice::about_keys(&values, &mut notices);
+        let mut unresolved = unresolved.into_iter().map(|it| LoadError::of(it, &values, path));
+        if let Some(first) = unresolved.next() {
+            let more = unresolved.collect();
+            return Err(LoadError { beside: Box::new(Beside { more, notices }), ..first });
+        }
         legacy::translate(&mut values, &mut notices);
         derive_listeners(&mut values);
         let (first, mut more) = match Settings::of(values.clone()) {

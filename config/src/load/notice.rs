@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use super::providers::is_provider_key;
 use crate::definition::{Scope, Standing};
 use crate::settings::{Settings, definition_of};
 use crate::table::notes::{NO_JAVA, NO_TRANSACTIONS};
@@ -141,6 +142,7 @@ pub(super) fn about_keys(values: &Values, notices: &mut Vec<Notice>) {
             Some(Standing::Noted(said)) => notices.push(Notice::Noted { key, said }),
             Some(Standing::Old(said)) => notices.push(Notice::Old { key, said }),
             Some(Standing::ZooKeeper) => zookeeper.push(key),
+            None if is_provider_key(&key) => {}
             None if key.starts_with("zookeeper.") => zookeeper.push(key),
             None => {
                 let like = suggest_key(&key);

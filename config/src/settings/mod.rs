@@ -20,7 +20,7 @@ use crate::error::SettingError;
 use crate::layers::Source;
 use crate::listener::{Listener, ProtocolMap};
 use crate::values::{Layer, Values};
-use crate::{log_level, table};
+use crate::{log_level, placeholder, table};
 
 /// The log level key, whose value has its own syntax.
 const LOG_LEVEL: &str = "ottla.log.level";
@@ -126,6 +126,7 @@ settings! {
         ottla_log_files: i32 = "ottla.log.files",
         ottla_log_format: String = "ottla.log.format",
         ottla_log_level: String = "ottla.log.level",
+        ottla_metadata_level_auto_upgrade: bool = "ottla.metadata.level.auto.upgrade",
         ottla_metrics_partitions: i32 = "ottla.metrics.partitions",
         ottla_missing_logs: String = "ottla.missing.logs",
         ottla_request_memory_bytes: i64 = "ottla.request.memory.bytes",
@@ -331,8 +332,8 @@ fn check_each(values: &Values) -> Result<(), SettingError> {
     invalid_values(values).next().map_or(Ok(()), Err)
 }
 
-/// An error for every value that has the wrong type, is out of range, or asks for a security
-/// feature that Ottla lacks.
+/// An error for every value that has the wrong type, is out of range, has an unresolved
+/// placeholder, or asks for a security feature that Ottla lacks.
 pub(crate) fn invalid_values(values: &Values) -> impl Iterator<Item = SettingError> {
     let malformed = values.every().filter_map(|(key, given)| {
         let (_, definition) = definition_of(key)?;
@@ -342,7 +343,14 @@ pub(crate) fn invalid_values(values: &Values) -> impl Iterator<Item = SettingErr
             (!is_filter).then(|| SettingError::invalid(key, given, log_level::ALLOWED))
         })
     });
-    malformed.chain(unsupported_security(values))
+    let unresolved = values
+        .literal()
+        .filter(|(key, text)| placeholder::find(text).is_some() && placeholder::must_resolve(key))
+        .map(|(key, text)| {
+            let reason = "placeholders are resolved only in the settings that a node starts with";
+            SettingError::conflict(key, text, reason)
+        });
+    unresolved.chain(malformed).chain(unsupported_security(values))
 }
 
 /// Looks up a key that may have a listener prefix. Returns the listener name, if any, and the

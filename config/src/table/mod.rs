@@ -51,7 +51,8 @@ static BROKER: &[&[&[Definition]]] = &[
 ];
 
 /// Keys that accept a dynamic update, as in Kafka, but that a broker reads only when it starts.
-const READ_AT_STARTUP: [&str; 4] = [
+const READ_AT_STARTUP: [&str; 5] = [
+    "config.providers",
     "listener.security.protocol.map",
     "listeners",
     "num.recovery.threads.per.data.dir",

@@ -1,6 +1,6 @@
 //! Keys about the node, the cluster and its metadata.
 
-use super::notes::{FINISHED, NO_JAVA, ONE_BROKER, ONE_VOTER, OWN_SNAPSHOTS};
+use super::notes::{FINISHED, ONE_BROKER, ONE_VOTER, OWN_SNAPSHOTS};
 use crate::definition::{Definition, Kind, MayBeEmpty, Rule, key};
 
 pub(super) static KEYS: &[&[Definition]] = &[
@@ -21,13 +21,13 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "config.providers",
             Kind::List,
-            "Names of Java classes that look up values of other settings.",
+            "Names of the config providers that resolve ${name:path:key} in other settings. \
+             config.providers.NAME.class selects Kafka's environment, file or directory provider.",
         )
         .default("")
         .rule(Rule::Members(&[], MayBeEmpty::Yes))
         .low()
-        .cluster_wide()
-        .noted(NO_JAVA),
+        .cluster_wide(),
         key(
             "controller.listener.names",
             Kind::List,

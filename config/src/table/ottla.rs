@@ -60,6 +60,13 @@ pub(super) static KEYS: &[Definition] = &[
     .default("info")
     .cluster_wide(),
     key(
+        "ottla.metadata.level.auto.upgrade",
+        Kind::Boolean,
+        "Whether the cluster raises its metadata level by itself once all nodes support a higher \
+         one.",
+    )
+    .default("true"),
+    key(
         "ottla.metrics.listener",
         Kind::String,
         "HTTP address for Prometheus metrics and health checks, as host:port or :port. If not \
