@@ -5,6 +5,8 @@ use std::fmt;
 pub use fields::Writer;
 use ottla_wire::base::fields::{self, FieldError};
 
+use super::level::MetadataLevel;
+
 /// Reads the fields of metadata records from the front of a byte slice.
 pub(crate) type Reader<'a> = fields::Reader<'a, CodecError>;
 
@@ -33,6 +35,8 @@ pub enum CodecError {
         /// The version found.
         version: u32,
     },
+    /// The record finalizes a metadata level that this build does not support.
+    UnsupportedLevel(MetadataLevel),
 }
 
 impl fmt::Display for CodecError {
@@ -49,6 +53,12 @@ impl fmt::Display for CodecError {
             Self::UnknownVersion { api_key, version } => {
                 write!(f, "unknown version {version} of metadata record {api_key}")
             }
+            Self::UnsupportedLevel(level) => write!(
+                f,
+                "the cluster is at metadata level {level}, but this version of Ottla supports \
+                 only levels up to {}: start this node with a newer version",
+                MetadataLevel::LATEST
+            ),
         }
     }
 }

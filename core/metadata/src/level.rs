@@ -1,9 +1,22 @@
 //! The metadata level: which record formats every node of the cluster can read.
+//!
+//! Each node registers the highest level that its build reads. The cluster's level is finalized in
+//! the metadata log, rises only to a level that every node has registered, and never falls.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use ottla_wire::base::BrokerId;
 
 use super::image::{BrokerImage, MetadataImage};
+use super::record::{MetadataRecord, RegisterBrokerRecord};
 
 /// The name of the feature that holds the level, in the image and in registrations.
 pub const METADATA_LEVEL_FEATURE: &str = "ottla.metadata.level";
+
+/// The prefix of the registered feature whose name ends in the node's software version. A tagged
+/// field would be dropped from the snapshots of nodes that do not know it; a feature is kept.
+const SOFTWARE_VERSION_PREFIX: &str = "ottla.version=";
 
 /// A set of metadata record formats. Each level includes those below it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,6 +29,17 @@ impl MetadataLevel {
     pub const REPLICA_RECOVERY: Self = Self(2);
     /// The highest level that this build reads and writes.
     pub const LATEST: Self = Self::REPLICA_RECOVERY;
+
+    /// The record that finalizes this level.
+    pub(super) fn record(self) -> MetadataRecord {
+        MetadataRecord::FeatureLevel { name: METADATA_LEVEL_FEATURE.to_owned(), level: self.0 }
+    }
+}
+
+impl fmt::Display for MetadataLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
 }
 
 impl MetadataImage {
@@ -24,6 +48,20 @@ impl MetadataImage {
     pub fn metadata_level(&self) -> MetadataLevel {
         let level = self.features.get(METADATA_LEVEL_FEATURE);
         level.map_or(MetadataLevel::INITIAL, |level| MetadataLevel(*level))
+    }
+
+    /// The nodes that may be unable to read `level`. A fenced node counts, because it may return,
+    /// and so does one of `voters` that has not registered yet.
+    pub(super) fn nodes_below(
+        &self,
+        level: MetadataLevel,
+        voters: &[BrokerId],
+    ) -> BTreeSet<BrokerId> {
+        let supported = |id: &BrokerId| {
+            self.broker(*id).map_or(MetadataLevel::INITIAL, |node| node.supported_level())
+        };
+        let nodes = self.brokers().map(|node| node.id).chain(voters.iter().copied());
+        nodes.filter(|id| supported(id) < level).collect()
     }
 }
 
@@ -34,4 +72,36 @@ impl BrokerImage {
         let range = self.features.iter().find(|(name, ..)| name == METADATA_LEVEL_FEATURE);
         range.map_or(MetadataLevel::INITIAL, |(.., max)| MetadataLevel(*max))
     }
+
+    /// The node's software version; `None` for the first release, which registers none.
+    #[must_use]
+    pub fn software_version(&self) -> Option<&str> {
+        self.features.iter().find_map(|(name, ..)| name.strip_prefix(SOFTWARE_VERSION_PREFIX))
+    }
 }
+
+impl RegisterBrokerRecord {
+    /// The features that a node of this build registers: its levels and its software version.
+    #[must_use]
+    pub fn features_of_this_build() -> Vec<(String, i16, i16)> {
+        vec![
+            (METADATA_LEVEL_FEATURE.to_owned(), MetadataLevel::INITIAL.0, MetadataLevel::LATEST.0),
+            (format!("{SOFTWARE_VERSION_PREFIX}{}", env!("CARGO_PKG_VERSION")), 1, 1),
+        ]
+    }
+}
+
+/// Returns the record that raises the level to the highest one that this build, every registered
+/// node and all `voters` support, if that is above the finalized level.
+#[must_use]
+pub fn upgrade_level(image: &MetadataImage, voters: &[BrokerId]) -> Option<MetadataRecord> {
+    // The first registration initializes the cluster, and recognizes it by its lack of features.
+    image.brokers().next()?;
+    let mut levels = (MetadataLevel::INITIAL.0..=MetadataLevel::LATEST.0).rev().map(MetadataLevel);
+    let supported = levels.find(|level| image.nodes_below(*level, voters).is_empty())?;
+    (supported > image.metadata_level()).then(|| supported.record())
+}
+
+#[cfg(test)]
+#[path = "level_tests.rs"]
+mod tests;

@@ -32,6 +32,7 @@ mod record_codec;
 mod rules;
 mod shared_map;
 mod snapshot;
+mod update_features;
 mod view;
 
 pub use alter_configs::{
@@ -62,7 +63,7 @@ pub use leaders::{
     IsrChange, alter_isr, elect_preferred_leaders, fence_brokers, logs_lost, power_lost,
     sole_replicas_lost, transfer_leadership,
 };
-pub use level::{METADATA_LEVEL_FEATURE, MetadataLevel};
+pub use level::{METADATA_LEVEL_FEATURE, MetadataLevel, upgrade_level};
 pub use names::{
     CLUSTER_METADATA, CONSUMER_OFFSETS, InvalidTopicName, is_internal_topic, validate_topic_name,
 };
@@ -77,6 +78,7 @@ pub use record_codec::decode_records;
 #[cfg(test)]
 pub(crate) use record_codec::encode_records;
 pub use rules::{ConfigRules, EffectiveConfig, TopicDefaults};
+pub use update_features::{Feature, FeatureUpdate, FeatureUpdates, UpgradeType, update_features};
 pub use view::{ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS, OPERATIONS_OMITTED, PartitionView};
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, ProducerId};
 use uuid::Uuid;
 
 use super::codec::{CodecError, Reader, Writer};
+use super::level::{METADATA_LEVEL_FEATURE, MetadataLevel};
 use super::record::{
     BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, IsrExit,
     MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
@@ -85,7 +86,9 @@ fn encode(record: &MetadataRecord, w: &mut Writer) {
             w.no_tagged();
         }
         MetadataRecord::FeatureLevel { name, level } => {
-            head(w, 12, 0);
+            // Version 1 has the layout of version 0. It stops the first release, which ignores
+            // levels, from misreading the records that follow.
+            head(w, 12, u32::from(name == METADATA_LEVEL_FEATURE));
             w.string(name);
             w.i16(*level);
             w.no_tagged();
@@ -111,7 +114,8 @@ fn decode(api_key: u32, version: u32, r: &mut Reader<'_>) -> Result<MetadataReco
         0 => 4,
         3 | 5 => 2,
         17 => 3,
-        1 | 2 | 4 | 9 | 12 | 14 | 15 | 20 => 0,
+        12 => 1,
+        1 | 2 | 4 | 9 | 14 | 15 | 20 => 0,
         _ => return Err(CodecError::UnknownRecord(api_key)),
     };
     if version > highest {
@@ -149,7 +153,13 @@ fn decode_flat(api_key: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, Codec
             value: r.nullable_string()?,
         }),
         9 => MetadataRecord::RemoveTopic { topic_id: r.uuid()? },
-        12 => MetadataRecord::FeatureLevel { name: r.string()?, level: r.i16()? },
+        12 => {
+            let (name, level) = (r.string()?, r.i16()?);
+            if name == METADATA_LEVEL_FEATURE && level > MetadataLevel::LATEST.0 {
+                return Err(CodecError::UnsupportedLevel(MetadataLevel(level)));
+            }
+            MetadataRecord::FeatureLevel { name, level }
+        }
         15 => MetadataRecord::ProducerIds {
             broker_id: BrokerId(r.i32()?),
             broker_epoch: r.i64()?,

@@ -12,6 +12,7 @@ use ottla_metadata::{
     MetadataRecord, PRODUCER_ID_BLOCK, ResourceType, allocate_producer_ids, alter_configs,
     alter_partitions, create_partitions, create_topics, delete_topics, import_metadata,
     is_internal_topic, log_dirs_failed, register_broker, too_many_partitions, unregister_broker,
+    update_features,
 };
 use ottla_runtime::now;
 use ottla_wire::base::{ProducerId, TopicName};
@@ -82,7 +83,7 @@ impl ControllerActor {
             defaults: rules.topic_defaults(&image),
             rng: &mut self.dice,
         };
-        let (records, waiter) = match command {
+        let (mut records, waiter) = match command {
             Command::CreateTopics(request, reply) => {
                 let decision = create_topics(&mut world, &request);
                 let again = move |reply| Command::CreateTopics(request, reply);
@@ -111,6 +112,14 @@ impl ControllerActor {
             Command::AlterPartitions(alterations, reply) => {
                 let decision = alter_partitions(&image, &alterations);
                 let again = move |reply| Command::AlterPartitions(alterations, reply);
+                (decision.records, waiter(reply, decision.response, again))
+            }
+            Command::UpdateFeatures(updates, reply) => {
+                let Some(voters) = self.quorum_voters() else {
+                    return drop(reply.send(Err(ControllerError::Unavailable)));
+                };
+                let decision = update_features(&image, &voters, &updates);
+                let again = move |reply| Command::UpdateFeatures(updates, reply);
                 (decision.records, waiter(reply, decision.response, again))
             }
             Command::UnregisterBroker(broker, reply) => {
@@ -156,6 +165,7 @@ impl ControllerActor {
             }
             Command::Shutdown(reply) => (Vec::new(), waiter(reply, (), Command::Shutdown)),
         };
+        self.append_due_records(&mut records);
         self.submit(records, waiter, ctx);
     }
 
@@ -185,7 +195,7 @@ pub(super) fn refuse(command: Command, error: ControllerError) {
         Command::DeleteTopics(_, reply) => no(reply, error),
         Command::CreatePartitions(_, reply) => no(reply, error),
         Command::AlterConfigs(_, reply) | Command::AlterPartitions(_, reply) => no(reply, error),
-        Command::UnregisterBroker(_, reply) => no(reply, error),
+        Command::UnregisterBroker(_, reply) | Command::UpdateFeatures(_, reply) => no(reply, error),
         Command::AllocateProducerIds(reply) => no(reply, error),
         Command::Broker(_, reply)
         | Command::RegisterBroker(_, reply)

@@ -12,7 +12,8 @@ use kafka_protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use ottla_metadata::{
-    ApiError, MetadataImport, PartitionAlteration, RegisterBrokerRecord, ResourceAlteration,
+    ApiError, FeatureUpdates, MetadataImport, PartitionAlteration, RegisterBrokerRecord,
+    ResourceAlteration,
 };
 use ottla_runtime::{FatalError, OfferError, offer_to, sleep, tell_to, timeout};
 use ottla_wire::base::{BrokerId, TopicName};
@@ -270,6 +271,15 @@ impl ControllerHandle {
     ) -> Result<Vec<Result<(), ApiError>>, ApiError> {
         self.ask_within(limit, |reply| Command::AlterPartitions(Arc::clone(alterations), reply))
             .await
+    }
+
+    /// Changes the finalized levels of features.
+    pub(crate) async fn update_features(
+        &self,
+        updates: FeatureUpdates,
+        limit: Duration,
+    ) -> Result<(), ApiError> {
+        self.ask_within(limit, |reply| Command::UpdateFeatures(updates.clone(), reply)).await?
     }
 
     /// Removes the registration of a decommissioned broker.

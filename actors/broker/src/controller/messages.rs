@@ -8,8 +8,8 @@ use kafka_protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use ottla_metadata::{
-    ApiError, DirectoryAssignment, ImageDelta, MetadataImage, MetadataImport, PartitionAlteration,
-    RegisterBrokerRecord, ResourceAlteration,
+    ApiError, DirectoryAssignment, FeatureUpdates, ImageDelta, MetadataImage, MetadataImport,
+    PartitionAlteration, RegisterBrokerRecord, ResourceAlteration,
 };
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{BrokerId, ProducerId, TopicName};
@@ -49,6 +49,8 @@ pub(crate) enum Command {
     AlterConfigs(ConfigChange, Reply<Vec<Result<(), ApiError>>>),
     /// Elect leaders of partitions, or start or cancel their reassignment.
     AlterPartitions(Arc<[PartitionAlteration]>, Reply<Vec<Result<(), ApiError>>>),
+    /// Change the finalized levels of features.
+    UpdateFeatures(FeatureUpdates, Reply<Result<(), ApiError>>),
     /// Remove the registration of a decommissioned broker.
     UnregisterBroker(BrokerId, Reply<Result<(), ApiError>>),
     /// Carry out a request of this broker. It is decided once: the sender retries.

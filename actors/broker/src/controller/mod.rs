@@ -17,6 +17,7 @@ pub(crate) mod founding;
 mod handle;
 mod handlers;
 mod liveness;
+mod maintenance;
 mod messages;
 mod outputs;
 mod producer_ids;
@@ -77,6 +78,8 @@ pub(crate) trait ControllerRules: ConfigRules + Send + Sync {
     fn auto_topic(&self, image: &MetadataImage, name: &TopicName) -> AutoTopic;
     /// `min.insync.replicas` of a new cluster.
     fn min_insync_replicas(&self) -> i32;
+    /// `ottla.metadata.level.auto.upgrade`.
+    fn auto_upgrades_level(&self) -> bool;
     /// `unclean.leader.election.enable` of a new cluster.
     fn lets_laggards_lead(&self) -> bool {
         false

@@ -81,6 +81,7 @@ impl ControllerActor {
         );
         self.carry_out(image, None, ctx);
         self.watch_brokers(ctx);
+        self.start_maintenance(ctx);
     }
 
     pub(super) fn run(&mut self, out: Vec<PipelineOutput<Waiter>>, ctx: &mut Context<Self>) {

@@ -145,6 +145,10 @@ impl ControllerRules for SettingsRules {
         self.settings.min_insync_replicas
     }
 
+    fn auto_upgrades_level(&self) -> bool {
+        self.dynamic.load().ottla_metadata_level_auto_upgrade
+    }
+
     fn lets_laggards_lead(&self) -> bool {
         self.settings.unclean_leader_election_enable
     }

@@ -1,7 +1,7 @@
 //! Registers a starting node, and reports what it may have lost since its previous run.
 
 use ottla_config::SecurityProtocol;
-use ottla_metadata::{BrokerEndpoint, METADATA_LEVEL_FEATURE, MetadataLevel, RegisterBrokerRecord};
+use ottla_metadata::{BrokerEndpoint, RegisterBrokerRecord};
 use uuid::Uuid;
 
 use super::loss::Loss;
@@ -54,11 +54,7 @@ fn registration(node: &Node) -> RegisterBrokerRecord {
         broker_id: node.broker_id,
         incarnation_id: node.incarnation_id,
         endpoints,
-        features: vec![(
-            METADATA_LEVEL_FEATURE.to_owned(),
-            MetadataLevel::INITIAL.0,
-            MetadataLevel::LATEST.0,
-        )],
+        features: RegisterBrokerRecord::features_of_this_build(),
         rack: node.settings.broker_rack.clone(),
         log_dirs: usable(node),
         ..RegisterBrokerRecord::default()

@@ -12,6 +12,7 @@ use kafka_protocol::messages::{
     ListGroupsResponse, ListOffsetsResponse, ListPartitionReassignmentsResponse, MetadataResponse,
     OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse, OffsetForLeaderEpochResponse,
     ProduceResponse, RemoveRaftVoterResponse, SyncGroupResponse, UnregisterBrokerResponse,
+    UpdateFeaturesResponse,
 };
 
 /// A response whose error codes can be enumerated.
@@ -84,4 +85,5 @@ codes! {
     RemoveRaftVoterResponse: [error_code];
     SyncGroupResponse: [error_code];
     UnregisterBrokerResponse: [error_code];
+    UpdateFeaturesResponse: [error_code];
 }

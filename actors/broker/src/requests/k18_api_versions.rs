@@ -7,15 +7,19 @@
 //! | 4 | features whose lowest version is 0 |
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::api_versions_response::ApiVersion;
+use kafka_protocol::messages::api_versions_response::{
+    ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
+};
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
+use kafka_protocol::protocol::StrBytes;
+use ottla_metadata::MetadataImage;
 use ottla_wire::codec::api::Api;
 
 use super::table::{advertised, served_at};
 use super::{Request, Segment, encode};
 use crate::protocol::ClientSoftware;
 
-/// Responds with the supported APIs and their versions.
+/// Responds with the supported APIs, their versions, and the features.
 pub(crate) fn handle(mut request: Request) {
     if !Api::find(ApiKey::ApiVersions).is_some_and(|api| api.serves(request.header.version)) {
         return reject_version(request);
@@ -35,7 +39,29 @@ pub(crate) fn handle(mut request: Request) {
     }
     let served = served_at(&request.node, &request.listener);
     let keys = advertised(served, &request.session).map(row).collect();
-    request.respond(&ApiVersionsResponse::default().with_api_keys(keys));
+    let response = with_features(&request.node.image.load()).with_api_keys(keys);
+    request.respond(&response);
+}
+
+/// A response with the supported and finalized features, which versions below 3 omit.
+fn with_features(image: &MetadataImage) -> ApiVersionsResponse {
+    let features = image.versioned_features();
+    let supported = features.map(|feature| {
+        SupportedFeatureKey::default()
+            .with_name(StrBytes::from_static_str(feature.name))
+            .with_min_version(feature.min)
+            .with_max_version(feature.max)
+    });
+    let finalized = features.map(|feature| {
+        FinalizedFeatureKey::default()
+            .with_name(StrBytes::from_static_str(feature.name))
+            .with_min_version_level(feature.finalized)
+            .with_max_version_level(feature.finalized)
+    });
+    ApiVersionsResponse::default()
+        .with_supported_features(supported.into())
+        .with_finalized_features(finalized.into())
+        .with_finalized_features_epoch(image.offset().0)
 }
 
 /// Rejects an unsupported version with a version 0 response that lists the versions of ApiVersions

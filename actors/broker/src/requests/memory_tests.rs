@@ -318,6 +318,7 @@ fn responses_that_grow_with_the_request_wait_for_memory() {
         check!(ListPartitionReassignmentsRequest, 0, topics);
         check!(OffsetDeleteRequest, 0, topics.partitions);
         check!(DescribeQuorumRequest, 0, topics.partitions);
+        check!(UpdateFeaturesRequest, 1, feature_updates);
         check!(DescribeProducersRequest, 0, topics.partition_indexes);
         check!(DescribeTopicPartitionsRequest, 0, topics);
         until(async || broker.node.budget.used() == 0).await;

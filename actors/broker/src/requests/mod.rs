@@ -40,6 +40,7 @@ mod k45_alter_reassignments;
 mod k46_list_reassignments;
 mod k47_offset_delete;
 mod k55_describe_quorum;
+mod k57_update_features;
 mod k58_envelope;
 mod k60_describe_cluster;
 mod k61_describe_producers;

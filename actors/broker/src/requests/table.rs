@@ -16,9 +16,9 @@ use super::{
     k32_describe_configs, k33_alter_configs, k34_alter_replica_log_dirs, k35_describe_log_dirs,
     k37_create_partitions, k42_delete_groups, k43_elect_leaders, k44_incremental_alter_configs,
     k45_alter_reassignments, k46_list_reassignments, k47_offset_delete, k55_describe_quorum,
-    k58_envelope, k60_describe_cluster, k61_describe_producers, k64_unregister_broker,
-    k68_consumer_group_heartbeat, k74_list_config_resources, k75_describe_topic_partitions,
-    k80_add_raft_voter, k81_remove_raft_voter,
+    k57_update_features, k58_envelope, k60_describe_cluster, k61_describe_producers,
+    k64_unregister_broker, k68_consumer_group_heartbeat, k74_list_config_resources,
+    k75_describe_topic_partitions, k80_add_raft_voter, k81_remove_raft_voter,
 };
 use crate::node::Node;
 use crate::protocol::{
@@ -165,6 +165,11 @@ static TABLE: &[Entry] = &[
         ApiKey::DescribeQuorum,
         Cost::per_field::<wire::DescribeQuorumRequest>(256),
         k55_describe_quorum::handle,
+    ),
+    row(
+        ApiKey::UpdateFeatures,
+        Cost::per_field::<wire::UpdateFeaturesRequest>(256),
+        k57_update_features::handle,
     ),
     row(ApiKey::DescribeCluster, Cost::Flat, k60_describe_cluster::handle),
     row(

@@ -21,7 +21,7 @@ const fn api(key: ApiKey, name: &'static str, min: i16, max: i16) -> Api {
 
 /// Every API of the broker, by key. Produce is served from version 3 on, because message formats 0
 /// and 1 are not written.
-pub const TABLE: [Api; 38] = [
+pub const TABLE: [Api; 39] = [
     api(ApiKey::Produce, "Produce", 3, 13),
     api(ApiKey::Fetch, "Fetch", 4, 18),
     api(ApiKey::ListOffsets, "ListOffsets", 1, 10),
@@ -53,6 +53,7 @@ pub const TABLE: [Api; 38] = [
     api(ApiKey::ListPartitionReassignments, "ListPartitionReassignments", 0, 0),
     api(ApiKey::OffsetDelete, "OffsetDelete", 0, 0),
     api(ApiKey::DescribeQuorum, "DescribeQuorum", 0, 2),
+    api(ApiKey::UpdateFeatures, "UpdateFeatures", 0, 2),
     api(ApiKey::DescribeCluster, "DescribeCluster", 0, 2),
     api(ApiKey::DescribeProducers, "DescribeProducers", 0, 0),
     api(ApiKey::UnregisterBroker, "UnregisterBroker", 0, 0),

@@ -5,7 +5,7 @@ use kafka_protocol::messages::ApiKey;
 use super::{Api, TABLE};
 
 /// Kafka 4.3's ApiVersions response: key, min version, max version.
-const KAFKA_4_3: [(i16, i16, i16); 38] = [
+const KAFKA_4_3: [(i16, i16, i16); 39] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 11),
@@ -37,6 +37,7 @@ const KAFKA_4_3: [(i16, i16, i16); 38] = [
     (46, 0, 0),
     (47, 0, 0),
     (55, 0, 2),
+    (57, 0, 2),
     (60, 0, 2),
     (61, 0, 0),
     (64, 0, 0),
