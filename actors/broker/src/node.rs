@@ -36,6 +36,8 @@ pub struct Node {
     pub dynamic: Arc<ArcSwap<Settings>>,
     /// The cluster metadata: immutable, replaced atomically.
     pub image: Arc<ArcSwap<MetadataImage>>,
+    /// The metadata that was on disk at the start, until the node has registered.
+    pub previous_image: arc_swap::ArcSwapOption<MetadataImage>,
     /// The cores: the actix arbiters that the broker's actors run on.
     pub cores: Arc<Cores>,
     /// The supervisor, which starts and restarts actors.
@@ -85,6 +87,7 @@ impl Node {
 
     pub(crate) fn replica_handles(&self) -> ReplicaHandles {
         ReplicaHandles {
+            incarnation_id: self.incarnation_id,
             broker_id: self.broker_id,
             settings: Arc::clone(&self.settings),
             dynamic: Arc::clone(&self.dynamic),

@@ -27,6 +27,7 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
         dynamic: Arc::new(ArcSwap::new(Arc::clone(&settings))),
         settings,
         image: Arc::default(),
+        previous_image: Default::default(),
         storage: Storage::start(&supervisor, Vec::new(), StorageOptions::default()),
         partitions: Partitions::new(broker_id, supervisor.clone()),
         fetch_sessions: FetchSessionCache::new(1_000),

@@ -15,6 +15,7 @@ use super::record::{
     BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, IsrExit, MetadataRecord,
     PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
 };
+use super::recovery::ReplicaRecovery;
 
 /// The changes made by one batch of records, for the components that must react to them.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -223,7 +224,9 @@ impl MetadataImage {
             return Err(ApplyError::UnknownPartition { name, partition: r.partition_id });
         }
         self.partition_count += added;
-        self.set_elr(PartitionKey { topic_id: r.topic_id, partition: r.partition_id }, &r.elr);
+        let key = PartitionKey { topic_id: r.topic_id, partition: r.partition_id };
+        self.set_elr(key, &r.elr);
+        self.set_recovery(key, r.recovery.as_ref());
         delta.changed_partitions.entry(name).or_default().insert(r.partition_id);
         Ok(())
     }
@@ -243,8 +246,13 @@ impl MetadataImage {
                 partition: r.partition_id,
             })?;
         merge(partition, r);
+        let has_leader = partition.has_leader();
+        let key = PartitionKey { topic_id: r.topic_id, partition: r.partition_id };
         if r.isr.is_some() {
-            self.set_elr(PartitionKey { topic_id: r.topic_id, partition: r.partition_id }, &r.elr);
+            self.set_elr(key, &r.elr);
+        }
+        if has_leader || r.recovery.is_some() {
+            self.set_recovery(key, r.recovery.as_ref().filter(|_| !has_leader));
         }
         delta.changed_partitions.entry(name).or_default().insert(r.partition_id);
         Ok(())
@@ -260,6 +268,14 @@ impl MetadataImage {
         }
     }
 
+    fn set_recovery(&mut self, at: PartitionKey, recovery: Option<&ReplicaRecovery>) {
+        if let Some(recovery) = recovery {
+            Arc::make_mut(&mut self.recoveries).insert(at, recovery.clone());
+        } else if self.recoveries.contains_key(&at) {
+            Arc::make_mut(&mut self.recoveries).remove(&at);
+        }
+    }
+
     fn remove_topic(
         &mut self,
         topic_id: TopicId,
@@ -271,6 +287,7 @@ impl MetadataImage {
         self.partition_count -= topic.partitions.len();
         for partition in (0..).take(topic.partitions.len()) {
             self.set_elr(PartitionKey { topic_id, partition }, &[]);
+            self.set_recovery(PartitionKey { topic_id, partition }, None);
         }
         if let Some(key) = collision_key(&name) {
             let mut names = self.collisions.remove(key.as_str()).unwrap_or_default();

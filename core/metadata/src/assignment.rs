@@ -71,6 +71,7 @@ pub(super) fn new_partition(
         isr,
         elr: Vec::new(),
         isr_exits: Vec::new(),
+        recovery: None,
         removing_replicas: Vec::new(),
         adding_replicas: Vec::new(),
         leader,

@@ -56,8 +56,9 @@ pub fn register_broker(
         let usable = directory.is_nil() || log_dirs.contains(&directory);
         let leads = partition.leader == broker;
         let in_isr_or_elr = partition.complete_replicas().any(|id| id == broker);
-        let may_lead =
-            !partition.has_leader() && (in_isr_or_elr || partition.unclean_election_enabled());
+        let may_lead = !partition.has_leader()
+            && !partition.needs_recovery()
+            && (in_isr_or_elr || partition.unclean_election_enabled());
         if !usable {
             // The replica's log directory is gone and its data lost. It must not lead, or followers
             // would copy its empty log, so remove it from the leadership, the ISR and the ELR.

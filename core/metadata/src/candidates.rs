@@ -1,4 +1,4 @@
-//! Ranks replicas for an election in which none is known to have all committed records.
+//! Ranks replicas by the metadata alone, for an election that cannot wait for their log reports.
 //!
 //! A replica had every committed record until it left the ISR, so the replica that left last lacks
 //! the fewest. The metadata image records when each replica left, as an [`IsrExit`], while it
@@ -55,9 +55,13 @@ impl PartitionRef<'_> {
     }
 
     /// The winner of an unclean election: of the live replicas that are not `excluded`, the one
-    /// likely to lack the fewest committed records.
+    /// with the most recent log or, until all have reported, the one likely to lack the fewest
+    /// committed records.
     pub(super) fn best_live_replica(&self, excluded: &[BrokerId]) -> Option<BrokerId> {
-        self.best_replicas(|id| self.image.is_alive(id) && !excluded.contains(&id)).first().copied()
+        self.most_recent_available(excluded).first().copied().or_else(|| {
+            let is_live = |id| self.image.is_alive(id) && !excluded.contains(&id);
+            self.best_replicas(is_live).first().copied()
+        })
     }
 }
 

@@ -1,4 +1,4 @@
-//! Tests of which replica leads after the last complete one is lost.
+//! Tests of which replica leads after the last complete one is lost, at the initial metadata level.
 
 use super::super::testing::{broker, cluster, ids, placed};
 use super::super::*;
@@ -28,10 +28,9 @@ fn restart(image: &MetadataImage, id: i32) -> MetadataImage {
 }
 
 fn lose_disk(image: &MetadataImage, id: i32) -> MetadataImage {
-    let image = after(image, &logs_lost(image, BrokerId(id), None));
     let log_dirs = vec![Uuid::from_u128(0xd15c)];
     let record = RegisterBrokerRecord { broker_id: BrokerId(id), log_dirs, ..Default::default() };
-    after(&image, &register_broker(&image, record, true, 1))
+    after(image, &register_with_losses(image, record, &LossReport::uniform(LogCondition::Lost), 1))
 }
 
 fn leader(image: &MetadataImage) -> i32 {

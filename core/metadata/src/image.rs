@@ -7,6 +7,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId, Topic
 use uuid::Uuid;
 
 use super::record::{BrokerEndpoint, CONTROLLER_ONLY, IsrExit};
+use super::recovery::ReplicaRecovery;
 use super::shared_map::SharedMap;
 
 /// The state built from the metadata log up to one offset.
@@ -27,6 +28,7 @@ pub struct MetadataImage {
     pub(super) quotas: Arc<BTreeMap<QuotaEntity, BTreeMap<String, f64>>>,
     pub(super) next_producer_id: ProducerId,
     pub(super) elr: Arc<BTreeMap<PartitionKey, Vec<BrokerId>>>,
+    pub(super) recoveries: Arc<BTreeMap<PartitionKey, ReplicaRecovery>>,
 }
 
 /// Identifies a partition in the image's sparse maps, such as `elr`, which have entries for only a
@@ -62,7 +64,7 @@ pub struct PartitionImage {
     pub partition_epoch: i32,
     /// The assigned replicas, preferred leader first.
     pub replicas: Vec<BrokerId>,
-    /// The in-sync replicas (ISR).
+    /// The in-sync replicas (ISR); empty while no replica is known to have all committed records.
     pub isr: Vec<BrokerId>,
     /// For each replica outside the ISR, when it left the ISR, if that is known.
     pub isr_exits: Vec<IsrExit>,
@@ -83,8 +85,22 @@ impl PartitionImage {
         self.leader.0 >= 0
     }
 
+    /// Whether a reassignment is in progress.
+    #[must_use]
+    pub fn is_reassigning(&self) -> bool {
+        !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
+    }
+
+    /// The replicas that the partition has once its reassignment, if any, completes.
+    #[must_use]
+    pub fn target_replicas(&self) -> Vec<BrokerId> {
+        let stays = |id: &BrokerId| !self.removing_replicas.contains(id);
+        self.replicas.iter().copied().filter(stays).collect()
+    }
+
     /// The log directory of the replica on `broker`; nil if it is unassigned or there is none.
-    pub(super) fn directory_of(&self, broker: BrokerId) -> Uuid {
+    #[must_use]
+    pub fn directory_of(&self, broker: BrokerId) -> Uuid {
         let at = self.replicas.iter().position(|id| *id == broker);
         at.and_then(|at| self.directories.get(at)).copied().unwrap_or_default()
     }
@@ -107,7 +123,7 @@ pub struct BrokerImage {
     pub rack: Option<String>,
     /// Whether the broker is fenced and so cannot lead.
     pub fenced: bool,
-    /// Whether the broker is in controlled shutdown.
+    /// Whether the broker has announced its shutdown. Its next registration clears this.
     pub in_controlled_shutdown: bool,
     /// The ids of the broker's usable log directories.
     pub log_dirs: Vec<Uuid>,

@@ -68,6 +68,8 @@ pub(super) fn violation(partition: PartitionRef<'_>) -> Option<&'static str> {
         Some("an ELR member is not a replica")
     } else if partition.elr().iter().any(|id| partition.isr.contains(id)) {
         Some("the ISR and the ELR overlap")
+    } else if partition.isr.is_empty() && !partition.needs_recovery() {
+        Some("the ISR is empty outside a replica recovery")
     } else {
         None
     }

@@ -1,9 +1,10 @@
 //! Tests that violations are caught in decisions, tolerated in a log, and never decided.
 
+use ottla_wire::base::{LeaderEpoch, Offset};
 use proptest::prelude::*;
 use uuid::Uuid;
 
-use super::super::testing::{broker, cluster, ids, placed};
+use super::super::testing::{broker, cluster, ids, placed, restart_with};
 use super::super::*;
 use super::*;
 
@@ -50,7 +51,7 @@ fn a_replica_in_both_isr_and_elr_is_caught() {
 #[should_panic(expected = "the leader epoch decreases")]
 fn a_lower_leader_epoch_is_caught() {
     let first = placed(TOPIC, 0, &[1]);
-    let later = PartitionRecord { leader_epoch: ottla_wire::base::LeaderEpoch(4), ..first.clone() };
+    let later = PartitionRecord { leader_epoch: LeaderEpoch(4), ..first.clone() };
     decide(&image_with(later), vec![MetadataRecord::Partition(first)]);
 }
 
@@ -76,7 +77,7 @@ fn brokers() -> impl Strategy<Value = Vec<i32>> {
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
-    let step = (0..16u8, 1..=5, brokers(), any::<bool>());
+    let step = (0..22u8, 1..=5, brokers(), any::<bool>());
     let step = step.prop_map(|(kind, broker, brokers, flag)| Step { kind, broker, brokers, flag });
     prop::collection::vec(step, 0..60)
 }
@@ -116,9 +117,21 @@ fn records_of(image: &MetadataImage, step: &Step) -> Vec<MetadataRecord> {
             let MetadataRecord::RegisterBroker(record) = broker(id.0, None) else { panic!() };
             register_broker(image, record, step.flag, 1)
         }
-        3 => power_lost(image, id),
-        4 => logs_lost(image, id, None),
-        5 => transfer_leadership(image, id, &others),
+        3 if step.flag => restart_with(image, id.0, LogCondition::Crashed),
+        3 => restart_with(image, id.0, LogCondition::Incomplete),
+        4 => restart_with(image, id.0, LogCondition::Lost),
+        5 => alter_isr(image, partition.leader, &[isr_change(Vec::new())]),
+        16 => {
+            let name = METADATA_LEVEL_FEATURE.to_owned();
+            vec![MetadataRecord::FeatureLevel { name, level: MetadataLevel::LATEST.0 }]
+        }
+        17.. => {
+            let (end, last_epoch) = (Offset(others.len() as i64), LeaderEpoch(step.flag.into()));
+            let log = LogExtent { start: Offset(0), end, last_epoch };
+            let requests = image.report_requests(id).into_iter();
+            let reports: Vec<_> = requests.map(|request| LogReport { request, log }).collect();
+            recover_replicas(image, id, Uuid::nil(), &reports)
+        }
         6 => elect_preferred_leaders(image),
         7 => alter_isr(image, partition.leader, &[expand]),
         8 => alter_isr(image, partition.leader, &[expand, shrink]),
@@ -161,7 +174,7 @@ proptest! {
             adding_replicas: ids(&adding),
             removing_replicas: ids(&removing),
             leader: BrokerId(leader),
-            leader_epoch: ottla_wire::base::LeaderEpoch(epoch),
+            leader_epoch: LeaderEpoch(epoch),
             partition_epoch: epoch,
             ..placed(TOPIC, 0, &replicas)
         });

@@ -1,12 +1,11 @@
 //! Leader election and ISR changes when brokers are fenced, lag or return.
 
-use std::collections::BTreeSet;
-
-use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicId, TopicPartition};
-use uuid::Uuid;
+use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicId};
 
 use super::decision::Draft;
 use super::image::MetadataImage;
+use super::level::MetadataLevel;
+use super::loss::resign_leader;
 use super::partition_ref::PartitionRef;
 use super::reassignment::maybe_complete_reassignment;
 use super::record::{BrokerRegistrationChangeRecord, MetadataRecord};
@@ -34,91 +33,16 @@ pub fn fence_brokers(image: &MetadataImage, gone: &[BrokerId]) -> Vec<MetadataRe
     records
 }
 
-/// Handles a broker that lost unflushed data in a power loss. In each partition where another
-/// replica has all committed records, the broker loses leadership and leaves the ISR and ELR. The
-/// other partitions are unchanged.
+/// Fences a broker that is about to stop, and records that it announced this. A log directory that
+/// was not closed afterwards is then known to be suspect.
 #[must_use]
-pub fn power_lost(image: &MetadataImage, broker: BrokerId) -> Vec<MetadataRecord> {
-    if Bug::PowerLossIgnored.is_planted() {
-        return Vec::new();
-    }
-    image
-        .partition_refs()
-        .filter(|partition| partition.complete_replicas().any(|id| id != broker))
-        .filter_map(|partition| remove_from_isr(partition, &[broker], &[broker]))
-        .collect()
-}
-
-/// Handles the permanent loss of the log directories `gone` of a broker (`None`: all of them). The
-/// broker loses leadership and stays out of the ISR until it has caught up. Where it had the only
-/// replica with all committed records, the replica likely to lack the fewest takes its place. If
-/// that replica is down, the partition waits for it, unless unclean elections are enabled.
-#[must_use]
-pub fn logs_lost(
-    image: &MetadataImage,
-    broker: BrokerId,
-    gone: Option<&BTreeSet<Uuid>>,
-) -> Vec<MetadataRecord> {
-    let mut records = power_lost(image, broker);
-    for partition in image.partition_refs() {
-        if !was_in_dirs(partition, broker, gone) || !partition.complete_replicas().eq([broker]) {
-            continue;
-        }
-        let best = partition.best_replicas(|id| id != broker);
-        if best.is_empty() {
-            continue;
-        }
-        let next = match partition.unclean_election_enabled() {
-            true => partition.best_live_replica(&[broker]),
-            false => best.iter().copied().find(|id| image.is_alive(*id)),
-        };
-        let isr = next.map_or(best, |next| vec![next]);
-        let mut record = partition.change();
-        record.leader = Some(next.unwrap_or(BrokerId(-1)));
-        partition.set_isr(&mut record, &isr, &[broker]);
-        records.push(MetadataRecord::PartitionChange(record));
+pub fn controlled_shutdown(image: &MetadataImage, broker: BrokerId) -> Vec<MetadataRecord> {
+    let mut records = fence_brokers(image, &[broker]);
+    if let Some(MetadataRecord::BrokerRegistrationChange(change)) = records.first_mut() {
+        // Nodes of the initial level would never place a replica on a broker with this flag.
+        change.in_controlled_shutdown = image.metadata_level() > MetadataLevel::INITIAL;
     }
     records
-}
-
-/// Whether the broker's replica was in one of the directories `gone`; `None` matches all.
-fn was_in_dirs(
-    partition: PartitionRef<'_>,
-    broker: BrokerId,
-    gone: Option<&BTreeSet<Uuid>>,
-) -> bool {
-    gone.is_none_or(|gone| gone.contains(&partition.directory_of(broker)))
-}
-
-/// Returns the partitions whose only replica is [lost](logs_lost).
-#[must_use]
-pub fn sole_replicas_lost(
-    image: &MetadataImage,
-    broker: BrokerId,
-    gone: Option<&BTreeSet<Uuid>>,
-) -> Vec<TopicPartition> {
-    image
-        .partition_refs()
-        .filter(|it| it.replicas == [broker] && was_in_dirs(*it, broker, gone))
-        .map(|it| TopicPartition::new(&*it.topic.name, it.index))
-        .collect()
-}
-
-/// Moves leadership and ISR membership away from `broker` for partitions that have one of the
-/// `running` brokers in their ISR. `broker` keeps its place in the remaining partitions, because
-/// their other replicas may never return.
-#[must_use]
-pub fn transfer_leadership(
-    image: &MetadataImage,
-    broker: BrokerId,
-    running: &[BrokerId],
-) -> Vec<MetadataRecord> {
-    let takes_over = |id: &BrokerId| *id != broker && running.contains(id) && image.is_alive(*id);
-    image
-        .partition_refs()
-        .filter(|partition| partition.isr.iter().any(takes_over))
-        .filter_map(|partition| remove_from_isr(partition, &[broker], &[]))
-        .collect()
 }
 
 /// Returns the partition change that removes the brokers `gone` from leadership and the ISR, and
@@ -132,6 +56,10 @@ pub(super) fn remove_from_isr(
 ) -> Option<MetadataRecord> {
     let image = partition.image;
     let mut record = partition.change();
+    if partition.needs_recovery() {
+        partition.set_isr(&mut record, &[], lost);
+        return record.isr.is_some().then_some(MetadataRecord::PartitionChange(record));
+    }
     let mut isr: Vec<_> = partition.isr.iter().copied().filter(|id| !gone.contains(id)).collect();
     if partition.has_leader() && gone.contains(&partition.leader) {
         let may_lead = |from: &[BrokerId]| {
@@ -196,7 +124,7 @@ pub struct IsrChange {
     pub leader_epoch: LeaderEpoch,
     /// The ISR on which the leader based its request.
     pub from: Vec<BrokerId>,
-    /// The proposed ISR.
+    /// The proposed ISR; empty if the leader resigns because its log lacks records.
     pub to: Vec<BrokerId>,
     /// The broker epoch with which the joining replica fetched (KIP-903). If that broker has
     /// registered again since, it may have lost data.
@@ -220,8 +148,14 @@ pub fn alter_isr(
             partition.isr.contains(id)
                 || (partition.replicas.contains(id) && image.is_alive(*id) && same_epoch)
         };
-        let is_valid = partition.leader == leader
-            && partition.leader_epoch == change.leader_epoch
+        let is_leader = partition.leader == leader && partition.leader_epoch == change.leader_epoch;
+        if is_leader && change.to.is_empty() {
+            if let Some(record) = resign_leader(partition) {
+                draft.push(record);
+            }
+            continue;
+        }
+        let is_valid = is_leader
             && partition.isr == change.from
             && change.to.contains(&leader)
             && change.to.iter().all(may_join);

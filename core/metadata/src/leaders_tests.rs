@@ -2,10 +2,10 @@
 
 use uuid::Uuid;
 
-use super::super::testing::{broker, placed};
+use super::super::testing::{broker, placed, restart_with};
 use super::super::{
-    ConfigRecord, RegisterBrokerRecord, ResourceType, TopicRecord, decode_records, encode_records,
-    register_broker,
+    ConfigRecord, LogCondition, RegisterBrokerRecord, ResourceType, TopicRecord, decode_records,
+    encode_records, register_broker,
 };
 use super::*;
 
@@ -163,20 +163,23 @@ fn who_has_everything_may_lead_though_it_is_not_in_sync() {
     assert_eq!((isrs(&led)[0].clone(), elr(&led)), (vec![2], vec![1]));
 
     // The leader loses power: the ELR member has the records that the leader had not flushed.
-    let after_power_loss = after(&back, &power_lost(&back, BrokerId(1)));
+    let after_power_loss = after(&back, &restart_with(&back, 1, LogCondition::Incomplete));
     assert_eq!(leaders(&after_power_loss)[0].0, 2);
     assert_eq!((isrs(&after_power_loss)[0].clone(), elr(&after_power_loss)), (vec![2], vec![]));
     // A sole replica stays in the ISR.
     assert_eq!(
-        isrs(&after(&after_power_loss, &power_lost(&after_power_loss, BrokerId(3))))[3],
+        isrs(&after(
+            &after_power_loss,
+            &restart_with(&after_power_loss, 3, LogCondition::Incomplete)
+        ))[3],
         [3]
     );
 
     // If the last ISR member loses its disk, a replica that may lack the log tail is elected.
-    let emptied = after(&after_power_loss, &logs_lost(&after_power_loss, BrokerId(2), None));
+    let emptied = after(&after_power_loss, &restart_with(&after_power_loss, 2, LogCondition::Lost));
     assert_eq!((leaders(&emptied)[0].0, isrs(&emptied)[0].clone()), (1, vec![1]));
     assert_eq!(
-        isrs(&after(&after_power_loss, &logs_lost(&after_power_loss, BrokerId(3), None)))[3],
+        isrs(&after(&after_power_loss, &restart_with(&after_power_loss, 3, LogCondition::Lost)))[3],
         [3]
     );
 

@@ -22,6 +22,7 @@ mod import;
 mod invariants;
 mod leaders;
 mod level;
+mod loss;
 mod names;
 mod partition_ref;
 mod pipeline;
@@ -29,6 +30,7 @@ mod placement;
 mod reassignment;
 mod record;
 mod record_codec;
+mod recovery;
 mod rules;
 mod shared_map;
 mod snapshot;
@@ -60,10 +62,10 @@ pub use image::{
 };
 pub use import::{ImportedTopic, MetadataImport, import_metadata};
 pub use leaders::{
-    IsrChange, alter_isr, elect_preferred_leaders, fence_brokers, logs_lost, power_lost,
-    sole_replicas_lost, transfer_leadership,
+    IsrChange, alter_isr, controlled_shutdown, elect_preferred_leaders, fence_brokers,
 };
 pub use level::{METADATA_LEVEL_FEATURE, MetadataLevel, upgrade_level};
+pub use loss::{LogCondition, LossReport, register_with_losses};
 pub use names::{
     CLUSTER_METADATA, CONSUMER_OFFSETS, InvalidTopicName, is_internal_topic, validate_topic_name,
 };
@@ -77,6 +79,9 @@ pub use record::{
 pub use record_codec::decode_records;
 #[cfg(test)]
 pub(crate) use record_codec::encode_records;
+pub use recovery::{
+    LogExtent, LogReport, ReplicaRecovery, ReplicaReport, ReportRequest, recover_replicas,
+};
 pub use rules::{ConfigRules, EffectiveConfig, TopicDefaults};
 pub use update_features::{Feature, FeatureUpdate, FeatureUpdates, UpgradeType, update_features};
 pub use view::{ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS, OPERATIONS_OMITTED, PartitionView};

@@ -79,7 +79,7 @@ impl Placer {
     pub(super) fn new(image: &MetadataImage, rng: &mut dyn RandomSource) -> Self {
         let mut by_name: BTreeMap<Option<String>, Rack> = BTreeMap::new();
         let (mut total, mut unfenced) = (0, 0);
-        for broker in image.brokers().filter(|b| b.has_broker_role() && !b.in_controlled_shutdown) {
+        for broker in image.brokers().filter(|b| b.has_broker_role()) {
             let rack = by_name.entry(broker.rack.clone()).or_default();
             total += 1;
             if broker.fenced {

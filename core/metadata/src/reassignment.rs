@@ -125,13 +125,12 @@ fn reassign(
     keeps_count: bool,
 ) -> Result<MetadataRecord, ApiError> {
     let partition = find(image, topic, index)?;
-    let (adding, removing) = (&partition.adding_replicas, &partition.removing_replicas);
     let without = |from: &[BrokerId], others: &[BrokerId]| -> Vec<BrokerId> {
         from.iter().copied().filter(|id| !others.contains(id)).collect()
     };
-    let before = without(&partition.replicas, adding);
+    let before = without(&partition.replicas, &partition.adding_replicas);
     let Some(target) = target else {
-        if adding.is_empty() && removing.is_empty() {
+        if !partition.is_reassigning() {
             let text = "no reassignment is in progress";
             return Err(ApiError::new(ResponseError::NoReassignmentInProgress, text));
         }
@@ -167,12 +166,10 @@ pub(super) fn maybe_complete_reassignment(
     partition: PartitionRef<'_>,
     isr: &[BrokerId],
 ) -> Option<MetadataRecord> {
-    if partition.adding_replicas.is_empty() && partition.removing_replicas.is_empty() {
+    if !partition.is_reassigning() {
         return None;
     }
-    let stays = |id: &&BrokerId| !partition.removing_replicas.contains(id);
-    let target: Vec<_> = partition.replicas.iter().filter(stays).copied().collect();
-    try_set_replicas(partition, &target, isr)
+    try_set_replicas(partition, &partition.target_replicas(), isr)
 }
 
 /// Sets the partition's replicas to `target`, provided that all new replicas are in `isr`, and

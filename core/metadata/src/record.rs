@@ -6,6 +6,8 @@
 use ottla_wire::base::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicName};
 use uuid::Uuid;
 
+use super::recovery::ReplicaRecovery;
+
 /// A record of the metadata log. The numbers are Kafka's record types.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MetadataRecord {
@@ -145,6 +147,8 @@ pub struct PartitionRecord {
     pub partition_epoch: i32,
     /// The log directory of each replica, in the order of `replicas`.
     pub directories: Vec<Uuid>,
+    /// The recovery state of a leaderless partition. Only set in snapshots.
+    pub recovery: Option<ReplicaRecovery>,
 }
 
 /// When a replica that is now outside the ISR left it.
@@ -181,6 +185,8 @@ pub struct PartitionChangeRecord {
     pub leader_recovery_state: Option<i8>,
     /// The new log directories.
     pub directories: Option<Vec<Uuid>>,
+    /// The new recovery state, from metadata level 2 on. Ignored if the partition has a leader.
+    pub recovery: Option<ReplicaRecovery>,
 }
 
 impl PartitionChangeRecord {
@@ -198,6 +204,7 @@ impl PartitionChangeRecord {
             adding_replicas: None,
             leader_recovery_state: None,
             directories: None,
+            recovery: None,
         }
     }
 }

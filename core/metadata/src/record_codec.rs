@@ -7,7 +7,7 @@
 //! The value of one Kafka record may hold several frames: records that were decided together form
 //! one log entry and become visible atomically.
 
-use ottla_wire::base::{BrokerId, LeaderEpoch, ProducerId};
+use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, ProducerId};
 use uuid::Uuid;
 
 use super::codec::{CodecError, Reader, Writer};
@@ -16,12 +16,17 @@ use super::record::{
     BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, IsrExit,
     MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
 };
+use super::recovery::{LogExtent, ReplicaRecovery, ReplicaReport};
 
 const FRAME_VERSION: u32 = 1;
 
 /// The tagged field of a partition record that holds `isr_exits`, an Ottla extension. Its number is
 /// far above Kafka's tags, and readers skip tags they do not know.
 const ISR_EXITS_TAG: u32 = 10_000;
+
+/// The tagged field of a partition or partition change record that holds `recovery`, an Ottla
+/// extension.
+const RECOVERY_TAG: u32 = 10_001;
 
 /// Encodes `records` as consecutive frames.
 #[must_use]
@@ -202,6 +207,33 @@ fn read_isr_exits(r: &mut Reader<'_>) -> Result<Vec<IsrExit>, CodecError> {
     })
 }
 
+fn recovery_field(recovery: &ReplicaRecovery) -> (u32, Writer) {
+    let mut w = Writer::default();
+    brokers(&mut w, &recovery.awaited);
+    w.list(&recovery.reports, |w, ReplicaReport { replica, log }| {
+        w.i32(replica.0);
+        w.i64(log.start.0);
+        w.i64(log.end.0);
+        w.i32(log.last_epoch.0);
+        w.no_tagged();
+    });
+    w.no_tagged();
+    (RECOVERY_TAG, w)
+}
+
+fn read_recovery(r: &mut Reader<'_>) -> Result<ReplicaRecovery, CodecError> {
+    let awaited = read_brokers(r)?;
+    let reports = r.list(|r| {
+        let replica = BrokerId(r.i32()?);
+        let (start, end) = (Offset(r.i64()?), Offset(r.i64()?));
+        let log = LogExtent { start, end, last_epoch: LeaderEpoch(r.i32()?) };
+        r.no_tagged()?;
+        Ok(ReplicaReport { replica, log })
+    })?;
+    r.no_tagged()?;
+    Ok(ReplicaRecovery { awaited, reports })
+}
+
 fn field(write: impl FnOnce(&mut Writer)) -> Writer {
     let mut w = Writer::default();
     write(&mut w);
@@ -309,6 +341,7 @@ fn encode_partition(r: &PartitionRecord, w: &mut Writer) {
     if !r.isr_exits.is_empty() {
         tags.push((ISR_EXITS_TAG, field(|w| isr_exits(w, &r.isr_exits))));
     }
+    tags.extend(r.recovery.as_ref().map(recovery_field));
     w.tagged(tags);
 }
 
@@ -320,6 +353,7 @@ fn decode_partition(version: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, 
         isr: read_brokers(r)?,
         elr: Vec::new(),
         isr_exits: Vec::new(),
+        recovery: None,
         removing_replicas: read_brokers(r)?,
         adding_replicas: read_brokers(r)?,
         leader: BrokerId(r.i32()?),
@@ -333,6 +367,7 @@ fn decode_partition(version: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, 
             0 => record.leader_recovery_state = r.i8()?,
             1 => record.elr = r.nullable_array(|r| r.i32().map(BrokerId))?.unwrap_or_default(),
             ISR_EXITS_TAG => record.isr_exits = read_isr_exits(r)?,
+            RECOVERY_TAG => record.recovery = Some(read_recovery(r)?),
             _ => {}
         }
         Ok(())
@@ -365,6 +400,7 @@ fn encode_partition_change(r: &PartitionChangeRecord, w: &mut Writer) {
     if let Some(dirs) = &r.directories {
         tags.push((8, field(|w| uuids(w, dirs))));
     }
+    tags.extend(r.recovery.as_ref().map(recovery_field));
     tags.sort_by_key(|(tag, _)| *tag);
     w.tagged(tags);
 }
@@ -382,6 +418,7 @@ fn decode_partition_change(r: &mut Reader<'_>) -> Result<MetadataRecord, CodecEr
             5 => record.leader_recovery_state = Some(r.i8()?).filter(|state| *state != -1),
             6 => record.elr = r.nullable_array(|r| r.i32().map(BrokerId))?.unwrap_or_default(),
             8 => record.directories = r.nullable_array(Reader::uuid)?,
+            RECOVERY_TAG => record.recovery = Some(read_recovery(r)?),
             _ => {}
         }
         Ok(())

@@ -87,6 +87,7 @@ impl MetadataImage {
                 replicas: partition.replicas.clone(),
                 isr: partition.isr.clone(),
                 elr: self.elr(topic.id, index).to_vec(),
+                recovery: self.recovery(topic.id, index).cloned(),
                 isr_exits: partition.isr_exits.clone(),
                 removing_replicas: partition.removing_replicas.clone(),
                 adding_replicas: partition.adding_replicas.clone(),

@@ -41,6 +41,7 @@ pub(super) fn placed(topic_id: TopicId, partition_id: i32, brokers: &[i32]) -> P
         isr: replicas.clone(),
         elr: Vec::new(),
         isr_exits: Vec::new(),
+        recovery: None,
         leader: replicas.first().copied().unwrap_or(BrokerId(-1)),
         replicas,
         removing_replicas: Vec::new(),
@@ -121,4 +122,14 @@ pub(super) fn context<'a>(image: &'a MetadataImage, rng: &'a mut FixedRng) -> De
         defaults: TopicDefaults { partitions: 1, replication_factor: 1 },
         rng,
     }
+}
+
+/// The records that restart broker `id` with all its logs in `condition`.
+pub(super) fn restart_with(
+    image: &MetadataImage,
+    id: i32,
+    condition: LogCondition,
+) -> Vec<MetadataRecord> {
+    let MetadataRecord::RegisterBroker(record) = broker(id, None) else { panic!() };
+    register_with_losses(image, record, &LossReport::uniform(condition), 1)
 }

@@ -277,6 +277,10 @@ fn apply_plan(
     let taken = plan.import.iter().map(|log| &log.partition).collect();
     warn_about(taken, "logs were missing from the metadata and were imported into their topics");
     warn_about(plan.recreate.iter().collect(), "logs are missing and were recreated empty");
+    // Opening the logs removes the signs of these losses, perhaps before they are reported.
+    for dir in dirs.iter().filter(|dir| dir.lost_power() || !plan.recreate.is_empty()) {
+        dir.revoke_incarnation()?;
+    }
     let notes = notes(disk, seen, dirs);
     for dir in dirs {
         // The recorded directory locations only improve later error messages, so a failure to write

@@ -507,6 +507,7 @@ fn make_node(
         dynamic: Arc::new(ArcSwap::new(Arc::clone(&settings))),
         settings,
         image: Arc::default(),
+        previous_image: Some(opened.last_image).into(),
         storage: Storage::start(&supervisor, opened.dirs, options),
         partitions: Partitions::new(broker_id, supervisor.clone()),
         fetch_sessions: FetchSessionCache::new(usize::try_from(slots).unwrap_or(0)),

@@ -1,12 +1,10 @@
-//! The changes that a broker requests for itself, without a client: ISR changes, reports of lost
-//! data, and giving up leadership.
-
-use std::collections::BTreeSet;
+//! The changes that a broker requests for itself, without a client: ISR changes, log reports
+//! and giving up leadership.
 
 use ottla_metadata::{
-    DirectoryAssignment, IsrChange, MetadataImage, MetadataRecord, alter_isr, assign_directories,
-    elect_preferred_leaders, fence_brokers, logs_lost, power_lost, resign_in_dirs,
-    resign_user_topics_in_dirs, transfer_leadership,
+    DirectoryAssignment, IsrChange, LogReport, MetadataImage, MetadataRecord, alter_isr,
+    assign_directories, controlled_shutdown, elect_preferred_leaders, recover_replicas,
+    resign_in_dirs, resign_user_topics_in_dirs,
 };
 use ottla_wire::base::BrokerId;
 use uuid::Uuid;
@@ -18,10 +16,13 @@ pub(crate) enum BrokerRequest {
     AlterIsr(Vec<IsrChange>),
     /// Changes nothing; completes when this broker has applied all committed metadata.
     CatchUp,
-    /// Reports that unflushed data was lost in a power loss.
-    PowerLost,
-    /// Reports that these log directories are permanently lost; `None` means all of them.
-    LogsLost(Option<BTreeSet<Uuid>>),
+    /// Reports the logs of leaderless partitions, and runs the elections that are due.
+    ReportLogs {
+        /// The incarnation id of the reporting process.
+        incarnation: Uuid,
+        /// The reports.
+        reports: Vec<LogReport>,
+    },
     /// Gives up leadership of the partitions in log directories that reject writes.
     ResignInDirs {
         /// The directories that reject all writes.
@@ -29,8 +30,6 @@ pub(crate) enum BrokerRequest {
         /// The directories that reject only client writes.
         low: Vec<Uuid>,
     },
-    /// Moves leadership to these running brokers, after a crash that no other node noticed.
-    TransferLeadership(Vec<BrokerId>),
     /// Fences this broker, which is about to stop.
     ControlledShutdown,
     /// Records the log directories of replicas on this broker.
@@ -50,15 +49,15 @@ impl BrokerRequest {
         match self {
             Self::AlterIsr(changes) => alter_isr(image, broker, changes),
             Self::CatchUp => Vec::new(),
-            Self::PowerLost => power_lost(image, broker),
-            Self::LogsLost(dirs) => logs_lost(image, broker, dirs.as_ref()),
+            Self::ReportLogs { incarnation, reports } => {
+                recover_replicas(image, broker, *incarnation, reports)
+            }
             Self::ResignInDirs { full, low } => {
                 let mut records = resign_in_dirs(image, broker, full);
                 records.extend(resign_user_topics_in_dirs(image, broker, low));
                 records
             }
-            Self::TransferLeadership(running) => transfer_leadership(image, broker, running),
-            Self::ControlledShutdown => fence_brokers(image, &[broker]),
+            Self::ControlledShutdown => controlled_shutdown(image, broker),
             Self::AssignDirectories(chosen) => assign_directories(image, broker, chosen),
             Self::ElectPreferredLeaders if active_controller != Some(broker) => Vec::new(),
             Self::ElectPreferredLeaders => elect_preferred_leaders(image),

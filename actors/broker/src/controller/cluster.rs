@@ -164,15 +164,6 @@ impl Cluster {
         founding::all_begin(&self.settings, &self.speaker, &self.finds_older).await
     }
 
-    /// Whether `image` knows of a later process of this broker than the data here does.
-    pub(crate) fn has_run_since(&self, image: &MetadataImage) -> bool {
-        let own = self.remembered.as_ref().and_then(|known| known.broker(self.speaker.me));
-        let both = own.zip(image.broker(self.speaker.me));
-        both.is_some_and(|(own, now)| {
-            now.incarnation_id != own.incarnation_id && now.epoch > own.epoch
-        })
-    }
-
     /// After how long a silent broker has gone. Never before it knows that itself, whatever each
     /// node's settings say.
     pub(crate) fn session_ms(&self) -> u64 {

@@ -11,8 +11,8 @@ use ottla_metadata::{
     ApiError, ConfigRecord, DecisionContext, MAX_PARTITIONS_PER_REQUEST, MetadataImage,
     MetadataRecord, PRODUCER_ID_BLOCK, ResourceType, allocate_producer_ids, alter_configs,
     alter_partitions, create_partitions, create_topics, delete_topics, import_metadata,
-    is_internal_topic, log_dirs_failed, register_broker, too_many_partitions, unregister_broker,
-    update_features,
+    is_internal_topic, log_dirs_failed, register_with_losses, too_many_partitions,
+    unregister_broker, update_features,
 };
 use ottla_runtime::now;
 use ottla_wire::base::{ProducerId, TopicName};
@@ -138,8 +138,8 @@ impl ControllerActor {
             }
             Command::RegisterBroker(registration, reply) => {
                 let least = rules.min_insync_replicas();
-                let Registration { record, unclean } = &registration;
-                let mut records = register_broker(&image, record.clone(), *unclean, least);
+                let Registration { record, losses } = &registration;
+                let mut records = register_with_losses(&image, record.clone(), losses, least);
                 if image.features().is_empty() && rules.lets_laggards_lead() {
                     // like min.insync.replicas it is the cluster's, not that of who decides
                     records.push(MetadataRecord::Config(ConfigRecord {

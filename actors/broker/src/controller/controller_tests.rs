@@ -105,7 +105,7 @@ impl Started {
             }],
             ..RegisterBrokerRecord::default()
         };
-        self.handle.register_broker(record, false).await.unwrap();
+        self.handle.register_broker(record, Default::default()).await.unwrap();
     }
 
     pub(super) async fn create(&self, name: &str, partitions: i32) -> i16 {
@@ -247,7 +247,7 @@ async fn answered_changes_survive_a_loss_of_power_at_any_call() {
                     broker_id: BrokerId(1),
                     ..RegisterBrokerRecord::default()
                 };
-                if started.handle.register_broker(record, false).await.is_err() {
+                if started.handle.register_broker(record, Default::default()).await.is_err() {
                     break;
                 }
             }

@@ -27,8 +27,18 @@ enum Event {
     LeaderChanged { reason: &'static str },
     UncleanElection,
     Offline,
+    RecoveryStarted,
+    AwaitingBroker { broker: BrokerId },
     ReassignmentCompleted,
     ReassignmentCancelled,
+}
+
+/// What the image says about a partition before a change, beyond its own state.
+#[derive(Clone, Copy, Default)]
+struct Before<'a> {
+    elr: &'a [BrokerId],
+    /// The unavailable replicas that a clean election needed.
+    blocking: &'a [BrokerId],
 }
 
 /// The partitions to which one event applies.
@@ -74,7 +84,19 @@ impl Change<'_> {
                 let Some((old, new)) = old.zip(self.after.partition(topic, *index)) else {
                     continue;
                 };
-                for event in self.events_of(old, new, self.before.elr(id, *index)) {
+                let blocking = self.before.blocking_replicas(id, *index);
+                let before = Before { elr: self.before.elr(id, *index), blocking: &blocking };
+                let awaited = self.after.blocking_replicas(id, *index).into_iter();
+                // Only once a live replica has reported is it clear that another could lead.
+                let has_reports = |image: &MetadataImage| {
+                    image.recovery(id, *index).is_some_and(|it| !it.reports.is_empty())
+                };
+                let is_new = |broker: &BrokerId| {
+                    has_reports(self.after)
+                        && !(has_reports(self.before) && blocking.contains(broker))
+                };
+                let awaited = awaited.filter(is_new).map(|broker| Event::AwaitingBroker { broker });
+                for event in self.events_of(old, new, before).into_iter().chain(awaited) {
                     let affected = events.entry(event).or_default();
                     affected.count += 1;
                     affected.listed.add(|| format!("{topic}-{index}{}", detail(event, old, new)));
@@ -84,8 +106,13 @@ impl Change<'_> {
         events
     }
 
-    /// The events of one partition; `elr` is its ELR before the change.
-    fn events_of(self, old: &PartitionImage, new: &PartitionImage, elr: &[BrokerId]) -> Vec<Event> {
+    /// The events of one partition.
+    fn events_of(
+        self,
+        old: &PartitionImage,
+        new: &PartitionImage,
+        before: Before<'_>,
+    ) -> Vec<Event> {
         let mut events = reassignment_events(old, new);
         // A replica that enters the ISR by being elected has not caught up with anything.
         let is_elected = |id: BrokerId| id == new.leader && !is_handover(old, new);
@@ -98,17 +125,22 @@ impl Change<'_> {
             });
             events.push(Event::IsrShrank { broker, reason });
         }
-        if old.leader != new.leader {
-            events.push(self.leader_event(old, new, elr));
+        if new.isr.is_empty() && !old.isr.is_empty() {
+            events.push(Event::RecoveryStarted);
+        } else if old.leader != new.leader {
+            events.push(self.leader_event(old, new, before));
         }
         events
     }
 
-    fn leader_event(self, old: &PartitionImage, new: &PartitionImage, elr: &[BrokerId]) -> Event {
+    fn leader_event(self, old: &PartitionImage, new: &PartitionImage, before: Before<'_>) -> Event {
         if !new.has_leader() {
             return Event::Offline;
         }
-        let is_complete = old.isr.contains(&new.leader) || elr.contains(&new.leader);
+        if old.isr.is_empty() && before.blocking.is_empty() {
+            return Event::LeaderChanged { reason: "replica recovery: it has the most recent log" };
+        }
+        let is_complete = old.isr.contains(&new.leader) || before.elr.contains(&new.leader);
         if !is_complete && !is_handover(old, new) {
             return Event::UncleanElection;
         }
@@ -135,8 +167,8 @@ impl Change<'_> {
 }
 
 fn reassignment_events(old: &PartitionImage, new: &PartitionImage) -> Vec<Event> {
-    let (old_target, new_target) = (target(old), target(new));
-    match (is_reassigning(old), is_reassigning(new)) {
+    let (old_target, new_target) = (old.target_replicas(), new.target_replicas());
+    match (old.is_reassigning(), new.is_reassigning()) {
         (_, true) if old_target != new_target => vec![Event::ReassignmentStarted],
         (true, false) if is_reverted(old, new) => vec![Event::ReassignmentCancelled],
         (true, false) => vec![Event::ReassignmentCompleted],
@@ -154,19 +186,9 @@ fn is_handover(old: &PartitionImage, new: &PartitionImage) -> bool {
     old.removing_replicas.contains(&old.leader) && !new.replicas.contains(&old.leader)
 }
 
-fn is_reassigning(partition: &PartitionImage) -> bool {
-    !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty()
-}
-
 /// Whether `new` has exactly the replicas that `old` had before its reassignment.
 fn is_reverted(old: &PartitionImage, new: &PartitionImage) -> bool {
     old.replicas.iter().all(|id| new.replicas.contains(id) != old.adding_replicas.contains(id))
-}
-
-/// The replicas that a partition has once its reassignment, if any, completes.
-fn target(partition: &PartitionImage) -> Vec<BrokerId> {
-    let stays = |id: &BrokerId| !partition.removing_replicas.contains(id);
-    partition.replicas.iter().copied().filter(stays).collect()
 }
 
 /// The text after a partition's name in the list of an event.
@@ -179,9 +201,10 @@ fn detail(event: Event, old: &PartitionImage, new: &PartitionImage) -> String {
         }
         Event::LeaderChanged { .. } | Event::UncleanElection => format!("=none->{}", new.leader),
         Event::Offline => format!("={}->none", old.leader),
+        Event::RecoveryStarted | Event::AwaitingBroker { .. } => String::new(),
         Event::ReassignmentStarted
         | Event::ReassignmentCompleted
-        | Event::ReassignmentCancelled => format!("=[{}]", list(&target(new))),
+        | Event::ReassignmentCancelled => format!("=[{}]", list(&new.target_replicas())),
     }
 }
 
@@ -228,6 +251,19 @@ fn log_partitions(event: Event, affected: &Affected, is_active: bool) {
             let reason = "no replica in the ISR or ELR is available";
             report!(is_active, warn, reason, count, partitions, "partitions offline");
         }
+        Event::RecoveryStarted => {
+            let reason = "the last ISR member may have lost records, so the logs are compared";
+            report!(is_active, info, reason, count, partitions, "replica recovery started");
+        }
+        Event::AwaitingBroker { broker: BrokerId(broker) } => report!(
+            is_active,
+            warn,
+            broker,
+            count,
+            partitions,
+            "partitions wait for a broker that may have records the others lack: start it, or \
+             give those records up with `ottla leader-election --election-type unclean`"
+        ),
         Event::ReassignmentStarted => {
             report!(is_active, info, count, partitions, "reassignment started");
         }
@@ -282,12 +318,18 @@ mod tests {
         let (image, delta) = (MetadataImage::default(), ImageDelta::default());
         let change = Change { before: &image, after: &image, delta: &delta };
         let (old, new) = (partition(&[1, 2], &[], &[]), partition(&[2, 1], &[], &[]));
-        assert_eq!(change.leader_event(&old, &new, &[]), Event::UncleanElection);
-        let clean = change.leader_event(&old, &new, &ids(&[2]));
+        assert_eq!(change.leader_event(&old, &new, Before::default()), Event::UncleanElection);
+        let clean = change.leader_event(&old, &new, Before { elr: &ids(&[2]), blocking: &[] });
         assert!(matches!(clean, Event::LeaderChanged { .. }), "{clean:?}");
 
+        let recovering = PartitionImage { leader: BrokerId(-1), isr: Vec::new(), ..old };
+        let compared = change.leader_event(&recovering, &new, Before::default());
+        assert!(matches!(compared, Event::LeaderChanged { .. }), "{compared:?}");
+        let forced = Before { elr: &[], blocking: &ids(&[1]) };
+        assert_eq!(change.leader_event(&recovering, &new, forced), Event::UncleanElection);
+
         let moving = PartitionImage { replicas: ids(&[3, 1]), ..partition(&[1], &[3], &[1]) };
-        let handover = change.leader_event(&moving, &partition(&[3], &[], &[]), &[]);
+        let handover = change.leader_event(&moving, &partition(&[3], &[], &[]), Before::default());
         assert_eq!(handover, Event::LeaderChanged { reason: "reassignment" });
     }
 }

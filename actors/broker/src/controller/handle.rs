@@ -12,8 +12,8 @@ use kafka_protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use ottla_metadata::{
-    ApiError, FeatureUpdates, MetadataImport, PartitionAlteration, RegisterBrokerRecord,
-    ResourceAlteration,
+    ApiError, FeatureUpdates, LossReport, MetadataImport, PartitionAlteration,
+    RegisterBrokerRecord, ResourceAlteration,
 };
 use ottla_runtime::{FatalError, OfferError, offer_to, sleep, tell_to, timeout};
 use ottla_wire::base::{BrokerId, TopicName};
@@ -291,14 +291,13 @@ impl ControllerHandle {
         self.ask_within(limit, |reply| Command::UnregisterBroker(broker, reply)).await?
     }
 
-    /// Makes a broker that has started known to the cluster. After an unclean stop the partitions
-    /// it leads get a new leader epoch.
+    /// Registers a starting broker, and demotes its replicas that may have lost records.
     pub(crate) async fn register_broker(
         &self,
         record: RegisterBrokerRecord,
-        unclean: bool,
+        losses: LossReport,
     ) -> Result<(), ControllerError> {
-        let registration = Registration { record, unclean };
+        let registration = Registration { record, losses };
         self.ask(|reply| Command::RegisterBroker(registration, reply)).await
     }
 

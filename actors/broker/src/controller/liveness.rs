@@ -65,7 +65,7 @@ impl ControllerActor {
         let Some(fenced) = me.filter(|broker| broker.fenced && !self.returning) else { return };
         tracing::warn!("this broker was fenced although it is running: registering again");
         let record = RegisterBrokerRecord { fenced: false, ..fenced.registration() };
-        let registration = Registration { record, unclean: false };
+        let registration = Registration { record, losses: Default::default() };
         let (reply, answer) = oneshot::channel();
         self.decide(Command::RegisterBroker(registration, reply), ctx);
         // as long as somebody waits, it is decided until it holds

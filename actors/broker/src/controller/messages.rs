@@ -8,8 +8,8 @@ use kafka_protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use ottla_metadata::{
-    ApiError, DirectoryAssignment, FeatureUpdates, ImageDelta, MetadataImage, MetadataImport,
-    PartitionAlteration, RegisterBrokerRecord, ResourceAlteration,
+    ApiError, DirectoryAssignment, FeatureUpdates, ImageDelta, LossReport, MetadataImage,
+    MetadataImport, PartitionAlteration, RegisterBrokerRecord, ResourceAlteration,
 };
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{BrokerId, ProducerId, TopicName};
@@ -81,8 +81,8 @@ pub(crate) struct ConfigChange {
 pub(crate) struct Registration {
     /// What is known of it.
     pub record: RegisterBrokerRecord,
-    /// Whether it was not stopped in an orderly way before.
-    pub unclean: bool,
+    /// The condition of its logs.
+    pub losses: LossReport,
 }
 
 /// Controller → replica manager; told, in the order of the log; answered when carried out.

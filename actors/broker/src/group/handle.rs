@@ -115,8 +115,12 @@ impl GroupsHandle {
         });
         if touched {
             let partitions = image.topic(OFFSETS_TOPIC).map_or(&[][..], |topic| &topic.partitions);
-            let led = partitions.iter().zip(0..).filter(|(p, _)| p.leader == host.broker_id);
-            let led: BTreeSet<i32> = led.map(|(_, index)| index).collect();
+            // The image may name a leadership that this process has not taken up yet.
+            let is_led = |index: &i32| {
+                let spec = host.partitions.spec(&TopicPartition::new(OFFSETS_TOPIC, *index));
+                spec.is_some_and(|spec| spec.leadership.leader == host.broker_id)
+            };
+            let led: BTreeSet<i32> = (0..).take(partitions.len()).filter(is_led).collect();
             for index in self.indexes().into_iter().filter(|index| !led.contains(index)) {
                 self.resign(index);
             }

@@ -1,94 +1,154 @@
-//! What a broker of a cluster may have lost since the others heard it last. It says so before it
-//! registers: nobody may follow a replica that has less than it acknowledged.
+//! Judges the condition of a starting broker's logs. The registration reports it, so that no
+//! follower copies a replica that has fewer records than it acknowledged.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use ottla_metadata::{MetadataImage, sole_replicas_lost};
-use ottla_quorum::Consensus;
-use ottla_wire::base::{BrokerId, Bug};
+use futures_util::future::join_all;
+use ottla_log::storage::{Incarnation, LogDir};
+use ottla_metadata::{BrokerImage, LogCondition, LossReport, MetadataImage, MetadataLevel};
+use ottla_wire::base::{Bug, LeaderEpoch, TopicPartition};
 use uuid::Uuid;
 
 use crate::capped_list::CappedList;
-use crate::controller::BrokerRequest;
-use crate::controller::cluster::{Cluster, is_heard};
 use crate::node::Node;
 
-/// How much is lost.
-pub(super) enum Loss {
-    /// The logs of these directories, or of all.
-    Logs(Option<BTreeSet<Uuid>>),
-    /// The ends of its logs: with the power, or because its data is an older copy.
-    Ends,
-    /// Most likely nothing, but nobody has taken its partitions from it as after any other crash.
-    /// Those brokers run that could.
-    Unknown(Vec<BrokerId>),
+/// What a log directory shows about the broker's previous run.
+#[derive(Clone, Copy, Debug)]
+struct DirEvidence {
+    was_clean: bool,
+    lost_power: bool,
+    incarnation: Option<Incarnation>,
 }
 
-impl Loss {
-    /// Of a node that is in touch with its cluster; `was_clean` if it had stopped cleanly.
-    pub(super) async fn of(node: &Node, was_clean: bool, lost_power: bool) -> Option<Self> {
-        let cluster = node.controller.cluster()?;
-        // A leader that was just elected has yet to say what is committed.
-        node.controller.request(BrokerRequest::CatchUp).await;
-        let voter = cluster.voter.load_full();
-        let image = voter.as_ref().map(|voter| voter.newest()).unwrap_or_default();
-        if (node.lost_dirs.all_others || !node.lost_dirs.ids.is_empty())
-            && !Bug::EmptyDiskLeader.is_planted()
-        {
-            let gone = Some(node.lost_dirs.ids.clone()).filter(|_| !node.lost_dirs.all_others);
-            warn_of_only_copies(&image, node.broker_id, gone.as_ref());
-            return Some(Self::Logs(gone));
+impl DirEvidence {
+    fn of(dir: &LogDir) -> Self {
+        let incarnation = dir.previous_incarnation();
+        Self { was_clean: dir.was_clean(), lost_power: dir.lost_power(), incarnation }
+    }
+
+    /// Whether the directory missed the end of the run that the cluster knows as `registered`.
+    /// `remembered` is the broker's registration in its own copy of the metadata.
+    fn is_outdated(self, registered: &BrokerImage, remembered: Option<&BrokerImage>) -> bool {
+        if registered.supported_level() == MetadataLevel::INITIAL {
+            // That release records no incarnation, so only the local metadata dates the directory.
+            return has_registered_since(registered, remembered);
         }
-        let has_run_since = cluster.has_run_since(&image);
-        // After a crash that may be a process that was killed while it registered.
-        if has_run_since && was_clean {
+        self.incarnation.is_none_or(|last| {
+            last.id != registered.incarnation_id
+                || registered.in_controlled_shutdown && !last.has_stopped && !self.was_clean
+        })
+    }
+
+    fn condition(self, is_outdated: bool) -> LogCondition {
+        match (is_outdated || self.lost_power, self.was_clean) {
+            (true, _) => LogCondition::Incomplete,
+            (false, false) => LogCondition::Crashed,
+            (false, true) => LogCondition::Intact,
+        }
+    }
+}
+
+/// Whether the cluster knows of a later process of this broker than the local metadata does.
+fn has_registered_since(registered: &BrokerImage, remembered: Option<&BrokerImage>) -> bool {
+    remembered.is_some_and(|known| {
+        known.incarnation_id != registered.incarnation_id && known.epoch < registered.epoch
+    })
+}
+
+/// Compares the broker's logs with the cluster's metadata. The logs must be open and the node's
+/// image current. `previous` is the metadata that was on disk at the start.
+pub(super) async fn assess(node: &Node, previous: Arc<MetadataImage>) -> LossReport {
+    let image = node.image.load_full();
+    let dirs = dir_conditions(node, &image, &previous);
+    let has_lost_dirs = node.lost_dirs.all_others || !node.lost_dirs.ids.is_empty();
+    let others = match has_lost_dirs {
+        true => LogCondition::Lost,
+        false => dirs.values().copied().max().unwrap_or_default(),
+    };
+    let (mut judged, mut sole_replicas) = (Vec::new(), Vec::new());
+    for topic in image.topics() {
+        let partitions = topic.partitions.iter().zip(0..);
+        for (state, index) in partitions.filter(|(it, _)| it.replicas.contains(&node.broker_id)) {
+            let partition = TopicPartition::new(Arc::clone(&topic.name), index);
+            let assigned = Some(state.directory_of(node.broker_id)).filter(|id| !id.is_nil());
+            if state.replicas.len() == 1 && assigned.is_some() {
+                sole_replicas.push(partition.clone());
+            }
+            judged.push(log_condition(node, &dirs, partition, assigned));
+        }
+    }
+    let judged = join_all(judged).await.into_iter();
+    let logs: BTreeMap<_, _> = judged.map(|(log, found)| (log, found.unwrap_or(others))).collect();
+    if has_lost_dirs {
+        sole_replicas.retain(|partition| logs.get(partition) == Some(&LogCondition::Lost));
+        log_sole_replicas_lost(sole_replicas);
+    }
+    LossReport { logs, others, previous }
+}
+
+/// The condition of the logs that each directory holds, by directory id.
+fn dir_conditions(
+    node: &Node,
+    image: &MetadataImage,
+    previous: &MetadataImage,
+) -> BTreeMap<Uuid, LogCondition> {
+    let remembered = previous.broker(node.broker_id).map(|it| &**it);
+    let mut conditions = BTreeMap::new();
+    for dir in node.storage.dirs() {
+        let (evidence, registered) = (DirEvidence::of(dir.log_dir()), image.broker(node.broker_id));
+        let is_outdated = registered.is_some_and(|it| evidence.is_outdated(it, remembered));
+        // A directory may also be outdated because it is new, or because the previous process was
+        // killed while it registered or stopped.
+        let is_copy = evidence.incarnation.is_some()
+            || registered.is_some_and(|it| has_registered_since(it, remembered));
+        if is_outdated && is_copy && evidence.was_clean {
             tracing::warn!(
+                dir = %dir.log_dir().path().display(),
                 "the local data is an older copy, such as a restored backup: this broker has \
                  registered since it was made. Missing records are fetched from other replicas; \
                  partitions without another replica stay as in the copy"
             );
-            return Some(Self::Ends);
         }
-        if lost_power {
-            return Some(Self::Ends);
-        }
-        // The leader of the quorum notices every death but its own.
-        if !was_clean && (has_run_since || voter.is_some_and(|voter| voter.has_led())) {
-            return Some(Self::Unknown(running(cluster).await));
-        }
-        None
+        conditions.insert(dir.id(), evidence.condition(is_outdated));
     }
-
-    /// What the cluster is told first.
-    pub(super) fn before_registration(&self) -> BrokerRequest {
-        match self {
-            Self::Logs(gone) => BrokerRequest::LogsLost(gone.clone()),
-            Self::Ends => BrokerRequest::PowerLost,
-            Self::Unknown(running) => BrokerRequest::TransferLeadership(running.clone()),
-        }
-    }
-
-    /// Until the registration, what the process before this one fetched could still get it in sync.
-    pub(super) fn after_registration(self) -> BrokerRequest {
-        match self {
-            Self::Logs(_) | Self::Ends => BrokerRequest::PowerLost,
-            Self::Unknown(running) => BrokerRequest::TransferLeadership(running),
-        }
-    }
+    conditions
 }
 
-/// The nodes that the leader of the quorum hears.
-async fn running(cluster: &Cluster) -> Vec<BrokerId> {
-    let standing = cluster.standing().await.unwrap_or_default();
-    let all = standing.voters.into_iter().chain(standing.observers);
-    let heard = all.filter(|(.., silent_ms)| is_heard(*silent_ms));
-    heard.map(|(id, ..)| BrokerId(id)).collect()
+/// The condition of one log, which the metadata places in the directory `assigned`; `None` if it is
+/// neither on disk nor known to have been.
+async fn log_condition(
+    node: &Node,
+    dirs: &BTreeMap<Uuid, LogCondition>,
+    partition: TopicPartition,
+    assigned: Option<Uuid>,
+) -> (TopicPartition, Option<LogCondition>) {
+    let Some(dir) = node.storage.dir_at_startup(&partition) else {
+        // A log that is not open is in a directory that is offline and may still hold it.
+        let is_recreated = node.partitions.spec(&partition).is_some()
+            && !(Bug::RecreatedLogLeads.is_planted()
+                && assigned.is_some_and(|id| dirs.contains_key(&id)));
+        let condition = if is_recreated { LogCondition::Lost } else { LogCondition::Intact };
+        return (partition, assigned.map(|_| condition));
+    };
+    let mut condition = dirs.get(&dir.id()).copied().unwrap_or_default();
+    if condition == LogCondition::Incomplete && node.lost_dirs.all_others {
+        // An earlier start on the new disk created this log but did not get to register.
+        condition = LogCondition::Lost;
+    }
+    let reached = dir.log_dir().state_of(&partition).end;
+    let extent = node.partitions.extent(&partition, LeaderEpoch::NONE).await;
+    if extent.is_some_and(|log| log.end < reached) {
+        condition = condition.max(LogCondition::Incomplete);
+    }
+    (partition, Some(condition))
 }
 
-/// A slip in `log.dirs` looks like a new disk, and nothing else would tell of it.
-fn warn_of_only_copies(image: &MetadataImage, me: BrokerId, gone: Option<&BTreeSet<Uuid>>) {
+/// A mistake in `log.dirs` looks like a new disk, and nothing else would reveal it.
+fn log_sole_replicas_lost(mut lost: Vec<TopicPartition>) {
+    lost.sort_unstable();
     let mut named = CappedList::default();
-    for partition in sole_replicas_lost(image, me, gone) {
+    for partition in lost {
         named.add(|| partition.to_string());
     }
     if let Some(partitions) = named.text() {
@@ -97,5 +157,50 @@ fn warn_of_only_copies(image: &MetadataImage, me: BrokerId, gone: Option<&BTreeS
             "these partitions had their only replica on this broker and start empty; if its \
              disk is not lost, stop the broker now and correct log.dirs"
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_metadata::{METADATA_LEVEL_FEATURE, MetadataRecord, RegisterBrokerRecord};
+    use ottla_wire::base::BrokerId;
+
+    use super::*;
+
+    fn registration(run: u8, level: MetadataLevel, has_announced_stop: bool) -> BrokerImage {
+        let record = MetadataRecord::RegisterBroker(RegisterBrokerRecord {
+            incarnation_id: Uuid::from_u128(run.into()),
+            broker_epoch: run.into(),
+            features: vec![(METADATA_LEVEL_FEATURE.to_owned(), 1, level.0)],
+            in_controlled_shutdown: has_announced_stop,
+            ..RegisterBrokerRecord::default()
+        });
+        let (image, _) = MetadataImage::default().apply(&[record]).unwrap();
+        BrokerImage::clone(image.broker(BrokerId::default()).unwrap())
+    }
+
+    fn dir(run: u8, has_stopped: bool) -> DirEvidence {
+        let incarnation = Some(Incarnation { id: Uuid::from_u128(run.into()), has_stopped });
+        DirEvidence { was_clean: false, lost_power: false, incarnation }
+    }
+
+    #[test]
+    fn a_directory_is_outdated_unless_it_saw_the_end_of_the_last_run() {
+        let crashed = registration(2, MetadataLevel::LATEST, false);
+        assert!(!dir(2, false).is_outdated(&crashed, None));
+        assert!(dir(1, true).is_outdated(&crashed, None), "a backup of an earlier run");
+        assert!(DirEvidence { incarnation: None, ..dir(2, true) }.is_outdated(&crashed, None));
+
+        let stopped = registration(2, MetadataLevel::LATEST, true);
+        assert!(!dir(2, true).is_outdated(&stopped, None));
+        assert!(dir(2, false).is_outdated(&stopped, None), "a backup taken while it ran");
+    }
+
+    #[test]
+    fn after_an_upgrade_only_the_local_metadata_dates_a_directory() {
+        let [first, second] = [1, 2].map(|run| registration(run, MetadataLevel::INITIAL, false));
+        let dir = DirEvidence { incarnation: None, ..dir(0, false) };
+        assert!(!dir.is_outdated(&second, Some(&second)));
+        assert!(dir.is_outdated(&second, Some(&first)));
     }
 }

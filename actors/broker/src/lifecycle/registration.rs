@@ -1,36 +1,41 @@
 //! Registers a starting node, and reports what it may have lost since its previous run.
 
+use std::sync::Arc;
+
 use ottla_config::SecurityProtocol;
-use ottla_metadata::{BrokerEndpoint, RegisterBrokerRecord};
+use ottla_metadata::{BrokerEndpoint, LogCondition, LossReport, RegisterBrokerRecord};
+use ottla_runtime::blocking;
 use uuid::Uuid;
 
-use super::loss::Loss;
-use crate::controller::ControllerError;
+use super::loss;
+use crate::controller::{BrokerRequest, ControllerError};
 use crate::node::Node;
-
-/// Must be called before the controller starts, and so before any log is opened.
-pub(super) fn prepare(node: &Node) {
-    if node.controller.cluster().is_some() {
-        let lost = node.storage.dirs().iter().filter(|dir| dir.log_dir().lost_power());
-        lost.for_each(|dir| dir.log_dir().set_loss_unreported(true));
-    }
-}
 
 /// Registers this process under `node.incarnation_id`.
 pub(super) async fn register(node: &Node) -> Result<(), ControllerError> {
-    let dirs = node.storage.dirs();
-    let clean = dirs.iter().all(|dir| dir.log_dir().was_clean());
-    let loss = Loss::of(node, clean, dirs.iter().any(|dir| dir.log_dir().lost_power())).await;
-    if let Some(loss) = &loss {
-        node.controller.request(loss.before_registration()).await;
+    let previous = node.previous_image.swap(None).unwrap_or_default();
+    if node.controller.cluster().is_none() {
+        let was_clean = node.storage.dirs().iter().all(|dir| dir.log_dir().was_clean());
+        let condition = if was_clean { LogCondition::Intact } else { LogCondition::Crashed };
+        let losses = LossReport::uniform(condition);
+        return node.controller.register_broker(registration(node), losses).await;
     }
-    node.controller.register_broker(registration(node), !clean).await?;
-    if let Some(loss) = loss
-        && node.controller.request(loss.after_registration()).await
-    {
-        dirs.iter().for_each(|dir| dir.log_dir().set_loss_unreported(false));
-    }
+    // The logs are judged against all committed metadata, which this also opens.
+    node.controller.request(BrokerRequest::CatchUp).await;
+    let losses = loss::assess(node, previous).await;
+    node.controller.register_broker(registration(node), losses).await?;
+    record_incarnation(node).await;
     Ok(())
+}
+
+/// Records in each log directory that the cluster now knows its condition.
+async fn record_incarnation(node: &Node) {
+    for dir in node.storage.dirs().iter().filter(|dir| dir.is_online()) {
+        let (dir, id) = (Arc::clone(dir.log_dir()), node.incarnation_id);
+        if let Ok(Err(error)) = blocking(move || dir.record_incarnation(id)).await {
+            tracing::warn!(%error, "the next start will treat this log directory as outdated");
+        }
+    }
 }
 
 /// Whether this node is a broker, and not only a controller.

@@ -68,7 +68,6 @@ pub(crate) async fn start(
         }),
     };
     let (handle, own) = (node.controller.clone(), node.controller.clone());
-    registration::prepare(node);
     let child =
         Child::new("controller", CONTROL_CORE, LastResort::StopBroker, move |_, exit_notice| {
             ControllerActor::behind(&own, context.clone(), exit_notice)

@@ -121,6 +121,12 @@ impl Handler<FollowerRead> for PartitionActor {
 
     fn handle(&mut self, msg: FollowerRead, ctx: &mut Context<Self>) {
         let FollowerRead { replica, broker_epoch, request, max_bytes, reply } = msg;
+        if let Err(refusal) =
+            self.machine.check_follower_not_ahead(replica, &request, &mut self.out)
+        {
+            self.run(ctx);
+            return reply.send(Err(refusal));
+        }
         let (me, epoch, end) = (ctx.address(), self.machine.leader_epoch(), request.fetch_offset);
         // Only the storage actor can tell whether the follower's log diverges from this one, so
         // count the follower's progress only after the read has replied.
@@ -251,6 +257,9 @@ impl PartitionActor {
         let IsrProposal { leader_epoch, from, to, joining_epoch } = proposal;
         let spec = self.cell.spec.load();
         let partition = spec.partition.clone();
+        if to.is_empty() {
+            tracing::error!(%partition, "resigning as leader: a follower has records that this log has lost");
+        }
         let change = IsrChange {
             topic_id: spec.topic_id,
             partition: partition.partition,

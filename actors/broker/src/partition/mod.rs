@@ -8,6 +8,7 @@
 //! deadline passes, or its client disconnects. It then removes the watchers that it registered with
 //! its partitions.
 
+mod extent;
 mod follower_sessions;
 mod following;
 mod handlers;

@@ -39,7 +39,7 @@ impl<'a> Placement<'a> {
     }
 
     /// Whether a directory will not come back.
-    pub(super) fn is_gone(&self, id: Uuid) -> bool {
+    fn is_gone(&self, id: Uuid) -> bool {
         let is_lost = self.lost.all_others && !id.is_nil() && self.storage.dir(id).is_none();
         is_lost || self.lost.ids.contains(&id)
     }

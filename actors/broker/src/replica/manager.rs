@@ -7,11 +7,12 @@ use arc_swap::ArcSwap;
 use ottla_config::Settings;
 use ottla_metadata::{DirectoryAssignment, ImageDelta, MetadataImage, ResourceType};
 use ottla_runtime::{ExitNotice, ReplyPort, log_levels};
-use ottla_wire::base::{BrokerId, Bug, Offset};
+use ottla_wire::base::{BrokerId, Offset};
 use parking_lot::Mutex;
 
 use super::dirs::{LostDirs, Placement};
 use super::fetcher::Fetchers;
+use super::log_reports::LogReporter;
 use super::plan::{Hosted, Plan, Planner};
 use super::relocate::{self, RelocationHandles};
 use crate::controller::{ApplyImage, Carried, settings_under};
@@ -23,6 +24,7 @@ use crate::storage::Storage;
 #[derive(Clone)]
 pub(crate) struct ReplicaHandles {
     pub(crate) broker_id: BrokerId,
+    pub(crate) incarnation_id: uuid::Uuid,
     /// The static settings.
     pub(crate) settings: Arc<Settings>,
     /// The effective settings, which the manager replaces when the image changes them.
@@ -45,6 +47,9 @@ pub(crate) struct ReplicaManager {
     handles: ReplicaHandles,
     /// Whether an image was carried out: only then does a delta say all that changed.
     current: bool,
+    /// Whether a leadership was withheld because this process had not registered.
+    has_withheld: bool,
+    reporter: LogReporter,
     fetchers: Arc<Mutex<Fetchers>>,
     _exit_notice: ExitNotice,
 }
@@ -56,7 +61,15 @@ impl ReplicaManager {
         fetchers: Arc<Mutex<Fetchers>>,
         exit_notice: ExitNotice,
     ) -> Self {
-        Self { handles, current: false, fetchers, _exit_notice: exit_notice }
+        let reporter = LogReporter::new(&handles);
+        Self {
+            handles,
+            has_withheld: false,
+            reporter,
+            current: false,
+            fetchers,
+            _exit_notice: exit_notice,
+        }
     }
 
     /// Puts dynamic settings of brokers in force.
@@ -111,7 +124,19 @@ impl ReplicaManager {
     fn apply(&mut self, message: ApplyImage, ctx: &mut Context<Self>) {
         let ApplyImage { image, delta, done } = message;
         self.reconfigure(&image, delta.as_ref());
-        let plan = self.plan(&image, delta.as_ref());
+        let is_registered = self.reporter.is_registered_in(&image);
+        if is_registered && std::mem::take(&mut self.has_withheld) {
+            self.current = false;
+        }
+        let mut plan = self.plan(&image, delta.as_ref());
+        if !is_registered {
+            self.has_withheld |= plan.withhold_leadership(self.handles.broker_id);
+        }
+        let may_owe_reports = plan.has_leaderless()
+            || delta.as_ref().is_none_or(|it| {
+                it.features_changed || it.changed_brokers.contains(&self.handles.broker_id)
+            });
+        let reports = self.reporter.on_image(&image, may_owe_reports);
         let delta = delta.filter(|_| self.current);
         self.current = true;
         // a partition refuses until it is there, and is asked again
@@ -130,6 +155,9 @@ impl ReplicaManager {
             done.send(Some(Carried { directories }));
         };
         ctx.wait(carried.into_actor(self));
+        if let Some(reports) = reports {
+            ctx.spawn(reports.into_actor(self));
+        }
     }
 }
 
@@ -148,12 +176,6 @@ async fn carry_out(handles: &ReplicaHandles, plan: Plan) -> Vec<DirectoryAssignm
             continue;
         }
         let partition = spec.partition.clone();
-        let led = &spec.leadership;
-        let is_lost = placement.is_gone(directory) && !Bug::EmptyDiskLeader.is_planted();
-        if led.leader == handles.broker_id && led.replicas.len() > 1 && is_lost {
-            // the cluster has yet to hear of the loss: whoever followed this one would lose it, too
-            continue;
-        }
         let Some(dir) = placement.of(&partition, directory) else {
             tracing::error!(%partition, "cannot start the replica: its log directory is offline");
             continue;

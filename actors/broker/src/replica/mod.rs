@@ -6,6 +6,7 @@
 
 mod dirs;
 mod fetcher;
+mod log_reports;
 mod manager;
 mod plan;
 pub(crate) mod relocate;

@@ -20,6 +20,26 @@ pub(super) struct Plan {
     pub(super) host: Vec<Hosted>,
 }
 
+impl Plan {
+    /// Treats the replicated partitions that `broker` leads as leaderless; returns whether there
+    /// are any. Until a process has registered, the leaderships are those of its predecessor, whose
+    /// records it may lack.
+    pub(super) fn withhold_leadership(&mut self, broker: BrokerId) -> bool {
+        let mut has_withheld = false;
+        for leadership in self.host.iter_mut().map(|hosted| &mut hosted.spec.leadership) {
+            if leadership.leader == broker && leadership.replicas.len() > 1 {
+                (leadership.leader, has_withheld) = (BrokerId(-1), true);
+            }
+        }
+        has_withheld
+    }
+
+    /// Whether any of the partitions to host has no leader.
+    pub(super) fn has_leaderless(&self) -> bool {
+        self.host.iter().any(|hosted| hosted.spec.leadership.leader.0 < 0)
+    }
+}
+
 /// A replica of this broker.
 #[derive(Debug)]
 pub(super) struct Hosted {

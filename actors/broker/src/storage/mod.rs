@@ -24,6 +24,7 @@ mod data;
 mod dir;
 mod disk_latency;
 pub(crate) mod events;
+mod extent;
 mod follow;
 mod handles;
 mod jobs;
@@ -45,6 +46,7 @@ use std::sync::Arc;
 
 use actix::{Actor, Addr, Context};
 pub(crate) use dir::{OfflineWatch, StorageDir};
+pub(crate) use extent::FindExtent;
 pub(crate) use follow::{BeginEpoch, FollowLog, FollowerAction};
 use jobs::Jobs;
 pub use listing::DirListing;

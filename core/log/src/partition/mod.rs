@@ -27,6 +27,7 @@ mod producer_snapshot;
 mod producers;
 mod purgatory;
 mod replicas;
+mod resignation;
 mod role;
 mod session_cache;
 

@@ -203,6 +203,9 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Starts prefetching a range into the page cache without waiting for it.
     fn will_need(&self, _position: u64, _len: u64) {}
 
+    /// Drops the file's clean pages from the page cache.
+    fn evict(&self) {}
+
     /// Whether the file is empty.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)

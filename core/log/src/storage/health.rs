@@ -36,6 +36,16 @@ pub struct DirHealth {
     /// Tracks the free space and the reserve file; unset unless `enable_space_guard` has enabled
     /// it.
     space_guard: OnceLock<SpaceGuard>,
+    on_failure: OnceLock<FailureHook>,
+}
+
+/// Runs when the directory goes offline.
+struct FailureHook(Box<dyn Fn() + Send + Sync>);
+
+impl std::fmt::Debug for FailureHook {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("FailureHook")
+    }
 }
 
 impl DirHealth {
@@ -50,7 +60,13 @@ impl DirHealth {
             rejection_episodes: AtomicU64::new(0),
             rejection_logged: AtomicBool::new(false),
             space_guard: OnceLock::new(),
+            on_failure: OnceLock::new(),
         })
+    }
+
+    /// Sets what to do, once, when the directory goes offline.
+    pub(super) fn on_failure(&self, hook: impl Fn() + Send + Sync + 'static) {
+        self.on_failure.get_or_init(|| FailureHook(Box::new(hook)));
     }
 
     /// Starts rejecting client records whenever free space is low. Returns the disk that this
@@ -107,7 +123,11 @@ impl DirHealth {
             );
             *reason = Some(text);
         }
-        self.offline.store(true, Ordering::Release);
+        let is_first = !self.offline.swap(true, Ordering::AcqRel);
+        drop(reason);
+        if let Some(FailureHook(hook)) = self.on_failure.get().filter(|_| is_first) {
+            hook();
+        }
         error
     }
 

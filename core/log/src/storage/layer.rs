@@ -286,6 +286,10 @@ impl<T: DiskLayer> DiskFile for LayerFile<T> {
         self.file.held(position, len)
     }
 
+    fn evict(&self) {
+        self.file.evict();
+    }
+
     fn will_need(&self, position: u64, len: u64) {
         self.file.will_need(position, len);
     }

@@ -10,6 +10,7 @@
 //!   .boot                                   kernel boot id when the directory was last used
 //!   meta.properties                         the owning cluster and node
 //!   ottla.directories                       the path of each log directory at the last start
+//!   ottla.incarnation                       the registered process that last used it (clusters)
 //!   ottla.reserve                           space released for broker writes on a full disk
 //!   ottla.unconfirmed                       partitions whose checkpointed high watermark may lag
 //!   recovery-point-offset-checkpoint        each partition's last flushed offset
@@ -62,8 +63,9 @@ mod unsynced;
 
 pub use config::LogConfig;
 pub use dir::{
-    Checkpoint, LogDir, MetaProperties, Owner, base64_uuid, complete_interrupted_moves,
-    parse_base64_uuid, read_partition_metadata, write_partition_metadata,
+    Checkpoint, Incarnation, LogDir, MetaProperties, Owner, base64_uuid,
+    complete_interrupted_moves, parse_base64_uuid, read_partition_metadata,
+    write_partition_metadata,
 };
 pub(crate) use dir::{EpochStart, read_leader_epochs};
 pub use disk::{DirEntry, DirLock, Disk, DiskFile, FileStat, OpenMode};

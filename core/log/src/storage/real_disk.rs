@@ -283,6 +283,10 @@ impl DiskFile for RealFile {
         _ = rustix::fs::fadvise(&self.0, 0, None, Advice::Random);
     }
 
+    fn evict(&self) {
+        _ = rustix::fs::fadvise(&self.0, 0, None, Advice::DontNeed);
+    }
+
     fn will_need(&self, position: u64, len: u64) {
         if let Some(len) = NonZeroU64::new(len) {
             _ = rustix::fs::fadvise(&self.0, position, Some(len), Advice::WillNeed);

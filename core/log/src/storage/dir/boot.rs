@@ -1,40 +1,41 @@
-//! Detects whether the machine has rebooted since a log directory was last used.
+//! Detects whether a log directory may have lost unsynced writes: because the machine has rebooted
+//! since it was last used, or because its disk failed.
 
+use std::io::IoSlice;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
 use super::layout;
-use crate::storage::{Disk, StorageError};
+use crate::storage::{Disk, OpenMode, StorageError};
 
 /// The file that stores the kernel's boot id.
 const BOOT: &str = ".boot";
 /// The size limit, in bytes, for reading the boot id file.
 const MAX_FILE: usize = 1 << 10;
+/// The text that overwrites the start of the stored boot id when the disk fails.
+const FAILED: &str = "failed:";
 
 /// The current boot, compared with the one in which the directory was last used.
 #[derive(Debug)]
 pub(super) struct Boot {
-    /// Whether the machine rebooted, so that unsynced writes may be lost.
+    /// Whether unsynced writes may be lost.
     lost_power: bool,
     /// The boot id to persist once every log has been recovered.
     pending: Mutex<Option<String>>,
-    /// Whether other brokers have yet to learn that this directory may have lost unsynced writes in
-    /// a reboot.
-    is_unreported: AtomicBool,
 }
 
 impl Boot {
-    /// Compares the stored boot id with the current one to detect a reboot, which may have lost
-    /// unsynced writes. If either id is unknown, no reboot is assumed.
+    /// Compares the stored boot id with the current one. If either is unknown, no reboot is assumed.
     pub(super) fn detect(disk: &dyn Disk, dir: &Path) -> Result<Self, StorageError> {
         // Treat an unreadable file as missing.
         let before = layout::read_text(disk, &dir.join(BOOT), MAX_FILE).unwrap_or_default();
+        if before.starts_with(FAILED) {
+            evict_cached_files(disk, dir);
+        }
         let now = disk.boot_id().filter(|now| *now != before.trim());
         let lost_power = now.is_some() && !before.is_empty();
-        let this =
-            Self { lost_power, pending: Mutex::new(now), is_unreported: AtomicBool::new(false) };
+        let this = Self { lost_power, pending: Mutex::new(now) };
         if !lost_power {
             this.persist(disk, dir)?;
         }
@@ -45,18 +46,9 @@ impl Boot {
         self.lost_power
     }
 
-    /// Sets whether other brokers have yet to learn of the power loss. Until they do, the new boot
-    /// id is not persisted, so that the next start detects the power loss again.
-    pub(super) fn set_unreported(&self, is_unreported: bool) {
-        self.is_unreported.store(is_unreported, Ordering::Relaxed);
-    }
-
     /// Writes the current boot id to disk, so that the next start does not detect the same reboot
     /// again. After a reboot, call it only once every log has been recovered.
     pub(super) fn persist(&self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
-        if self.is_unreported.load(Ordering::Relaxed) {
-            return Ok(());
-        }
         let mut pending = self.pending.lock();
         if let Some(id) = &*pending {
             // On a full disk the id stays pending for the next attempt.
@@ -64,5 +56,31 @@ impl Boot {
             *pending = None;
         }
         Ok(())
+    }
+}
+
+/// Makes the next start recover the directory as after a power loss.
+///
+/// The write needs no sync, which a failing disk would refuse: it only has to last as long as the
+/// page cache, whose contents it calls into doubt.
+pub(super) fn record_failure(disk: &dyn Disk, dir: &Path) {
+    let file = disk.open(&dir.join(BOOT), OpenMode::Write);
+    if let Err(error) = file.and_then(|it| it.write_at(&[IoSlice::new(FAILED.as_bytes())], 0)) {
+        tracing::debug!(dir = %dir.display(), %error, "cannot record the disk failure");
+    }
+}
+
+/// Drops the directory's logs from the page cache. After a failed write-back Linux marks the pages
+/// clean and may keep them, so recovery would accept records that never reached the disk.
+fn evict_cached_files(disk: &dyn Disk, dir: &Path) {
+    // Files that cannot be listed or opened are reported when their log is opened.
+    let entries = |dir: &Path| disk.list(dir).unwrap_or_default();
+    for log in entries(dir).iter().filter(|entry| entry.is_dir) {
+        let log = dir.join(&log.name);
+        for entry in entries(&log) {
+            if let Ok(file) = disk.open(&log.join(&entry.name), OpenMode::Read) {
+                file.evict();
+            }
+        }
     }
 }

@@ -227,3 +227,42 @@ fn a_volume_on_a_file_system_that_is_only_read_can_be_started_on() {
         assert_eq!(disk.calls(), 4);
     }
 }
+
+fn open_data(disk: &CrashDisk) -> LogDir {
+    let disk = Arc::new(disk.clone());
+    LogDir::open(disk, Path::new("/data"), &owner(), Uuid::new_v4(), Tick::at(0)).unwrap()
+}
+
+#[test]
+fn a_failed_sync_is_recovered_like_a_power_loss_without_a_reboot() {
+    let disk = CrashDisk::new();
+    drop(open_data(&disk));
+    let dir = open_data(&disk);
+    assert!(!dir.lost_power());
+    let error = StorageError::io("sync", dir.path(), std::io::Error::other("EIO"));
+    dir.health().fail(error);
+    drop(dir);
+    let dir = open_data(&disk);
+    assert!(dir.lost_power());
+    dir.write_checkpoints().unwrap();
+    drop(dir);
+    assert!(!open_data(&disk).lost_power(), "the mark goes once all logs are recovered");
+}
+
+#[test]
+fn the_incarnation_outlasts_an_aborted_start_until_it_is_revoked() {
+    let (disk, id) = (CrashDisk::new(), Uuid::from_u128(7));
+    open_data(&disk).record_incarnation(id).unwrap();
+    let dir = open_data(&disk);
+    assert_eq!(dir.previous_incarnation(), Some(Incarnation { id, has_stopped: false }));
+    dir.record_incarnation(id).unwrap();
+    dir.mark_clean(-1).unwrap();
+    drop(dir);
+    drop(open_data(&disk));
+    let dir = open_data(&disk);
+    assert!(!dir.was_clean());
+    assert_eq!(dir.previous_incarnation(), Some(Incarnation { id, has_stopped: true }));
+    dir.revoke_incarnation().unwrap();
+    drop(dir);
+    assert_eq!(open_data(&disk).previous_incarnation(), None);
+}

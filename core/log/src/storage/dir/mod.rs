@@ -3,6 +3,7 @@
 mod boot;
 mod checkpoint;
 mod epochs;
+mod incarnation;
 mod layout;
 mod meta;
 mod moved;
@@ -11,11 +12,12 @@ mod unconfirmed;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 pub use checkpoint::Checkpoint;
 pub(super) use checkpoint::read as read_checkpoint;
 pub(crate) use epochs::{EpochStart, read_leader_epochs, write_leader_epochs};
+pub use incarnation::Incarnation;
 pub use layout::{read_partition_metadata, write_partition_metadata};
 pub(super) use layout::{read_text, write_unsynced};
 pub use meta::{MetaProperties, base64_uuid, parse_base64_uuid};
@@ -54,6 +56,9 @@ pub struct LogDir {
     meta: MetaProperties,
     was_clean: bool,
     boot: boot::Boot,
+    previous_incarnation: Option<Incarnation>,
+    /// The incarnation id of this process, once it has registered with a cluster.
+    incarnation: OnceLock<Uuid>,
     /// Logs that need recovery and have not been opened yet.
     unopened: Mutex<HashSet<TopicPartition>>,
     partitions: Vec<TopicPartition>,
@@ -129,7 +134,11 @@ impl LogDir {
             false => HashSet::default(),
         };
         let health = DirHealth::new(path);
+        let (failed_disk, failed_dir) = (Arc::clone(&disk), path.to_owned());
+        health.on_failure(move || boot::record_failure(&*failed_disk, &failed_dir));
         Ok(Self {
+            previous_incarnation: incarnation::read(&*disk, path),
+            incarnation: OnceLock::new(),
             env: LogEnv { disk, health },
             path: path.to_owned(),
             meta,
@@ -226,18 +235,11 @@ impl LogDir {
         self.env.disk.exists(&path).map_err(|error| StorageError::io("stat", &path, error))
     }
 
-    /// Whether the machine rebooted after an unclean shutdown of this directory, so that unsynced
-    /// writes may be lost.
+    /// Whether the machine rebooted after an unclean shutdown of this directory, or its disk failed,
+    /// so that unsynced writes may be lost.
     #[must_use]
     pub fn lost_power(&self) -> bool {
         !self.was_clean && self.boot.lost_power()
-    }
-
-    /// Sets whether other brokers have yet to learn that this directory [lost
-    /// power](Self::lost_power). While they do not know, the new boot id is not written to disk, so
-    /// that the next start detects the power loss again.
-    pub fn set_loss_unreported(&self, is_unreported: bool) {
-        self.boot.set_unreported(is_unreported);
     }
 
     /// A partition's checkpointed state, for [`super::OpenLog`].
@@ -413,6 +415,7 @@ impl LogDir {
             return Ok(());
         }
         self.write_unconfirmed()?;
+        self.record_stop()?;
         let content = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
         let path = self.path.join(CLEAN_SHUTDOWN);
         layout::write_atomically(&*self.env.disk, &path, content.as_bytes())

@@ -3,7 +3,7 @@
 
 use std::io::IoSlice;
 
-use ottla_metadata::is_internal_topic;
+use ottla_metadata::{LogExtent, is_internal_topic};
 use ottla_wire::base::{Bug, LeaderEpoch, Offset, Tick};
 use ottla_wire::record::{
     Batch, BatchBuilder, BatchIter, Compression, NO_TIMESTAMP, RecordError, verify_crc,
@@ -172,6 +172,16 @@ impl PartitionLog {
     pub fn last_epoch(&self) -> Option<LeaderEpoch> {
         let last = self.log.log_end_offset().plus(-1);
         (last >= self.log.log_start_offset()).then(|| self.epochs.epoch_for_offset(last)).flatten()
+    }
+
+    /// The records that this log really has, for comparing it with other replicas. Offsets that were
+    /// skipped because their records are lost do not count.
+    #[must_use]
+    pub fn extent(&self) -> LogExtent {
+        let end = self.log.lost_tail_start().unwrap_or(self.log.log_end_offset());
+        let start = self.log.log_start_offset().min(end);
+        let epoch = self.epochs.epoch_for_offset(end.plus(-1)).filter(|_| start < end);
+        LogExtent { start, end, last_epoch: epoch.unwrap_or(LeaderEpoch::NONE) }
     }
 
     /// The offset up to which this log may match the leader's. `epoch` is the leader's largest

@@ -36,6 +36,7 @@ fn metadata(topics: &[&[Uuid]]) -> MetadataScan {
                 isr: vec![BrokerId(1)],
                 elr: Vec::new(),
                 isr_exits: Vec::new(),
+                recovery: None,
                 removing_replicas: Vec::new(),
                 adding_replicas: Vec::new(),
                 leader: BrokerId(1),

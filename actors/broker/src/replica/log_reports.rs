@@ -1,0 +1,105 @@
+//! Reports this broker's logs of leaderless partitions to the controller, which elects the replica
+//! with the most recent one.
+
+use std::cell::Cell;
+use std::future::Future;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use futures_util::future::join_all;
+use ottla_metadata::{LogReport, MetadataImage, ReportRequest};
+use ottla_runtime::{monotonic_ms, sleep};
+use ottla_wire::base::BrokerId;
+use uuid::Uuid;
+
+use crate::controller::{BrokerRequest, ControllerHandle};
+use crate::partition::Partitions;
+
+/// The backoff after a round that left reports or elections outstanding.
+const BACKOFF: Duration = Duration::from_millis(50);
+
+/// How long after its registration a broker holds back a report that would end a recovery without
+/// an absent replica. Brokers that were started together register within this time.
+const GRACE_MS: u64 = 2_000;
+
+/// The part of the replica manager that takes part in replica recovery.
+#[derive(Clone)]
+pub(super) struct LogReporter {
+    broker: BrokerId,
+    incarnation: Uuid,
+    image: Arc<ArcSwap<MetadataImage>>,
+    partitions: Arc<Partitions>,
+    controller: ControllerHandle,
+    /// When this process saw its own registration.
+    registered_ms: Option<u64>,
+    is_running: Rc<Cell<bool>>,
+}
+
+impl LogReporter {
+    pub(super) fn new(handles: &super::ReplicaHandles) -> Self {
+        Self {
+            broker: handles.broker_id,
+            incarnation: handles.incarnation_id,
+            image: Arc::clone(&handles.image),
+            partitions: Arc::clone(&handles.partitions),
+            controller: handles.relocation.controller.clone(),
+            registered_ms: None,
+            is_running: Rc::default(),
+        }
+    }
+
+    /// Whether `image` holds the registration of this process.
+    pub(super) fn is_registered_in(&self, image: &MetadataImage) -> bool {
+        image.broker(self.broker).is_some_and(|it| it.incarnation_id == self.incarnation)
+    }
+
+    /// Returns the work that an applied image calls for, unless it is already in progress.
+    /// `may_owe_reports` spares most images a scan of all partitions.
+    pub(super) fn on_image(
+        &mut self,
+        image: &MetadataImage,
+        may_owe_reports: bool,
+    ) -> Option<impl Future<Output = ()> + use<>> {
+        if !self.is_registered_in(image) {
+            return None;
+        }
+        self.registered_ms.get_or_insert_with(monotonic_ms);
+        let has_work = may_owe_reports || image.has_due_recovery();
+        (has_work && !self.is_running.replace(true)).then(|| self.clone().run())
+    }
+
+    /// Reports until the newest image needs nothing more from this broker.
+    async fn run(self) {
+        loop {
+            let image = self.image.load_full();
+            let requests = image.report_requests(self.broker);
+            let is_due = image.has_due_recovery();
+            if !self.is_registered_in(&image) || requests.is_empty() && !is_due {
+                return self.is_running.set(false);
+            }
+            let reports = self.read_logs(requests).await;
+            let has_news = is_due || !reports.is_empty();
+            let request = BrokerRequest::ReportLogs { incarnation: self.incarnation, reports };
+            if has_news {
+                // After a failure, the next round finds the same work again.
+                self.controller.try_request(request).await;
+            }
+            if self.image.load().offset() == image.offset() {
+                sleep(BACKOFF).await;
+            }
+        }
+    }
+
+    async fn read_logs(&self, mut requests: Vec<ReportRequest>) -> Vec<LogReport> {
+        if self.registered_ms.is_some_and(|since| monotonic_ms() < since + GRACE_MS) {
+            requests.retain(|request| !request.excludes_absent_replica);
+        }
+        let read = async |request: ReportRequest| {
+            let log = self.partitions.extent(&request.partition, request.leader_epoch).await?;
+            Some(LogReport { request, log })
+        };
+        join_all(requests.into_iter().map(read)).await.into_iter().flatten().collect()
+    }
+}

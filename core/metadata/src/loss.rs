@@ -1,0 +1,191 @@
+//! Removes replicas that may have lost records from the ISR and the ELR.
+//!
+//! A replica counts as complete only while nothing casts doubt on its log. A starting broker
+//! reports the condition of its logs, and the entry that registers it also demotes those replicas,
+//! so that no follower ever truncates to a log that lacks committed records.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_wire::base::{BrokerId, Bug, TopicPartition};
+
+use super::brokers::register_broker;
+use super::decision::Draft;
+use super::image::MetadataImage;
+use super::leaders::remove_from_isr;
+use super::level::MetadataLevel;
+use super::partition_ref::PartitionRef;
+use super::record::{MetadataRecord, RegisterBrokerRecord};
+
+/// The condition of a replica's log when its broker starts, from best to worst.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LogCondition {
+    /// The log was closed cleanly by the broker's previous process.
+    #[default]
+    Intact,
+    /// The process crashed, but nothing indicates a loss. The page cache normally survives that,
+    /// but not if the volume was detached or the machine was restored from a snapshot.
+    Crashed,
+    /// Recent records are probably missing: after a power loss or a failed fsync, or because the
+    /// log is an older copy.
+    Incomplete,
+    /// The log is gone.
+    Lost,
+}
+
+/// The condition of all logs of a starting broker.
+#[derive(Clone, Debug, Default)]
+pub struct LossReport {
+    /// The condition of individual logs.
+    pub logs: BTreeMap<TopicPartition, LogCondition>,
+    /// The condition of all other logs.
+    pub others: LogCondition,
+    /// The metadata as the broker's previous process knew it.
+    pub previous: Arc<MetadataImage>,
+}
+
+impl LossReport {
+    /// A report with the same condition for all logs.
+    #[must_use]
+    pub fn uniform(condition: LogCondition) -> Self {
+        Self { others: condition, ..Self::default() }
+    }
+
+    fn is_intact(&self) -> bool {
+        self.logs.values().chain([&self.others]).all(|it| *it == LogCondition::Intact)
+    }
+
+    fn condition_of(&self, partition: PartitionRef<'_>) -> LogCondition {
+        let name = TopicPartition::new(Arc::clone(&partition.topic.name), partition.index);
+        match self.logs.get(&name).copied().unwrap_or(self.others) {
+            LogCondition::Crashed if Bug::BootIdTrusted.is_planted() => LogCondition::Intact,
+            LogCondition::Incomplete if Bug::PowerLossIgnored.is_planted() => LogCondition::Intact,
+            LogCondition::Lost if Bug::EmptyDiskLeader.is_planted() => LogCondition::Intact,
+            condition => condition,
+        }
+    }
+
+    /// The replicas to wait for if this broker's was the last in the ISR.
+    ///
+    /// After a mere crash these are the replicas that the previous process knew to be complete: the
+    /// others were behind, and most likely this log has lost nothing. The current metadata does not
+    /// tell, because it also drops replicas that went down together with this one.
+    fn awaited(&self, partition: PartitionRef<'_>, condition: LogCondition) -> Vec<BrokerId> {
+        match self.previous.partition_ref(partition.topic.id, partition.index) {
+            Some(known) if condition == LogCondition::Crashed => {
+                known.complete_replicas().collect()
+            }
+            _ => partition.replicas.clone(),
+        }
+    }
+}
+
+/// Returns the records that demote the doubtful replicas of a starting broker and register it.
+#[must_use]
+pub fn register_with_losses(
+    image: &MetadataImage,
+    registration: RegisterBrokerRecord,
+    losses: &LossReport,
+    min_insync_replicas: i32,
+) -> Vec<MetadataRecord> {
+    let (broker, unclean) = (registration.broker_id, !losses.is_intact());
+    let mut draft = Draft::new(image);
+    for partition in image.partition_refs().filter(|it| unclean && is_replicated_on(*it, broker)) {
+        let condition = losses.condition_of(partition);
+        let loss = Loss { broker, condition, awaited: losses.awaited(partition, condition) };
+        if let Some(record) = loss.demote(partition) {
+            draft.push(record);
+        }
+    }
+    let registered = register_broker(&draft.image, registration, unclean, min_insync_replicas);
+    draft.records.into_iter().chain(registered).collect()
+}
+
+/// Demotes a running leader that has found records missing from its log.
+pub(super) fn resign_leader(partition: PartitionRef<'_>) -> Option<MetadataRecord> {
+    let (broker, awaited) = (partition.leader, partition.replicas.clone());
+    // Unlike a starting broker, this one is certain that it lacks records that a follower has.
+    Loss { broker, condition: LogCondition::Lost, awaited }.demote(partition)
+}
+
+fn is_replicated_on(partition: PartitionRef<'_>, broker: BrokerId) -> bool {
+    partition.replicas.len() > 1 && partition.replicas.contains(&broker)
+}
+
+/// The possible loss of records from one replica.
+struct Loss {
+    broker: BrokerId,
+    condition: LogCondition,
+    awaited: Vec<BrokerId>,
+}
+
+impl Loss {
+    fn demote(&self, partition: PartitionRef<'_>) -> Option<MetadataRecord> {
+        if self.condition == LogCondition::Intact {
+            return None;
+        }
+        let lost = [self.broker];
+        let can_recover = partition.image.metadata_level() >= MetadataLevel::REPLICA_RECOVERY
+            && !Bug::LaggardLeads.is_planted();
+        if can_recover && (partition.isr == lost || partition.needs_recovery()) {
+            return Some(self.require_recovery(partition));
+        }
+        if partition.complete_replicas().eq(lost) {
+            return self.replace_without_reports(partition);
+        }
+        // The broker's earlier report may describe records that it no longer has.
+        let mut recovery = partition.recovery();
+        let stale = recovery.reports.iter().position(|report| report.replica == self.broker);
+        let mut record = match remove_from_isr(partition, &lost, &lost) {
+            Some(MetadataRecord::PartitionChange(record)) => record,
+            _ => stale.map(|_| partition.change())?,
+        };
+        if let Some(at) = stale {
+            recovery.reports.remove(at);
+            record.recovery = Some(recovery);
+        }
+        Some(MetadataRecord::PartitionChange(record))
+    }
+
+    /// Empties the ISR, so that the replicas' logs are compared.
+    fn require_recovery(&self, partition: PartitionRef<'_>) -> MetadataRecord {
+        let mut recovery = partition.recovery();
+        recovery.reports.retain(|report| report.replica != self.broker);
+        let was_relied_on = recovery.awaited.contains(&self.broker)
+            || partition.complete_replicas().any(|id| id == self.broker);
+        if was_relied_on {
+            let is_awaited = |id: &BrokerId| {
+                *id == self.broker || self.awaited.contains(id) || recovery.awaited.contains(id)
+            };
+            recovery.awaited = partition.replicas.iter().copied().filter(is_awaited).collect();
+        }
+        let mut record = partition.change();
+        record.leader = partition.has_leader().then_some(BrokerId(-1));
+        partition.set_isr(&mut record, &[], &[self.broker]);
+        record.recovery = Some(recovery);
+        MetadataRecord::PartitionChange(record)
+    }
+
+    /// Handles the last complete replica while some node cannot read log reports. The replica keeps
+    /// its place unless its log is gone; then the replica that left the ISR last takes over, and
+    /// the partition waits for it if it is down.
+    fn replace_without_reports(&self, partition: PartitionRef<'_>) -> Option<MetadataRecord> {
+        let best = partition.best_replicas(|id| id != self.broker);
+        if self.condition != LogCondition::Lost || best.is_empty() {
+            return None;
+        }
+        let is_live = |id: &BrokerId| *id != self.broker && partition.image.is_alive(*id);
+        let next = if Bug::LaggardLeads.is_planted() {
+            partition.replicas.iter().copied().find(is_live)
+        } else if partition.unclean_election_enabled() {
+            partition.best_live_replica(&[self.broker])
+        } else {
+            best.iter().copied().find(is_live)
+        };
+        let isr = next.map_or(best, |next| vec![next]);
+        let mut record = partition.change();
+        record.leader = Some(next.unwrap_or(BrokerId(-1)));
+        partition.set_isr(&mut record, &isr, &[self.broker]);
+        Some(MetadataRecord::PartitionChange(record))
+    }
+}

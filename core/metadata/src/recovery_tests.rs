@@ -1,0 +1,272 @@
+//! Tests of which replica leads after the last ISR member may have lost records.
+
+use std::sync::Arc;
+
+use super::super::testing::{broker, cluster, ids, placed};
+use super::super::*;
+use super::*;
+
+const TOPIC: Uuid = Uuid::from_u128(1);
+
+/// One partition on brokers 1 to 3, driven through the pipeline so that invariants are checked.
+#[derive(Clone)]
+struct Cluster(Arc<MetadataImage>);
+
+impl Cluster {
+    fn new(min_isr: i32) -> Self {
+        let (name, level) = (METADATA_LEVEL_FEATURE.to_owned(), MetadataLevel::LATEST.0);
+        let mut this = Self(Arc::new(cluster(3)));
+        this.decide(vec![
+            MetadataRecord::FeatureLevel { name, level },
+            MetadataRecord::Topic(TopicRecord { name: "t".into(), topic_id: TOPIC }),
+            MetadataRecord::Partition(placed(TOPIC, 0, &[1, 2, 3])),
+        ]);
+        this.configure("min.insync.replicas", &min_isr.to_string());
+        this
+    }
+
+    fn decide(&mut self, records: Vec<MetadataRecord>) {
+        let records = decode_records(&encode_records(&records)).unwrap();
+        let mut pipeline = Pipeline::new(Arc::clone(&self.0));
+        pipeline.decided(records, (), &mut Vec::new()).unwrap();
+        self.0 = Arc::clone(pipeline.tip());
+        let snapshot = decode_records(&encode_records(&self.0.to_records())).unwrap();
+        assert_eq!(MetadataImage::default().apply(&snapshot).unwrap().0, *self.0);
+    }
+
+    fn configure(&mut self, key: &str, value: &str) {
+        self.decide(vec![MetadataRecord::Config(ConfigRecord {
+            resource_type: ResourceType::Topic.code(),
+            resource_name: "t".to_owned(),
+            name: key.to_owned(),
+            value: Some(value.to_owned()),
+        })]);
+    }
+
+    fn fence(&mut self, brokers: &[i32]) {
+        for id in brokers {
+            self.decide(fence_brokers(&self.0, &ids(&[*id])));
+        }
+    }
+
+    /// Restarts a broker whose previous process knew the metadata of `before`.
+    fn restart(&mut self, id: i32, condition: LogCondition, before: &Self) {
+        let MetadataRecord::RegisterBroker(record) = broker(id, None) else { panic!() };
+        let previous = Arc::clone(&before.0);
+        let losses = LossReport { previous, ..LossReport::uniform(condition) };
+        self.decide(register_with_losses(&self.0, record, &losses, 1));
+    }
+
+    fn report_log(&mut self, id: i32, log: LogExtent) {
+        let [request] = self.0.report_requests(BrokerId(id)).try_into().unwrap();
+        let reports = [LogReport { request, log }];
+        self.decide(recover_replicas(&self.0, BrokerId(id), Uuid::nil(), &reports));
+    }
+
+    fn report(&mut self, id: i32, epoch: i32, end: i64) {
+        self.report_log(id, extent(0, epoch, end));
+    }
+
+    fn elect_due(&mut self) {
+        assert!(self.0.has_due_recovery());
+        self.decide(recover_replicas(&self.0, BrokerId(1), Uuid::nil(), &[]));
+    }
+
+    fn leader(&self) -> i32 {
+        self.0.partition("t", 0).unwrap().leader.0
+    }
+
+    fn isr(&self) -> Vec<BrokerId> {
+        self.0.partition("t", 0).unwrap().isr.clone()
+    }
+
+    fn blocking(&self) -> Vec<BrokerId> {
+        self.0.blocking_replicas(TOPIC, 0)
+    }
+}
+
+fn extent(start: i64, epoch: i32, end: i64) -> LogExtent {
+    LogExtent { start: Offset(start), end: Offset(end), last_epoch: LeaderEpoch(epoch) }
+}
+
+/// All brokers have restarted at once, in the given order.
+fn all_restarted(order: [i32; 3], condition: LogCondition) -> Cluster {
+    let (mut cluster, before) = (Cluster::new(2), Cluster::new(2));
+    for id in order {
+        cluster.restart(id, condition, &before);
+    }
+    cluster
+}
+
+/// Broker 1 was alone in the ISR and has lost its log; broker 2 is down.
+fn waiting_for_2() -> Cluster {
+    let mut cluster = Cluster::new(1);
+    cluster.fence(&[2, 3]);
+    let before = cluster.clone();
+    cluster.restart(3, LogCondition::Intact, &before);
+    cluster.restart(1, LogCondition::Lost, &before);
+    cluster.report(1, -1, 0);
+    cluster.report(3, 0, 10);
+    assert_eq!((cluster.leader(), cluster.blocking()), (-1, ids(&[2])));
+    assert!(!cluster.0.has_due_recovery());
+    cluster
+}
+
+#[test]
+fn the_longest_log_leads_in_whichever_order_the_brokers_return() {
+    for condition in [LogCondition::Crashed, LogCondition::Incomplete] {
+        for order in [[1, 2, 3], [3, 2, 1], [2, 3, 1], [3, 1, 2]] {
+            let mut cluster = all_restarted(order, condition);
+            cluster.report(1, 0, 50);
+            cluster.report(3, 0, 200);
+            assert_eq!(cluster.leader(), -1, "broker 2 has not reported");
+            cluster.report(2, 0, 200);
+            assert_eq!((cluster.leader(), cluster.isr()), (2, ids(&[2, 3])));
+            assert_eq!(cluster.0.recovery(TOPIC, 0), None);
+        }
+    }
+}
+
+#[test]
+fn a_later_epoch_beats_a_longer_log() {
+    let mut cluster = all_restarted([1, 2, 3], LogCondition::Incomplete);
+    cluster.report(1, 0, 300);
+    cluster.report(2, 1, 120);
+    cluster.report(3, 1, 110);
+    assert_eq!(cluster.isr(), ids(&[2]));
+}
+
+#[test]
+fn a_log_emptied_by_retention_beats_one_that_has_only_deleted_records() {
+    let mut cluster = all_restarted([1, 2, 3], LogCondition::Incomplete);
+    cluster.report(1, 4, 50);
+    cluster.report_log(2, extent(200, -1, 200));
+    cluster.report(3, -1, 0);
+    assert_eq!(cluster.isr(), ids(&[2]));
+}
+
+#[test]
+fn a_replica_that_crashed_with_the_others_is_awaited_although_it_was_fenced() {
+    let (mut cluster, before) = (Cluster::new(2), Cluster::new(2));
+    cluster.fence(&[3]);
+    cluster.restart(1, LogCondition::Crashed, &before);
+    cluster.restart(2, LogCondition::Crashed, &before);
+    cluster.report(1, 0, 50);
+    cluster.report(2, 0, 50);
+    assert_eq!((cluster.leader(), cluster.blocking()), (-1, ids(&[3])));
+    cluster.restart(3, LogCondition::Crashed, &before);
+    cluster.report(3, 0, 200);
+    assert_eq!(cluster.leader(), 3);
+}
+
+#[test]
+fn only_a_mere_crash_lets_the_last_replica_lead_without_those_that_were_behind() {
+    for (condition, leader) in [(LogCondition::Crashed, 1), (LogCondition::Incomplete, -1)] {
+        let mut cluster = Cluster::new(1);
+        cluster.fence(&[2, 3]);
+        cluster.restart(1, condition, &cluster.clone());
+        let requests = cluster.0.report_requests(BrokerId(1));
+        assert_eq!(requests[0].excludes_absent_replica, leader == 1);
+        cluster.report(1, 0, 200);
+        assert_eq!(cluster.leader(), leader);
+    }
+}
+
+#[test]
+fn an_elr_member_is_awaited_and_then_no_other_replica_is() {
+    let mut cluster = Cluster::new(2);
+    cluster.fence(&[3, 2]);
+    let before = cluster.clone();
+    cluster.restart(1, LogCondition::Incomplete, &before);
+    cluster.report(1, 0, 210);
+    assert_eq!(cluster.blocking(), ids(&[2, 3]));
+    cluster.restart(2, LogCondition::Intact, &before);
+    cluster.report(2, 0, 200);
+    assert_eq!(cluster.leader(), 1, "its log also has the records written with acks=1");
+}
+
+#[test]
+fn the_best_replica_is_awaited_if_it_goes_down_after_its_report() {
+    let mut cluster = all_restarted([1, 2, 3], LogCondition::Incomplete);
+    cluster.report(1, 0, 200);
+    cluster.fence(&[1]);
+    cluster.report(2, 0, 50);
+    cluster.report(3, 0, 60);
+    assert_eq!((cluster.leader(), cluster.blocking()), (-1, ids(&[1])));
+
+    let mut clean = cluster.clone();
+    clean.restart(1, LogCondition::Intact, &cluster);
+    clean.elect_due();
+    assert_eq!(clean.leader(), 1);
+
+    cluster.restart(1, LogCondition::Lost, &cluster.clone());
+    cluster.report(1, -1, 0);
+    assert_eq!(cluster.leader(), 3, "the earlier report of broker 1 no longer counts");
+}
+
+#[test]
+fn each_way_out_of_waiting_elects_the_best_live_replica() {
+    let mut unregistered = waiting_for_2();
+    unregistered.decide(unregister_broker(&unregistered.0, BrokerId(2)).records);
+    unregistered.elect_due();
+
+    let mut enabled = waiting_for_2();
+    enabled.configure("unclean.leader.election.enable", "true");
+    enabled.elect_due();
+
+    let mut requested = waiting_for_2();
+    let operation = PartitionOperation::ElectLeader { unclean: true };
+    let election = PartitionAlteration { topic: "t".into(), partition: 0, operation };
+    requested.decide(alter_partitions(&requested.0, &[election]).records);
+
+    assert_eq!([unregistered.leader(), enabled.leader(), requested.leader()], [3; 3]);
+}
+
+#[test]
+fn an_unclean_election_compares_logs_while_the_isr_is_down() {
+    let mut cluster = Cluster::new(1);
+    cluster.fence(&[3, 2, 1]);
+    let before = cluster.clone();
+    cluster.restart(2, LogCondition::Incomplete, &before);
+    cluster.restart(3, LogCondition::Intact, &before);
+    cluster.report(2, 0, 10);
+    cluster.report(3, 0, 90);
+    assert_eq!((cluster.leader(), cluster.blocking()), (-1, ids(&[1])));
+    let operation = PartitionOperation::ElectLeader { unclean: true };
+    let election = PartitionAlteration { topic: "t".into(), partition: 0, operation };
+    cluster.decide(alter_partitions(&cluster.0, &[election]).records);
+    assert_eq!(cluster.leader(), 3, "broker 2 left the ISR later, but has less");
+}
+
+#[test]
+fn reports_of_another_process_or_epoch_are_ignored() {
+    let cluster = all_restarted([1, 2, 3], LogCondition::Crashed);
+    let [request] = cluster.0.report_requests(BrokerId(1)).try_into().unwrap();
+    let report = LogReport { request: request.clone(), log: extent(0, 0, 9) };
+    assert_eq!(recover_replicas(&cluster.0, BrokerId(1), Uuid::max(), &[report]), []);
+    let request = ReportRequest { leader_epoch: LeaderEpoch(0), ..request };
+    let report = LogReport { request, log: extent(0, 0, 9) };
+    assert_eq!(recover_replicas(&cluster.0, BrokerId(1), Uuid::nil(), &[report]), []);
+}
+
+#[test]
+fn a_leader_that_lacks_records_resigns() {
+    let resign = |cluster: &mut Cluster| {
+        let partition = cluster.0.partition("t", 0).unwrap();
+        let change = IsrChange {
+            topic_id: TOPIC,
+            partition: 0,
+            leader_epoch: partition.leader_epoch,
+            from: partition.isr.clone(),
+            to: Vec::new(),
+            joining_epoch: None,
+        };
+        cluster.decide(alter_isr(&cluster.0, partition.leader, &[change]));
+    };
+    let mut cluster = Cluster::new(1);
+    resign(&mut cluster);
+    assert_eq!((cluster.leader(), cluster.isr()), (2, ids(&[2, 3])));
+    cluster.fence(&[3]);
+    resign(&mut cluster);
+    assert_eq!((cluster.leader(), cluster.blocking()), (-1, ids(&[3])));
+}
