@@ -71,7 +71,9 @@ impl<W> Pipeline<W> {
     /// proposing an empty entry that is never written.
     #[must_use]
     pub fn shared(image: Arc<MetadataImage>) -> Self {
-        Self { is_shared: true, ..Self::new(image) }
+        // A starting broker waits on an empty decision until its logs are open, so `image` counts
+        // as applied only once `applied` reports it.
+        Self { is_shared: true, applied: Offset(i64::MIN), ..Self::new(image) }
     }
 
     /// The offset of the metadata log entry that this node's next proposed entry is based on and

@@ -114,3 +114,14 @@ fn what_others_wrote_is_decided_on_when_nothing_is_on_its_way() {
     // stale metadata.
     assert_eq!(decide(&mut pipeline, Vec::new(), "d"), [PipelineOutput::Propose(Vec::new())]);
 }
+
+#[test]
+fn a_shared_pipeline_responds_only_after_its_first_image_is_applied() {
+    let mut pipeline = Pipeline::shared(Arc::default());
+    assert_eq!(decide(&mut pipeline, Vec::new(), "a"), [PipelineOutput::Propose(Vec::new())]);
+    let mut out = Vec::new();
+    pipeline.committed(Offset(0), &mut out);
+    assert_eq!(out, []);
+    pipeline.applied(Offset(0), &mut out);
+    assert_eq!(out, [PipelineOutput::Release("a")]);
+}

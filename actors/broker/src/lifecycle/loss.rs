@@ -124,12 +124,7 @@ async fn log_condition(
     assigned: Option<Uuid>,
 ) -> (TopicPartition, Option<LogCondition>) {
     let Some(dir) = node.storage.dir_at_startup(&partition) else {
-        // A log that is not open is in a directory that is offline and may still hold it.
-        let is_recreated = node.partitions.spec(&partition).is_some()
-            && !(Bug::RecreatedLogLeads.is_planted()
-                && assigned.is_some_and(|id| dirs.contains_key(&id)));
-        let condition = if is_recreated { LogCondition::Lost } else { LogCondition::Intact };
-        return (partition, assigned.map(|_| condition));
+        return (partition, assigned.map(|id| missing_log_condition(node, id)));
     };
     let mut condition = dirs.get(&dir.id()).copied().unwrap_or_default();
     if condition == LogCondition::Incomplete && node.lost_dirs.all_others {
@@ -138,10 +133,23 @@ async fn log_condition(
     }
     let reached = dir.log_dir().state_of(&partition).end;
     let extent = node.partitions.extent(&partition, LeaderEpoch::NONE).await;
-    if extent.is_some_and(|log| log.end < reached) {
+    if extent.is_none_or(|log| log.end < reached) {
         condition = condition.max(LogCondition::Incomplete);
     }
     (partition, Some(condition))
+}
+
+/// The condition of a log that belongs in the directory `assigned` but was not found.
+fn missing_log_condition(node: &Node, assigned: Uuid) -> LogCondition {
+    match node.storage.dir(assigned) {
+        Some(_) if Bug::RecreatedLogLeads.is_planted() => LogCondition::Intact,
+        Some(_) => LogCondition::Lost,
+        None if node.lost_dirs.all_others || node.lost_dirs.ids.contains(&assigned) => {
+            LogCondition::Lost
+        }
+        // The directory is offline and may still hold the log, which is judged when it is back.
+        None => LogCondition::Intact,
+    }
 }
 
 /// A mistake in `log.dirs` looks like a new disk, and nothing else would reveal it.
