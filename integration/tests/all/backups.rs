@@ -13,7 +13,7 @@ use crate::cluster_faults::{
 };
 
 /// Replaces the directory `to` with a copy of `from`.
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     if to.exists() {
         std::fs::remove_dir_all(to).expect("removed");
     }

@@ -37,6 +37,7 @@ mod performance_limits;
 mod readme;
 mod released_data;
 mod relocation;
+mod replica_recovery;
 mod replicas;
 mod resource_limits;
 mod rolling;

@@ -272,3 +272,26 @@ fn inconsistent_metadata_causes_no_panic() {
     machine.on_follower_fetch(Tick::at(1_000), IDS[2], Offset(10), &mut Vec::new());
     assert_eq!(proposed(&mut machine, IDS[2]), Some([&isr[..], &IDS[2..]].concat()));
 }
+
+#[test]
+fn a_leader_resigns_if_a_follower_has_more_of_its_own_epoch() {
+    let mut machine = opened(leadership(1, 3, &IDS), 1);
+    let fetch = |offset, last_epoch| ReadRequest {
+        current_leader_epoch: LeaderEpoch(3),
+        last_fetched_epoch: LeaderEpoch(last_epoch),
+        ..ReadRequest::at(Offset(offset), Isolation::LogEnd)
+    };
+    let mut out = Vec::new();
+    for (follower, request) in [(2, fetch(10, 3)), (2, fetch(12, 2)), (9, fetch(12, 3))] {
+        assert_eq!(
+            machine.check_follower_not_ahead(BrokerId(follower), &request, &mut out),
+            Ok(())
+        );
+    }
+    assert!(out.is_empty() && machine.admit(1).is_ok());
+    let resignation = proposal(|out| {
+        assert!(machine.check_follower_not_ahead(IDS[1], &fetch(12, 3), out).is_err());
+    });
+    assert_eq!(resignation.map(|proposal| proposal.to), Some(Vec::new()));
+    assert!(machine.admit(1).is_err());
+}

@@ -1,0 +1,108 @@
+//! Replicas that come back with fewer records than they acknowledged never overrule one that has
+//! them all.
+
+use std::fs::OpenOptions;
+use std::path::Path;
+
+use ottla_integration::{OttlaCluster, OttlaOptions};
+use rustix::process::Signal;
+
+use crate::backups::copy;
+use crate::cluster::{LINES, assert_has, replicated, send};
+use crate::cluster_faults::{TOPIC, cluster_with_records, command_output, wait_for_line};
+
+/// One partition, and no checkpoints that would reveal a lost tail.
+fn options() -> OttlaOptions {
+    replicated()
+        .set("num.partitions", 1)
+        .set("replica.high.watermark.checkpoint.interval.ms", 600_000)
+}
+
+fn kill_all(cluster: &mut OttlaCluster) {
+    (1..=3).for_each(|id| cluster.node(id).signal(Signal::STOP));
+    (1..=3).for_each(|id| cluster.node(id).kill());
+}
+
+/// Removes the second half of the partition's log.
+fn lose_tail(data: &Path) {
+    let segment = data.join(format!("{TOPIC}-0/00000000000000000000.log"));
+    let file = OpenOptions::new().write(true).open(segment).expect("a segment");
+    file.set_len(file.metadata().expect("a size").len() / 2).expect("truncated");
+}
+
+/// Restarts brokers 1 and 2, and waits until they say that they need broker 3.
+fn restart_without_3(cluster: &mut OttlaCluster) {
+    cluster.start_again(&[1, 2]);
+    wait_for_line("partitions wait for a broker that may have records", || {
+        cluster.node(1).log() + &cluster.node(2).log()
+    });
+}
+
+#[test]
+fn two_replicas_that_lost_their_tails_without_a_reboot_wait_for_the_third() {
+    let mut cluster = cluster_with_records(&options());
+    kill_all(&mut cluster);
+    (1..=2).for_each(|id| lose_tail(&cluster.node(id).data_dir()));
+    restart_without_3(&mut cluster);
+    cluster.start_again(&[3]);
+    cluster.wait_for_isr(TOPIC, 3);
+    assert_has(&cluster, TOPIC, 0..LINES);
+}
+
+#[test]
+fn the_advised_unclean_election_picks_the_longest_live_log() {
+    let mut cluster = cluster_with_records(&options());
+    kill_all(&mut cluster);
+    lose_tail(&cluster.node(1).data_dir());
+    restart_without_3(&mut cluster);
+    let bootstrap = cluster.node(1).bootstrap();
+    command_output("leader-election --election-type unclean --all-topic-partitions", &bootstrap);
+    cluster.wait_for_isr(TOPIC, 2);
+    assert_has(&cluster, TOPIC, 0..LINES);
+}
+
+#[test]
+fn after_a_power_loss_on_all_the_last_to_return_is_not_trusted() {
+    let mut cluster = cluster_with_records(&options());
+    kill_all(&mut cluster);
+    for id in 1..=3 {
+        std::fs::write(cluster.node(id).data_dir().join(".boot"), "earlier").expect("written");
+    }
+    lose_tail(&cluster.node(3).data_dir());
+    cluster.start_again(&[1, 2]);
+    cluster.start_again(&[3]);
+    cluster.wait_for_isr(TOPIC, 3);
+    assert_has(&cluster, TOPIC, 0..LINES);
+}
+
+#[test]
+fn a_recreated_partition_directory_does_not_lead() {
+    let mut cluster = cluster_with_records(&options().set("ottla.missing.logs", "make-anew"));
+    [3, 2, 1].into_iter().for_each(|id| cluster.node(id).stop());
+    std::fs::remove_dir_all(cluster.node(1).data_dir().join(format!("{TOPIC}-0"))).expect("gone");
+    cluster.start_again(&[1, 3]);
+    cluster.start_again(&[2]);
+    cluster.wait_for_isr(TOPIC, 3);
+    assert_has(&cluster, TOPIC, 0..LINES);
+}
+
+#[test]
+fn a_log_directory_from_a_backup_does_not_lead_although_the_metadata_is_current() {
+    let kept = tempfile::tempdir().expect("a directory");
+    let apart = options().set("metadata.log.dir", kept.path().join("metadata").display());
+    let mut cluster = OttlaCluster::start_each(&[apart, options(), options()]);
+    send(&mut cluster, TOPIC, 0, |_| {});
+    let (data, backup) = (cluster.node(1).data_dir(), kept.path().join("backup"));
+    cluster.node(1).stop();
+    copy(&data, &backup);
+    cluster.node(1).start_again();
+    cluster.wait_for_isr(TOPIC, 3);
+    send(&mut cluster, TOPIC, LINES, |_| {});
+    [3, 2, 1].into_iter().for_each(|id| cluster.node(id).stop());
+    copy(&backup, &data);
+    cluster.start_again(&[1, 3]);
+    wait_for_line("the local data is an older copy", || cluster.node(1).log());
+    cluster.start_again(&[2]);
+    cluster.wait_for_isr(TOPIC, 3);
+    assert_has(&cluster, TOPIC, 0..2 * LINES);
+}
