@@ -1,9 +1,11 @@
 //! Reads the snapshot and the segments in order.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use ottla_metadata::{
-    LogEntry, MetadataImage, MetadataRecord, decode_entry, decode_records, decode_snapshot,
+    CodecError, EntryError, LogEntry, MetadataImage, MetadataRecord, decode_entry, decode_records,
+    decode_snapshot,
 };
 use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::{BatchIter, RecordIter, decompress, verify_crc};
@@ -106,7 +108,7 @@ fn scan(disk: &dyn Disk, files: &Files, was_closed: bool) -> Result<Reading, Sto
         let bytes = read_file(disk, path)?;
         reading.segment(&bytes, *base, bound, path, was_closed);
     }
-    Ok(reading)
+    reading.unsupported.take().map_or(Ok(reading), Err)
 }
 
 /// The state of a metadata log scan.
@@ -121,6 +123,9 @@ struct Reading {
     epoch: LeaderEpoch,
     /// The next expected offset.
     next: Offset,
+    /// Set if the log's metadata level is above this build's. That is not a fault, because no
+    /// setting may replace such a log.
+    unsupported: Option<StorageError>,
 }
 
 /// A byte range of a segment that is not a valid batch.
@@ -138,9 +143,17 @@ impl Reading {
         self.seen.fault.get_or_insert(fault);
     }
 
+    fn check_level(&mut self, error: &EntryError, path: &Path) {
+        if matches!(error, EntryError::Codec(CodecError::UnsupportedLevel(_))) {
+            let reason = io::Error::new(io::ErrorKind::Unsupported, error.to_string());
+            self.unsupported.get_or_insert(StorageError::io("read", path, reason));
+        }
+    }
+
     fn snapshot(&mut self, bytes: &[u8], path: &Path) {
-        if let Ok(content) = decode_snapshot(bytes) {
-            return self.entries.push(content.records);
+        match decode_snapshot(bytes) {
+            Ok(content) => return self.entries.push(content.records),
+            Err(error) => self.check_level(&error, path),
         }
         let whole = BatchIter::new(bytes)
             .all(|batch| batch.is_ok_and(|batch| verify_crc(batch.bytes).is_ok()));
@@ -228,7 +241,8 @@ impl Reading {
         let entries = match decode_entry(batch) {
             Ok((_, _, LogEntry::Records(records))) => vec![records],
             Ok(_) => Vec::new(),
-            Err(_) => {
+            Err(error) => {
+                self.check_level(&error, path);
                 self.fault(MetadataFault::Foreign { path: path.to_owned() });
                 // The batch is not in Ottla's entry format, so salvage its readable records and
                 // treat each as a separate entry.

@@ -185,3 +185,18 @@ fn damage_behind_the_snapshot_is_refused_and_left_as_it_is() {
     assert!(error.to_string().ends_with(&expected), "{error}");
     assert_eq!(disk.calls(), calls, "nothing was written");
 }
+
+#[test]
+fn a_log_above_the_supported_level_is_an_error_and_not_a_fault_to_repair() {
+    let name = ottla_metadata::METADATA_LEVEL_FEATURE.to_owned();
+    let records = vec![MetadataRecord::FeatureLevel { name, level: 99 }];
+    let entry = encode_entry(&LogEntry::Records(records.clone()), Offset(0), LeaderEpoch(1), 7);
+    let content = SnapshotContent { records, ..SnapshotContent::default() };
+    let with_snapshot = CrashDisk::new();
+    let snapshot = encode_snapshot(&content, LeaderEpoch(1), 7);
+    put(&with_snapshot, "00000000000000000001-0000000001.checkpoint", &snapshot);
+    for disk in [with_log(&entry), with_snapshot] {
+        let error = read_metadata(&disk, Path::new(DIR), true).unwrap_err().to_string();
+        assert!(error.contains("metadata level 99") && error.contains("newer version"), "{error}");
+    }
+}
