@@ -7,7 +7,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId};
 use uuid::Uuid;
 
 use super::ApiError;
-use super::image::MetadataImage;
+use super::image::{MetadataImage, PartitionImage};
 use super::record::PartitionRecord;
 
 fn invalid<T>(text: String) -> Result<T, ApiError> {
@@ -48,6 +48,12 @@ pub(super) fn validate_manual(
         )),
         _ => Ok(()),
     }
+}
+
+/// The replicas that `partition` has once its reassignment, if any, completes.
+pub(super) fn target_replicas(partition: &PartitionImage) -> Vec<BrokerId> {
+    let stays = |id: &BrokerId| !partition.removing_replicas.contains(id);
+    partition.replicas.iter().copied().filter(stays).collect()
 }
 
 /// Builds the record of a new partition. The active brokers among `replicas` form the ISR, and the

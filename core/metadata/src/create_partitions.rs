@@ -10,8 +10,9 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_wire::base::BrokerId;
 
 use super::ApiError;
-use super::assignment::{new_partition, validate_manual};
+use super::assignment::{new_partition, target_replicas, validate_manual};
 use super::decision::{Decision, DecisionContext, MAX_PARTITIONS_PER_REQUEST};
+use super::names::CONSUMER_OFFSETS;
 use super::placement::Placer;
 use super::record::MetadataRecord;
 
@@ -75,6 +76,14 @@ fn add(
             format!("cannot reduce the partition count of {name} from {existing} to {count}");
         return Err(ApiError::new(ResponseError::InvalidPartitions, text));
     }
+    if *topic.name == *CONSUMER_OFFSETS {
+        let text = format!(
+            "cannot add partitions to {CONSUMER_OFFSETS}: a group's partition follows from their \
+             count, so groups would lose their committed offsets; to spread the load, reassign \
+             the existing partitions"
+        );
+        return Err(ApiError::new(ResponseError::InvalidPartitions, text));
+    }
     let additional = wanted - existing;
     if let Some(assignments) = &request.assignments
         && assignments.len() != additional
@@ -87,7 +96,8 @@ fn add(
         let text = "too many partitions for one request";
         return Err(ApiError::new(ResponseError::PolicyViolation, text));
     }
-    let factor = topic.partitions.first().map_or(1, |p| p.replicas.len());
+    // During a reassignment, a partition lists both its old and its new replicas.
+    let factor = topic.partitions.first().map_or(1, |first| target_replicas(first).len());
     let replicas = replicas(context, request, factor, additional)?;
     let first = i32::try_from(existing).unwrap_or(i32::MAX);
     replicas

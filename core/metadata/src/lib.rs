@@ -19,11 +19,13 @@ mod elr;
 mod entry;
 mod image;
 mod import;
+mod internal_topics;
 mod invariants;
 mod leaders;
 mod level;
 mod loss;
 mod names;
+mod nodes;
 mod partition_ref;
 mod pipeline;
 mod placement;
@@ -61,6 +63,7 @@ pub use image::{
     BrokerImage, ConfigResource, MetadataImage, PartitionImage, ResourceType, TopicImage,
 };
 pub use import::{ImportedTopic, MetadataImport, import_metadata};
+pub use internal_topics::grow_internal_topic;
 pub use leaders::{
     IsrChange, alter_isr, controlled_shutdown, elect_preferred_leaders, fence_brokers,
 };
@@ -69,6 +72,7 @@ pub use loss::{LogCondition, LossReport, register_with_losses};
 pub use names::{
     CLUSTER_METADATA, CONSUMER_OFFSETS, InvalidTopicName, is_internal_topic, validate_topic_name,
 };
+pub use nodes::{NodeDirectory, mark_controller_only_nodes};
 pub use pipeline::{Pipeline, PipelineOutput};
 pub use placement::RandomSource;
 pub use reassignment::{PartitionAlteration, PartitionOperation, alter_partitions};

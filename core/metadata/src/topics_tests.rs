@@ -82,6 +82,34 @@ fn growth_adds_partitions_at_the_end() {
     assert_eq!(grow("t", 4, Some(&[&[1]])), (0, None));
 }
 
+/// Requests a second partition for a topic whose first one is `partition`.
+fn add_second(topic: &str, partition: PartitionRecord) -> Decision<i16> {
+    let record = MetadataRecord::Topic(TopicRecord { name: topic.into(), topic_id: ID });
+    let image = cluster(3).apply(&[record, MetadataRecord::Partition(partition)]).unwrap().0;
+    let topic = CreatePartitionsTopic::default().with_name(name(topic)).with_count(2);
+    let request =
+        CreatePartitionsRequest::default().with_topics(vec![topic.with_assignments(None)]);
+    let decision = create_partitions(&mut context(&image, &mut FixedRng::default()), &request);
+    Decision { records: decision.records, response: decision.response.results[0].error_code }
+}
+
+#[test]
+fn replicas_in_transit_do_not_raise_the_replication_factor_of_new_partitions() {
+    let moving = PartitionRecord {
+        adding_replicas: testing::ids(&[3]),
+        removing_replicas: testing::ids(&[2]),
+        ..testing::placed(ID, 0, &[1, 3, 2])
+    };
+    let records = add_second("t", moving).records;
+    assert!(matches!(&records[..], [MetadataRecord::Partition(new)] if new.replicas.len() == 2));
+}
+
+#[test]
+fn the_offsets_topic_gets_no_more_partitions() {
+    let decision = add_second(CONSUMER_OFFSETS, testing::placed(ID, 0, &[1]));
+    assert_eq!((decision.records, decision.response), (Vec::new(), 37));
+}
+
 type TopicResult = (Option<String>, Uuid, i16, Option<String>);
 
 fn delete_results(request: &DeleteTopicsRequest) -> Vec<TopicResult> {

@@ -90,7 +90,9 @@ fn a_running_broker_rejects_an_unsupported_security_setting() {
     let (home, broker) = (Home::new(), OttlaProcess::with_defaults());
     let configs = format!("configs --bootstrap-server {} --broker 1", broker.bootstrap());
     for key in ["principal.builder.class", "authorizer.class.name"] {
-        home.fails(&format!("{configs} --alter --add-config {key}=com.example.A"), &[], key);
+        let line = format!("{configs} --alter --add-config {key}=com.example.A");
+        home.fails(&line, &[], key);
+        home.fails(&line, &[], "so every client would");
     }
     assert!(!home.succeeds(&format!("{configs} --describe")).contains("com.example.A"));
 }

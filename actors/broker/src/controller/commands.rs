@@ -71,6 +71,9 @@ impl ControllerActor {
         if let Command::Shutdown(reply) = command {
             return self.shut_down(reply, ctx);
         }
+        if self.consensus.is_some() {
+            self.correct_registrations(ctx);
+        }
         let Some(consensus) = &self.consensus else {
             return refuse(command, ControllerError::Unavailable);
         };
@@ -91,7 +94,7 @@ impl ControllerActor {
             }
             Command::AutoCreate(names, reply) => {
                 let (records, created) = auto_create(&mut world, &*rules, names.clone());
-                self.told.tell(&created, now());
+                self.told.log(&created, now());
                 (records, waiter(reply, created, move |reply| Command::AutoCreate(names, reply)))
             }
             Command::DeleteTopics(request, reply) => {

@@ -1,12 +1,12 @@
-//! What is in force for a resource, key by key, with every layer below it: what DescribeConfigs
-//! shows and CreateTopics answers.
+//! Lists the effective value and the synonyms of each setting of a resource, for the DescribeConfigs
+//! and CreateTopics responses.
 
 use std::collections::BTreeMap;
 
 use ottla_config::{Definition, Kind, Layer, Scope, Settings, Standing};
 use ottla_runtime::{LOGGERS, ROOT_LOGGER, log_levels};
 
-/// Kafka's numbers of the layers (`ConfigEntry.ConfigSource`).
+/// Kafka's codes for the source of a value (`ConfigEntry.ConfigSource`).
 pub(crate) mod source {
     pub(crate) const DYNAMIC_TOPIC: i8 = 1;
     pub(crate) const DYNAMIC_BROKER: i8 = 2;
@@ -18,15 +18,15 @@ pub(crate) mod source {
     pub(crate) const DYNAMIC_GROUP: i8 = 8;
 }
 
-/// One layer's value for a key.
+/// The value that one source gives a key; Kafka calls it a synonym.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Layered {
+pub(crate) struct Synonym {
     pub(crate) name: String,
     pub(crate) value: Option<String>,
     pub(crate) source: i8,
 }
 
-/// One key of a resource.
+/// One setting of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) name: String,
@@ -34,15 +34,15 @@ pub(crate) struct Entry {
     pub(crate) read_only: bool,
     pub(crate) source: i8,
     pub(crate) sensitive: bool,
-    /// The layers that have a value, the one in force first.
-    pub(crate) layers: Vec<Layered>,
+    /// The layers that have a value, the effective one first.
+    pub(crate) layers: Vec<Synonym>,
     pub(crate) kind: i8,
     pub(crate) doc: &'static str,
 }
 
-/// Keys that mean the same in other units, finest first: a value of any of them counts for all
+/// Groups of keys that configure the same thing in different units, highest precedence first
 /// (`DynamicBrokerConfig.brokerConfigSynonyms`).
-const FAMILIES: [&[&str]; 4] = [
+const UNIT_SYNONYMS: [&[&str]; 4] = [
     &["log.roll.ms", "log.roll.hours"],
     &["log.roll.jitter.ms", "log.roll.jitter.hours"],
     &["log.flush.interval.ms", "log.flush.scheduler.interval.ms"],
@@ -58,11 +58,11 @@ fn source_of(layer: Layer) -> i8 {
     }
 }
 
-/// The layers of broker key `name`. Layers of its relatives in finer units are left out where they
-/// would come before its own, as Kafka does.
-fn broker_layers(settings: &Settings, name: &str, sensitive: bool) -> Vec<Layered> {
+/// The layers of the broker key `name`. As in Kafka, the list starts at the key's own first layer,
+/// even if a synonym in another unit takes precedence.
+fn broker_layers(settings: &Settings, name: &str, sensitive: bool) -> Vec<Synonym> {
     let own = [name];
-    let family = FAMILIES.iter().find(|family| family.contains(&name));
+    let family = UNIT_SYNONYMS.iter().find(|family| family.contains(&name));
     let names: &[&str] = family.copied().unwrap_or(&own);
     let sources = [
         source::DYNAMIC_BROKER,
@@ -82,7 +82,7 @@ fn broker_layers(settings: &Settings, name: &str, sensitive: bool) -> Vec<Layere
         names.iter().filter_map(move |name| Some((source, *name, at(source, name)?)))
     });
     layers
-        .map(|(source, name, value)| Layered {
+        .map(|(source, name, value)| Synonym {
             name: name.to_owned(),
             value: (!sensitive).then_some(value),
             source,
@@ -91,7 +91,7 @@ fn broker_layers(settings: &Settings, name: &str, sensitive: bool) -> Vec<Layere
         .collect()
 }
 
-/// Every key of a topic with these overrides.
+/// All settings of a topic with these overrides.
 pub(crate) fn topic_entries(
     settings: &Settings,
     overrides: &BTreeMap<String, String>,
@@ -101,19 +101,19 @@ pub(crate) fn topic_entries(
         let own = overrides.get(definition.name);
         let server = definition.synonyms.first();
         let inherited = server.map(|it| broker_layers(settings, it.name, definition.sensitive()));
-        let own_layer = own.map(|value| Layered {
+        let own_layer = own.map(|value| Synonym {
             name: definition.name.to_owned(),
             value: Some(value.clone()),
             source: source::DYNAMIC_TOPIC,
         });
         let layers = own_layer.into_iter().chain(inherited.into_iter().flatten()).collect();
-        let value = own.cloned().or_else(|| in_force(settings, definition));
+        let value = own.cloned().or_else(|| inherited_value(settings, definition));
         entry(definition, value, false, layers)
     })
     .collect()
 }
 
-/// The settings in force for a topic with these overrides; keys without a value are left out.
+/// The effective settings of a topic with these overrides, without keys that have no value.
 #[must_use]
 pub fn topic_settings(
     settings: &Settings,
@@ -123,8 +123,8 @@ pub fn topic_settings(
     entries.filter_map(|entry| Some((entry.name, entry.value?))).collect()
 }
 
-/// What the broker's settings, or else the default, say for a topic or group key.
-fn in_force(settings: &Settings, definition: &Definition) -> Option<String> {
+/// The value that a topic or group key inherits from the broker's settings, or else its default.
+fn inherited_value(settings: &Settings, definition: &Definition) -> Option<String> {
     let given = definition.synonyms.iter().find_map(|synonym| {
         let (text, _) = settings.values().given(synonym.name)?;
         if synonym.factor == 1 {
@@ -137,12 +137,12 @@ fn in_force(settings: &Settings, definition: &Definition) -> Option<String> {
     given.or_else(|| definition.default.map(str::to_owned))
 }
 
-/// A setting with what `text` means, whatever blanks or letters somebody typed.
+/// Builds an entry whose value is `text` in canonical form, or hidden if it is sensitive.
 fn entry(
     definition: &Definition,
     text: Option<String>,
     read_only: bool,
-    layers: Vec<Layered>,
+    layers: Vec<Synonym>,
 ) -> Entry {
     let sensitive = definition.sensitive();
     let value = text.filter(|_| !sensitive).map(|text| {
@@ -161,7 +161,7 @@ fn entry(
     }
 }
 
-/// The log levels of this broker, if they can change, as Kafka names them.
+/// This broker's log levels under Kafka's names; empty if they cannot be changed at runtime.
 pub(crate) fn logger_entries() -> Vec<Entry> {
     let Some(levels) = log_levels() else { return Vec::new() };
     let names = std::iter::once(ROOT_LOGGER).chain(LOGGERS);
@@ -179,10 +179,10 @@ pub(crate) fn logger_entries() -> Vec<Entry> {
 }
 
 fn broker_entry(settings: &Settings, name: &str) -> Entry {
-    let while_it_runs = || Some((None, ottla_config::lookup(Scope::DynamicBroker, name)?));
-    let found = ottla_config::definition_of(name).or_else(while_it_runs);
+    let dynamic_only = || Some((None, ottla_config::lookup(Scope::DynamicBroker, name)?));
+    let found = ottla_config::definition_of(name).or_else(dynamic_only);
     let Some((listener, definition)) = found else {
-        // a key nobody knows may hold a secret
+        // An unknown key may hold a secret, so its value is hidden.
         let layers = broker_layers(settings, name, true);
         return Entry {
             name: name.to_owned(),
@@ -201,7 +201,7 @@ fn broker_entry(settings: &Settings, name: &str) -> Entry {
     Entry { name: name.to_owned(), ..entry(definition, text, definition.read_only(), layers) }
 }
 
-/// Every key of this broker: all of Kafka's, and whatever else was given.
+/// All settings of this broker: Kafka's keys, and any other key that is configured.
 pub(crate) fn broker_entries(settings: &Settings) -> Vec<Entry> {
     let known = ottla_config::definitions().filter(|definition| {
         let current = matches!(definition.standing, Standing::Honoured | Standing::Noted(_));
@@ -209,7 +209,7 @@ pub(crate) fn broker_entries(settings: &Settings) -> Vec<Entry> {
     });
     let mut names: BTreeMap<&str, ()> = known.map(|definition| (definition.name, ())).collect();
     names.extend(settings.values().fixed().map(|(name, _)| (name, ())));
-    // those that no file can have are shown where somebody has set them
+    // Keys that can only be set dynamically are listed only if they are set.
     let set = ottla_config::resource_definitions().iter().filter(|definition| {
         let is_set = settings.values().given(definition.name).is_some();
         definition.scope == Scope::DynamicBroker && is_set
@@ -218,7 +218,7 @@ pub(crate) fn broker_entries(settings: &Settings) -> Vec<Entry> {
     names.keys().map(|name| broker_entry(settings, name)).collect()
 }
 
-/// The keys that are set for all brokers while they run.
+/// The dynamic cluster-wide broker defaults.
 pub(crate) fn default_broker_entries(
     settings: &Settings,
     cluster: &BTreeMap<String, String>,
@@ -233,7 +233,7 @@ pub(crate) fn default_broker_entries(
     cluster.iter().map(one).collect()
 }
 
-/// Every key of a group or a client metrics subscription with these overrides.
+/// All settings of a group or a client metrics subscription with these overrides.
 pub(crate) fn resource_entries(
     settings: &Settings,
     scope: Scope,
@@ -246,14 +246,14 @@ pub(crate) fn resource_entries(
     let keys = ottla_config::resource_definitions().iter().filter(|it| it.scope == scope);
     keys.map(|definition| {
         let own = overrides.get(definition.name);
-        let own_layer = own.map(|value| Layered {
+        let own_layer = own.map(|value| Synonym {
             name: definition.name.to_owned(),
             value: Some(value.clone()),
             source: own_source,
         });
         let below = match (scope, definition.synonyms.first()) {
             (Scope::Group, Some(synonym)) => broker_layers(settings, synonym.name, false),
-            (Scope::Group, None) => vec![Layered {
+            (Scope::Group, None) => vec![Synonym {
                 name: definition.name.to_owned(),
                 value: definition.default.map(str::to_owned),
                 source: source::DEFAULT,
@@ -261,7 +261,7 @@ pub(crate) fn resource_entries(
             _ => Vec::new(),
         };
         let layers = own_layer.into_iter().chain(below).collect();
-        let value = own.cloned().or_else(|| in_force(settings, definition));
+        let value = own.cloned().or_else(|| inherited_value(settings, definition));
         entry(definition, value, false, layers)
     })
     .collect()

@@ -1,10 +1,13 @@
-//! Metadata changes that the controller makes without a request, such as raising the metadata
-//! level.
+//! Metadata changes that the controller makes without a request: it raises the metadata level,
+//! adds replicas to the offsets topic, and corrects registrations of the first release.
 
 use std::time::Duration;
 
 use actix::Context;
-use ottla_metadata::{MetadataImage, MetadataRecord, upgrade_level};
+use ottla_metadata::{
+    CONSUMER_OFFSETS, MetadataImage, MetadataRecord, grow_internal_topic,
+    mark_controller_only_nodes, upgrade_level,
+};
 use ottla_runtime::run_interval;
 use ottla_wire::base::BrokerId;
 
@@ -14,42 +17,56 @@ use super::outputs::Waiter;
 /// How often the active controller checks whether a change is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// What the active controller saw at its previous check, so that it logs each change once.
+#[derive(Default)]
+struct Reported {
+    /// The replication factor of the offsets topic, if it was below the configured one.
+    offsets_replicas: Option<usize>,
+}
+
 impl ControllerActor {
     /// Starts the periodic check. A standalone node needs none: its registration decides all.
     pub(super) fn start_maintenance(&mut self, ctx: &mut Context<Self>) {
-        if self.cluster.is_some() {
-            run_interval(ctx, CHECK_INTERVAL, Self::run_maintenance);
-        }
-    }
-
-    fn run_maintenance(&mut self, ctx: &mut Context<Self>) {
-        let leader = self.consensus.as_ref().and_then(|consensus| consensus.leader());
-        if leader != Some(self.context.broker) {
+        if self.cluster.is_none() {
             return;
         }
-        let records = self.due_records(self.pipeline.tip());
-        if !records.is_empty() {
-            // If another entry wins the race, the next check decides again.
-            self.submit(records, Waiter::new(|_| None), ctx);
+        let mut reported = Reported::default();
+        run_interval(ctx, CHECK_INTERVAL, move |controller, ctx| {
+            let leader = controller.consensus.as_ref().and_then(|consensus| consensus.leader());
+            if leader == Some(controller.context.broker) {
+                controller.correct_registrations(ctx);
+                let upgrade = controller.level_upgrade(controller.pipeline.tip());
+                controller.submit_once(upgrade.into_iter().collect(), ctx);
+                controller.warn_of_missing_replicas(&mut reported);
+            }
+        });
+    }
+
+    /// Marks the controller-only nodes of the first release, so that the decisions that follow do
+    /// not take them for brokers.
+    pub(super) fn correct_registrations(&mut self, ctx: &mut Context<Self>) {
+        if let Some(listener) = self.context.rules.controller_listener() {
+            self.submit_once(mark_controller_only_nodes(self.pipeline.tip(), listener), ctx);
         }
     }
 
     /// Appends the changes that become due through `records`, if they add or remove a node.
     pub(super) fn append_due_records(&self, records: &mut Vec<MetadataRecord>) {
-        let changes_nodes = records.iter().any(|record| {
-            matches!(
-                record,
-                MetadataRecord::RegisterBroker(_) | MetadataRecord::UnregisterBroker { .. }
-            )
+        let registered = records.iter().find_map(|record| match record {
+            MetadataRecord::RegisterBroker(registration) => Some(registration.broker_id),
+            _ => None,
         });
-        if changes_nodes && let Ok((image, _)) = self.pipeline.tip().apply(&*records) {
-            records.extend(self.due_records(&image));
+        let unregisters = |record| matches!(record, &MetadataRecord::UnregisterBroker { .. });
+        if registered.is_none() && !records.iter().any(unregisters) {
+            return;
         }
-    }
-
-    fn due_records(&self, image: &MetadataImage) -> Vec<MetadataRecord> {
-        let voters = self.quorum_voters().filter(|_| self.context.rules.auto_upgrades_level());
-        voters.and_then(|voters| upgrade_level(image, &voters)).into_iter().collect()
+        // Submitting the records reports a conflict with the image.
+        let Ok((image, _)) = self.pipeline.tip().apply(&*records) else { return };
+        if let Some(broker) = registered {
+            let replicas = self.context.rules.offsets_replication_factor();
+            records.extend(grow_internal_topic(&image, CONSUMER_OFFSETS, replicas, broker));
+        }
+        records.extend(self.level_upgrade(&image));
     }
 
     /// The voters of the metadata quorum; `None` while this node does not know them.
@@ -57,6 +74,35 @@ impl ControllerActor {
         match &self.cluster {
             Some(cluster) => Some(cluster.voters()).filter(|voters| !voters.is_empty()),
             None => Some(vec![self.context.broker]),
+        }
+    }
+
+    fn level_upgrade(&self, image: &MetadataImage) -> Option<MetadataRecord> {
+        let voters = self.quorum_voters().filter(|_| self.context.rules.auto_upgrades_level())?;
+        upgrade_level(image, &voters)
+    }
+
+    /// Submits `records` without retrying: if another entry wins the race, they are still due at
+    /// the next check.
+    fn submit_once(&mut self, records: Vec<MetadataRecord>, ctx: &mut Context<Self>) {
+        if !records.is_empty() {
+            self.submit(records, Waiter::new(|_| None), ctx);
+        }
+    }
+
+    fn warn_of_missing_replicas(&self, reported: &mut Reported) {
+        let configured = self.context.rules.offsets_replication_factor();
+        let replicas = self.pipeline.tip().target_replication_factor(CONSUMER_OFFSETS);
+        let replicas = replicas.filter(|replicas| *replicas < configured);
+        if std::mem::replace(&mut reported.offsets_replicas, replicas) != replicas
+            && let Some(replicas) = replicas
+        {
+            tracing::warn!(
+                replicas,
+                configured,
+                "{CONSUMER_OFFSETS} has fewer replicas than offsets.topic.replication.factor; \
+                 brokers are added to it as they start"
+            );
         }
     }
 }

@@ -80,6 +80,10 @@ pub(crate) trait ControllerRules: ConfigRules + Send + Sync {
     fn min_insync_replicas(&self) -> i32;
     /// `ottla.metadata.level.auto.upgrade`.
     fn auto_upgrades_level(&self) -> bool;
+    /// `offsets.topic.replication.factor`.
+    fn offsets_replication_factor(&self) -> usize;
+    /// The name of the controller listener; `None` on a standalone node.
+    fn controller_listener(&self) -> Option<&str>;
     /// `unclean.leader.election.enable` of a new cluster.
     fn lets_laggards_lead(&self) -> bool {
         false

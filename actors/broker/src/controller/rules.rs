@@ -1,4 +1,4 @@
-//! The controller's rules as the settings' definitions have them.
+//! Implements the controller's config validation and defaults with the settings' definitions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,17 +15,17 @@ use ottla_wire::base::{BrokerId, TopicName};
 use super::config_entries::topic_entries;
 use super::{AutoTopic, ControllerRules};
 
-/// The rules of a broker that was started with these settings.
+/// The controller's rules, backed by this node's settings.
 #[derive(Clone, Debug)]
 pub(crate) struct SettingsRules {
-    /// The settings it was started with.
+    /// The static settings.
     pub settings: Arc<Settings>,
-    /// The settings in force, which follow the image.
+    /// The effective settings, including the dynamic ones of the current image.
     pub dynamic: Arc<ArcSwap<Settings>>,
 }
 
-/// The settings of `broker` in force under `image`. A dynamic setting that does not fit those the
-/// broker was started with is logged and left out.
+/// The effective settings of `broker` under `image`. A dynamic setting that conflicts with the
+/// static ones is logged and ignored.
 #[must_use]
 pub(crate) fn settings_under(
     settings: &Settings,
@@ -42,7 +42,7 @@ pub(crate) fn settings_under(
 
 fn refusal(code: ResponseError, error: &SettingError) -> ApiError {
     match error {
-        // two keys that do not go together: Kafka says only how
+        // For conflicting keys, Kafka's message has only the reason.
         SettingError::Conflict { reason, .. } => ApiError::new(code, reason.clone()),
         other => ApiError::new(code, other.to_string()),
     }
@@ -72,11 +72,11 @@ impl ConfigRules for SettingsRules {
         settings: &BTreeMap<String, String>,
         existing: &BTreeMap<String, String>,
     ) -> Result<(), ApiError> {
-        let in_force = self.dynamic.load_full();
+        let effective_settings = self.dynamic.load_full();
         match resource.kind {
-            ResourceType::Topic => ottla_config::validate_topic(&in_force, settings)
+            ResourceType::Topic => ottla_config::validate_topic(&effective_settings, settings)
                 .map_err(|error| invalid_config(&error)),
-            ResourceType::Group => validate_group(&in_force, settings),
+            ResourceType::Group => validate_group(&effective_settings, settings),
             ResourceType::ClientMetrics => validate_client_metrics(settings),
             ResourceType::Broker | ResourceType::BrokerLogger => {
                 validate_broker(&self.settings, &resource.name, settings, existing)
@@ -124,10 +124,10 @@ impl ControllerRules for SettingsRules {
         if **name != *CONSUMER_OFFSETS {
             return AutoTopic { partitions: -1, replication_factor: -1, configs: Vec::new() };
         }
-        let active = image.brokers().filter(|broker| broker.is_active()).count();
-        // while others of the cluster start, one alone would keep all offsets to itself for good
-        let registered = image.brokers().filter(|broker| broker.has_broker_role()).count();
-        let brokers = active.max(registered.min(2));
+        // Fenced brokers count: they catch up when they return. Brokers that register later are
+        // added then.
+        let eligible = image.brokers().filter(|it| it.has_broker_role());
+        let brokers = eligible.filter(|broker| !broker.in_controlled_shutdown).count();
         let wanted = settings.offsets_topic_replication_factor;
         let setting = |key: &str, value: &str| (key.to_owned(), value.to_owned());
         AutoTopic {
@@ -149,15 +149,23 @@ impl ControllerRules for SettingsRules {
         self.dynamic.load().ottla_metadata_level_auto_upgrade
     }
 
+    fn offsets_replication_factor(&self) -> usize {
+        usize::try_from(self.settings.offsets_topic_replication_factor).unwrap_or(1)
+    }
+
+    fn controller_listener(&self) -> Option<&str> {
+        self.settings.quorum.as_ref().map(|quorum| quorum.name.as_str())
+    }
+
     fn lets_laggards_lead(&self) -> bool {
         self.settings.unclean_leader_election_enable
     }
 }
 
-/// What `DynamicBrokerConfig.validate` checks, in its order. A key it does not know is kept: it may
-/// be meant for a plug-in.
+/// Runs the checks of Kafka's `DynamicBrokerConfig.validate`, in the same order. An unknown key is
+/// accepted, because it may configure a plug-in.
 fn validate_broker(
-    start: &Settings,
+    static_settings: &Settings,
     broker: &str,
     settings: &BTreeMap<String, String>,
     existing: &BTreeMap<String, String>,
@@ -169,9 +177,14 @@ fn validate_broker(
     let named = |update| -> Vec<&str> {
         known.iter().filter(|(_, _, it)| it.update == update).map(|(key, _, _)| *key).collect()
     };
-    let fixed = named(Update::ReadOnly);
-    if !fixed.is_empty() {
-        let keys = fixed.join(", ");
+    // These values also stop the broker from starting, so a restart is the wrong advice.
+    for (key, value, _) in known.iter().filter(|(.., it)| it.is_unsupported_protection()) {
+        let alone = Settings::with([(*key, value.as_str())]);
+        alone.map_err(|error| refusal(ResponseError::InvalidRequest, &error))?;
+    }
+    let read_only = named(Update::ReadOnly);
+    if !read_only.is_empty() {
+        let keys = read_only.join(", ");
         return Err(invalid_request(format!("changing {keys} requires a restart")));
     }
     for (key, value, definition) in &known {
@@ -188,15 +201,18 @@ fn validate_broker(
     let nothing = BTreeMap::new();
     let (cluster, own) =
         if broker.is_empty() { (settings, &nothing) } else { (&nothing, settings) };
-    let together = start
+    let combined = static_settings
         .check_dynamic(cluster, own)
         .map_err(|error| refusal(ResponseError::InvalidRequest, &error))?;
-    if let Some(key) = together.locked_by() {
+    if let Some(key) = combined.locked_by() {
         let text = format!("{key}: this value would prevent all clients from connecting");
         return Err(ApiError::new(ResponseError::InvalidConfig, text));
     }
-    // the default of all brokers may be meant for others
-    match known.iter().find(|(key, ..)| !broker.is_empty() && start.values().is_pinned(key)) {
+    // A cluster-wide default is accepted despite an override: it still applies to other brokers.
+    match known
+        .iter()
+        .find(|(key, ..)| !broker.is_empty() && static_settings.values().is_pinned(key))
+    {
         None => Ok(()),
         Some((key, ..)) => Err(invalid_request(format!(
             "{key} is set by --override on the command line of broker {broker}, which takes \
@@ -228,15 +244,15 @@ fn validate_group(settings: &Settings, wanted: &BTreeMap<String, String>) -> Res
             Err(ApiError::new(ResponseError::InvalidConfig, text))
         };
         match (limit("min"), limit("max")) {
-            (Some((name, least)), _) if value < least => return refused("less than", name),
-            (_, Some((name, most))) if value > most => return refused("more than", name),
+            (Some((name, min)), _) if value < min => return refused("less than", name),
+            (_, Some((name, max))) if value > max => return refused("more than", name),
             _ => {}
         }
     }
     Ok(())
 }
 
-/// What a client metrics subscription can match on (`ClientMetricsConfigs`).
+/// The client attributes that a metrics subscription can match (`ClientMetricsConfigs`).
 const CLIENT_MATCHES: [&str; 6] = [
     "client_instance_id",
     "client_id",
@@ -267,13 +283,13 @@ fn validate_client_metrics(wanted: &BTreeMap<String, String>) -> Result<(), ApiE
 
 fn validate_match(value: &str) -> Result<(), ApiError> {
     for pattern in value.split(',').map(str::trim).filter(|pattern| !pattern.is_empty()) {
-        let fits = match pattern.split_once('=') {
+        let is_valid = match pattern.split_once('=') {
             Some((name, expression)) => {
                 CLIENT_MATCHES.contains(&name.trim()) && !expression.contains('=')
             }
             None => false,
         };
-        if !fits {
+        if !is_valid {
             let text = format!("match takes name=regex pairs, not '{pattern}'");
             return Err(ApiError::new(ResponseError::InvalidConfig, text));
         }
