@@ -1,30 +1,65 @@
-//! UnregisterBroker (key 64), version 0: removes the registration of a decommissioned broker.
+//! UnregisterBroker (key 64), version 0: removes a decommissioned node from the cluster.
 
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use ottla_metadata::ApiError;
 use ottla_quorum::Part;
 use ottla_wire::base::BrokerId;
 
 use super::Request;
 use super::admin::{DEFAULT_TIMEOUT_MS, message, request_timeout};
+use super::voters::{RoleChange, change_role, check_majority};
+use crate::controller::is_heard;
 
-/// Unregisters the broker and removes the node from the metadata quorum.
+/// Unregisters the node and removes it from the metadata quorum.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<UnregisterBrokerRequest>() else { return };
-    let broker = BrokerId(body.broker_id.0);
     actix_rt::spawn(async move {
-        let limit = request_timeout(DEFAULT_TIMEOUT_MS);
-        let done = request.node.controller.unregister_broker(broker, limit).await;
-        if done.is_ok()
-            && let Some(cluster) = request.node.controller.cluster()
-        {
-            // Errors are ignored: the node may not be in the quorum, and the last voter cannot be
-            // removed.
-            _ = cluster.give_part(broker, Part::Nothing).await;
-        }
+        let done = unregister(&request, BrokerId(body.broker_id.0)).await;
         let code = done.as_ref().err().map_or(0, |refusal| refusal.code.code());
         let response = UnregisterBrokerResponse::default()
             .with_error_code(code)
             .with_error_message(message(done.err()));
         request.respond(&response);
     });
+}
+
+async fn unregister(request: &Request, node: BrokerId) -> Result<(), ApiError> {
+    let controller = &request.node.controller;
+    let removal = RoleChange { node, part: Part::Nothing };
+    check_quorum(request, removal).await?;
+    controller.unregister_broker(node, request_timeout(DEFAULT_TIMEOUT_MS)).await?;
+    let Some(cluster) = controller.cluster() else { return Ok(()) };
+    let is_voter = cluster.voters().contains(&node);
+    match change_role(request, removal, DEFAULT_TIMEOUT_MS).await {
+        Err(error) if is_voter && error.code != ResponseError::VoterNotFound => {
+            let text = format!(
+                "node {node} is unregistered but still a voter ({error}): run `ottla \
+                 metadata-quorum remove-controller --controller-id {node}`"
+            );
+            Err(ApiError::new(error.code, text))
+        }
+        // An observer that stays in the quorum's membership affects no majority.
+        _ => Ok(()),
+    }
+}
+
+/// Rejects the removal of a running controller, and of a voter that the majority depends on. The
+/// registration shows neither: a node without the broker role is always fenced.
+async fn check_quorum(request: &Request, removal: RoleChange) -> Result<(), ApiError> {
+    let Some(cluster) = request.node.controller.cluster() else { return Ok(()) };
+    let Some(quorum) = cluster.standing().await else {
+        let text = "the controller quorum has no leader: start the voters that are down, and retry";
+        return Err(ApiError::new(ResponseError::RequestTimedOut, text));
+    };
+    let node = removal.node;
+    let image = request.node.image.load();
+    let is_controller_only = image.broker(node).is_some_and(|it| !it.has_broker_role());
+    let mut members = quorum.voters.iter().chain(&quorum.observers);
+    if is_controller_only && members.any(|(id, _, silent_ms)| *id == node.0 && is_heard(*silent_ms))
+    {
+        let text = format!("controller {node} is still running: stop it first");
+        return Err(ApiError::new(ResponseError::InvalidRequest, text));
+    }
+    check_majority(&quorum, removal, |id| cluster.has_just_gone(id))
 }

@@ -75,7 +75,7 @@ pub(super) async fn change_role(
 
 /// Rejects a role change that would leave no live majority of voters: the quorum could then commit
 /// nothing, not even a change that undoes this one.
-fn check_majority(
+pub(super) fn check_majority(
     standing: &Standing,
     change: RoleChange,
     has_just_gone: impl Fn(BrokerId) -> bool,
