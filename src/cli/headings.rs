@@ -40,6 +40,7 @@ const HEADINGS: [(&str, &[&str]); 6] = [
             "delete-records",
             "broker-api-versions",
             "metadata-quorum",
+            "features",
             "reassign-partitions",
             "leader-election",
             "replica-verification",

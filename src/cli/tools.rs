@@ -3,9 +3,9 @@
 use ottla_tools::cluster;
 use ottla_tools::kafka::{
     broker_api_versions, configs, console_consumer, console_producer, consumer_groups,
-    consumer_perf_test, delete_records, dump_log, e2e_latency, get_offsets, leader_election,
-    log_dirs, metadata_quorum, producer_perf_test, reassign_partitions, replica_verification,
-    topics, verifiable_consumer, verifiable_producer,
+    consumer_perf_test, delete_records, dump_log, e2e_latency, features, get_offsets,
+    leader_election, log_dirs, metadata_quorum, producer_perf_test, reassign_partitions,
+    replica_verification, topics, verifiable_consumer, verifiable_producer,
 };
 use ottla_tools::kit::Tool;
 use ottla_tools::short::{consume, groups, produce, trim};
@@ -25,6 +25,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     delete_records::TOOL,
     dump_log::TOOL,
     e2e_latency::TOOL,
+    features::TOOL,
     get_offsets::TOOL,
     leader_election::TOOL,
     log_dirs::TOOL,

@@ -3,6 +3,7 @@
 mod balance;
 mod dev;
 mod hosts;
+mod status;
 
 use ottla_client::messages::describe_cluster_response::DescribeClusterBroker;
 use ottla_client::{Admin, ClientConfig, ClientError};
@@ -55,7 +56,7 @@ fn spec() -> Spec {
         .command("balance", "Balance replicas and leaders across the brokers", balance)
         .command("start", "Start brokers on remote hosts over ssh", hosts::spec())
         .command("stop", "Stop the brokers on remote hosts", hosts::spec())
-        .command("status", "Show the status of the brokers on remote hosts", hosts::spec())
+        .command("status", "Show the nodes and the health of the cluster", status::spec())
         .command("dev", "Run a local development cluster (3 brokers by default)", dev::spec())
 }
 
@@ -77,6 +78,9 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let Some((command, given)) = given.command() else { return Ok(()) };
     if command == "dev" {
         return dev::run(given, out);
+    }
+    if command == "status" && !given.has("hosts") {
+        return status::run(given, out);
     }
     if matches!(command, "start" | "stop" | "status") {
         return hosts::run(command, given, out);

@@ -9,6 +9,7 @@ pub mod consumer_perf_test;
 pub mod delete_records;
 pub mod dump_log;
 pub mod e2e_latency;
+pub mod features;
 pub mod get_offsets;
 pub mod leader_election;
 pub mod log_dirs;

@@ -4,6 +4,8 @@
 //! |---|---|
 //! | 1 | endpoint type: brokers or controllers (KIP-919) |
 //! | 2 | fenced brokers, if requested (KIP-1073) |
+//!
+//! An Ottla-specific tagged field adds the [`NodeDirectory`] for `ottla cluster status`.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -11,7 +13,7 @@ use kafka_protocol::messages::{
     BrokerId as WireBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use ottla_metadata::{ALL_CLUSTER_OPERATIONS, OPERATIONS_OMITTED};
+use ottla_metadata::{ALL_CLUSTER_OPERATIONS, NodeDirectory, OPERATIONS_OMITTED};
 
 use super::{Request, advertise};
 
@@ -64,7 +66,14 @@ fn build_response(request: &Request, body: &DescribeClusterRequest) -> DescribeC
         true => ALL_CLUSTER_OPERATIONS,
         false => OPERATIONS_OMITTED,
     };
-    DescribeClusterResponse::default()
+    let mut response = DescribeClusterResponse::default();
+    if body.unknown_tagged_fields.contains_key(&NodeDirectory::TAG) {
+        let cluster = request.node.controller.cluster();
+        let voters = cluster.map_or_else(|| vec![request.node.broker_id], |it| it.voters());
+        let directory = NodeDirectory::encode(&image, &voters);
+        response.unknown_tagged_fields.insert(NodeDirectory::TAG, directory.into());
+    }
+    response
         .with_cluster_id(StrBytes::from_string(request.node.cluster_id.to_string()))
         .with_controller_id(WireBroker(controller))
         .with_brokers(brokers)

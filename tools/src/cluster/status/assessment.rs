@@ -1,0 +1,288 @@
+//! Derives the state of each node and the cluster's verdict from a survey.
+
+use std::collections::BTreeSet;
+
+use ottla_metadata::{BrokerImage, MetadataLevel, is_internal_topic};
+use ottla_wire::base::{BrokerId, host_and_port};
+
+use super::survey::{PartitionState, Survey};
+use crate::kit::{NO_QUORUM, counted};
+
+/// How long the quorum leader may not have heard from a running controller.
+const MAX_SILENCE_MS: i64 = 2_000;
+
+/// The version of the nodes that register none.
+const FIRST_RELEASE: &str = "0.1.0";
+
+/// The health of a cluster, from best to worst.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Verdict {
+    #[default]
+    Healthy,
+    /// Every partition serves, but a node or a replica is missing.
+    Degraded,
+    /// There is no quorum, or a partition rejects reads or writes.
+    Unavailable,
+}
+
+impl Verdict {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Healthy => "healthy",
+            Self::Degraded => "degraded",
+            Self::Unavailable => "unavailable",
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum NodeState {
+    Up,
+    /// A broker that the controller has fenced.
+    Fenced,
+    /// An unfenced broker that does not respond, or a controller that its leader does not hear.
+    Unreachable,
+    /// A controller while there is no quorum leader to ask.
+    Unknown,
+}
+
+impl NodeState {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Up => "up",
+            Self::Fenced => "fenced",
+            Self::Unreachable => "unreachable",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct NodeStatus {
+    pub(super) id: i32,
+    pub(super) roles: Vec<&'static str>,
+    pub(super) address: Option<String>,
+    pub(super) rack: Option<String>,
+    pub(super) version: Option<String>,
+    pub(super) supported_level: Option<i16>,
+    pub(super) state: NodeState,
+    pub(super) leaders: usize,
+    pub(super) replicas: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Assessment {
+    pub(super) cluster_id: String,
+    pub(super) active_controller: Option<i32>,
+    pub(super) level: Option<i16>,
+    pub(super) nodes: Vec<NodeStatus>,
+    pub(super) partitions: usize,
+    pub(super) offline: usize,
+    pub(super) under_replicated: usize,
+    pub(super) verdict: Verdict,
+    pub(super) problems: Vec<String>,
+}
+
+pub(super) fn assess(survey: &Survey) -> Assessment {
+    let voters = voters(survey);
+    let registered = survey.directory.iter().flat_map(|it| it.registrations.brokers());
+    let brokers = survey.brokers.iter().map(|it| it.broker_id.0);
+    let ids: BTreeSet<_> =
+        registered.map(|it| it.id.0).chain(brokers).chain(voters.iter().copied()).collect();
+    let mut status = Assessment {
+        cluster_id: survey.cluster_id.clone(),
+        active_controller: survey.quorum.as_ref().map(|quorum| quorum.leader_id.0),
+        level: survey.level,
+        nodes: ids.into_iter().map(|id| node_status(survey, id, voters.contains(&id))).collect(),
+        partitions: survey.partitions.len(),
+        ..Assessment::default()
+    };
+    if survey.quorum.is_none() {
+        let stale = "leaders and ISRs are shown as last known";
+        status.add(Verdict::Unavailable, format!("{NO_QUORUM} ({stale})"));
+    }
+    let problems: Vec<_> = status.nodes.iter().filter_map(|it| node_problem(survey, it)).collect();
+    problems.into_iter().for_each(|problem| status.add(Verdict::Degraded, problem));
+    status.assess_partitions(survey);
+    status
+}
+
+fn voters(survey: &Survey) -> BTreeSet<i32> {
+    match (&survey.quorum, &survey.directory) {
+        (Some(quorum), _) => quorum.current_voters.iter().map(|it| it.replica_id.0).collect(),
+        (None, Some(directory)) => directory.voters.iter().map(|id| id.0).collect(),
+        (None, None) => BTreeSet::new(),
+    }
+}
+
+fn node_status(survey: &Survey, id: i32, is_voter: bool) -> NodeStatus {
+    let registration: Option<&BrokerImage> = survey
+        .directory
+        .as_ref()
+        .and_then(|it| it.registrations.broker(BrokerId(id)))
+        .map(|it| &**it);
+    let broker = survey.brokers.iter().find(|it| it.broker_id.0 == id);
+    // A broker without the listener that this client uses is missing from `survey.brokers`.
+    let is_broker = broker.is_some() || registration.is_some_and(BrokerImage::has_broker_role);
+    let is_fenced = registration.map(|it| it.fenced).or(broker.map(|it| it.is_fenced));
+    let state = match is_fenced {
+        Some(true) if is_broker => NodeState::Fenced,
+        _ if survey.unreachable.contains_key(&id) => NodeState::Unreachable,
+        _ if broker.is_some() => NodeState::Up,
+        _ => state_in_quorum(survey, id),
+    };
+    let roles = [is_broker.then_some("broker"), (is_voter || !is_broker).then_some("controller")];
+    let first_endpoint = registration.and_then(|it| it.endpoints.first());
+    let address = broker.map(|it| host_and_port(&it.host, it.port));
+    let partitions = survey.partitions.iter();
+    NodeStatus {
+        id,
+        roles: roles.into_iter().flatten().collect(),
+        address: address.or(first_endpoint.map(|it| host_and_port(&it.host, i32::from(it.port)))),
+        rack: broker.and_then(|it| it.rack.as_ref()).map(ToString::to_string),
+        version: registration.map(|it| it.software_version().unwrap_or(FIRST_RELEASE).to_owned()),
+        supported_level: registration.map(BrokerImage::supported_level).map(|MetadataLevel(n)| n),
+        state,
+        leaders: partitions.clone().filter(|it| it.leader == id).count(),
+        replicas: partitions.filter(|it| it.replicas.contains(&id)).count(),
+    }
+}
+
+/// The state of a node that clients cannot ask, according to the quorum leader.
+fn state_in_quorum(survey: &Survey, id: i32) -> NodeState {
+    let Some(quorum) = &survey.quorum else { return NodeState::Unknown };
+    let members = quorum.current_voters.iter().chain(&quorum.observers);
+    // The leader's own timestamp is the present on the clock that the others were taken from.
+    let now_ms = members.clone().map(|it| it.last_fetch_timestamp).max().unwrap_or(0);
+    let heard_ms = members.filter(|it| it.replica_id.0 == id).map(|it| it.last_fetch_timestamp);
+    let is_recent = |ms: i64| ms >= 0 && now_ms - ms < MAX_SILENCE_MS;
+    match quorum.leader_id.0 == id || heard_ms.max().is_some_and(is_recent) {
+        true => NodeState::Up,
+        false => NodeState::Unreachable,
+    }
+}
+
+fn node_problem(survey: &Survey, node: &NodeStatus) -> Option<String> {
+    let id = node.id;
+    match (node.state, survey.unreachable.get(&id)) {
+        (NodeState::Up | NodeState::Unknown, _) => None,
+        (NodeState::Fenced, _) => Some(format!("broker {id} is fenced: it is down or cut off")),
+        (NodeState::Unreachable, Some(why)) => Some(format!("broker {id} is unreachable: {why}")),
+        (NodeState::Unreachable, None) => {
+            Some(format!("node {id} does not respond to the active controller"))
+        }
+    }
+}
+
+impl Assessment {
+    fn add(&mut self, verdict: Verdict, problem: String) {
+        self.verdict = self.verdict.max(verdict);
+        self.problems.push(problem);
+    }
+
+    fn assess_partitions(&mut self, survey: &Survey) {
+        let is_offline =
+            |it: &PartitionState| it.leader < 0 || survey.unreachable.contains_key(&it.leader);
+        self.offline = self.add_matching(survey, Verdict::Unavailable, "offline", is_offline);
+        let below_min = "below min.insync.replicas, so writes with acks=all fail";
+        self.add_matching(survey, Verdict::Unavailable, below_min, |it| {
+            !is_offline(it) && it.isr_size < it.min_isr.min(it.replication_factor)
+        });
+        self.under_replicated =
+            self.add_matching(survey, Verdict::Degraded, "under-replicated", |it| {
+                it.isr_size < it.replication_factor
+            });
+        let brokers = self.nodes.iter().filter(|node| node.roles.contains(&"broker"));
+        let brokers: BTreeSet<_> = brokers.map(|node| node.id).collect();
+        let stranded = "with a replica on a node that is not a registered broker (`ottla cluster \
+                        balance --execute` replaces it)";
+        self.add_matching(survey, Verdict::Degraded, stranded, |it| {
+            it.replicas.iter().any(|id| !brokers.contains(id))
+        });
+    }
+
+    /// Adds a problem if any partition `matches`, and returns how many do.
+    fn add_matching(
+        &mut self,
+        survey: &Survey,
+        verdict: Verdict,
+        condition: &str,
+        matches: impl Fn(&PartitionState) -> bool,
+    ) -> usize {
+        let found: Vec<_> = survey.partitions.iter().filter(|it| matches(it)).collect();
+        if let Some(example) = found.iter().min_by_key(|it| is_internal_topic(&it.name.topic)) {
+            let count = counted(found.len(), "partition");
+            self.add(verdict, format!("{count} {condition}: see {}", example.name));
+        }
+        found.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
+    use kafka_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState};
+    use ottla_wire::base::TopicPartition;
+
+    use super::*;
+
+    /// Assesses brokers 1 and 2, controllers 8 and 9 and one replicated partition after `change`.
+    fn after(change: impl FnOnce(&mut Survey, &mut PartitionState)) -> Assessment {
+        let broker = |id: i32| DescribeClusterBroker::default().with_broker_id(id.into());
+        let voter = |id: i32| {
+            ReplicaState::default().with_replica_id(id.into()).with_last_fetch_timestamp(9_000)
+        };
+        let quorum = PartitionData::default().with_leader_id(8.into());
+        let mut survey = Survey {
+            brokers: [1, 2].map(broker).into(),
+            quorum: Some(quorum.with_current_voters([1, 8, 9].map(voter).into())),
+            ..Survey::default()
+        };
+        let mut partition = PartitionState {
+            name: TopicPartition::new("t", 0),
+            leader: 1,
+            replicas: vec![1, 2],
+            isr_size: 2,
+            replication_factor: 2,
+            min_isr: 1,
+        };
+        change(&mut survey, &mut partition);
+        survey.partitions.push(partition);
+        assess(&survey)
+    }
+
+    #[track_caller]
+    fn assert_problem(status: &Assessment, verdict: Verdict, text: &str) {
+        assert_eq!(status.verdict, verdict, "{status:?}");
+        assert!(status.problems.iter().any(|it| it.contains(text)), "{status:?}");
+    }
+
+    #[test]
+    fn a_cluster_is_healthy_also_during_a_reassignment() {
+        let status = after(|_, it| (it.isr_size, it.replication_factor) = (1, 1));
+        assert_eq!((status.verdict, status.active_controller), (Verdict::Healthy, Some(8)));
+        let roles: Vec<_> = status.nodes.iter().map(|it| it.roles.join(",")).collect();
+        assert_eq!(roles, ["broker,controller", "broker", "controller", "controller"]);
+    }
+
+    #[test]
+    fn a_missing_node_or_replica_degrades_the_cluster() {
+        let degraded = |status, text| assert_problem(&status, Verdict::Degraded, text);
+        degraded(after(|it, _| it.brokers[1].is_fenced = true), "broker 2 is fenced");
+        degraded(after(|_, it| it.isr_size = 1), "1 partition under-replicated");
+        degraded(after(|_, it| it.replicas = vec![1, 9]), "not a registered broker");
+        let silent = after(|it, _| {
+            it.quorum.as_mut().unwrap().current_voters[2].last_fetch_timestamp = 1_000;
+        });
+        degraded(silent, "node 9 does not respond");
+    }
+
+    #[test]
+    fn an_outage_makes_the_cluster_unavailable() {
+        let unavailable = |status, text| assert_problem(&status, Verdict::Unavailable, text);
+        unavailable(after(|it, _| it.quorum = None), "quorum lost");
+        unavailable(after(|_, it| it.leader = -1), "1 partition offline");
+        unavailable(after(|it, _| it.unreachable = [(1, String::new())].into()), "offline");
+        unavailable(after(|_, it| (it.isr_size, it.min_isr) = (1, 2)), "min.insync.replicas");
+    }
+}

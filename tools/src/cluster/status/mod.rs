@@ -1,0 +1,112 @@
+//! `cluster status`: the nodes of a cluster, and a verdict on its health.
+//!
+//! `survey` asks the brokers, `assessment` judges their responses, and this file prints the result.
+
+mod assessment;
+mod survey;
+
+use serde_json::{Value, json};
+
+use self::assessment::{Assessment, NodeStatus, Verdict};
+use crate::kit::{Out, ParsedArgs, Spec, Stop, block_on, left, widest};
+
+/// The options of `--hosts`, which is optional here, and those of a connection.
+pub(super) fn spec() -> Spec {
+    let mut spec = super::hosts::spec();
+    spec.options.iter_mut().for_each(|option| option.required = false);
+    spec.example("--bootstrap-server localhost:9092")
+        .examples(&["--output json", "--hosts hosts.txt"])
+        .bootstrap()
+        .short("b")
+        .command_config()
+}
+
+/// Prints the status, and exits with 1 unless the cluster is healthy.
+pub(super) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+    given.require(&["bootstrap-server"])?;
+    let config = given.client()?;
+    let status = assessment::assess(&block_on(survey::survey(config))?);
+    given.report(&to_json(&status), &to_text(&status), out)?;
+    if status.verdict == Verdict::Healthy { Ok(()) } else { Err(Stop::Exit(1)) }
+}
+
+fn to_json(status: &Assessment) -> Value {
+    let nodes = status.nodes.iter().map(|node| {
+        json!({
+            "id": node.id,
+            "roles": node.roles,
+            "address": node.address,
+            "rack": node.rack,
+            "version": node.version,
+            "supportedLevel": node.supported_level,
+            "state": node.state.name(),
+            "leaders": node.leaders,
+            "replicas": node.replicas,
+        })
+    });
+    json!({
+        "clusterId": status.cluster_id,
+        "status": status.verdict.name(),
+        "activeController": status.active_controller,
+        "metadataLevel": status.level,
+        "partitions": status.partitions,
+        "offlinePartitions": status.offline,
+        "underReplicatedPartitions": status.under_replicated,
+        "nodes": nodes.collect::<Vec<_>>(),
+        "problems": status.problems,
+    })
+}
+
+fn or_else(value: Option<impl ToString>, absent: &str) -> String {
+    value.map_or_else(|| absent.to_owned(), |value| value.to_string())
+}
+
+fn to_text(status: &Assessment) -> String {
+    let mut lines = vec![
+        format!("Cluster ID:        {}", status.cluster_id),
+        format!("Active controller: {}", or_else(status.active_controller, "none")),
+        format!("Metadata level:    {}", level_text(status)),
+        format!("Partitions:        {}", status.partitions),
+        String::new(),
+    ];
+    lines.extend(table(&status.nodes));
+    lines.push(format!("\nStatus: {}", status.verdict.name()));
+    lines.extend(status.problems.iter().map(|problem| format!("- {problem}")));
+    lines.join("\n")
+}
+
+/// The finalized level, and how to raise it if every node supports a higher one.
+fn level_text(status: &Assessment) -> String {
+    let common = status.nodes.iter().map(|node| node.supported_level).min().flatten();
+    match status.level.zip(common) {
+        Some((level, common)) if common > level => format!(
+            "{level} (raise it with `ottla features upgrade --feature \
+             ottla.metadata.level={common}`)"
+        ),
+        _ => or_else(status.level, "unknown"),
+    }
+}
+
+fn table(nodes: &[NodeStatus]) -> Vec<String> {
+    let head = ["ID", "ROLES", "ADDRESS", "VERSION", "MAX-LEVEL", "STATE", "LEADERS", "REPLICAS"];
+    let mut rows = vec![head.map(str::to_owned)];
+    rows.extend(nodes.iter().map(|node| {
+        [
+            node.id.to_string(),
+            node.roles.join(","),
+            or_else(node.address.as_ref(), "-"),
+            or_else(node.version.as_ref(), "unknown"),
+            or_else(node.supported_level, "unknown"),
+            node.state.name().to_owned(),
+            node.leaders.to_string(),
+            node.replicas.to_string(),
+        ]
+    }));
+    let width = |at: usize| widest(rows.iter().filter_map(|row| row.get(at).map(|it| &**it)), 0);
+    let widths: Vec<_> = (0..head.len()).map(width).collect();
+    let line = |row: &[String; 8]| {
+        let cells: Vec<_> = row.iter().zip(&widths).map(|(cell, w)| left(cell, *w)).collect();
+        cells.join("  ").trim_end().to_owned()
+    };
+    rows.iter().map(line).collect()
+}

@@ -1,0 +1,180 @@
+//! Collects the state of a cluster from its brokers.
+//!
+//! Every unfenced broker is asked, because one broker's metadata is not evidence: without a quorum
+//! it still lists dead brokers as unfenced, and a broker that is cut off sees no quorum at all.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
+use kafka_protocol::messages::describe_quorum_response::PartitionData as QuorumState;
+use kafka_protocol::messages::{
+    DescribeClusterRequest, DescribeQuorumRequest, ListPartitionReassignmentsRequest,
+    MetadataRequest, describe_quorum_request,
+};
+use kafka_protocol::protocol::StrBytes;
+use ottla_client::admin::ResourceKind;
+use ottla_client::{Admin, ClientConfig, ClientError, Route};
+use ottla_metadata::{CLUSTER_METADATA, METADATA_LEVEL_FEATURE, NodeDirectory};
+use ottla_wire::base::{BrokerId, TopicPartition, host_and_port};
+
+use crate::kafka::features::{api_versions, finalized_level};
+use crate::kit::reach;
+
+/// How long a broker may take to respond before it counts as unreachable.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What the brokers report.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    pub(super) cluster_id: String,
+    /// The brokers, including fenced ones.
+    pub(super) brokers: Vec<DescribeClusterBroker>,
+    /// The unfenced brokers that did not respond, each with the reason.
+    pub(super) unreachable: BTreeMap<i32, String>,
+    /// `None` if no broker reaches a quorum leader.
+    pub(super) quorum: Option<QuorumState>,
+    /// `None` if no responding broker is recent enough to provide it.
+    pub(super) directory: Option<NodeDirectory>,
+    /// The finalized metadata level, if a broker reports it.
+    pub(super) level: Option<i16>,
+    pub(super) partitions: Vec<PartitionState>,
+}
+
+/// The state of one partition.
+#[derive(Debug)]
+pub(super) struct PartitionState {
+    pub(super) name: TopicPartition,
+    pub(super) leader: i32,
+    pub(super) replicas: Vec<i32>,
+    pub(super) isr_size: usize,
+    /// The number of replicas, without those that a reassignment is adding.
+    pub(super) replication_factor: usize,
+    /// The topic's `min.insync.replicas`; only looked up for under-replicated partitions.
+    pub(super) min_isr: usize,
+}
+
+/// One broker's view of the cluster.
+struct View {
+    route: Route,
+    quorum: Option<QuorumState>,
+    directory: Option<NodeDirectory>,
+    level: Option<i16>,
+}
+
+pub(super) async fn survey(config: ClientConfig) -> Result<Survey, ClientError> {
+    let admin = Admin::start(config.clone())?;
+    let cluster = admin.describe_cluster_with(true).await?;
+    let prober = Admin::start(with_probe_timeouts(config))?;
+    let probes = cluster.brokers.iter().filter(|it| !it.is_fenced).map(async |broker| {
+        // The client would retry a refused connection until its timeout.
+        let view = match reach(&host_and_port(&broker.host, broker.port)).await {
+            Ok(()) => {
+                let route = Route::Broker(BrokerId(broker.broker_id.0));
+                view(&prober, route).await.map_err(|error| error.to_string())
+            }
+            Err(why) => Err(why),
+        };
+        view.map_err(|why| (broker.broker_id.0, why))
+    });
+    let (mut views, mut unreachable) = (Vec::new(), BTreeMap::new());
+    for probe in join_all(probes).await {
+        match probe {
+            Ok(view) => views.push(view),
+            Err((id, why)) => _ = unreachable.insert(id, why),
+        }
+    }
+    if views.is_empty() {
+        views.push(view(&admin, Route::Any).await?);
+    }
+    // The metadata of a broker that reaches the quorum leader is current.
+    views.sort_by_key(|view| view.quorum.is_none());
+    let route = views.first().map_or(Route::Any, |view| view.route.clone());
+    Ok(Survey {
+        cluster_id: cluster.cluster_id.to_string(),
+        unreachable,
+        quorum: views.iter_mut().find_map(|view| view.quorum.take()),
+        directory: views.iter_mut().find_map(|view| view.directory.take()),
+        level: views.iter().filter_map(|view| view.level).max(),
+        partitions: partitions(&admin, route).await?,
+        brokers: cluster.brokers,
+    })
+}
+
+fn with_probe_timeouts(mut config: ClientConfig) -> ClientConfig {
+    config.api_timeout = PROBE_TIMEOUT;
+    config.request_timeout = PROBE_TIMEOUT;
+    config.connect_timeout = PROBE_TIMEOUT;
+    config
+}
+
+async fn view(admin: &Admin, route: Route) -> Result<View, ClientError> {
+    let versions = api_versions(admin, route.clone()).await?;
+    let request = DescribeClusterRequest::default()
+        .with_unknown_tagged_field(NodeDirectory::TAG, bytes::Bytes::new());
+    let fields = admin.ask(route.clone(), request).await?.unknown_tagged_fields;
+    let topic = describe_quorum_request::TopicData::default()
+        .with_topic_name(StrBytes::from_static_str(CLUSTER_METADATA).into())
+        .with_partitions(vec![describe_quorum_request::PartitionData::default()]);
+    let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
+    // This times out on a responsive broker if the quorum leader hangs.
+    let topics = admin.ask(route.clone(), request).await.map(|it| it.topics).unwrap_or_default();
+    Ok(View {
+        route,
+        quorum: topics.into_iter().flat_map(|it| it.partitions).find(|it| it.error_code == 0),
+        directory: fields.get(&NodeDirectory::TAG).and_then(|bytes| NodeDirectory::decode(bytes)),
+        level: finalized_level(&versions, METADATA_LEVEL_FEATURE),
+    })
+}
+
+async fn partitions(admin: &Admin, route: Route) -> Result<Vec<PartitionState>, ClientError> {
+    let metadata = admin.ask(route.clone(), MetadataRequest::default().with_topics(None)).await?;
+    let request = ListPartitionReassignmentsRequest::default().with_topics(None);
+    let mut adding = BTreeMap::new();
+    for topic in admin.ask(route, request).await?.topics {
+        for it in topic.partitions {
+            let name = TopicPartition::new(topic.name.as_str(), it.partition_index);
+            adding.insert(name, it.adding_replicas);
+        }
+    }
+    let mut partitions = Vec::new();
+    for topic in &metadata.topics {
+        let topic_name = topic.name.as_ref().map(|name| name.as_str()).unwrap_or_default();
+        for it in &topic.partitions {
+            let name = TopicPartition::new(topic_name, it.partition_index);
+            let adding = adding.get(&name).map_or(0, Vec::len);
+            partitions.push(PartitionState {
+                name,
+                leader: it.leader_id.0,
+                replicas: it.replica_nodes.iter().map(|id| id.0).collect(),
+                isr_size: it.isr_nodes.len(),
+                replication_factor: it.replica_nodes.len().saturating_sub(adding),
+                min_isr: 1,
+            });
+        }
+    }
+    partitions.sort_by(|a, b| a.name.cmp(&b.name));
+    look_up_min_isr(admin, &mut partitions).await?;
+    Ok(partitions)
+}
+
+/// Sets `min_isr` for the under-replicated ones of `partitions`, which are sorted.
+async fn look_up_min_isr(
+    admin: &Admin,
+    partitions: &mut [PartitionState],
+) -> Result<(), ClientError> {
+    let short = partitions.iter().filter(|it| it.isr_size < it.replication_factor);
+    let mut topics: Vec<_> = short.map(|it| it.name.topic.to_string()).collect();
+    topics.dedup();
+    let settings = admin.describe_configs(ResourceKind::Topic, &topics, false).await?;
+    let values = topics.iter().zip(settings).filter_map(|(topic, entries)| {
+        let entry = entries.ok()?.into_iter().find(|it| it.name == "min.insync.replicas")?;
+        Some((topic.as_str(), entry.value?.parse().ok()?))
+    });
+    let values: BTreeMap<&str, usize> = values.collect();
+    for partition in partitions {
+        partition.min_isr = values.get(&*partition.name.topic).copied().unwrap_or(1);
+    }
+    Ok(())
+}
