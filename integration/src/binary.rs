@@ -7,6 +7,9 @@ use std::sync::OnceLock;
 /// The environment variable that points at a prebuilt binary, for running without cargo.
 pub(crate) const OVERRIDE: &str = "OTTLA_BIN";
 
+/// The environment variable that points at the binary of the previous release.
+pub const PREVIOUS: &str = "OTTLA_PREVIOUS_BIN";
+
 /// The cargo target directory this test was built into.
 pub fn target_dir() -> PathBuf {
     profile_dir().parent().map_or_else(|| PathBuf::from("target"), Path::to_path_buf)

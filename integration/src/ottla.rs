@@ -24,6 +24,7 @@ const PORT_FILE: &str = "port";
 pub struct OttlaOptions {
     overrides: Vec<(String, String)>,
     data: Option<PathBuf>,
+    binary: Option<PathBuf>,
     wrapper: Vec<String>,
     environment: Vec<(String, String)>,
 }
@@ -38,6 +39,12 @@ impl OttlaOptions {
     /// Keeps the data in `dir` instead of a temporary directory.
     pub fn data_dir(mut self, dir: impl Into<PathBuf>) -> Self {
         self.data = Some(dir.into());
+        self
+    }
+
+    /// Runs this binary, such as that of an earlier release, instead of the one under test.
+    pub fn binary(mut self, path: impl Into<PathBuf>) -> Self {
+        self.binary = Some(path.into());
         self
     }
 
@@ -174,6 +181,11 @@ impl OttlaProcess {
         self.ready_after = ready_after;
     }
 
+    /// Selects the binary for the next start; `None` is the one under test.
+    pub fn set_binary(&mut self, path: Option<PathBuf>) {
+        self.options.binary = path;
+    }
+
     /// Shuts the broker down cleanly and starts it again.
     #[track_caller]
     pub fn restart(&mut self) {
@@ -192,13 +204,14 @@ impl OttlaProcess {
 fn spawn(options: &OttlaOptions, dir: &Path, port: u16) -> ChildProcess {
     let port_file = dir.join(PORT_FILE);
     let _ = fs::remove_file(&port_file);
+    let ottla = options.binary.as_deref().unwrap_or_else(|| binary::ottla());
     let mut command = match options.wrapper.split_first() {
         Some((program, rest)) => {
             let mut command = Command::new(program);
-            command.args(rest).arg(binary::ottla());
+            command.args(rest).arg(ottla);
             command
         }
-        None => Command::new(binary::ottla()),
+        None => Command::new(ottla),
     };
     let data = options.data.clone().unwrap_or_else(|| dir.join("data"));
     command.arg("start").arg("--port-file").arg(&port_file);
@@ -208,7 +221,7 @@ fn spawn(options: &OttlaOptions, dir: &Path, port: u16) -> ChildProcess {
         command.arg("--override").arg(format!("{key}={value}"));
     }
     // These variables are meant for the tests and must not configure the broker.
-    for variable in ["RUST_LOG", binary::OVERRIDE, broker::VARIABLE] {
+    for variable in ["RUST_LOG", binary::OVERRIDE, binary::PREVIOUS, broker::VARIABLE] {
         command.env_remove(variable);
     }
     command.current_dir(dir);
