@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::try_join_all;
 use ottla_client::admin::{NewTopic, OffsetSpec};
 use ottla_client::consumer::{OffsetAndMetadata, Offsets};
 use ottla_client::{
@@ -16,7 +17,7 @@ use ottla_client::{
 use ottla_runtime::random;
 use tokio::time::Instant;
 
-use crate::history::{History, Logs, Partition, RecordId};
+use crate::check::history::{History, Logs, Partition, RecordId};
 use crate::net::Socket;
 
 /// The topic under test.
@@ -44,7 +45,8 @@ fn text(error: impl std::fmt::Display) -> String {
 }
 
 impl Clients {
-    fn config(&self, name: &str) -> ClientConfig {
+    /// Returns the configuration of a client with the id `name`.
+    pub(crate) fn config(&self, name: &str) -> ClientConfig {
         let transport = Arc::new(self.net.clone());
         let client_id = name.to_owned();
         let request_timeout = Duration::from_secs(5);
@@ -227,23 +229,59 @@ impl Clients {
             }
             let at = usize::try_from(random() % PARTITIONS as u64).unwrap_or(0);
             let Some(partition) = partitions().into_iter().nth(at) else { continue };
-            let range = (OffsetSpec::Earliest, OffsetSpec::Latest);
-            let Ok(Some((start, _))) = admin.offset(&partition, range.0).await else { continue };
-            let Ok(Some((end, _))) = admin.offset(&partition, range.1).await else { continue };
-            let count = u64::try_from(end.0 - start.0).unwrap_or(0);
-            let before = Offset(start.0 + i64::try_from(random() % (count + 1)).unwrap_or(0));
-            // record the deletion first: it may be applied even if the response is lost
-            self.history.borrow_mut().delete(partition.partition, before.0);
-            if let Ok(start) = admin.delete_records(&partition, before).await
-                && start < before
-            {
-                let what = format!(
-                    "{partition}: log start offset is {start} after deleting up to {before}"
-                );
-                self.history.borrow_mut().add_violation(what);
-            }
+            self.delete_records(&admin, &partition).await;
         }
         admin.close().await;
+        Ok(())
+    }
+
+    /// Deletes a random number of records from the start of a partition.
+    async fn delete_records(&self, admin: &Admin, partition: &TopicPartition) {
+        let Ok(Some((start, _))) = admin.offset(partition, OffsetSpec::Earliest).await else {
+            return;
+        };
+        let Ok(Some((end, _))) = admin.offset(partition, OffsetSpec::Latest).await else { return };
+        let count = u64::try_from(end.0 - start.0).unwrap_or(0);
+        let before = Offset(start.0 + i64::try_from(random() % (count + 1)).unwrap_or(0));
+        self.delete_records_before(admin, partition, before).await;
+    }
+
+    /// Deletes the records of a partition before an offset.
+    pub(crate) async fn delete_records_before(
+        &self,
+        admin: &Admin,
+        partition: &TopicPartition,
+        before: Offset,
+    ) {
+        // record the deletion first: it may be applied even if the response is lost
+        self.history.borrow_mut().delete(partition.partition, before.0);
+        let Ok(start) = admin.delete_records(partition, before).await else { return };
+        let mut history = self.history.borrow_mut();
+        history.confirm_deletion(partition.partition, before.0);
+        if start < before {
+            history.add_violation(format!(
+                "{partition}: log start offset is {start} after deleting up to {before}"
+            ));
+        }
+    }
+
+    /// Writes one record to each partition and waits for the acknowledgements.
+    ///
+    /// # Errors
+    /// A record is not acknowledged.
+    pub(crate) async fn write_to_all(&self) -> Result<(), String> {
+        let mut config = ProducerConfig::new(&self.bootstrap);
+        config.client = self.config("last-producer");
+        config.batching.delivery_timeout_ms = 30_000;
+        let client = Producer::start(config).map_err(text)?;
+        let writes = (0..PARTITIONS).map(async |partition| {
+            let mut record = NewRecord::new(TOPIC, RecordId { producer: 0, number: 0 }.value());
+            record.partition = Some(partition);
+            let stored = client.send(record).await.map_err(text)?.await;
+            stored.map_err(|error| format!("cannot write to partition {partition}: {error}"))
+        });
+        try_join_all(writes).await?;
+        client.close(Duration::from_secs(60)).await;
         Ok(())
     }
 
@@ -297,6 +335,7 @@ impl Clients {
     }
 }
 
-fn partitions() -> Vec<TopicPartition> {
+/// Returns the partitions of the topic under test.
+pub(crate) fn partitions() -> Vec<TopicPartition> {
     (0..PARTITIONS).map(|at| TopicPartition::new(TOPIC, at)).collect()
 }

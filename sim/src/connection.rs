@@ -15,9 +15,10 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::net::{BlockedLinks, HostId};
+use crate::check::wire::Wire;
+use crate::links::Links;
+use crate::net::HostId;
 use crate::trace::{Trace, elapsed_text};
-use crate::wire::Wire;
 
 /// The maximum bytes in flight in one direction. Beyond that, the writer blocks.
 const WINDOW: usize = 256 * 1024;
@@ -68,7 +69,7 @@ struct Connection {
     /// The connecting host and the accepting host.
     hosts: [HostId; 2],
     delay: Delay,
-    cuts: Arc<BlockedLinks>,
+    links: Arc<Links>,
     broken: bool,
     trace: Trace,
     wire: Wire,
@@ -173,16 +174,16 @@ pub(crate) struct Parts {
     /// The connecting host and the accepting host.
     pub(crate) hosts: [HostId; 2],
     pub(crate) delay: Delay,
-    pub(crate) cuts: Arc<BlockedLinks>,
+    pub(crate) links: Arc<Links>,
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) trace: Trace,
 }
 
 /// Creates a connection. Returns the client end, the server end and a fault handle.
 pub(crate) fn connection(parts: Parts) -> (End, End, Handle) {
-    let Parts { hosts, delay, cuts, monitor, trace } = parts;
+    let Parts { hosts, delay, links, monitor, trace } = parts;
     let (directions, wire) = ([Direction::default(), Direction::default()], Wire::default());
-    let conn = Connection { directions, hosts, delay, cuts, broken: false, trace, wire, monitor };
+    let conn = Connection { directions, hosts, delay, links, broken: false, trace, wire, monitor };
     let conn = Arc::new(Mutex::new(conn));
     let end = |side| End { connection: Arc::clone(&conn), side, sleep: None };
     (end(0), end(1), Handle(Arc::clone(&conn)))
@@ -249,7 +250,7 @@ impl AsyncWrite for End {
         }
         let delay = conn.delay.draw();
         let [from, to] = [conn.hosts[self.side], conn.hosts[1 - self.side]];
-        let passes = conn.cuts.until(from, to);
+        let links = Arc::clone(&conn.links);
         conn.trace.note("send", self.side as u64, bytes);
         let direction = &mut conn.directions[self.side];
         let capacity = WINDOW.saturating_sub(direction.held);
@@ -262,8 +263,8 @@ impl AsyncWrite for End {
         }
         let count = capacity.min(bytes.len());
         // preserve the order of writes
-        let at =
-            (Instant::now() + delay).max(direction.last.unwrap_or_else(Instant::now)).max(passes);
+        let at = links.transmit(from, to, count, delay);
+        let at = at.max(direction.last.unwrap_or_else(Instant::now));
         direction.last = Some(at);
         direction.held += count;
         direction.chunks.push_back((at, Bytes::copy_from_slice(&bytes[..count])));
@@ -288,7 +289,7 @@ impl End {
     /// Shuts down the writing side.
     fn end(&self) {
         let mut conn = self.connection.lock();
-        let delay = conn.delay.draw();
+        let delay = conn.delay.draw() + conn.links.latency(conn.hosts[0], conn.hosts[1]);
         if conn.directions[self.side].ends.is_some() || conn.directions[self.side].silent {
             return;
         }

@@ -1,16 +1,20 @@
 //! The disks of a simulated machine: a [`CrashDisk`] whose calls are traced, and which can be full
 //! or fail.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ottla_log::storage::crash::{CrashDisk, Survival};
 use ottla_log::storage::{
     Disk, DiskCall, DiskFile, DiskLayer, DiskSpace, FileCall, OpenMode, names,
 };
 use ottla_runtime::random;
+use ottla_wire::base::TopicPartition;
+use ottla_wire::record::{BatchHeader, BatchIter, verify_crc};
 use parking_lot::Mutex;
 
 use crate::trace::Trace;
@@ -23,6 +27,9 @@ const TOTAL: u64 = 4 << 20;
 
 /// The parent of the log directories.
 pub(crate) const ROOT: &str = "/data";
+
+/// The intact batches of one replica, by base offset.
+pub(crate) type Batches = BTreeMap<i64, Bytes>;
 
 /// The file system of one machine. Clones share the same state.
 #[derive(Clone)]
@@ -50,6 +57,88 @@ impl SimDisk {
     /// Simulates a crash and returns the disk as found afterwards. `self` is unusable from then on.
     pub(crate) fn restart(&self, survival: Survival) -> Self {
         Self { disk: self.disk.restart(survival), ..Self::new(self.trace.clone()) }
+    }
+
+    /// Like [`Self::restart`], but the machine keeps its boot id.
+    pub(crate) fn remount(&self, survival: Survival) -> Self {
+        Self { disk: self.disk.remount(survival), ..Self::new(self.trace.clone()) }
+    }
+
+    /// Returns an atomic snapshot of all files, including data that was not fsynced.
+    pub(crate) fn backup(&self) -> Self {
+        Self { disk: self.disk.copy(Survival::Written), ..Self::new(self.trace.clone()) }
+    }
+
+    /// Returns the paths of the subdirectories of `dir`.
+    pub(crate) fn subdirs(&self, dir: &Path) -> Vec<PathBuf> {
+        let entries = self.disk.list(dir).unwrap_or_default().into_iter();
+        entries.filter(|entry| entry.is_dir).map(|entry| dir.join(entry.name)).collect()
+    }
+
+    /// Whether `dir` holds the metadata log.
+    pub(crate) fn has_metadata(&self, dir: &Path) -> bool {
+        self.disk.exists(&dir.join(names::METADATA_LOG_DIR)).unwrap_or(false)
+    }
+
+    /// Returns the directory of each replica. The directories of future, deleted and stray replicas
+    /// are left out: unlike the simulation's topics, they have a dot in their name.
+    pub(crate) fn replicas(&self) -> Vec<(TopicPartition, PathBuf)> {
+        let log_dirs = self.subdirs(Path::new(ROOT));
+        let replica = |dir: PathBuf| {
+            let name = dir.file_name()?.to_str()?;
+            let (topic, index) = name.rsplit_once('-')?;
+            let partition = TopicPartition::new(topic, index.parse().ok()?);
+            (name != names::METADATA_LOG_DIR && !name.contains('.')).then_some((partition, dir))
+        };
+        log_dirs.iter().flat_map(|dir| self.subdirs(dir)).filter_map(replica).collect()
+    }
+
+    /// Reads the batches of this machine's replica of `partition` that have a valid checksum.
+    pub(crate) fn batches(&self, partition: &TopicPartition) -> Batches {
+        let mut batches = Batches::new();
+        for (_, dir) in self.replicas().into_iter().filter(|(other, _)| other == partition) {
+            let files = self.disk.list(&dir).unwrap_or_default();
+            for file in files.iter().filter(|file| file.name.ends_with(".log")) {
+                let content = Bytes::from(self.content(&dir.join(&file.name)).unwrap_or_default());
+                let all = BatchIter::new(&content).map_while(Result::ok);
+                for batch in all.filter(|batch| verify_crc(batch.bytes).is_ok()) {
+                    batches.insert(batch.header.base_offset.0, content.slice_ref(batch.bytes));
+                }
+            }
+        }
+        batches
+    }
+
+    /// Like [`Self::batches`], up to the first missing offset: recovery keeps nothing beyond it.
+    pub(crate) fn recoverable_batches(&self, partition: &TopicPartition) -> Batches {
+        let mut next = None;
+        let is_next = |(base, batch): &(i64, Bytes)| {
+            let end = BatchHeader::parse(batch).map_or(-1, |header| header.next_offset().0);
+            next.replace(end).is_none_or(|next| next == *base)
+        };
+        self.batches(partition).into_iter().take_while(is_next).collect()
+    }
+
+    /// Removes a directory durably.
+    pub(crate) fn remove_dir(&self, dir: &Path) -> io::Result<()> {
+        self.disk.remove_dir_all(dir)?;
+        dir.parent().map_or(Ok(()), |parent| self.disk.sync_dir(parent))
+    }
+
+    /// Replaces a directory with its copy in `backup`; with an empty one if `backup` lacks it.
+    pub(crate) fn replace_dir(&self, dir: &Path, backup: &Self) -> io::Result<()> {
+        if self.disk.exists(dir)? {
+            self.disk.remove_dir_all(dir)?;
+        }
+        self.disk.create_dir_all(dir)?;
+        for entry in backup.disk.list(dir).unwrap_or_default() {
+            let path = dir.join(entry.name);
+            match entry.is_dir {
+                true => self.replace_dir(&path, backup)?,
+                false => self.restore(&path, &backup.content(&path)?)?,
+            }
+        }
+        dir.parent().map_or(Ok(()), |parent| self.disk.sync_dir(parent))
     }
 
     /// Makes the disk full, or restores its free space.

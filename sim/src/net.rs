@@ -16,6 +16,8 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::connection::{Delay, End, Handle, Monitor, Parts, connection};
+use crate::links::Links;
+use crate::names::Names;
 use crate::trace::Trace;
 
 /// A network host: a machine numbered from 1, or the clients.
@@ -27,40 +29,20 @@ pub(crate) const CLIENTS: HostId = 0;
 /// How often a pending connect checks whether a powered-off machine is back.
 const POWER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Returns the IP address of a host.
-pub(crate) fn host(host_id: HostId) -> String {
-    format!("10.0.0.{host_id}")
-}
-
-fn host_id(host: &str) -> HostId {
-    host.rsplit('.').next().and_then(|number| number.parse().ok()).unwrap_or(CLIENTS)
-}
-
-/// The network partitions: for each sender and receiver, the time until which traffic is blocked.
-/// Blocked data arrives afterwards, as TCP retransmits it.
-#[derive(Debug, Default)]
-pub(crate) struct BlockedLinks(Mutex<BTreeMap<(HostId, HostId), Instant>>);
-
-impl BlockedLinks {
-    /// Returns the earliest time at which data sent now can get through.
-    pub(crate) fn until(&self, from: HostId, to: HostId) -> Instant {
-        self.0.lock().get(&(from, to)).copied().unwrap_or_else(Instant::now)
-    }
-}
-
 /// The simulated network. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct Network {
     state: Arc<Mutex<State>>,
     delay: Delay,
-    cuts: Arc<BlockedLinks>,
+    pub(crate) links: Arc<Links>,
+    pub(crate) names: Arc<Names>,
     trace: Trace,
 }
 
 #[derive(Default)]
 struct State {
     /// The listening servers, by host and port.
-    servers: BTreeMap<(String, u16), (Arc<Server>, Arc<Listener>)>,
+    servers: BTreeMap<(HostId, u16), (Arc<Server>, Arc<Listener>)>,
     open: Vec<Handle>,
     /// The machines that are powered off.
     powered_off: BTreeSet<HostId>,
@@ -71,7 +53,7 @@ struct State {
 
 impl Network {
     pub(crate) fn new(delay: Delay, trace: Trace) -> Self {
-        Self { state: Arc::default(), delay, cuts: Arc::default(), trace }
+        Self { state: Arc::default(), delay, links: Arc::default(), names: Arc::default(), trace }
     }
 
     /// Returns one host's view of the network.
@@ -90,23 +72,22 @@ impl Network {
     }
 
     async fn connect(&self, from: HostId, host: &str, port: u16) -> io::Result<End> {
-        let to = host_id(host);
-        sleep(self.delay.draw()).await;
+        let to = self.names.resolve(from, host)?;
+        sleep(self.delay.draw() + self.links.latency(from, to) * 2).await;
         // the handshake needs both directions to be open
-        sleep_until(self.cuts.until(from, to).max(self.cuts.until(to, from))).await;
+        sleep_until(self.links.open_at(from, to).max(self.links.open_at(to, from))).await;
         while self.state.lock().powered_off.contains(&to) {
             sleep(POWER_POLL_INTERVAL).await;
         }
         let (client, end, server, peer) = {
             let mut state = self.state.lock();
             let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
-            let server =
-                state.servers.get(&(host.to_owned(), port)).cloned().ok_or_else(refused)?;
+            let server = state.servers.get(&(to, port)).cloned().ok_or_else(refused)?;
             let monitor = Arc::clone(state.monitors.entry(to).or_default());
             let (client, end, handle) = connection(Parts {
                 hosts: [from, to],
                 delay: self.delay,
-                cuts: Arc::clone(&self.cuts),
+                links: Arc::clone(&self.links),
                 monitor,
                 trace: self.trace.clone(),
             });
@@ -141,8 +122,7 @@ impl Socket {
     /// Stops listening on this host and resets its connections.
     pub(crate) fn close(&self) {
         self.mark_down();
-        let host = host(self.host_id);
-        self.net.state.lock().servers.retain(|(at, _), _| *at != host);
+        self.net.state.lock().servers.retain(|(at, _), _| *at != self.host_id);
         self.reset();
     }
 
@@ -173,12 +153,11 @@ impl Socket {
     /// or both.
     pub(crate) fn cut(&self, other: HostId, duration: Duration) {
         let (until, directions) = (Instant::now() + duration, random() % 3);
-        let mut cuts = self.net.cuts.0.lock();
         if directions != 0 {
-            cuts.insert((self.host_id, other), until);
+            self.net.links.block(self.host_id, other, until);
         }
         if directions != 1 {
-            cuts.insert((other, self.host_id), until);
+            self.net.links.block(other, self.host_id, until);
         }
     }
 
@@ -209,7 +188,7 @@ impl Transport for Socket {
 
 impl VirtualNetwork for Socket {
     fn serve(&self, server: &Arc<Server>, listener: &Arc<Listener>) {
-        let at = (host(self.host_id), listener.bound.port());
+        let at = (self.host_id, listener.bound.port());
         self.monitor().is_down.store(false, Ordering::Relaxed);
         self.net.state.lock().servers.insert(at, (Arc::clone(server), Arc::clone(listener)));
     }

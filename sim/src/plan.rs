@@ -1,95 +1,18 @@
 //! The fault schedule, derived from a seed.
 
 use std::fmt;
-use std::str::FromStr;
 use std::time::Duration;
 
+use fastrand::Rng;
+
 use crate::Options;
+use crate::fault::{Fault, Scope};
 
-/// A kind of fault to inject.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Fault {
-    /// The broker process is killed. Everything it wrote survives.
-    Kill,
-    /// The machine loses power. Any part of the data that was not fsynced may be lost.
-    Power,
-    /// The broker shuts down gracefully and restarts.
-    Restart,
-    /// Every connection is reset.
-    Reset,
-    /// One connection silently drops responses, and possibly requests too.
-    Silence,
-    /// The disk is 100 times slower for a few seconds.
-    SlowDisk,
-    /// The disk is full for a few seconds.
-    FullDisk,
-    /// The disk of one log directory fails all I/O for a few seconds. Then it is repaired and the
-    /// broker restarts.
-    BrokenDisk,
-    /// One bit of a segment file is flipped for a few seconds.
-    Rot,
-    /// A segment file from the middle of a log is missing for a few seconds.
-    Gap,
-    /// The broker restarts with its log directories reordered or with an additional one, and
-    /// replicas move between them under client load.
-    Dirs,
-    /// The machine is paused for a few seconds without noticing.
-    Pause,
-    /// The machine restarts with new, empty disks.
-    NewDisks,
-    /// A network partition separates two machines for a few seconds, in one direction or both.
-    Cut,
-    /// The machine's wall clock is skewed by up to half an hour in either direction.
-    Clock,
-}
+/// The value of `Event::machine` for a fault of the whole cluster.
+pub(crate) const ALL_MACHINES: u8 = 0;
 
-impl Fault {
-    /// Whether the fault can lose the machine's unsynced records, or all of them.
-    pub(crate) fn loses_data(self) -> bool {
-        matches!(self, Self::Power | Self::NewDisks)
-    }
-
-    /// Whether the fault is meaningful for a single broker.
-    fn applies_to_single_broker(self) -> bool {
-        !matches!(self, Self::Pause | Self::Cut | Self::NewDisks)
-    }
-}
-
-/// All faults, with their names.
-pub const FAULTS: [(&str, Fault); 15] = [
-    ("kill", Fault::Kill),
-    ("power", Fault::Power),
-    ("restart", Fault::Restart),
-    ("reset", Fault::Reset),
-    ("silence", Fault::Silence),
-    ("slow-disk", Fault::SlowDisk),
-    ("full-disk", Fault::FullDisk),
-    ("broken-disk", Fault::BrokenDisk),
-    ("rot", Fault::Rot),
-    ("gap", Fault::Gap),
-    ("dirs", Fault::Dirs),
-    ("pause", Fault::Pause),
-    ("cut", Fault::Cut),
-    ("new-disks", Fault::NewDisks),
-    ("clock", Fault::Clock),
-];
-
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = FAULTS.iter().find(|(_, fault)| fault == self).map_or("?", |(name, _)| *name);
-        f.write_str(name)
-    }
-}
-
-impl FromStr for Fault {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<Self, String> {
-        let found = FAULTS.iter().find(|(known, _)| *known == name).map(|(_, fault)| *fault);
-        let known = FAULTS.map(|(name, _)| name).join(", ");
-        found.ok_or_else(|| format!("unknown fault {name:?}; expected one of: {known}"))
-    }
-}
+/// With many faults enabled, each topology is used in one of this many runs.
+const TOPOLOGY_ODDS: usize = 5;
 
 /// A scheduled fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,19 +21,68 @@ pub struct Event {
     pub at: Duration,
     /// The fault to inject.
     pub fault: Fault,
-    /// The affected machine, numbered from 1.
+    /// The affected machine, numbered from 1; 0 if the fault is not about one machine.
     pub machine: u8,
 }
 
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:.3} s {} ({})", self.at.as_secs_f64(), self.fault, self.machine)
+        write!(f, "{:.3} s {}", self.at.as_secs_f64(), self.fault)?;
+        if self.machine == ALL_MACHINES { Ok(()) } else { write!(f, " ({})", self.machine) }
     }
 }
 
-/// Generates the fault schedule of a run: about one fault every ten seconds, sometimes several at
-/// once.
+/// Generates the fault schedule of a run. Each scope has a random number generator of its own, so
+/// that the faults enabled in one do not change the schedule of another.
 pub(crate) fn draw(seed: u64, options: &Options) -> Vec<Event> {
+    let mut plan = draw_machine_faults(seed, options);
+    if options.machines > 1 {
+        let mut rng = Rng::with_seed(seed ^ 0x746f_706f);
+        let topology = draw_topology(&mut rng, options);
+        if topology.iter().any(|event| event.fault == Fault::ControllerOnly) {
+            // the first controller-only node gets its share of the machine faults
+            for event in plan.iter_mut().filter(|_| rng.u8(..4) == 0) {
+                event.machine = options.machines + 1;
+            }
+        }
+        plan.extend(topology);
+        plan.extend(draw_procedures(seed, options));
+        plan.sort_by_key(|event| event.at);
+    }
+    plan
+}
+
+fn enabled(options: &Options, scope: Scope) -> Vec<Fault> {
+    options.faults.iter().copied().filter(|fault| fault.scope() == scope).collect()
+}
+
+fn draw_topology(rng: &mut Rng, options: &Options) -> Vec<Event> {
+    let odds = options.faults.len().min(TOPOLOGY_ODDS);
+    let draw = |fault| {
+        let is_link = matches!(fault, Fault::SlowLink | Fault::DistantLink);
+        let machine = if is_link { rng.u8(ALL_MACHINES..=options.machines) } else { ALL_MACHINES };
+        (rng.usize(..odds) == 0).then_some(Event { at: Duration::ZERO, fault, machine })
+    };
+    enabled(options, Scope::Topology).into_iter().filter_map(draw).collect()
+}
+
+/// Schedules about one procedure of the operator every ten seconds.
+fn draw_procedures(seed: u64, options: &Options) -> Vec<Event> {
+    let faults = enabled(options, Scope::Operator);
+    let mut rng = Rng::with_seed(seed ^ 0x6f70_6572);
+    let mut at = Duration::from_millis(rng.u64(1_000..6_000));
+    let mut plan = Vec::new();
+    while at < options.length
+        && let Some(&fault) = rng.choice(&faults)
+    {
+        plan.push(Event { at, fault, machine: ALL_MACHINES });
+        at += Duration::from_millis(rng.u64(2_000..18_000));
+    }
+    plan
+}
+
+/// Schedules about one machine fault every eight seconds, sometimes several at once.
+fn draw_machine_faults(seed: u64, options: &Options) -> Vec<Event> {
     let Options { length, machines, .. } = *options;
     // never remove a segment (`Fault::Gap`) in a cluster: a leader would pass the gap on to
     // followers that have not fetched that range yet
@@ -118,8 +90,8 @@ pub(crate) fn draw(seed: u64, options: &Options) -> Vec<Event> {
         1 => fault.applies_to_single_broker(),
         _ => **fault != Fault::Gap,
     };
-    let faults: Vec<_> = options.faults.iter().filter(fits).copied().collect();
-    let mut rng = fastrand::Rng::with_seed(seed ^ 0x706c_616e);
+    let faults: Vec<_> = enabled(options, Scope::Machine).iter().filter(fits).copied().collect();
+    let mut rng = Rng::with_seed(seed ^ 0x706c_616e);
     let mut plan = Vec::new();
     if faults.is_empty() {
         return plan;

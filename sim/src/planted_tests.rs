@@ -62,6 +62,11 @@ fn planted_bugs_are_found() {
             Bug::PowerLossIgnored => (3, &[Fault::Power]),
             Bug::EmptyDiskLeader => (3, &[Fault::NewDisks]),
             Bug::TwoLeaders | Bug::ZombieCoordinator => (3, &[Fault::Cut]),
+            Bug::StaleElr => (3, &[Fault::MinIsr]),
+            Bug::ReplacedReassignmentDropsReplicas => (3, &[Fault::Reassign]),
+            Bug::RecreatedLogLeads => (3, &[Fault::WipePartition]),
+            Bug::LaggardLeads => (3, &[Fault::WipeDisk]),
+            Bug::BootIdTrusted => (3, &[Fault::LoseTail]),
             _ => (3, &[Fault::Kill, Fault::Cut, Fault::Pause]),
         };
         (machines, if under_all { &every } else { faults })

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use crate::net::{HostId, host};
-use crate::plan::{Event, Fault};
+use crate::fault::Fault;
+use crate::plan::Event;
 
-/// The ports of the client listener and the controller listener.
-pub(crate) const CLIENTS: u16 = 9092;
-const CONTROLLERS: u16 = 9093;
+/// The number of partitions of `__consumer_offsets`.
+pub(crate) const OFFSETS_PARTITIONS: i32 = 2;
+/// The `min.insync.replicas` with which a cluster is formed.
+pub(crate) const MIN_ISR: usize = 2;
 
 /// The settings of a run, derived from its seed.
 #[derive(Clone, Debug)]
@@ -19,7 +20,7 @@ pub(crate) struct RunConfig {
     /// The interval between recovery point checkpoints.
     checkpoint_ms: u64,
     /// Whether records are fsynced before they are acknowledged.
-    syncs: bool,
+    pub(crate) syncs: bool,
     /// The number of replica fetchers per leader.
     fetchers: u8,
 }
@@ -37,55 +38,40 @@ fn two_replicas_fail(plan: &[Event]) -> bool {
 }
 
 impl RunConfig {
-    /// Derives the settings. Enables fsync if the planned faults could otherwise lose every replica
-    /// of an acknowledged record.
+    /// Derives the settings. Enables fsync if the machine faults could otherwise lose every
+    /// replica of an acknowledged record, unless an outage is planned for that very purpose.
     pub(crate) fn draw(seed: u64, plan: &[Event], machines: u8) -> Self {
         let mut rng = fastrand::Rng::with_seed(seed ^ 0x7368_6170);
         let pace_ms = [200, 600, 2_000][rng.usize(..3)];
         let retention = (rng.u8(..4) == 0).then(|| rng.u64(20_000..60_000));
         let checkpoint_ms = [100, 60_000][rng.usize(..2)];
         let losses = plan.iter().filter(|event| event.fault.loses_data()).count();
-        let syncs = losses > usize::from(machines > 1) || two_replicas_fail(plan);
+        let is_outage = |event: &Event| matches!(event.fault, Fault::LoseTail | Fault::PowerAll);
+        let syncs = (losses > usize::from(machines > 1) || two_replicas_fail(plan))
+            && !plan.iter().any(is_outage);
         Self { pace_ms, retention, checkpoint_ms, syncs, fetchers: [1, 1, 1, 3][rng.usize(..4)] }
     }
 
     /// Returns the broker settings: small segments, so that there are many, and intervals short
     /// enough to trigger within a minute.
-    pub(crate) fn settings(&self, host_id: HostId, machines: u8) -> Vec<(&'static str, String)> {
-        let address = host(host_id);
+    pub(crate) fn settings(&self, machines: u8) -> Vec<(&'static str, String)> {
         let mut settings = vec![
             ("log.index.size.max.bytes", "160".to_owned()),
             ("log.index.interval.bytes", "500".to_owned()),
             ("log.retention.check.interval.ms", "1000".to_owned()),
             ("log.segment.delete.delay.ms", "2000".to_owned()),
             ("log.flush.offset.checkpoint.interval.ms", self.checkpoint_ms.to_string()),
-            ("offsets.topic.num.partitions", "2".to_owned()),
+            ("offsets.topic.num.partitions", OFFSETS_PARTITIONS.to_string()),
             ("group.initial.rebalance.delay.ms", "100".to_owned()),
             ("connections.max.idle.ms", "30000".to_owned()),
             ("auto.create.topics.enable", "false".to_owned()),
             ("num.recovery.threads.per.data.dir", "1".to_owned()),
         ];
-        if machines == 1 {
-            settings.push(("listeners", format!("PLAINTEXT://{address}:{CLIENTS}")));
-        } else {
-            // with an even number of machines, the last one is not a voter
-            let voters = machines - u8::from(machines.is_multiple_of(2));
-            let votes = host_id <= voters;
-            let voters = (1..=voters).map(|id| format!("{id}@{}:{CONTROLLERS}", host(id)));
-            let mut listeners = format!("PLAINTEXT://{address}:{CLIENTS}");
-            if votes {
-                listeners.push_str(&format!(",C://{address}:{CONTROLLERS}"));
-            }
-            let roles = if votes { "broker,controller" } else { "broker" };
+        if machines > 1 {
             settings.extend([
-                ("node.id", host_id.to_string()),
-                ("process.roles", roles.to_owned()),
-                ("controller.quorum.voters", voters.collect::<Vec<_>>().join(",")),
-                ("controller.listener.names", "C".to_owned()),
-                ("listeners", listeners),
                 ("default.replication.factor", machines.min(3).to_string()),
                 ("offsets.topic.replication.factor", machines.min(3).to_string()),
-                ("min.insync.replicas", "2".to_owned()),
+                ("min.insync.replicas", MIN_ISR.to_string()),
                 ("num.replica.fetchers", self.fetchers.to_string()),
             ]);
         }

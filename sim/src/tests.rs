@@ -50,6 +50,30 @@ fn assert_cluster_survives(fault: Fault) {
     assert!(outcome.plan.len() > 2, "{:?}", outcome.plan);
 }
 
+/// Runs one seed of three brokers for 20 seconds with the given faults.
+fn assert_short_run_holds(seed: u64, faults: &[Fault]) -> Outcome {
+    let length = Duration::from_secs(20);
+    let outcome = run(seed, &Options { length, faults: faults.to_vec(), machines: 3 });
+    assert!(outcome.violations.is_empty() && outcome.records > 0, "{outcome:#?}");
+    outcome
+}
+
+#[test]
+fn each_procedure_of_the_operator_and_each_topology_holds() {
+    let faults = FAULTS.iter().filter(|(_, fault)| fault.scope() != fault::Scope::Machine);
+    for (seed, (name, fault)) in (0..).zip(faults) {
+        let outcome = assert_short_run_holds(seed, &[*fault]);
+        assert!(outcome.plan.iter().any(|event| event.fault == *fault), "{name} was not planned");
+    }
+}
+
+#[test]
+fn the_operator_acts_in_the_same_way_each_time() {
+    let faults = [Fault::Reassign, Fault::CreateTopics, Fault::RestoreNode, Fault::SwappedNames];
+    let [first, second] = [(); 2].map(|()| assert_short_run_holds(2, &faults));
+    assert_eq!((first.trace, first.actions), (second.trace, second.actions));
+}
+
 #[test]
 fn wrong_clocks_lose_nothing() {
     assert_cluster_survives(Fault::Clock);
@@ -67,6 +91,7 @@ fn full_disks_lose_nothing() {
 
 #[test]
 fn a_coordinator_whose_metadata_disk_broke_tells_no_old_offsets() {
-    let all = options(&FAULTS.map(|(_, fault)| fault));
-    assert_no_violations(40_373, &Options { length: Duration::from_secs(30), machines: 3, ..all });
+    let mut faults = FAULTS.map(|(_, fault)| fault).to_vec();
+    faults.retain(|fault| fault.scope() == fault::Scope::Machine);
+    assert_no_violations(40_373, &Options { length: Duration::from_secs(30), faults, machines: 3 });
 }

@@ -76,6 +76,15 @@ impl CrashDisk {
         self.copy(survival)
     }
 
+    /// Like [`Self::restart`], but keeps the boot id, as when a volume is detached and mounted
+    /// again.
+    #[must_use]
+    pub fn remount(&self, survival: Survival) -> Self {
+        let disk = self.restart(survival);
+        disk.state.lock().boots = self.state.lock().boots;
+        disk
+    }
+
     /// Returns a new disk with what would survive a crash now. This disk keeps working.
     #[must_use]
     pub fn copy(&self, survival: Survival) -> Self {

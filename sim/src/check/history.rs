@@ -1,7 +1,7 @@
 //! The history of client operations, and the invariants checked against it.
 
-use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ottla_wire::record::{BatchIter, RecordIter};
@@ -52,7 +52,25 @@ pub(crate) struct History {
     deleted: BTreeMap<Partition, i64>,
     /// The minimum bytes retained per partition, if size-based retention is enabled.
     retention: Option<u64>,
+    /// The highest log start offset that a DeleteRecords response confirmed for each partition.
+    confirmed_deleted: BTreeMap<Partition, i64>,
+    /// The records that a fault destroyed, with the partition and offset that they had.
+    destroyed: BTreeSet<(RecordId, Partition, i64)>,
+    /// Whether a fault destroyed records of `__consumer_offsets`.
+    commits_destroyed: bool,
+    /// The findings that are violations unless a destroyed record explains them. They are judged at
+    /// the end, because a client may notice a loss before the checker excuses it.
+    suspicions: Vec<(Suspicion, String)>,
     violations: Vec<String>,
+}
+
+/// A finding that the destruction of records can explain.
+#[derive(Debug)]
+enum Suspicion {
+    /// Consumers read two different records at one offset.
+    Changed { partition: Partition, offset: i64, records: [Option<RecordId>; 2] },
+    /// A committed offset moved backwards.
+    Regressed { partition: Partition },
 }
 
 /// The maximum on-disk overhead of a record beyond its value, even when alone in its batch.
@@ -84,24 +102,61 @@ impl History {
 
     /// Records that a consumer received a record, and checks it against earlier reads.
     pub(crate) fn observe(&mut self, partition: Partition, offset: i64, value: Bytes) {
-        let wrong = match self.seen.entry((partition, offset)) {
-            Entry::Occupied(before) if *before.get() == value => return,
-            Entry::Occupied(before) => {
-                format!(
-                    "changed from {:?} to {:?}",
-                    RecordId::of(before.get()),
-                    RecordId::of(&value)
-                )
+        match self.seen.entry((partition, offset)) {
+            Entry::Occupied(before) if *before.get() == value => {}
+            _ if RecordId::of(&value).is_none() => self.add_violation(format!(
+                "{partition}@{offset} holds a record that was never produced: {value:?}"
+            )),
+            Entry::Occupied(mut before) => {
+                let (new, old) = (RecordId::of(&value), RecordId::of(&before.insert(value)));
+                let what = format!("{partition}@{offset} changed from {old:?} to {new:?}");
+                self.suspect(Suspicion::Changed { partition, offset, records: [old, new] }, &what);
             }
-            Entry::Vacant(_) if RecordId::of(&value).is_none() => {
-                format!("holds a record that was never produced: {value:?}")
+            Entry::Vacant(new) => drop(new.insert(value)),
+        }
+    }
+
+    fn suspect(&mut self, suspicion: Suspicion, what: &str) {
+        self.suspicions.push((suspicion, format!("{}: {what}", elapsed_text())));
+    }
+
+    /// Excuses the loss of the records in `batch`, a batch of the topic under test.
+    pub(crate) fn excuse(&mut self, partition: Partition, batch: &Bytes) {
+        for parsed in BatchIter::new(batch).map_while(Result::ok) {
+            let records = RecordIter::of_batch(batch, &parsed, usize::MAX);
+            for record in records.into_iter().flatten().map_while(Result::ok) {
+                let offset = parsed.header.base_offset.0 + i64::from(record.offset_delta);
+                let id = record.value.as_deref().and_then(RecordId::of);
+                self.destroyed.extend(id.map(|id| (id, partition, offset)));
             }
-            Entry::Vacant(new) => {
-                new.insert(value);
-                return;
+        }
+    }
+
+    /// Excuses the loss of offset commits.
+    pub(crate) fn excuse_commits(&mut self) {
+        self.commits_destroyed = true;
+    }
+
+    /// Whether a fault destroyed a record of `partition` that was acknowledged or consumed.
+    fn has_lost_records(&self, partition: Partition) -> bool {
+        self.destroyed.iter().any(|(id, other, offset)| {
+            *other == partition
+                && (self.acknowledged.contains_key(id)
+                    || self.seen.contains_key(&(partition, *offset)))
+        })
+    }
+
+    fn is_explained(&self, suspicion: &Suspicion) -> bool {
+        match *suspicion {
+            Suspicion::Changed { partition, offset, records } => records
+                .iter()
+                .flatten()
+                .any(|id| self.destroyed.contains(&(*id, partition, offset))),
+            // a consumer whose position is beyond the log end resets it, and commits the new one
+            Suspicion::Regressed { partition } => {
+                self.commits_destroyed || self.has_lost_records(partition)
             }
-        };
-        self.add_violation(format!("{partition}@{offset} {wrong}"));
+        }
     }
 
     /// Records an acknowledged offset commit.
@@ -118,9 +173,8 @@ impl History {
     /// Checks that a fetched group offset is not below `stored`, which was committed earlier.
     pub(crate) fn check_committed(&mut self, partition: Partition, offset: i64, stored: i64) {
         if offset < stored {
-            self.add_violation(format!(
-                "{partition}: committed offset regressed from {stored} to {offset}"
-            ));
+            let what = format!("{partition}: committed offset regressed from {stored} to {offset}");
+            self.suspect(Suspicion::Regressed { partition }, &what);
         }
     }
 
@@ -128,6 +182,25 @@ impl History {
     pub(crate) fn delete(&mut self, partition: Partition, before: i64) {
         let known = self.deleted.entry(partition).or_default();
         *known = before.max(*known);
+    }
+
+    /// Records a successful response to a request to delete the records before an offset.
+    pub(crate) fn confirm_deletion(&mut self, partition: Partition, before: i64) {
+        let known = self.confirmed_deleted.entry(partition).or_default();
+        *known = before.max(*known);
+    }
+
+    /// Checks that no deleted record is back. Holds only while no broker has failed: one that was
+    /// down misses the deletion.
+    pub(crate) fn check_deletions(&mut self, logs: &Logs) {
+        for (partition, log) in logs {
+            let deleted = self.confirmed_deleted.get(partition).copied().unwrap_or(0);
+            if let Some((start, _)) = log.first().filter(|(start, _)| *start < deleted) {
+                self.add_violation(format!(
+                    "{partition}: the log starts at {start} after deleting up to {deleted}"
+                ));
+            }
+        }
     }
 
     /// Records an invariant violation, with the simulated time.
@@ -159,9 +232,10 @@ impl History {
         }
     }
 
-    /// Checks the whole history against the final logs, and returns all violations.
-    pub(crate) fn check(mut self, logs: &Logs) -> Vec<String> {
-        for (&partition, log) in logs {
+    /// Checks the whole history against the final logs, if the run got as far as reading them, and
+    /// returns all violations.
+    pub(crate) fn check(mut self, logs: Option<&Logs>) -> Vec<String> {
+        for (&partition, log) in logs.into_iter().flatten() {
             for (offset, value) in log {
                 self.observe(partition, *offset, value.clone());
             }
@@ -174,7 +248,14 @@ impl History {
             self.check_order(partition, log);
             self.check_retention(partition, log);
         }
-        self.check_acknowledged(logs);
+        for (suspicion, what) in std::mem::take(&mut self.suspicions) {
+            if !self.is_explained(&suspicion) {
+                self.violations.push(what);
+            }
+        }
+        if let Some(logs) = logs {
+            self.check_acknowledged(logs);
+        }
         self.violations
     }
 
@@ -204,7 +285,7 @@ impl History {
             return;
         }
         let left: usize = log.iter().map(|(_, value)| value.len() + MAX_RECORD_OVERHEAD).sum();
-        if (left as u64) < bytes {
+        if (left as u64) < bytes && !self.has_lost_records(partition) {
             self.add_violation(format!(
                 "{partition}: retention kept at most {left} bytes, expected {bytes}"
             ));
@@ -225,7 +306,10 @@ impl History {
             // a record acknowledged without an offset is treated as offset 0: once any records were
             // deleted, it may have been among them
             let deleted = self.deleted.get(&partition).copied().unwrap_or(0);
-            if !is_there && offset.unwrap_or(0) >= deleted {
+            let (first, last) = (offset.unwrap_or(0), offset.unwrap_or(i64::MAX));
+            let mut destroyed =
+                self.destroyed.range((*id, partition, first)..=(*id, partition, last));
+            if !is_there && first >= deleted && destroyed.next().is_none() {
                 let found = there.get(id);
                 lost.push(format!(
                     "{partition}@{offset:?}: acknowledged record {id:?} is lost (found: {found:?})"
@@ -246,7 +330,7 @@ mod tests {
 
     fn check(history: History, records: &[(i64, RecordId)]) -> Vec<String> {
         let log = records.iter().map(|(at, id)| (*at, id.value())).collect();
-        history.check(&BTreeMap::from([(0, log)]))
+        history.check(Some(&BTreeMap::from([(0, log)])))
     }
 
     #[test]
@@ -279,6 +363,18 @@ mod tests {
             history.check_committed(0, 4, history.committed()[&0]);
         };
         one(back, &[], "committed offset regressed");
+    }
+
+    #[test]
+    fn a_destroyed_record_excuses_only_itself() {
+        let mut history = History::default();
+        history.acknowledge(id(1, 1), 0, Some(0));
+        history.acknowledge(id(1, 2), 0, Some(1));
+        history.observe(0, 0, id(1, 1).value());
+        history.destroyed.insert((id(1, 1), 0, 0));
+        history.destroyed.insert((id(1, 2), 0, 7));
+        let found = check(history, &[(0, id(2, 1))]);
+        assert!(found.len() == 1 && found[0].contains("number: 2 } is lost"), "{found:?}");
     }
 
     #[test]

@@ -1,0 +1,124 @@
+//! A view of every node's disk and metadata from outside, and the invariants of that metadata.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_broker::node::Node;
+use ottla_metadata::{MetadataImage, PartitionImage};
+use ottla_wire::base::BrokerId;
+
+use crate::disk::SimDisk;
+use crate::environment::Environment;
+use crate::net::HostId;
+
+/// How often the metadata of the nodes is sampled.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Returns the machine that a broker runs on.
+pub(crate) fn machine_of(broker: BrokerId) -> Option<HostId> {
+    HostId::try_from(broker.0).ok()
+}
+
+/// What the operator knows about a topic that it created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TopicState {
+    /// The last request, which was acknowledged, created the topic.
+    Created,
+    /// The last request, which was acknowledged, deleted the topic.
+    Deleted,
+    /// The last request may or may not take effect.
+    Unknown,
+}
+
+/// The state of the cluster, as far as the checks need it.
+#[derive(Default)]
+pub(crate) struct Observer {
+    /// The disk of each node.
+    pub(crate) disks: BTreeMap<HostId, SimDisk>,
+    /// The nodes that have completed their startup and still run.
+    pub(crate) running: BTreeMap<HostId, Arc<Node>>,
+    /// The newest metadata that any node has had.
+    pub(crate) image: Arc<MetadataImage>,
+    /// The topics that the operator created.
+    pub(crate) topics: BTreeMap<String, TopicState>,
+    /// The cluster id of the first node that started.
+    cluster_id: Option<Arc<str>>,
+}
+
+impl Observer {
+    /// Records that a node has started.
+    ///
+    /// # Errors
+    /// The node serves as part of a second cluster.
+    pub(crate) fn on_started(&mut self, machine: HostId, node: &Arc<Node>) -> Result<(), String> {
+        self.running.insert(machine, Arc::clone(node));
+        let (first, own) =
+            (self.cluster_id.get_or_insert(node.cluster_id.clone()), &node.cluster_id);
+        if first == own {
+            return Ok(());
+        }
+        Err(format!("two clusters: node {machine} serves as cluster {own}, others as {first}"))
+    }
+
+    /// The brokers that run and are not fenced.
+    pub(crate) fn live(&self) -> BTreeSet<HostId> {
+        let running = self.running.keys().copied();
+        running.filter(|id| self.image.is_alive(BrokerId((*id).into()))).collect()
+    }
+
+    /// Takes the newest metadata of the running nodes. Returns whether it is newer than before.
+    pub(crate) fn refresh(&mut self) -> bool {
+        let images = self.running.values().map(|node| node.image.load_full());
+        let newest = images.max_by_key(|image| image.offset());
+        let newer = newest.filter(|image| image.offset() > self.image.offset());
+        newer.map(|image| self.image = image).is_some()
+    }
+
+    /// Checks that each leader is in its ISR, and each ISR member and replica can host the data.
+    fn check_partitions(&self) -> Result<(), String> {
+        let is_controller =
+            |id: &BrokerId| self.image.broker(*id).is_some_and(|it| !it.has_broker_role());
+        for topic in self.image.topics() {
+            for (index, it) in topic.partitions.iter().enumerate() {
+                let wrong = if it.has_leader() && !it.isr.contains(&it.leader) {
+                    "the leader is not in the ISR"
+                } else if it.isr.iter().any(|id| !it.replicas.contains(id)) {
+                    "an ISR member is not a replica"
+                } else if it.replicas.iter().any(is_controller) {
+                    "a controller-only node has a replica"
+                } else {
+                    continue;
+                };
+                return Err(format!("{}-{index}: {wrong}: {}", topic.name, describe(it)));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Formats a partition's leader, replicas and ISR.
+pub(crate) fn describe(partition: &PartitionImage) -> String {
+    let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.0).collect::<Vec<_>>();
+    let (replicas, isr) = (ids(&partition.replicas), ids(&partition.isr));
+    format!("leader {}, replicas {replicas:?}, ISR {isr:?}", partition.leader)
+}
+
+/// Samples the metadata for as long as it is polled.
+///
+/// # Errors
+/// The metadata violates an invariant.
+pub(crate) async fn watch(env: &Environment) -> Result<Infallible, String> {
+    if !env.topology.is_cluster() {
+        return std::future::pending().await;
+    }
+    loop {
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+        let mut observer = env.observer.borrow_mut();
+        if observer.refresh() {
+            observer.check_partitions()?;
+        }
+        env.losses.borrow_mut().on_sample(&observer, env);
+    }
+}

@@ -1,0 +1,115 @@
+//! Checks that a cluster returns to full health by itself once all faults have ended.
+
+use std::time::Duration;
+
+use ottla_metadata::MetadataImage;
+use ottla_wire::base::BrokerId;
+use tokio::time::{Instant, sleep};
+
+use super::observer::{Observer, TopicState, describe, machine_of};
+use crate::clients::partitions;
+use crate::cluster::Cluster;
+use crate::disk::SimDisk;
+
+/// How long a cluster may take to recover. This covers a slow disk and then a request timeout.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Waits until the cluster is healthy.
+///
+/// # Errors
+/// The problem that remains when the time is up.
+pub(crate) async fn wait(cluster: &Cluster) -> Result<(), String> {
+    let deadline = Instant::now() + RECOVERY_TIMEOUT;
+    loop {
+        match check(cluster) {
+            Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+            result => return result.map_err(|why| format!("the cluster does not recover: {why}")),
+        }
+    }
+}
+
+/// Checks the cluster's health, as each of its nodes sees it.
+///
+/// # Errors
+/// The first problem found.
+pub(crate) fn check(cluster: &Cluster) -> Result<(), String> {
+    let observer = cluster.env.observer.borrow();
+    for id in cluster.members() {
+        let node = observer.running.get(&id).ok_or_else(|| format!("node {id} does not run"))?;
+        let image = node.image.load();
+        let on_node = |why| format!("on node {id}, {why}");
+        if let Some(it) =
+            cluster.brokers().iter().find(|id| !image.is_alive(BrokerId((**id).into())))
+        {
+            return Err(on_node(format!("broker {it} is fenced")));
+        }
+        check_partitions(&image).map_err(on_node)?;
+        check_topics(&image, &observer).map_err(on_node)?;
+        if let Some(disk) = observer.disks.get(&id) {
+            check_disk(&image, node.broker_id, disk).map_err(on_node)?;
+        }
+    }
+    check_replicas(&observer)
+}
+
+fn check_partitions(image: &MetadataImage) -> Result<(), String> {
+    for topic in image.topics() {
+        for (index, it) in topic.partitions.iter().enumerate() {
+            let wrong = if !it.has_leader() || it.isr.len() < it.replicas.len() {
+                "is under-replicated"
+            } else if !it.adding_replicas.is_empty() || !it.removing_replicas.is_empty() {
+                "is still being reassigned"
+            } else {
+                continue;
+            };
+            return Err(format!("{}-{index} {wrong}: {}", topic.name, describe(it)));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no acknowledged creation or deletion of a topic is undone.
+fn check_topics(image: &MetadataImage, observer: &Observer) -> Result<(), String> {
+    observer.topics.iter().try_for_each(|(name, state)| match (state, image.topic(name)) {
+        (TopicState::Created, None) => Err(format!("the created topic {name} does not exist")),
+        (TopicState::Deleted, Some(_)) => Err(format!("the deleted topic {name} exists")),
+        _ => Ok(()),
+    })
+}
+
+/// Checks that a broker keeps no replica of a deleted topic, and none that was moved away.
+fn check_disk(image: &MetadataImage, broker: BrokerId, disk: &SimDisk) -> Result<(), String> {
+    disk.replicas().iter().try_for_each(|(partition, dir)| {
+        match image.partition(&partition.topic, partition.partition) {
+            Some(it) if it.replicas.contains(&broker) => Ok(()),
+            _ => Err(format!("{} is not assigned to the broker", dir.display())),
+        }
+    })
+}
+
+/// Checks that no follower has a batch that differs from the leader's, or a different log end.
+fn check_replicas(observer: &Observer) -> Result<(), String> {
+    for partition in partitions() {
+        let Some(image) = observer.image.partition(&partition.topic, partition.partition) else {
+            return Err(format!("{partition} does not exist"));
+        };
+        let batches = |id| {
+            let disk = machine_of(id).and_then(|id| observer.disks.get(&id));
+            disk.map(|disk| disk.batches(&partition)).unwrap_or_default()
+        };
+        let leader = batches(image.leader);
+        for &id in image.replicas.iter().filter(|id| **id != image.leader) {
+            let follower = batches(id);
+            let differs =
+                |(base, batch)| leader.get(base).is_some_and(|it| it != batch).then_some(base);
+            // DeleteRecords may have left either replica without a batch
+            let ends = leader.keys().last().zip(follower.keys().last());
+            let other_end = ends.filter(|(one, other)| one != other).map(|(_, other)| other);
+            if let Some(base) = follower.iter().find_map(differs).or(other_end) {
+                return Err(format!("{partition}: replica {id} differs from the leader at {base}"));
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,94 @@
+//! The state that the machines, the operator and the checks of a run share.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use ottla_runtime::SimulatedWorld;
+use tokio::time::Instant;
+
+use crate::START_TIME;
+use crate::check::history::History;
+use crate::check::losses::Losses;
+use crate::check::observer::Observer;
+use crate::connection::Delay;
+use crate::links::LinkQuality;
+use crate::net::Network;
+use crate::plan::Event;
+use crate::run_config::RunConfig;
+use crate::topology::Topology;
+use crate::trace::{Trace, elapsed_text};
+
+/// How long a fault may have effects: a slow disk lasts up to 30 seconds, and a silent connection
+/// until a request on it times out.
+const AFTERMATH: Duration = Duration::from_secs(45);
+
+/// The shared state of one run.
+pub(crate) struct Environment {
+    pub(crate) seed: u64,
+    pub(crate) world: Rc<SimulatedWorld>,
+    pub(crate) net: Network,
+    pub(crate) trace: Trace,
+    pub(crate) config: RunConfig,
+    pub(crate) topology: Topology,
+    pub(crate) history: Rc<RefCell<History>>,
+    pub(crate) observer: RefCell<Observer>,
+    pub(crate) losses: RefCell<Losses>,
+    /// The steps of the faults and of the operator so far.
+    pub(crate) actions: RefCell<Vec<String>>,
+    /// When a fault last hit a node or the network.
+    disturbed_at: Cell<Option<Instant>>,
+}
+
+impl Environment {
+    /// Enters the simulated world of `seed` on this thread.
+    pub(crate) fn new(seed: u64, brokers: u8, plan: &[Event]) -> Self {
+        let trace = Trace::default();
+        let world = Rc::new(SimulatedWorld::enter(seed, START_TIME));
+        let config = RunConfig::draw(seed, plan, brokers);
+        let topology = Topology::new(seed, brokers, plan);
+        let net = Network::new(Delay { min: 50, max: 2_000 }, trace.clone());
+        net.links.set_quality(topology.links);
+        Self {
+            seed,
+            world,
+            net,
+            trace,
+            history: Rc::new(RefCell::new(History::new(config.retention))),
+            observer: RefCell::default(),
+            losses: RefCell::new(Losses::new(config.syncs)),
+            config,
+            topology,
+            actions: RefCell::default(),
+            disturbed_at: Cell::default(),
+        }
+    }
+
+    /// Records a step of a fault or of the operator, for the log and the report of a failed run.
+    pub(crate) fn log(&self, action: String) {
+        tracing::info!("{action}");
+        self.actions.borrow_mut().push(format!("{} {action}", elapsed_text()));
+    }
+
+    pub(crate) fn add_violation(&self, what: String) {
+        tracing::error!("violation: {what}");
+        self.history.borrow_mut().add_violation(what);
+    }
+
+    /// Records that a fault hits a node or the network now.
+    pub(crate) fn disturb(&self) {
+        self.disturbed_at.set(Some(Instant::now()));
+    }
+
+    /// Whether no fault has hit a node or the network in this run.
+    pub(crate) fn is_undisturbed(&self) -> bool {
+        self.disturbed_at.get().is_none()
+    }
+
+    /// Whether the nodes and the network have been healthy since `since`, so that requests must
+    /// succeed promptly.
+    pub(crate) fn is_calm_since(&self, since: Instant) -> bool {
+        self.topology.links == LinkQuality::default()
+            && self.disturbed_at.get().is_none_or(|at| at + AFTERMATH < since)
+    }
+}

@@ -1,0 +1,183 @@
+//! The kinds of fault, and their names on the command line.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// A kind of fault to inject.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fault {
+    /// The broker process is killed. Everything it wrote survives.
+    Kill,
+    /// The machine loses power. Any part of the data that was not fsynced may be lost.
+    Power,
+    /// The broker shuts down gracefully and restarts.
+    Restart,
+    /// Every connection is reset.
+    Reset,
+    /// One connection silently drops responses, and possibly requests too.
+    Silence,
+    /// The disk is 100 times slower for a few seconds.
+    SlowDisk,
+    /// The disk is full for a few seconds.
+    FullDisk,
+    /// The disk of one log directory fails all I/O for a few seconds. Then it is repaired and the
+    /// broker restarts.
+    BrokenDisk,
+    /// One bit of a segment file is flipped for a few seconds.
+    Rot,
+    /// A segment file from the middle of a log is missing for a few seconds.
+    Gap,
+    /// The broker restarts with its log directories reordered or with an additional one, and
+    /// replicas move between them under client load.
+    Dirs,
+    /// The machine is paused for a few seconds without noticing.
+    Pause,
+    /// The machine restarts with new, empty disks.
+    NewDisks,
+    /// A network partition separates two machines for a few seconds, in one direction or both.
+    Cut,
+    /// The machine's wall clock is skewed by up to half an hour in either direction.
+    Clock,
+    /// One, two or all nodes are killed, and some lose unsynced data but keep their boot id.
+    LoseTail,
+    /// All nodes shut down gracefully, and return in any order.
+    StopAll,
+    /// All nodes are killed, and return in any order.
+    KillAll,
+    /// All machines lose power, and return in any order.
+    PowerAll,
+    /// The host names of two nodes resolve to each other's address for a few seconds.
+    SwappedNames,
+    /// The operator raises and lowers `min.insync.replicas`, also during an outage.
+    MinIsr,
+    /// The operator starts, replaces and cancels reassignments.
+    Reassign,
+    /// The operator deletes records, also while a broker is down.
+    DeleteRecords,
+    /// The operator creates topics through all brokers at once.
+    CreateTopics,
+    /// The operator deletes a topic and may create it again, also while a broker is down.
+    DeleteTopics,
+    /// The operator removes a voter and adds it again.
+    Voters,
+    /// The operator starts a new broker and moves replicas to it.
+    AddBroker,
+    /// The operator drains, stops and unregisters a broker.
+    RemoveBroker,
+    /// The operator restores all directories of a node from a backup.
+    RestoreNode,
+    /// The operator restores log directories from a backup, but not the metadata log.
+    RestoreLogs,
+    /// The operator starts a second process with the id of a node.
+    DuplicateId,
+    /// The operator empties one log directory of a node, or all its directories.
+    WipeDisk,
+    /// The operator removes the directory of one replica.
+    WipePartition,
+    /// One or all voters are nodes without the broker role.
+    ControllerOnly,
+    /// The nodes have `controller.quorum.bootstrap.servers` instead of a voter list.
+    BootstrapServers,
+    /// The metadata log has a directory of its own.
+    MetadataDir,
+    /// A node's host name resolves only while it runs, and only some time after its start.
+    LateNames,
+    /// The links of one node, or of all, carry 10 Mbit/s.
+    SlowLink,
+    /// The links of one node, or of all, have a round-trip time of 300 ms.
+    DistantLink,
+}
+
+/// What a fault applies to, which decides how it is scheduled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// One machine, independently of the others.
+    Machine,
+    /// The cluster: a procedure of several steps that the operator runs, one procedure at a time.
+    Operator,
+    /// The layout of the cluster, for the whole run.
+    Topology,
+}
+
+impl Fault {
+    /// Returns the fault's scope. The variants are declared in the order of their scopes.
+    pub(crate) fn scope(self) -> Scope {
+        if self < Self::LoseTail {
+            Scope::Machine
+        } else if self < Self::ControllerOnly {
+            Scope::Operator
+        } else {
+            Scope::Topology
+        }
+    }
+
+    /// Whether this machine fault can lose the machine's unsynced records, or all of them.
+    pub(crate) fn loses_data(self) -> bool {
+        matches!(self, Self::Power | Self::NewDisks)
+    }
+
+    /// Whether this machine fault is meaningful for a single broker.
+    pub(crate) fn applies_to_single_broker(self) -> bool {
+        !matches!(self, Self::Pause | Self::Cut | Self::NewDisks)
+    }
+}
+
+/// All faults, with their names.
+pub const FAULTS: [(&str, Fault); 39] = [
+    ("kill", Fault::Kill),
+    ("power", Fault::Power),
+    ("restart", Fault::Restart),
+    ("reset", Fault::Reset),
+    ("silence", Fault::Silence),
+    ("slow-disk", Fault::SlowDisk),
+    ("full-disk", Fault::FullDisk),
+    ("broken-disk", Fault::BrokenDisk),
+    ("rot", Fault::Rot),
+    ("gap", Fault::Gap),
+    ("dirs", Fault::Dirs),
+    ("pause", Fault::Pause),
+    ("cut", Fault::Cut),
+    ("new-disks", Fault::NewDisks),
+    ("clock", Fault::Clock),
+    ("lose-tail", Fault::LoseTail),
+    ("stop-all", Fault::StopAll),
+    ("kill-all", Fault::KillAll),
+    ("power-all", Fault::PowerAll),
+    ("swapped-names", Fault::SwappedNames),
+    ("min-isr", Fault::MinIsr),
+    ("reassign", Fault::Reassign),
+    ("delete-records", Fault::DeleteRecords),
+    ("create-topics", Fault::CreateTopics),
+    ("delete-topics", Fault::DeleteTopics),
+    ("voters", Fault::Voters),
+    ("add-broker", Fault::AddBroker),
+    ("remove-broker", Fault::RemoveBroker),
+    ("restore-node", Fault::RestoreNode),
+    ("restore-logs", Fault::RestoreLogs),
+    ("duplicate-id", Fault::DuplicateId),
+    ("wipe-disk", Fault::WipeDisk),
+    ("wipe-partition", Fault::WipePartition),
+    ("controller-only", Fault::ControllerOnly),
+    ("bootstrap-servers", Fault::BootstrapServers),
+    ("metadata-dir", Fault::MetadataDir),
+    ("late-names", Fault::LateNames),
+    ("slow-link", Fault::SlowLink),
+    ("distant-link", Fault::DistantLink),
+];
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = FAULTS.iter().find(|(_, fault)| fault == self).map_or("?", |(name, _)| *name);
+        f.write_str(name)
+    }
+}
+
+impl FromStr for Fault {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        let found = FAULTS.iter().find(|(known, _)| *known == name).map(|(_, fault)| *fault);
+        let known = FAULTS.map(|(name, _)| name).join(", ");
+        found.ok_or_else(|| format!("unknown fault {name:?}; expected one of: {known}"))
+    }
+}

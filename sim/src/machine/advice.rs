@@ -1,0 +1,39 @@
+//! Follows the advice with which a broker refuses to start on files that the operator has changed.
+
+use ottla_broker::broker::StartError;
+use ottla_log::storage::StorageError;
+use ottla_log::storage::start::StartupConflict;
+
+use super::Machine;
+use crate::check::losses::Loss;
+
+/// The overrides that the operator accepts if a refusal mentions both their key and their value.
+const OVERRIDES: [(&str, &str); 2] =
+    [("ottla.missing.logs", "make-anew"), ("ottla.unknown.logs", "set-aside")];
+
+impl Machine {
+    /// Prepares the next start as `refusal` advises.
+    ///
+    /// # Errors
+    /// The files cannot be changed.
+    pub(super) fn follow_advice(&mut self, refusal: &StartError) -> Result<(), String> {
+        let text = refusal.to_string();
+        self.env.log(format!("node {} refuses to start: {text}", self.host_id));
+        for (key, value) in OVERRIDES {
+            let is_set = self.overrides.iter().any(|(other, _)| *other == key);
+            if text.contains(key) && text.contains(value) && !is_set {
+                self.env.log(format!("start node {} with {key}={value}", self.host_id));
+                self.overrides.push((key, value.to_owned()));
+            }
+        }
+        if let StartError::LogDir(StorageError::Refused(conflict)) = refusal
+            && let StartupConflict::Twofold { partition, first, second, current } = &**conflict
+        {
+            let other = if current.as_ref() == Some(second) { first } else { second };
+            let other = other.join(partition.dir_name());
+            self.env.log(format!("remove {} on node {}", other.display(), self.host_id));
+            self.change_files(Loss::Files, |disk| disk.remove_dir(&other))?;
+        }
+        Ok(())
+    }
+}

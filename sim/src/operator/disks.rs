@@ -1,0 +1,149 @@
+//! Work on the files of a stopped node: restoring backups and removing directories.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::outages::{shut_down, start};
+use super::{Done, Operator};
+use crate::check::losses::Loss;
+use crate::clients::TOPIC;
+use crate::cluster::Held;
+use crate::disk::{ROOT, SimDisk};
+use crate::machine::Shutdown;
+use crate::net::HostId;
+use crate::trace::elapsed_text;
+
+/// A copy of all files of a node.
+#[derive(Clone)]
+pub(super) struct Backup {
+    files: SimDisk,
+    /// What restoring the backup looks like to the node.
+    loss: Loss,
+    /// When the backup was taken.
+    taken: String,
+}
+
+impl Backup {
+    fn of(disk: &SimDisk, is_running: bool) -> Self {
+        let loss = if is_running { Loss::LiveBackup } else { Loss::Files };
+        Self { files: disk.backup(), loss, taken: elapsed_text() }
+    }
+}
+
+/// Returns the log directories of a disk that do not hold the metadata log.
+fn data_dirs(disk: &SimDisk) -> Vec<PathBuf> {
+    disk.subdirs(Path::new(ROOT)).into_iter().filter(|dir| !disk.has_metadata(dir)).collect()
+}
+
+impl<'a> Operator<'a> {
+    /// Takes a snapshot of the disks of all running nodes.
+    pub(super) fn back_up_all(&mut self) {
+        let observer = self.env.observer.borrow();
+        let disks = observer.disks.iter().filter(|(id, _)| observer.running.contains_key(id));
+        self.backups.extend(disks.map(|(id, disk)| (*id, Backup::of(disk, true))));
+    }
+
+    /// Returns an earlier backup of a node, or takes one and lets it age.
+    async fn old_backup(&mut self, node: HostId) -> Result<Backup, String> {
+        if let Some(backup) = self.backups.get(&node).filter(|_| self.rng.u8(..3) == 0) {
+            return Ok(backup.clone());
+        }
+        let mut machine = self.cluster.hold(node).await;
+        if self.rng.bool() {
+            shut_down(self.env, &mut machine, Shutdown::Clean).await;
+        }
+        self.env.log(format!("back up node {node}"));
+        let backup = Backup::of(machine.disk(), machine.is_running());
+        start(self.env, &mut machine).await?;
+        drop(machine);
+        self.backups.insert(node, backup.clone());
+        self.wait_for_writes().await;
+        Ok(backup)
+    }
+
+    /// Takes a broker down, mostly as the last node in an outage of all. Its machine is the first
+    /// of those returned.
+    async fn outage_ending_with(&mut self, broker: HostId) -> Vec<Held<'a>> {
+        let mut members = self.members_from(broker);
+        members.truncate(self.one_of(&[1, usize::MAX, usize::MAX]));
+        let mut machines = self.cluster.hold_all(&members).await;
+        let how = self.stop_or_kill();
+        self.take_down(&mut machines, |_| how).await;
+        machines
+    }
+
+    /// Stops a node and, if the other voters have caught up, replaces all its files with those of
+    /// `backup`. The other nodes may restart meanwhile.
+    async fn replace_all_files(&mut self, node: HostId, backup: &Backup, what: String) -> Done {
+        let _turn = self.cluster.quorum_change.lock().await;
+        let mut members = self.members_from(node);
+        // without a voter list, an emptied voter must be started while all others run
+        if self.env.topology.has_bootstrap_servers || self.rng.bool() {
+            members.truncate(1);
+        }
+        let mut machines = self.cluster.hold_all(&members).await;
+        shut_down(self.env, &mut machines[0], self.stop_or_kill()).await;
+        if self.cluster.can_lose_metadata(node).await? {
+            let how = self.stop_or_kill();
+            self.take_down(&mut machines[1..], |_| how).await;
+            self.env.log(what);
+            let replace = |disk: &SimDisk| disk.replace_dir(Path::new(ROOT), &backup.files);
+            machines[0].change_files(backup.loss, replace)?;
+        }
+        self.bring_up(&mut machines).await
+    }
+
+    /// Restores all files of a node, including its metadata log.
+    pub(super) async fn restore_node(&mut self) -> Done {
+        let node = self.one_of(&self.cluster.members());
+        let backup = self.old_backup(node).await?;
+        let what = format!("restore node {node} from the backup of {}", backup.taken);
+        self.replace_all_files(node, &backup, what).await
+    }
+
+    /// Restores one or all log directories of a broker, but not its metadata log.
+    pub(super) async fn restore_logs(&mut self) -> Done {
+        let broker = self.any_broker();
+        let backup = self.old_backup(broker).await?;
+        let mut machines = self.outage_ending_with(broker).await;
+        let mut dirs = self.shuffled(data_dirs(machines[0].disk()));
+        dirs.retain(|dir| data_dirs(&backup.files).contains(dir));
+        dirs.truncate(self.one_of(&[1, usize::MAX]));
+        self.env
+            .log(format!("restore {dirs:?} on node {broker} from the backup of {}", backup.taken));
+        machines[0].change_files(backup.loss, |disk| replace_dirs(disk, &dirs, &backup.files))?;
+        self.bring_up(&mut machines).await
+    }
+
+    /// Empties one or all log directories of a broker, or all directories of a node.
+    pub(super) async fn wipe_disk(&mut self) -> Done {
+        let empty = Backup::of(&SimDisk::new(self.env.trace.clone()), false);
+        if self.rng.u8(..3) == 0 {
+            let node = self.one_of(&self.cluster.members());
+            return self.replace_all_files(node, &empty, format!("wipe node {node}")).await;
+        }
+        let broker = self.any_broker();
+        let mut machines = self.outage_ending_with(broker).await;
+        let mut dirs = self.shuffled(data_dirs(machines[0].disk()));
+        dirs.truncate(self.one_of(&[1, usize::MAX]));
+        self.env.log(format!("wipe {dirs:?} on node {broker}"));
+        machines[0].change_files(Loss::Files, |disk| replace_dirs(disk, &dirs, &empty.files))?;
+        self.bring_up(&mut machines).await
+    }
+
+    /// Removes the directory of one replica of the topic under test.
+    pub(super) async fn wipe_partition(&mut self) -> Done {
+        let broker = self.any_broker();
+        let mut machines = self.outage_ending_with(broker).await;
+        let replicas = self.shuffled(machines[0].disk().replicas());
+        if let Some((_, dir)) = replicas.iter().find(|(partition, _)| &*partition.topic == TOPIC) {
+            self.env.log(format!("remove {} on node {broker}", dir.display()));
+            machines[0].change_files(Loss::Files, |disk| disk.remove_dir(dir))?;
+        }
+        self.bring_up(&mut machines).await
+    }
+}
+
+fn replace_dirs(disk: &SimDisk, dirs: &[PathBuf], backup: &SimDisk) -> io::Result<()> {
+    dirs.iter().try_for_each(|dir| disk.replace_dir(dir, backup))
+}

@@ -1,0 +1,113 @@
+//! Reassignments that are started, given a new target or cancelled.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::try_join;
+use ottla_client::Admin;
+use ottla_metadata::CONSUMER_OFFSETS;
+use ottla_wire::base::TopicPartition;
+
+use super::outages::{shut_down, start};
+use super::{Done, Operator};
+use crate::clients::{TOPIC, partitions};
+use crate::machine::Shutdown;
+use crate::net::HostId;
+
+impl Operator<'_> {
+    pub(super) async fn run_reassignments(&mut self) -> Done {
+        let partition = self.one_of(&partitions());
+        match self.shuffled(self.cluster.brokers())[..] {
+            [source, running, stopped, ..] if self.rng.bool() => {
+                self.reassign_to_stopped_broker(&partition, [source, running, stopped]).await?;
+            }
+            _ => self.reassign_repeatedly().await?,
+        }
+        let target = self.draw_target(3);
+        self.reassign(&partition, Some(&target)).await
+    }
+
+    /// Gives partitions new targets in quick succession, and cancels some.
+    async fn reassign_repeatedly(&mut self) -> Done {
+        let mut all = partitions();
+        all.push(TopicPartition::new(CONSUMER_OFFSETS, 0));
+        for partition in self.shuffled(all).iter().take(2) {
+            for round in 0..self.rng.u8(1..4) {
+                let count = self.rng.usize(2..4);
+                let target = self.draw_target(count);
+                let cancels = round > 0 && self.rng.bool();
+                self.reassign(partition, Some(&target[..]).filter(|_| !cancels)).await?;
+                let max_ms = self.one_of(&[1, 50, 1_000]);
+                self.wait(0..max_ms).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts a reassignment that cannot complete because one new replica is down, lets the other
+    /// new replica catch up and perhaps lead, and then replaces or cancels the reassignment.
+    async fn reassign_to_stopped_broker(
+        &mut self,
+        partition: &TopicPartition,
+        brokers: [HostId; 3],
+    ) -> Done {
+        let [source, running, stopped] = brokers;
+        let mut original = self.cluster.brokers();
+        original.retain(|id| ![running, stopped].contains(id));
+        original.sort_by_key(|id| *id != source);
+        original.truncate(2);
+        self.reassign(partition, Some(&original)).await?;
+        self.wait(500..1_500).await;
+        let mut machines = self.cluster.hold_all(&[stopped, source]).await;
+        shut_down(self.env, &mut machines[0], self.stop_or_kill()).await;
+        self.reassign(partition, Some(&[running, stopped])).await?;
+        self.wait_for_writes().await;
+        let targets = [None, Some(vec![stopped]), Some(vec![stopped, source]), Some(vec![running])];
+        let target = self.one_of(&targets);
+        if self.rng.bool() {
+            shut_down(self.env, &mut machines[1], Shutdown::Clean).await;
+            // the source may not get a quorum until the stopped broker is back, so do not wait
+            let (env, [stopped, source]) = (self.env, &mut machines[..]) else { return Ok(()) };
+            let replace = async {
+                self.wait_for_writes().await;
+                self.reassign(partition, target.as_deref()).await?;
+                start(env, stopped).await
+            };
+            return try_join(start(env, source), replace).await.map(drop);
+        }
+        self.reassign(partition, target.as_deref()).await?;
+        self.wait_for_writes().await;
+        self.bring_up(&mut machines).await
+    }
+
+    /// Picks up to `count` brokers in random order.
+    fn draw_target(&mut self, count: usize) -> Vec<HostId> {
+        self.shuffled(self.cluster.brokers()).into_iter().take(count).collect()
+    }
+
+    /// Reassigns a partition to `target`; `None` cancels its reassignment.
+    pub(super) async fn reassign(
+        &self,
+        partition: &TopicPartition,
+        target: Option<&[HostId]>,
+    ) -> Done {
+        let what = match target {
+            Some(target) => format!("reassign {partition} to {target:?}"),
+            None => format!("cancel the reassignment of {partition}"),
+        };
+        if let Some(target) = target.filter(|_| is_checked(partition)) {
+            self.env.losses.borrow_mut().lower_guarantee(target.len());
+        }
+        let target = target.map(|target| target.iter().copied().map(i32::from).collect());
+        let targets = BTreeMap::from([(partition.clone(), target)]);
+        let call = async |admin: &Admin| {
+            let results = admin.reassign(&targets, false).await?;
+            Ok(results.into_iter().try_for_each(|(_, result)| result))
+        };
+        self.command(what, call).await.map(drop)
+    }
+}
+
+/// Whether clients write to the partition.
+fn is_checked(partition: &TopicPartition) -> bool {
+    [TOPIC, CONSUMER_OFFSETS].contains(&&*partition.topic)
+}
