@@ -12,10 +12,9 @@ use ottla_sim::{FAULTS, Fault, Options, Outcome};
 use serde_json::{Value, json};
 
 use crate::cli::failure::Failure;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, print};
 
-/// The maximum number of seeds run in parallel. After a run finds a violation, no further seeds are
-/// started.
+/// The maximum number of seeds run in parallel.
 const MAX_PARALLEL: usize = 64;
 
 #[derive(Debug, clap::Args)]
@@ -27,6 +26,9 @@ pub(crate) struct Arguments {
     /// A range of seeds, such as 0..1000 (end exclusive); uses all CPUs
     #[arg(long, value_name = "A..B")]
     seeds: Option<Seeds>,
+    /// Run all seeds even if some fail, and print one line for each that does
+    #[arg(long)]
+    keep_going: bool,
     /// How long faults are injected, in simulated minutes
     #[arg(long, value_name = "M", default_value = "1", value_parser = minutes)]
     minutes: f64,
@@ -34,7 +36,11 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "N", default_value = "1", value_parser = brokers)]
     brokers: u8,
     /// The faults to inject: all, none, or a comma-separated list of kill, power, restart, reset,
-    /// silence, slow-disk, full-disk, broken-disk, rot, gap, dirs, pause, cut, new-disks and clock
+    /// silence, slow-disk, full-disk, broken-disk, rot, gap, dirs, pause, cut, new-disks, clock,
+    /// lose-tail, stop-all, kill-all, power-all, swapped-names, min-isr, reassign, delete-records,
+    /// create-topics, delete-topics, voters, add-broker, remove-broker, restore-node, restore-logs,
+    /// duplicate-id, wipe-disk, wipe-partition, controller-only, bootstrap-servers, metadata-dir,
+    /// late-names, slow-link and distant-link
     #[arg(long, value_name = "LIST", default_value = "all")]
     faults: Faults,
     /// Write the brokers' logs at this level and above to stderr, with simulated timestamps
@@ -110,18 +116,27 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let faults = arguments.faults.0.clone();
     let options = Options { length, faults, machines: arguments.brokers };
     let begun = Instant::now();
-    let (held, broken) = all(&seeds, &options);
+    let (held, mut broken) = all(&seeds, &options, arguments);
     let took = begun.elapsed();
+    broken.sort_by_key(|run| run.seed);
+    let failures: Vec<_> = broken.iter().map(|run| run.seed).collect();
     let result = |holds: bool, run: Option<&Outcome>| {
         let seeds = json!({"first": seeds.start, "end": seeds.end});
         let run = run.map(|run| document(run, arguments));
-        json!({"holds": holds, "seeds": seeds, "seconds": took.as_secs_f64(), "run": run})
+        let seconds = took.as_secs_f64();
+        json!({"holds": holds, "seeds": seeds, "seconds": seconds, "run": run, "failed": failures})
     };
-    let Some(broken) = broken else {
+    let Some(broken) = broken.into_iter().next() else {
         let only = held.as_ref().filter(|_| seeds.end - seeds.start == 1);
         arguments.output.print(&summary(only, &seeds, took), &result(true, only))?;
         return Ok(ExitCode::SUCCESS);
     };
+    if arguments.keep_going {
+        let (Range { start, end }, count) = (&seeds, failures.len());
+        let text = format!("seeds {start}..{end}: {count} broken; {:.1} s\n", took.as_secs_f64());
+        arguments.output.print(&text, &result(false, Some(&broken)))?;
+        return Ok(ExitCode::FAILURE);
+    }
     // Minimising reruns the failing seed with fewer faults. Skip that with `--log`, so that the
     // report describes the same run as the log.
     let shown = match arguments.log {
@@ -132,9 +147,13 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     Ok(ExitCode::FAILURE)
 }
 
-/// Runs all seeds, or until one violates an invariant. Returns the last passing run and the failing
-/// run with the lowest seed.
-fn all(seeds: &Range<u64>, options: &Options) -> (Option<Outcome>, Option<Outcome>) {
+/// Runs all seeds or, without `--keep-going`, until one violates an invariant. Returns the last
+/// passing run and the failing runs.
+fn all(
+    seeds: &Range<u64>,
+    options: &Options,
+    arguments: &Arguments,
+) -> (Option<Outcome>, Vec<Outcome>) {
     let count = seeds.end - seeds.start;
     let progress = match count > 1 && std::io::stderr().is_terminal() {
         true => ProgressBar::new(count),
@@ -142,9 +161,9 @@ fn all(seeds: &Range<u64>, options: &Options) -> (Option<Outcome>, Option<Outcom
     };
     let next = AtomicU64::new(seeds.start);
     let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_PARALLEL);
-    let found = parking_lot::Mutex::new((None, None::<Outcome>));
+    let found = parking_lot::Mutex::new((None, Vec::new()));
     let work = || {
-        while found.lock().1.is_none() {
+        while arguments.keep_going || found.lock().1.is_empty() {
             let seed = next.fetch_add(1, Ordering::Relaxed);
             if seed >= seeds.end {
                 return;
@@ -152,11 +171,17 @@ fn all(seeds: &Range<u64>, options: &Options) -> (Option<Outcome>, Option<Outcom
             let outcome = ottla_sim::run(seed, options);
             progress.inc(1);
             let mut found = found.lock();
-            if outcome.violations.is_empty() {
+            let Some(violation) = outcome.violations.first() else {
                 found.0 = Some(outcome);
-            } else if found.1.as_ref().is_none_or(|other| outcome.seed < other.seed) {
-                found.1 = Some(outcome);
+                continue;
+            };
+            if arguments.keep_going && arguments.output == Output::Table {
+                let line =
+                    format!("seed {seed}: {violation}; again: {}\n", command(seed, arguments));
+                // A failure to write is reported with the summary.
+                _ = progress.suspend(|| print(&line));
             }
+            found.1.push(outcome);
         }
     };
     std::thread::scope(|scope| {
@@ -198,6 +223,10 @@ fn failure(broken: &Outcome, arguments: &Arguments) -> String {
     for event in &broken.plan {
         text += &format!("  {event}\n");
     }
+    text += "what happened:\n";
+    for action in &broken.actions {
+        text += &format!("  {action}\n");
+    }
     text + &format!("again: {}\n", command(broken.seed, arguments))
 }
 
@@ -208,6 +237,7 @@ fn document(run: &Outcome, arguments: &Arguments) -> Value {
         "steps": run.steps,
         "records": run.records,
         "faults": run.plan.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "actions": run.actions,
         "violations": run.violations,
         "command": command(run.seed, arguments),
     })
