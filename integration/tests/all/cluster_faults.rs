@@ -175,7 +175,7 @@ fn forgetting_the_broker_with_the_only_copy_brings_a_warning() {
     command_output("topics --create --topic only --replica-assignment 2", &bootstrap);
     cluster.node(2).kill();
     wait_for_line("it has no leader", || command_output("doctor", &bootstrap));
-    let forgotten = command_output("cluster unregister --id 2", &bootstrap);
+    let forgotten = command_output("cluster unregister --id 2 --force", &bootstrap);
     assert!(
         forgotten.contains("the only complete replica of 1 offline partition, such as only-0"),
         "{forgotten}"
@@ -187,7 +187,7 @@ fn balance_says_when_no_broker_can_stand_in_for_a_forgotten_one() {
     let mut cluster = cluster_with_records(&replicated());
     let bootstrap = cluster.node(1).bootstrap();
     cluster.node(3).stop();
-    command_output("cluster unregister --id 3", &bootstrap);
+    command_output("cluster unregister --id 3 --force", &bootstrap);
     wait_for_line("an unregistered broker in 1 partition", || {
         command_output("cluster balance", &bootstrap)
     });

@@ -34,6 +34,7 @@ mod logs;
 mod native_client;
 mod native_consumer;
 mod offsets_topic;
+mod operations;
 mod own_words;
 mod packages;
 mod performance_limits;

@@ -1,12 +1,17 @@
-//! `kafka-cluster`: shows the cluster id and endpoints, and unregisters brokers.
+//! `kafka-cluster`: shows the cluster id and endpoints, and dispatches the commands that operate on
+//! a whole cluster.
 
 mod balance;
+mod decommission;
 mod dev;
 mod hosts;
+mod load;
+mod moves;
+mod state;
 mod status;
 
 use ottla_client::messages::describe_cluster_response::DescribeClusterBroker;
-use ottla_client::{Admin, ClientConfig, ClientError};
+use ottla_client::{Admin, ClientConfig};
 use serde_json::{Value, json};
 
 use super::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, left, widest};
@@ -14,7 +19,7 @@ use super::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, left, widest
 /// The definition of `ottla cluster`, also run as `kafka-cluster`.
 pub const TOOL: Tool = Tool {
     name: "cluster",
-    about: "Start, inspect and balance a cluster; unregister brokers",
+    about: "Start, inspect, balance and restart a cluster; remove brokers",
     spec,
     run,
 };
@@ -25,36 +30,28 @@ fn spec() -> Spec {
         .value("id", Kind::Integer, "id", "The id of the broker to unregister.")
         .short("i")
         .required()
+        .flag("force", "Unregister the broker even if it still has replicas.")
+        .ottla_only()
         .yes();
     let endpoints = connection().flag("include-fenced-brokers", "Include fenced brokers.");
-    let balance = connection()
-        .examples(&["--replication-factor 3", "--execute --throttle 50000000"])
-        .flag("execute", "Start the reassignment. Without this option, only the plan is shown.")
-        .ottla_only()
-        .value(
-            "replication-factor",
-            Kind::Text,
-            "count",
-            "Add replicas to partitions that have fewer than this many.",
-        )
-        .ottla_only()
-        .value(
-            "throttle",
-            Kind::Long,
-            "bytes/s",
-            "With --execute: limit replication traffic from and to each broker, and wait for \
-             completion.",
-        )
-        .ottla_only()
-        .yes();
     Spec::argparse4j()
         .example("cluster-id --bootstrap-server localhost:9092")
-        .examples(&["dev 3", "balance", "start --hosts hosts.txt"])
+        .examples(&["dev 3", "balance", "decommission 4", "start --hosts hosts.txt"])
         .command("cluster-id", "Print the cluster id", connection())
         .command("unregister", "Unregister a permanently removed broker", unregister)
         .command("list-endpoints", "List the broker endpoints", endpoints)
-        .command("balance", "Balance replicas and leaders across the brokers", balance)
-        .command("start", "Start brokers on remote hosts over ssh", hosts::spec())
+        .command(
+            "balance",
+            "Balance replicas and leaders across the brokers",
+            balance::spec(connection()),
+        )
+        .command(
+            "decommission",
+            "Move all replicas off a broker and unregister it",
+            decommission::spec(connection()),
+        )
+        .command("start", "Start brokers on remote hosts over ssh", hosts::start_spec())
+        .command("restart", "Restart or upgrade remote hosts, one at a time", hosts::restart_spec())
         .command("stop", "Stop the brokers on remote hosts", hosts::spec())
         .command("status", "Show the nodes and the health of the cluster", status::spec())
         .command("dev", "Run a local development cluster (3 brokers by default)", dev::spec())
@@ -82,7 +79,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     if command == "status" && !given.has("hosts") {
         return status::run(given, out);
     }
-    if matches!(command, "start" | "stop" | "status") {
+    if matches!(command, "start" | "restart" | "stop" | "status") {
         return hosts::run(command, given, out);
     }
     let config = client(given, out)?;
@@ -95,14 +92,8 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
                 given.report(&json!({"clusterId": id.as_str()}), &format!("Cluster ID: {id}"), out)
             }
             "balance" => balance::run(&admin, given, out).await,
-            "unregister" => {
-                let id = given.number("id")?.unwrap_or_default();
-                if given.is_native() {
-                    warn_of_offline(&admin, id).await?;
-                }
-                given.confirm_change(&admin, &format!("Unregister broker {id}")).await?;
-                unregister(&admin, given, id, out).await
-            }
+            "decommission" => decommission::run(&admin, given, out).await,
+            "unregister" => decommission::unregister(&admin, given, out).await,
             _ => list_endpoints(&admin, given, out).await,
         }
     })
@@ -111,40 +102,6 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
 fn client(given: &ParsedArgs, out: &mut Out) -> Result<ClientConfig, Stop> {
     given.renamed(&[("config", "command-config")], out)?;
     given.client()
-}
-
-/// Warns if offline partitions have a replica on the broker that is about to be unregistered.
-async fn warn_of_offline(admin: &Admin, id: i32) -> Result<(), Stop> {
-    let topics = admin.list_topics().await?;
-    let offline = topics.iter().flat_map(|topic| {
-        let name = topic.name.as_ref().map(|name| name.as_str()).unwrap_or_default();
-        let offline = topic.partitions.iter().filter(|it| it.leader_id.0 < 0);
-        let own = offline.filter(|it| it.replica_nodes.iter().any(|replica| replica.0 == id));
-        own.map(move |it| format!("{name}-{}", it.partition_index))
-    });
-    let offline: Vec<_> = offline.collect();
-    if let Some(first) = offline.first() {
-        eprintln!(
-            "WARN broker {id} may have the only complete replica of {}, such as {first}; \
-             without it, only an unclean leader election or recreating the topic restores a \
-             leader",
-            super::kit::counted(offline.len(), "offline partition")
-        );
-    }
-    Ok(())
-}
-
-async fn unregister(admin: &Admin, given: &ParsedArgs, id: i32, out: &mut Out) -> Result<(), Stop> {
-    match admin.unregister_broker(id).await {
-        Err(ClientError::Unsupported { .. }) => {
-            out.error("The brokers are too old to support unregistering a broker.")
-        }
-        done => {
-            done??;
-            let done = format!("Broker {id} is no longer registered.");
-            given.report(&json!({"unregistered": id}), &done, out)
-        }
-    }
 }
 
 async fn list_endpoints(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {

@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::kit::{Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, exception};
 use crate::reassignment::log_dir_moves::{self, Dirs, Progress};
 use crate::reassignment::placement_file::{PlacementFile, print_plan, topics_to_move};
-use crate::reassignment::spread::{Cluster, Placement};
+use crate::reassignment::spread::{Placement, Planner};
 use crate::reassignment::throttles;
 
 /// The definition of `ottla reassign-partitions`, also run as `kafka-reassign-partitions`.
@@ -134,6 +134,18 @@ fn placement_of(topics: &[TopicDescription]) -> Placement {
     all.collect()
 }
 
+/// The replicas of these topics, without those that a reassignment is still adding. Counting those
+/// would raise the replication factor of a proposed plan or a rollback.
+async fn settled_placement(admin: &Admin, topics: &BTreeSet<String>) -> Result<Placement, Stop> {
+    let mut placement = placement_of(&describe(admin, topics).await?);
+    for Reassignment { partition, replicas, adding, .. } in admin.all_reassignments().await? {
+        if let Some(settled) = placement.get_mut(&partition) {
+            *settled = replicas.into_iter().filter(|id| !adding.contains(id)).collect();
+        }
+    }
+    Ok(placement)
+}
+
 fn topics_of(placement: &Placement) -> BTreeSet<String> {
     placement.keys().map(|at| at.topic.to_string()).collect()
 }
@@ -147,23 +159,23 @@ async fn generate(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<()
     });
     let ids: BTreeSet<i32> = ids.collect::<Result<_, _>>()?;
     let known = admin.describe_cluster().await?.brokers;
-    let mut cluster = Cluster::default();
+    let mut planner = Planner::default();
     for broker in known.iter().filter(|broker| ids.contains(&broker.broker_id.0)) {
         let rack = broker.rack.as_ref().map(|rack| rack.as_str().to_owned());
         let rack = rack.filter(|_| !given.has("disable-rack-aware"));
-        cluster.brokers.insert(broker.broker_id.0, rack);
+        planner.brokers.insert(broker.broker_id.0, rack);
     }
-    if let Some(unknown) = ids.iter().find(|id| !cluster.brokers.contains_key(id)) {
+    if let Some(unknown) = ids.iter().find(|id| !planner.brokers.contains_key(id)) {
         return Err(Stop::error(format!("--broker-list: no live broker has the id {unknown}")));
     }
-    let before = placement_of(&describe(admin, &topics).await?);
+    let before = settled_placement(admin, &topics).await?;
     if let Some((at, replicas)) = before.iter().find(|(_, all)| all.len() > ids.len()) {
         let (count, brokers) = (replicas.len(), ids.len());
         return Err(Stop::error(format!(
             "{at} has {count} replicas, but only {brokers} brokers are listed"
         )));
     }
-    let then = PlacementFile { brokers: cluster.spread(&before), dirs: Dirs::new() };
+    let then = PlacementFile { brokers: planner.spread(&before), dirs: Dirs::new() };
     let now = with_dirs(admin, before).await?;
     if print_plan(given, [&now, &then], false, out)? {
         return Ok(());
@@ -189,7 +201,7 @@ fn names<'a>(partitions: impl IntoIterator<Item = &'a TopicPartition>) -> String
 async fn execute(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let then = PlacementFile::read(given)?;
     let PlacementFile { brokers: targets, dirs } = &then;
-    let mut before = placement_of(&describe(admin, &topics_of(targets)).await?);
+    let mut before = settled_placement(admin, &topics_of(targets)).await?;
     before.retain(|at, _| targets.contains_key(at));
     if let Some(at) = targets.keys().find(|at| !before.contains_key(at)) {
         return Err(Stop::error(format!("there is no partition {at}")));

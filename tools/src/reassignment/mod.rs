@@ -1,4 +1,4 @@
-//! Reassignment plans, files and throttles, shared by `reassign-partitions` and `cluster balance`.
+//! Reassignment plans, files and throttles, shared by `reassign-partitions` and `cluster`.
 
 pub(crate) mod log_dir_moves;
 pub(crate) mod placement_file;

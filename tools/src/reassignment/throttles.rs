@@ -58,6 +58,9 @@ pub(crate) async fn set(
             named.map(|(key, pairs)| ConfigChange::Set((*key).into(), pairs.join(","))).collect();
         alter(admin, ResourceKind::Topic, topic, &changes).await?;
     }
+    // A broker's settings are changed through that broker, and one that is down copies nothing.
+    let live = admin.describe_cluster().await?.brokers;
+    brokers.retain(|id| live.iter().any(|broker| broker.broker_id.0 == *id));
     let changes = RATES.map(|key| ConfigChange::Set(key.into(), rate.to_string()));
     for broker in &brokers {
         alter(admin, ResourceKind::Broker, &broker.to_string(), &changes).await?;
@@ -79,13 +82,32 @@ pub(crate) async fn set_for_dirs(
     out.line(format!("Copies between log directories are held to {rate} B/s on each broker"))
 }
 
+/// For each of these topics that has throttled replicas, returns the brokers that they are on.
+/// Topics that are throttled with `*`, which no reassignment sets, are left out.
+pub(crate) async fn throttled_brokers(
+    admin: &Admin,
+    topics: &BTreeSet<String>,
+) -> Result<BTreeMap<String, BTreeSet<i32>>, Stop> {
+    let names: Vec<String> = topics.iter().cloned().collect();
+    let settings = admin.describe_configs(ResourceKind::Topic, &names, false).await?;
+    let throttled = names.into_iter().zip(settings).filter_map(|(topic, entries)| {
+        // An error means that the topic has been deleted.
+        let entries = entries.ok()?;
+        let lists = entries.iter().filter(|entry| REPLICAS.contains(&entry.name.as_str()));
+        let pairs = lists.filter_map(|entry| entry.value.as_deref()).flat_map(|it| it.split(','));
+        let ids = pairs.filter_map(|pair| pair.split_once(':')?.1.trim().parse().ok());
+        let ids: BTreeSet<i32> = ids.collect();
+        (!ids.is_empty()).then_some((topic, ids))
+    });
+    Ok(throttled.collect())
+}
+
 /// Removes all throttles from these topics and from all brokers.
 pub(crate) async fn clear(
     admin: &Admin,
     topics: &BTreeSet<String>,
     out: &mut Out,
 ) -> Result<(), Stop> {
-    let s = |count: usize| if count == 1 { "" } else { "s" };
     let brokers = admin.describe_cluster().await?.brokers;
     let brokers: BTreeSet<i32> = brokers.iter().map(|broker| broker.broker_id.0).collect();
     let names = brokers.iter().map(ToString::to_string).collect::<Vec<_>>();
@@ -96,6 +118,20 @@ pub(crate) async fn clear(
     for broker in &names {
         alter(admin, ResourceKind::Broker, broker, &changes).await?;
     }
+    clear_topics(admin, topics, out).await
+}
+
+/// The plural ending for this count.
+fn s(count: usize) -> &'static str {
+    if count == 1 { "" } else { "s" }
+}
+
+/// Removes the throttles from these topics, and leaves the brokers' rates in place.
+pub(crate) async fn clear_topics(
+    admin: &Admin,
+    topics: &BTreeSet<String>,
+    out: &mut Out,
+) -> Result<(), Stop> {
     let listed = topics.iter().map(String::as_str).collect::<Vec<_>>().join(",");
     out.line(format!("Clearing topic-level throttles on topic{} {listed}", s(topics.len())))?;
     let changes = REPLICAS.map(|key| ConfigChange::Delete(key.into()));

@@ -1,0 +1,372 @@
+//! `cluster decommission` and `cluster unregister`: remove a broker from the cluster.
+//!
+//! Decommissioning keeps no state of its own. Each round reads the cluster and derives the next
+//! [`Step`], so the command can be interrupted and repeated, and it also moves replicas of topics
+//! that are created while it runs.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kafka_protocol::error::ResponseError;
+use ottla_client::{Admin, ClientError};
+use ottla_wire::base::TopicPartition;
+use serde_json::json;
+use uuid::Uuid;
+
+use super::load::Load;
+use super::moves::{self, Waiter};
+use super::state::{ClusterState, Partition, some_of};
+use crate::kit::{Out, ParsedArgs, Spec, Stop, counted};
+use crate::reassignment::spread::Placement;
+use crate::reassignment::throttles::{self, Reassignment};
+
+/// Adds the options of `decommission` to the connection options.
+pub(super) fn spec(connection: Spec) -> Spec {
+    let spec = connection
+        .examples(&["4", "4 --throttle 50000000"])
+        .max_positionals(1)
+        .flag("dry-run", "Only check that the broker can be removed, and show the moves.")
+        .ottla_only()
+        .flag("no-wait", "Do not wait for a drained broker to be stopped.")
+        .ottla_only();
+    moves::with_options(spec)
+}
+
+/// What to do next in order to remove a node.
+#[derive(Debug, PartialEq, Eq)]
+enum Step {
+    /// Start these reassignments.
+    Reassign(Placement),
+    /// Wait for the reassignments that take the last replicas away.
+    AwaitMoves,
+    /// Remove the node from the voters, before its stop can cost the quorum its majority.
+    RemoveVoter,
+    /// Wait for the operator to stop the node, which would otherwise register again.
+    AwaitStop,
+    Unregister,
+}
+
+/// Decides the next step, or explains why node `id` cannot be removed. All conditions are checked
+/// before the first step, so that a refusal changes nothing.
+fn next_step(state: &ClusterState, id: i32, load: &Load) -> Result<Step, String> {
+    check_quorum(state, id)?;
+    check_leaders(state, id)?;
+    let targets = plan(state, id, load)?;
+    let is_running = match state.brokers.get(&id) {
+        Some(broker) => !broker.is_fenced,
+        None => state.observers.get(&id) == Some(&true),
+    };
+    Ok(if !targets.is_empty() {
+        Step::Reassign(targets)
+    } else if state.partitions.values().any(|it| it.replicas.contains(&id)) {
+        Step::AwaitMoves
+    } else if state.voters.contains_key(&id) {
+        Step::RemoveVoter
+    } else if is_running {
+        Step::AwaitStop
+    } else {
+        Step::Unregister
+    })
+}
+
+/// Fails if the other voters would have no majority.
+fn check_quorum(state: &ClusterState, id: i32) -> Result<(), String> {
+    if !state.voters.contains_key(&id) {
+        return Ok(());
+    }
+    let others = state.voters.len() - 1;
+    let down = state.voters.iter().filter(|(other, is_running)| **other != id && !**is_running);
+    let down: Vec<String> = down.map(|(other, _)| other.to_string()).collect();
+    if others == 0 {
+        Err("it is the only voter of the metadata quorum: first add a node with the controller \
+             role"
+            .to_owned())
+    } else if down.len() * 2 >= others {
+        let down = down.join(", ");
+        Err(format!("the other voters would have no majority (down: {down}): start those first"))
+    } else {
+        Ok(())
+    }
+}
+
+/// Fails if a partition of the broker has no leader from which a new replica could be copied.
+fn check_leaders(state: &ClusterState, id: i32) -> Result<(), String> {
+    let is_offline = |it: &Partition| it.leader.is_none() && it.replicas.contains(&id);
+    if let Some(lost) = state.describe(|it| is_offline(it) && it.original() == [id]) {
+        return Err(format!(
+            "it is down and has the only copy of {lost}: start it and repeat this command. If its \
+             data is lost, delete those topics, or start a node with node.id={id} and empty log \
+             directories, which recreates the partitions empty"
+        ));
+    }
+    match state.describe(is_offline) {
+        None => Ok(()),
+        Some(offline) => Err(format!(
+            "there is no leader to copy from for {offline}: start the brokers that are down. If \
+             broker {id} is lost, `ottla cluster unregister --id {id} --force` and `ottla \
+             leader-election --election-type unclean --all-topic-partitions` elect other \
+             replicas, which may lack records; then repeat this command"
+        )),
+    }
+}
+
+/// The reassignments that have yet to be started in order to drain the broker.
+fn plan(state: &ClusterState, id: i32, load: &Load) -> Result<Placement, String> {
+    let before = state.targets();
+    let mut planner = state.planner(&[id]);
+    planner.weights = load.weights();
+    let unaffected = before.iter().filter(|(_, replicas)| !replicas.contains(&id));
+    planner.pinned = unaffected.map(|(at, _)| at.clone()).collect();
+    let mut targets = planner.repair(&before);
+    targets.retain(|at, _| !planner.pinned.contains(at));
+    let is_gone = |other: &i32| *other == id || !state.brokers.contains_key(other);
+    let stranded = || targets.iter().filter(|(_, replicas)| replicas.iter().any(is_gone));
+    let Some(partitions) = some_of(stranded().map(|(at, _)| at)) else { return Ok(targets) };
+    Err(format!(
+        "too few brokers would remain: {} running, but up to {} needed for {partitions}. First \
+         add or start a broker, or lower the replication factor with `ottla reassign-partitions`",
+        planner.brokers.len(),
+        stranded().map(|(_, replicas)| replicas.len()).max().unwrap_or(0),
+    ))
+}
+
+/// Runs `decommission`.
+pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+    let id = given.positional().first().and_then(|word| word.parse::<i32>().ok());
+    let id = id.ok_or_else(|| given.usage("give the id of the broker to decommission"))?;
+    let (mut rate, mut waiter) = (moves::throttle(given)?, Waiter::new(given)?);
+    let mut state = ClusterState::fetch(admin).await?;
+    let load = Load::measure(admin, &state, Duration::ZERO).await?;
+    let refusal = |why| Stop::error(format!("cannot decommission broker {id}: {why}"));
+    let mut step = next_step(&state, id, &load).map_err(refusal)?;
+    if state.voters.contains_key(&id) && state.voters.len() <= 3 {
+        let voters = counted(state.voters.len() - 1, "voter");
+        eprintln!("WARN {voters} will remain, so any failure stops the quorum: add a controller");
+    }
+    if given.has("dry-run") {
+        return print_dry_run(given, id, &step, out);
+    }
+    given.confirm_change(admin, &format!("Decommission broker {id}")).await?;
+    let (requested_rate, mut is_drained) = (rate, false);
+    loop {
+        if matches!(step, Step::Reassign(_) | Step::AwaitMoves) {
+            is_drained = false;
+        } else if !std::mem::replace(&mut is_drained, true) {
+            clear_throttles(admin, &state, id, out).await?;
+        }
+        match step {
+            Step::Reassign(targets) => {
+                rate = None;
+                set_throttles(admin, &state, id, &targets, requested_rate, out).await?;
+                moves::start(admin, &state, &targets, out).await?;
+                waiter.pause(format!("Draining broker {id}"), out).await?;
+            }
+            Step::AwaitMoves => {
+                // A repeated command may bring a new rate for the reassignments in progress.
+                set_throttles(admin, &state, id, &Placement::new(), rate.take(), out).await?;
+                waiter.pause_for_moves(admin, &state, |it| it.replicas.contains(&id), out).await?;
+            }
+            Step::RemoveVoter => {
+                match admin.remove_voter(id, Uuid::nil()).await? {
+                    Err(refusal) if refusal.error == ResponseError::VoterNotFound => {}
+                    removed => removed?,
+                }
+                waiter.pause(format!("Removed node {id} from the quorum's voters"), out).await?;
+            }
+            Step::AwaitStop if given.has("no-wait") => {
+                let text = format!(
+                    "Broker {id} has no replicas. Stop it, and repeat this command to unregister it."
+                );
+                return given.report(&json!({"broker": id, "unregistered": false}), &text, out);
+            }
+            Step::AwaitStop => {
+                let text = format!("Broker {id} has no replicas. Stop it now; waiting for that");
+                waiter.pause(text, out).await?;
+            }
+            Step::Unregister => {
+                let text = match admin.unregister_broker(id).await? {
+                    Err(refusal) if refusal.error == ResponseError::BrokerIdNotRegistered => {
+                        format!("Broker {id} is not registered and has no replicas.")
+                    }
+                    done => done.map(|()| format!("Broker {id} is decommissioned."))?,
+                };
+                return given.report(&json!({"broker": id, "unregistered": true}), &text, out);
+            }
+        }
+        // From here on an obstacle may be brief, such as a leader election, so wait it out.
+        step = loop {
+            state = waiter.fetch(admin, out).await?;
+            match next_step(&state, id, &load) {
+                Ok(step) => break step,
+                Err(why) => waiter.pause(format!("Broker {id} must wait: {why}"), out).await?,
+            }
+        };
+    }
+}
+
+fn print_dry_run(given: &ParsedArgs, id: i32, step: &Step, out: &mut Out) -> Result<(), Stop> {
+    let mut rows = Vec::new();
+    if let Step::Reassign(targets) = step {
+        for (at, replicas) in targets {
+            out.line(format!("{at}: to brokers {replicas:?}"))?;
+            rows.push(
+                json!({"topic": &*at.topic, "partition": at.partition, "replicas": replicas}),
+            );
+        }
+    }
+    let proposed = json!({"version": 1, "partitions": rows});
+    let text = format!("Broker {id} can be decommissioned. Nothing was changed.");
+    given.report(&json!({"broker": id, "unregistered": false, "proposed": proposed}), &text, out)
+}
+
+/// Throttles the moves off the broker: those in progress, and the `new` ones.
+async fn set_throttles(
+    admin: &Admin,
+    state: &ClusterState,
+    id: i32,
+    new: &Placement,
+    rate: Option<i64>,
+    out: &mut Out,
+) -> Result<(), Stop> {
+    let Some(rate) = rate else { return Ok(()) };
+    let own = || state.partitions.iter().filter(|(_, it)| it.replicas.contains(&id));
+    let before = own().map(|(at, it)| (at.clone(), it.original())).collect();
+    let mut after: Placement = own().map(|(at, it)| (at.clone(), it.target())).collect();
+    after.extend(new.clone());
+    throttles::set(admin, Reassignment { before: &before, after: &after }, rate, out).await
+}
+
+/// Removes the throttles that name the broker, including those of an interrupted run.
+async fn clear_throttles(
+    admin: &Admin,
+    state: &ClusterState,
+    id: i32,
+    out: &mut Out,
+) -> Result<(), Stop> {
+    let topics = |test: fn(&Partition) -> bool| -> BTreeSet<String> {
+        let all = state.partitions.iter().filter(|(_, it)| test(it));
+        all.map(|(at, _)| at.topic.to_string()).collect()
+    };
+    let throttled = throttles::throttled_brokers(admin, &topics(|_| true)).await?;
+    let moving = topics(Partition::is_moving);
+    let own = throttled.iter().filter(|(topic, ids)| ids.contains(&id) && !moving.contains(*topic));
+    let own: BTreeSet<String> = own.map(|(topic, _)| topic.clone()).collect();
+    if own.is_empty() {
+        Ok(())
+    } else if own.len() < throttled.len() {
+        // The other throttled topics still need the brokers' rates.
+        throttles::clear_topics(admin, &own, out).await
+    } else {
+        throttles::clear(admin, &own, out).await
+    }
+}
+
+/// Runs `unregister`. Under Kafka's script name it does not check for replicas, like Kafka's tool.
+pub(super) async fn unregister(
+    admin: &Admin,
+    given: &ParsedArgs,
+    out: &mut Out,
+) -> Result<(), Stop> {
+    let id = given.number("id")?.unwrap_or_default();
+    if given.is_native() {
+        check_replicas(admin, id, given.has("force")).await?;
+    }
+    given.confirm_change(admin, &format!("Unregister broker {id}")).await?;
+    match admin.unregister_broker(id).await {
+        Err(ClientError::Unsupported { .. }) => {
+            out.error("The brokers are too old to support unregistering a broker.")
+        }
+        done => {
+            done??;
+            let done = format!("Broker {id} is no longer registered.");
+            given.report(&json!({"unregistered": id}), &done, out)
+        }
+    }
+}
+
+/// Fails if the broker has replicas. With `force`, only warns about those that are offline.
+async fn check_replicas(admin: &Admin, id: i32, force: bool) -> Result<(), Stop> {
+    let (mut hosted, mut offline) = (Vec::new(), Vec::new());
+    for topic in admin.list_topics().await? {
+        let name = topic.name.as_ref().map(|name| name.as_str()).unwrap_or_default();
+        for it in topic.partitions.iter().filter(|it| it.replica_nodes.contains(&id.into())) {
+            let at = TopicPartition::new(name, it.partition_index);
+            if it.leader_id.0 < 0 {
+                offline.push(at.clone());
+            }
+            hosted.push(at);
+        }
+    }
+    if let Some(hosted) = some_of(hosted.iter()).filter(|_| !force) {
+        return Err(Stop::error(format!(
+            "broker {id} still has replicas of {hosted}: `ottla cluster decommission {id}` moves \
+             them and then unregisters it. --force unregisters it and leaves them missing"
+        )));
+    }
+    if let Some(first) = offline.first() {
+        eprintln!(
+            "WARN broker {id} may have the only complete replica of {}, such as {first}; records \
+             that no other replica has are given up",
+            counted(offline.len(), "offline partition")
+        );
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn step(state: &ClusterState, id: i32) -> Result<Step, String> {
+        next_step(state, id, &Load::default())
+    }
+
+    fn first(state: &mut ClusterState) -> &mut Partition {
+        state.partitions.values_mut().next().unwrap()
+    }
+
+    fn reassign(replicas: &[i32]) -> Step {
+        Step::Reassign([(TopicPartition::new("t", 0), replicas.to_vec())].into())
+    }
+
+    #[test]
+    fn a_voter_is_drained_then_demoted_then_stopped_then_unregistered() {
+        let mut state = ClusterState::example(4, &[&[3, 1, 2], &[1, 2]]);
+        assert_eq!(step(&state, 3), Ok(reassign(&[4, 1, 2])));
+        let partition = first(&mut state);
+        (partition.replicas, partition.adding) = (vec![4, 1, 2, 3], vec![4]);
+        partition.removing = vec![3];
+        assert_eq!(step(&state, 3), Ok(Step::AwaitMoves));
+        state = ClusterState::example(4, &[&[4, 1, 2], &[1, 2]]);
+        assert_eq!(step(&state, 3), Ok(Step::RemoveVoter));
+        state.voters.remove(&3);
+        assert_eq!(step(&state, 3), Ok(Step::AwaitStop));
+        state.kill(3);
+        assert_eq!(step(&state, 3), Ok(Step::Unregister));
+    }
+
+    #[test]
+    fn a_move_towards_the_broker_gets_a_new_target_of_the_same_size() {
+        let mut state = ClusterState::example(5, &[&[4, 2, 1]]);
+        let partition = first(&mut state);
+        (partition.adding, partition.removing) = (vec![4], vec![1]);
+        state.kill(3);
+        state.kill(5);
+        assert_eq!(step(&state, 4), Ok(reassign(&[1, 2])));
+    }
+
+    #[test]
+    fn what_would_lose_data_or_the_quorum_is_refused() {
+        let refusal = |brokers, replicas: &[i32], dead: &[i32], id| {
+            let mut state = ClusterState::example(brokers, &[replicas]);
+            dead.iter().for_each(|id| state.kill(*id));
+            step(&state, id).expect_err("refused")
+        };
+        assert!(refusal(3, &[1, 2, 3], &[], 3).contains("too few brokers"));
+        assert!(refusal(5, &[1, 2, 3, 4], &[5], 4).contains("too few brokers"));
+        assert!(refusal(4, &[4], &[4], 4).contains("the only copy of 1 partition (t-0)"));
+        assert!(refusal(5, &[4, 5], &[4, 5], 4).contains("no leader to copy from"));
+        assert!(refusal(4, &[1], &[2], 3).contains("no majority (down: 2)"));
+        assert!(refusal(1, &[1], &[], 1).contains("the only voter"));
+    }
+}

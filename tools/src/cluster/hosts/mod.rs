@@ -1,0 +1,178 @@
+//! `cluster start`, `stop`, `status` and `restart` with `--hosts FILE`: manage a cluster on remote
+//! hosts over ssh.
+//!
+//! The hosts need only a shell, because the binary is uploaded. Each installation is an ordinary
+//! directory with a properties file, a log and a pid file.
+
+mod file;
+mod properties;
+mod remote;
+mod restart;
+
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ottla_client::{Admin, ClientConfig};
+use ottla_config::read_text;
+use serde_json::json;
+
+use self::file::Host;
+use self::remote::{Binary, Installation, Remote};
+use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, block_on};
+
+/// How long to wait for all brokers to become ready.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often to poll for readiness.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The result of a command on one host: its state, or an error message.
+type Outcome = Result<String, String>;
+
+pub(crate) fn spec() -> Spec {
+    Spec::argparse4j()
+        .value(
+            "hosts",
+            Kind::File,
+            "file",
+            "One ssh host per line, optionally followed by overrides: port=9192, or any setting.",
+        )
+        .required()
+        .value("directory", Kind::Text, "path", "The installation directory on each host.")
+        .default("ottla")
+        .value(
+            "ssh",
+            Kind::Text,
+            "command",
+            "The remote shell command, run as COMMAND HOST SCRIPT.",
+        )
+        .default("ssh")
+        .output()
+        .example("--hosts hosts.txt")
+}
+
+/// The options of `start`.
+pub(crate) fn start_spec() -> Spec {
+    spec().value("binary", Kind::File, "file", "The binary to install, instead of this one.")
+}
+
+/// The options of `restart`.
+pub(crate) fn restart_spec() -> Spec {
+    start_spec()
+        .value("timeout", Kind::Integer, "seconds", "How long each node may take to catch up.")
+        .default("600")
+}
+
+/// Runs `command` on all hosts and prints one line per host.
+pub(crate) fn run(command: &str, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+    let path = given.value("hosts")?.unwrap_or_default();
+    let text = read_text(Path::new(path))
+        .map_err(|error| Stop::error(format!("cannot read {path}: {error}")))?;
+    let hosts = file::parse(&text).map_err(|why| Stop::error(format!("{path}: {why}")))?;
+    let remote = Remote::of(given)?;
+    let outcomes = match command {
+        "start" => return start(&remote, &hosts, given, out),
+        "restart" => return restart::run(&remote, &hosts, given, out),
+        "stop" => in_parallel(&hosts, |host| remote.stop(host)),
+        _ => in_parallel(&hosts, |host| remote.status(host)),
+    };
+    report(&hosts, &outcomes, given, out)
+}
+
+/// Runs `work` for each item on a thread of its own.
+fn in_parallel<I: Sync, T: Send>(
+    items: &[I],
+    work: impl Fn(&I) -> Result<T, String> + Sync,
+) -> Vec<Result<T, String>> {
+    thread::scope(|scope| {
+        let work = &work;
+        let threads: Vec<_> = items.iter().map(|item| scope.spawn(move || work(item))).collect();
+        let panicked = |_| Err("internal error: the worker thread panicked".to_owned());
+        threads.into_iter().map(|thread| thread.join().unwrap_or_else(panicked)).collect()
+    })
+}
+
+/// Prints the outcomes, and fails if any is an error.
+fn report(
+    hosts: &[Host],
+    outcomes: &[Outcome],
+    given: &ParsedArgs,
+    out: &mut Out,
+) -> Result<(), Stop> {
+    let rows = hosts.iter().zip(outcomes).map(|(host, outcome)| {
+        let (state, error) = (outcome.as_ref().ok(), outcome.as_ref().err());
+        json!({"id": host.id, "host": host.name, "state": state, "error": error})
+    });
+    let lines = hosts.iter().zip(outcomes).map(|(host, outcome)| match outcome {
+        Ok(text) => format!("{host}: {text}"),
+        Err(why) => format!("{host}: failed: {why}"),
+    });
+    given.report(&rows.collect(), &lines.collect::<Vec<_>>().join("\n"), out)?;
+    match outcomes.iter().filter(|outcome| outcome.is_err()).count() {
+        0 => Ok(()),
+        failed => Err(Stop::error(format!("{failed} of {} hosts failed", hosts.len()))),
+    }
+}
+
+/// A host, what is installed there, and the properties file that it is to have.
+struct Node<'a> {
+    host: &'a Host,
+    installation: Result<Installation, String>,
+    properties: String,
+}
+
+/// Inspects the hosts and derives their properties files. Fails, before anything is changed, if the
+/// hosts file contradicts the installations.
+fn inspect<'a>(remote: &Remote, hosts: &'a [Host]) -> Result<Vec<Node<'a>>, Stop> {
+    let found = in_parallel(hosts, |host| remote.inspect(host));
+    let existing = found.iter().map(|it| it.as_ref().map_or("", |it| it.properties.as_str()));
+    let files = properties::generate(hosts, &existing.collect::<Vec<_>>())
+        .map_err(|why| Stop::error(format!("{why}; nothing was changed")))?;
+    let nodes = hosts.iter().zip(found).zip(files);
+    let node = |((host, installation), properties)| Node { host, installation, properties };
+    Ok(nodes.map(node).collect())
+}
+
+/// The client addresses of the brokers among `hosts`.
+fn bootstrap_servers(hosts: &[Host]) -> String {
+    let brokers = hosts.iter().filter(|host| host.is_broker());
+    brokers.map(|host| format!("{}:{}", host.address(), host.port)).collect::<Vec<_>>().join(",")
+}
+
+fn start(remote: &Remote, hosts: &[Host], given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+    let binary = Binary::of(given)?;
+    let outcomes = in_parallel(&inspect(remote, hosts)?, |node| {
+        let installation = node.installation.as_ref().map_err(String::clone)?;
+        if installation.is_running {
+            return Ok("runs already".to_owned());
+        }
+        remote.install(node.host, installation, &binary)?;
+        remote.configure(node.host, &node.properties)?;
+        remote.start(node.host)
+    });
+    report(hosts, &outcomes, given, out)?;
+    block_on(wait_for_brokers(hosts))?;
+    out.line(format!("All brokers are ready: --bootstrap-server {}", bootstrap_servers(hosts)))
+}
+
+/// Waits until all brokers have joined the cluster.
+async fn wait_for_brokers(hosts: &[Host]) -> Result<(), Stop> {
+    let begun = Instant::now();
+    let admin = Admin::start(ClientConfig::new(&bootstrap_servers(hosts)))?;
+    let ids: Vec<i32> = hosts.iter().filter(|host| host.is_broker()).map(|it| it.id).collect();
+    loop {
+        let found = tokio::time::timeout(START_TIMEOUT, admin.describe_cluster()).await;
+        let brokers = found.ok().and_then(Result::ok).map(|it| it.brokers).unwrap_or_default();
+        let ready = brokers.iter().filter(|broker| ids.contains(&broker.broker_id.0)).count();
+        if ready == ids.len() {
+            return Ok(());
+        }
+        if begun.elapsed() > START_TIMEOUT {
+            return Err(Stop::error(format!(
+                "only {ready} of {} brokers are ready; see ottla.log on the other hosts",
+                ids.len()
+            )));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,184 @@
+//! A snapshot of the brokers, partitions and metadata quorum, for commands that change a cluster.
+
+use std::collections::BTreeMap;
+
+use ottla_client::Admin;
+use ottla_client::messages::DescribeQuorumResponse;
+use ottla_client::messages::describe_quorum_response::ReplicaState;
+use ottla_wire::base::TopicPartition;
+
+use crate::kit::{NO_QUORUM, Stop, counted, is_without_quorum};
+use crate::reassignment::spread::{Placement, Planner};
+
+/// A quorum member that the active controller has not heard from for this long counts as down.
+const SESSION_TIMEOUT_MS: i64 = 2_000;
+
+/// A registered broker.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Broker {
+    pub(super) rack: Option<String>,
+    pub(super) is_fenced: bool,
+}
+
+/// The replicas of a partition.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Partition {
+    pub(super) leader: Option<i32>,
+    /// All replicas, including those that a reassignment is adding or removing.
+    pub(super) replicas: Vec<i32>,
+    pub(super) isr: Vec<i32>,
+    pub(super) adding: Vec<i32>,
+    pub(super) removing: Vec<i32>,
+}
+
+impl Partition {
+    pub(super) fn is_moving(&self) -> bool {
+        !self.adding.is_empty() || !self.removing.is_empty()
+    }
+
+    /// The replicas once the reassignment in progress, if any, has completed.
+    pub(super) fn target(&self) -> Vec<i32> {
+        self.replicas.iter().copied().filter(|id| !self.removing.contains(id)).collect()
+    }
+
+    /// The replicas before the reassignment in progress, if any.
+    pub(super) fn original(&self) -> Vec<i32> {
+        self.replicas.iter().copied().filter(|id| !self.adding.contains(id)).collect()
+    }
+}
+
+/// The state of a cluster that has a quorum.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ClusterState {
+    pub(super) brokers: BTreeMap<i32, Broker>,
+    pub(super) partitions: BTreeMap<TopicPartition, Partition>,
+    pub(super) active_controller: i32,
+    /// The voters, and whether each is running.
+    pub(super) voters: BTreeMap<i32, bool>,
+    /// The observers, and whether each is running.
+    pub(super) observers: BTreeMap<i32, bool>,
+}
+
+impl ClusterState {
+    /// Reads the state. Fails without a quorum, because the brokers' metadata is then stale.
+    pub(super) async fn fetch(admin: &Admin) -> Result<Self, Stop> {
+        let quorum = admin.describe_quorum().await.map_err(|error| {
+            if is_without_quorum(&error) { Stop::error(NO_QUORUM) } else { error.into() }
+        })?;
+        let mut state = Self::default();
+        for broker in admin.describe_cluster_with(true).await?.brokers {
+            let rack = broker.rack.as_ref().map(|rack| rack.as_str().to_owned());
+            state.brokers.insert(broker.broker_id.0, Broker { rack, is_fenced: broker.is_fenced });
+        }
+        state.read_quorum(&quorum);
+        // List reassignments before and after the topics. One that starts or completes in between
+        // would otherwise pass for a partition with a higher replication factor.
+        let mut moving = admin.all_reassignments().await?;
+        for topic in admin.list_topics().await? {
+            let name = topic.name.as_ref().map(|name| name.as_str()).unwrap_or_default();
+            for it in &topic.partitions {
+                let partition = Partition {
+                    leader: Some(it.leader_id.0).filter(|id| state.is_live_broker(*id)),
+                    replicas: it.replica_nodes.iter().map(|id| id.0).collect(),
+                    isr: it.isr_nodes.iter().map(|id| id.0).collect(),
+                    ..Partition::default()
+                };
+                state.partitions.insert(TopicPartition::new(name, it.partition_index), partition);
+            }
+        }
+        moving.extend(admin.all_reassignments().await?);
+        for it in moving {
+            if let Some(partition) = state.partitions.get_mut(&it.partition) {
+                partition.replicas = it.replicas;
+                partition.adding = it.adding;
+                partition.removing = it.removing;
+            }
+        }
+        Ok(state)
+    }
+
+    fn read_quorum(&mut self, response: &DescribeQuorumResponse) {
+        let Some(quorum) = response.topics.first().and_then(|it| it.partitions.first()) else {
+            return;
+        };
+        // Compare with the newest timestamp: this machine's clock may differ from the broker's.
+        let members = quorum.current_voters.iter().chain(&quorum.observers);
+        let now_ms = members.map(|it| it.last_fetch_timestamp).max().unwrap_or(0);
+        let member = |it: &ReplicaState| {
+            let id = it.replica_id.0;
+            let is_heard = now_ms - it.last_fetch_timestamp < SESSION_TIMEOUT_MS;
+            (id, is_heard && !self.brokers.get(&id).is_some_and(|broker| broker.is_fenced))
+        };
+        self.voters = quorum.current_voters.iter().map(member).collect();
+        self.observers = quorum.observers.iter().map(member).collect();
+        self.active_controller = quorum.leader_id.0;
+    }
+
+    /// Whether this id is that of a registered, unfenced broker.
+    pub(super) fn is_live_broker(&self, id: i32) -> bool {
+        self.brokers.get(&id).is_some_and(|broker| !broker.is_fenced)
+    }
+
+    /// The assignment once all reassignments in progress have completed.
+    pub(super) fn targets(&self) -> Placement {
+        self.partitions.iter().map(|(at, it)| (at.clone(), it.target())).collect()
+    }
+
+    /// A planner that moves replicas off the `excluded` and the unregistered brokers, to unfenced
+    /// ones.
+    pub(super) fn planner(&self, excluded: &[i32]) -> Planner {
+        let racks = |fenced: bool| {
+            let all = self.brokers.iter().filter(|(id, _)| !excluded.contains(id));
+            let all = all.filter(|(_, broker)| broker.is_fenced == fenced);
+            all.map(|(id, broker)| (*id, broker.rack.clone())).collect()
+        };
+        Planner { brokers: racks(false), unavailable: racks(true), ..Planner::default() }
+    }
+
+    /// Describes the partitions that satisfy `test`, as in `3 partitions (such as t-0)`. `None` if
+    /// there are none.
+    pub(super) fn describe(&self, test: impl Fn(&Partition) -> bool) -> Option<String> {
+        some_of(self.partitions.iter().filter(|(_, it)| test(it)).map(|(at, _)| at))
+    }
+}
+
+/// Counts partitions and names the first. `None` if there are none.
+pub(super) fn some_of<'a>(mut all: impl Iterator<Item = &'a TopicPartition>) -> Option<String> {
+    let first = all.next()?;
+    Some(match all.count() {
+        0 => format!("1 partition ({first})"),
+        more => format!("{} (such as {first})", counted(more + 1, "partition")),
+    })
+}
+
+#[cfg(test)]
+impl ClusterState {
+    /// A healthy cluster whose brokers 1 to 3 are voters, with one partition of `t` for each
+    /// replica list.
+    pub(super) fn example(brokers: i32, partitions: &[&[i32]]) -> Self {
+        let partition = |(index, replicas): (i32, &&[i32])| {
+            let (leader, isr) = (replicas.first().copied(), replicas.to_vec());
+            let it = Partition { leader, replicas: isr.clone(), isr, ..Partition::default() };
+            (TopicPartition::new("t", index), it)
+        };
+        Self {
+            brokers: (1..=brokers).map(|id| (id, Broker::default())).collect(),
+            partitions: (0..).zip(partitions).map(partition).collect(),
+            active_controller: 1,
+            voters: (1..=brokers.min(3)).map(|id| (id, true)).collect(),
+            observers: (4..=brokers).map(|id| (id, true)).collect(),
+        }
+    }
+
+    /// Fences a broker as the controller would.
+    pub(super) fn kill(&mut self, id: i32) {
+        self.brokers.entry(id).or_default().is_fenced = true;
+        for members in [&mut self.voters, &mut self.observers] {
+            members.entry(id).and_modify(|is_running| *is_running = false);
+        }
+        for partition in self.partitions.values_mut() {
+            partition.isr.retain(|other| *other != id);
+            partition.leader = partition.isr.first().copied();
+        }
+    }
+}
