@@ -21,6 +21,7 @@ mod deferred;
 mod expiry;
 mod foreign;
 mod heartbeat;
+mod lag;
 mod leave;
 mod load;
 mod member_memory;
@@ -43,6 +44,7 @@ use std::sync::Arc;
 pub use append::AppendFailure;
 pub use calls::{Call, Caller, Output, Outputs, Request, Response, Waiter};
 pub use coordinator::{GroupCoordinator, GroupSettings};
+pub use lag::{Lag, LagOffsets};
 pub use load::{LoadedPart, Unreadable};
 pub use member_memory::MemberMemory;
 pub use records::{
