@@ -170,7 +170,7 @@ fn advice(listener: &str, error: &io::Error) -> String {
                     format!("another port for {name} in listeners")
                 }
                 ("listeners", _) => {
-                    "another with --override listeners=PLAINTEXT://:PORT".to_owned()
+                    "another with --port, or in listeners if that is set".to_owned()
                 }
                 (key, _) => format!("another with --override {key}=:PORT"),
             };

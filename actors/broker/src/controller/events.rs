@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use ottla_metadata::{BrokerImage, ImageDelta, MetadataImage, PartitionImage, is_internal_topic};
 use ottla_wire::base::BrokerId;
 
+use super::event_counts::EventCounts;
 use crate::capped_list::CappedList;
 
 /// The images before and after one committed entry.
@@ -20,7 +21,7 @@ pub(super) struct Change<'a> {
 
 /// What happened to a partition, and why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Event {
+pub(super) enum Event {
     ReassignmentStarted,
     IsrExpanded { broker: BrokerId },
     IsrShrank { broker: BrokerId, reason: &'static str },
@@ -58,8 +59,8 @@ macro_rules! report {
 
 impl Change<'_> {
     /// Logs every event of this change. `is_active` says whether this node is the active
-    /// controller.
-    pub(super) fn log(self, is_active: bool) {
+    /// controller, which also counts them.
+    pub(super) fn log(self, is_active: bool, counts: &EventCounts) {
         if !is_active && !tracing::enabled!(tracing::Level::DEBUG) {
             return;
         }
@@ -69,6 +70,9 @@ impl Change<'_> {
         }
         for (event, affected) in self.partition_events() {
             log_partitions(event, &affected, is_active);
+            if is_active {
+                counts.add(event, affected.count);
+            }
         }
     }
 

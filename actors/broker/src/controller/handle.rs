@@ -91,6 +91,7 @@ pub struct ControllerHandle {
     cluster: Arc<OnceLock<Arc<Cluster>>>,
     lost: FatalError,
     pub(crate) failure: Failure,
+    pub(crate) event_counts: Arc<super::event_counts::EventCounts>,
 }
 
 impl ControllerHandle {

@@ -25,7 +25,9 @@ impl StreamHandler<Next> for ControllerActor {
         if let Some(delta) = committed.delta.as_ref().filter(|_| self.cluster.is_some()) {
             let leader = self.consensus.as_ref().and_then(|consensus| consensus.leader());
             let leads = leader == Some(self.context.broker);
-            Change { before: &self.given, after: &committed.image, delta }.log(leads);
+            let change = Change { before: &self.given, after: &committed.image, delta };
+            change.log(leads, &self.event_counts);
+            super::shared_address::warn(change, self.context.broker, leads);
         }
         self.carry_out(committed.image, committed.delta, ctx);
     }

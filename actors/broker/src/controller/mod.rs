@@ -12,6 +12,7 @@ pub(crate) mod cluster;
 mod commands;
 pub(crate) mod config_entries;
 mod contacts;
+mod event_counts;
 mod events;
 pub(crate) mod founding;
 mod handle;
@@ -23,6 +24,7 @@ mod outputs;
 mod producer_ids;
 mod refusals;
 mod rules;
+mod shared_address;
 mod twins;
 mod visits;
 mod way;
@@ -33,6 +35,7 @@ use actix::prelude::*;
 pub(crate) use broker_request::BrokerRequest;
 pub(crate) use cluster::is_heard;
 pub use config_entries::topic_settings;
+pub(crate) use event_counts::EventTotals;
 pub(crate) use founding::{Drafts, Introduction, find_cluster};
 pub use handle::{ControllerError, ControllerHandle};
 pub use messages::AutoCreated;
@@ -134,6 +137,7 @@ pub(crate) struct ControllerActor {
     returning: bool,
     /// Is told why the metadata log cannot be opened.
     failure: handle::Failure,
+    event_counts: Arc<event_counts::EventCounts>,
 }
 
 impl ControllerActor {
@@ -159,6 +163,7 @@ impl ControllerActor {
             late_since_ms: None,
             returning: false,
             failure: handle::Failure::default(),
+            event_counts: Arc::default(),
         }
     }
 
@@ -170,6 +175,7 @@ impl ControllerActor {
     ) -> Self {
         let mut one = Self::new(context, exit_notice);
         (one.cluster, one.failure) = (handle.cluster().cloned(), handle.failure.clone());
+        one.event_counts = Arc::clone(&handle.event_counts);
         one
     }
 

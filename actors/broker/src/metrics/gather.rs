@@ -10,12 +10,14 @@ use futures_util::future::join_all;
 use ottla_coordinator::group::GroupView;
 use ottla_metadata::{MetadataImage, is_internal_topic};
 use ottla_runtime::{ActorFailure, HistogramTotals, KindView, ask};
-use ottla_wire::base::{BrokerId, HashMap, Offset, TopicName, TopicPartition};
+use ottla_wire::base::{BrokerId, HashMap, HashSet, Offset, TopicName, TopicPartition};
 use tokio::time::Instant;
 
 use super::lag::{GroupLag, Lags};
 use super::process::Process;
+use super::replication::{ClusterView, PartitionState};
 use super::{Monitored, Phase, health};
+use crate::controller::EventTotals;
 use crate::node::Node;
 use crate::partition::{PartitionView, Totals};
 use crate::storage::{ListLogs, LogSize};
@@ -38,16 +40,24 @@ pub(super) struct MetricsSnapshot {
 pub(super) struct Broker {
     pub(super) id: BrokerId,
     pub(super) cluster_id: Arc<str>,
-    /// Cluster-wide values. Only the quorum leader reports them, so that a sum over all nodes is
-    /// correct.
+    /// Whether the node's metadata is up to date. If not, it knows nothing about leaders, ISRs and
+    /// groups.
+    pub(super) is_current: bool,
+    /// Cluster-wide values. Only the active controller reports them, so that a sum over all nodes
+    /// is correct.
     pub(super) cluster: Option<ClusterView>,
     pub(super) metadata: (Offset, i32),
+    pub(super) events: EventTotals,
     pub(super) hosted: usize,
     pub(super) led: usize,
     /// The topics, sorted by name.
     pub(super) topics: Vec<(TopicName, TopicView)>,
     /// The partitions that get per-partition series.
     pub(super) partitions: Vec<PartitionLine>,
+    /// The replication state of those partitions, and of the worst of the others.
+    pub(super) states: Vec<PartitionState>,
+    /// The number of partitions led here whose ISR has exactly the minimum size.
+    pub(super) at_min_isr: usize,
     /// The unhealthy partitions, each with its problem.
     pub(super) problems: Vec<(TopicPartition, PartitionProblem)>,
     pub(super) problem_counts: [usize; PartitionProblem::ALL.len()],
@@ -69,18 +79,10 @@ pub(super) struct Broker {
     /// Per core, in seconds: the total busy time, and how long the core took to run an empty task
     /// sent by this scrape (`None` on timeout).
     pub(super) cores: Vec<(f64, Option<f64>)>,
+    /// The fraction of time for which the cores were idle since the previous scrape.
+    pub(super) idle: f64,
     /// Per actor kind, the highest response latency during this scrape, in seconds.
     pub(super) actor_latencies: Vec<(&'static str, f64)>,
-}
-
-/// Cluster-wide broker and topic counts.
-#[derive(Debug, Default)]
-pub(super) struct ClusterView {
-    pub(super) alive: usize,
-    pub(super) fenced: usize,
-    pub(super) offline: usize,
-    /// The partition count of each topic, sorted by name.
-    pub(super) topics: Vec<(TopicName, usize)>,
 }
 
 /// This broker's share of a topic.
@@ -119,6 +121,17 @@ impl PartitionProblem {
     pub(super) const ALL: [Self; 4] =
         [Self::NoLeader, Self::Failed, Self::UnderMinIsr, Self::UnderReplicated];
 
+    /// The problems that a partition's replication state shows.
+    fn of(state: &PartitionState) -> impl Iterator<Item = (TopicPartition, Self)> + '_ {
+        let is_led = state.leader.0 >= 0;
+        let all = [
+            (!is_led).then_some(Self::NoLeader),
+            (is_led && state.is_under_min_isr).then_some(Self::UnderMinIsr),
+            (is_led && state.is_under_replicated).then_some(Self::UnderReplicated),
+        ];
+        all.into_iter().flatten().map(|problem| (state.partition.clone(), problem))
+    }
+
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::NoLeader => "no leader",
@@ -138,36 +151,70 @@ pub(super) struct DirView {
     pub(super) space: Option<(u64, u64)>,
 }
 
+/// What one scrape leaves for the next.
+pub(super) struct ScrapeState {
+    lags: Lags,
+    /// The time of the previous scrape.
+    at: Instant,
+    /// The mean busy time of the cores at the previous scrape, in seconds.
+    busy: f64,
+}
+
+impl ScrapeState {
+    pub(super) fn new() -> Self {
+        Self { lags: Lags::default(), at: Instant::now(), busy: 0.0 }
+    }
+
+    /// Returns the idle fraction of the cores since the previous call, given their mean busy time.
+    fn idle(&mut self, busy: f64) -> f64 {
+        let elapsed = std::mem::replace(&mut self.at, Instant::now()).elapsed().as_secs_f64();
+        let worked = busy - std::mem::replace(&mut self.busy, busy);
+        (1.0 - worked / elapsed.max(f64::EPSILON)).clamp(0.0, 1.0)
+    }
+}
+
 /// Takes a snapshot of all metrics.
-pub(super) async fn snapshot(monitored: &Monitored, lags: &mut Lags) -> MetricsSnapshot {
+pub(super) async fn snapshot(monitored: &Monitored, state: &mut ScrapeState) -> MetricsSnapshot {
     let ready = health::check_readiness(monitored).is_ok();
     let broker = match monitored.node.get() {
         Some(node) if *monitored.phase.lock() != Phase::Stopping => {
-            Some(snapshot_broker(monitored, node, lags).await)
+            Some(snapshot_broker(monitored, node, state).await)
         }
         _ => None,
     };
     MetricsSnapshot { ready, process: Process::sample(), broker }
 }
 
-async fn snapshot_broker(monitored: &Monitored, node: &Arc<Node>, lags: &mut Lags) -> Broker {
-    let image = node.image.load_full();
+async fn snapshot_broker(monitored: &Monitored, node: &Node, state: &mut ScrapeState) -> Broker {
     let limit = usize::try_from(node.settings.ottla_metrics_partitions).unwrap_or(0);
     let ((logs, storage), (groups, coordinators), cores) = tokio::join!(
         timed(all_logs(node)),
         timed(async { with_timeout(node.groups.scan_groups()).await.unwrap_or_default() }),
         probe_cores(node),
     );
+    let idle = state.idle(cores.iter().map(|it| it.0).sum::<f64>() / cores.len().max(1) as f64);
+    let (image, quorum) = (node.image.load_full(), node.controller.cluster());
+    let is_serving = *monitored.phase.lock() == Phase::Serving;
+    let is_current = is_serving && quorum.is_none_or(|quorum| quorum.is_in_touch());
+    let is_active = is_current && quorum.is_none_or(|quorum| quorum.leads());
+    let cluster = is_active.then(|| ClusterView::of(&image));
     let (views, totals) = node.partitions.snapshot(&image);
-    let leads = node.controller.cluster().is_none_or(|cluster| cluster.leads());
     let mut hosted = Hosted::new(node, &image, totals);
     logs.into_iter().for_each(|log| hosted.add_log(log));
-    let high_watermarks = views.iter().filter_map(|view| hosted.add(view)).collect();
-    let cluster = leads.then(|| hosted.cluster_view());
-    let lags = lags.of(node, &groups, high_watermarks).await;
+    let led_views: Vec<_> = views.iter().filter(|view| hosted.add(view)).collect();
+    let dirs = dir_views(node);
+    if is_serving && dirs.iter().any(|dir| !dir.online) {
+        hosted.add_unopened(&views);
+    }
+    let groups = if is_current { groups } else { Vec::new() };
+    let lags = state.lags.of(node, &groups, &led_views).await;
     let partitions = hosted.lines(views, limit);
     let least_lag = min_lag(&lags, limit);
-    let Hosted { topics, mut problems, led, count, .. } = hosted;
+    let Hosted { topics, mut problems, mut states, count, .. } = hosted;
+    let (led, at_min_isr) = (states.len(), states.iter().filter(|it| it.is_at_min_isr).count());
+    states.retain(|_| is_current);
+    states.extend(cluster.iter().flat_map(|cluster| cluster.offline.iter().cloned()));
+    problems.extend(states.iter().flat_map(PartitionProblem::of));
     let mut topics: Vec<_> = topics.into_iter().collect();
     topics.sort_unstable_by(|one, other| one.0.cmp(&other.0));
     let problem_counts = PartitionProblem::ALL
@@ -180,18 +227,22 @@ async fn snapshot_broker(monitored: &Monitored, node: &Arc<Node>, lags: &mut Lag
     Broker {
         id: node.broker_id,
         cluster_id: Arc::clone(&node.cluster_id),
+        is_current,
         cluster,
         metadata: (image.offset(), image.epoch().0),
+        events: node.controller.event_counts.totals(),
         hosted: count,
         led,
         topics,
+        states: listed_states(states, &partitions, limit.max(MIN_LISTED_PROBLEMS)),
+        at_min_isr,
         partitions,
         problems,
         problem_counts,
         groups,
         lags,
         min_lag: least_lag,
-        dirs: dir_views(node),
+        dirs,
         requests: counts.map_or_else(Vec::new, |counts| counts.times()),
         errors: counts.map_or_else(Vec::new, |counts| counts.errors()),
         closings: counts.map_or_else(Vec::new, |counts| counts.closings()),
@@ -200,6 +251,7 @@ async fn snapshot_broker(monitored: &Monitored, node: &Arc<Node>, lags: &mut Lag
         actors,
         actor_failures,
         cores,
+        idle,
         actor_latencies: vec![("storage", storage), ("groups", coordinators)],
     }
 }
@@ -208,13 +260,32 @@ async fn snapshot_broker(monitored: &Monitored, node: &Arc<Node>, lags: &mut Lag
 /// configured limit is lower.
 const MIN_LISTED_PROBLEMS: usize = 20;
 
+/// Selects the states of the partitions in `detailed`, and of the `limit` worst of the others.
+fn listed_states(
+    states: Vec<PartitionState>,
+    detailed: &[PartitionLine],
+    limit: usize,
+) -> Vec<PartitionState> {
+    let detailed: HashSet<_> = detailed.iter().map(|line| &line.view.partition).collect();
+    let (mut listed, mut others): (Vec<_>, Vec<_>) =
+        states.into_iter().partition(|state| detailed.contains(&state.partition));
+    listed.iter_mut().for_each(|state| state.is_detailed = true);
+    others.retain(|state| state.problems().contains(&true));
+    others.sort_unstable_by(|one, other| {
+        other.problems().cmp(&one.problems()).then_with(|| one.partition.cmp(&other.partition))
+    });
+    listed.extend(others.into_iter().take(limit));
+    listed.sort_unstable_by(|one, other| one.partition.cmp(&other.partition));
+    listed
+}
+
 /// Returns the minimum consumer lag that gets a per-partition series: 0 if `lags` has at most
 /// `limit` entries, otherwise a positive threshold that at most `limit` entries reach.
 fn min_lag(lags: &[GroupLag], limit: usize) -> i64 {
     if lags.len() <= limit {
         return 0;
     }
-    let mut all: Vec<i64> = lags.iter().map(GroupLag::records).collect();
+    let mut all: Vec<i64> = lags.iter().map(|it| it.lag.records).collect();
     all.sort_unstable_by(|one, other| other.cmp(one));
     // Set the threshold just above the largest lag that exceeds the limit on entries, so that equal
     // lags are all excluded.
@@ -270,7 +341,8 @@ struct Hosted<'a> {
     /// The log sizes, for the per-partition series.
     logs: Vec<LogSize>,
     problems: Vec<(TopicPartition, PartitionProblem)>,
-    led: usize,
+    /// The state of each partition that this broker leads.
+    states: Vec<PartitionState>,
     count: usize,
 }
 
@@ -279,7 +351,7 @@ impl<'a> Hosted<'a> {
         let view = |totals| TopicView { totals, ..TopicView::default() };
         let topics = totals.into_iter().map(|(topic, totals)| (topic, view(totals))).collect();
         let (logs, problems) = (Vec::new(), Vec::new());
-        Self { node, image, topics, logs, problems, led: 0, count: 0 }
+        Self { node, image, topics, logs, problems, states: Vec::new(), count: 0 }
     }
 
     fn add_log(&mut self, log: LogSize) {
@@ -289,49 +361,34 @@ impl<'a> Hosted<'a> {
         self.logs.push(log);
     }
 
-    /// Adds a partition to the counts and records its problems. Returns its high watermark if this
-    /// broker leads it.
-    fn add(&mut self, view: &PartitionView) -> Option<(TopicPartition, Offset)> {
+    /// Adds a partition to the counts, and returns whether this broker leads it.
+    fn add(&mut self, view: &PartitionView) -> bool {
         self.count += 1;
         let partition = &view.partition;
         if view.offline {
             self.problems.push((partition.clone(), PartitionProblem::Failed));
         }
-        let known = self.image.partition(&partition.topic, partition.partition)?;
-        if known.leader != self.node.broker_id {
-            return None;
-        }
-        self.led += 1;
-        if known.isr.len() < known.replicas.len() {
-            self.problems.push((partition.clone(), PartitionProblem::UnderReplicated));
-        }
-        if known.isr.len() < view.min_isr {
-            self.problems.push((partition.clone(), PartitionProblem::UnderMinIsr));
-        }
+        let known = self.image.partition(&partition.topic, partition.partition);
+        let Some(known) = known.filter(|it| it.leader == self.node.broker_id) else { return false };
+        self.states.push(PartitionState::new(partition.clone(), known, view.min_isr));
         if let Some(topic) = self.topics.get_mut(&partition.topic) {
             topic.records += (view.high_watermark.0 - view.log_start.0).max(0);
         }
-        Some((partition.clone(), view.high_watermark))
+        true
     }
 
-    fn cluster_view(&mut self) -> ClusterView {
-        let mut cluster = ClusterView::default();
-        for broker in self.image.brokers().filter(|broker| broker.has_broker_role()) {
-            let is_alive = self.image.is_alive(broker.id);
-            *(if is_alive { &mut cluster.alive } else { &mut cluster.fenced }) += 1;
-        }
+    /// Records the replicas that are assigned to this broker but are not among the `open` ones, as
+    /// happens when their log directory was already offline at startup.
+    fn add_unopened(&mut self, open: &[PartitionView]) {
+        let open: HashSet<_> = open.iter().map(|view| &view.partition).collect();
         for topic in self.image.topics() {
-            cluster.topics.push((Arc::clone(&topic.name), topic.partitions.len()));
-            for (index, partition) in (0..).zip(&topic.partitions) {
-                if !partition.has_leader() {
-                    cluster.offline += 1;
-                    let partition = TopicPartition::new(Arc::clone(&topic.name), index);
-                    self.problems.push((partition, PartitionProblem::NoLeader));
+            for (index, known) in (0..).zip(&topic.partitions) {
+                let partition = TopicPartition::new(Arc::clone(&topic.name), index);
+                if known.replicas.contains(&self.node.broker_id) && !open.contains(&partition) {
+                    self.problems.push((partition, PartitionProblem::Failed));
                 }
             }
         }
-        cluster.topics.sort_unstable();
-        cluster
     }
 
     /// Returns the data for per-partition series: the non-internal partitions that this broker

@@ -15,7 +15,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, Semaphore};
 
-use super::lag::Lags;
+use super::gather::ScrapeState;
 use super::{Monitored, gather, health, page};
 
 /// The maximum number of concurrent connections; others wait in the accept queue.
@@ -36,7 +36,7 @@ const PLAIN: &str = "text/plain; charset=utf-8";
 /// The state shared by all connections. The lock serializes scrapes.
 struct Shared {
     watched: Arc<Monitored>,
-    lags: Mutex<Lags>,
+    state: Mutex<ScrapeState>,
 }
 
 /// Serves HTTP on `socket` forever.
@@ -45,7 +45,7 @@ pub(super) async fn serve(socket: TcpListener, monitored: Arc<Monitored>) {
         Ok(socket) => socket,
         Err(error) => return tracing::error!(%error, "cannot serve metrics"),
     };
-    let shared = Rc::new(Shared { watched: monitored, lags: Mutex::default() });
+    let shared = Rc::new(Shared { watched: monitored, state: Mutex::new(ScrapeState::new()) });
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
         let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
@@ -92,7 +92,7 @@ async fn respond(request: &Request<Incoming>, shared: &Shared) -> Response<Strin
     let monitored = &shared.watched;
     match request.uri().path() {
         "/metrics" => {
-            let seen = gather::snapshot(monitored, &mut *shared.lags.lock().await).await;
+            let seen = gather::snapshot(monitored, &mut *shared.state.lock().await).await;
             match page::write(seen) {
                 Ok(text) => with_type(StatusCode::OK, PROMETHEUS, text),
                 Err(error) => plain(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")),

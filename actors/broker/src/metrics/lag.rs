@@ -1,18 +1,20 @@
 //! Consumer lag: in records, and in seconds since the oldest unconsumed record was written.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ottla_coordinator::group::{GroupId, GroupView};
+use ottla_coordinator::group::{GroupId, GroupView, Lag, LagOffsets};
 use ottla_log::partition::{Isolation, PartitionError, ReadRequest};
+use ottla_metadata::MetadataImage;
 use ottla_runtime::{ReplyPort, now};
 use ottla_wire::base::{HashMap, HashSet, Offset, TopicPartition};
 use ottla_wire::record::{BatchHeader, TimestampType};
 
-use super::remote::Remote;
+use super::remote::{EARLIEST, LATEST, Remote};
 use crate::node::Node;
+use crate::partition::PartitionView;
 use crate::partition::messages::Read;
 
 /// The maximum number of timestamp lookups per scrape; the rest are left for the next one.
@@ -26,18 +28,39 @@ pub(super) struct GroupLag {
     pub(super) group: GroupId,
     pub(super) partition: TopicPartition,
     /// The group's committed offset: the next record it will consume.
-    pub(super) committed: Offset,
-    /// The partition's high watermark.
-    pub(super) end: Offset,
+    pub(super) committed: Option<Offset>,
+    pub(super) lag: Lag,
     /// The age of the oldest unconsumed record; 0 if there is no lag, `None` if unknown.
     pub(super) seconds: Option<f64>,
 }
 
 impl GroupLag {
-    /// Returns the lag in records.
-    pub(super) fn records(&self) -> i64 {
-        (self.end.0 - self.committed.0).max(0)
+    /// The position of the oldest unconsumed record, if there is known to be one.
+    fn position(&self) -> Option<(TopicPartition, Offset)> {
+        let committed = self.committed.filter(|_| self.lag.records > 0)?;
+        Some((self.partition.clone(), committed))
     }
+}
+
+/// Returns an entry, without its lag yet, for each partition of the topics in which `group` has
+/// committed an offset.
+fn partitions_of(group: &GroupView, image: &MetadataImage) -> Vec<GroupLag> {
+    let offsets = group.offsets.iter().filter(|(.., offset)| offset.0 >= 0);
+    let committed: BTreeMap<_, _> =
+        offsets.map(|(topic, index, offset)| ((topic, *index), *offset)).collect();
+    let topics: BTreeSet<_> = committed.keys().map(|(topic, _)| *topic).collect();
+    let mut lags = Vec::new();
+    for topic in topics {
+        let count = image.topic(topic).map_or(0, |topic| topic.partitions.len());
+        lags.extend((0..).take(count).map(|index| GroupLag {
+            group: Arc::clone(&group.id),
+            partition: TopicPartition::new(Arc::clone(topic), index),
+            committed: committed.get(&(topic, index)).copied(),
+            lag: Lag::UNKNOWN,
+            seconds: None,
+        }));
+    }
+    lags
 }
 
 /// What the consumer lag calculation keeps between scrapes: record timestamps and connections to
@@ -51,36 +74,40 @@ pub(super) struct Lags {
 }
 
 impl Lags {
-    /// Returns the lag for every committed offset whose partition's high watermark is known, in
-    /// order. `ends` holds the high watermarks of the partitions that this broker leads.
+    /// Returns the lag of each group in each partition of its topics, in order. `led` are the
+    /// partitions that this broker leads.
     pub(super) async fn of(
         &mut self,
         node: &Node,
         groups: &[GroupView],
-        mut ends: HashMap<TopicPartition, Offset>,
+        led: &[&PartitionView],
     ) -> Vec<GroupLag> {
-        let each = groups.iter().flat_map(|group| {
-            group.offsets.iter().map(|(topic, index, committed)| {
-                (&group.id, TopicPartition::new(Arc::clone(topic), *index), *committed)
-            })
-        });
-        let each: Vec<_> = each.collect();
-        let elsewhere = each.iter().filter(|(_, partition, _)| !ends.contains_key(partition));
-        let elsewhere: BTreeSet<_> = elsewhere.map(|(_, partition, _)| partition.clone()).collect();
-        let found = self.remote.high_watermarks(node, elsewhere).await;
+        let image = node.image.load_full();
+        let mut lags: Vec<_> = groups.iter().flat_map(|it| partitions_of(it, &image)).collect();
+        let (mut starts, mut ends) = (HashMap::default(), HashMap::default());
+        for view in led.iter().filter(|view| !view.offline) {
+            starts.insert(view.partition.clone(), view.log_start);
+            ends.insert(view.partition.clone(), view.high_watermark);
+        }
         let led: HashSet<TopicPartition> = ends.keys().cloned().collect();
-        ends.extend(found);
-        let lags = each.into_iter().filter_map(|(group, partition, committed)| {
-            let end = *ends.get(&partition)?;
-            let seconds = (end <= committed).then_some(0.0);
-            Some(GroupLag { group: Arc::clone(group), partition, committed, end, seconds })
-        });
-        let mut lags: Vec<_> = lags.collect();
+        let remote = || lags.iter().filter(|lag| !led.contains(&lag.partition));
+        let wanted = remote().map(|lag| lag.partition.clone()).collect();
+        ends.extend(self.remote.offsets(node, wanted, LATEST).await);
+        let needs_start = |lag: &&GroupLag| {
+            lag.committed.is_none() && ends.get(&lag.partition).is_some_and(|end| end.0 > 0)
+        };
+        let wanted = remote().filter(needs_start).map(|lag| lag.partition.clone()).collect();
+        starts.extend(self.remote.offsets(node, wanted, EARLIEST).await);
+        for one in &mut lags {
+            let [start, end] = [&starts, &ends].map(|all| all.get(&one.partition).copied());
+            one.lag = Lag::of(LagOffsets { committed: one.committed, start, end });
+        }
         self.find_times(node, &lags, &led).await;
         let now_ms = now().wall_ms;
-        for lag in lags.iter_mut().filter(|lag| lag.seconds.is_none()) {
-            let written_ms = self.written.get(&(lag.partition.clone(), lag.committed));
-            lag.seconds = written_ms.map(|at| (now_ms - at).max(0) as f64 / 1e3);
+        for one in &mut lags {
+            let written_ms = one.position().and_then(|position| self.written.get(&position));
+            let age = written_ms.map(|at| (now_ms - at).max(0) as f64 / 1e3);
+            one.seconds = if one.lag.value() == Some(0) { Some(0.0) } else { age };
         }
         lags
     }
@@ -88,10 +115,9 @@ impl Lags {
     /// Looks up the timestamps of the records at the committed offsets, largest lag first. Cached
     /// timestamps are not looked up again.
     async fn find_times(&mut self, node: &Node, lags: &[GroupLag], led: &HashSet<TopicPartition>) {
-        let mut behind: Vec<_> = lags.iter().filter(|lag| lag.seconds.is_none()).collect();
-        behind.sort_unstable_by_key(|lag| std::cmp::Reverse(lag.records()));
-        let wanted: Vec<_> =
-            behind.into_iter().map(|lag| (lag.partition.clone(), lag.committed)).collect();
+        let mut behind: Vec<_> = lags.iter().filter(|one| one.lag.records > 0).collect();
+        behind.sort_unstable_by_key(|one| std::cmp::Reverse(one.lag.records));
+        let wanted: Vec<_> = behind.into_iter().filter_map(GroupLag::position).collect();
         let mut before = std::mem::take(&mut self.written);
         let (mut here, mut elsewhere) = (BTreeSet::new(), BTreeSet::new());
         for position in wanted {

@@ -5,11 +5,15 @@
 //! built one at a time, so a frequent or slow scraper adds no load to the cores beyond those
 //! queries.
 //!
+//! A node that has lost the controller quorum omits every figure that it derives from the metadata,
+//! because its frozen image still describes a healthy cluster.
+//!
 //! | file | what it does |
 //! |---|---|
 //! | `http` | the server and its limits |
 //! | `health` | liveness and readiness checks |
 //! | `gather` | a snapshot of the whole broker |
+//! | `replication` | leaders and ISRs, of this broker's partitions and of the cluster |
 //! | `lag` | consumer lag, in records and in seconds |
 //! | `remote` | the same for partitions that other brokers lead |
 //! | `page` | names, labels and help texts |
@@ -22,6 +26,7 @@ mod lag;
 mod page;
 mod process;
 mod remote;
+mod replication;
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, OnceLock};

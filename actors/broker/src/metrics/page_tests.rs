@@ -2,14 +2,28 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator::group::{GroupState, GroupView};
-use ottla_wire::base::{BrokerId, Offset, TopicName, TopicPartition};
+use ottla_coordinator::group::{GroupState, GroupView, Lag};
+use ottla_wire::base::{BrokerId, Offset, TopicName};
 
 use super::*;
-use crate::metrics::gather::{Broker, ClusterView, PartitionProblem, TopicView};
+use crate::controller::EventTotals;
+use crate::metrics::gather::{Broker, PartitionProblem, TopicView};
 use crate::metrics::lag::GroupLag;
 use crate::metrics::process::Process;
+use crate::metrics::replication::{ClusterView, PartitionState};
 use crate::partition::Totals;
+
+fn under_replicated(index: i32) -> PartitionState {
+    PartitionState {
+        partition: TopicPartition::new("a-topic-of-usual-length-000", index),
+        leader: BrokerId(1),
+        is_under_replicated: true,
+        is_under_min_isr: false,
+        is_at_min_isr: false,
+        is_preferred: true,
+        is_detailed: false,
+    }
+}
 
 /// A broker with 100 topics of 100 partitions, each consumed by a group, many under-replicated.
 fn large() -> MetricsSnapshot {
@@ -19,6 +33,8 @@ fn large() -> MetricsSnapshot {
         records_in: 123_456_789_012,
         bytes_in: 123_456_789_012_345,
         bytes_out: 123_456_789_012_345,
+        produces: 123_456_789_012,
+        fetches: 123_456_789_012,
         ..Totals::default()
     };
     let view = TopicView { totals, bytes: 123_456_789_012, records: 12_345_678_901 };
@@ -32,20 +48,21 @@ fn large() -> MetricsSnapshot {
         (0..100).map(|index| GroupLag {
             group: Arc::clone(name),
             partition: TopicPartition::new(Arc::clone(name), index),
-            committed: Offset(123_456_789_012),
-            end: Offset(123_456_799_012),
+            committed: Some(Offset(123_456_789_012)),
+            lag: Lag { records: 10_000, ..Lag::default() },
             seconds: Some(1_234.567),
         })
     });
-    let troubles = (0..250).map(|index| {
-        (
-            TopicPartition::new("a-topic-of-usual-length-000", index),
-            PartitionProblem::UnderReplicated,
-        )
-    });
+    let states: Vec<_> = (0..250).map(under_replicated).collect();
+    let troubles =
+        states.iter().map(|it| (it.partition.clone(), PartitionProblem::UnderReplicated));
     let broker = Broker {
         id: BrokerId(1),
         cluster_id: "a-cluster".into(),
+        is_current: true,
+        events: EventTotals::default(),
+        at_min_isr: 0,
+        idle: 1.0,
         cluster: Some(ClusterView {
             topics: names.iter().map(|name| (Arc::clone(name), 100)).collect(),
             ..ClusterView::default()
@@ -56,6 +73,7 @@ fn large() -> MetricsSnapshot {
         topics: names.iter().map(|name| (Arc::clone(name), view)).collect(),
         partitions: Vec::new(),
         problems: troubles.collect(),
+        states,
         problem_counts: [0; PartitionProblem::ALL.len()],
         groups: groups.collect(),
         lags: lags.collect(),
@@ -93,4 +111,22 @@ fn errors_have_kafkas_names_and_labels_are_quoted() {
     let known = "{request=\"Produce\",error=\"NOT_LEADER_OR_FOLLOWER\"} 7\n";
     assert!(page.contains(&format!("{errors}{known}")), "{page}");
     assert!(page.contains("{listener=\"A\\\"B\\\\C\"} 9\n"));
+}
+
+#[test]
+fn an_unknown_lag_is_never_reported_as_zero() {
+    let mut seen = large();
+    if let Some(broker) = &mut seen.broker {
+        broker.lags.truncate(2);
+        broker.min_lag = 0;
+        (broker.lags[0].lag, broker.lags[0].seconds) = (Lag::default(), Some(0.0));
+        broker.lags[1].lag = Lag { unavailable: 1, ..Lag::default() };
+        broker.lags[1].seconds = None;
+    }
+    let page = write(seen).expect("written");
+    let count = |name: &str| page.lines().filter(|line| line.starts_with(name)).count();
+    assert_eq!(count("kafka_consumergroup_lag_sum{"), 0);
+    assert_eq!(count("kafka_consumergroup_group_max_lag_seconds{"), 0);
+    assert_eq!(count("kafka_consumergroup_lag{"), 1);
+    assert!(page.contains("reason=\"unavailable\"} 1\n"), "{page}");
 }

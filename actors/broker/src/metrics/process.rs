@@ -11,6 +11,9 @@ pub(super) struct Process {
     pub(super) threads: Option<u64>,
     pub(super) open_files: Option<u64>,
     pub(super) max_files: Option<u64>,
+    /// Bytes read from and written to storage devices.
+    pub(super) disk_read: Option<u64>,
+    pub(super) disk_written: Option<u64>,
     /// The process start time, in seconds since the Unix epoch.
     pub(super) started: Option<f64>,
 }
@@ -22,7 +25,11 @@ impl Process {
         let field = |at: usize| fields.get(at).and_then(|text| text.parse::<u64>().ok());
         let spent = field(UTIME).zip(field(STIME));
         let files = rustix::process::getrlimit(rustix::process::Resource::Nofile);
+        let io = fs::read_to_string("/proc/self/io").unwrap_or_default();
+        let io = |name: &str| io.lines().find_map(|line| line.strip_prefix(name)?.parse().ok());
         Self {
+            disk_read: io("read_bytes: "),
+            disk_written: io("write_bytes: "),
             cpu: spent.map(|(user, system)| (user + system) as f64 / TICKS),
             resident: resident(),
             threads: field(THREADS),

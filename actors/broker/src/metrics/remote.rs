@@ -25,19 +25,22 @@ const BATCH_BYTES: i32 = 64 << 10;
 /// The API version ranges that identify topics by name.
 const LIST_OFFSETS: VersionRange = VersionRange { min: 4, max: 7 };
 const FETCH: VersionRange = VersionRange { min: 4, max: 12 };
-/// The ListOffsets timestamp that requests the latest offset.
-const LATEST: i64 = -1;
+/// The ListOffsets timestamp that requests the high watermark.
+pub(super) const LATEST: i64 = -1;
+/// The ListOffsets timestamp that requests the log start offset.
+pub(super) const EARLIEST: i64 = -2;
 
 /// Connections to the other brokers, reused between scrapes.
 #[derive(Default)]
 pub(super) struct Remote(HashMap<BrokerId, Connection>);
 
 impl Remote {
-    /// Returns the high watermarks of these partitions, for those whose leaders respond.
-    pub(super) async fn high_watermarks(
+    /// Returns the [`LATEST`] or [`EARLIEST`] offsets of those partitions whose leaders respond.
+    pub(super) async fn offsets(
         &mut self,
         node: &Node,
         wanted: BTreeSet<TopicPartition>,
+        which: i64,
     ) -> Vec<(TopicPartition, Offset)> {
         let mut found = Vec::new();
         for (leader, wanted) in by_leader(node, wanted.into_iter().map(|it| (it, Offset::NONE))) {
@@ -45,7 +48,7 @@ impl Remote {
                 ListOffsetsPartition::default()
                     .with_partition_index(index)
                     .with_current_leader_epoch(-1)
-                    .with_timestamp(LATEST)
+                    .with_timestamp(which)
             });
             let topics = topics.into_iter().map(|(name, partitions)| {
                 ListOffsetsTopic::default().with_name(name).with_partitions(partitions)

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
+use kafka_protocol::error::ResponseError;
 use ottla_log::partition::LogBounds;
 use ottla_log::storage::AppendInfo;
 use ottla_metadata::MetadataImage;
@@ -20,8 +21,29 @@ pub(crate) struct Traffic {
     replicated_in: AtomicU64,
     bytes_out: AtomicU64,
     replicated_out: AtomicU64,
+    produces: RequestCounters,
+    fetches: RequestCounters,
     log_start: AtomicI64,
     high_watermark: AtomicI64,
+}
+
+/// The requests of one kind that addressed a partition. Any core may count them.
+#[derive(Debug, Default)]
+struct RequestCounters {
+    all: AtomicU64,
+    failed: AtomicU64,
+}
+
+impl RequestCounters {
+    fn count(&self, error: i16) {
+        use ResponseError::{FencedLeaderEpoch, NotLeaderOrFollower, UnknownLeaderEpoch};
+        self.all.fetch_add(1, Ordering::Relaxed);
+        // A redirection after a leader change is no failure.
+        let redirects = [NotLeaderOrFollower, FencedLeaderEpoch, UnknownLeaderEpoch];
+        if error != 0 && redirects.iter().all(|redirect| redirect.code() != error) {
+            self.failed.fetch_add(1, Ordering::Relaxed);
+        }
+    }
 }
 
 /// Adds to a counter that has a single writer, without an atomic read-modify-write.
@@ -58,6 +80,10 @@ impl Traffic {
             replicated_in: read(&self.replicated_in),
             bytes_out: read(&self.bytes_out),
             replicated_out: read(&self.replicated_out),
+            produces: read(&self.produces.all),
+            failed_produces: read(&self.produces.failed),
+            fetches: read(&self.fetches.all),
+            failed_fetches: read(&self.fetches.failed),
         }
     }
 }
@@ -73,6 +99,11 @@ pub(crate) struct Totals {
     pub(crate) bytes_out: u64,
     /// Bytes sent to followers.
     pub(crate) replicated_out: u64,
+    /// Produce and Fetch requests, counted once for each partition that they address.
+    pub(crate) produces: u64,
+    pub(crate) failed_produces: u64,
+    pub(crate) fetches: u64,
+    pub(crate) failed_fetches: u64,
 }
 
 impl std::ops::AddAssign for Totals {
@@ -82,6 +113,10 @@ impl std::ops::AddAssign for Totals {
         self.replicated_in += more.replicated_in;
         self.bytes_out += more.bytes_out;
         self.replicated_out += more.replicated_out;
+        self.produces += more.produces;
+        self.failed_produces += more.failed_produces;
+        self.fetches += more.fetches;
+        self.failed_fetches += more.failed_fetches;
     }
 }
 
@@ -147,6 +182,20 @@ impl Partitions {
             });
         }
         (views, totals)
+    }
+
+    /// Counts a Produce request that got this error code for the partition.
+    pub(crate) fn note_produce(&self, partition: &TopicPartition, error: i16) {
+        if let Some(cell) = self.cells.get(partition) {
+            cell.traffic.produces.count(error);
+        }
+    }
+
+    /// Counts a Fetch request that got this error code for the partition.
+    pub(crate) fn note_fetch(&self, partition: &TopicPartition, error: i16) {
+        if let Some(cell) = self.cells.get(partition) {
+            cell.traffic.fetches.count(error);
+        }
     }
 
     /// Counts bytes sent to a client or, with `follower`, to another broker.

@@ -294,6 +294,28 @@ fn resolve(
     }
 }
 
+/// Counts the outcome for each partition in the metrics, if they are enabled.
+fn record_metrics(
+    request: &Request,
+    image: &MetadataImage,
+    topics: &[TopicProduceData],
+    results: &[AppendReply],
+) {
+    if request.node.requests.is_none() {
+        return;
+    }
+    let by_id = request.header.version >= TOPIC_IDS;
+    let all = topics.iter().flat_map(|it| it.partition_data.iter().map(move |data| (it, data)));
+    for ((topic, data), result) in all.zip(results) {
+        let known =
+            if by_id { image.topic_by_id(topic.topic_id) } else { image.topic(&topic.name) };
+        let Some(known) = known else { continue };
+        let partition = ottla_wire::base::TopicPartition::new(known.name.clone(), data.index);
+        let error = result.as_ref().err().map_or(0, |rejected| rejected.code.code());
+        request.node.partitions.note_produce(&partition, error);
+    }
+}
+
 /// Sends the response for all partitions. Runs on the thread that completed the last append.
 fn respond_all(
     request: Request,
@@ -302,6 +324,7 @@ fn respond_all(
     topics: &[TopicProduceData],
     results: Vec<AppendReply>,
 ) {
+    record_metrics(&request, image, topics, &results);
     if acks == 0 {
         match results.into_iter().find_map(Result::err) {
             None => request.reply.none(),

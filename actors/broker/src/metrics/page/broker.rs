@@ -16,7 +16,22 @@ impl Page<'_> {
             "1 if the broker is ready to serve clients.",
             i64::from(snapshot.ready),
         )?;
+        self.gauge(
+            "kafka_controller_kafkacontroller_activecontrollercount",
+            "1 on the active controller, as long as it has a quorum.",
+            i64::from(snapshot.broker.as_ref().is_some_and(|broker| broker.cluster.is_some())),
+        )?;
         let process = &snapshot.process;
+        self.gauges(
+            "kafka_server_kafkaserver_linux_disk_read_bytes",
+            "Bytes that this process has read from storage devices.",
+            process.disk_read.map(|bytes| (NONE, bytes)),
+        )?;
+        self.gauges(
+            "kafka_server_kafkaserver_linux_disk_write_bytes",
+            "Bytes that this process has written to storage devices.",
+            process.disk_written.map(|bytes| (NONE, bytes)),
+        )?;
         self.counters(
             "process_cpu_seconds",
             "CPU time of this process, in seconds.",
@@ -61,13 +76,13 @@ impl Page<'_> {
         let (offset, epoch) = broker.metadata;
         self.gauge("ottla_metadata_offset", "Last metadata offset applied here.", offset.0)?;
         self.gauge("ottla_metadata_epoch", "Leader epoch of the metadata quorum.", epoch)?;
-        self.gauge(
-            "kafka_controller_kafkacontroller_activecontrollercount",
-            "1 on the active controller.",
-            i64::from(broker.cluster.is_some()),
-        )?;
         let Some(cluster) = &broker.cluster else { return Ok(()) };
-        let alive = cluster.alive;
+        let alive = cluster.alive.len();
+        let brokers = cluster
+            .alive
+            .iter()
+            .map(|(id, address)| ([("id", id.to_string()), ("address", address.clone())], 1_i64));
+        self.gauges("kafka_broker_info", "Always 1; one series per active broker.", brokers)?;
         self.gauge("kafka_brokers", "Active (unfenced) brokers.", alive)?;
         self.gauge(
             "kafka_controller_kafkacontroller_activebrokercount",
@@ -82,7 +97,12 @@ impl Page<'_> {
         self.gauge(
             "kafka_controller_kafkacontroller_offlinepartitionscount",
             "Offline partitions: those without a leader.",
-            cluster.offline,
+            cluster.offline.len(),
+        )?;
+        self.gauge(
+            "kafka_controller_kafkacontroller_preferredreplicaimbalancecount",
+            "Partitions whose leader is not the preferred replica.",
+            cluster.imbalanced,
         )?;
         self.gauge(
             "kafka_controller_kafkacontroller_globaltopiccount",
@@ -125,11 +145,21 @@ impl Page<'_> {
             "Errors in responses; one response may have several.",
             errors,
         )?;
-        self.gauges(
+        // The JMX exporter's example rules produce the first name, and Strimzi's the second.
+        for name in [
             "kafka_server_socketservermetrics_connection_count",
-            "Open client connections.",
-            broker.connections.iter().map(|(name, count)| ([("listener", name)], *count)),
-        )?;
+            "kafka_server_socket_server_metrics_connection_count",
+        ] {
+            let open = broker.connections.iter().map(|(name, open)| ([("listener", name)], *open));
+            self.gauges(name, "Open client connections.", open)?;
+        }
+        // The cores do the work of both of Kafka's thread pools.
+        for name in [
+            "kafka_network_socketserver_networkprocessoravgidle_percent",
+            "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
+        ] {
+            self.gauge(name, "Idle time of the cores since the last scrape, 0 to 1.", broker.idle)?;
+        }
         self.counters(
             "ottla_connections_closed",
             "Closed connections, by reason.",

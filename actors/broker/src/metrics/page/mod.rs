@@ -4,11 +4,13 @@
 
 mod broker;
 mod groups;
+mod replication;
 mod topics;
 
 use std::fmt;
 
 use ottla_runtime::{BOUNDS, HistogramTotals};
+use ottla_wire::base::TopicPartition;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, EncodeLabelSet, MetricEncoder,
@@ -39,6 +41,7 @@ impl Collector for MetricsSnapshot {
         page.groups(broker)?;
         page.topics(broker)?;
         page.partitions(broker)?;
+        page.replication(broker)?;
         page.cluster(broker)?;
         page.requests(broker)?;
         page.disks(broker)?;
@@ -48,6 +51,13 @@ impl Collector for MetricsSnapshot {
 
 /// The empty label set.
 const NONE: [(&str, &str); 0] = [];
+
+/// A label set with a single label.
+type Label<T> = [(&'static str, T); 1];
+
+fn partition_labels(partition: &TopicPartition) -> (Label<&str>, Label<i32>) {
+    ([("topic", &*partition.topic)], [("partition", partition.partition)])
+}
 
 /// The page being rendered. Metrics without samples are omitted.
 struct Page<'a>(DescriptorEncoder<'a>);

@@ -1,11 +1,9 @@
-//! Topic and partition metrics: throughput, sizes, problems.
+//! Topic and partition metrics: throughput, offsets, sizes.
 
 use std::fmt;
 
-use ottla_wire::base::TopicPartition;
-
-use super::{NONE, Page};
-use crate::metrics::gather::{Broker, PartitionLine, PartitionProblem, TopicView};
+use super::{NONE, Page, partition_labels};
+use crate::metrics::gather::{Broker, PartitionLine, TopicView};
 use crate::partition::Totals;
 
 impl Page<'_> {
@@ -28,6 +26,7 @@ impl Page<'_> {
             "Record bytes fetched by clients; the unlabeled series covers all topics.",
             |totals| totals.bytes_out,
         )?;
+        self.topic_requests(broker)?;
         let all = all(broker);
         self.counters(
             "kafka_server_brokertopicmetrics_replicationbytesin",
@@ -52,6 +51,33 @@ impl Page<'_> {
         )
     }
 
+    fn topic_requests(&mut self, broker: &Broker) -> fmt::Result {
+        self.traffic(
+            broker,
+            "kafka_server_brokertopicmetrics_totalproducerequests",
+            "Produce requests, counted once per partition.",
+            |totals| totals.produces,
+        )?;
+        self.traffic(
+            broker,
+            "kafka_server_brokertopicmetrics_failedproducerequests",
+            "Produce requests that failed for another reason than a leader change.",
+            |totals| totals.failed_produces,
+        )?;
+        self.traffic(
+            broker,
+            "kafka_server_brokertopicmetrics_totalfetchrequests",
+            "Fetch requests of consumers and followers, counted once per partition.",
+            |totals| totals.fetches,
+        )?;
+        self.traffic(
+            broker,
+            "kafka_server_brokertopicmetrics_failedfetchrequests",
+            "Fetch requests that failed for another reason than a leader change.",
+            |totals| totals.failed_fetches,
+        )
+    }
+
     /// Writes a traffic counter: one series per topic with traffic, and one for all topics.
     fn traffic(
         &mut self,
@@ -69,7 +95,7 @@ impl Page<'_> {
     pub(super) fn partitions(&mut self, broker: &Broker) -> fmt::Result {
         let lines = |value: fn(&PartitionLine) -> i64| {
             let lines = broker.partitions.iter();
-            lines.map(move |line| (labels(&line.view.partition), value(line)))
+            lines.map(move |line| (partition_labels(&line.view.partition), value(line)))
         };
         self.gauges(
             "kafka_topic_partition_current_offset",
@@ -89,49 +115,17 @@ impl Page<'_> {
         self.gauges(
             "kafka_topic_partition_in_sync_replica",
             "In-sync replicas (ISR size) of the partition.",
-            lines(|line| line.isr_size as i64),
+            lines(|line| line.isr_size as i64).filter(|_| broker.is_current),
+        )?;
+        self.gauges(
+            "kafka_cluster_partition_replicascount",
+            "Replicas of the partition.",
+            lines(|line| line.replicas as i64),
         )?;
         self.gauges(
             "kafka_log_log_size",
             "Size of the partition's log, in bytes.",
             lines(|line| i64::try_from(line.bytes).unwrap_or(i64::MAX)),
-        )?;
-        let troubles = broker.problems.iter().map(|(partition, problem)| {
-            ((labels(partition), [("trouble", problem.name())]), 1_i64)
-        });
-        self.gauges(
-            "ottla_partition_trouble",
-            "Unhealthy partitions and their problem, worst first.",
-            troubles,
-        )?;
-        let count = |problem: PartitionProblem| {
-            let counts = PartitionProblem::ALL.iter().zip(broker.problem_counts);
-            counts.filter(|(kind, _)| **kind == problem).map(|(_, count)| count).sum::<usize>()
-        };
-        self.gauge(
-            "kafka_server_replicamanager_partitioncount",
-            "Partition replicas on this broker.",
-            broker.hosted,
-        )?;
-        self.gauge(
-            "kafka_server_replicamanager_leadercount",
-            "Partitions that this broker leads.",
-            broker.led,
-        )?;
-        self.gauge(
-            "kafka_server_replicamanager_underreplicatedpartitions",
-            "Under-replicated partitions that this broker leads.",
-            count(PartitionProblem::UnderReplicated),
-        )?;
-        self.gauge(
-            "kafka_server_replicamanager_underminisrpartitioncount",
-            "Partitions led here that are under min ISR and reject writes with acks=all.",
-            count(PartitionProblem::UnderMinIsr),
-        )?;
-        self.gauge(
-            "kafka_server_replicamanager_offlinereplicacount",
-            "Offline replicas on this broker; see its log for the cause.",
-            count(PartitionProblem::Failed),
         )
     }
 }
@@ -141,11 +135,4 @@ fn all(broker: &Broker) -> Totals {
     let mut all = Totals::default();
     broker.topics.iter().for_each(|(_, view)| all += view.totals);
     all
-}
-
-/// A label set with a single label.
-type Label<T> = [(&'static str, T); 1];
-
-fn labels(partition: &TopicPartition) -> (Label<&str>, Label<i32>) {
-    ([("topic", &*partition.topic)], [("partition", partition.partition)])
 }

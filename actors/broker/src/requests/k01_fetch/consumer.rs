@@ -86,6 +86,9 @@ pub(super) fn record_metrics(
 ) {
     let Some(counts) = &node.requests else { return };
     counts.record_error(ApiKey::Fetch, response.error);
+    if let Ok(target) = target {
+        node.partitions.note_fetch(&target.partition, response.error);
+    }
     if let (Some(slice), Ok(target)) = (&response.records, target) {
         node.partitions.note_sent(&target.partition, slice.length, follows);
     }

@@ -1,0 +1,119 @@
+# Prometheus alert rules for Ottla; see monitoring.md.
+# They expect one scrape job per cluster, with a name that starts with "ottla".
+groups:
+  - name: ottla-cluster
+    rules:
+      - alert: OttlaNoActiveController
+        expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount{job=~"ottla.*"}) != 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} has {{ $value }} active controllers instead of 1"
+          description: >-
+            With none, the controller quorum is lost and replicated partitions reject writes: start the voters that are down.
+            With several, the nodes have formed separate clusters.
+
+      - alert: OttlaOfflinePartitions
+        expr: sum by (job) (kafka_controller_kafkacontroller_offlinepartitionscount{job=~"ottla.*"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} have no leader"
+          description: "`ottla doctor` names the brokers that they wait for."
+
+      - alert: OttlaUnderMinIsr
+        expr: sum by (job) (kafka_server_replicamanager_underminisrpartitioncount{job=~"ottla.*"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} reject writes with acks=all"
+          description: Their ISR is smaller than min.insync.replicas. Start the brokers of the missing replicas.
+
+      - alert: OttlaUncleanLeaderElection
+        # The second term covers an election between a node's start and its first scrape.
+        expr: >-
+          increase(kafka_controller_controllerstats_uncleanleaderelections_total{job=~"ottla.*"}[15m]) > 0
+          or kafka_controller_controllerstats_uncleanleaderelections_total{job=~"ottla.*"} > 0
+          and changes(process_start_time_seconds{job=~"ottla.*"}[15m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} elected a leader that may lack acknowledged records"
+          description: "The log of {{ $labels.instance }} lists the partitions."
+
+      - alert: OttlaUnderReplicatedPartitions
+        expr: sum by (job) (kafka_server_replicamanager_underreplicatedpartitions{job=~"ottla.*"}) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} are under-replicated"
+          description: "`ottla doctor` names the brokers that are missing from the ISR. Do not restart another broker."
+
+      - alert: OttlaBrokerFenced
+        expr: sum by (job) (kafka_controller_kafkacontroller_fencedbrokercount{job=~"ottla.*"}) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} brokers of {{ $labels.job }} are fenced"
+          description: Start them, or remove those that are gone for good with `ottla cluster decommission`.
+
+  - name: ottla-nodes
+    rules:
+      - alert: OttlaNodeDown
+        expr: up{job=~"ottla.*"} == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped"
+          description: The node is down, or ottla.metrics.listener cannot be reached.
+
+      - alert: OttlaNodeNotReady
+        expr: ottla_ready{job=~"ottla.*"} == 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} runs but does not serve"
+          description: Its /readyz gives the reason.
+
+      - alert: OttlaLogDirectoryOffline
+        expr: ottla_log_dir_online{job=~"ottla.*"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.dir }} on {{ $labels.instance }} is offline"
+          description: Repair or replace the disk, then restart the broker.
+
+      - alert: OttlaOfflineReplicas
+        expr: kafka_server_replicamanager_offlinereplicacount{job=~"ottla.*"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} replicas on {{ $labels.instance }} have failed"
+          description: The broker's log gives the cause. They stay offline until it restarts.
+
+      - alert: OttlaDiskSpaceLow
+        expr: ottla_log_dir_free_bytes{job=~"ottla.*"} / ottla_log_dir_size_bytes{job=~"ottla.*"} < 0.1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.dir }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} free"
+          description: Lower the retention, delete records, or enlarge the disk.
+
+  - name: ottla-consumers
+    rules:
+      - alert: OttlaConsumerLag
+        expr: max by (job, group) (kafka_consumergroup_group_max_lag_seconds{job=~"ottla.*"}) > 600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind"
+          description: Start or add consumers, or delete the group if it is no longer used.
+
+      - alert: OttlaConsumerLagUnknown
+        expr: >-
+          sum by (job, consumergroup)
+          (ottla_consumergroup_lag_unknown_partitions{job=~"ottla.*", reason="unavailable"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The lag of group {{ $labels.consumergroup }} is unknown in {{ $value }} partitions"
+          description: They have no leader, or the group's coordinator cannot reach it. The lag metrics are too low meanwhile.
