@@ -61,8 +61,8 @@ enum Command {
     Config(config::Arguments),
     /// Benchmark a broker
     Bench(Box<bench::Arguments>),
-    /// Diagnose a data directory, a config file or a running broker
-    #[command(after_help = "Examples:\n  ottla doctor --bootstrap-server localhost:9092\n  \
+    /// Diagnose a cluster, a config file or a data directory
+    #[command(after_help = "Examples:\n  ottla doctor\n  ottla doctor server.properties\n  \
                             ottla doctor --log-dirs data")]
     Doctor(doctor::Arguments),
     /// Show topic throughput, consumer lag and the busiest partitions

@@ -29,6 +29,11 @@ impl Arguments {
         self.file.as_ref()
     }
 
+    /// Whether neither a file nor an override is given.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.file.is_none() && self.overrides.is_empty()
+    }
+
     /// Adds an override, as `--override` does.
     pub(crate) fn set(&mut self, key: &str, value: &str) {
         self.overrides.push(format!("{key}={value}"));

@@ -10,13 +10,30 @@ use super::command_line;
 /// The exit code for a usage error.
 const USAGE_ERROR: u8 = 2;
 
+/// Kafka's tools that Ottla lacks, each with the reason. Suggesting a command with a similar name
+/// would mislead.
+const ABSENT: [(&str, &str); 8] = [
+    ("acls", "ACLs are not supported yet"),
+    ("client-metrics", "use `ottla configs --entity-type client-metrics`"),
+    ("delegation-tokens", "delegation tokens are not supported yet"),
+    ("mirror-maker", "run Kafka's MirrorMaker 2 against the cluster"),
+    ("share-groups", "share groups are not supported yet"),
+    ("storage", "no format step is needed: `ottla start` initializes empty log directories"),
+    ("streams-groups", "streams groups are not supported yet"),
+    ("transactions", "transactions are not supported yet"),
+];
+
 /// Prints the error and a pointer to the help. With no arguments at all, prints the help itself.
 pub(crate) fn report(error: &clap::Error, call: &Invocation) -> ExitCode {
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
         error.exit();
     }
-    let words = call.argv().into_iter().skip(1);
-    eprintln!("{}\ntry: {} --help", one_line(error), command(words));
+    let absent = ABSENT.iter().find(|(name, _)| *name == call.name);
+    let complaint = match absent.filter(|_| error.kind() == ErrorKind::InvalidSubcommand) {
+        Some((name, why)) => format!("error: there is no command '{name}': {why}"),
+        None => one_line(error),
+    };
+    eprintln!("{complaint}\ntry: {} --help", command(call.argv().into_iter().skip(1)));
     ExitCode::from(USAGE_ERROR)
 }
 

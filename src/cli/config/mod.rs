@@ -60,6 +60,9 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     }
     let mut rows = rows(&loaded.settings);
     rows.retain(|row| !arguments.changed || row.layer != Layer::Default);
+    if rows.is_empty() && matches!(arguments.output, Output::Text) {
+        eprintln!("Nothing is set: every setting has its default.");
+    }
     print(&match arguments.output {
         Output::Text => text(&rows, arguments.all, io::stdout().is_terminal()),
         Output::Json => json(&rows, arguments.all),

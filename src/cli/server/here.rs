@@ -1,4 +1,4 @@
-//! Finds the local broker for `status`, `stop` and `logs`.
+//! Finds the local broker for `status`, `stop`, `logs` and `doctor`.
 //!
 //! The broker is the process that has the data directory open. The directory is given as for `ottla
 //! start`, by `--data` or by settings, so the arguments that started a broker also find it.
@@ -8,6 +8,7 @@ use std::process::ExitCode;
 
 use ottla_config::Settings;
 use ottla_tools::kit::{absolute, listed};
+use ottla_wire::base::host_and_port;
 
 use super::process::{Holder, Process};
 use crate::cli::failure::Failure;
@@ -40,6 +41,13 @@ impl Arguments {
     /// Finds the process that has the data directory open.
     pub(crate) fn find(&self) -> Result<LocalBroker, Failure> {
         let settings = self.settings.with_data(self.data.as_deref()).load()?.settings;
+        LocalBroker::with(settings)
+    }
+}
+
+impl LocalBroker {
+    /// Finds the process that has a data directory of these settings open.
+    pub(crate) fn with(settings: Settings) -> Result<Self, Failure> {
         let dirs = directories(&settings);
         let mut holder = Holder::Nobody;
         for dir in &dirs {
@@ -53,11 +61,24 @@ impl Arguments {
                 break;
             }
         }
-        Ok(LocalBroker { settings, dirs, holder })
+        Ok(Self { settings, dirs, holder })
     }
-}
 
-impl LocalBroker {
+    /// Returns the address at which clients on this machine reach the running broker. `None` if no
+    /// broker runs, or it has no client listener with a fixed port.
+    pub(crate) fn client_address(&self) -> Option<String> {
+        let Holder::Broker(process) = &self.holder else { return None };
+        // The broker's own command line may set the port, which this command was not told.
+        let loaded = process.settings().ok();
+        let settings = loaded.as_ref().map_or(&self.settings, |loaded| &loaded.settings);
+        let listener = settings.listeners.iter().find(|listener| listener.port != 0)?;
+        let host = match listener.host.as_str() {
+            "" | "0.0.0.0" | "::" => "localhost",
+            host => host,
+        };
+        Some(host_and_port(host, listener.port))
+    }
+
     /// Returns the data directories as text for messages.
     pub(crate) fn dirs_text(&self) -> String {
         listed(&self.dirs)

@@ -17,7 +17,7 @@ use ottla_wire::codec::reason;
 use super::json::Json;
 use super::options::Options;
 use super::settings::fatal;
-use crate::kit::{Out, Stop};
+use crate::kit::{Out, Stop, warn_if_stale};
 
 /// Returns librdkafka's text for a broker error.
 pub(super) fn broker_error_text(error: ResponseError) -> String {
@@ -95,12 +95,11 @@ pub(super) async fn list(
         };
         fatal(&format!("Failed to acquire metadata: {words}{hint}"))
     })?;
-    if options.json {
-        out.write_all(&as_json(&response, topic, &from))?;
-        return Ok(());
+    match options.json {
+        true => out.write_all(&as_json(&response, topic, &from))?,
+        false => out.write_all(as_text(&response, topic, &from).as_bytes())?,
     }
-    out.write_all(as_text(&response, topic, &from).as_bytes())?;
-    Ok(())
+    if warn_if_stale(&admin, out).await { Err(Stop::Exit(1)) } else { Ok(()) }
 }
 
 /// Names the responding broker as kcat does: the only broker, or the one at the bootstrap address,

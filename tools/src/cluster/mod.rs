@@ -107,6 +107,7 @@ fn client(given: &ParsedArgs, out: &mut Out) -> Result<ClientConfig, Stop> {
 async fn list_endpoints(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let output = given.output()?;
     let cluster = admin.describe_cluster_with(given.has("include-fenced-brokers")).await?;
+    crate::kit::warn_if_stale(admin, out).await;
     let shown: Vec<Value> = cluster
         .brokers
         .iter()

@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 
 use crate::kit::java::{hash_order, partition_hash, string_hash};
 use crate::kit::{
-    Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, exception, left, times, widest,
+    Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, exception, left, times,
+    warn_if_stale, widest,
 };
 
 /// The definition of `ottla log-dirs`, also run as `kafka-log-dirs`.
@@ -52,6 +53,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         });
         let requested: BTreeSet<i32> = brokers.collect::<Result<_, _>>()?;
         let brokers = admin.describe_cluster().await?.brokers;
+        warn_if_stale(&admin, out).await;
         let known: BTreeSet<i32> = brokers.iter().map(|broker| broker.broker_id.0).collect();
         let unknown: BTreeSet<i32> = requested.difference(&known).copied().collect();
         if !unknown.is_empty() {

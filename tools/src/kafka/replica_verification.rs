@@ -13,7 +13,9 @@ use serde_json::json;
 
 use super::topics::filter::Filter;
 use crate::clients::producing::now_ms;
-use crate::kit::{Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, times};
+use crate::kit::{
+    Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, times, warn_if_stale,
+};
 
 /// The definition of `ottla replica-verification`, also run as `kafka-replica-verification`.
 pub const TOOL: Tool = Tool {
@@ -162,6 +164,7 @@ async fn choose(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<Part
     let pattern = given.value("topics-include")?;
     let filter = Filter::new(pattern, false)?;
     let running = admin.describe_cluster().await?.brokers;
+    warn_if_stale(admin, out).await;
     let mut down = BTreeSet::new();
     let mut replicas = BTreeMap::new();
     for topic in admin.list_topics().await? {

@@ -79,6 +79,7 @@ mod formats;
 pub mod java;
 mod joptsimple;
 mod json_file;
+mod lag;
 mod lookup;
 mod native;
 mod out;
@@ -89,14 +90,17 @@ mod protection;
 mod reach;
 mod runtime;
 mod spec;
+mod stale;
 mod stop;
 pub mod times;
 mod tool;
+mod topic_settings;
 mod usage;
 mod zookeeper;
 
 pub(crate) use formats::Output;
 pub(crate) use json_file::JsonFile;
+pub use lag::{GroupSample, LagQuery, LagSample};
 pub use lookup::{absolute, listed};
 pub(crate) use lookup::{is_missing, offsets, partitions};
 pub use native::{Added, counted};
@@ -112,8 +116,11 @@ pub use reach::{check_address, is_without_quorum, reach, remember_cluster};
 pub use runtime::{block_on, interrupted};
 pub(crate) use runtime::{signalled, warn_of_unreachable};
 pub use spec::{Kind, Spec};
+pub use stale::is_quorum_lost;
+pub(crate) use stale::warn_if_stale;
 pub use stop::Stop;
 pub use tool::Tool;
+pub use topic_settings::{NOT_COMPACTED, asks_for_compaction, is_ottla};
 
 #[cfg(test)]
 mod tests;

@@ -13,6 +13,8 @@ use ottla_wire::base::host_and_port;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
+use super::stale::{is_quorum_lost, warn_of_lost_quorum};
+
 /// How long a command may run before the cluster's addresses are probed to explain the delay.
 const DIAGNOSIS_DELAY: Duration = Duration::from_secs(1);
 /// The connect and request timeout when probing the cluster's addresses.
@@ -51,8 +53,8 @@ pub(super) async fn explain() {
             eprintln!("WARN {}", unreachable_message(broker, &why));
         }
     }
-    if admin.describe_quorum().await.is_err_and(|error| is_without_quorum(&error)) {
-        eprintln!("WARN {NO_QUORUM}");
+    if is_quorum_lost(&admin).await {
+        warn_of_lost_quorum();
     }
 }
 

@@ -137,6 +137,10 @@ pub struct Spec {
     /// For `ottla NAME` only: the option whose value may be given as a positional argument instead,
     /// and its placeholder in the help.
     pub positional: Option<(&'static str, &'static str)>,
+    /// For `ottla NAME` only: the actions that may be written as a first word, without dashes.
+    pub verbs: &'static [&'static str],
+    /// The option that takes the word after such an action, as in `ottla topics create orders`.
+    pub verb_object: &'static str,
     /// For `ottla NAME` only: supplies defaults for options that Kafka's tool requires.
     pub implicit: Option<ImplicitOptions>,
     /// For `ottla NAME` only: another command to suggest when an option is unknown.
@@ -166,6 +170,8 @@ impl Spec {
             examples: &[],
             short_help: &[],
             positional: None,
+            verbs: &[],
+            verb_object: "",
             implicit: None,
             suggested_command: None,
             options: Vec::new(),
@@ -210,6 +216,12 @@ impl Spec {
     /// Makes the first positional argument the value of `option`.
     pub(crate) fn positional(mut self, option: &'static str, value_name: &'static str) -> Self {
         self.positional = Some((option, value_name));
+        self
+    }
+
+    /// Accepts `VERB [NAME]` for `--VERB [--object NAME]`.
+    pub(crate) fn verbs(mut self, verbs: &'static [&'static str], object: &'static str) -> Self {
+        (self.verbs, self.verb_object) = (verbs, object);
         self
     }
 

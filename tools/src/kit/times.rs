@@ -20,18 +20,19 @@ pub(crate) fn date_time(text: &str) -> Result<i64, String> {
 /// # Errors
 /// Fails if the text is not such a time.
 pub(crate) fn moment(text: &str, now_ms: i64) -> Result<i64, String> {
-    let units = [('s', 1_000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)];
-    let ago = units.iter().find_map(|(letter, unit)| {
-        let amount = text.strip_suffix(*letter).filter(|amount| !amount.is_empty())?;
-        digits(amount)?.checked_mul(*unit)
-    });
-    if let Some(ago) = ago.or_else(|| read_duration(text)) {
+    if let Some(ago) = age_ms(text).or_else(|| read_duration(text)) {
         return Ok(now_ms.saturating_sub(ago));
     }
     // Omitted parts of the time are zero.
     let whole = ["", ".000", ":00.000", "T00:00:00.000"];
     let found = whole.iter().find_map(|rest| date_time(&format!("{text}{rest}")).ok());
     found.ok_or_else(|| format!("'{text}' is not a time: write 2h, 7d or 2026-01-31T18:30"))
+}
+
+/// Parses `45s`, `30m`, `2h` or `7d` into milliseconds.
+pub(super) fn age_ms(text: &str) -> Option<i64> {
+    let units = [('s', 1_000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000)];
+    units.iter().find_map(|(letter, unit)| digits(text.strip_suffix(*letter)?)?.checked_mul(*unit))
 }
 
 fn read_date_time(date: &str, time: &str) -> Option<i64> {

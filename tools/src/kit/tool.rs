@@ -94,7 +94,8 @@ fn is_interactive() -> bool {
 
 /// Binds the positional argument to its option, and adds the command's default options.
 fn complete(given: &mut ParsedArgs) -> Result<(), Stop> {
-    if let Some((option, _)) = given.spec.positional {
+    let object = given.spec.positional.map(|(option, _)| option);
+    if let Some(option) = object.or_else(|| take_verb(given)) {
         let mut words = std::mem::take(&mut given.positional).into_iter();
         if !given.has(option)
             && let Some(word) = words.next()
@@ -121,12 +122,25 @@ fn complete(given: &mut ParsedArgs) -> Result<(), Stop> {
     Ok(())
 }
 
+/// Turns a first word that names an action into its flag, and returns the option that takes the
+/// next word. Beside an action flag the word is a stray argument, and is left alone.
+fn take_verb(given: &mut ParsedArgs) -> Option<&'static str> {
+    let verbs = given.spec.verbs;
+    let first = given.positional.first().filter(|_| !verbs.iter().any(|verb| given.has(verb)))?;
+    let verb = verbs.iter().find(|verb| *verb == first)?;
+    given.positional.remove(0);
+    given.add(verb, "");
+    Some(given.spec.verb_object)
+}
+
 /// Adapts a spec for invocation as `ottla NAME`.
 fn native_spec(mut spec: Spec) -> Spec {
+    let is_b_free = spec.position("b").is_none();
     if let Some(at) = spec.position("bootstrap-server")
         && let Some(option) = spec.options.get_mut(at)
     {
         option.required = false;
+        option.names.extend(is_b_free.then_some("b"));
         option.about =
             "Bootstrap servers. Default: those of the current context, else localhost:9092.".into();
     }

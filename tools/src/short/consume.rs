@@ -1,5 +1,5 @@
 //! `ottla consume TOPIC`: an everyday shorthand for `ottla console-consumer` that starts at the
-//! earliest offset.
+//! earliest offset, and joins no group unless one is named.
 
 use ottla_client::Admin;
 use ottla_client::admin::OffsetSpec;
@@ -54,7 +54,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     if let Some(topic) = given.value("topic")? {
         block_on(check_start(given, topic))?;
     }
-    console_consumer::run(given, out)
+    console_consumer::run_without_generated_group(given, out)
 }
 
 /// Validates the topic, partition and offset. After a typo the consumer would wait forever, and the

@@ -96,7 +96,7 @@ fn doctor_reads_settings_as_the_broker_does() {
         assert!(wrong.out.contains(key), "{wrong:?}");
     }
     let few = check("default.replication.factor=1\nmin.insync.replicas=2\n");
-    assert!(few.exit == 1 && few.out.contains("min.insync.replicas"), "{few:?}");
+    assert!(few.exit == 0 && few.out.contains("min.insync.replicas=2 is capped"), "{few:?}");
     let piped = ottla("doctor", &words(&["/dev/stdin"]), "num.partitions=many\n");
     assert!(piped.exit == 1 && piped.out.contains("num.partitions"), "{piped:?}");
 }

@@ -5,23 +5,22 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
-use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use kafka_protocol::messages::describe_quorum_response::{
     PartitionData as QuorumState, ReplicaState,
 };
-use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, DescribeQuorumRequest, TopicName};
+use kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::admin::{ConfigEntry, LogDirDescription, ResourceKind};
 use ottla_client::{Admin, ClientConfig, ClientError, Route};
 use ottla_config::Settings;
 use ottla_log::storage::check::Severity;
 use ottla_log::storage::{DiskSpace, FreeSpaceConfig};
-use ottla_metadata::CLUSTER_METADATA;
 use ottla_tools::kit::{self, Properties, Stop, block_on};
 use ottla_wire::base::{BrokerId, host_and_port};
 use tokio::net::TcpStream;
 
 use super::dirs::check_free_space;
+use super::offline::start_or_decommission;
 use super::report::Section;
 
 /// The connect timeout.
@@ -34,6 +33,10 @@ const UNRESPONSIVE_MS: i64 = 5_000;
 /// The advice for an advertised address that cannot be reached.
 const ADVERTISED: &str = "start the broker if it is down; if it is running, it advertises the \
      wrong address: fix advertised.listeners";
+
+/// The advice for an advertised address that leads to another broker.
+const OWN_ADDRESS: &str =
+    "set advertised.listeners of each broker to that broker's own address, and restart it";
 
 /// The APIs that every client needs.
 const NEEDED: [ApiKey; 12] = [
@@ -165,10 +168,16 @@ async fn connect(address: &str) -> Result<(), String> {
 
 /// Checks the cluster and appends the findings to `sections`.
 async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), ClientError> {
-    let found = admin.describe_cluster().await?;
+    let mut found = admin.describe_cluster_with(true).await?;
     let mut section = Section::new("brokers");
-    let id = found.cluster_id.as_str();
-    section.summary = format!("{} in cluster {id}", found.brokers.len());
+    for DescribeClusterBroker { broker_id, .. } in found.brokers.iter().filter(|it| it.is_fenced) {
+        let what = "is fenced: it is down, or cannot reach the controllers";
+        let advice = start_or_decommission(broker_id.0);
+        section.add(Severity::Warning, format!("broker {}", broker_id.0), what, advice);
+    }
+    found.brokers.retain(|broker| !broker.is_fenced);
+    section.summary = format!("{} in cluster {}", found.brokers.len(), found.cluster_id);
+    let shared = shared_addresses(&found.brokers, &mut section);
     if !found.brokers.iter().any(|broker| broker.broker_id == found.controller_id) {
         let what = format!("controller {} is not among the brokers", found.controller_id.0);
         let advice =
@@ -178,20 +187,14 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
     let has_quorum = quorum(admin, &mut section).await;
     let mut dirs = Section::new("log directories");
     let mut first_settings = None;
-    for broker in &found.brokers {
+    for broker in found.brokers.iter().filter(|it| !shared.contains(&it.broker_id.0)) {
         let place = format!("broker {} ({}:{})", broker.broker_id.0, broker.host, broker.port);
         if !check_broker(admin, broker, &place, &mut section).await {
             continue;
         }
-        let settings = settings_of(admin, broker.broker_id.0).await.unwrap_or_else(|error| {
-            section.add(
-                Severity::Warning,
-                &*place,
-                format!("cannot describe its settings: {error}"),
-                "",
-            );
-            Vec::new()
-        });
+        let Some(settings) = settings_of(admin, broker, &place, &mut section).await else {
+            continue;
+        };
         super::overridden::check(&place, &settings, &mut section);
         match admin.describe_log_dirs(broker.broker_id.0).await {
             Ok(found) => log_dirs(&place, &found, free_space_rules(&settings), &mut dirs),
@@ -206,15 +209,16 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
         }
         first_settings.get_or_insert(settings);
     }
-    let is_reached = section.findings.iter().all(|line| line.advice != ADVERTISED);
+    let is_misdirected = |advice: &str| [ADVERTISED, OWN_ADDRESS].contains(&advice);
+    let is_reached = !section.findings.iter().any(|line| is_misdirected(&line.advice));
     // List disk problems first: they often cause the others.
     sections.extend(match dirs.findings.is_empty() {
         true => [section, dirs],
         false => [dirs, section],
     });
     if !is_reached {
-        // A broker's advertised address is unreachable. Skip the topic and group checks, whose
-        // requests would go to that address too.
+        // A broker is not reachable at its advertised address. Skip the topic and group checks,
+        // whose requests would go to that address too.
         return Ok(());
     }
     let brokers = found.brokers.iter().map(|broker| broker.broker_id.0).collect();
@@ -225,29 +229,49 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
     Ok(())
 }
 
+/// Reports brokers that advertise the same address, and returns their ids.
+fn shared_addresses(brokers: &[DescribeClusterBroker], section: &mut Section) -> BTreeSet<i32> {
+    let mut by_address: BTreeMap<String, Vec<i32>> = BTreeMap::new();
+    for broker in brokers {
+        let address = host_and_port(&broker.host, broker.port);
+        by_address.entry(address).or_default().push(broker.broker_id.0);
+    }
+    by_address.retain(|_, ids| ids.len() > 1);
+    for (address, ids) in &by_address {
+        let ids = ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let what =
+            format!("advertise the same address, {address}: clients can reach only one of them");
+        section.add(Severity::Error, format!("brokers {ids}"), what, OWN_ADDRESS);
+    }
+    by_address.into_values().flatten().collect()
+}
+
 /// Checks that the metadata quorum has a majority, and reports unresponsive voters. Returns false
 /// if it has none.
 async fn quorum(admin: &Admin, section: &mut Section) -> bool {
-    let partition = PartitionData::default();
-    let name = TopicName(StrBytes::from_static_str(CLUSTER_METADATA));
-    let topic = TopicData::default().with_topic_name(name).with_partitions(vec![partition]);
-    let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
-    // Assume a healthy quorum if the broker does not support DescribeQuorum.
-    let Ok(response) = admin.ask(Route::Any, request).await else { return true };
-    let found = response.topics.first().and_then(|topic| topic.partitions.first());
-    unresponsive_voters(found, section);
-    if found.is_none_or(|found| found.error_code != ResponseError::NotLeaderOrFollower.code()) {
-        return true;
+    if kit::is_quorum_lost(admin).await {
+        let what = "controller quorum lost: a majority of the voters is unreachable; replicated \
+             partitions reject writes, and consumer groups are unavailable";
+        let advice = "start the voters that are down, or fix the network between them";
+        section.add(Severity::Error, "cluster", what, advice);
+        return false;
     }
-    let voters: Vec<_> = response.nodes.iter().map(|node| node.node_id.0.to_string()).collect();
-    let named = if voters.is_empty() { String::new() } else { format!(" ({})", voters.join(", ")) };
-    let what = format!(
-        "controller quorum lost: a majority of the voters{named} is unreachable; replicated \
-         partitions reject writes, and consumer groups are unavailable"
-    );
-    let advice = "start the voters that are down, or fix the network between them";
-    section.add(Severity::Error, "cluster", what, advice);
-    false
+    match admin.describe_quorum().await {
+        Ok(response) => {
+            let found = response.topics.first().and_then(|topic| topic.partitions.first());
+            unresponsive_voters(found, section);
+        }
+        // A Kafka with ZooKeeper has no quorum, and a secured one may not describe it.
+        Err(
+            ClientError::Unsupported { .. }
+            | ClientError::Refused(ResponseError::ClusterAuthorizationFailed),
+        ) => {}
+        Err(error) => {
+            let what = format!("cannot describe the controller quorum: {error}");
+            section.add(Severity::Warning, "cluster", what, "check the controllers' logs");
+        }
+    }
+    true
 }
 
 /// Reports voters that the quorum leader has not heard from. A voter may be a controller-only node,
@@ -311,10 +335,29 @@ async fn check_broker(
     }
 }
 
-/// Fetches a broker's settings with their synonyms. Empty if the client may not read them.
-async fn settings_of(admin: &Admin, id: i32) -> Result<Vec<ConfigEntry>, ClientError> {
-    let settings = admin.describe_configs(ResourceKind::Broker, &[id.to_string()], true).await?;
-    Ok(settings.into_iter().flatten().flatten().collect())
+/// Fetches a broker's settings with their synonyms; empty if the client may not read them. Returns
+/// `None` if another broker responds at its address.
+async fn settings_of(
+    admin: &Admin,
+    broker: &DescribeClusterBroker,
+    place: &str,
+    section: &mut Section,
+) -> Option<Vec<ConfigEntry>> {
+    let id = [broker.broker_id.0.to_string()];
+    match admin.describe_configs(ResourceKind::Broker, &id, true).await.map(|mut all| all.pop()) {
+        // A broker describes only its own settings, and rejects any other id.
+        Ok(Some(Err(refusal))) if refusal.error == ResponseError::InvalidRequest => {
+            let what = "its advertised address leads to another broker";
+            section.add(Severity::Error, place, what, OWN_ADDRESS);
+            None
+        }
+        Ok(settings) => Some(settings.and_then(Result::ok).unwrap_or_default()),
+        Err(error) => {
+            let what = format!("cannot describe its settings: {error}");
+            section.add(Severity::Warning, place, what, "");
+            Some(Vec::new())
+        }
+    }
 }
 
 /// Returns a broker's free space limits. The broker reports `ottla.disk.min.free.bytes` only if it

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ottla_client::admin::GroupFilter;
 use ottla_client::{Admin, ClientError};
+use ottla_coordinator::group::Lag;
 use ottla_log::storage::check::Severity;
 use ottla_tools::kit::counted;
 
@@ -19,15 +20,16 @@ const MIN_LAG: i64 = 1_000;
 /// groups; the long one gives every consumer time to commit (`auto.commit.interval.ms`).
 const SAMPLE_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(5)];
 
-/// Reports groups that are stuck in a rebalance, have a growing lag, or have committed offsets
-/// beyond the log end.
+/// Reports groups that are stuck in a rebalance, have a growing or unknown lag, or have committed
+/// offsets beyond the log end.
 pub(super) async fn check(admin: &Admin) -> Result<Section, ClientError> {
     let mut section = Section::new("groups");
     let all = admin.list_groups().await?;
     section.summary = counted(all.len(), "group");
     if !all.is_empty() {
         let first = sample::take(admin).await?;
-        ahead_of_logs(admin, &first, &mut section).await?;
+        ahead_of_logs(&first, &mut section);
+        unknown_lag(&first, &mut section);
         falling_behind(admin, first, &mut section).await?;
     }
     let before = rebalancing(admin).await?;
@@ -57,7 +59,7 @@ async fn falling_behind(
     section: &mut Section,
 ) -> Result<(), ClientError> {
     let mut suspects: Vec<_> =
-        first.groups.keys().filter(|id| lag(id, &first, &first) >= MIN_LAG).collect();
+        first.groups.keys().filter(|id| lag(id, &first).records >= MIN_LAG).collect();
     let mut last = first.clone();
     for pause in SAMPLE_DELAYS {
         if suspects.is_empty() {
@@ -68,7 +70,7 @@ async fn falling_behind(
         suspects.retain(|id| falls_behind(id, &first, &last));
     }
     for id in suspects {
-        let (from, to) = (lag(id, &first, &first), lag(id, &last, &last));
+        let (from, to) = (lag(id, &first), lag(id, &last));
         let seconds = (last.at - first.at).as_secs();
         let what =
             format!("is falling behind: its lag grew from {from} to {to} records in {seconds} s");
@@ -80,48 +82,40 @@ async fn falling_behind(
 
 /// Reports groups with committed offsets beyond the log end, as after a restore. They may skip new
 /// records.
-async fn ahead_of_logs(
-    admin: &Admin,
-    look: &Sample,
-    section: &mut Section,
-) -> Result<(), ClientError> {
-    let beyond = |id: &str, ends: &Sample| {
-        let mut offsets = look.groups.get(id)?.committed.iter();
-        offsets.find_map(|(at, offset)| {
-            let end = ends.ends.get(at).filter(|end| **end < offset.0)?;
+fn ahead_of_logs(sample: &Sample, section: &mut Section) {
+    for (id, group) in &sample.groups {
+        let beyond = group.committed.iter().find_map(|(at, offset)| {
+            let end = sample.ends.get(at).filter(|end| *end < offset)?;
             Some(format!(
-                "has committed offset {} of {at}, beyond the log end offset {end}",
-                offset.0
+                "has committed offset {} of {at}, beyond the log end offset {}",
+                offset.0, end.0
             ))
-        })
-    };
-    if look.groups.keys().all(|id| beyond(id, look).is_none()) {
-        return Ok(());
-    }
-    // Confirm against newer end offsets. A sample reads the end offsets before the committed
-    // offsets, so a commit made in between only appears to be beyond the log end.
-    let later = sample::take(admin).await?;
-    for id in look.groups.keys() {
-        if let Some(what) = beyond(id, &later) {
+        });
+        if let Some(what) = beyond {
             let advice =
                 "records were lost, or the data is from an older backup: reset the group's offsets";
             section.add(Severity::Warning, id.as_str(), what, advice);
         }
     }
-    Ok(())
 }
 
-/// Whether a group is falling behind: its lag grew from `first` to `last`, and its commits in
-/// `last` have not even reached the end offsets of `first`. The second condition is needed because
-/// the lag of a group that keeps up also grows between two commits.
+/// Reports groups that consume partitions whose log end no leader reports.
+fn unknown_lag(sample: &Sample, section: &mut Section) {
+    for (id, group) in sample.groups.iter().filter(|(_, group)| group.lag.unavailable > 0) {
+        let unavailable = counted(group.lag.unavailable, "unavailable partition");
+        let what = format!("its lag is {}: it consumes {unavailable}", group.lag);
+        section.add(Severity::Warning, id.as_str(), what, "");
+    }
+}
+
+/// Whether a group is falling behind: its lag grew from `first` to `last`, and not merely because
+/// its next commit is due.
 fn falls_behind(id: &str, first: &Sample, last: &Sample) -> bool {
-    lag(id, last, last) > lag(id, first, first) && lag(id, last, first) > 0
+    lag(id, last).records > lag(id, first).records && !last.has_caught_up_with(id, first)
 }
 
-/// Returns the lag of a group's commits in one sample against the end offsets in another.
-fn lag(id: &str, committed: &Sample, ends: &Sample) -> i64 {
-    let offsets = committed.groups.get(id).into_iter().flat_map(|group| &group.committed);
-    offsets.filter_map(|(at, offset)| Some((ends.ends.get(at)? - offset.0).max(0))).sum()
+fn lag(id: &str, sample: &Sample) -> Lag {
+    sample.groups.get(id).map_or(Lag::UNKNOWN, |group| group.lag)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `ottla doctor`: diagnoses a data directory, a config file or a running broker, and reports each
+//! `ottla doctor`: diagnoses a cluster, a config file or a data directory, and reports each
 //! problem with its location and a remedy. It changes nothing.
 //!
 //! The exit code is 1 if any finding is an error, otherwise 0.
@@ -6,6 +6,8 @@
 mod broker;
 mod dirs;
 mod groups;
+mod min_isr;
+mod offline;
 mod overridden;
 mod report;
 mod settings;
@@ -17,11 +19,13 @@ use std::process::ExitCode;
 
 use ottla_broker::storage::free_space_rules;
 use ottla_config::{Loaded, Settings};
-use ottla_tools::kit::contexts::{self, Context};
+use ottla_metadata::CLUSTER_METADATA;
+use ottla_tools::kit::contexts::{self, DEFAULT_ADDRESS};
 
 use self::report::{Report, Section};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, print};
+use crate::cli::server::here::LocalBroker;
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -32,11 +36,11 @@ pub(crate) struct Arguments {
     #[arg(long, visible_alias = "data", value_name = "DIR", value_delimiter = ',')]
     #[arg(conflicts_with = "cluster")]
     log_dirs: Vec<PathBuf>,
-    /// Check the running brokers of this cluster
-    #[arg(long, value_name = "HOST:PORT", alias = "broker-list", group = "cluster")]
+    /// Check the running brokers of this cluster [default: the current context, else
+    /// localhost:9092, unless settings are given or there is local data]
+    #[arg(long, short, value_name = "HOST:PORT", alias = "broker-list", group = "cluster")]
     bootstrap_server: Option<String>,
-    /// Check a cluster from `ottla context list`; the current context is checked if there are no
-    /// settings and no data
+    /// Check a cluster from `ottla context list`
     #[arg(long, value_name = "NAME", group = "cluster")]
     context: Option<String>,
     /// A properties file for the client that connects to the brokers
@@ -59,9 +63,15 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         // Load the settings once for all the branches below: the properties file may be a pipe,
         // which can be read only once.
         let loaded = arguments.settings.load();
-        if let Some(context) = context(arguments, loaded.as_ref().ok())? {
-            let files: Vec<_> = context.command_config.as_deref().into_iter().chain(file).collect();
-            broker::check(&context.bootstrap_server, &files)
+        let is_bare = arguments.settings.is_empty()
+            && loaded.as_ref().is_ok_and(|loaded| !has_data(&loaded.settings));
+        if arguments.context.is_some() {
+            from_context(arguments)?
+        } else if is_bare {
+            // Environment variables may hold settings, which are then checked as well.
+            let is_set = |loaded: &Loaded| loaded.settings.values().fixed().next().is_some();
+            let settings = loaded.as_ref().is_ok_and(is_set).then(|| settings::check(loaded).0);
+            settings.into_iter().chain(from_context(arguments)?).collect()
         } else if let Some(dir) = arguments.settings.file().filter(|path| path.is_dir()) {
             in_dirs(std::slice::from_ref(dir))
         } else {
@@ -76,22 +86,24 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     Ok(if report.is_healthy() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Returns the context (a saved cluster connection) to check: the one named by `--context`, or else
-/// the current one if no settings were given and no log directory exists.
-fn context(arguments: &Arguments, loaded: Option<&Loaded>) -> Result<Option<Context>, Failure> {
-    let is_bare = |settings: &Settings| {
-        arguments.settings.file().is_none()
-            && settings.values().fixed().next().is_none()
-            && settings.log_dirs.iter().all(|dir| !dir.exists())
-    };
-    let named = arguments.context.as_deref();
-    if named.is_none() && !loaded.is_some_and(|it| is_bare(&it.settings)) {
-        return Ok(None);
-    }
-    Ok(contexts::resolve(named).map_err(Failure::Context)?.map(|(_, context)| context))
+/// Whether a broker has used one of the configured log directories.
+fn has_data(settings: &Settings) -> bool {
+    let names = ["meta.properties".to_owned(), format!("{CLUSTER_METADATA}-0")];
+    settings.log_dirs.iter().any(|dir| names.iter().any(|name| dir.join(name).exists()))
 }
 
-/// Checks the settings and the log directories that they name.
+/// Checks the cluster of the named or current context (a saved connection), or else the one at the
+/// default address.
+fn from_context(arguments: &Arguments) -> Result<Vec<Section>, Failure> {
+    let context = contexts::resolve(arguments.context.as_deref()).map_err(Failure::Context)?;
+    let Some((_, context)) = context else { return Ok(broker::check(DEFAULT_ADDRESS, &[])) };
+    let files = [&context.command_config, &arguments.command_config];
+    let files: Vec<_> = files.into_iter().flatten().map(String::as_str).collect();
+    Ok(broker::check(&context.bootstrap_server, &files))
+}
+
+/// Checks the settings, the log directories that they name and, if a broker is running on those,
+/// its cluster: intact files say nothing about an outage.
 fn from_settings(loaded: Result<Loaded, Failure>) -> Vec<Section> {
     let (section, loaded) = settings::check(loaded);
     let mut sections = vec![section];
@@ -99,6 +111,9 @@ fn from_settings(loaded: Result<Loaded, Failure>) -> Vec<Section> {
         let node = settings.get("node.id").and_then(|id| id.parse().ok()).filter(|id| *id >= 0);
         sections.extend(dirs::check(&settings.log_dirs, node, free_space_rules(&settings)));
         sections.push(start::check(&ottla_broker::broker::startup_settings(&settings)));
+        if let Some(address) = LocalBroker::with(settings).ok().and_then(|it| it.client_address()) {
+            sections.extend(broker::check(&address, &[]));
+        }
     }
     sections
 }

@@ -5,6 +5,7 @@ use std::iter;
 use ottla_config::{Loaded, Notice, Settings};
 use ottla_log::storage::check::Severity;
 
+use super::min_isr::Replication;
 use super::report::Section;
 use crate::cli::failure::Failure;
 
@@ -41,29 +42,22 @@ fn note(notices: &[Notice], section: &mut Section) {
     }
 }
 
-/// Reports replication settings under which topics could not be written at all, or not with one
-/// broker down.
+/// Reports replication settings under which new topics get fewer copies than `min.insync.replicas`
+/// asks for, or cannot be written with one broker down.
 fn replication(settings: &Settings, section: &mut Section) {
-    let number = |key: &str| settings.get(key).and_then(|text| text.parse::<i64>().ok());
-    let (Some(replicas), Some(in_sync)) =
+    let number = |key: &str| settings.get(key).and_then(|text| text.parse().ok());
+    let (Some(replicas), Some(min_isr)) =
         (number("default.replication.factor"), number("min.insync.replicas"))
     else {
         return;
     };
-    let place = "min.insync.replicas";
-    if in_sync > replicas {
-        section.add(
-            Severity::Error,
-            place,
-            format!("{in_sync} is more than default.replication.factor, which is {replicas}"),
-            "new topics would reject every write with acks=all: lower it, or raise the \
-             replication factor",
-        );
-    } else if in_sync == replicas && replicas > 1 {
+    let replication = Replication { replicas, min_isr };
+    replication.note_if_capped("default.replication.factor", section);
+    if replication.effective_min_isr() == replicas && replicas > 1 {
         section.add(
             Severity::Warning,
-            place,
-            format!("{in_sync} equals default.replication.factor"),
+            "min.insync.replicas",
+            format!("{min_isr} is not below default.replication.factor, which is {replicas}"),
             "writes with acks=all are rejected while any broker is down: keep it below the \
              replication factor",
         );
@@ -87,6 +81,7 @@ mod tests {
         assert_eq!(of(&[]), []);
         assert_eq!(of(&[(factor, "3"), (in_sync, "2")]), []);
         assert_eq!(of(&[(factor, "2"), (in_sync, "2")]), [Severity::Warning]);
-        assert_eq!(of(&[(factor, "1"), (in_sync, "2")]), [Severity::Error]);
+        assert_eq!(of(&[(factor, "1"), (in_sync, "2")]), [Severity::Note]);
+        assert_eq!(of(&[(factor, "2"), (in_sync, "3")]), [Severity::Note, Severity::Warning]);
     }
 }

@@ -3,18 +3,26 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
-use ottla_client::admin::{ConfigEntry, Reassignment, ResourceKind};
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponsePartition, MetadataResponseTopic,
+};
+use ottla_client::admin::{ConfigEntry, ConfigSource, Reassignment, ResourceKind};
 use ottla_client::{Admin, ClientError};
 use ottla_log::storage::check::Severity;
-use ottla_tools::kit::counted;
+use ottla_metadata::is_internal_topic;
+use ottla_tools::kit::{NOT_COMPACTED, asks_for_compaction, counted, is_ottla};
 
+use super::min_isr::Replication;
+use super::offline::{self, start_or_decommission};
 use super::report::Section;
 
-/// Checks all topics. `brokers` are the live brokers, and `settings` are those of one of them.
+/// The maximum number of partitions per DescribeTopicPartitions response.
+const PARTITIONS_PER_RESPONSE: i32 = 2_000;
+
+/// Checks all topics. `live` are the unfenced brokers, and `settings` are those of one of them.
 pub(super) async fn check(
     admin: &Admin,
-    mut brokers: BTreeSet<i32>,
+    live: BTreeSet<i32>,
     settings: &[ConfigEntry],
 ) -> Result<Section, ClientError> {
     let mut section = Section::new("topics");
@@ -22,27 +30,50 @@ pub(super) async fn check(
     // reassignments in progress.
     let moving = admin.all_reassignments().await.unwrap_or_default();
     let listed = admin.list_topics().await?;
-    topic_states(&listed, &moving, &mut section);
+    let offline = listed.iter().filter(|it| it.partitions.iter().any(|it| it.leader_id.0 < 0));
+    let offline: Vec<String> = offline.map(|topic| name_of(topic).to_owned()).collect();
+    if !offline.is_empty() {
+        // Metadata responses lack the eligible leader replicas.
+        let described = admin.describe_topics(&offline, PARTITIONS_PER_RESPONSE).await?;
+        offline::check(&described.into_iter().flatten().collect::<Vec<_>>(), &live, &mut section);
+    }
+    topic_states(&listed, &moving, &live, &mut section);
     let names: Vec<String> = listed.iter().map(|topic| name_of(topic).to_owned()).collect();
     let of_topics = admin.describe_configs(ResourceKind::Topic, &names, false).await?;
-    under_min_isr(&listed, &of_topics, &mut section);
-    offsets_topic(&listed, settings, brokers.len(), &mut section);
+    let ignores_compaction = is_ottla(admin).await;
+    for (topic, settings) in listed.iter().zip(&of_topics) {
+        let Ok(settings) = settings else { continue };
+        min_isr(topic, &moving, settings, &mut section);
+        let is_compacted = value_of(settings, "cleanup.policy").is_some_and(asks_for_compaction);
+        if ignores_compaction && is_compacted && !is_internal_topic(name_of(topic)) {
+            let what = format!("has cleanup.policy=compact, but {NOT_COMPACTED}");
+            let advice = "watch its size with `ottla log-dirs`, or use cleanup.policy=delete";
+            section.add(Severity::Warning, name_of(topic), what, advice);
+        }
+    }
+    offsets_topic(&listed, settings, live.len(), &mut section);
     // Also count brokers that are down but host replicas, because new topics can be assigned
     // replicas on them too.
+    let mut brokers = live;
     let partitions = listed.iter().flat_map(|topic| &topic.partitions);
     brokers.extend(partitions.flat_map(|it| &it.replica_nodes).map(|id| id.0));
     new_topics(settings, brokers.len(), &mut section);
     Ok(section)
 }
 
-fn topic_states(topics: &[MetadataResponseTopic], moving: &[Reassignment], section: &mut Section) {
-    // A replica that a reassignment is adding has yet to catch up, so its absence from the ISR is
-    // not reported.
-    let is_coming = |topic: &str, index: i32, id: i32| {
-        let is_it =
-            |it: &&Reassignment| &*it.partition.topic == topic && it.partition.partition == index;
-        moving.iter().find(is_it).is_some_and(|it| it.adding.contains(&id))
-    };
+/// Returns the replicas that a reassignment is adding to a partition.
+fn adding<'a>(moving: &'a [Reassignment], topic: &str, index: i32) -> &'a [i32] {
+    let is_it =
+        |it: &&Reassignment| &*it.partition.topic == topic && it.partition.partition == index;
+    moving.iter().find(is_it).map_or(&[], |it| it.adding.as_slice())
+}
+
+fn topic_states(
+    topics: &[MetadataResponseTopic],
+    moving: &[Reassignment],
+    live: &BTreeSet<i32>,
+    section: &mut Section,
+) {
     let partitions = topics.iter().map(|topic| topic.partitions.len()).sum::<usize>();
     section.summary = format!("{} with {partitions} partitions", topics.len());
     let mut missing: BTreeMap<i32, Vec<String>> = BTreeMap::new();
@@ -56,19 +87,18 @@ fn topic_states(topics: &[MetadataResponseTopic], moving: &[Reassignment], secti
         for partition in &topic.partitions {
             let place = format!("{name}-{}", partition.partition_index);
             if partition.leader_id.0 < 0 {
-                let advice =
-                    "start the brokers that host its replicas, or check their log directories";
-                section.add(Severity::Error, &*place, "is offline: it has no leader", advice);
-            } else if partition.error_code == ResponseError::KafkaStorageError.code() {
+                continue;
+            }
+            if partition.error_code == ResponseError::KafkaStorageError.code() {
                 let what = "is offline: its log is corrupt, or its leader failed repeatedly";
                 let advice = "check the leader's log, then restart the leader or delete the topic";
                 section.add(Severity::Error, &*place, what, advice);
             }
+            let adding = adding(moving, name, partition.partition_index);
             for id in &partition.replica_nodes {
-                if partition.leader_id.0 >= 0
-                    && !partition.isr_nodes.contains(id)
-                    && !is_coming(name, partition.partition_index, id.0)
-                {
+                // A new replica has yet to catch up, which is no problem while its broker runs.
+                let is_catching_up = adding.contains(&id.0) && live.contains(&id.0);
+                if !partition.isr_nodes.contains(id) && !is_catching_up {
                     missing.entry(id.0).or_default().push(place.clone());
                 }
             }
@@ -79,7 +109,10 @@ fn topic_states(topics: &[MetadataResponseTopic], moving: &[Reassignment], secti
         let what = format!(
             "is not in the ISR of {count} of its partitions (under-replicated), including {first}"
         );
-        let advice = "start it if it is down, or find out why it is lagging";
+        let advice = match live.contains(&id) {
+            true => "wait until it has caught up, or find out from its log why it lags".to_owned(),
+            false => start_or_decommission(id),
+        };
         section.add(Severity::Warning, format!("broker {id}"), what, advice);
     }
 }
@@ -88,33 +121,37 @@ fn name_of(topic: &MetadataResponseTopic) -> &str {
     topic.name.as_ref().map(|name| name.as_str()).unwrap_or_default()
 }
 
-/// Reports partitions below `min.insync.replicas`, which reject writes with acks=all. `settings`
-/// holds the topics' settings in the same order, where available.
-fn under_min_isr(
-    topics: &[MetadataResponseTopic],
-    settings: &[Result<Vec<ConfigEntry>, impl Sized>],
+/// Reports a topic's partitions below `min.insync.replicas`, which reject writes with acks=all.
+fn min_isr(
+    topic: &MetadataResponseTopic,
+    moving: &[Reassignment],
+    settings: &[ConfigEntry],
     section: &mut Section,
 ) {
-    for (topic, settings) in topics.iter().zip(settings) {
-        let min = settings.iter().flatten().find(|it| it.name == "min.insync.replicas");
-        let min = min.and_then(|it| it.value.as_deref()?.parse::<usize>().ok()).unwrap_or(1);
-        let refuses = topic.partitions.iter().filter(|partition| {
-            let min = min.min(partition.replica_nodes.len());
-            partition.leader_id.0 >= 0 && partition.isr_nodes.len() < min
-        });
-        let refuses: Vec<_> = refuses.map(|it| it.partition_index.to_string()).collect();
-        if refuses.is_empty() {
-            continue;
-        }
-        let (count, first) = (refuses.len(), refuses.into_iter().next().unwrap_or_default());
-        let what = format!(
-            "{count} of its partitions reject writes with acks=all, including partition \
-             {first}: the ISR is smaller than min.insync.replicas={min}"
-        );
-        let advice =
-            "start the brokers of the missing replicas, or lower the topic's min.insync.replicas";
-        section.add(Severity::Error, name_of(topic), what, advice);
+    let name = name_of(topic);
+    let min_isr = value_of(settings, "min.insync.replicas").and_then(|it| it.parse().ok());
+    let min_isr = min_isr.unwrap_or(1);
+    let replication = |partition: &MetadataResponsePartition| {
+        let adding = adding(moving, name, partition.partition_index).len();
+        Replication { replicas: partition.replica_nodes.len().saturating_sub(adding), min_isr }
+    };
+    if let Some(lowest) = topic.partitions.iter().map(replication).min_by_key(|it| it.replicas) {
+        lowest.note_if_capped(name, section);
     }
+    let rejecting = topic.partitions.iter().filter(|partition| {
+        let needed = replication(partition).effective_min_isr();
+        partition.leader_id.0 >= 0 && partition.isr_nodes.len() < needed
+    });
+    let rejecting: Vec<_> = rejecting.map(|partition| partition.partition_index).collect();
+    let Some(first) = rejecting.first() else { return };
+    let what = format!(
+        "{} of its partitions reject writes with acks=all, including partition {first}: the ISR \
+         is smaller than min.insync.replicas={min_isr}",
+        rejecting.len()
+    );
+    let advice =
+        "start the brokers of the missing replicas, or lower the topic's min.insync.replicas";
+    section.add(Severity::Error, name, what, advice);
 }
 
 /// Checks that there are enough brokers to auto-create a topic with the default replication factor.
@@ -133,7 +170,7 @@ fn new_topics(settings: &[ConfigEntry], brokers: usize, section: &mut Section) {
     }
 }
 
-/// Reports if the offsets topic has fewer replicas than it could, as after a single broker has
+/// Reports if the offsets topic has fewer replicas than configured, as after a single broker has
 /// grown into a cluster.
 fn offsets_topic(
     topics: &[MetadataResponseTopic],
@@ -142,12 +179,20 @@ fn offsets_topic(
     section: &mut Section,
 ) {
     const TOPIC: &str = "__consumer_offsets";
-    let wanted = value_of(settings, "offsets.topic.replication.factor");
-    let wanted = wanted.and_then(|text| text.parse().ok()).unwrap_or(1).min(brokers);
+    const KEY: &str = "offsets.topic.replication.factor";
+    let Some(entry) = settings.iter().find(|entry| entry.name == KEY) else { return };
+    let configured = entry.value.as_ref().and_then(|text| text.parse().ok()).unwrap_or(1);
+    // The default asks for three replicas, which is no fault of a cluster with fewer brokers.
+    let is_default = entry.source == ConfigSource::DEFAULT;
+    let wanted = if is_default { brokers.min(configured) } else { configured };
     let partitions = topics.iter().filter(|it| name_of(it) == TOPIC).flat_map(|it| &it.partitions);
     if let Some(has) = partitions.map(|it| it.replica_nodes.len()).min().filter(|n| *n < wanted) {
         let what = format!("the offsets topic has {} instead of {wanted}", counted(has, "replica"));
-        section.add(Severity::Warning, TOPIC, what, "`ottla cluster balance --execute` adds them");
+        let advice = match has < brokers {
+            true => "the controller adds them, as does `ottla cluster balance --execute`".into(),
+            false => format!("start more brokers, and the controller adds them; or lower {KEY}"),
+        };
+        section.add(Severity::Warning, TOPIC, what, advice);
     }
 }
 
@@ -158,14 +203,12 @@ fn value_of<'a>(settings: &'a [ConfigEntry], name: &str) -> Option<&'a str> {
 #[cfg(test)]
 mod tests {
     use kafka_protocol::messages::TopicName;
-    use kafka_protocol::messages::metadata_response::MetadataResponsePartition;
     use kafka_protocol::protocol::StrBytes;
-    use ottla_client::admin::ConfigSource;
 
     use super::*;
 
     #[test]
-    fn partitions_without_leader_or_with_few_replicas_are_found() {
+    fn failed_and_under_replicated_partitions_are_found() {
         let partition = |index: i32, leader: i32, in_sync: &[i32]| {
             MetadataResponsePartition::default()
                 .with_partition_index(index)
@@ -182,12 +225,11 @@ mod tests {
                 partition(3, 1, &[1, 2]).with_error_code(ResponseError::KafkaStorageError.code()),
             ]);
         let mut section = Section::new("topics");
-        topic_states(&[topic], &[], &mut section);
+        topic_states(&[topic], &[], &BTreeSet::from([1]), &mut section);
         let found: Vec<_> =
             section.findings.iter().map(|line| (line.severity, line.place.as_str())).collect();
-        let expected =
-            [(Severity::Error, "t-2"), (Severity::Error, "t-3"), (Severity::Warning, "broker 2")];
-        assert_eq!(found, expected);
+        assert_eq!(found, [(Severity::Error, "t-3"), (Severity::Warning, "broker 2")]);
+        assert!(section.findings[1].advice.contains("`ottla cluster decommission 2`"));
     }
 
     #[test]
@@ -208,9 +250,9 @@ mod tests {
             ]);
         let found = |min: &str| {
             let mut section = Section::new("topics");
-            let settings = vec![entry("min.insync.replicas", min)];
-            under_min_isr(std::slice::from_ref(&topic), &[Ok::<_, ()>(settings)], &mut section);
-            section.findings.into_iter().map(|line| line.what).collect::<String>()
+            min_isr(&topic, &[], &[entry("min.insync.replicas", min)], &mut section);
+            let errors = section.findings.into_iter().filter(|it| it.severity == Severity::Error);
+            errors.map(|line| line.what).collect::<String>()
         };
         assert_eq!(found("1"), "");
         assert!(found("2").starts_with(
@@ -255,12 +297,15 @@ mod tests {
         let topics = [MetadataResponseTopic::default()
             .with_name(Some(TopicName(StrBytes::from_static_str("__consumer_offsets"))))
             .with_partitions(vec![partition])];
-        let found = |wanted: &str, brokers| {
+        let found_from = |source, wanted: &str, brokers| {
             let mut section = Section::new("topics");
-            let settings = [entry("offsets.topic.replication.factor", wanted)];
+            let entry = entry("offsets.topic.replication.factor", wanted);
+            let settings = [ConfigEntry { source, ..entry }];
             offsets_topic(&topics, &settings, brokers, &mut section);
             section.findings.len()
         };
+        assert_eq!(found_from(ConfigSource::STATIC_BROKER, "3", 1), 1);
+        let found = |wanted, brokers| found_from(ConfigSource::DEFAULT, wanted, brokers);
         assert_eq!([found("3", 3), found("3", 1), found("1", 3)], [1, 0, 0]);
     }
 }

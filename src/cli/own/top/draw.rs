@@ -25,17 +25,21 @@ pub(super) struct Title<'a> {
 impl Title<'_> {
     fn lines(&self, view: &View) -> [String; 3] {
         let first = format!(
-            "ottla top · {} · {} records/s in · {} records/s out",
-            self.bootstrap,
+            "ottla top · {} records/s in · {} records/s out · {}",
             format_rate(view.produced),
             format_rate(view.consumed),
+            self.bootstrap,
         );
         let second = match (self.error, self.paused) {
             (Some(error), _) => format!("{error}; trying again"),
             (None, true) => "paused · space resumes · q quits".to_owned(),
             (None, false) => format!("every {} s · space pauses · q quits", self.interval),
         };
-        [first, view.health.summary().unwrap_or_else(|| "all replicas in sync".to_owned()), second]
+        let health = match self.error {
+            Some(_) => "cluster state unknown; the tables are outdated".to_owned(),
+            None => view.health.summary().unwrap_or_else(|| "all replicas in sync".to_owned()),
+        };
+        [first, health, second]
     }
 }
 
@@ -59,8 +63,12 @@ pub(super) fn draw(frame: &mut Frame<'_>, title: &Title<'_>, view: &View) {
     });
     table(frame, topics, "topics", &["topic", "partitions", "in/s", "out/s"], rows.collect());
     let rows = view.groups.iter().map(|row| {
-        let numbers =
-            [row.state.clone(), row.lag_text(), format_rate(row.consumed), row.until_done_text()];
+        let numbers = [
+            row.state.clone(),
+            row.lag.to_string(),
+            format_rate(row.consumed),
+            row.until_done_text(),
+        ];
         cells(&row.name, &numbers)
     });
     let titles = ["group", "state", "lag", "out/s", "done in"];
@@ -108,13 +116,15 @@ fn table(
 
 #[cfg(test)]
 mod tests {
+    use ottla_coordinator::group::Lag;
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
 
-    use super::super::rates::{GroupRow, PartitionRow, TopicRow};
+    use super::super::rates::{GroupRow, Outlook, PartitionRow, TopicRow};
     use super::*;
 
     fn screen(width: u16, height: u16, title: &Title<'_>) -> String {
+        let lag = |records| Lag { records, ..Lag::default() };
         let view = View {
             produced: 1_500.0,
             topics: vec![TopicRow {
@@ -123,11 +133,12 @@ mod tests {
                 ..Default::default()
             }],
             groups: vec![
-                GroupRow { name: "billing".to_owned(), lag: 42, ..Default::default() },
+                GroupRow { name: "billing".to_owned(), lag: lag(42), ..Default::default() },
                 GroupRow {
                     name: "a-group-with-a-name-of-25".to_owned(),
                     state: "CompletingRebalance".to_owned(),
-                    lag: 1,
+                    lag: lag(1),
+                    outlook: Outlook::Never,
                     ..Default::default()
                 },
             ],
@@ -156,7 +167,10 @@ mod tests {
         }
         let trouble = ClientError::TimedOut;
         let title = Title { error: Some(&trouble), ..title };
-        assert!(screen(120, 30, &title).contains("trying again"));
+        let failing = screen(120, 30, &title);
+        assert!(failing.contains("trying again") && !failing.contains("in sync"), "{failing}");
+        let title = Title { bootstrap: &"broker:9092,".repeat(9), ..title };
+        assert!(screen(80, 24, &title).contains("0.0 records/s out"));
         // A screen too small for any content must not cause a panic.
         screen(3, 2, &title);
         screen(1, 1, &title);

@@ -1,7 +1,8 @@
 //! `ottla top`: shows a cluster's current topic throughput, consumer lag and busiest partitions.
 //!
-//! Rates are the offset differences between two samples. On a terminal it runs until `q` or Ctrl-C;
-//! with `--once` or `--output json` it prints text for scripts.
+//! Rates are offset differences over the last samples. On a terminal it runs until `q` or Ctrl-C;
+//! with `--once` or `--output json` it prints text for scripts. `--once` exits with 1 if the
+//! controller quorum is lost, because the figures are then outdated.
 
 mod draw;
 mod rates;
@@ -17,7 +18,7 @@ use std::time::Duration;
 use ottla_client::{Admin, ClientConfig, ClientError};
 use ottla_tools::kit::{block_on, contexts, interrupted, remember_cluster};
 
-use self::rates::View;
+use self::rates::{History, View};
 use self::sample::Sample;
 use crate::cli::failure::Failure;
 use crate::cli::output::print;
@@ -29,7 +30,7 @@ const KEY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[group(skip)]
 pub(crate) struct Arguments {
     /// Bootstrap servers [default: those of the current context, else localhost:9092]
-    #[arg(long, value_name = "HOST:PORT", alias = "broker-list")]
+    #[arg(long, short, value_name = "HOST:PORT", alias = "broker-list")]
     bootstrap_server: Option<String>,
     /// The cluster to connect to, as named in `ottla context list`
     #[arg(long, value_name = "NAME")]
@@ -83,11 +84,10 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         config.api_timeout = Duration::from_secs(10);
         let admin = Admin::start(config).map_err(Failure::Client)?;
         let first = sample::take(&admin).await.map_err(Failure::Client)?;
-        if live {
-            show(arguments, &bootstrap, &admin, first).await?;
-        } else {
-            write(arguments, &admin, first).await?;
+        if !live {
+            return write(arguments, &admin, History::new(first)).await;
         }
+        show(arguments, &bootstrap, &admin, first).await?;
         Ok(ExitCode::SUCCESS)
     })
 }
@@ -119,24 +119,26 @@ fn interval(arguments: &Arguments) -> Duration {
 
 /// Samples the cluster at each interval and prints the rates as text or JSON, until interrupted or,
 /// with `--once`, after the first result.
-async fn write(arguments: &Arguments, admin: &Admin, mut before: Sample) -> Result<(), Failure> {
+async fn write(
+    arguments: &Arguments,
+    admin: &Admin,
+    mut history: History,
+) -> Result<ExitCode, Failure> {
     let stopped = interrupted();
     tokio::pin!(stopped);
     loop {
         tokio::select! {
             () = tokio::time::sleep(interval(arguments)) => {}
-            () = &mut stopped => return Ok(()),
+            () = &mut stopped => return Ok(ExitCode::SUCCESS),
         }
-        let now = sample::take(admin).await.map_err(Failure::Client)?;
-        let view = View::between(&before, &now);
+        let view = history.add(sample::take(admin).await.map_err(Failure::Client)?);
         match arguments.output {
             Output::Table => print(&view.text(arguments.rows))?,
             Output::Json => print(&format!("{}\n", view.json(arguments.rows)))?,
         }
         if arguments.once {
-            return Ok(());
+            return Ok(ExitCode::from(u8::from(view.health.quorum_lost)));
         }
-        before = now;
     }
 }
 
@@ -145,7 +147,7 @@ async fn show(
     arguments: &Arguments,
     bootstrap: &str,
     admin: &Admin,
-    mut before: Sample,
+    first: Sample,
 ) -> Result<(), Failure> {
     let stopped = interrupted();
     tokio::pin!(stopped);
@@ -155,7 +157,8 @@ async fn show(
         return Ok(());
     }
     let mut screen = terminal::Screen::enter().map_err(Failure::Terminal)?;
-    let mut view = View::between(&before, &before);
+    let mut view = View::between(&first, &first);
+    let mut history = History::new(first);
     let mut trouble: Option<ClientError> = None;
     let mut paused = false;
     let mut keys = tokio::time::interval(KEY_POLL_INTERVAL);
@@ -192,10 +195,10 @@ async fn show(
         };
         match found {
             Ok(now) => {
+                let newest = history.add(now);
                 if !paused {
-                    view = View::between(&before, &now);
+                    view = newest;
                 }
-                before = now;
                 trouble = None;
             }
             // Brokers may come back, so keep the last view on the screen.

@@ -1,11 +1,57 @@
-//! Computes rates from two samples of a cluster.
+//! Computes rates from recent samples of a cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
+use ottla_coordinator::group::Lag;
 use ottla_metadata::is_internal_topic;
 use serde_json::{Value, json};
 
 use super::sample::{Health, Sample};
+
+/// The time over which rates are averaged. Consumers commit only every five seconds by default, so
+/// a shorter window would show bursts with no consumption in between.
+const WINDOW: Duration = Duration::from_secs(20);
+/// The minimum time between two retained samples, which bounds their number.
+const SPACING: Duration = Duration::from_millis(900);
+/// How long a group must have been observed before it is said never to catch up.
+const MIN_OBSERVATION: Duration = Duration::from_secs(10);
+
+/// The samples of the last [`WINDOW`].
+pub(super) struct History(VecDeque<Sample>);
+
+impl History {
+    pub(super) fn new(first: Sample) -> Self {
+        Self(VecDeque::from([first]))
+    }
+
+    /// Adds a sample, and returns the rates over the window that it ends.
+    pub(super) fn add(&mut self, now: Sample) -> View {
+        let age = |sample: &Sample| now.at.saturating_duration_since(sample.at);
+        while self.0.get(1).is_some_and(|second| age(second) >= WINDOW) {
+            self.0.pop_front();
+        }
+        let view = View::between(self.0.front().unwrap_or(&now), &now);
+        if self.0.back().is_none_or(|last| age(last) >= SPACING) {
+            self.0.push_back(now);
+        }
+        view
+    }
+}
+
+/// When a group will have consumed all records.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) enum Outlook {
+    /// It has no lag, or only records that arrived within the window.
+    CaughtUp,
+    /// After this many seconds, at the present rates.
+    DoneIn(f64),
+    /// Its lag is not shrinking.
+    Never,
+    /// Its lag is unknown, or it has not been observed for long enough.
+    #[default]
+    Unknown,
+}
 
 /// The rates of a topic.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -23,14 +69,11 @@ pub(super) struct TopicRow {
 pub(super) struct GroupRow {
     pub(super) name: String,
     pub(super) state: String,
-    /// The consumer lag, in records.
-    pub(super) lag: i64,
-    /// Whether the group has no committed offsets, so that its lag is unknown.
-    pub(super) is_unknown: bool,
+    pub(super) lag: Lag,
+    pub(super) has_committed: bool,
     /// Records consumed (committed) per second.
     pub(super) consumed: f64,
-    /// Seconds until the lag reaches zero at this rate; `None` if it is not shrinking.
-    pub(super) until_done: Option<f64>,
+    pub(super) outlook: Outlook,
 }
 
 /// The rate of a partition.
@@ -71,7 +114,7 @@ impl View {
                 .or_insert_with(|| TopicRow { name: at.topic.to_string(), ..TopicRow::default() });
             row.partitions += 1;
             let Some(end) = now.ends.get(at) else { continue };
-            let produced = before.ends.get(at).map_or(0.0, |known| rate(end - known));
+            let produced = before.ends.get(at).map_or(0.0, |known| rate(end.0 - known.0));
             row.produced += produced;
             if is_internal_topic(&at.topic) {
                 continue;
@@ -82,15 +125,19 @@ impl View {
                 topic,
                 number,
                 produced,
-                end: *end,
+                end: end.0,
             });
         }
         let mut groups = Vec::new();
         for (name, group) in &now.groups {
             let known = before.groups.get(name);
-            let mut row =
-                GroupRow { name: name.clone(), state: group.state.clone(), ..GroupRow::default() };
-            row.is_unknown = group.committed.is_empty();
+            let mut row = GroupRow {
+                name: name.clone(),
+                state: group.state.clone(),
+                lag: group.lag,
+                has_committed: !group.committed.is_empty(),
+                ..GroupRow::default()
+            };
             let mut arriving = 0.0;
             for (at, offset) in &group.committed {
                 let earlier = known.and_then(|known| known.committed.get(at));
@@ -99,18 +146,15 @@ impl View {
                 if let Some(topic) = topics.get_mut(&*at.topic) {
                     topic.consumed += consumed;
                 }
-                if let Some(end) = now.ends.get(at) {
-                    row.lag += (end - offset.0).max(0);
-                    arriving += before.ends.get(at).map_or(0.0, |known| rate(end - known));
-                }
+                let ends = now.ends.get(at).zip(before.ends.get(at));
+                arriving += ends.map_or(0.0, |(end, known)| rate(end.0 - known.0));
             }
-            let gain = row.consumed - arriving;
-            row.until_done = (row.lag > 0 && gain > 0.0).then(|| float(row.lag) / gain);
+            row.outlook = outlook(&row, row.consumed - arriving, before, now);
             groups.push(row);
         }
         let mut topics: Vec<TopicRow> = topics.into_values().collect();
         topics.sort_by(|a, b| (b.produced + b.consumed).total_cmp(&(a.produced + a.consumed)));
-        groups.sort_by_key(|group| std::cmp::Reverse(group.lag));
+        groups.sort_by_key(|group| std::cmp::Reverse(group.lag.value().unwrap_or(i64::MAX)));
         partitions.sort_by(|a, b| b.produced.total_cmp(&a.produced).then(b.end.cmp(&a.end)));
         Self {
             seconds,
@@ -148,7 +192,7 @@ impl View {
             "GROUP", "STATE", "LAG", "OUT/S", "DONE IN"
         ));
         for row in self.groups.iter().take(rows) {
-            let (name, state, lag) = (&row.name, &row.state, row.lag_text());
+            let (name, state, lag) = (&row.name, &row.state, row.lag.to_string());
             let (consumed, until) = (format_rate(row.consumed), row.until_done_text());
             text.push_str(&format!(
                 "{name:<40} {state:>20} {lag:>12} {consumed:>12} {until:>10}\n"
@@ -176,10 +220,14 @@ impl View {
             json!({
                 "group": row.name,
                 "state": row.state,
-                "lag": row.lag,
-                "hasCommitted": !row.is_unknown,
+                "lag": row.lag.value(),
+                "lagIsExact": row.lag.unknown_partitions() == 0,
+                "hasCommitted": row.has_committed,
                 "consumedPerSecond": row.consumed,
-                "secondsUntilDone": row.until_done,
+                "secondsUntilDone": match row.outlook {
+                    Outlook::DoneIn(seconds) => Some(seconds),
+                    _ => None,
+                },
             })
         });
         let partitions = self.partitions.iter().take(rows).map(|row| {
@@ -206,20 +254,30 @@ impl View {
     }
 }
 
-impl GroupRow {
-    /// Formats the lag, or `unknown`.
-    pub(super) fn lag_text(&self) -> String {
-        if self.is_unknown { "unknown".to_owned() } else { self.lag.to_string() }
+/// Judges a group whose lag shrinks by `gain` records per second between two samples.
+fn outlook(row: &GroupRow, gain: f64, before: &Sample, now: &Sample) -> Outlook {
+    let is_observed = now.at.saturating_duration_since(before.at) >= MIN_OBSERVATION
+        && before.groups.get(&row.name).is_some_and(|group| !group.committed.is_empty());
+    match row.lag.records {
+        _ if row.lag.unknown_partitions() > 0 => Outlook::Unknown,
+        0 => Outlook::CaughtUp,
+        _ if row.consumed > 0.0 && now.has_caught_up_with(&row.name, before) => Outlook::CaughtUp,
+        records if gain > 0.0 => Outlook::DoneIn(float(records) / gain),
+        _ if is_observed => Outlook::Never,
+        _ => Outlook::Unknown,
     }
+}
 
+impl GroupRow {
     /// Formats the time until the group catches up.
     pub(super) fn until_done_text(&self) -> String {
-        match self.until_done {
-            _ if self.lag == 0 => "-".to_owned(),
-            None => "never".to_owned(),
-            Some(seconds) if seconds < 90.0 => format!("{seconds:.0} s"),
-            Some(seconds) if seconds < 5_400.0 => format!("{:.0} min", seconds / 60.0),
-            Some(seconds) => format!("{:.0} h", seconds / 3_600.0),
+        match self.outlook {
+            Outlook::CaughtUp => "-".to_owned(),
+            Outlook::Unknown => "?".to_owned(),
+            Outlook::Never => "never".to_owned(),
+            Outlook::DoneIn(seconds) if seconds < 90.0 => format!("{seconds:.0} s"),
+            Outlook::DoneIn(seconds) if seconds < 5_400.0 => format!("{:.0} min", seconds / 60.0),
+            Outlook::DoneIn(seconds) => format!("{:.0} h", seconds / 3_600.0),
         }
     }
 }
@@ -240,7 +298,7 @@ fn float(records: i64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use std::time::{Duration, Instant};
+    use std::time::Instant;
 
     use super::super::sample::example as sample;
     use super::*;
@@ -248,14 +306,15 @@ mod tests {
     #[test]
     fn rates_are_differences_over_time() {
         let begun = Instant::now();
-        let before = sample(begun, &[(0, 100), (1, 0)], &[(0, 20)]);
-        let now = sample(begun + Duration::from_secs(2), &[(0, 300), (1, 10)], &[(0, 240)]);
+        let before = sample(begun, &[(0, 1_100), (1, 0)], &[(0, 20), (1, 0)]);
+        let later = begun + Duration::from_secs(2);
+        let now = sample(later, &[(0, 1_300), (1, 10)], &[(0, 240), (1, 10)]);
         let view = View::between(&before, &now);
-        assert_eq!((view.produced, view.consumed), (105.0, 110.0));
+        assert_eq!((view.produced, view.consumed), (105.0, 115.0));
         assert_eq!(view.topics[0].partitions, 2);
-        assert_eq!(view.groups[0].lag, 60);
+        assert_eq!(view.groups[0].lag.value(), Some(1_060));
         // The group consumes ten records per second more than are produced.
-        assert_eq!(view.groups[0].until_done, Some(6.0));
+        assert_eq!(view.groups[0].outlook, Outlook::DoneIn(106.0));
         assert_eq!(
             view.partitions[0],
             PartitionRow {
@@ -263,10 +322,10 @@ mod tests {
                 topic: "t".to_owned(),
                 number: 0,
                 produced: 100.0,
-                end: 300,
+                end: 1_300,
             }
         );
-        assert!(view.text(10).contains("105.0 records/s in, 110.0 records/s out over 2.0 s"));
+        assert!(view.text(10).contains("105.0 records/s in, 115.0 records/s out over 2.0 s"));
         assert_eq!(view.json(1)["partitions"].as_array().map(Vec::len), Some(1));
     }
 
@@ -277,8 +336,8 @@ mod tests {
         let now = sample(begun + Duration::from_secs(1), &[(0, 5), (7, 50)], &[(0, 0), (7, 1)]);
         let view = View::between(&before, &now);
         assert_eq!((view.produced, view.consumed), (0.0, 0.0));
-        assert_eq!(view.groups[0].lag, 54);
-        assert_eq!(view.groups[0].until_done_text(), "never");
+        assert_eq!(view.groups[0].lag.value(), Some(54));
+        assert_eq!(view.groups[0].until_done_text(), "?", "one second says nothing");
         let same = View::between(&before, &before);
         assert_eq!(same.produced, 0.0);
         let mut nobody = before.clone();
@@ -291,8 +350,38 @@ mod tests {
     fn a_group_that_has_committed_nothing_does_not_look_up_to_date() {
         let now = sample(Instant::now(), &[(0, 100)], &[]);
         let view = View::between(&now, &now);
-        assert_eq!(view.groups[0].lag_text(), "unknown");
+        assert_eq!(view.groups[0].lag.to_string(), "unknown");
+        assert_eq!(view.json(1)["groups"][0]["lag"], Value::Null);
         assert_eq!(view.json(1)["groups"][0]["hasCommitted"], false);
+    }
+
+    /// The rows of a group, second by second, while 100 records per second are produced and it
+    /// commits the progress of `consumed` records per second every five seconds.
+    fn observe(consumed: i64) -> Vec<GroupRow> {
+        let begun = Instant::now();
+        let at = |second: u32| {
+            let (time, second) = (begun + Duration::from_secs(second.into()), i64::from(second));
+            sample(time, &[(0, 30 + 100 * second)], &[(0, second / 5 * 5 * consumed)])
+        };
+        let mut history = History::new(at(0));
+        let rows = (1..120).map(|second| history.add(at(second)).groups.remove(0)).collect();
+        assert!(history.0.len() <= 22, "{}", history.0.len());
+        rows
+    }
+
+    #[test]
+    fn a_group_that_keeps_up_is_not_said_to_fall_behind_between_commits() {
+        let rows = observe(100);
+        assert!(rows.iter().all(|row| row.outlook != Outlook::Never), "{rows:?}");
+        for row in &rows[20..] {
+            assert_eq!((row.consumed, row.outlook), (100.0, Outlook::CaughtUp));
+        }
+    }
+
+    #[test]
+    fn a_group_that_is_too_slow_never_catches_up() {
+        assert_eq!(observe(0)[10].outlook, Outlook::Never);
+        assert_eq!(observe(50)[100].outlook, Outlook::Never);
     }
 
     #[test]

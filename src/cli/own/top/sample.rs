@@ -4,9 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use futures_util::future::join_all;
-use ottla_client::admin::OffsetSpec;
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponsePartition, MetadataResponseTopic,
+};
+use ottla_client::admin::{GroupDescription, Reassignment};
 use ottla_client::{Admin, ClientError};
-use ottla_tools::kit::{counted, is_without_quorum, reach};
+use ottla_coordinator::group::{Lag, LagOffsets};
+use ottla_tools::kit::{GroupSample, LagQuery, LagSample, counted, is_quorum_lost, reach};
 use ottla_wire::base::{Offset, TopicPartition, host_and_port};
 
 /// The maximum number of consumer groups whose offsets one sample fetches. More would take longer
@@ -18,7 +22,7 @@ const MAX_GROUPS: usize = 500;
 pub(crate) struct Sample {
     pub(crate) at: Instant,
     /// The latest offset of each partition that has a leader.
-    pub(crate) ends: BTreeMap<TopicPartition, i64>,
+    pub(crate) ends: BTreeMap<TopicPartition, Offset>,
     pub(crate) health: Health,
     pub(crate) groups: BTreeMap<String, GroupSample>,
 }
@@ -28,7 +32,7 @@ pub(crate) struct Sample {
 pub(crate) struct Health {
     /// The partitions without a reachable leader.
     pub(crate) offline: Vec<TopicPartition>,
-    /// The number of partitions with replicas outside the ISR.
+    /// The number of partitions whose ISR is smaller than their replication factor.
     pub(crate) under_replicated: usize,
     /// The brokers that host replicas and are unreachable.
     pub(crate) down: BTreeSet<i32>,
@@ -51,100 +55,115 @@ impl Health {
     }
 }
 
-/// A snapshot of one group.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct GroupSample {
-    pub(crate) state: String,
-    /// The committed offsets. If the group has commits for only some partitions of a topic, the
-    /// others are entered with their log start offset, so that their records count as lag.
-    pub(crate) committed: BTreeMap<TopicPartition, Offset>,
+impl Sample {
+    /// Whether group `id` has consumed everything that the logs held at the `earlier` sample. This
+    /// tells a group that keeps up from one that does not, although the lag of both grows between
+    /// two commits.
+    pub(crate) fn has_caught_up_with(&self, id: &str, earlier: &Self) -> bool {
+        let committed = self.groups.get(id).into_iter().flat_map(|group| &group.committed);
+        let lag = committed.map(|(at, offset)| {
+            let end = earlier.ends.get(at).copied();
+            Lag::of(LagOffsets { committed: Some(*offset), start: None, end })
+        });
+        lag.sum::<Lag>().value() == Some(0)
+    }
 }
 
 /// Fetches the latest offsets of all partitions and the committed offsets of all groups.
 pub(crate) async fn take(admin: &Admin) -> Result<Sample, ClientError> {
-    let mut wanted = BTreeMap::new();
+    let Brokers { reached, unreachable } = brokers(admin).await?;
+    let quorum_lost = is_quorum_lost(admin).await;
+    let topics = admin.list_topics().await?;
+    // Groups and reassignments are listed by particular brokers, and would wait for a dead one.
+    let can_list = unreachable.is_empty() && !quorum_lost;
+    let mut partitions = topics.iter().flat_map(|topic| &topic.partitions);
+    let is_lagging = partitions.any(|it| it.isr_nodes.len() < it.replica_nodes.len());
+    let reassignments = match can_list && is_lagging {
+        true => admin.all_reassignments().await.unwrap_or_default(),
+        false => Vec::new(),
+    };
+    let mut health = Health { quorum_lost, ..health(&topics, &reached, &reassignments) };
+    health.down.extend(unreachable);
+    let groups = if can_list { groups(admin).await? } else { Vec::new() };
+    let at = Instant::now();
+    let query = LagQuery { groups: &groups, topics: &topics, down: &health.down, all_ends: true };
+    let LagSample { groups, ends } = query.measure(admin).await?;
+    Ok(Sample { at, ends, health, groups })
+}
+
+fn health(
+    topics: &[MetadataResponseTopic],
+    reached: &BTreeSet<i32>,
+    reassignments: &[Reassignment],
+) -> Health {
+    let adding: BTreeMap<_, _> =
+        reassignments.iter().map(|it| (&it.partition, it.adding.len())).collect();
     let mut health = Health::default();
-    let (reached, all_reached) = reached(admin).await?;
-    for topic in admin.list_topics().await? {
+    for topic in topics {
         let Some(name) = topic.name.as_ref().map(|name| name.as_str()) else { continue };
         for partition in &topic.partitions {
+            let MetadataResponsePartition { leader_id, replica_nodes, isr_nodes, .. } = partition;
             let at = TopicPartition::new(name, partition.partition_index);
-            let replicas = partition.replica_nodes.iter().map(|id| id.0);
-            health.under_replicated += usize::from(partition.isr_nodes.len() < replicas.len());
+            let catching_up = adding.get(&at).copied().unwrap_or(0);
+            health.under_replicated +=
+                usize::from(isr_nodes.len() + catching_up < replica_nodes.len());
+            let replicas = replica_nodes.iter().map(|id| id.0);
             health.down.extend(replicas.filter(|id| !reached.contains(id)));
-            if reached.contains(&partition.leader_id.0) {
-                wanted.insert(at, OffsetSpec::Latest);
-            } else {
+            if !reached.contains(&leader_id.0) {
                 health.offline.push(at);
             }
         }
     }
-    let at = Instant::now();
-    let found = admin.offsets(&wanted).await?;
-    let ends = found.into_iter().filter_map(|(at, end)| Some((at, end.ok()??.offset.0)));
-    let ends = ends.collect();
-    health.quorum_lost =
-        !all_reached && admin.describe_quorum().await.is_err_and(|it| is_without_quorum(&it));
-    // Listing groups queries every broker, and would wait for an unreachable one.
-    let groups = if all_reached { groups(admin, &ends).await? } else { BTreeMap::new() };
-    Ok(Sample { at, ends, health, groups })
+    health
 }
 
-/// Returns the brokers that accept connections, and whether those are all that the cluster lists.
-async fn reached(admin: &Admin) -> Result<(BTreeSet<i32>, bool), ClientError> {
-    let brokers = admin.describe_cluster().await?.brokers;
-    let tried = brokers.iter().map(async |it| reach(&host_and_port(&it.host, it.port)).await);
+/// The unfenced brokers, by whether they accept connections.
+#[derive(Default)]
+struct Brokers {
+    reached: BTreeSet<i32>,
+    unreachable: BTreeSet<i32>,
+}
+
+async fn brokers(admin: &Admin) -> Result<Brokers, ClientError> {
+    let listed = admin.describe_cluster().await?.brokers;
+    let tried = listed.iter().map(async |it| reach(&host_and_port(&it.host, it.port)).await);
     let tried = join_all(tried).await;
     // If no broker accepts a connection, the advertised addresses are wrong. Treat all brokers as
     // reachable then, so that the next request fails with an error that says so.
     let is_wrong = tried.iter().all(Result::is_err);
-    let reached = brokers.iter().zip(tried).filter(|(_, tried)| is_wrong || tried.is_ok());
-    let reached: BTreeSet<_> = reached.map(|(broker, _)| broker.broker_id.0).collect();
-    let is_all = reached.len() == brokers.len();
-    Ok((reached, is_all))
+    let mut brokers = Brokers::default();
+    for (broker, tried) in listed.iter().zip(tried) {
+        match is_wrong || tried.is_ok() {
+            true => brokers.reached.insert(broker.broker_id.0),
+            false => brokers.unreachable.insert(broker.broker_id.0),
+        };
+    }
+    Ok(brokers)
 }
 
-async fn groups(
-    admin: &Admin,
-    ends: &BTreeMap<TopicPartition, i64>,
-) -> Result<BTreeMap<String, GroupSample>, ClientError> {
+/// Describes the groups, omitting those that were deleted since they were listed.
+async fn groups(admin: &Admin) -> Result<Vec<GroupDescription>, ClientError> {
     let listed = admin.list_groups().await?;
-    let requests = listed.iter().take(MAX_GROUPS).map(|group| async {
-        let id = group.group_id.as_str().to_owned();
-        let committed = admin.group_offsets(&id).await.unwrap_or_default();
-        let state = group.group_state.as_str().to_owned();
-        (id, GroupSample { state, committed })
-    });
-    let mut groups: BTreeMap<_, _> = join_all(requests).await.into_iter().collect();
-    let unread = |group: &GroupSample| -> Vec<&TopicPartition> {
-        let topics: BTreeSet<_> = group.committed.keys().map(|at| &at.topic).collect();
-        ends.keys()
-            .filter(|at| topics.contains(&at.topic) && !group.committed.contains_key(at))
-            .collect()
-    };
-    let wanted = groups.values().flat_map(unread).map(|at| (at.clone(), OffsetSpec::Earliest));
-    let starts = admin.offsets(&wanted.collect()).await?;
-    for group in groups.values_mut() {
-        for at in unread(group) {
-            if let Some(Ok(Some(start))) = starts.get(at) {
-                group.committed.insert(at.clone(), start.offset);
-            }
-        }
-    }
-    Ok(groups)
+    let ids: Vec<_> = listed.iter().take(MAX_GROUPS).map(|it| it.group_id.to_string()).collect();
+    let described = admin.describe_consumer_groups(&ids).await?;
+    Ok(described.into_iter().filter_map(|(_, group)| group.ok()).collect())
 }
 
 /// Builds a sample of topic `t` and group `g`, with offsets by partition.
 #[cfg(test)]
 pub(crate) fn example(at: Instant, ends: &[(i32, i64)], committed: &[(i32, i64)]) -> Sample {
-    let at_offset = |(index, offset): &(i32, i64)| (TopicPartition::new("t", *index), *offset);
-    let committed = committed.iter().map(at_offset);
-    let committed = committed.map(|(at, offset)| (at, Offset(offset))).collect();
-    let group = GroupSample { state: "Stable".to_owned(), committed };
-    Sample {
-        at,
-        ends: ends.iter().map(at_offset).collect(),
-        health: Health::default(),
-        groups: BTreeMap::from([("g".to_owned(), group)]),
-    }
+    let by_partition = |offsets: &[(i32, i64)]| -> BTreeMap<_, _> {
+        offsets
+            .iter()
+            .map(|(at, offset)| (TopicPartition::new("t", *at), Offset(*offset)))
+            .collect()
+    };
+    let (ends, committed) = (by_partition(ends), by_partition(committed));
+    let lag = ends.iter().map(|(at, end)| {
+        Lag::of(LagOffsets { committed: committed.get(at).copied(), start: None, end: Some(*end) })
+    });
+    let (state, lag) = ("Stable".to_owned(), lag.sum());
+    let group = GroupSample { state, committed, lag, ..GroupSample::default() };
+    let groups = BTreeMap::from([("g".to_owned(), group)]);
+    Sample { at, ends, health: Health::default(), groups }
 }

@@ -59,6 +59,7 @@ pub(super) fn spec() -> Spec {
             "--describe --broker 1 --all --output json",
         ])
         .short_help(&SHOWN)
+        .verbs(&["describe", "alter"], "topic")
         .implicit(|given| match given.has("alter") || given.has("describe") {
             true => Vec::new(),
             false => vec![("describe", String::new())],

@@ -9,6 +9,7 @@ mod deserialize;
 mod format;
 mod options;
 mod output;
+mod standalone;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -19,9 +20,11 @@ use std::time::{Duration, Instant};
 use kafka_protocol::error::ResponseError;
 use options::{From, Options, Source};
 use ottla_client::{Consumer, ConsumerError, ConsumerRecord};
+use ottla_metadata::is_internal_topic;
 use ottla_wire::base::{Offset, TopicPartition};
 use output::Output;
 use regex::Regex;
+use standalone::assign_all;
 use tokio::time::{sleep, timeout};
 
 use crate::kit::{
@@ -59,8 +62,21 @@ enum End {
     Failed(Stop),
 }
 
-pub(crate) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
-    let options = Options::read(given, out)?;
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+    consume(given, &Options::read(given, out)?, out)
+}
+
+/// Runs the command, but joins a group only if the user names one. That spares the wait for the
+/// first rebalance, and leaves no empty group behind.
+pub(crate) fn run_without_generated_group(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+    let mut options = Options::read(given, out)?;
+    if options.is_group_generated {
+        options.consumer.group = None;
+    }
+    consume(given, &options, out)
+}
+
+fn consume(given: &ParsedArgs, options: &Options, out: &mut Out) -> Result<(), Stop> {
     // Flush the warnings first: records are written through a different handle.
     io::Write::flush(out)?;
     let include = match &options.source {
@@ -77,18 +93,30 @@ pub(crate) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         warn_of_unreachable(options.consumer.client.bootstrap.clone());
         let mut reader = Reader {
             consumer: &consumer,
-            options: &options,
+            options,
             output: Output::start()?,
             text: Vec::new(),
             count: 0,
             signalled: None,
             progress: progress(options.max_messages),
         };
-        subscribe(&consumer, &options.source, include).map_err(fatal)?;
+        let is_standalone =
+            options.consumer.group.is_none() && !matches!(options.source, Source::Partition(..));
+        if !is_standalone {
+            subscribe(&consumer, &options.source, include.clone()).map_err(fatal)?;
+        }
+        let is_wanted = |topic: &str| match &include {
+            Some(_) if options.consumer.exclude_internal_topics && is_internal_topic(topic) => {
+                false
+            }
+            Some(include) => include.is_match(topic),
+            None => matches!(&options.source, Source::Topic(name) if name == topic),
+        };
         let mut ended = pin!(signalled());
         let end = tokio::select! {
             end = reader.read(ended.as_mut()) => end,
             never = warn_if_missing(&consumer, &options.source) => match never {},
+            never = assign_all(&consumer, is_wanted), if is_standalone => match never {},
         };
         let count = reader.count;
         reader.progress = None;

@@ -93,6 +93,8 @@ pub(super) enum From {
 pub(super) struct Options {
     pub(super) source: Source,
     pub(super) consumer: ConsumerConfig,
+    /// Whether the consumer's group id was generated because the user named none.
+    pub(super) is_group_generated: bool,
     pub(super) formatter: Formatter,
     pub(super) max_messages: Option<u64>,
     pub(super) timeout_ms: Option<u64>,
@@ -105,7 +107,11 @@ impl Options {
     /// reported first.
     pub(super) fn read(given: &ParsedArgs, out: &mut Out) -> Result<Self, Stop> {
         check(given, out)?;
-        let properties = consumer_properties(given)?;
+        let mut properties = consumer_properties(given)?;
+        let is_group_generated = properties.get("group.id").is_none();
+        if is_group_generated {
+            generate_group(&mut properties);
+        }
         let from = offset(given)?;
         let timeout_ms = given.number::<i64>("timeout-ms")?;
         let formatter = formatter(given, out)?;
@@ -126,6 +132,7 @@ impl Options {
         Ok(Self {
             source,
             consumer,
+            is_group_generated,
             formatter,
             // `--max-messages -1` means no limit; any lower value means that no records are
             // consumed.
@@ -156,7 +163,7 @@ fn check(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     )
 }
 
-/// Collects the consumer properties, including the group id.
+/// Collects the consumer properties, including the group id if one is given.
 fn consumer_properties(given: &ParsedArgs) -> Result<Properties, Stop> {
     let from_file = given.file_properties()?.get("group.id").map(str::to_owned);
     let from_line = given.inline_properties().get("group.id").map(str::to_owned);
@@ -193,18 +200,20 @@ fn consumer_properties(given: &ParsedArgs) -> Result<Properties, Stop> {
         let level = given.value("isolation-level")?.unwrap_or_default().to_owned();
         properties.set("isolation.level", &level);
     }
-    let group = match groups.into_iter().next() {
-        Some(group) => group,
-        None => {
-            // A generated group is never reused, so there is no need to commit.
-            if properties.get("enable.auto.commit").is_none() {
-                properties.set("enable.auto.commit", "false");
-            }
-            format!("console-consumer-{}", uuid::Uuid::new_v4().as_u128() % 100_000)
-        }
-    };
-    properties.set("group.id", &group);
+    if let Some(group) = groups.first() {
+        properties.set("group.id", group);
+    }
     Ok(properties)
+}
+
+/// Gives the consumer a group of its own, as Kafka's tool does.
+fn generate_group(properties: &mut Properties) {
+    // A generated group is never reused, so there is no need to commit.
+    if properties.get("enable.auto.commit").is_none() {
+        properties.set("enable.auto.commit", "false");
+    }
+    let number = uuid::Uuid::new_v4().as_u128() % 100_000;
+    properties.set("group.id", &format!("console-consumer-{number}"));
 }
 
 fn offset(given: &ParsedArgs) -> Result<From, Stop> {

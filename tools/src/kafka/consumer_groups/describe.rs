@@ -107,10 +107,7 @@ fn should_print(group: &GroupDescription, rows: usize, out: &mut Out) -> Result<
 }
 
 /// Returns a row for every partition that is assigned to a member or has a committed offset.
-pub(super) async fn rows(
-    admin: &Admin,
-    group: &GroupDescription,
-) -> Result<Vec<OffsetRow>, ActionError> {
+async fn rows(admin: &Admin, group: &GroupDescription) -> Result<Vec<OffsetRow>, ActionError> {
     let committed = admin.committed_offsets(&group.id).await;
     let committed = committed.map_err(|error| ActionError::of(&error))?;
     let assigned = group.members.iter().flat_map(|member| member.assignment.iter());

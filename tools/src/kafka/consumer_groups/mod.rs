@@ -21,7 +21,7 @@ use std::time::Duration;
 pub(crate) use options::{has_action, implicit_options};
 use ottla_client::{Admin, ClientError};
 
-use crate::kit::{Out, ParsedArgs, Stop, Tool, block_on, exception};
+use crate::kit::{Out, ParsedArgs, Stop, Tool, block_on, exception, warn_if_stale};
 
 /// The definition of `ottla consumer-groups`, also run as `kafka-consumer-groups`.
 pub const TOOL: Tool = Tool {
@@ -90,6 +90,7 @@ fn report_outcome(
 pub(crate) fn summarise(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let done = block_on(async {
         let admin = admin(given, &options::Numbers::read(given)?)?;
+        warn_if_stale(&admin, out).await;
         summary::print(given, &admin, out).await
     });
     report_outcome(done, given, out)
@@ -104,6 +105,9 @@ fn admin(given: &ParsedArgs, numbers: &options::Numbers) -> Result<Admin, Stop> 
 async fn act(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
     let numbers = options::Numbers::read(given)?;
     let admin = admin(given, &numbers)?;
+    if given.has("list") || given.has("describe") {
+        warn_if_stale(&admin, out).await;
+    }
     if given.has("list") {
         listing::list(given, &admin, out).await
     } else if given.has("describe") {

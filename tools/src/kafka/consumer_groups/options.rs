@@ -66,6 +66,7 @@ pub(super) fn spec() -> Spec {
             "--delete --group billing",
         ])
         .short_help(&SHOWN)
+        .verbs(&["list", "describe", "delete", "reset-offsets", "delete-offsets"], "group")
         .implicit(implicit_options)
         .bootstrap()
         .required()

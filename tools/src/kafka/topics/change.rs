@@ -28,10 +28,11 @@ pub(super) async fn create(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> 
     if given.number::<i32>("partitions")?.is_some_and(|partitions| partitions < 1) {
         return Err(Stop::error("the partition count must be greater than 0"));
     }
-    let name = topic.name.clone();
+    let (name, policy) = (topic.name.clone(), topic.configs.get("cleanup.policy").cloned());
     let results = admin.create_topics(&[topic], false).await?;
     match first_refusal(results) {
         None => {
+            given.warn_of_compaction(admin, policy.as_deref()).await;
             let sentence = format!("Created topic {name}{}.", given.context_suffix());
             given.report(&json!({"created": [name]}), &sentence, out)
         }
@@ -54,19 +55,19 @@ fn new_topic(given: &ParsedArgs) -> Result<NewTopic, Stop> {
         topic.replication_factor = i16::try_from(factor).unwrap_or(-1);
     }
     topic.assignments = assignment(given)?;
-    topic.configs = configs(&given.values("config"))?;
+    topic.configs = configs(given, &given.values("config"))?;
     Ok(topic)
 }
 
 /// Parses the `--config name=value` settings.
-fn configs(words: &[&str]) -> Result<BTreeMap<String, String>, Stop> {
+fn configs(given: &ParsedArgs, words: &[&str]) -> Result<BTreeMap<String, String>, Stop> {
     let mut configs = BTreeMap::new();
     for word in words {
         // Ignore trailing `=` signs, because Java's `split` in Kafka's tool drops trailing empty
         // strings.
         let parts: Vec<&str> = word.trim_end_matches('=').split('=').collect();
         let [key, value] = parts.as_slice() else { return Err(bad_config()) };
-        configs.insert(key.trim().to_owned(), value.trim().to_owned());
+        configs.insert(key.trim().to_owned(), given.setting_value(key.trim(), value.trim()));
     }
     let checked = validate_topic(&Settings::default(), &configs);
     checked.map_err(Stop::error)?;
@@ -180,6 +181,9 @@ mod tests {
 
     #[test]
     fn settings_are_pairs_with_a_value() {
+        let configs = |words: &[&str]| configs(&given("--create"), words);
+        assert_eq!(configs(&["retention.ms=7d"]).expect("a pair")["retention.ms"], "604800000");
+        assert!(configs(&["retention.bytes=7d"]).is_err());
         let pairs = configs(&["retention.ms = 5", "cleanup.policy=compact"]).expect("two pairs");
         assert_eq!(pairs["retention.ms"], "5");
         assert!(configs(&["retention.ms=1="]).is_ok());

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::existing;
-use crate::kit::{Out, ParsedArgs, Stop, java};
+use crate::kit::{Out, ParsedArgs, Stop, java, warn_if_stale};
 
 /// The default maximum number of partitions per response.
 const PARTITION_LIMIT: i32 = 2_000;
@@ -24,6 +24,9 @@ struct Filters {
     under_min_isr: bool,
     at_min_isr: bool,
     overridden: bool,
+    /// Whether `min.insync.replicas` is capped at the replication factor, as brokers do. Kafka's
+    /// tool compares with the configured value.
+    caps_min_isr: bool,
 }
 
 impl Filters {
@@ -34,6 +37,7 @@ impl Filters {
             under_min_isr: given.has("under-min-isr-partitions"),
             at_min_isr: given.has("at-min-isr-partitions"),
             overridden: given.has("topics-with-overrides"),
+            caps_min_isr: given.is_native(),
         }
     }
 
@@ -57,7 +61,10 @@ pub(super) async fn describe(admin: &Admin, given: &ParsedArgs, out: &mut Out) -
     let configs = admin.describe_configs(ResourceKind::Topic, &names, false).await?;
     let cluster = admin.describe_cluster().await?;
     let live: Vec<i32> = cluster.brokers.iter().map(|broker| broker.broker_id.0).collect();
-    let reassignments = match admin.reassignments(&topics).await {
+    let is_stale = warn_if_stale(admin, out).await;
+    // Reassignments are listed by the controller, which may be among the dead nodes.
+    let reassignments = if is_stale { Ok(Vec::new()) } else { admin.reassignments(&topics).await };
+    let reassignments = match reassignments {
         Err(ClientError::Unsupported { .. }) => Vec::new(),
         reassignments => reassignments?,
     };
@@ -71,10 +78,11 @@ pub(super) async fn describe(admin: &Admin, given: &ParsedArgs, out: &mut Out) -
         all.push(Topic { description, configs, reassignments });
     }
     let shown: Vec<Value> = all.iter().map(|topic| topic.json(&wanted, &live)).collect();
-    if output.print(&Value::from(shown), out)? {
-        return Ok(());
+    if !output.print(&Value::from(shown), out)? {
+        all.iter().try_for_each(|topic| topic.print(&wanted, &live, out))?;
     }
-    all.iter().try_for_each(|topic| topic.print(&wanted, &live, out))
+    // Kafka's tool fails without a quorum too, so the exit code is the same under its name.
+    if is_stale { Err(Stop::Exit(1)) } else { Ok(()) }
 }
 
 /// Describes the selected topics, in the order of the hash map in which Kafka's tool collects them.
@@ -147,7 +155,8 @@ impl Topic {
 
     /// Whether the partition matches the report filters.
     fn shows(&self, partition: &PartitionDescription, wanted: &Filters, live: &[i32]) -> bool {
-        let (isr, min_isr) = (partition.isr.len(), self.min_isr());
+        let cap = if wanted.caps_min_isr { self.replication_factor(partition) } else { usize::MAX };
+        let (isr, min_isr) = (partition.isr.len(), self.min_isr().min(cap));
         let led = partition.leader.is_some();
         wanted.everything()
             || wanted.under_replicated && self.replication_factor(partition) > isr

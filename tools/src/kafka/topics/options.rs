@@ -42,13 +42,15 @@ pub(super) fn spec() -> Spec {
     let spec = Spec::joptsimple()
         .example("--create --topic orders --partitions 3 --bootstrap-server localhost:9092")
         .examples(&[
-            "--list",
+            "list",
+            "create orders --config retention.ms=7d",
             "--describe --topic orders",
             "--alter --topic orders --partitions 6",
             "--delete --topic orders",
             "--describe --output json",
         ])
         .short_help(&SHOWN)
+        .verbs(&ACTIONS, "topic")
         .implicit(|given| match ACTIONS.iter().any(|action| given.has(action)) {
             true => Vec::new(),
             false => vec![("list", String::new())],
