@@ -13,6 +13,7 @@ pub mod client;
 pub mod cluster;
 pub mod costs;
 pub mod kafka;
+pub mod metrics;
 pub mod ottla;
 pub mod prove;
 pub mod raw;

@@ -147,6 +147,12 @@ pub fn kcat() -> Result<Command, Missing> {
     Ok(Command::new("kcat"))
 }
 
+/// Prometheus's `promtool`, from the system's packages.
+pub fn promtool() -> Result<Command, Missing> {
+    require("promtool", "--version", "prometheus")?;
+    Ok(Command::new("promtool"))
+}
+
 /// Returns the fetched client or tool. If it is missing, prints what to install and returns `None`,
 /// so that the test can skip itself.
 ///

@@ -1,6 +1,7 @@
 //! All tests that start real brokers and clients, in one binary.
 
 mod addresses;
+mod alerts;
 mod backups;
 mod bad_input;
 mod bench;
@@ -31,6 +32,7 @@ mod kafka_tools;
 mod kcat;
 mod layers;
 mod logs;
+mod monitoring;
 mod native_client;
 mod native_consumer;
 mod offsets_topic;

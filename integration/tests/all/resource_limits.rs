@@ -138,7 +138,7 @@ fn work_is_done_while_the_system_gives_no_thread() {
 }
 
 /// A 16 MB tmpfs that is visible only to processes started in its mount namespace.
-struct SmallDisk {
+pub(crate) struct SmallDisk {
     /// The process that keeps the namespace, and so the disk, alive.
     holder: Child,
     dir: TempDir,
@@ -146,7 +146,7 @@ struct SmallDisk {
 
 impl SmallDisk {
     /// Returns `None` if this user may not mount in a namespace of its own.
-    fn mount() -> Option<Self> {
+    pub(crate) fn mount() -> Option<Self> {
         let dir = tempfile::tempdir().expect("a directory");
         let script = "mount -t tmpfs -o size=16m tmpfs \"$0\" && echo mounted && exec cat";
         let mut command = Command::new("unshare");
@@ -164,7 +164,7 @@ impl SmallDisk {
         Some(Self { holder, dir })
     }
 
-    fn broker(&self) -> OttlaOptions {
+    pub(crate) fn broker(&self) -> OttlaOptions {
         let target = format!("--target={}", self.holder.id());
         let enter = ["nsenter", &target, "--user", "--mount", "--preserve-credentials"];
         let options = OttlaOptions::default().data_dir(self.dir.path()).under(&enter);
@@ -178,7 +178,7 @@ impl SmallDisk {
     }
 
     /// Uses up all free space, as another program might.
-    fn fill(&self) {
+    pub(crate) fn fill(&self) {
         let mut ballast = File::create(self.path("ballast")).expect("made");
         for piece in [1 << 20, 4_096, 1] {
             while ballast.write_all(&vec![7; piece]).is_ok() {}

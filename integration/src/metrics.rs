@@ -1,0 +1,52 @@
+//! Scrapes a broker's metrics page.
+
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use crate::OttlaProcess;
+
+/// How long a scrape may take.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The samples of one metrics page, by name and labels as written.
+#[derive(Clone, Debug, Default)]
+pub struct Page(pub BTreeMap<String, f64>);
+
+impl Page {
+    /// Scrapes a broker that was started with `ottla.metrics.listener`; `None` if it does not run.
+    ///
+    /// # Panics
+    /// If the broker runs and does not serve a page.
+    pub fn scrape(broker: &mut OttlaProcess) -> Option<Self> {
+        if !broker.is_alive() {
+            return None;
+        }
+        let log = broker.log();
+        let (_, rest) = log.rsplit_once("metrics at http://").expect("a metrics listener");
+        let (address, _) = rest.split_once('/').expect("an address");
+        let mut stream = TcpStream::connect(address).expect("a connection");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+        stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: test\r\n\r\n").expect("a request");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).expect("a response");
+        let (_, body) = response.split_once("\r\n\r\n").expect("a body");
+        let sample = |line: &str| {
+            let (series, value) = line.rsplit_once(' ').expect("a sample");
+            (series.to_owned(), value.parse().expect("a number"))
+        };
+        Some(Self(body.lines().filter(|line| !line.starts_with('#')).map(sample).collect()))
+    }
+}
+
+/// Sums the series that start with `prefix` over several pages; `None` if there is no such series.
+/// A prefix without `{` is a whole metric name.
+pub fn sum<'a>(pages: impl IntoIterator<Item = &'a Page>, prefix: &str) -> Option<f64> {
+    let matches = |series: &str| match prefix.contains('{') {
+        true => series.starts_with(prefix),
+        false => series.split('{').next() == Some(prefix),
+    };
+    let samples = pages.into_iter().flat_map(|page| &page.0);
+    samples.filter(|(series, _)| matches(series)).map(|(_, value)| *value).reduce(|a, b| a + b)
+}

@@ -1,0 +1,187 @@
+//! The shipped alert rules: each fires in a state that real brokers were put into, and all are
+//! silent while those are healthy.
+//!
+//! `promtool` evaluates the rules on the scraped pages, stretched over enough minutes for every
+//! `for` clause.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+
+use ottla_client::{NewRecord, Producer, ProducerConfig};
+use ottla_integration::metrics::Page;
+use ottla_integration::raw::now_ms;
+use ottla_integration::tools::{or_skip, promtool};
+use serde_json::json;
+
+use crate::monitoring::{Observed, monitored, run};
+use crate::resource_limits::SmallDisk;
+use crate::tidy::root;
+
+const RULES: &str = "docs/prometheus-ottla.yml";
+/// How many minutes each state lasts.
+const MINUTES: usize = 12;
+const DISK_SPACE_LOW: &str = "DiskSpaceLow";
+
+/// The page of each node; `None` for one that is down.
+type Scrape = Vec<Option<Page>>;
+
+fn rules() -> String {
+    fs::read_to_string(root().join(RULES)).expect("the rules")
+}
+
+/// Asserts that exactly the alerts `expected` (without their prefix) fire when the cluster has gone
+/// from `before` to `after`, apart from those in `ignored`.
+#[track_caller]
+fn assert_firing(before: &Scrape, after: &Scrape, expected: &[&str], ignored: &str) {
+    let rules = rules();
+    let mut values: BTreeMap<String, [String; 2]> = BTreeMap::new();
+    for (state, scrape) in [before, after].into_iter().enumerate() {
+        for (node, page) in scrape.iter().enumerate() {
+            let up = ("up".to_owned(), f64::from(u8::from(page.is_some())));
+            for (series, value) in page.iter().flat_map(|page| page.0.clone()).chain([up]) {
+                let (name, labels) = series.split_once('{').unwrap_or((&series, "}"));
+                if rules.contains(&format!("{name}{{")) {
+                    let series = format!("{name}{{job=\"ottla\",instance=\"{node}\",{labels}");
+                    let absent = || format!("stale{}", " _".repeat(MINUTES));
+                    let both = values.entry(series).or_insert_with(|| [absent(), absent()]);
+                    both[state] = format!("{value}+0x{MINUTES}");
+                }
+            }
+        }
+    }
+    let series =
+        values.iter().map(|(name, both)| json!({"series": name, "values": both.join(" ")}));
+    let alert = |name| json!({"labels": format!("{{alertname=\"Ottla{name}\"}}"), "value": 1});
+    let firing = format!("ALERTS{{alertstate=\"firing\",alertname!=\"Ottla{ignored}\"}}");
+    let check = json!({
+        "expr": format!("group by (alertname) ({firing})"),
+        "eval_time": format!("{}m", 2 * MINUTES + 1),
+        "exp_samples": expected.iter().map(alert).collect::<Vec<_>>(),
+    });
+    let series: Vec<_> = series.collect();
+    let test = json!({"interval": "1m", "input_series": series, "promql_expr_test": [check]});
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("test.json");
+    let tests = json!({"rule_files": [root().join(RULES)], "tests": [test]});
+    fs::write(&file, tests.to_string()).expect("a file");
+    let done = promtool().expect("promtool").args(["test", "rules"]).arg(&file).output();
+    let done = done.expect("promtool runs");
+    let said = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
+    assert!(done.status.success(), "{said}\n{values:#?}");
+}
+
+/// Like [`assert_firing`], for brokers on this machine's disk, which may really be almost full.
+#[track_caller]
+fn assert_alerts(before: &Scrape, after: &Scrape, expected: &[&str]) {
+    assert_firing(before, after, expected, DISK_SPACE_LOW);
+}
+
+fn produce_old_record(bootstrap: &str, topic: &str) {
+    actix::System::new().block_on(async {
+        let producer = Producer::start(ProducerConfig::new(bootstrap)).expect("a producer");
+        let timestamp = Some(now_ms() - 3_600_000);
+        let record = NewRecord { timestamp, ..NewRecord::new(topic, "old") };
+        producer.send(record).await.expect("accepted").await.expect("written");
+    });
+}
+
+const BROKER_DOWN: [&str; 6] = [
+    "NodeDown",
+    "BrokerFenced",
+    "UnderReplicatedPartitions",
+    "UnderMinIsr",
+    "OfflinePartitions",
+    "ConsumerLagUnknown",
+];
+const QUORUM_LOST: [&str; 3] = ["NodeDown", "NodeNotReady", "NoActiveController"];
+const UNCLEAN_ELECTION: [&str; 3] = ["NodeDown", "BrokerFenced", "UncleanLeaderElection"];
+const DISK_FAILED: [&str; 3] = ["LogDirectoryOffline", "OfflineReplicas", "OfflinePartitions"];
+const CONSUMER_BEHIND: [&str; 1] = ["ConsumerLag"];
+
+#[test]
+fn every_alert_is_caused_by_a_test() {
+    let rules = rules();
+    let shipped = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: Ottla"));
+    let caused: [&[&str]; 6] = [
+        &BROKER_DOWN,
+        &QUORUM_LOST,
+        &UNCLEAN_ELECTION,
+        &DISK_FAILED,
+        &CONSUMER_BEHIND,
+        &[DISK_SPACE_LOW],
+    ];
+    assert_eq!(shipped.collect::<BTreeSet<_>>(), BTreeSet::from_iter(caused.concat()));
+}
+
+#[test]
+fn a_dead_broker_and_a_lost_quorum_raise_alerts() {
+    let Some(_) = or_skip(promtool()) else { return };
+    let mut cluster = Observed::start(3);
+    cluster.succeed("topics create pair --replica-assignment 1:3", "");
+    cluster.succeed("topics create alone --replica-assignment 3", "");
+    cluster.succeed("produce alone", "a\n");
+    cluster.succeed("consume alone --group g --max-messages 1", "");
+    let healthy = cluster.wait_for_metric("kafka_consumergroup_lag_sum", 0.0);
+    assert_alerts(&healthy, &healthy, &[]);
+
+    cluster.nodes.node(3).kill();
+    cluster.wait_for_metric("kafka_controller_kafkacontroller_fencedbrokercount", 1.0);
+    cluster.wait_for_metric("kafka_server_replicamanager_underminisrpartitioncount", 1.0);
+    let degraded = cluster.wait_for_metric("ottla_consumergroup_lag_unknown_partitions", 1.0);
+    assert_alerts(&healthy, &degraded, &BROKER_DOWN);
+
+    cluster.nodes.node(2).kill();
+    let lost = cluster.wait_for_metric("ottla_ready", 0.0);
+    assert_alerts(&degraded, &lost, &QUORUM_LOST);
+}
+
+#[test]
+fn an_unclean_election_raises_an_alert() {
+    let Some(_) = or_skip(promtool()) else { return };
+    let mut cluster = Observed::with_offline_partition();
+    let before = cluster.scrape();
+    cluster.succeed("leader-election --election-type unclean --topic t --partition 0", "");
+    let unclean = "kafka_controller_controllerstats_uncleanleaderelections_total";
+    cluster.wait_for_metric(unclean, 1.0);
+    let under_replicated = "kafka_server_replicamanager_underreplicatedpartitions";
+    let after = cluster.wait_for_metric(under_replicated, 1.0);
+    let expected = [&UNCLEAN_ELECTION[..], &["UnderReplicatedPartitions"]].concat();
+    assert_alerts(&before, &after, &expected);
+}
+
+#[test]
+fn a_slow_consumer_and_a_failed_disk_raise_alerts() {
+    let Some(_) = or_skip(promtool()) else { return };
+    let home = tempfile::tempdir().expect("a directory");
+    let [first, second] = ["a", "b"].map(|name| home.path().join(name));
+    let dirs = format!("{},{}", first.display(), second.display());
+    let mut broker = monitored().set("log.dirs", dirs).start();
+    let address = broker.bootstrap();
+    let succeed = |words: &str| assert_eq!(run(words, &address, "").code, 0, "{words}");
+    succeed("topics create t --partitions 4");
+    succeed("topics create slow");
+    succeed("groups g --reset-offsets --topic slow --to-earliest --execute");
+    let healthy = vec![Page::scrape(&mut broker)];
+    assert_alerts(&healthy, &healthy, &[]);
+
+    produce_old_record(&address, "slow");
+    assert_alerts(&healthy, &vec![Page::scrape(&mut broker)], &CONSUMER_BEHIND);
+    succeed("groups g --delete");
+
+    broker.stop();
+    fs::remove_dir_all(&second).expect("a log directory");
+    fs::write(&second, "").expect("a file in its place");
+    broker.start_again();
+    assert_alerts(&healthy, &vec![Page::scrape(&mut broker)], &DISK_FAILED);
+}
+
+#[test]
+fn a_filling_disk_raises_an_alert() {
+    let Some(_) = or_skip(promtool()) else { return };
+    let Some(disk) = SmallDisk::mount() else { return };
+    let mut broker = disk.broker().set("ottla.metrics.listener", "127.0.0.1:0").start();
+    let healthy = vec![Page::scrape(&mut broker)];
+    assert_firing(&healthy, &healthy, &[], "");
+    disk.fill();
+    assert_firing(&healthy, &vec![Page::scrape(&mut broker)], &[DISK_SPACE_LOW], "");
+}
