@@ -1,0 +1,174 @@
+//! Builds a replica fetcher's requests.
+
+use bytes::Bytes;
+use kafka_protocol::messages::fetch_request::{
+    FetchPartition, FetchTopic, ForgottenTopic, ReplicaState,
+};
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
+use kafka_protocol::protocol::StrBytes;
+use ottla_wire::base::BrokerId;
+
+use super::machine::{FollowerMachine, Partition, Phase, RETRY_MS, State};
+use super::{FollowerOutput, FollowerPosition, PartitionId};
+
+/// The tagged field of a Fetch request in which a replica fetcher names the broker that it means to
+/// reach. Kafka has no such field; a broker that does not know the tag ignores it, provided
+/// that the number is small enough for the decoder's guard against large counts.
+const TARGET_BROKER_TAG: i32 = 100;
+
+/// The timestamp with which ListOffsets asks for the log start offset.
+const EARLIEST: i64 = -2;
+
+/// How often the leader's log start offset is requested for a log that rejects writes.
+const LIST_INTERVAL_MS: u64 = 1_000;
+
+/// The broker that a replica fetcher addressed this request to, if the request names one.
+#[must_use]
+pub fn target_broker(request: &FetchRequest) -> Option<BrokerId> {
+    let field = request.unknown_tagged_fields.get(&TARGET_BROKER_TAG)?;
+    Some(BrokerId(i32::from_be_bytes(*field.first_chunk()?)))
+}
+
+fn wire_size(value: u32) -> i32 {
+    i32::try_from(value).unwrap_or(i32::MAX)
+}
+
+impl FollowerMachine {
+    /// Sends the next Fetch of the session.
+    pub(super) fn fetch(
+        &mut self,
+        now_ms: u64,
+        broker_epoch: i64,
+        throttle_pause_ms: Option<u32>,
+        out: &mut Vec<FollowerOutput>,
+    ) -> Phase {
+        let mut listed = std::mem::take(&mut self.session.changed);
+        if self.session.is_full() {
+            listed.extend(self.partitions.keys().filter(|id| !self.waiting.contains(*id)));
+        } else {
+            listed.extend(self.lagging.difference(&self.waiting));
+        }
+        let mut wait_ms = self.config.max_wait_ms;
+        if !self.waiting.is_empty() {
+            // A waiting partition can only join the session with the next request.
+            wait_ms = wait_ms.min(RETRY_MS as u32);
+        }
+        let mut topics: Vec<FetchTopic> = Vec::new();
+        for id in listed {
+            let partition = self.partitions.get(&id).expect("a listed partition is assigned");
+            let State::Fetching(position) = partition.state else {
+                unreachable!("{id:?} is listed in state {:?}", partition.state)
+            };
+            // The leader sends no more records of a partition until it is listed again.
+            if let Some(pause_ms) = throttle_pause_ms.filter(|_| partition.is_throttled()) {
+                wait_ms = wait_ms.min(pause_ms);
+                self.session.changed.insert(id);
+                continue;
+            }
+            let requested = self.requested(id, partition, position);
+            match topics.last_mut().filter(|topic| topic.topic_id == id.topic_id) {
+                Some(topic) => topic.partitions.push(requested),
+                None => topics.push(topic(id, requested)),
+            }
+        }
+        let forgotten = std::mem::take(&mut self.session.forgotten).into_iter().map(|id| {
+            ForgottenTopic::default().with_topic_id(id.topic_id).with_partitions(vec![id.index])
+        });
+        let replica = ReplicaState::default()
+            .with_replica_id(self.config.broker.0.into())
+            .with_replica_epoch(broker_epoch);
+        let request = self
+            .request_to(self.config.leader)
+            .with_replica_state(replica)
+            .with_max_wait_ms(wire_size(wait_ms))
+            .with_session_id(self.session.id)
+            .with_session_epoch(self.session.epoch)
+            .with_topics(topics)
+            .with_forgotten_topics_data(forgotten.collect());
+        out.push(FollowerOutput::Fetch(Box::new(request)));
+        Phase::Fetching { sent_ms: now_ms, wait_ms }
+    }
+
+    /// A sessionless consumer fetch from `follower`, which therefore returns only committed
+    /// records. It carries both leader epochs, so that a diverging replica returns nothing.
+    pub(super) fn repair_request(
+        &self,
+        id: PartitionId,
+        position: FollowerPosition,
+        follower: BrokerId,
+    ) -> FetchRequest {
+        let partition = self.partitions.get(&id).expect("a repaired partition is assigned");
+        let topics = vec![topic(id, self.requested(id, partition, position))];
+        self.request_to(follower).with_session_epoch(-1).with_topics(topics)
+    }
+
+    fn request_to(&self, target: BrokerId) -> FetchRequest {
+        FetchRequest::default()
+            .with_cluster_id(Some(StrBytes::from_string(self.config.cluster_id.clone())))
+            .with_unknown_tagged_field(
+                TARGET_BROKER_TAG,
+                Bytes::copy_from_slice(&target.0.to_be_bytes()),
+            )
+            .with_min_bytes(1)
+            .with_max_bytes(wire_size(self.size.limit()))
+    }
+
+    fn requested(
+        &self,
+        id: PartitionId,
+        partition: &Partition,
+        position: FollowerPosition,
+    ) -> FetchPartition {
+        FetchPartition::default()
+            .with_partition(id.index)
+            .with_current_leader_epoch(partition.assignment.epoch.0)
+            .with_fetch_offset(position.end.0)
+            .with_last_fetched_epoch(position.last_epoch.0)
+            .with_log_start_offset(position.start.0)
+            .with_partition_max_bytes(wire_size(self.config.partition_max_bytes))
+    }
+
+    /// Requests the leader's log start offset for the partitions that need it, if any do.
+    pub(super) fn list_offsets(
+        &mut self,
+        now_ms: u64,
+        out: &mut Vec<FollowerOutput>,
+    ) -> Option<Phase> {
+        let (mut listed, mut topics) = (Vec::new(), Vec::<ListOffsetsTopic>::new());
+        for id in &self.waiting {
+            let partition = self.partitions.get_mut(id).expect("a waiting partition is assigned");
+            match (&partition.state, &mut partition.list_at_ms) {
+                (State::OutOfRange, _) => {}
+                (State::Paused { .. }, Some(at_ms)) if *at_ms <= now_ms => {
+                    *at_ms = now_ms + LIST_INTERVAL_MS;
+                }
+                _ => continue,
+            }
+            listed.push(*id);
+            let requested = ListOffsetsPartition::default()
+                .with_partition_index(id.index)
+                .with_current_leader_epoch(partition.assignment.epoch.0)
+                .with_timestamp(EARLIEST);
+            let name = &*partition.assignment.partition.topic;
+            match topics.last_mut().filter(|topic| topic.name.as_str() == name) {
+                Some(topic) => topic.partitions.push(requested),
+                None => topics.push(
+                    ListOffsetsTopic::default()
+                        .with_name(StrBytes::from_string(name.to_owned()).into())
+                        .with_partitions(vec![requested]),
+                ),
+            }
+        }
+        if listed.is_empty() {
+            return None;
+        }
+        let request = ListOffsetsRequest::default().with_replica_id(self.config.broker.0.into());
+        out.push(FollowerOutput::ListOffsets(request.with_topics(topics)));
+        Some(Phase::Listing(listed))
+    }
+}
+
+fn topic(id: PartitionId, requested: FetchPartition) -> FetchTopic {
+    FetchTopic::default().with_topic_id(id.topic_id).with_partitions(vec![requested])
+}
