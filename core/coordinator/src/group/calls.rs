@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
     LeaveGroupResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest,
     OffsetDeleteResponse, SyncGroupRequest, SyncGroupResponse,
 };
-use ottla_wire::base::{Offset, TopicName};
+use ottla_wire::base::{Offset, TopicId, TopicName};
 use uuid::Uuid;
 
 use super::{EncodedRecord, GroupId};
@@ -76,6 +76,8 @@ pub enum Request {
     DeleteOffsets(OffsetDeleteRequest),
     /// Removes the group's offsets for these deleted topics.
     PurgeTopics(GroupId, Arc<[TopicName]>),
+    /// Removes the group's offsets that were committed for these topic ids.
+    PurgeTopicIds(GroupId, Arc<[TopicId]>),
 }
 
 impl Request {
@@ -90,9 +92,10 @@ impl Request {
             Self::Commit(request) => Some(&request.group_id.0),
             Self::Fetch { group, .. } => Some(&group.group_id.0),
             Self::DeleteOffsets(request) => Some(&request.group_id.0),
-            Self::Describe(group) | Self::Delete(group) | Self::PurgeTopics(group, _) => {
-                Some(group)
-            }
+            Self::Describe(group)
+            | Self::Delete(group)
+            | Self::PurgeTopics(group, _)
+            | Self::PurgeTopicIds(group, _) => Some(group),
             Self::List { .. } => None,
         }
     }
@@ -101,7 +104,10 @@ impl Request {
     pub(super) fn waits_for_pending_writes(&self) -> bool {
         match self {
             Self::Fetch { stable, .. } => *stable,
-            Self::Delete(_) | Self::DeleteOffsets(_) | Self::PurgeTopics(..) => true,
+            Self::Delete(_)
+            | Self::DeleteOffsets(_)
+            | Self::PurgeTopics(..)
+            | Self::PurgeTopicIds(..) => true,
             Self::Join(_)
             | Self::Sync(_)
             | Self::Heartbeat(_)
@@ -141,7 +147,7 @@ impl Request {
             Self::DeleteOffsets(_) => {
                 Response::DeleteOffsets(OffsetDeleteResponse::default().with_error_code(code))
             }
-            Self::PurgeTopics(..) => Response::Done,
+            Self::PurgeTopics(..) | Self::PurgeTopicIds(..) => Response::Done,
         }
     }
 }

@@ -236,6 +236,7 @@ impl GroupCoordinator {
             Request::Delete(group) => self.delete(&group, waiter, out),
             Request::DeleteOffsets(request) => self.delete_offsets(&request, waiter, out),
             Request::PurgeTopics(group, topics) => self.purge_topics(&group, &topics),
+            Request::PurgeTopicIds(group, topic_ids) => self.purge_topic_ids(&group, &topic_ids),
         }
     }
 

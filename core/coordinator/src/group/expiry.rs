@@ -1,15 +1,18 @@
 //! Removes offsets that have expired (KIP-211) or belong to deleted topics.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_wire::base::{Tick, TopicName};
+use ottla_wire::base::{Tick, TopicId, TopicName};
 
 use super::append::Completion;
 use super::coordinator::Timer;
 use super::offsets::tombstone;
 use super::state::Group;
-use super::{CommittedOffset, GroupCoordinator, GroupId, GroupRecord, GroupState, OffsetKey};
+use super::{
+    Call, CommittedOffset, GroupCoordinator, GroupId, GroupRecord, GroupState, OffsetKey, Outputs,
+    Request,
+};
 
 impl GroupCoordinator {
     /// Removes expired offsets, and groups that are empty and have none left.
@@ -73,6 +76,46 @@ impl GroupCoordinator {
         let gone = topics.iter().filter_map(|topic| offsets.get_key_value(topic));
         let keys = gone.flat_map(|(topic, all)| {
             all.keys().map(|partition| OffsetKey {
+                group: Arc::clone(id),
+                topic: Arc::clone(topic),
+                partition: *partition,
+            })
+        });
+        self.purge_offsets(id, keys.collect());
+    }
+
+    /// Removes the offsets of topics that were deleted without this coordinator being told: while
+    /// another broker was the coordinator, or within a metadata snapshot. `exists` must reflect the
+    /// current metadata. Offsets without a topic id stay, and so do all while the log is loading.
+    pub fn reconcile_topics(
+        &mut self,
+        now: Tick,
+        exists: impl Fn(TopicId) -> bool,
+        out: &mut Outputs,
+    ) {
+        if !self.is_loaded() {
+            return;
+        }
+        let mut stale: BTreeMap<GroupId, BTreeSet<TopicId>> = BTreeMap::new();
+        for (key, offset) in self.offsets.after(None) {
+            if !offset.topic_id.is_nil() && !exists(offset.topic_id) {
+                stale.entry(key.group).or_default().insert(offset.topic_id);
+            }
+        }
+        for (group, topic_ids) in stale {
+            let request = Request::PurgeTopicIds(group, topic_ids.into_iter().collect());
+            self.admit(now, Call::internal(request), out);
+        }
+        self.maybe_append(now, out);
+    }
+
+    /// Removes the group's offsets for these topic ids, but not those that it has committed since
+    /// for new topics of the same names.
+    pub(super) fn purge_topic_ids(&mut self, id: &GroupId, topic_ids: &[TopicId]) {
+        let Some(offsets) = self.offsets.of_group(id) else { return };
+        let keys = offsets.iter().flat_map(|(topic, all)| {
+            let stale = all.iter().filter(|(_, offset)| topic_ids.contains(&offset.topic_id));
+            stale.map(|(partition, _)| OffsetKey {
                 group: Arc::clone(id),
                 topic: Arc::clone(topic),
                 partition: *partition,

@@ -75,3 +75,21 @@ fn offsets_of_deleted_topics_go_after_what_is_under_way() {
     harness.finish_append(Ok(()));
     assert_eq!(harness.fetch_all(true).unwrap(), [("u".to_owned(), 0, 1)]);
 }
+
+#[test]
+fn offsets_of_a_missed_deletion_go_but_not_those_of_the_new_topic() {
+    let id = ottla_wire::base::TopicId::from_u128;
+    let mut harness = Harness::new();
+    for (topic, topic_id, partition) in [("t", 1, 0), ("t", 2, 1), ("u", 3, 0), ("v", 0, 0)] {
+        let mut request = super::committing(super::GROUP, "", -1, topic, 5);
+        request.topics[0].topic_id = id(topic_id);
+        request.topics[0].partitions[0].partition_index = partition;
+        harness.call("client", crate::group::Request::Commit(request));
+    }
+    let mut harness = harness.reloaded();
+    let mut out = Outputs::new();
+    harness.machine.reconcile_topics(harness.now, |topic_id| topic_id == id(2), &mut out);
+    harness.run(out);
+    let left = [("t".to_owned(), 1, 5), ("v".to_owned(), 0, 5)];
+    assert_eq!(harness.reloaded().fetch_all(true).unwrap(), left);
+}
