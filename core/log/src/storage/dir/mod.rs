@@ -473,6 +473,21 @@ impl LogDir {
         Ok(to)
     }
 
+    /// Deletes a directory that [`Self::mark_stray`] returned, like [`Self::delete_unopened`].
+    pub fn delete_stray(
+        &self,
+        partition: &TopicPartition,
+        stray: &Path,
+        due_ms: u64,
+        unique: Uuid,
+    ) -> Result<(), StorageError> {
+        let to = self.path.join(names::delete_dir(partition, unique));
+        let renamed = self.env.disk.rename(stray, &to);
+        renamed.map_err(|e| self.env.health.handle_error(StorageError::io("rename", stray, e)))?;
+        self.deletions.lock().push((due_ms, to));
+        Ok(())
+    }
+
     fn rename_log(&self, partition: &TopicPartition, name: &str) -> Result<PathBuf, StorageError> {
         self.env.health.check()?;
         self.unopened.lock().remove(partition);

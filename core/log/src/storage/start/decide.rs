@@ -174,7 +174,7 @@ fn sort_logs(
         }
     }
     match settings.unknown {
-        UnknownLogsPolicy::Refuse if !unknown.is_empty() => {
+        UnknownLogsPolicy::Refuse if !unknown.is_empty() && !may_have_missed_deletions(seen) => {
             let metadata = seen.metadata.is_some().then(|| plan.metadata_dir.clone());
             return Err(StartupConflict::Unknown { logs: unknown, metadata });
         }
@@ -188,6 +188,13 @@ fn sort_logs(
         UnknownLogsPolicy::SetAside => plan.abandon = unknown,
     }
     Ok(())
+}
+
+/// Whether the node may have received a snapshot that lacks a topic, and stopped before it removed
+/// the topic's logs. They then stay until the broker reconciles them with the cluster's metadata.
+fn may_have_missed_deletions(seen: &Inventory) -> bool {
+    let has_peers = |metadata: &MetadataScan| metadata.image.brokers().nth(1).is_some();
+    seen.has_snapshot && seen.metadata.as_ref().is_some_and(has_peers)
 }
 
 /// The logs that cannot be imported because their name belongs to a topic with another id.

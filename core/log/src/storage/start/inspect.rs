@@ -38,7 +38,10 @@ pub fn inspect(disk: &dyn Disk, settings: &StartupSettings) -> Result<Inventory,
     let metadata_dir = metadata_dir.map_err(|refusal| describe(disk, &dirs, refusal))?;
     let was_closed = dirs.iter().any(|dir| dir.path == metadata_dir && dir.was_closed);
     let metadata = inspect_metadata(disk, &metadata_dir, was_closed)?;
-    let mut seen = Inventory { dirs, metadata_dir, metadata, dir_locations: Vec::new() };
+    let files = disk.list(&metadata_dir.join(METADATA_LOG_DIR)).unwrap_or_default();
+    let has_snapshot = files.iter().any(|file| file.name.ends_with(".checkpoint"));
+    let mut seen =
+        Inventory { dirs, metadata_dir, metadata, has_snapshot, dir_locations: Vec::new() };
     for dir in &seen.dirs {
         for note in read_dir_locations(disk, &dir.path) {
             if !seen.dir_locations.iter().any(|known| known.id == note.id) {
@@ -205,7 +208,7 @@ fn drop_moved_logs(disk: &dyn Disk, seen: &mut Inventory) {
     }
 }
 
-fn holds_log(disk: &dyn Disk, dir: &Path) -> bool {
+pub(super) fn holds_log(disk: &dyn Disk, dir: &Path) -> bool {
     let files = disk.list(dir).unwrap_or_default();
     files.iter().any(|file| matches!(names::classify(&file.name), FileKind::Log(_)))
 }

@@ -4,12 +4,16 @@
 //! [`inspect`] only reads. [`decide`] turns its findings into a plan or a reason not to start.
 //! Startup never hides, renames or empties data that was in use merely because the metadata lacks a
 //! log that is on disk, or the other way round. The order of `log.dirs` is irrelevant.
+//!
+//! Once the broker has registered, a [`Reconciler`] compares the directories with the cluster's
+//! current metadata.
 
 mod conflict;
 mod decide;
 mod inspect;
 mod locations;
 mod lost;
+mod reconcile;
 #[cfg(test)]
 mod tests;
 
@@ -23,6 +27,7 @@ pub use inspect::inspect;
 pub(crate) use locations::read_dir_locations;
 pub use locations::{DirLocation, write_dir_locations};
 use ottla_wire::base::{LeaderEpoch, Offset, ProducerId, TopicId, TopicPartition};
+pub use reconcile::{Disposition, Reconciler, deleted_topics, unused_logs};
 use uuid::Uuid;
 
 use super::{MetaProperties, MetadataScan};
@@ -160,6 +165,8 @@ pub struct Inventory {
     pub metadata_dir: PathBuf,
     /// The contents of the metadata log, if there is one.
     pub metadata: Option<MetadataScan>,
+    /// Whether the metadata log has a snapshot, which may hide the deletion of a topic.
+    pub has_snapshot: bool,
     /// The locations of the log directories at the last start.
     pub dir_locations: Vec<DirLocation>,
 }

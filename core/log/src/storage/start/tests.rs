@@ -89,7 +89,7 @@ fn start(
     let metadata_dir = choose_metadata_dir(asked, &dirs, &|_| false)?;
     let metadata = dirs.iter().any(|dir| dir.has_metadata).then_some(known);
     let dir_locations = vec![note(A, "/a"), note(B, "/b")];
-    decide(asked, &Inventory { dirs, metadata_dir, metadata, dir_locations })
+    decide(asked, &Inventory { dirs, metadata_dir, metadata, has_snapshot: false, dir_locations })
 }
 
 fn home_of(mut dir: DirInventory) -> DirInventory {
@@ -139,6 +139,59 @@ fn older_metadata_does_not_win_but_a_deletion_does() {
     let deleted = MetadataScan { deleted: [topic_id(1)].into_iter().collect(), ..older };
     let plan = start(&asked(), dirs(), deleted).unwrap();
     assert_eq!(plan.deleted_logs.len(), 1);
+}
+
+#[test]
+fn a_deletion_that_a_snapshot_may_hide_does_not_stop_a_cluster_node() {
+    for (brokers, has_snapshot, starts) in [(2, true, true), (2, false, false), (1, true, false)] {
+        let registrations: Vec<_> = (1..=brokers)
+            .map(|id| {
+                let broker_id = BrokerId(id);
+                MetadataRecord::RegisterBroker(RegisterBrokerRecord {
+                    broker_id,
+                    ..RegisterBrokerRecord::default()
+                })
+            })
+            .collect();
+        let image = metadata(&[&[A]]).image.apply(&registrations).unwrap().0;
+        let seen = Inventory {
+            dirs: vec![home_of(dir("/a", A, &[(0, 0), (1, 0)]))],
+            metadata: Some(MetadataScan { image, ..MetadataScan::default() }),
+            has_snapshot,
+            ..Inventory::default()
+        };
+        let plan = decide(&asked(), &seen);
+        assert_eq!(plan.is_ok(), starts, "{plan:?}");
+        assert!(plan.iter().all(|plan| plan.abandon.is_empty() && plan.deleted_logs.is_empty()));
+    }
+}
+
+#[test]
+fn an_unused_log_is_deleted_only_on_proof() {
+    use Disposition::{Delete, Keep, Quarantine};
+    let image = metadata(&[&[A]]).image;
+    let deleted = BTreeSet::from([topic_id(1)]);
+    let judge = |image: &MetadataImage, broker, name, id: Option<u128>, epoch, unknown| {
+        let reconciler = Reconciler { broker: BrokerId(broker), image, deleted: &deleted, unknown };
+        let (partition, topic_id) = (partition(name, 0), id.map(topic_id));
+        reconciler.judge(&FoundLog { dir: "/a".into(), partition, topic_id }, LeaderEpoch(epoch))
+    };
+    let refuse = UnknownLogsPolicy::Refuse;
+    let cases = [
+        (1, 0, Some(0), 0, Keep, "a replica of this broker"),
+        (1, 0, None, 0, Keep, "a replica without a topic id"),
+        (2, 0, Some(0), 0, Delete, "reassigned"),
+        (2, 0, Some(0), 5, Quarantine, "newer than the metadata"),
+        (2, 0, None, 0, Quarantine, "perhaps of another topic"),
+        (1, 1, Some(1), 0, Delete, "deleted"),
+        (1, 0, Some(1), 0, Delete, "deleted and created again"),
+        (1, 0, Some(2), 0, Quarantine, "another topic has the name"),
+        (1, 2, Some(2), 0, Quarantine, "unknown"),
+    ];
+    for (broker, name, id, epoch, expected, case) in cases {
+        assert_eq!(judge(&image, broker, name, id, epoch, refuse), expected, "{case}");
+    }
+    assert_eq!(judge(&image, 1, 2, Some(2), 0, UnknownLogsPolicy::TakeIn), Keep);
 }
 
 #[test]
