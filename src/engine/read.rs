@@ -235,7 +235,7 @@ impl Partition {
     /// like [`Self::earliest`].
     pub async fn delete_records_before(&self, offset: Offset) -> Result<Offset, EngineError> {
         let (reply, response) = ReplyPort::oneshot();
-        self.deliver(DeleteRecords { before: offset, reply })?;
+        self.deliver(DeleteRecords { before: offset, timeout_ms: 30_000, reply })?;
         let begin = response.await.map_err(|rejected| stopped_or(&self.topic, rejected.into()))?;
         let begins = [(self.topic.name(), self.index, begin.0)];
         Requester::embedded().deleted_records(begins.into_iter());

@@ -15,11 +15,11 @@ use ottla_runtime::{Cores, MemoryBudget, Supervisor};
 use ottla_wire::base::BrokerId;
 
 use crate::controller::{ControllerHandle, ProducerIds};
-use crate::group::{CoordinatorHost, GroupsHandle};
+use crate::group::GroupsHandle;
 use crate::partition::{FetchSessionCache, Partitions};
 use crate::protocol::{Listener, RequestCounts};
 use crate::replica::relocate::RelocationHandles;
-use crate::replica::{FetcherHandles, Fetchers, LostDirs, ReplicaHandles};
+use crate::replica::{LostDirs, ReplicaHandles};
 use crate::storage::Storage;
 
 /// One broker, as seen by its request handlers and actors.
@@ -85,24 +85,24 @@ impl Node {
         self.groups.call(&self.image.load(), group, caller, request, done);
     }
 
+    /// The handles for a replica manager, with an empty set of replica fetchers.
     pub(crate) fn replica_handles(&self) -> ReplicaHandles {
         ReplicaHandles {
-            incarnation_id: self.incarnation_id,
             broker_id: self.broker_id,
+            incarnation_id: self.incarnation_id,
+            cluster_id: Arc::clone(&self.cluster_id),
             settings: Arc::clone(&self.settings),
             dynamic: Arc::clone(&self.dynamic),
             image: Arc::clone(&self.image),
+            supervisor: self.supervisor.clone(),
+            controller: self.controller.clone(),
             partitions: Arc::clone(&self.partitions),
+            groups: self.groups.clone(),
+            fetchers: Arc::default(),
             storage: Arc::clone(&self.storage),
             lost_dirs: Arc::clone(&self.lost_dirs),
-            groups: self.groups.clone(),
-            coordinators: CoordinatorHost {
-                broker_id: self.broker_id,
-                settings: Arc::clone(&self.settings),
-                partitions: Arc::clone(&self.partitions),
-                supervisor: self.supervisor.clone(),
-            },
-            relocation: self.relocation_handles(),
+            disk: Arc::clone(&self.disk),
+            metadata_dir: self.metadata_dir.clone(),
         }
     }
 
@@ -116,17 +116,5 @@ impl Node {
             controller: self.controller.clone(),
             cores: Arc::clone(&self.cores),
         }
-    }
-
-    /// A new, empty set of replica fetchers.
-    pub(crate) fn fetchers(&self) -> Fetchers {
-        let handles = FetcherHandles {
-            broker_id: self.broker_id,
-            settings: Arc::clone(&self.settings),
-            image: Arc::clone(&self.image),
-            partitions: Arc::clone(&self.partitions),
-            controller: self.controller.clone(),
-        };
-        Fetchers::new(handles, self.supervisor.clone(), Arc::clone(&self.dynamic))
     }
 }

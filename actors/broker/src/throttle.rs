@@ -27,6 +27,24 @@ pub(crate) enum Side {
 }
 
 impl Side {
+    /// Whether the topic's settings list the replica of `partition` on `broker` as throttled.
+    pub(crate) fn covers(
+        self,
+        image: &MetadataImage,
+        broker: BrokerId,
+        partition: &TopicPartition,
+    ) -> bool {
+        let config = image.config(&ConfigResource::topic(&partition.topic));
+        let listed = config.and_then(|config| config.get(self.keys().1));
+        let names = |entry: &str| {
+            entry.trim() == "*"
+                || entry.trim().split_once(':').is_some_and(|(index, id)| {
+                    (index.parse(), id.parse()) == (Ok(partition.partition), Ok(broker.0))
+                })
+        };
+        listed.is_some_and(|listed| listed.split(',').any(names))
+    }
+
     /// Returns the keys of two settings: the broker's throttle rate, and the topic's list of
     /// throttled replicas.
     fn keys(self) -> (&'static str, &'static str) {
@@ -85,15 +103,7 @@ impl Throttle {
 impl Limit<'_> {
     /// Whether the topic's settings list this broker's replica of `partition` as throttled.
     pub(crate) fn covers(&self, partition: &TopicPartition) -> bool {
-        let config = self.image.config(&ConfigResource::topic(&partition.topic));
-        let listed = config.and_then(|config| config.get(self.throttle.side.keys().1));
-        let names = |entry: &str| {
-            entry.trim() == "*"
-                || entry.trim().split_once(':').is_some_and(|(index, broker)| {
-                    (index.parse(), broker.parse()) == (Ok(partition.partition), Ok(self.broker.0))
-                })
-        };
-        listed.is_some_and(|listed| listed.split(',').any(names))
+        self.throttle.side.covers(self.image, self.broker, partition)
     }
 
     /// Returns how long throttled copying must pause before checking again, or `None` if it may

@@ -297,7 +297,7 @@ impl Broker {
         partition: &TopicPartition,
         log_dir: &str,
     ) -> Result<(), ResponseError> {
-        relocate::send(&self.node.relocation_handles(), partition, log_dir)
+        relocate::request_move(&self.node.relocation_handles(), partition, log_dir)
     }
 
     /// The listeners, with the ports they were bound to.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use arc_swap::ArcSwap;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use ottla_config::Settings;
@@ -17,7 +18,9 @@ use ottla_wire::base::{BrokerId, TopicName, TopicPartition};
 
 use super::GroupCoordinatorActor;
 use super::log::OffsetsLog;
-use super::messages::{GroupCall, Resign, ResponsePort, ScanGroups, TopicsDeleted};
+use super::messages::{
+    GroupCall, ReconcileOffsets, Resign, ResponsePort, ScanGroups, TopicsDeleted,
+};
 use super::offsets_partition::OffsetsPartition;
 use crate::partition::Partitions;
 
@@ -35,6 +38,8 @@ pub(crate) struct CoordinatorHost {
     pub broker_id: BrokerId,
     /// The static settings of the broker.
     pub settings: Arc<Settings>,
+    /// The cluster metadata.
+    pub image: Arc<ArcSwap<MetadataImage>>,
     /// The hosted partitions, among them those of the offsets topic.
     pub partitions: Arc<Partitions>,
     /// The supervisor of the coordinators.
@@ -52,36 +57,18 @@ pub struct GroupsHandle {
 impl GroupsHandle {
     /// Starts the coordinator for a partition of `__consumer_offsets` that this broker leads and
     /// whose log is being opened. Does nothing if it is already running.
-    pub(crate) fn lead(
-        &self,
-        supervisor: &Supervisor,
-        partitions: &Arc<Partitions>,
-        settings: &Arc<Settings>,
-        index: i32,
-    ) {
-        let partition = TopicPartition::new(OFFSETS_TOPIC, index);
-        let log = OffsetsPartition::new(
-            Arc::clone(partitions),
-            partition,
-            settings.offsets_load_buffer_size,
-        );
-        self.start(supervisor, settings, index, Arc::new(log));
-    }
-
-    /// Starts the coordinator for partition `index` of `__consumer_offsets` over the given `log`,
-    /// unless it is already running.
-    pub(super) fn start(
-        &self,
-        supervisor: &Supervisor,
-        settings: &Arc<Settings>,
-        index: i32,
-        log: Arc<dyn OffsetsLog>,
-    ) {
+    pub(crate) fn lead(&self, host: &CoordinatorHost, index: i32) {
         if self.routes.get(&index).is_some() {
             return;
         }
-        let core = supervisor.cores().core_of(&TopicPartition::new(OFFSETS_TOPIC, index));
-        let settings = Arc::clone(settings);
+        let CoordinatorHost { settings, image, partitions, supervisor, .. } = host.clone();
+        let partition = TopicPartition::new(OFFSETS_TOPIC, index);
+        let core = supervisor.cores().core_of(&partition);
+        let log: Arc<dyn OffsetsLog> = Arc::new(OffsetsPartition::new(
+            partitions,
+            partition,
+            settings.offsets_load_buffer_size,
+        ));
         let routes = Arc::clone(&self.routes);
         let held = self.member_memory.clone();
         let given_up = Arc::clone(&self.routes);
@@ -91,6 +78,7 @@ impl GroupsHandle {
                 index,
                 Arc::clone(&log),
                 &settings,
+                &image,
                 held.clone(),
                 exit_notice,
             )
@@ -125,7 +113,7 @@ impl GroupsHandle {
                 self.resign(index);
             }
             for index in led {
-                self.lead(&host.supervisor, &host.partitions, &host.settings, index);
+                self.lead(host, index);
             }
         }
         if !deleted.is_empty() {
@@ -145,6 +133,13 @@ impl GroupsHandle {
         let message = TopicsDeleted(topics.into());
         for (_, route) in self.routes.all() {
             tell(&route.addr, message.clone());
+        }
+    }
+
+    /// Tells every coordinator that it may have missed deletions of topics.
+    pub(crate) fn reconcile_offsets(&self) {
+        for (_, route) in self.routes.all() {
+            tell(&route.addr, ReconcileOffsets);
         }
     }
 

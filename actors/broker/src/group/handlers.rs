@@ -6,7 +6,9 @@ use ottla_coordinator::group::{AppendFailure, Call, Outputs, Waiter};
 use ottla_runtime::{ExitReason, now};
 
 use super::GroupCoordinatorActor;
-use super::messages::{Appended, GroupCall, Loaded, Resign, ScanGroups, TopicsDeleted};
+use super::messages::{
+    Appended, GroupCall, Loaded, ReconcileOffsets, Resign, ScanGroups, TopicsDeleted,
+};
 
 impl Handler<GroupCall> for GroupCoordinatorActor {
     type Result = ();
@@ -50,6 +52,25 @@ impl Handler<TopicsDeleted> for GroupCoordinatorActor {
     fn handle(&mut self, TopicsDeleted(topics): TopicsDeleted, ctx: &mut Context<Self>) {
         let mut out = Outputs::new();
         self.machine.on_topics_deleted(now(), &topics, &mut out);
+        self.run(ctx, out);
+    }
+}
+
+impl Handler<ReconcileOffsets> for GroupCoordinatorActor {
+    type Result = ();
+
+    fn handle(&mut self, _: ReconcileOffsets, ctx: &mut Context<Self>) {
+        self.reconcile_offsets(ctx);
+    }
+}
+
+impl GroupCoordinatorActor {
+    /// Deletes the offsets of topics that are not in the newest image, which is never older than
+    /// the one that a commit was validated against.
+    pub(super) fn reconcile_offsets(&mut self, ctx: &mut Context<Self>) {
+        let Some(image) = self.image.as_ref().map(|image| image.load_full()) else { return };
+        let mut out = Outputs::new();
+        self.machine.reconcile_topics(now(), |id| image.topic_by_id(id).is_some(), &mut out);
         self.run(ctx, out);
     }
 }

@@ -61,7 +61,8 @@ impl GroupCoordinatorActor {
                 );
             }
             tracing::debug!(partition, %offset, "finished loading groups");
-            return self.run(ctx, out);
+            self.run(ctx, out);
+            return self.reconcile_offsets(ctx);
         }
         let loaded = self.machine.load(from, &part.bytes);
         for (offset, why) in loaded.skipped {

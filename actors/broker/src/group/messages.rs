@@ -52,6 +52,12 @@ pub(crate) struct Appended {
 #[rtype(result = "()")]
 pub(crate) struct TopicsDeleted(pub Arc<[TopicName]>);
 
+/// Sent by the set of group coordinators to the group coordinator: delete the committed offsets of
+/// all topics that no longer exist.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct ReconcileOffsets;
+
 /// Sent by the set of group coordinators to the group coordinator: stop, because the partition has
 /// a new leader or was deleted.
 #[derive(Message)]

@@ -21,6 +21,7 @@ mod tests;
 use std::sync::Arc;
 
 use actix::{Actor, Addr, AsyncContext, Context};
+use arc_swap::ArcSwap;
 pub(crate) use handle::{CoordinatorHost, merge_listings};
 pub use handle::{GroupsHandle, ListResult};
 use load::Loading;
@@ -28,6 +29,7 @@ pub(crate) use log::{LogBatch, OffsetsLog};
 use messages::ResponsePort;
 use ottla_config::{Layer, Settings};
 use ottla_coordinator::group::{GroupCoordinator, GroupSettings, MemberMemory, Waiter};
+use ottla_metadata::MetadataImage;
 use ottla_runtime::{DeadlineDriver, ExitNotice};
 use ottla_wire::base::HashMap;
 use ottla_wire::record::Compression;
@@ -42,6 +44,9 @@ pub(crate) struct GroupCoordinatorActor {
     partition: i32,
     machine: GroupCoordinator,
     log: Arc<dyn OffsetsLog>,
+    /// The cluster metadata; `None` while topics may be missing from it because they are yet to be
+    /// imported (`ottla.unknown.logs=take-in`).
+    image: Option<Arc<ArcSwap<MetadataImage>>>,
     compression: Compression,
     commit_timeout_ms: u32,
     /// The reply ports of pending calls, by the waiter id that the state machine uses.
@@ -60,6 +65,7 @@ impl GroupCoordinatorActor {
         partition: i32,
         log: Arc<dyn OffsetsLog>,
         settings: &Settings,
+        image: &Arc<ArcSwap<MetadataImage>>,
         held: MemberMemory,
         exit_notice: ExitNotice,
     ) -> Self {
@@ -68,6 +74,7 @@ impl GroupCoordinatorActor {
             partition,
             machine: GroupCoordinator::new(group_settings(settings)).with_member_memory(held),
             log,
+            image: (settings.ottla_unknown_logs != "take-in").then(|| Arc::clone(image)),
             compression: Compression::from_id(codec).unwrap_or(Compression::None),
             commit_timeout_ms: u32::try_from(settings.offsets_commit_timeout_ms).unwrap_or(0),
             waiters: HashMap::default(),

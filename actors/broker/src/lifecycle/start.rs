@@ -10,7 +10,6 @@ use ottla_log::storage::{DirHealth, LogEnv};
 use ottla_metadata::{CLUSTER_METADATA, MetadataImage, MetadataImport};
 use ottla_quorum::{LogLease, RaftSettings};
 use ottla_runtime::{Child, Cores, LastResort, Route, Supervisor, tell};
-use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::duties;
@@ -43,10 +42,7 @@ pub(crate) async fn start(
     let current = Arc::clone(&manager);
     // without it what the controller answers would not be so
     let child = Child::new("replica manager", CONTROL_CORE, LastResort::StopBroker, {
-        let fetchers = Arc::new(Mutex::new(node.fetchers()));
-        move |_, exit_notice| {
-            ReplicaManager::new(handles.clone(), Arc::clone(&fetchers), exit_notice)
-        }
+        move |_, exit_notice| ReplicaManager::new(handles.clone(), exit_notice)
     });
     let publish = move |route: Route<ReplicaManager>| current.store(Some(route.addr));
     supervisor.start(child.publish(publish));

@@ -16,6 +16,9 @@ const MAX_SESSIONS: usize = 4_096;
 /// How long a disconnected follower may take to reconnect.
 const RECONNECT_MS: u64 = 300;
 
+/// The slowest link that is allowed for: 10 Mbit/s, shared by two followers.
+const MIN_BYTES_PER_MS: u64 = 600;
+
 /// The cached session of one replica fetcher.
 struct CachedSession {
     id: i32,
@@ -41,6 +44,16 @@ pub(crate) struct OpenSession {
     pub(crate) ready: Arc<ReadyPartitions>,
     /// Whether the connection of the last request has closed.
     pub(crate) disconnected: bool,
+    /// The time that the last response may need in transit, beyond the idle timeout.
+    transit_ms: u64,
+}
+
+impl OpenSession {
+    /// Records the size of a response's records. A follower asks for no more than it can receive
+    /// within the idle timeout, but the first batch is sent whole, however large it is.
+    pub(crate) fn on_response(&mut self, bytes: u64, max_bytes: u32) {
+        self.transit_ms = if bytes > u64::from(max_bytes) { bytes / MIN_BYTES_PER_MS } else { 0 };
+    }
 }
 
 /// The fetch sessions of all followers.
@@ -120,10 +133,10 @@ impl FollowerSessions {
                 *is_absent = false;
                 return true;
             };
-            *is_absent &=
-                kept.idle_ms >= if session.disconnected { RECONNECT_MS } else { idle_timeout_ms };
+            let timeout_ms = if session.disconnected { RECONNECT_MS } else { idle_timeout_ms };
+            *is_absent &= kept.idle_ms >= timeout_ms + session.transit_ms;
             kept.idle_ms += passed_ms;
-            kept.idle_ms <= forget_ms
+            kept.idle_ms <= forget_ms + session.transit_ms
         });
         absent.into_iter().filter_map(|(id, is_absent)| is_absent.then_some(id)).collect()
     }
@@ -150,6 +163,17 @@ mod tests {
     /// Returns which of the next twenty checks, half a second apart, report the follower absent.
     fn absences(sessions: &FollowerSessions) -> Vec<u32> {
         (0..20).filter(|_| sessions.absent(500, 2_000, 3_000) == [FOLLOWER]).collect()
+    }
+
+    #[test]
+    fn a_follower_gets_time_to_receive_an_oversized_batch() {
+        for (bytes, first_absence) in [(600_000, 4), (600_001, 6)] {
+            let sessions = FollowerSessions::default();
+            let mut session = open(&sessions, "a");
+            session.on_response(bytes, 600_000);
+            sessions.release(session);
+            assert_eq!(absences(&sessions).first(), Some(&first_absence));
+        }
     }
 
     #[test]

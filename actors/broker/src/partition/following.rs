@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use actix::{AsyncContext, Context, Handler, Message};
-use ottla_log::partition::{IsrProposal, LongPoll, ReadRequest, ReplicaProgress};
+use ottla_log::follower::{FollowerAction, LogCommand};
+use ottla_log::partition::{IsrProposal, LongPoll, PartitionError, ReadRequest, ReplicaProgress};
 use ottla_metadata::IsrChange;
 use ottla_runtime::{ReplyPort, now, tell};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicPartition};
@@ -16,7 +17,7 @@ use super::messages::Read;
 use super::wait::{FollowerWatcher, Watcher};
 use crate::storage::events::LogFollowed;
 use crate::storage::replies::{ReadReply, ReplicateReply};
-use crate::storage::{BeginEpoch, FollowLog, FollowerAction};
+use crate::storage::{BeginEpoch, FollowLog};
 
 /// Sent by a request handler to the partition actor: like [`Read`], from the follower `replica`.
 /// Its fetch offset shows that it has all earlier records.
@@ -26,6 +27,8 @@ pub(crate) struct FollowerRead {
     pub(crate) replica: BrokerId,
     /// The follower's broker epoch; `None` until it is registered.
     pub(crate) broker_epoch: Option<i64>,
+    /// The follower's log start offset; -1 if it does not report one.
+    pub(crate) log_start: Offset,
     pub(crate) request: ReadRequest,
     pub(crate) max_bytes: u32,
     pub(crate) reply: ReplyPort<ReadReply>,
@@ -50,7 +53,17 @@ pub(crate) struct FollowerFetched {
     replica: BrokerId,
     broker_epoch: Option<i64>,
     epoch: LeaderEpoch,
+    log_start: Offset,
     end: Offset,
+}
+
+/// Sent by a request handler to the partition actor: reply with the followers that can serve a
+/// consumer at `offset`.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct FindReadReplicas {
+    pub(crate) offset: Offset,
+    pub(crate) reply: ReplyPort<Result<Vec<BrokerId>, PartitionError>>,
 }
 
 /// Sent by a periodic task of the broker to the partition actor: remove followers that have lagged
@@ -70,19 +83,13 @@ pub(crate) struct FollowerAbsent(pub(crate) BrokerId);
 #[rtype(result = "()")]
 pub(crate) struct LeaseExpired(pub(crate) bool);
 
-/// Sent by a replica fetcher to the partition actor: apply `action`, such as an append or a
+/// Sent by a replica fetcher to the partition actor: apply a command, such as an append or a
 /// truncation, to this follower's log. Replies when it is done and, if the topic's flush settings
 /// require it, fsynced.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct Replicate {
-    /// The leader epoch of the fetch.
-    pub(crate) epoch: LeaderEpoch,
-    pub(crate) action: FollowerAction,
-    /// The leader's high watermark; -1 if unknown.
-    pub(crate) committed: Offset,
-    /// The leader's log start offset; -1 if unknown.
-    pub(crate) leader_start: Offset,
+    pub(crate) command: LogCommand,
     pub(crate) reply: ReplyPort<ReplicateReply>,
 }
 
@@ -120,7 +127,7 @@ impl Handler<FollowerRead> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: FollowerRead, ctx: &mut Context<Self>) {
-        let FollowerRead { replica, broker_epoch, request, max_bytes, reply } = msg;
+        let FollowerRead { replica, broker_epoch, log_start, request, max_bytes, reply } = msg;
         if let Err(refusal) =
             self.machine.check_follower_not_ahead(replica, &request, &mut self.out)
         {
@@ -132,7 +139,7 @@ impl Handler<FollowerRead> for PartitionActor {
         // count the follower's progress only after the read has replied.
         let reply = ReplyPort::new(move |response: ReadReply| {
             if response.as_ref().is_ok_and(|read| read.diverging.is_none()) {
-                tell(&me, FollowerFetched { replica, broker_epoch, epoch, end });
+                tell(&me, FollowerFetched { replica, broker_epoch, epoch, log_start, end });
             }
             reply.send(response);
         });
@@ -147,11 +154,20 @@ impl Handler<FollowerFetched> for PartitionActor {
         if msg.epoch != self.machine.leader_epoch() {
             return;
         }
+        self.machine.on_follower_log_start(msg.replica, msg.log_start, &mut self.out);
         self.machine.on_follower_fetch(now(), msg.replica, msg.end, &mut self.out);
         if let Some(broker_epoch) = msg.broker_epoch {
             self.machine.maybe_expand_isr(msg.replica, broker_epoch, &mut self.out);
         }
         self.run(ctx);
+    }
+}
+
+impl Handler<FindReadReplicas> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: FindReadReplicas, _: &mut Context<Self>) {
+        msg.reply.send(Ok(self.machine.followers_with_offset(msg.offset)));
     }
 }
 
@@ -209,7 +225,12 @@ impl Handler<Replicate> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: Replicate, _: &mut Context<Self>) {
-        let Replicate { epoch, action, committed, leader_start, reply } = msg;
+        let Replicate { command, reply } = msg;
+        let LogCommand { topic_id, epoch, action, committed, leader_start, .. } = command;
+        // The topic may have been re-created since the fetch, and leader epochs restart with it.
+        if topic_id != self.cell.spec.load().topic_id {
+            return reply.send(Err(PartitionError::UnknownTopicId));
+        }
         match self.machine.check_following(epoch).and_then(|()| self.log()) {
             Ok(_) => {
                 if let FollowerAction::Append(batches) = &action {
@@ -238,11 +259,12 @@ impl Handler<LogFollowed> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: LogFollowed, ctx: &mut Context<Self>) {
-        let LogFollowed { epoch, log_start, committed, result, reply } = msg;
+        let LogFollowed { epoch, committed, result, reply } = msg;
         // The write has happened, but this broker may have become the leader in the meantime.
         let result = result.and_then(|position| {
             self.machine.check_following(epoch)?;
-            let progress = ReplicaProgress { log_start, log_end: position.end, committed };
+            let progress =
+                ReplicaProgress { log_start: position.start, log_end: position.end, committed };
             self.machine.on_replicated(progress, &mut self.out);
             Ok(position)
         });
@@ -273,13 +295,12 @@ impl PartitionActor {
         }
     }
 
-    /// Starts this broker's leader epoch in the log, if the partition has followers. `writes`
+    /// Starts this broker's leader epoch in the log. `writes`
     /// allows the log to append a batch that marks a lost log tail. Callers set it only once the
     /// cluster has confirmed the leadership, because a broker that has just started may have stale
     /// metadata.
     pub(super) fn begin_epoch(&mut self, writes: bool) {
-        let has_others = self.cell.spec.load().leadership.replicas.len() > 1;
-        if has_others && self.machine.serves() && self.log().is_ok() {
+        if self.machine.serves() && self.log().is_ok() {
             let epoch = self.machine.leader_epoch();
             let writes = writes && self.machine.admit(1).is_ok();
             self.tell_log(move |log| BeginEpoch { log, epoch, writes });

@@ -3,15 +3,15 @@
 
 use std::sync::Arc;
 
-use actix::{ActorContext, Context, Handler};
+use actix::{ActorContext, AsyncContext, Context, Handler};
 use ottla_log::partition::{AppendEffect, PartitionError, PendingAck, ReadPlan};
 use ottla_log::storage::{AppendContext, AppendOrigin, FoundOffset, OffsetQuery};
-use ottla_runtime::{ExitReason, ReplyPort, monotonic_ms};
+use ottla_runtime::{ExitReason, ReplyPort, monotonic_ms, tell};
 use ottla_wire::base::{LeaderEpoch, Offset};
 
 use super::messages::{
-    Append, DeleteRecords, DescribeProducers, EpochEnd, ListOffset, Read, SpecChanged, Stop,
-    TrimLog, Unwatch, Watch, WhenOpen,
+    Append, DeleteRecords, DescribeProducers, EpochEnd, ListOffset, Read, RecordsDeleted,
+    SpecChanged, Stop, TrimLog, Unwatch, Watch, WhenOpen,
 };
 use super::{ParkedAck, PartitionActor, Relocated};
 use crate::storage::events::{
@@ -59,7 +59,7 @@ impl Handler<LogAppended> for PartitionActor {
             AppendEffect { log_end: info.log_end, log_start: info.log_start, bytes: info.bytes };
         let parked = if ack.acks == -1 {
             let required = info.last_offset.plus(1);
-            let port = ParkedAck { reply: ack.reply, info };
+            let port = ParkedAck::Append { reply: ack.reply, info };
             Some(PendingAck { required, deadline_ms: ack.deadline_ms, port })
         } else {
             ack.reply.send(Ok(info));
@@ -178,14 +178,31 @@ impl Handler<ListOffset> for PartitionActor {
 impl Handler<DeleteRecords> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, msg: DeleteRecords, _: &mut Context<Self>) {
-        let planned = self.machine.plan_delete(msg.before).and_then(|to| self.log().map(|_| to));
-        match planned {
-            Ok(to) => {
-                self.tell_log(move |log| MoveLogStart { log, to, synced: false, reply: msg.reply });
-            }
-            Err(refusal) => msg.reply.send(Err(refusal)),
-        }
+    fn handle(&mut self, msg: DeleteRecords, ctx: &mut Context<Self>) {
+        let DeleteRecords { before, timeout_ms, reply } = msg;
+        let to = match self.machine.plan_delete(before).and_then(|to| self.log().map(|_| to)) {
+            Ok(to) => to,
+            Err(refusal) => return reply.send(Err(refusal)),
+        };
+        let (me, epoch) = (ctx.address(), self.machine.leader_epoch());
+        let deadline_ms = monotonic_ms().saturating_add(u64::from(timeout_ms));
+        let reply = ReplyPort::new(move |moved| match moved {
+            Ok(log_start) => tell(&me, RecordsDeleted { epoch, log_start, deadline_ms, reply }),
+            Err(refusal) => reply.send(Err(refusal)),
+        });
+        self.tell_log(move |log| MoveLogStart { log, to, synced: false, reply });
+    }
+}
+
+impl Handler<RecordsDeleted> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: RecordsDeleted, ctx: &mut Context<Self>) {
+        let RecordsDeleted { epoch, log_start, deadline_ms, reply } = msg;
+        let port = ParkedAck::Delete { reply, log_start };
+        let ack = PendingAck { required: log_start, deadline_ms, port };
+        self.machine.on_records_deleted(epoch, ack, &mut self.out);
+        self.run(ctx);
     }
 }
 

@@ -81,13 +81,25 @@ pub struct ListOffset {
 }
 
 /// Sent by a request handler to the partition actor: DeleteRecords. Replies once the log start
-/// offset has advanced.
+/// offset has advanced on the whole ISR.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct DeleteRecords {
     /// Delete the records before this offset; -1 means the high watermark.
     pub before: Offset,
+    /// How long to wait for the followers.
+    pub timeout_ms: u32,
     /// The reply port; receives the new log start offset.
+    pub reply: ReplyPort<DeleteRecordsReply>,
+}
+
+/// Sent by the partition actor to itself: the leader of `epoch` has applied a [`DeleteRecords`].
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct RecordsDeleted {
+    pub epoch: LeaderEpoch,
+    pub log_start: Offset,
+    pub deadline_ms: u64,
     pub reply: ReplyPort<DeleteRecordsReply>,
 }
 

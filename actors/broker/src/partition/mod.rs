@@ -33,8 +33,8 @@ use std::sync::Arc;
 use actix::{Actor, ActorContext, Addr, AsyncContext, Context};
 pub(crate) use follower_sessions::OpenSession;
 pub(crate) use following::{
-    FollowerAbsent, FollowerRead, FollowerWatch, IsrProposalCompleted, IsrProposals, LeaseExpired,
-    PendingIsrChange, Replicate, ShrinkIsr,
+    FindReadReplicas, FollowerAbsent, FollowerRead, FollowerWatch, IsrProposalCompleted,
+    IsrProposals, LeaseExpired, PendingIsrChange, Replicate, ShrinkIsr,
 };
 use messages::{OpenReply, Stop};
 use ottla_log::partition::{DEFAULT_MAX_WAITERS, Output, PartitionError, PartitionMachine};
@@ -54,13 +54,15 @@ pub use wait::{FetchWait, FetchWatcher, WaitOutcome};
 pub(crate) use wait::{FollowerWatcher, ReadyPartitions};
 
 use crate::storage::events::LogOwner;
-use crate::storage::replies::AppendReply;
+use crate::storage::replies::{AppendReply, DeleteRecordsReply};
 use crate::storage::{Attach, HighWatermark, LogId, Release, StorageActor};
 
-/// An acks=all reply that waits for the high watermark.
-pub(crate) struct ParkedAck {
-    reply: ReplyPort<AppendReply>,
-    info: AppendInfo,
+/// A reply that waits for the ISR.
+pub(crate) enum ParkedAck {
+    /// To an append with acks=all.
+    Append { reply: ReplyPort<AppendReply>, info: AppendInfo },
+    /// To a deletion of records.
+    Delete { reply: ReplyPort<DeleteRecordsReply>, log_start: Offset },
 }
 
 /// The actor of one partition.

@@ -26,8 +26,11 @@ impl PartitionActor {
 
     fn apply_output(&mut self, output: Output<ParkedAck, Watcher>) {
         match output {
-            Output::Acked { port, result } => {
-                port.reply.send(result.map(|()| port.info).map_err(Into::into));
+            Output::Acked { port: ParkedAck::Append { reply, info }, result } => {
+                reply.send(result.map(|()| info).map_err(Into::into));
+            }
+            Output::Acked { port: ParkedAck::Delete { reply, log_start }, result } => {
+                reply.send(result.map(|()| log_start));
             }
             Output::ProposeIsr(proposal) => self.propose_isr_change(proposal),
             // Dropping a follower's watcher tells the follower's fetch session to read this

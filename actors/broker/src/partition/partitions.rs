@@ -20,8 +20,8 @@ use super::messages::{
 use super::relocations::Relocations;
 use super::traffic::RemovedTotals;
 use super::{
-    FollowerRead, FollowerWatch, IsrProposals, PartitionActor, PartitionCell, PartitionSpec,
-    ReadForFutureReplica, Relocate, Relocated, Replicate,
+    FindReadReplicas, FollowerRead, FollowerWatch, IsrProposals, PartitionActor, PartitionCell,
+    PartitionSpec, ReadForFutureReplica, Relocate, Relocated, Replicate,
 };
 use crate::storage::replies::AppendRejected;
 use crate::storage::{Evict, StorageDir};
@@ -80,6 +80,7 @@ const OFFLINE_MESSAGE: &str = "the partition is offline after repeated failures,
 
 refusable!(
     Read,
+    FindReadReplicas,
     FollowerRead,
     ReadForFutureReplica,
     Replicate,

@@ -55,6 +55,7 @@ impl TopicSpec {
             min_insync_replicas: usize::try_from(topic.min_insync_replicas).unwrap_or(1),
             deletes: topic.cleanup_policy.delete,
             internal: is_internal_topic(name),
+            unclean_election: topic.unclean_leader_election_enable,
         };
         let records = PartitionLogRules {
             validation: Arc::new(validation_rules(topic)),

@@ -126,7 +126,8 @@ fn deleted_records_are_out_of_range() {
         }
         let delete = async |before| {
             let (reply, response) = ReplyPort::oneshot();
-            rig.partitions.send(&a0(), DeleteRecords { before: Offset(before), reply });
+            rig.partitions
+                .send(&a0(), DeleteRecords { before: Offset(before), timeout_ms: 0, reply });
             response.await
         };
         assert_eq!(delete(4).await, Ok(Offset(4)));
@@ -420,7 +421,7 @@ fn changed_settings_are_in_force_at_once() {
         let refused = rig.append(&a0(), 1, batch(5)).await.expect_err("too large now");
         assert_eq!(refused.code, ResponseError::MessageTooLarge);
         let (reply, response) = ReplyPort::oneshot();
-        rig.partitions.send(&a0(), DeleteRecords { before: Offset(1), reply });
+        rig.partitions.send(&a0(), DeleteRecords { before: Offset(1), timeout_ms: 0, reply });
         assert_eq!(response.await, Err(PartitionError::PolicyViolation));
         assert!(rig.close().await);
     });

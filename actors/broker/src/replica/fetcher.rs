@@ -1,191 +1,291 @@
-//! Replica fetchers: `num.replica.fetchers` actors for each broker that this one follows.
-//!
-//! Which partitions those are follows from the metadata; `round.rs` fetches them.
+//! The replica fetcher actor: runs a `FollowerMachine` against one leader and the local partitions.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use actix::prelude::*;
 use arc_swap::ArcSwap;
+use ottla_client::ClientError;
 use ottla_config::Settings;
+use ottla_log::follower::{
+    Assignment, Conditions, FetchFailure, FollowerConfig, FollowerEvent, FollowerMachine,
+    FollowerOutput, LogCommand, PartitionId,
+};
 use ottla_metadata::MetadataImage;
-use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor};
-use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
-use parking_lot::Mutex;
-use tokio::sync::Notify;
+use ottla_runtime::{DeadlineDriver, ExitNotice, Join, now, tell};
+use ottla_wire::base::BrokerId;
 
-use super::round::Round;
+use super::peer::{PeerConnection, PeerRequest};
 use crate::controller::ControllerHandle;
-use crate::partition::{PartitionSpec, Partitions};
-use crate::throttle::{Side, Throttle};
+use crate::partition::{Partitions, Replicate};
+use crate::storage::replies::ReplicateReply;
+use crate::throttle::Throttle;
 
-/// More fetchers from one leader would only be more connections.
-const MOST_LANES: u32 = 64;
+/// The start of every replica fetcher's client id.
+pub(crate) const FETCHER_CLIENT_ID: &str = "ottla-replica-";
+
+/// Whether `replica.selector.class` lets consumers be redirected to followers (KIP-392).
+pub(crate) fn is_rack_aware(settings: &Settings) -> bool {
+    let selector = settings.values().text("replica.selector.class");
+    selector.is_some_and(|name| name.ends_with("RackAwareReplicaSelector"))
+}
+
+/// Identifies a fetcher: its leader, and its index among the `num.replica.fetchers` of that leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct FetcherId {
+    pub(super) leader: BrokerId,
+    pub(super) index: u32,
+}
 
 /// The parts of a broker that a replica fetcher uses.
-pub(crate) struct FetcherHandles {
-    pub(crate) broker_id: BrokerId,
-    pub(crate) settings: Arc<Settings>,
-    pub(crate) image: Arc<ArcSwap<MetadataImage>>,
-    pub(crate) partitions: Arc<Partitions>,
-    pub(crate) controller: ControllerHandle,
+#[derive(Clone)]
+pub(super) struct FetcherHandles {
+    pub(super) broker_id: BrokerId,
+    pub(super) cluster_id: Arc<str>,
+    pub(super) settings: Arc<Settings>,
+    pub(super) image: Arc<ArcSwap<MetadataImage>>,
+    pub(super) partitions: Arc<Partitions>,
+    pub(super) controller: ControllerHandle,
+    /// The follower throttle, which all fetchers of the broker share.
+    pub(super) throttle: Arc<Throttle>,
 }
 
-/// What the fetchers of one broker are to do; kept outside the actors, so that it outlives them.
-pub(crate) struct Fetchers {
-    handles: Arc<FetcherHandles>,
-    supervisor: Supervisor,
-    /// The effective settings.
-    dynamic: Arc<ArcSwap<Settings>>,
-    sources: BTreeMap<Source, Arc<Orders>>,
-    /// How many fetch from each leader. It stays as it was at first: two of them must never bring
-    /// one partition the records of one epoch.
-    lanes: Option<u32>,
-    /// How fast they may catch up, all together.
-    throttle: Arc<Throttle>,
+/// Sent by the replica manager to a replica fetcher: the partitions that it replicates have changed.
+#[derive(Default, Message)]
+#[rtype(result = "()")]
+pub(super) struct AssignPartitions {
+    /// Whether `changes` lists all of the fetcher's partitions.
+    pub(super) is_complete: bool,
+    /// The new assignment of each partition; `None` removes it.
+    pub(super) changes: Vec<(PartitionId, Option<Assignment>)>,
 }
 
-/// A leader, and which of the fetchers from it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Source {
-    pub(super) leader: BrokerId,
-    pub(super) lane: u32,
+/// Sent by a replica fetcher to itself: every partition has replied to its `Replicate`.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Replicated(Vec<ReplicateReply>);
+
+/// Replicates a share of the partitions that one other broker leads.
+///
+/// Runs on a core that follows from its id, owned by the supervisor; never blocks. It receives one
+/// message per image and one per fetch. After a panic it restarts without partitions, and the
+/// replica manager sends them again.
+pub(super) struct ReplicaFetcher {
+    id: FetcherId,
+    handles: FetcherHandles,
+    machine: FollowerMachine,
+    out: Vec<FollowerOutput>,
+    /// The connection to the leader; a request in flight holds it.
+    connection: Option<PeerConnection>,
+    deadlines: DeadlineDriver,
+    _exit_notice: ExitNotice,
 }
 
-/// The partitions that one fetcher follows.
-#[derive(Default)]
-pub(super) struct Orders {
-    follow: Mutex<BTreeMap<TopicPartition, Order>>,
-    /// Those that have changed since they were looked at.
-    fresh: Mutex<BTreeSet<TopicPartition>>,
-    pub(super) changed: Notify,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Order {
-    pub(super) topic_id: TopicId,
-    pub(super) epoch: LeaderEpoch,
-    /// Whether this broker's replica counts as one that has all.
-    pub(super) in_sync: bool,
-}
-
-impl Fetchers {
-    /// An empty set; fetchers are started under `supervisor` as partitions need them.
-    pub(crate) fn new(
-        handles: FetcherHandles,
-        supervisor: Supervisor,
-        dynamic: Arc<ArcSwap<Settings>>,
-    ) -> Self {
-        let (handles, throttle) = (Arc::new(handles), Arc::new(Throttle::new(Side::Follower)));
-        Self { handles, supervisor, dynamic, sources: BTreeMap::new(), lanes: None, throttle }
+impl ReplicaFetcher {
+    pub(super) fn new(id: FetcherId, handles: FetcherHandles, exit_notice: ExitNotice) -> Self {
+        let settings = &handles.settings;
+        let unsigned = |value: i32| u32::try_from(value).unwrap_or(0);
+        let machine = FollowerMachine::new(FollowerConfig {
+            broker: handles.broker_id,
+            leader: id.leader,
+            cluster_id: handles.cluster_id.to_string(),
+            max_wait_ms: unsigned(settings.replica_fetch_wait_max_ms),
+            partition_max_bytes: unsigned(settings.replica_fetch_max_bytes),
+            response_max_bytes: unsigned(settings.replica_fetch_response_max_bytes),
+            serves_consumers: is_rack_aware(settings),
+        });
+        Self {
+            id,
+            handles,
+            machine,
+            out: Vec::new(),
+            connection: None,
+            deadlines: DeadlineDriver::new(),
+            _exit_notice: exit_notice,
+        }
     }
 
-    /// A partition of this broker is as `spec` says.
-    pub(super) fn update(&mut self, spec: &PartitionSpec) {
-        let (leader, epoch) = (spec.leadership.leader, spec.leadership.epoch);
-        let follows = leader.0 >= 0 && leader != self.handles.broker_id;
-        let wanted = || self.dynamic.load().num_replica_fetchers.unsigned_abs().min(MOST_LANES);
-        let source = Source { leader, lane: lane_of(spec, *self.lanes.get_or_insert_with(wanted)) };
-        for (known, orders) in &self.sources {
-            if !follows || *known != source {
-                orders.forget(&spec.partition);
+    /// Executes the outputs of the last input, and then those of the machine's next step.
+    fn run(&mut self, ctx: &mut Context<Self>) {
+        // The first outputs may count against the throttle, on which the next step depends.
+        self.execute(ctx);
+        let conditions = self.conditions();
+        self.machine.poll(now(), conditions, &mut self.out);
+        self.execute(ctx);
+        self.deadlines.arm(ctx, self.machine.next_deadline(), |fetcher, ctx| {
+            fetcher.deadlines.fired();
+            fetcher.run(ctx);
+        });
+    }
+
+    fn conditions(&self) -> Conditions {
+        let FetcherHandles { broker_id, image, controller, throttle, .. } = &self.handles;
+        let image = image.load();
+        let registration = controller.cluster().and_then(|it| it.own_registration(&image));
+        let limit = self.machine.may_throttle().then(|| throttle.limit(&image, *broker_id));
+        let pause = limit.flatten().and_then(|limit| limit.wait());
+        Conditions {
+            broker_epoch: registration.filter(|it| !it.fenced).map(|it| it.epoch),
+            throttle_pause_ms: pause.map(|it| u32::try_from(it.as_millis()).unwrap_or(u32::MAX)),
+        }
+    }
+
+    fn execute(&mut self, ctx: &mut Context<Self>) {
+        for output in std::mem::take(&mut self.out) {
+            match output {
+                FollowerOutput::Fetch(request) => self.call(*request, ctx, |fetcher, response| {
+                    fetcher.machine.on_fetched(now(), response, &mut fetcher.out);
+                }),
+                FollowerOutput::ListOffsets(request) => {
+                    self.call(request, ctx, |fetcher, response| {
+                        fetcher.machine.on_listed(now(), &response, &mut fetcher.out);
+                    })
+                }
+                FollowerOutput::FetchFromFollower { follower, request } => {
+                    let opened = connect(self.handles.clone(), self.id, follower);
+                    let response = async move { opened.await?.call(&*request).await };
+                    ctx.spawn(response.into_actor(self).map(|response, fetcher, ctx| {
+                        fetcher.machine.on_repair_fetched(now(), response.ok(), &mut fetcher.out);
+                        fetcher.run(ctx);
+                    }));
+                }
+                FollowerOutput::Apply(commands) => self.replicate(commands, ctx),
+                FollowerOutput::Disconnect => self.connection = None,
+                FollowerOutput::CountThrottled(bytes) => {
+                    let FetcherHandles { broker_id, image, throttle, .. } = &self.handles;
+                    if let Some(limit) = throttle.limit(&image.load(), *broker_id) {
+                        limit.spend(bytes);
+                    }
+                }
+                FollowerOutput::Log(event) => log(self.id.leader, event),
             }
         }
-        if follows {
-            let start = || start(&self.supervisor, &self.handles, source, &self.throttle);
-            let orders = self.sources.entry(source).or_insert_with(start);
-            let in_sync = spec.leadership.isr.contains(&self.handles.broker_id);
-            let order = Order { topic_id: spec.topic_id, epoch, in_sync };
-            orders.follow(spec.partition.clone(), order);
+    }
+
+    /// Sends a request to the leader, connecting first if needed.
+    fn call<R: PeerRequest>(
+        &mut self,
+        request: R,
+        ctx: &mut Context<Self>,
+        on_response: fn(&mut Self, R::Response),
+    ) {
+        let (id, open) = (self.id, self.connection.take());
+        let connection = open.ok_or_else(|| self.handles.clone());
+        let exchange = async move {
+            let connection = match connection {
+                Ok(open) => open,
+                Err(handles) => {
+                    let opened = connect(handles.clone(), id, id.leader).await?;
+                    set_connected(&handles, id.leader, true);
+                    opened
+                }
+            };
+            let response = connection.call(&request).await;
+            Ok::<_, ClientError>((connection, response))
+        };
+        ctx.spawn(exchange.into_actor(self).map(move |outcome, fetcher, ctx| {
+            match outcome {
+                Ok((connection, Ok(response))) => {
+                    fetcher.connection = Some(connection);
+                    on_response(fetcher, response);
+                }
+                Ok((_, Err(error))) => {
+                    if error == ClientError::Disconnected {
+                        set_connected(&fetcher.handles, id.leader, false);
+                    }
+                    fetcher.on_failure(&error);
+                }
+                Err(error) => fetcher.on_failure(&error),
+            }
+            fetcher.run(ctx);
+        }));
+    }
+
+    fn on_failure(&mut self, error: &ClientError) {
+        tracing::debug!(leader = %self.id.leader, %error, "replica fetch failed");
+        let failure = match error {
+            ClientError::TimedOut => FetchFailure::TimedOut,
+            other => FetchFailure::Connection(other.to_string()),
+        };
+        self.machine.on_failure(now(), failure, &mut self.out);
+    }
+
+    /// Sends each command to its partition; the replies come back as one message.
+    fn replicate(&self, commands: Vec<LogCommand>, ctx: &Context<Self>) {
+        let me = ctx.address();
+        let ports = Join::ports(commands.len(), move |replies| tell(&me, Replicated(replies)));
+        for (command, reply) in commands.into_iter().zip(ports) {
+            let partition = command.partition.clone();
+            self.handles.partitions.send(&partition, Replicate { command, reply });
         }
     }
-
-    /// This broker has no replica of a partition any more.
-    pub(super) fn remove(&mut self, partition: &TopicPartition) {
-        self.sources.values().for_each(|orders| orders.forget(partition));
-    }
-}
-
-/// Which of a leader's fetchers follows a partition. Leaders take turns among the partitions of a
-/// topic, so a remainder of the number would give all that one of them leads to the same.
-fn lane_of(spec: &PartitionSpec, lanes: u32) -> u32 {
-    let seed = spec.topic_id.as_u64_pair().1 ^ u64::from(spec.partition.partition.unsigned_abs());
-    fastrand::Rng::with_seed(seed).u32(..lanes)
-}
-
-fn start(
-    supervisor: &Supervisor,
-    handles: &Arc<FetcherHandles>,
-    source: Source,
-    throttle: &Arc<Throttle>,
-) -> Arc<Orders> {
-    let orders = Arc::new(Orders::default());
-    let (handles_of, orders_of) = (Arc::clone(handles), Arc::clone(&orders));
-    let throttle = Arc::clone(throttle);
-    let Source { leader, lane } = source;
-    let core = (leader.0.unsigned_abs() + lane) as usize % supervisor.cores().count();
-    let name = format!("fetcher {lane} from broker {leader}");
-    let child =
-        Child::new(name, core, LastResort::KeepTrying, move |_, exit_notice| ReplicaFetcher {
-            handles: Arc::clone(&handles_of),
-            source,
-            orders: Arc::clone(&orders_of),
-            throttle: Arc::clone(&throttle),
-            _exit_notice: exit_notice,
-        });
-    supervisor.start(child);
-    orders
-}
-
-impl Orders {
-    fn follow(&self, partition: TopicPartition, order: Order) {
-        if self.follow.lock().insert(partition.clone(), order) != Some(order) {
-            self.fresh.lock().insert(partition);
-            self.changed.notify_one();
-        }
-    }
-
-    fn forget(&self, partition: &TopicPartition) {
-        if self.follow.lock().remove(partition).is_some() {
-            self.fresh.lock().insert(partition.clone());
-            self.changed.notify_one();
-        }
-    }
-
-    /// What has changed since this was asked last: the order, or none where it is followed no more.
-    pub(super) fn take_changes(&self) -> Vec<(TopicPartition, Option<Order>)> {
-        let fresh = std::mem::take(&mut *self.fresh.lock());
-        let follow = self.follow.lock();
-        let order = |partition: &TopicPartition| follow.get(partition).copied();
-        fresh.into_iter().map(|partition| (partition.clone(), order(&partition))).collect()
-    }
-
-    /// All that is followed.
-    pub(super) fn all(&self) -> Vec<(TopicPartition, Option<Order>)> {
-        self.fresh.lock().clear();
-        let follow = self.follow.lock();
-        follow.iter().map(|(partition, order)| (partition.clone(), Some(*order))).collect()
-    }
-}
-
-/// Follows what one other broker leads, or its share of that.
-///
-/// Lives on a core that follows from the leader's id, owned by the guardian. It takes no messages:
-/// what it is to follow lies in its [`Orders`].
-struct ReplicaFetcher {
-    handles: Arc<FetcherHandles>,
-    source: Source,
-    orders: Arc<Orders>,
-    throttle: Arc<Throttle>,
-    _exit_notice: ExitNotice,
 }
 
 impl Actor for ReplicaFetcher {
     type Context = Context<Self>;
+}
 
-    fn started(&mut self, ctx: &mut Self::Context) {
-        let (orders, throttle) = (Arc::clone(&self.orders), Arc::clone(&self.throttle));
-        let round = Round::new(Arc::clone(&self.handles), self.source, orders, throttle);
-        ctx.spawn(round.run().into_actor(self));
+impl Handler<AssignPartitions> for ReplicaFetcher {
+    type Result = ();
+
+    fn handle(&mut self, message: AssignPartitions, ctx: &mut Context<Self>) {
+        if message.is_complete {
+            self.machine.on_unassign_all();
+        }
+        for (id, assignment) in message.changes {
+            self.machine.on_assignment(id, assignment);
+        }
+        self.run(ctx);
+    }
+}
+
+impl Handler<Replicated> for ReplicaFetcher {
+    type Result = ();
+
+    fn handle(&mut self, Replicated(replies): Replicated, ctx: &mut Context<Self>) {
+        self.machine.on_applied(now(), replies, &mut self.out);
+        self.run(ctx);
+    }
+}
+
+/// Connects to the inter-broker listener of `broker`.
+async fn connect(
+    handles: FetcherHandles,
+    id: FetcherId,
+    broker: BrokerId,
+) -> Result<PeerConnection, ClientError> {
+    let image = handles.image.load_full();
+    let listener = &handles.settings.inter_broker_listener_name;
+    let endpoint = image.broker(broker).and_then(|broker| broker.endpoint(listener));
+    let (endpoint, cluster) =
+        endpoint.zip(handles.controller.cluster()).ok_or(ClientError::NotKnown)?;
+    // A broker keeps one fetch session per follower and client id. With the leader in the id, a
+    // fetcher that reaches the wrong broker does not evict the session of the right fetcher.
+    let client_id = format!("{FETCHER_CLIENT_ID}{}-{}", id.index, id.leader);
+    PeerConnection::open(cluster.transport(), &endpoint.host, endpoint.port, &client_id).await
+}
+
+/// Reports the state of the connection to `leader`, which may be this node's first sign of its death.
+fn set_connected(handles: &FetcherHandles, leader: BrokerId, is_connected: bool) {
+    if let Some(cluster) = handles.controller.cluster() {
+        cluster.set_connected(leader, is_connected);
+    }
+}
+
+fn log(leader: BrokerId, event: FollowerEvent) {
+    match event {
+        FollowerEvent::Failing(error) => {
+            tracing::warn!(%leader, %error, "replica fetcher cannot fetch from the leader");
+        }
+        FollowerEvent::Recovered => {
+            tracing::info!(%leader, "replica fetcher is fetching from the leader again");
+        }
+        FollowerEvent::Corrupt { partition, offset } => tracing::warn!(
+            %partition, %leader, %offset,
+            "the leader's records are corrupt: this replica needs another in-sync replica that has \
+             them; run ottla doctor on the leader"
+        ),
+        FollowerEvent::Repaired { partition, follower } => {
+            tracing::info!(%partition, %follower, "fetched the records from another replica");
+        }
     }
 }

@@ -44,7 +44,7 @@ impl LogReporter {
             incarnation: handles.incarnation_id,
             image: Arc::clone(&handles.image),
             partitions: Arc::clone(&handles.partitions),
-            controller: handles.relocation.controller.clone(),
+            controller: handles.controller.clone(),
             registered_ms: None,
             is_running: Rc::default(),
         }

@@ -1,78 +1,158 @@
-//! The actor that carries images out.
+//! The replica manager: applies each metadata image to this broker.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use actix::prelude::*;
 use arc_swap::ArcSwap;
+use futures_util::future::join_all;
 use ottla_config::Settings;
+use ottla_log::storage::Disk;
 use ottla_metadata::{DirectoryAssignment, ImageDelta, MetadataImage, ResourceType};
-use ottla_runtime::{ExitNotice, ReplyPort, log_levels};
+use ottla_runtime::{ExitNotice, ReplyPort, Supervisor, log_levels};
 use ottla_wire::base::{BrokerId, Offset};
-use parking_lot::Mutex;
+use uuid::Uuid;
 
-use super::dirs::{LostDirs, Placement};
-use super::fetcher::Fetchers;
+use super::assignments::{Assignments, FetcherStarted, Fetchers, Updates};
 use super::log_reports::LogReporter;
+use super::placement::{LostDirs, Placement};
 use super::plan::{Hosted, Plan, Planner};
+use super::reconcile::reconcile_logs;
 use super::relocate::{self, RelocationHandles};
-use crate::controller::{ApplyImage, Carried, settings_under};
+use crate::controller::{ApplyImage, Carried, ControllerHandle, settings_under};
 use crate::group::{CoordinatorHost, GroupsHandle};
 use crate::partition::Partitions;
 use crate::storage::Storage;
 
-/// The parts of a broker that the replica manager uses.
+/// The parts of a broker that the replica manager uses, or hands to the actors that it starts.
 #[derive(Clone)]
 pub(crate) struct ReplicaHandles {
     pub(crate) broker_id: BrokerId,
-    pub(crate) incarnation_id: uuid::Uuid,
+    pub(crate) incarnation_id: Uuid,
+    pub(crate) cluster_id: Arc<str>,
     /// The static settings.
     pub(crate) settings: Arc<Settings>,
     /// The effective settings, which the manager replaces when the image changes them.
     pub(crate) dynamic: Arc<ArcSwap<Settings>>,
     pub(crate) image: Arc<ArcSwap<MetadataImage>>,
+    pub(crate) supervisor: Supervisor,
+    pub(crate) controller: ControllerHandle,
     pub(crate) partitions: Arc<Partitions>,
+    pub(crate) groups: GroupsHandle,
+    pub(crate) fetchers: Arc<Fetchers>,
     pub(crate) storage: Arc<Storage>,
     pub(crate) lost_dirs: Arc<LostDirs>,
-    pub(crate) groups: GroupsHandle,
-    pub(crate) coordinators: CoordinatorHost,
-    pub(crate) relocation: RelocationHandles,
+    pub(crate) disk: Arc<dyn Disk>,
+    /// The directory that holds the metadata log.
+    pub(crate) metadata_dir: PathBuf,
 }
 
-/// Starts, changes and stops this broker's partitions as the metadata says.
+impl ReplicaHandles {
+    /// The subset that a move between log directories uses.
+    fn relocation(&self) -> RelocationHandles {
+        RelocationHandles {
+            broker_id: self.broker_id,
+            settings: Arc::clone(&self.settings),
+            image: Arc::clone(&self.image),
+            partitions: Arc::clone(&self.partitions),
+            storage: Arc::clone(&self.storage),
+            controller: self.controller.clone(),
+            cores: Arc::clone(self.supervisor.cores()),
+        }
+    }
+
+    fn coordinator_host(&self) -> CoordinatorHost {
+        CoordinatorHost {
+            broker_id: self.broker_id,
+            settings: Arc::clone(&self.settings),
+            image: Arc::clone(&self.image),
+            partitions: Arc::clone(&self.partitions),
+            supervisor: self.supervisor.clone(),
+        }
+    }
+}
+
+/// Starts, updates and stops this broker's partitions, fetchers and group coordinators.
 ///
-/// Lives on the control core, owned by the guardian. It carries out one image at a time: its
-/// mailbox rests until logs are open and directories out of the way. Rebuilt after a panic, it
-/// compares the next image with what is running.
+/// Runs on the control core, owned by the supervisor. It applies one image at a time: its mailbox
+/// is paused until logs are open and deleted directories renamed. After a panic it compares the
+/// newest image with what is running.
 pub(crate) struct ReplicaManager {
-    handles: ReplicaHandles,
-    /// Whether an image was carried out: only then does a delta say all that changed.
-    current: bool,
+    handles: Arc<ReplicaHandles>,
+    /// The offset of the last image applied.
+    applied: Option<Offset>,
+    /// Whether the next delta describes all that has changed since then.
+    accepts_delta: bool,
+    /// Whether changes may have been missed, so that obsolete logs and offsets may remain.
+    must_reconcile: bool,
     /// Whether a leadership was withheld because this process had not registered.
     has_withheld: bool,
     reporter: LogReporter,
-    fetchers: Arc<Mutex<Fetchers>>,
+    assignments: Assignments,
     _exit_notice: ExitNotice,
 }
 
 impl ReplicaManager {
-    /// A manager that takes over the `fetchers` that its previous incarnation started.
-    pub(crate) fn new(
-        handles: ReplicaHandles,
-        fetchers: Arc<Mutex<Fetchers>>,
-        exit_notice: ExitNotice,
-    ) -> Self {
-        let reporter = LogReporter::new(&handles);
+    pub(crate) fn new(handles: ReplicaHandles, exit_notice: ExitNotice) -> Self {
         Self {
-            handles,
+            reporter: LogReporter::new(&handles),
+            handles: Arc::new(handles),
+            applied: None,
+            accepts_delta: false,
+            must_reconcile: false,
             has_withheld: false,
-            reporter,
-            current: false,
-            fetchers,
+            assignments: Assignments::default(),
             _exit_notice: exit_notice,
         }
     }
 
-    /// Puts dynamic settings of brokers in force.
+    fn apply(&mut self, message: ApplyImage, ctx: &mut Context<Self>) {
+        let ApplyImage { image, delta, done } = message;
+        // After a restart of this actor or of the controller, an image may arrive after a newer
+        // one. Applying it would remove the partitions created in between.
+        if self.applied.is_some_and(|applied| image.offset() < applied) {
+            self.accepts_delta = false;
+            return done.send(Some(Carried::default()));
+        }
+        self.applied = Some(image.offset());
+        let is_registered = self.reporter.is_registered_in(&image);
+        if is_registered && std::mem::take(&mut self.has_withheld) {
+            self.accepts_delta = false;
+        }
+        let accepts_delta = std::mem::replace(&mut self.accepts_delta, true);
+        let delta = delta.filter(|_| accepts_delta);
+        self.reconfigure(&image, delta.as_ref());
+        let mut plan = self.plan(&image, delta.as_ref());
+        if !is_registered {
+            self.has_withheld |= plan.withhold_leadership(self.handles.broker_id);
+        }
+        let may_owe_reports = plan.has_leaderless()
+            || delta.as_ref().is_none_or(|it| {
+                it.features_changed || it.changed_brokers.contains(&self.handles.broker_id)
+            });
+        let reports = self.reporter.on_image(&image, may_owe_reports);
+        // Only an image with this process's registration is known to be newer than the disks.
+        self.must_reconcile |= plan.is_complete;
+        let reconciles = is_registered && std::mem::take(&mut self.must_reconcile);
+        let updates = self.assignments.apply(&self.handles, &image, &plan);
+        let handles = Arc::clone(&self.handles);
+        let applied = async move {
+            let directories = execute(&handles, plan, updates).await;
+            if reconciles {
+                reconcile_logs(&handles, &image).await;
+                handles.groups.reconcile_offsets();
+            }
+            relocate::resume(&handles.relocation(), &image);
+            handles.groups.on_image(&handles.coordinator_host(), &image, delta.as_ref());
+            done.send(Some(Carried { directories }));
+        };
+        ctx.wait(applied.into_actor(self));
+        if let Some(reports) = reports {
+            ctx.spawn(reports.into_actor(self));
+        }
+    }
+
+    /// Applies the dynamic broker settings.
     fn reconfigure(&self, image: &MetadataImage, delta: Option<&ImageDelta>) {
         let changed = |delta: &ImageDelta| {
             delta.changed_configs.iter().any(|resource| resource.kind == ResourceType::Broker)
@@ -89,12 +169,14 @@ impl ReplicaManager {
         }
     }
 
-    fn plan(&mut self, image: &MetadataImage, delta: Option<&ImageDelta>) -> Plan {
-        let settings = self.handles.dynamic.load();
+    fn plan(&self, image: &MetadataImage, delta: Option<&ImageDelta>) -> Plan {
+        let (settings, partitions) = (self.handles.dynamic.load(), &self.handles.partitions);
         let planner = Planner { broker: self.handles.broker_id, image, settings: &settings };
-        match delta.filter(|_| self.current) {
+        match delta {
             Some(delta) => planner.changes(delta),
-            None => planner.everything(&self.handles.partitions.list()),
+            None => {
+                planner.everything(partitions.list().iter().filter_map(|it| partitions.spec(it)))
+            }
         }
     }
 }
@@ -102,8 +184,9 @@ impl ReplicaManager {
 impl Actor for ReplicaManager {
     type Context = Context<Self>;
 
-    /// A manager that was rebuilt does not know what the one before it had carried out.
+    /// A restarted manager does not know how far its predecessor got.
     fn started(&mut self, ctx: &mut Self::Context) {
+        self.handles.fetchers.set_manager(ctx.address());
         let image = self.handles.image.load_full();
         if image.offset() > Offset::ZERO {
             let (done, _) = ReplyPort::oneshot();
@@ -120,63 +203,35 @@ impl Handler<ApplyImage> for ReplicaManager {
     }
 }
 
-impl ReplicaManager {
-    fn apply(&mut self, message: ApplyImage, ctx: &mut Context<Self>) {
-        let ApplyImage { image, delta, done } = message;
-        self.reconfigure(&image, delta.as_ref());
-        let is_registered = self.reporter.is_registered_in(&image);
-        if is_registered && std::mem::take(&mut self.has_withheld) {
-            self.current = false;
-        }
-        let mut plan = self.plan(&image, delta.as_ref());
-        if !is_registered {
-            self.has_withheld |= plan.withhold_leadership(self.handles.broker_id);
-        }
-        let may_owe_reports = plan.has_leaderless()
-            || delta.as_ref().is_none_or(|it| {
-                it.features_changed || it.changed_brokers.contains(&self.handles.broker_id)
-            });
-        let reports = self.reporter.on_image(&image, may_owe_reports);
-        let delta = delta.filter(|_| self.current);
-        self.current = true;
-        // a partition refuses until it is there, and is asked again
-        {
-            let mut fetchers = self.fetchers.lock();
-            plan.delete.iter().for_each(|partition| fetchers.remove(partition));
-            for hosted in &plan.host {
-                fetchers.update(&hosted.spec);
-            }
-        }
-        let handles = self.handles.clone();
-        let carried = async move {
-            let directories = carry_out(&handles, plan).await;
-            relocate::go_on(&handles.relocation, &image);
-            handles.groups.on_image(&handles.coordinators, &image, delta.as_ref());
-            done.send(Some(Carried { directories }));
-        };
-        ctx.wait(carried.into_actor(self));
-        if let Some(reports) = reports {
-            ctx.spawn(reports.into_actor(self));
-        }
+impl Handler<FetcherStarted> for ReplicaManager {
+    type Result = ();
+
+    fn handle(&mut self, FetcherStarted(id): FetcherStarted, _: &mut Context<Self>) {
+        self.assignments.all_of(id).send(&self.handles);
     }
 }
 
-/// Deletes, then starts; returns the directories chosen for replicas that had none, or another.
-async fn carry_out(handles: &ReplicaHandles, plan: Plan) -> Vec<DirectoryAssignment> {
-    let stopping: Vec<_> =
-        plan.delete.iter().map(|partition| handles.partitions.stop(partition, true)).collect();
-    futures_util::future::join_all(stopping).await;
+/// Stops partitions, then starts and updates the others. Returns the log directories of the new
+/// replicas that the metadata does not place there yet.
+async fn execute(
+    handles: &ReplicaHandles,
+    plan: Plan,
+    updates: Updates,
+) -> Vec<DirectoryAssignment> {
+    let partitions = &handles.partitions;
+    let deleting = plan.delete.iter().map(|partition| partitions.stop(partition, true));
+    let closing = plan.close.iter().map(|partition| partitions.stop(partition, false));
+    join_all(deleting.chain(closing)).await;
     let mut placement =
-        Placement::new(&handles.storage, handles.partitions.relocations(), &handles.lost_dirs);
-    let mut chosen = Vec::new();
+        Placement::new(&handles.storage, partitions.relocations(), &handles.lost_dirs);
     let mut starting = Vec::new();
     for Hosted { spec, directory } in plan.host {
-        if handles.partitions.spec(&spec.partition).is_some() {
-            handles.partitions.update(spec);
+        if partitions.spec(&spec.partition).is_some() {
+            partitions.update(spec);
             continue;
         }
         let partition = spec.partition.clone();
-        let Some(dir) = placement.of(&partition, directory) else {
+        let Some(dir) = placement.choose(&partition, directory) else {
             tracing::error!(%partition, "cannot start the replica: its log directory is offline");
             continue;
         };
@@ -186,16 +241,17 @@ async fn carry_out(handles: &ReplicaHandles, plan: Plan) -> Vec<DirectoryAssignm
             directory: dir.id(),
         };
         let choice = Some(choice).filter(|_| dir.id() != directory);
-        let opened = handles.partitions.start(spec, &dir);
+        let opened = partitions.start(spec, &dir);
         starting.push(async move { (partition, choice, opened.await) });
     }
-    for (partition, choice, opened) in futures_util::future::join_all(starting).await {
+    // The partitions must know their new leaders first, or they would reject their fetchers.
+    updates.send(handles);
+    let mut chosen = Vec::new();
+    for (partition, choice, opened) in join_all(starting).await {
         match opened {
             Ok(_) => chosen.extend(choice),
-            // what is not on disk must not be missed there at the next start
-            Err(refusal) => {
-                tracing::error!(%partition, ?refusal, "cannot start the partition");
-            }
+            // No directory is recorded, or the next start would report the log as missing.
+            Err(refusal) => tracing::error!(%partition, ?refusal, "cannot start the partition"),
         }
     }
     chosen

@@ -1,5 +1,4 @@
-//! A whole broker: what the controller decides is found on disk, and what is on disk is found
-//! again.
+//! Tests of a whole broker: its log directories follow the metadata, also across restarts.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -12,15 +11,17 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_config::Settings;
 use ottla_log::storage::crash::{CrashDisk, Fault, Survival};
 use ottla_log::storage::{Disk, RealDisk};
-use ottla_metadata::{ResourceAlteration, read_incremental};
-use ottla_runtime::{Child, LastResort, tell};
-use ottla_wire::base::TopicPartition;
-use parking_lot::Mutex;
+use ottla_metadata::{
+    MetadataRecord, PartitionRecord, ResourceAlteration, TopicRecord, read_incremental,
+};
+use ottla_runtime::{Child, LastResort, ReplyPort, tell};
+use ottla_wire::base::{LeaderEpoch, TopicPartition};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
 use super::ReplicaManager;
 use crate::broker::{Broker, StartError};
+use crate::controller::ApplyImage;
 use crate::node::Node;
 
 async fn start(dirs: &str) -> Broker {
@@ -98,7 +99,7 @@ async fn replicas_spread_over_directories_and_are_found_there_again() {
     let (in_a, in_b) = (dirs_of(a.path(), "t"), dirs_of(b.path(), "t"));
     assert_eq!((in_a.len(), in_b.len()), (5, 5));
 
-    // where they lie is written down soon after
+    // The directory assignments reach the metadata asynchronously.
     let node = Arc::clone(broker.node());
     let known = || {
         let image = node.image.load();
@@ -120,7 +121,7 @@ async fn replicas_spread_over_directories_and_are_found_there_again() {
 }
 
 #[actix::test]
-async fn settings_are_in_force_at_once_and_after_a_restart() {
+async fn settings_take_effect_at_once_and_after_a_restart() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().to_str().unwrap();
     let broker = start(path).await;
@@ -142,7 +143,7 @@ async fn settings_are_in_force_at_once_and_after_a_restart() {
 }
 
 #[actix::test]
-async fn a_deleted_topics_directory_that_came_back_is_set_aside() {
+async fn a_deleted_topics_directory_that_came_back_is_quarantined() {
     let dir = TempDir::new().unwrap();
     let path = dir.path().to_str().unwrap();
     let broker = start(path).await;
@@ -150,7 +151,7 @@ async fn a_deleted_topics_directory_that_came_back_is_set_aside() {
     create(broker.node(), "ghost", 1).await;
     delete(broker.node(), "ghost").await;
     broker.stop().await;
-    // the removal of its name did not survive a loss of power
+    // A power loss undoes the rename.
     let deleted = dirs_of(dir.path(), "ghost").remove(0);
     std::fs::rename(dir.path().join(deleted), dir.path().join("ghost-0")).unwrap();
     std::fs::create_dir(dir.path().join("backup-2024")).unwrap();
@@ -178,7 +179,7 @@ async fn start_on(disk: CrashDisk, unknown: &str) -> Result<Broker, StartError> 
 }
 
 #[actix::test]
-async fn power_may_go_at_any_call_while_topics_are_taken_in() {
+async fn power_may_go_at_any_call_while_topics_are_imported() {
     let disk = CrashDisk::new();
     let broker = start_on(disk.clone(), "refuse").await.unwrap();
     create(broker.node(), "t", 2).await;
@@ -232,7 +233,7 @@ async fn a_lost_directory_takes_its_partitions_offline_and_no_others() {
     drop(node);
     broker.stop().await;
 
-    // all directories are back: so are the leaders
+    // With all directories online again, every partition has a leader.
     let broker = start(&dirs).await;
     let image = broker.node().image.load_full();
     assert!(image.topic("t").unwrap().partitions.iter().all(|p| p.leader.0 == 1));
@@ -260,16 +261,12 @@ async fn a_manager_that_panics_is_rebuilt_beside_what_runs() {
     let ran = TopicPartition::new("t", 2);
     let before = node.partitions.generation(&ran);
 
-    // one more manager of the same node: what holds for it holds for the broker's own
+    // A second manager stands in for the broker's own, whose address the test does not have.
     let starts = Arc::new(AtomicUsize::new(0));
     let (managed, counted) = (Arc::clone(&node), Arc::clone(&starts));
     let child = Child::new("manager", 0, LastResort::StopBroker, move |_, exit_notice| {
         counted.fetch_add(1, Ordering::Relaxed);
-        ReplicaManager::new(
-            managed.replica_handles(),
-            Arc::new(Mutex::new(managed.fetchers())),
-            exit_notice,
-        )
+        ReplicaManager::new(managed.replica_handles(), exit_notice)
     });
     let manager = node.supervisor.start(child);
     tell(&manager, PanicNow);
@@ -286,8 +283,64 @@ async fn a_manager_that_panics_is_rebuilt_beside_what_runs() {
     broker.stop().await;
 }
 
+/// A snapshot is an image without a delta. It may hold a new topic under the name of a running one.
 #[actix::test]
-async fn a_broker_without_a_log_directory_says_that_it_is_lost() {
+async fn a_snapshot_quarantines_the_logs_of_topics_that_it_lacks() {
+    let dir = TempDir::new().unwrap();
+    let broker = start(dir.path().to_str().unwrap()).await;
+    let node = Arc::clone(broker.node());
+    for name in ["gone", "kept", "reused"] {
+        create(&node, name, 1).await;
+    }
+    std::fs::create_dir(dir.path().join("backup-2024")).unwrap();
+    let before = node.image.load_full();
+    let id = |name| before.topic(name).unwrap().id;
+    let topic_id = ottla_runtime::new_id();
+    let records = [
+        MetadataRecord::RemoveTopic { topic_id: id("gone") },
+        MetadataRecord::RemoveTopic { topic_id: id("reused") },
+        MetadataRecord::Topic(TopicRecord { name: "reused".into(), topic_id }),
+        MetadataRecord::Partition(PartitionRecord {
+            partition_id: 0,
+            topic_id,
+            replicas: vec![node.broker_id],
+            isr: vec![node.broker_id],
+            elr: Vec::new(),
+            isr_exits: Vec::new(),
+            recovery: None,
+            removing_replicas: Vec::new(),
+            adding_replicas: Vec::new(),
+            leader: node.broker_id,
+            leader_recovery_state: 0,
+            leader_epoch: LeaderEpoch(0),
+            partition_epoch: 0,
+            directories: vec![uuid::Uuid::nil()],
+        }),
+    ];
+    let snapshot = before.apply(&records).unwrap().0.at(before.offset().plus(9), before.epoch());
+
+    let handles = node.replica_handles();
+    let child = Child::new("manager", 0, LastResort::StopBroker, move |_, exit_notice| {
+        ReplicaManager::new(handles.clone(), exit_notice)
+    });
+    let manager = node.supervisor.start(child);
+    // The older image arrives late, and must change nothing.
+    for image in [Arc::new(snapshot), before] {
+        let (done, applied) = ReplyPort::oneshot();
+        tell(&manager, ApplyImage { image, delta: None, done });
+        assert!(applied.await.is_some());
+    }
+    let (gone, reused) = (dirs_of(dir.path(), "gone"), dirs_of(dir.path(), "reused"));
+    assert!(gone.len() == 1 && gone[0].ends_with("-stray"), "{gone:?}");
+    assert!(reused.len() == 2 && reused[1].ends_with("-stray"), "{reused:?}");
+    assert_eq!(node.partitions.spec(&TopicPartition::new("reused", 0)).unwrap().topic_id, topic_id);
+    assert_eq!(dirs_of(dir.path(), "kept"), ["kept-0"]);
+    assert_eq!(dirs_of(dir.path(), "backup"), ["backup-2024"]);
+    broker.stop().await;
+}
+
+#[actix::test]
+async fn losing_the_last_log_directory_is_fatal() {
     let disk = CrashDisk::new();
     let pairs = [("log.dirs", "/logs"), ("listeners", "PLAINTEXT://127.0.0.1:0")];
     let settings = Arc::new(Settings::with(pairs).unwrap());
@@ -300,7 +353,7 @@ async fn a_broker_without_a_log_directory_says_that_it_is_lost() {
             .with_num_partitions(1)
             .with_replication_factor(1),
     ]);
-    // refused or not answered well: the directory has failed under it
+    // The outcome does not matter: the write takes the only directory offline.
     drop(broker.node().controller.create_topics(topic).await);
     broker.fatal_error().await;
     broker.stop().await;

@@ -1,17 +1,20 @@
-//! This broker's replicas: what the metadata says about them, carried out.
+//! This broker's replicas: applies the cluster metadata to them, and replicates from their leaders.
 //!
-//! `ReplicaManager` turns each new image into partitions that are started, changed or stopped.
-//! What other brokers lead is followed by its fetchers. A replica that is to lie in another log
-//! directory is copied there by a task of its own (`relocate.rs`).
+//! `ReplicaManager` turns each new image into partitions to start, update or stop (`plan.rs`), and
+//! assigns those that other brokers lead to replica fetchers (`assignments.rs`, `fetcher.rs`).
+//! Where it may have missed changes, it compares the disks with the image (`reconcile.rs`). Moves
+//! between log directories are in `relocate.rs`.
 
-mod dirs;
+mod assignments;
 mod fetcher;
 mod log_reports;
 mod manager;
+mod peer;
+mod placement;
 mod plan;
+mod reconcile;
 pub(crate) mod relocate;
-mod round;
 
-pub use dirs::LostDirs;
-pub(crate) use fetcher::{FetcherHandles, Fetchers};
+pub(crate) use fetcher::{FETCHER_CLIENT_ID, is_rack_aware};
 pub(crate) use manager::{ReplicaHandles, ReplicaManager};
+pub use placement::LostDirs;

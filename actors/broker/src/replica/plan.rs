@@ -1,6 +1,6 @@
-//! From an image and what changed to what has to be done on this broker.
+//! Derives from an image, or from its delta, which partitions this broker starts, updates and stops.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_config::{Settings, topic_config};
@@ -11,12 +11,17 @@ use uuid::Uuid;
 
 use crate::partition::{PartitionSpec, TopicSpec};
 
-/// What one image asks of this broker.
+/// The changes that one image requires on this broker.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
+    /// Whether `host` lists every replica of this broker, not only the changed ones.
+    pub(super) is_complete: bool,
     /// Partitions to stop and delete, before anything is started.
     pub(super) delete: Vec<TopicPartition>,
-    /// Partitions to start, or to change if they run.
+    /// Partitions to stop, leaving their logs to be reconciled: the image does not show why they
+    /// are gone.
+    pub(super) close: Vec<TopicPartition>,
+    /// Partitions to start, or to update if they are running.
     pub(super) host: Vec<Hosted>,
 }
 
@@ -44,7 +49,7 @@ impl Plan {
 #[derive(Debug)]
 pub(super) struct Hosted {
     pub(super) spec: PartitionSpec,
-    /// The log directory it is assigned to; nil if it is not yet.
+    /// The assigned log directory; nil if there is none yet.
     pub(super) directory: Uuid,
 }
 
@@ -56,19 +61,21 @@ pub(super) struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    /// Everything this broker should host; `running` beyond that is to be deleted.
-    pub(super) fn everything(&self, running: &[TopicPartition]) -> Plan {
+    /// Plans every replica of this broker, given the partitions that are `running`.
+    pub(super) fn everything(&self, running: impl Iterator<Item = Arc<PartitionSpec>>) -> Plan {
         let mut host = Vec::new();
         for topic in self.image.topics() {
             self.topic(topic, None, &mut host);
         }
-        let wanted: BTreeSet<&TopicPartition> =
-            host.iter().map(|hosted| &hosted.spec.partition).collect();
-        let delete = running.iter().filter(|p| !wanted.contains(p)).cloned().collect();
-        Plan { delete, host }
+        let wanted: BTreeMap<_, _> =
+            host.iter().map(|hosted| (&hosted.spec.partition, hosted.spec.topic_id)).collect();
+        // A topic of the same name with another id is another topic.
+        let obsolete = running.filter(|spec| wanted.get(&spec.partition) != Some(&spec.topic_id));
+        let close = obsolete.map(|spec| spec.partition.clone()).collect();
+        Plan { is_complete: true, delete: Vec::new(), close, host }
     }
 
-    /// What `delta` changed. Some of the partitions to be deleted may never have been here.
+    /// Plans the changes in `delta`. This broker may not host all of the partitions to delete.
     pub(super) fn changes(&self, delta: &ImageDelta) -> Plan {
         let mut plan = Plan::default();
         for topic in &delta.deleted_topics {
@@ -95,7 +102,7 @@ impl Planner<'_> {
         plan
     }
 
-    /// Topics whose settings in force may have changed: all, if a broker's did.
+    /// The topics whose effective settings may have changed: all, if a broker's settings did.
     fn reconfigured(&self, delta: &ImageDelta) -> Vec<TopicName> {
         let changed = &delta.changed_configs;
         if changed.iter().any(|resource| resource.kind == ResourceType::Broker) {
@@ -128,7 +135,12 @@ impl Planner<'_> {
             replicas: image.replicas.clone(),
             isr: image.isr.clone(),
         };
-        let spec = spec.partition(partition(topic, index), leadership);
+        let mut spec = spec.partition(partition(topic, index), leadership);
+        if !image.adding_replicas.is_empty() {
+            let present = image.replicas.iter().filter(|id| !image.adding_replicas.contains(id));
+            let has_elr = !self.image.elr(topic.id, index).is_empty();
+            spec.rules = spec.rules.while_adding_to(present.count(), has_elr);
+        }
         Some(Hosted { spec, directory: image.directories.get(at).copied().unwrap_or_default() })
     }
 }

@@ -1,9 +1,9 @@
-//! Brings replicas to other log directories of this broker (KIP-113).
+//! Moves replicas between the log directories of this broker (KIP-113).
 //!
-//! A task for each replica, on the core of its partition: it asks the partition for what its copy
-//! lacks, and has helper threads write it, a piece at a time. When the copy has nearly everything,
-//! the partition lets it take the log's place. Where the replica is to lie may change at any
-//! moment: the task looks before each step.
+//! Each move is a task on its partition's core. It reads from the partition what the future replica
+//! lacks, and worker threads write that, one chunk at a time. When the future replica has almost
+//! caught up, the partition swaps it in. The target directory may change at any time, so the task
+//! checks it before each step.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,14 +27,14 @@ use crate::partition::{Partitions, ReadForFutureReplica, Relocate, Relocated, Re
 use crate::storage::replies::ReadReply;
 use crate::storage::{Storage, StorageDir};
 
-/// So much is copied in one go.
-const PIECE: u32 = 1 << 20;
+/// The bytes copied per step.
+const CHUNK_BYTES: u32 = 1 << 20;
 
-/// How soon it is tried again when the partition, or room on the disk, is not to be had.
-const AGAIN: Duration = Duration::from_millis(100);
+/// The backoff while the partition is unavailable or the disk is full.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// A copy that could not take its log's place so many times is given up.
-const TRIES: u32 = 3;
+/// The move fails after this many unsuccessful swaps.
+const MAX_SWAP_ATTEMPTS: u32 = 3;
 
 /// The parts of a broker that a move between its log directories uses.
 #[derive(Clone)]
@@ -48,11 +48,11 @@ pub(crate) struct RelocationHandles {
     pub(crate) cores: Arc<Cores>,
 }
 
-/// Sends a replica to the log directory with this path (AlterReplicaLogDirs).
+/// Moves a replica to the log directory with this path (AlterReplicaLogDirs).
 ///
 /// # Errors
-/// It does not go there, or is not here yet.
-pub(crate) fn send(
+/// The directory is unknown or offline, or this broker does not host the replica yet.
+pub(crate) fn request_move(
     handles: &RelocationHandles,
     partition: &TopicPartition,
     path: &str,
@@ -62,7 +62,7 @@ pub(crate) fn send(
         false => Directory::Offline,
     };
     let mut named = handles.settings.log_dirs.iter();
-    let named = named.find(|dir| std::path::absolute(dir).is_ok_and(|it| is_named(&it, path)));
+    let named = named.find(|dir| std::path::absolute(dir).is_ok_and(|it| has_path(&it, path)));
     let directory = named.map(|named| {
         let mut dirs = handles.storage.dirs().iter();
         let dir = dirs.find(|dir| dir.log_dir().path() == named);
@@ -78,11 +78,11 @@ pub(crate) fn send(
     };
     let relocations = handles.partitions.relocations();
     match decide(DirMoveRequest { partition, directory, is_known, here }) {
-        DirMoveDecision::Move(Dir(goal)) => {
-            if let Some(relocation) = relocations.set_target(partition, &goal) {
+        DirMoveDecision::Move(Dir(target)) => {
+            if let Some(relocation) = relocations.set_target(partition, &target) {
                 let end = handles.partitions.high_watermark(partition).unwrap_or_default();
                 relocation.set_progress(0, Offset::ZERO, end);
-                begin(handles, partition.clone(), relocation, None);
+                start_move(handles, partition.clone(), relocation, None);
             }
             Ok(())
         }
@@ -98,12 +98,12 @@ pub(crate) fn send(
     }
 }
 
-/// Whether a directory is the one that is named: letter by letter, as `a/` and `a` are two names.
-fn is_named(dir: &Path, path: &str) -> bool {
+/// Compares the paths byte by byte, as Kafka does: `a/` does not name the directory `a`.
+fn has_path(dir: &Path, path: &str) -> bool {
     dir.as_os_str().as_encoded_bytes() == path.as_bytes()
 }
 
-/// A log directory, which is the same as another one if it has its id.
+/// A log directory that is compared by its id.
 struct Dir(Arc<StorageDir>);
 
 impl PartialEq for Dir {
@@ -112,32 +112,32 @@ impl PartialEq for Dir {
     }
 }
 
-/// Goes on with the copies that an earlier process has left, as soon as their replicas are here.
-/// Those that belong to nobody any more are removed.
-pub(super) fn go_on(handles: &RelocationHandles, image: &MetadataImage) {
+/// Resumes the moves of an earlier process once their partitions run, and removes the future
+/// replicas of partitions that this broker no longer hosts.
+pub(super) fn resume(handles: &RelocationHandles, image: &MetadataImage) {
     for dir in handles.storage.dirs() {
         for (partition, path) in dir.log_dir().take_futures() {
             let here = handles.partitions.dir(&partition);
             if here.is_none() && image.topic_count() == 0 {
-                // nothing is known yet
+                // The metadata has not been loaded yet.
                 dir.log_dir().keep_future(partition, path);
                 continue;
             }
             let relocations = handles.partitions.relocations();
             let is_elsewhere = here.is_some_and(|here| here.id() != dir.id());
-            let goes_on = is_elsewhere && !relocations.is_in_progress(&partition);
-            match if goes_on { relocations.set_target(&partition, dir) } else { None } {
+            let resumes = is_elsewhere && !relocations.is_in_progress(&partition);
+            match if resumes { relocations.set_target(&partition, dir) } else { None } {
                 Some(relocation) => {
-                    begin(handles, partition, relocation, Some((Arc::clone(dir), path)));
+                    start_move(handles, partition, relocation, Some((Arc::clone(dir), path)));
                 }
-                // one that cannot be renamed is met again at the next start
+                // If the rename fails, the next start finds the directory again.
                 None => drop(dir.log_dir().discard_future(&partition, &path, new_id(), now())),
             }
         }
     }
 }
 
-fn begin(
+fn start_move(
     handles: &RelocationHandles,
     partition: TopicPartition,
     relocation: Arc<Relocation>,
@@ -146,133 +146,133 @@ fn begin(
     let core = handles.cores.core_of(&partition);
     let (cores, handles) = (Arc::clone(&handles.cores), handles.clone());
     cores.run_on(core, move || {
-        let mover = Mover { handles, partition, relocation, found, copy: None, tries: 0 };
+        let mover = Mover { handles, partition, relocation, found, copy: None, failed_swaps: 0 };
         actix_rt::spawn(mover.run());
     });
 }
 
-/// Sees to one replica until it lies where it is to lie.
+/// Drives one replica to its target directory.
 struct Mover {
     handles: RelocationHandles,
     partition: TopicPartition,
     relocation: Arc<Relocation>,
-    /// A copy that was left, and its log directory.
+    /// An existing future replica that is not open, and its log directory.
     found: Option<(Arc<StorageDir>, PathBuf)>,
     copy: Option<Copying>,
-    /// How often a copy could not take its log's place.
-    tries: u32,
+    /// The number of unsuccessful swaps.
+    failed_swaps: u32,
 }
 
-/// A copy that is being made.
+/// An open future replica and its progress.
 struct Copying {
     copy: FutureLog,
     to: Arc<StorageDir>,
-    pursuit: MoveProgress,
+    progress: MoveProgress,
 }
 
-/// Why a replica stays where it is.
-enum Stuck {
-    /// Something that passes.
-    Soon,
-    /// The partition has gone from this broker.
-    Gone,
-    /// An error.
+/// Why a step made no progress.
+enum Interruption {
+    /// A transient condition.
+    Retry,
+    /// The replica is in its target directory, or no longer on this broker.
+    Finished,
+    /// The move has failed.
     Error(String),
 }
 
-impl From<StorageError> for Stuck {
+impl From<StorageError> for Interruption {
     fn from(error: StorageError) -> Self {
-        if error.may_pass() { Self::Soon } else { Self::Error(error.to_string()) }
+        if error.may_pass() { Self::Retry } else { Self::Error(error.to_string()) }
     }
 }
 
 impl Mover {
     async fn run(mut self) {
-        let turns = Arc::clone(&self.handles.partitions.relocations().copy_permits);
-        // the semaphore is never closed
-        let _turn = turns.acquire_owned().await;
+        let permits = Arc::clone(&self.handles.partitions.relocations().copy_permits);
+        // The semaphore is never closed.
+        let _permit = permits.acquire_owned().await;
         loop {
-            let goal = self.relocation.target();
-            let Err(stuck) = self.step(&goal).await else { continue };
-            match stuck {
-                Stuck::Soon => {
-                    tokio::time::sleep(AGAIN).await;
+            let target = self.relocation.target();
+            let Err(interruption) = self.step(&target).await else { continue };
+            match interruption {
+                Interruption::Retry => {
+                    tokio::time::sleep(RETRY_BACKOFF).await;
                     continue;
                 }
-                Stuck::Gone => {}
-                Stuck::Error(why) => {
-                    let (partition, to) = (&self.partition, goal.log_dir().path().display());
+                Interruption::Finished => {}
+                Interruption::Error(why) => {
+                    let (partition, to) = (&self.partition, target.log_dir().path().display());
                     tracing::error!(%partition, %to, why, "log dir reassignment failed");
                 }
             }
-            self.give_up_copy().await;
-            if self.handles.partitions.relocations().end(&self.partition, &goal) {
+            self.discard_future().await;
+            if self.handles.partitions.relocations().end(&self.partition, &target) {
                 return;
             }
         }
     }
 
-    /// Brings the replica a step nearer to its goal.
-    async fn step(&mut self, goal: &Arc<StorageDir>) -> Result<(), Stuck> {
-        let here = self.handles.partitions.dir(&self.partition).ok_or(Stuck::Gone)?;
-        if here.id() == goal.id() {
-            return Err(Stuck::Gone);
+    /// Performs the next step of the move.
+    async fn step(&mut self, target: &Arc<StorageDir>) -> Result<(), Interruption> {
+        let here = self.handles.partitions.dir(&self.partition).ok_or(Interruption::Finished)?;
+        if here.id() == target.id() {
+            return Err(Interruption::Finished);
         }
-        if !goal.is_online() || !here.is_online() {
-            return Err(Stuck::Error("a log directory is offline".to_owned()));
+        if !target.is_online() || !here.is_online() {
+            return Err(Interruption::Error("a log directory is offline".to_owned()));
         }
         let copied_to = self.copy.as_ref().map(|copying| &copying.to);
         let copied_to = copied_to.or(self.found.as_ref().map(|(dir, _)| dir));
-        if copied_to.is_some_and(|dir| dir.id() != goal.id()) {
-            self.give_up_copy().await;
+        if copied_to.is_some_and(|dir| dir.id() != target.id()) {
+            self.discard_future().await;
         }
-        let Some(copying) = self.copy.take() else { return self.open(goal).await };
-        match copying.pursuit.next() {
+        let Some(copying) = self.copy.take() else { return self.open(target).await };
+        match copying.progress.next() {
             Next::Read => self.read(copying).await,
             Next::Sync => {
-                let Copying { mut copy, to, mut pursuit } = copying;
-                let (copy, synced) = on_helper(move || {
+                let Copying { mut copy, to, mut progress } = copying;
+                let (copy, synced) = on_worker(move || {
                     let synced = copy.sync(now());
                     (copy, synced)
                 })
                 .await?;
-                pursuit.on_synced();
-                self.copy = Some(Copying { copy, to, pursuit });
+                progress.on_synced();
+                self.copy = Some(Copying { copy, to, progress });
                 Ok(synced?)
             }
             Next::Swap => self.swap(copying).await,
         }
     }
 
-    async fn open(&mut self, goal: &Arc<StorageDir>) -> Result<(), Stuck> {
-        let spec = self.handles.partitions.spec(&self.partition).ok_or(Stuck::Gone)?;
-        let (log_dir, found) = (Arc::clone(goal.log_dir()), self.found.take());
+    async fn open(&mut self, target: &Arc<StorageDir>) -> Result<(), Interruption> {
+        let spec = self.handles.partitions.spec(&self.partition).ok_or(Interruption::Finished)?;
+        let (log_dir, found) = (Arc::clone(target.log_dir()), self.found.take());
         let found = found.map(|(_, path)| path);
-        let copy = on_helper(move || {
+        let copy = on_worker(move || {
             FutureLog::open(&log_dir, spec.future_log_spec(), found, now(), new_id())
         });
         let copy = copy.await??;
-        let (partition, to) = (&self.partition, goal.log_dir().path().display());
+        let (partition, to) = (&self.partition, target.log_dir().path().display());
         tracing::info!(%partition, %to, from = copy.end().0, "log dir reassignment started");
-        self.copy = Some(Copying { copy, to: Arc::clone(goal), pursuit: MoveProgress::new() });
+        self.copy = Some(Copying { copy, to: Arc::clone(target), progress: MoveProgress::new() });
         Ok(())
     }
 
-    /// Copies what follows the copy's end.
-    async fn read(&mut self, copying: Copying) -> Result<(), Stuck> {
+    /// Copies the next chunk.
+    async fn read(&mut self, copying: Copying) -> Result<(), Interruption> {
         if let Some(pause) = self.pause(0) {
-            // goal and rate may change: both are looked at again after a second at most
+            // A pause lasts at most a second, after which the target and the rate are checked again.
             self.copy = Some(copying);
             sleep(pause).await;
             return Ok(());
         }
-        let Copying { mut copy, to, mut pursuit } = copying;
-        let (reply, answer) = ReplyPort::oneshot();
+        let Copying { mut copy, to, mut progress } = copying;
+        let (reply, response) = ReplyPort::oneshot();
         let (end, last_epoch) = (copy.end(), copy.last_epoch());
-        let read = ReadForFutureReplica { end, last_epoch, max_bytes: PIECE, reply };
+        let read = ReadForFutureReplica { end, last_epoch, max_bytes: CHUNK_BYTES, reply };
         self.handles.partitions.send(&self.partition, read);
-        let answer: ReadReply = answer.await;
-        let (found, records, limit) = match answer {
+        let response: ReadReply = response.await;
+        let (found, records, limit) = match response {
             Ok(read) => match read.diverging {
                 Some((epoch, end)) => (Found::Diverging(epoch, end), None, read.limit),
                 None => (Found::Records, read.records, read.limit),
@@ -281,33 +281,33 @@ impl Mover {
                 (Found::OutOfRange(log_start), None, log_start)
             }
             Err(PartitionError::Damaged { from, .. }) => {
-                self.copy = Some(Copying { copy, to, pursuit });
-                return Err(Stuck::Error(format!("corrupt records from offset {from}")));
+                self.copy = Some(Copying { copy, to, progress });
+                return Err(Interruption::Error(format!("corrupt records from offset {from}")));
             }
             Err(_) => {
-                self.copy = Some(Copying { copy, to, pursuit });
-                return Err(Stuck::Soon);
+                self.copy = Some(Copying { copy, to, progress });
+                return Err(Interruption::Retry);
             }
         };
         let bytes = records.as_ref().map_or(0, |slice| slice.length);
-        let change = pursuit.on_found(found);
-        let (copy, changed) = on_helper(move || {
-            let changed = take_over(&mut copy, change, records);
+        let change = progress.on_found(found);
+        let (copy, changed) = on_worker(move || {
+            let changed = apply_change(&mut copy, change, records);
             (copy, changed)
         })
         .await?;
         if changed.is_ok() && change == Change::Append {
-            // a log whose last records were lost ends behind what can be read
-            pursuit.on_appended(bytes.into(), copy.end() >= limit || bytes == 0);
+            // If the log has lost its tail, its end offset lies beyond the last record.
+            progress.on_appended(bytes.into(), copy.end() >= limit || bytes == 0);
         }
         self.relocation.set_progress(copy.bytes(), copy.end(), limit);
-        self.copy = Some(Copying { copy, to, pursuit });
+        self.copy = Some(Copying { copy, to, progress });
         changed?;
         self.pause(bytes);
         Ok(())
     }
 
-    /// How long the next piece has to wait, if somebody has set a rate for such copies.
+    /// Counts `copied` bytes against the throttle, and returns how long the next chunk must wait.
     fn pause(&self, copied: u32) -> Option<Duration> {
         let image = self.handles.image.load();
         let throttle = &self.handles.partitions.relocations().throttle;
@@ -316,39 +316,39 @@ impl Mover {
         limit.wait()
     }
 
-    /// Lets the copy take the log's place.
-    async fn swap(&mut self, copying: Copying) -> Result<(), Stuck> {
-        let Copying { copy, to, pursuit } = copying;
+    /// Replaces the current log with the future replica.
+    async fn swap(&mut self, copying: Copying) -> Result<(), Interruption> {
+        let Copying { copy, to, progress } = copying;
         let path = copy.path().to_owned();
-        let from = self.handles.partitions.dir(&self.partition).ok_or(Stuck::Gone)?;
-        let (reply, answer) = ReplyPort::oneshot();
+        let from = self.handles.partitions.dir(&self.partition).ok_or(Interruption::Finished)?;
+        let (reply, response) = ReplyPort::oneshot();
         let relocate = Relocate { copy: Box::new(copy), to: Arc::clone(&to), reply };
         self.handles.partitions.send(&self.partition, relocate);
-        let answer: Option<Relocated> = answer.await;
-        if let Some(Relocated::RetryLater(copy)) = answer {
-            self.copy = Some(Copying { copy: *copy, to, pursuit });
-            return Err(Stuck::Soon);
+        let response: Option<Relocated> = response.await;
+        if let Some(Relocated::RetryLater(copy)) = response {
+            self.copy = Some(Copying { copy: *copy, to, progress });
+            return Err(Interruption::Retry);
         }
-        // without an answer a helper may still be at it
+        // If the partition died without replying, a worker thread may still be swapping.
         from.await_return(&self.partition).await;
-        let here = self.handles.partitions.dir(&self.partition).ok_or(Stuck::Gone)?;
+        let here = self.handles.partitions.dir(&self.partition).ok_or(Interruption::Finished)?;
         if here.id() == to.id() {
             let (partition, to) = (&self.partition, to.log_dir().path().display());
             tracing::info!(%partition, %to, "log dir reassignment completed");
-            self.tell_cluster(&here);
+            self.record_directory(&here);
             return Ok(());
         }
-        self.tries += 1;
+        self.failed_swaps += 1;
         self.found = Some((to, path));
-        if self.tries < TRIES {
-            return Err(Stuck::Soon);
+        if self.failed_swaps < MAX_SWAP_ATTEMPTS {
+            return Err(Interruption::Retry);
         }
-        Err(Stuck::Error("the future replica could not replace the current log".to_owned()))
+        Err(Interruption::Error("the future replica could not replace the current log".to_owned()))
     }
 
-    /// Makes known where the replica lies. Whoever looks after failed directories needs it; a
-    /// broker that ends before it is known says so at its next start.
-    fn tell_cluster(&self, here: &StorageDir) {
+    /// Records the new directory in the metadata, where the handling of failed directories needs
+    /// it. If the broker stops first, its next start records it.
+    fn record_directory(&self, here: &StorageDir) {
         let Some(spec) = self.handles.partitions.spec(&self.partition) else { return };
         let assignment = DirectoryAssignment {
             topic_id: spec.topic_id,
@@ -361,23 +361,23 @@ impl Mover {
         });
     }
 
-    async fn give_up_copy(&mut self) {
+    async fn discard_future(&mut self) {
         let (copying, found) = (self.copy.take(), self.found.take());
         let partition = self.partition.clone();
-        let given_up = on_helper(move || match (copying, found) {
+        let discarded = on_worker(move || match (copying, found) {
             (Some(Copying { copy, .. }), _) => copy.discard(now(), new_id()),
             (None, Some((dir, path))) => {
                 dir.log_dir().discard_future(&partition, &path, new_id(), now())
             }
             (None, None) => Ok(()),
         });
-        if let Ok(Err(error)) = given_up.await {
+        if let Ok(Err(error)) = discarded.await {
             tracing::warn!(partition = %self.partition, %error, "cannot remove future replica");
         }
     }
 }
 
-fn take_over(
+fn apply_change(
     copy: &mut FutureLog,
     change: Change,
     records: Option<LogSlice>,
@@ -390,10 +390,12 @@ fn take_over(
     copy.change(now(), change, &records)
 }
 
-async fn on_helper<T: Send + 'static>(
+async fn on_worker<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Stuck> {
+) -> Result<T, Interruption> {
     blocking(work).await.map_err(|_| {
-        Stuck::Error("a worker thread panicked while working on the future replica".to_owned())
+        Interruption::Error(
+            "a worker thread panicked while working on the future replica".to_owned(),
+        )
     })
 }

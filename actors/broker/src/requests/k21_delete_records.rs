@@ -12,7 +12,7 @@ use super::{Request, targets};
 use crate::partition::messages::DeleteRecords;
 use crate::storage::replies::DeleteRecordsReply;
 
-/// Responds once every partition has replied.
+/// Responds once the ISR of every partition has deleted the records, or the timeout has passed.
 pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<DeleteRecordsRequest>() else { return };
     dedup(&mut body);
@@ -39,12 +39,13 @@ fn dedup(body: &mut DeleteRecordsRequest) {
 
 async fn serve(request: Request, body: DeleteRecordsRequest) {
     let image = request.node.image.load_full();
+    let timeout_ms = u32::try_from(body.timeout_ms).unwrap_or(0);
     let (ports, replies) = targets::gather(body.topics.iter().map(|t| t.partitions.len()).sum());
     let requested =
         body.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
     for ((topic, partition), reply) in requested.zip(ports) {
         let target = targets::by_name(&image, topic.name.as_str(), partition.partition_index);
-        let message = DeleteRecords { before: Offset(partition.offset), reply };
+        let message = DeleteRecords { before: Offset(partition.offset), timeout_ms, reply };
         targets::deliver(&request.node, &target, message);
     }
     let Ok(replies) = replies.await else { return };

@@ -34,7 +34,7 @@ pub(crate) fn handle(mut request: Request) {
     let mut topics: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let mut sent = Vec::new();
     for (partition, path) in wanted {
-        let done = relocate::send(&request.node.relocation_handles(), &partition, path);
+        let done = relocate::request_move(&request.node.relocation_handles(), &partition, path);
         let result = AlterReplicaLogDirPartitionResult::default()
             .with_partition_index(partition.partition)
             .with_error_code(done.err().map_or(0, |error| error.code()));

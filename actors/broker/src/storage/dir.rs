@@ -1,12 +1,13 @@
 //! The state of one log directory that its storage actors share.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use actix::Addr;
 use arc_swap::ArcSwapOption;
 use ottla_log::storage::{LogDir, StorageError};
-use ottla_wire::base::{HashMap, HashSet, TopicPartition};
+use ottla_wire::base::{HashMap, HashSet, TopicId, TopicPartition};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -19,6 +20,13 @@ use super::write_back::Dirty;
 /// Called once when a directory goes offline, with its `directory.id`.
 pub(crate) type OfflineWatch = Arc<dyn Fn(Uuid) + Send + Sync>;
 
+/// A log that was renamed to `-stray` to make way for a new topic of the same name.
+pub(crate) struct DisplacedLog {
+    pub(crate) partition: TopicPartition,
+    pub(crate) topic_id: TopicId,
+    pub(crate) path: PathBuf,
+}
+
 /// An open log directory, its storage actors, and the partitions attached to it.
 pub(crate) struct StorageDir {
     log_dir: Arc<LogDir>,
@@ -30,6 +38,8 @@ pub(crate) struct StorageDir {
     opened: Mutex<HashSet<TopicPartition>>,
     /// The partitions whose logs have moved from here to another directory.
     moved_out: Mutex<HashSet<TopicPartition>>,
+    /// The logs displaced since the last reconciliation; one per directory that was found on disk.
+    displaced: Mutex<Vec<DisplacedLog>>,
     slow_disk_detector: SlowDiskDetector,
     dirty: Arc<Dirty>,
     offloaded: OffloadedLogs,
@@ -48,6 +58,7 @@ impl StorageDir {
             attached: (0..cores).map(|_| Mutex::default()).collect(),
             opened: Mutex::default(),
             moved_out: Mutex::default(),
+            displaced: Mutex::default(),
             dirty: Dirty::new(dirty),
             offloaded: OffloadedLogs::default(),
             offline_notified: AtomicBool::new(false),
@@ -138,6 +149,15 @@ impl StorageDir {
     /// Whether a partition's log has moved to another directory.
     pub(super) fn has_moved_out(&self, partition: &TopicPartition) -> bool {
         self.moved_out.lock().contains(partition)
+    }
+
+    pub(super) fn add_displaced(&self, log: DisplacedLog) {
+        self.displaced.lock().push(log);
+    }
+
+    /// Takes the logs that new topics have displaced since the last call.
+    pub(crate) fn take_displaced(&self) -> Vec<DisplacedLog> {
+        std::mem::take(&mut *self.displaced.lock())
     }
 
     /// Waits until a partition's log is no longer offloaded to a worker thread.

@@ -97,7 +97,6 @@ pub(crate) enum LogLost {
 #[rtype(result = "()")]
 pub(crate) struct LogFollowed {
     pub(crate) epoch: LeaderEpoch,
-    pub(crate) log_start: Offset,
     pub(crate) committed: Offset,
     pub(crate) result: ReplicateReply,
     pub(crate) reply: ReplyPort<ReplicateReply>,

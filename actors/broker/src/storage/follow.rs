@@ -5,7 +5,7 @@
 //! committed records.
 
 use actix::{Context, Handler, Message};
-use bytes::Bytes;
+use ottla_log::follower::{FollowerAction, FollowerPosition};
 use ottla_log::storage::{LogDir, StorageError, Truncation, TruncationReason};
 use ottla_runtime::{ReplyPort, now};
 use ottla_wire::base::{Bug, LeaderEpoch, Offset};
@@ -15,22 +15,8 @@ use super::data::NOT_OPEN;
 use super::events::{LogAppended, LogFollowed};
 use super::messages::{AckPort, LogId};
 use super::offload::OffloadTask;
-use super::replies::{LogPosition, ReplicateReply};
+use super::replies::ReplicateReply;
 use super::slot::{Slot, WriteReply};
-
-/// An action that a follower applies to its log.
-#[derive(Clone, Debug)]
-pub(crate) enum FollowerAction {
-    /// Only report the log position.
-    ReportPosition,
-    /// Append these batches.
-    Append(Bytes),
-    /// Truncate, because the log diverges from the leader's. Holds the leader's largest epoch not
-    /// above the last local one, and that epoch's end offset.
-    Truncate(LeaderEpoch, Offset),
-    /// Discard the whole log and restart at this offset, where the leader's log starts.
-    TruncateFullyAndStartAt(Offset),
-}
 
 /// Sent by the partition actor to the storage actor: apply a follower action; the reply is
 /// `LogFollowed`.
@@ -108,7 +94,7 @@ impl StorageActor {
         }
     }
 
-    fn follow(&mut self, msg: FollowLog) {
+    fn follow(&mut self, mut msg: FollowLog) {
         let (id, now) = (msg.log, now());
         // First write the appends that were queued while this broker was the leader.
         self.write_out(id);
@@ -117,7 +103,14 @@ impl StorageActor {
         // With a full disk, fail instead of reporting the log position: the follower would then
         // fetch, and the leader would treat this replica as able to store records.
         if slot.log.check_free_space().is_err() {
-            return msg.reply.send(Err(NOT_OPEN));
+            let log = slot.log.log();
+            if msg.leader_start.min(log.log_end_offset()) <= log.log_start_offset() {
+                return msg.reply.send(Err(NOT_OPEN));
+            }
+            // Deleting what the leader has deleted is what frees the disk, so do only that.
+            let reply = msg.reply;
+            msg.reply = ReplyPort::new(move |_| reply.send(Err(NOT_OPEN)));
+            (msg.action, msg.committed) = (FollowerAction::ReportPosition, Offset::NONE);
         }
         // Truncation waits for fsyncs and may copy a segment, so every action that may truncate
         // runs on a worker thread.
@@ -152,9 +145,7 @@ impl StorageActor {
         let Some(slot) = self.slots.get_mut(id) else { return message.reply.send(Err(NOT_OPEN)) };
         let FollowLog { epoch, committed, reply, .. } = message;
         let result = result.map(|()| slot.position());
-        let log_start = slot.log.log().log_start_offset();
-        let answer =
-            WriteReply::Followed(LogFollowed { epoch, log_start, committed, result, reply });
+        let answer = WriteReply::Followed(LogFollowed { epoch, committed, result, reply });
         let end = slot.log.log().log_end_offset();
         let flush = slot.respond_when_synced(end, answer) || rolled;
         self.sweep.touched(id, slot);
@@ -192,7 +183,8 @@ impl Slot {
                     self.commits.replicated(self.log.log().log_end_offset(), message.committed);
                     if let Some(damage) = done.corruption {
                         let partition = self.log.log().partition();
-                        tracing::warn!(%partition, %damage, "corrupt records from the leader");
+                        // The replica fetcher logs it once, however often it is fetched.
+                        tracing::debug!(%partition, %damage, "corrupt records from the leader");
                     }
                 })
             }
@@ -240,8 +232,9 @@ impl Slot {
         self.commits.truncation(reason, self.high_watermark.get(), self.log.log().log_end_offset())
     }
 
-    fn position(&self) -> LogPosition {
-        LogPosition {
+    fn position(&self) -> FollowerPosition {
+        FollowerPosition {
+            start: self.log.log().log_start_offset(),
             end: self.log.log().log_end_offset(),
             last_epoch: self
                 .log

@@ -4,12 +4,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use ottla_log::follower::{FollowerAction, LogCommand};
 use ottla_log::partition::Leadership;
 use ottla_runtime::{ReplyFuture, ReplyPort, now};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use ottla_wire::record::{BatchBuilder, BatchIter, Compression};
 
-use super::FollowerAction;
 use crate::partition::testing::{BROKER, Rig, batch, spec, until};
 use crate::partition::{PartitionSpec, Replicate};
 use crate::storage::replies::ReplicateReply;
@@ -30,9 +30,15 @@ fn led_by(leader: BrokerId) -> PartitionSpec {
 
 fn replicate(rig: &Rig, action: FollowerAction, committed: i64) -> ReplyFuture<ReplicateReply> {
     let (reply, response) = ReplyPort::oneshot();
-    let (committed, leader_start) = (Offset(committed), Offset::NONE);
-    rig.partitions
-        .send(&name(), Replicate { epoch: EPOCH, action, committed, leader_start, reply });
+    let command = LogCommand {
+        partition: name(),
+        topic_id: spec("heavy", 0).topic_id,
+        epoch: EPOCH,
+        action,
+        committed: Offset(committed),
+        leader_start: Offset::NONE,
+    };
+    rig.partitions.send(&name(), Replicate { command, reply });
     response
 }
 
@@ -157,6 +163,16 @@ fn a_slow_copy_delays_no_other_log() {
         disk.writes.set(false);
         assert_eq!(truncated.await.expect("truncated").end, Offset(8));
         assert_eq!(kept(path), [8, 9]);
+        assert!(rig.close().await);
+    });
+}
+
+#[test]
+fn records_of_a_deleted_topic_do_not_reach_its_successor() {
+    run(async |path| {
+        let rig = Rig::real(path);
+        rig.open(PartitionSpec { topic_id: ottla_runtime::new_id(), ..led_by(BrokerId(2)) }).await;
+        assert!(replicate(&rig, FollowerAction::ReportPosition, 0).await.is_err());
         assert!(rig.close().await);
     });
 }

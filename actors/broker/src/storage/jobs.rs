@@ -13,6 +13,7 @@ use ottla_log::storage::{
 use ottla_runtime::{blocking, new_id, now, tell};
 use ottla_wire::base::Offset;
 
+use super::dir::DisplacedLog;
 use super::messages::{Attach, Closing, Job, JobDone, LaneName, Opened};
 use super::{StorageActor, StorageDir};
 
@@ -198,11 +199,12 @@ fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError>
     let mut exists = log_dir.has_partition_dir(&spec.partition)?;
     let found = if exists { read_partition_metadata(disk, &path)? } else { None };
     if let Some(other) = found.filter(|found| *found != spec.topic_id) {
-        // The log belongs to a deleted topic of the same name, whose removal was undone by a power
-        // loss.
-        let kept = log_dir.mark_stray(&spec.partition, new_id())?;
-        let (partition, kept) = (&spec.partition, kept.display());
+        // The log belongs to an earlier topic of the same name: this broker missed its deletion, or
+        // a power loss undid its removal.
+        let path = log_dir.mark_stray(&spec.partition, new_id())?;
+        let (partition, kept) = (&spec.partition, path.display());
         tracing::warn!(%partition, topic_id = %other, %kept, "quarantined another topic's log");
+        dir.add_displaced(DisplacedLog { partition: partition.clone(), topic_id: other, path });
         exists = false;
     }
     let mut state = log_dir.state_of(&spec.partition);

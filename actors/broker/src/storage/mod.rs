@@ -47,7 +47,7 @@ use std::sync::Arc;
 use actix::{Actor, Addr, Context};
 pub(crate) use dir::{OfflineWatch, StorageDir};
 pub(crate) use extent::FindExtent;
-pub(crate) use follow::{BeginEpoch, FollowLog, FollowerAction};
+pub(crate) use follow::{BeginEpoch, FollowLog};
 use jobs::Jobs;
 pub use listing::DirListing;
 use messages::DirectoryFailed;

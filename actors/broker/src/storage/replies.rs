@@ -2,6 +2,7 @@
 //! request. The types live here because `partition` imports `storage`, not the reverse.
 
 use kafka_protocol::error::ResponseError;
+use ottla_log::follower::FollowerPosition;
 use ottla_log::partition::{PartitionError, ReadPlan};
 use ottla_log::storage::{AppendInfo, FoundOffset, LogSlice};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Retriable};
@@ -111,11 +112,4 @@ pub(crate) struct ProducerInfo {
 pub(crate) type DescribeProducersReply = Result<Vec<ProducerInfo>, PartitionError>;
 
 /// The answer to `Replicate`.
-pub(crate) type ReplicateReply = Result<LogPosition, PartitionError>;
-
-/// A follower's log end offset and the leader epoch of its last record (-1 if there is none).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LogPosition {
-    pub(crate) end: Offset,
-    pub(crate) last_epoch: LeaderEpoch,
-}
+pub(crate) type ReplicateReply = Result<FollowerPosition, PartitionError>;

@@ -28,6 +28,8 @@ pub struct FetchRequestPartition {
     pub current_leader_epoch: LeaderEpoch,
     /// The epoch of the client's last fetched record; -1 if not specified.
     pub last_fetched_epoch: LeaderEpoch,
+    /// A follower's log start offset; -1 if not specified.
+    pub log_start: Offset,
 }
 
 /// Removes duplicate partitions from a request. The last entry wins, at the position of the first

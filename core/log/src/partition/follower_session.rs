@@ -58,6 +58,11 @@ pub struct FollowerSession {
     /// The slot numbers of the partitions whose latest high watermark the follower may not know
     /// yet.
     watermark_pending: BTreeSet<u32>,
+    /// Whether one of those has a log start offset that the follower has not been sent.
+    has_new_log_start: bool,
+    /// The first partition that did not fit in the last response. The next read begins there, so
+    /// that a partition with a long backlog does not starve the others.
+    first_deferred: Option<u32>,
 }
 
 impl FollowerSession {
@@ -108,9 +113,11 @@ impl FollowerSession {
 
     /// Takes the partitions that are due to be read, with their slot numbers.
     pub fn take_due(&mut self) -> Vec<(u32, FetchRequestPartition)> {
-        let due = std::mem::take(&mut self.due);
+        let mut last = std::mem::take(&mut self.due);
+        let first = last.split_off(&self.first_deferred.take().unwrap_or(0));
+        let due = first.into_iter().chain(last);
         let request = |number: u32| self.slots.get(number as usize)?.as_ref().map(|it| &it.request);
-        due.into_iter().filter_map(|number| Some((number, request(number)?.clone()))).collect()
+        due.filter_map(|number| Some((number, request(number)?.clone()))).collect()
     }
 
     /// Handles the result of reading a partition whose log end offset is `end`.
@@ -132,7 +139,8 @@ impl FollowerSession {
         }
         slot.state = State::Watched;
         slot.watcher = slot.watcher.wrapping_add(1);
-        let watcher = slot.watcher;
+        let (watcher, sent_start) = (slot.watcher, slot.sent.1);
+        self.has_new_log_start |= found.log_start > sent_start.max(Offset::ZERO);
         self.watermark_pending.insert(number);
         Some(ReadAction::Watch(watcher))
     }
@@ -143,6 +151,7 @@ impl FollowerSession {
         if let Some(slot) = self.slot_mut(number) {
             slot.state = State::Due;
             self.due.insert(number);
+            self.first_deferred.get_or_insert(number);
         }
     }
 
@@ -167,12 +176,20 @@ impl FollowerSession {
         !self.watermark_pending.is_empty()
     }
 
+    /// Whether a log start offset has advanced, which a DeleteRecords request may be waiting for
+    /// the follower to learn.
+    #[must_use]
+    pub fn has_new_log_start(&self) -> bool {
+        self.has_new_log_start
+    }
+
     /// Returns the caught-up partitions whose high watermark or log start offset has changed since
     /// it was last sent, each with both values. `committed` looks up the current high watermark.
     pub fn take_watermark_updates(
         &mut self,
         mut committed: impl FnMut(&FetchRequestPartition) -> Option<Offset>,
     ) -> Vec<(FetchRequestPartition, Offset, Offset)> {
+        self.has_new_log_start = false;
         let mut updates = Vec::new();
         let slots = &mut self.slots;
         self.watermark_pending.retain(|number| {

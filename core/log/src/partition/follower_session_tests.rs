@@ -12,6 +12,7 @@ fn request(partition: i32, offset: i64) -> FetchRequestPartition {
         max_bytes: 1_000,
         current_leader_epoch: LeaderEpoch(1),
         last_fetched_epoch: LeaderEpoch(1),
+        log_start: Offset::NONE,
     }
 }
 
@@ -92,4 +93,31 @@ fn removed_partitions_are_skipped_and_deferred_ones_read_again() {
     assert_eq!(session.on_read(0, &found(true, 5), Offset(9)), None);
     session.upsert(request(0, 6));
     assert_eq!(due(&mut session), [(0, 6)], "the slot is reused");
+}
+
+#[test]
+fn partitions_take_turns_when_a_response_holds_only_one() {
+    let mut session = FollowerSession::default();
+    (0..3).for_each(|partition| session.upsert(request(partition, 0)));
+    let mut served = Vec::new();
+    for _ in 0..6 {
+        let mut due = session.take_due().into_iter();
+        let (first, listed_again) = due.next().expect("a partition is due");
+        due.for_each(|(number, _)| session.defer(number));
+        session.upsert(listed_again);
+        served.push(first);
+    }
+    assert_eq!(served, [0, 1, 2, 0, 1, 2]);
+}
+
+#[test]
+fn a_new_log_start_offset_is_sent_without_waiting() {
+    let mut session = FollowerSession::default();
+    session.upsert(request(0, 5));
+    session.on_read(0, &found(false, 5), Offset(5));
+    assert!(!session.has_new_log_start());
+    session.on_read(0, &FetchedState { log_start: Offset(3), ..found(false, 5) }, Offset(5));
+    assert!(session.has_new_log_start());
+    assert_eq!(session.take_watermark_updates(|_| Some(Offset(5))).len(), 1);
+    assert!(!session.has_new_log_start());
 }

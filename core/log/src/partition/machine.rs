@@ -18,7 +18,7 @@ use super::role::Role;
 /// An action for the partition's actor to perform.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Output<A, W> {
-    /// Respond to a parked produce request.
+    /// Respond to a parked Produce or DeleteRecords request.
     Acked {
         /// The reply handle.
         port: A,
@@ -50,10 +50,11 @@ pub struct IsrProposal {
     pub joining_epoch: Option<i64>,
 }
 
-/// An acks=all reply that is due once the high watermark reaches an offset.
+/// A reply that is due once the ISR has reached an offset: with its log end offsets for acks=all,
+/// with its log start offsets for DeleteRecords.
 #[derive(Debug)]
 pub struct PendingAck<A> {
-    /// The offset after the last record appended.
+    /// The offset after the last record appended or deleted.
     pub required: Offset,
     /// When the request times out, in monotonic milliseconds.
     pub deadline_ms: u64,
@@ -130,11 +131,29 @@ pub struct PartitionRules {
     pub deletes: bool,
     /// Whether the topic is internal, such as `__consumer_offsets`.
     pub internal: bool,
+    /// `unclean.leader.election.enable`.
+    pub unclean_election: bool,
+}
+
+impl PartitionRules {
+    /// The rules while a reassignment adds replicas to `present` ones.
+    ///
+    /// `min.insync.replicas` is capped at the replication factor. Kafka counts the new replicas at
+    /// once, so a topic with one replica rejects acks=all until a copy is complete. Here they do
+    /// not count, unless the partition has an ELR: the controller counts them, and relies on
+    /// nothing being committed while it lists replicas as eligible.
+    #[must_use]
+    pub fn while_adding_to(mut self, present: usize, has_elr: bool) -> Self {
+        if !has_elr {
+            self.min_insync_replicas = self.min_insync_replicas.min(present.max(1));
+        }
+        self
+    }
 }
 
 impl Default for PartitionRules {
     fn default() -> Self {
-        Self { min_insync_replicas: 1, deletes: true, internal: false }
+        Self { min_insync_replicas: 1, deletes: true, internal: false, unclean_election: false }
     }
 }
 
@@ -245,7 +264,7 @@ pub struct PartitionMachine<A, W> {
     pub(super) local: BrokerId,
     pub(super) leadership: Leadership,
     pub(super) role: Role,
-    rules: PartitionRules,
+    pub(super) rules: PartitionRules,
     pub(super) log: LogState,
     /// Whether this broker's metadata lease has expired: its metadata may be stale, so another
     /// broker may be the leader by now.
@@ -254,6 +273,8 @@ pub struct PartitionMachine<A, W> {
     pub(super) purgatory: Purgatory<A, W>,
     /// Follower fetches that wait for the log end offset to advance, not the high watermark.
     followers: Purgatory<A, W>,
+    /// DeleteRecords replies that wait for the ISR.
+    pub(super) deletions: Vec<PendingAck<A>>,
 }
 
 impl<A, W> PartitionMachine<A, W> {
@@ -275,6 +296,7 @@ impl<A, W> PartitionMachine<A, W> {
             bounds: LogBounds::default(),
             purgatory: Purgatory::new(max_waiters),
             followers: Purgatory::new(max_waiters),
+            deletions: Vec::new(),
         }
     }
 
@@ -300,7 +322,8 @@ impl<A, W> PartitionMachine<A, W> {
     #[must_use]
     pub fn next_deadline(&self) -> Option<u64> {
         let deadlines = [self.purgatory.next_deadline(), self.followers.next_deadline()];
-        deadlines.into_iter().flatten().min()
+        let deletions = self.deletions.iter().map(|ack| ack.deadline_ms);
+        deadlines.into_iter().flatten().chain(deletions).min()
     }
 
     /// The numbers of waiting acks=all replies and of waiting long polls.
@@ -368,6 +391,7 @@ impl<A, W> PartitionMachine<A, W> {
         }
         assert_eq!(self.is_leader(), self.leadership.leader == self.local, "stale role");
         self.advance_high_watermark(out);
+        self.complete_deletions(out);
     }
 
     /// Records the log end offset at which this broker became leader; followers must reach it to
@@ -595,6 +619,7 @@ impl<A, W> PartitionMachine<A, W> {
         out.extend(acks.into_iter().map(late));
         let old = |watcher| Output::Wake { watcher, reason: WakeReason::Expired };
         out.extend(watchers.into_iter().map(old));
+        self.fail_deletions(now.monotonic_ms, PartitionError::TimedOut, out);
     }
 
     /// Updates a follower's log end offset, which may advance the high watermark.
@@ -658,6 +683,7 @@ impl<A, W> PartitionMachine<A, W> {
 
     pub(super) fn release_all(&mut self, error: PartitionError, out: &mut Vec<Output<A, W>>) {
         let end = Offset(i64::MAX);
+        self.fail_deletions(u64::MAX, error, out);
         while let Some(port) = self.purgatory.pop_acked(end) {
             out.push(Output::Acked { port, result: Err(error) });
         }

@@ -18,6 +18,7 @@
 
 #![deny(clippy::indexing_slicing)]
 
+mod deletions;
 mod epochs;
 mod error;
 mod fetch_session;

@@ -64,12 +64,29 @@ impl<A, W> PartitionMachine<A, W> {
     /// because they could be lost, and waiting requests are released because the followers may have
     /// switched leaders.
     pub fn set_lease_expired(&mut self, expired: bool, out: &mut Vec<Output<A, W>>) {
-        // A leader that is the only ISR member cannot be replaced, so it carries on.
-        let other_may_lead = !self.is_leader() || self.isr_size() > 1;
-        self.lease_expired = expired && other_may_lead;
+        self.lease_expired = expired && self.other_may_lead();
         if self.lease_expired {
             self.release_all(PartitionError::LEADER_UNKNOWN, out);
         }
+    }
+
+    /// Whether the controller may elect another replica without this broker's knowledge: a member
+    /// of the ISR, one that is joining it, one from the ELR, which exists only while the ISR is
+    /// below its minimum, or any replica in an unclean election.
+    fn other_may_lead(&self) -> bool {
+        let Role::Leading(leading) = &self.role else { return true };
+        self.isr_size() > 1
+            || leading.has_pending_isr_change()
+            || self.isr_size() < self.effective_min_isr()
+            || self.rules.unclean_election && self.leadership.replicas.len() > 1
+    }
+
+    /// The followers in the ISR that can serve a consumer at `offset` (KIP-392). Retention may have
+    /// deleted more on a follower than here.
+    #[must_use]
+    pub fn followers_with_offset(&self, offset: Offset) -> Vec<BrokerId> {
+        let Role::Leading(leading) = &self.role else { return Vec::new() };
+        self.leadership.isr.iter().copied().filter(|id| leading.has_offset(*id, offset)).collect()
     }
 
     /// Checks that the latest offset may be reported. A new leader's high watermark may lag behind
@@ -194,6 +211,7 @@ impl<A, W> PartitionMachine<A, W> {
             leading.set_pending_isr_change(None);
         }
         self.advance_high_watermark(out);
+        self.complete_deletions(out);
     }
 }
 

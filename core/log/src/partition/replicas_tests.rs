@@ -229,10 +229,90 @@ fn who_may_have_lost_the_lead_takes_nothing_until_it_knows() {
     }
     machine.set_lease_expired(false, &mut out);
     assert_eq!(machine.admit(-1), Ok(LeaderEpoch(3)));
-    // No other broker can lead while this one is the only ISR member.
-    machine.on_leadership(leadership(1, 3, &IDS[..1]), &mut out);
-    machine.set_lease_expired(true, &mut out);
-    assert_eq!(machine.admit(1), Ok(LeaderEpoch(3)));
+}
+
+#[test]
+fn the_only_isr_member_outlives_its_lease_only_if_no_other_replica_may_lead() {
+    let admits = |min_insync_replicas, unclean_election, is_expanding: bool| {
+        let mut machine = opened(leadership(1, 3, &IDS[..1]), min_insync_replicas);
+        machine.on_rules(PartitionRules { unclean_election, ..machine.rules });
+        if is_expanding {
+            machine.update_follower_offset(IDS[1], Offset(10), &mut Vec::new());
+            assert!(proposed(&mut machine, IDS[1]).is_some());
+        }
+        machine.set_lease_expired(true, &mut Vec::new());
+        machine.admit(1).is_ok()
+    };
+    assert!(admits(1, false, false));
+    assert!(!admits(2, false, false), "an eligible replica may lead");
+    assert!(!admits(1, true, false), "an unclean election may follow");
+    assert!(!admits(1, false, true), "the joining replica may lead");
+}
+
+#[test]
+fn new_replicas_do_not_raise_the_minimum_isr_unless_there_is_an_elr() {
+    for (has_elr, admits) in [(false, true), (true, false)] {
+        let mut machine = opened(leadership(1, 3, &IDS[..1]), 2);
+        machine.on_rules(machine.rules.while_adding_to(1, has_elr));
+        assert_eq!(machine.admit(-1).is_ok(), admits);
+    }
+    let rules = PartitionRules { min_insync_replicas: 2, ..PartitionRules::default() };
+    assert_eq!(rules.while_adding_to(3, false), rules);
+}
+
+/// Deletes the records before offset 4 on the leader.
+fn delete(machine: &mut Machine, out: &mut Vec<Output<u32, u32>>) {
+    machine.on_log_start(Offset(4), out);
+    let ack = PendingAck { required: Offset(4), deadline_ms: 900, port: 7 };
+    machine.on_records_deleted(LeaderEpoch(3), ack, out);
+}
+
+#[test]
+fn a_deletion_waits_for_the_isr_and_keeps_others_out_until_they_have_it() {
+    let mut machine = opened(leadership(1, 3, &IDS[..2]), 1);
+    let mut out = Vec::new();
+    delete(&mut machine, &mut out);
+    machine.on_follower_log_start(IDS[1], Offset(3), &mut out);
+    assert_eq!(out, []);
+    machine.on_follower_log_start(IDS[1], Offset(4), &mut out);
+    assert_eq!(out, [Output::Acked { port: 7, result: Ok(()) }]);
+
+    machine.update_follower_offset(IDS[2], Offset(10), &mut out);
+    assert_eq!(proposed(&mut machine, IDS[2]), None);
+    machine.on_follower_log_start(IDS[2], Offset(4), &mut out);
+    assert_eq!(proposed(&mut machine, IDS[2]), Some(IDS.to_vec()));
+}
+
+#[test]
+fn a_waiting_deletion_always_gets_one_response() {
+    let result = |end: fn(&mut Machine, &mut Vec<Output<u32, u32>>)| {
+        let (mut machine, mut out) = (opened(leadership(1, 3, &IDS[..2]), 1), Vec::new());
+        delete(&mut machine, &mut out);
+        assert_eq!(machine.next_deadline(), Some(900));
+        end(&mut machine, &mut out);
+        assert_eq!(machine.next_deadline(), None);
+        let [Output::Acked { result, .. }] = out[..] else { panic!("{out:?}") };
+        result
+    };
+    assert_eq!(result(|it, out| it.on_tick(Tick::at(900), out)), Err(PartitionError::TimedOut));
+    assert!(result(|it, out| it.on_leadership(leadership(2, 4, &IDS[..2]), out)).is_err());
+    assert_eq!(result(|it, out| it.on_leadership(leadership(1, 3, &IDS[..1]), out)), Ok(()));
+    // A follower of an older release reports no log start offset.
+    assert_eq!(result(|it, out| it.on_follower_log_start(IDS[1], Offset::NONE, out)), Ok(()));
+}
+
+#[test]
+fn consumers_are_sent_only_to_followers_that_have_their_offset() {
+    let mut machine = opened(leadership(1, 3, &IDS), 1);
+    let out = &mut Vec::new();
+    assert_eq!(machine.followers_with_offset(Offset(0)), []);
+    for (id, start, end) in [(IDS[1], 0, 6), (IDS[2], 4, 10)] {
+        machine.on_follower_log_start(id, Offset(start), out);
+        machine.update_follower_offset(id, Offset(end), out);
+    }
+    assert_eq!(machine.followers_with_offset(Offset(3)), [IDS[1]]);
+    assert_eq!(machine.followers_with_offset(Offset(6)), [IDS[1], IDS[2]]);
+    assert_eq!(machine.followers_with_offset(Offset(7)), [IDS[2]]);
 }
 
 #[test]

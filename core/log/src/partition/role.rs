@@ -31,6 +31,8 @@ pub(super) struct Leading {
     began_at: Option<Offset>,
     /// Set while an ISR change is in flight; holds the replicas that it adds.
     proposed: Option<Vec<BrokerId>>,
+    /// The highest log start offset that DeleteRecords has set under this leader.
+    deleted_to: Offset,
 }
 
 /// The leader's view of one follower.
@@ -38,6 +40,9 @@ pub(super) struct Leading {
 struct Follower {
     /// The follower's log end offset.
     end: Offset,
+    /// The follower's log start offset: `None` before its first fetch, and -1 if it is of an older
+    /// release, which does not report it.
+    start: Option<Offset>,
     /// The time of the follower's last fetch, and the leader's log end offset at that time.
     last_fetch: (u64, Offset),
     /// When the follower was last caught up with the leader.
@@ -81,6 +86,35 @@ impl Leading {
         self.followers.entry(follower).or_default().end = end;
     }
 
+    /// Sets a follower's log start offset.
+    pub(super) fn set_follower_start(&mut self, follower: BrokerId, start: Offset) {
+        self.followers.entry(follower).or_default().start = Some(start);
+    }
+
+    /// Makes `start` the lowest log start offset with which a follower counts as caught up.
+    pub(super) fn require_log_start(&mut self, start: Offset) {
+        self.deleted_to = self.deleted_to.max(start);
+    }
+
+    /// Whether a follower has deleted the records before `offset`, or cannot report that.
+    pub(super) fn has_deleted(&self, id: BrokerId, offset: Offset) -> bool {
+        let start = self.followers.get(&id).and_then(|known| known.start).unwrap_or(Offset::ZERO);
+        start >= offset || start == Offset::NONE
+    }
+
+    /// Whether a follower has reported a log that contains `offset` or ends there.
+    pub(super) fn has_offset(&self, id: BrokerId, offset: Offset) -> bool {
+        let contains = |known: &Follower| {
+            known.start.is_some_and(|start| (start..=known.end).contains(&offset))
+        };
+        self.followers.get(&id).is_some_and(contains)
+    }
+
+    /// The replicas that the ISR change in flight adds.
+    pub(super) fn joining(&self) -> impl Iterator<Item = &BrokerId> {
+        self.proposed.iter().flatten()
+    }
+
     /// Records a follower's fetch at offset `end` while the leader's log ends at `log_end`. A
     /// follower that is behind now, but has everything the leader had at the time of the previous
     /// fetch, counts as caught up at that earlier time.
@@ -120,9 +154,13 @@ impl Leading {
         isr.filter(|id| lags(id)).collect()
     }
 
-    /// Whether a follower has fetched from this leader and is still behind `log_end`.
+    /// Whether a follower has fetched from this leader and is still behind `log_end` or a
+    /// deletion of records.
     pub(super) fn waits_for(&self, id: BrokerId, log_end: Offset) -> bool {
-        self.followers.get(&id).is_some_and(|known| known.last_fetch.0 > 0 && known.end < log_end)
+        self.followers.get(&id).is_some_and(|known| {
+            known.last_fetch.0 > 0
+                && (known.end < log_end || !self.has_deleted(id, self.deleted_to))
+        })
     }
 
     /// Drops the state of followers that are no longer replicas.
@@ -141,7 +179,7 @@ impl Leading {
     }
 
     /// Whether a follower outside the ISR may join it: it has reached both the high watermark and
-    /// the offset at which this broker became leader.
+    /// the offset at which this broker became leader, and has applied all deletions.
     pub(super) fn can_join_isr(
         &self,
         id: BrokerId,
@@ -152,6 +190,7 @@ impl Leading {
         leadership.replicas.contains(&id)
             && !leadership.isr.contains(&id)
             && self.followers.get(&id).is_some_and(|known| known.end >= needed)
+            && self.has_deleted(id, self.deleted_to)
     }
 
     /// Whether an ISR change is in flight.
@@ -172,7 +211,7 @@ impl Leading {
         end: Offset,
     ) -> Offset {
         let reached = followers
-            .chain(self.proposed.iter().flatten())
+            .chain(self.joining())
             .map(|id| self.followers.get(id).map_or(Offset::ZERO, |known| known.end));
         reached.fold(end, Offset::min)
     }

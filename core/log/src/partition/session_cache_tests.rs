@@ -13,6 +13,7 @@ fn part(topic: &str, partition: i32, offset: i64) -> FetchRequestPartition {
         max_bytes: 1000,
         current_leader_epoch: LeaderEpoch::NONE,
         last_fetched_epoch: LeaderEpoch::NONE,
+        log_start: Offset::NONE,
     }
 }
 

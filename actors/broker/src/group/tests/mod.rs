@@ -58,7 +58,14 @@ impl Coordinated {
         let mut settings = Settings::default();
         settings.group_initial_rebalance_delay_ms = 0;
         settings.group_min_session_timeout_ms = 100;
-        groups.lead(&rig.supervisor, &rig.partitions, &Arc::new(settings), 0);
+        let host = super::CoordinatorHost {
+            broker_id: crate::partition::testing::BROKER,
+            settings: Arc::new(settings),
+            image: Arc::default(),
+            partitions: Arc::clone(&rig.partitions),
+            supervisor: rig.supervisor.clone(),
+        };
+        groups.lead(&host, 0);
         Self { rig, groups }
     }
 

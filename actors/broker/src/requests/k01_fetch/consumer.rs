@@ -33,9 +33,10 @@ pub(super) async fn serve(
     let node = std::sync::Arc::clone(&request.node);
     let image = node.image.load_full();
     let version = request.header.version;
-    let closest = ReplicaSelector::for_rack(&node, &image, &rack);
-    let preferred: Vec<Option<BrokerId>> =
-        context.partitions.iter().map(|requested| closest.as_ref()?.replica(requested)).collect();
+    let preferred = match ReplicaSelector::for_rack(&node, &image, &rack) {
+        Some(selector) => selector.select(&context.partitions).await,
+        None => vec![None; context.partitions.len()],
+    };
     if preferred.iter().any(Option::is_some) {
         // Do not make the consumer wait for data that it should fetch from another replica.
         limits.max_wait_ms = 0;

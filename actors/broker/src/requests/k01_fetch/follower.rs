@@ -17,10 +17,10 @@ use super::budget::Budget;
 use super::consumer::{partition_response, record_metrics, state};
 use super::encode::{FetchResponseData, PartitionResponse};
 use super::read::FetchRead;
-use super::replica_selector::is_rack_aware;
 use super::{Limits, Request, reject};
 use crate::node::Node;
 use crate::partition::{FollowerWatch, FollowerWatcher, OpenSession};
+use crate::replica::is_rack_aware;
 use crate::throttle::Limit;
 
 /// The maximum time before a partition in a follower's fetch session is read again although it has
@@ -53,7 +53,7 @@ pub(super) async fn serve(
     let mut budget = Budget::new(limits.max_bytes);
     let mut partitions = Vec::new();
     // Consumers that fetch from the follower wait for the high watermark, so propagate it promptly.
-    let propagates_promptly = is_rack_aware(&node);
+    let propagates_promptly = is_rack_aware(&node.settings);
     let mut pause_ms = 1;
     loop {
         if !sessions.is_current(&open) {
@@ -66,7 +66,7 @@ pub(super) async fn serve(
         // `read` returns `None` only if the broker is stopping.
         let Some(found) = read else { return };
         partitions.extend(found);
-        if propagates_promptly {
+        if propagates_promptly || open.session.has_new_log_start() {
             partitions.extend(high_watermark_updates(&node, &mut open));
         }
         let left_ms = deadline_ms.saturating_sub(monotonic_ms());
@@ -95,6 +95,8 @@ pub(super) async fn serve(
         }
     }
     partitions.extend(high_watermark_updates(&node, &mut open));
+    let records = partitions.iter().filter_map(|partition| partition.records.as_ref());
+    open.on_response(records.map(|slice| u64::from(slice.length)).sum(), limits.max_bytes);
     let response =
         FetchResponseData { session_id: open.id, partitions, ..FetchResponseData::default() };
     let segments = response.encode(version, request.header.correlation_id);

@@ -166,7 +166,15 @@ impl<'a> FetchRead<'a> {
             match self.limits.replica {
                 Some(replica) => {
                     let broker_epoch = self.limits.broker_epoch;
-                    let read = FollowerRead { replica, broker_epoch, request, max_bytes, reply };
+                    let log_start = requested.log_start;
+                    let read = FollowerRead {
+                        replica,
+                        broker_epoch,
+                        log_start,
+                        request,
+                        max_bytes,
+                        reply,
+                    };
                     targets::deliver(self.node, target, read);
                 }
                 None => {

@@ -127,9 +127,12 @@ impl PartitionLog {
     }
 
     /// Starts a leader epoch at the log end offset when this broker becomes leader, so that
-    /// followers learn of the epoch even before it has any record.
+    /// followers and consumers can look up the end of every earlier epoch, even before this one has
+    /// any record. An older epoch, which only stale metadata can name, changes nothing.
     pub fn begin_epoch(&mut self, epoch: LeaderEpoch) {
-        self.epochs_dirty |= self.epochs.assign(epoch, self.log.log_end_offset());
+        if self.epochs.latest_epoch().is_none_or(|latest| latest < epoch) {
+            self.epochs_dirty |= self.epochs.assign(epoch, self.log.log_end_offset());
+        }
     }
 
     /// Appends an empty batch if the log end offset was moved past lost records and nothing has

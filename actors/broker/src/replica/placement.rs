@@ -1,4 +1,4 @@
-//! Which log directory a replica lies in.
+//! Chooses the log directory of a replica.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +20,8 @@ pub struct LostDirs {
     pub all_others: bool,
 }
 
-/// Chooses directories, counting those chosen before: logs are opened later than they are placed.
+/// Chooses directories for one batch of replicas. It counts its own choices, because their logs are
+/// not open yet.
 pub(super) struct Placement<'a> {
     storage: &'a Storage,
     lost: &'a LostDirs,
@@ -38,29 +39,29 @@ impl<'a> Placement<'a> {
         Self { storage, lost, relocations, logs }
     }
 
-    /// Whether a directory will not come back.
-    fn is_gone(&self, id: Uuid) -> bool {
+    /// Whether a directory is permanently lost.
+    fn is_lost(&self, id: Uuid) -> bool {
         let is_lost = self.lost.all_others && !id.is_nil() && self.storage.dir(id).is_none();
         is_lost || self.lost.ids.contains(&id)
     }
 
-    /// Where `partition` lies: where somebody wanted it before it was here, else where it was found
-    /// at start, else where it is assigned to, else the directory with the fewest logs
-    /// (`LogManager.nextLogDirs`). `None` if that is offline.
-    pub(super) fn of(
+    /// The directory of `partition`: the one requested by AlterReplicaLogDirs, else the one that
+    /// held it at startup, else the assigned one, else the one with the fewest logs
+    /// (`LogManager.nextLogDirs`). `None` if that directory is offline.
+    pub(super) fn choose(
         &mut self,
         partition: &TopicPartition,
         assigned: Uuid,
     ) -> Option<Arc<StorageDir>> {
-        let wished = self.relocations.take_preferred_dir(partition).filter(|dir| {
-            // a log that is here already stays where it is
+        let preferred = self.relocations.take_preferred_dir(partition).filter(|dir| {
+            // An existing log stays in its directory.
             let has = |dir: &Arc<StorageDir>| dir.log_dir().has_partition_dir(partition);
             dir.is_online() && self.storage.dirs().iter().all(|dir| matches!(has(dir), Ok(false)))
         });
         let found = self.storage.dir_at_startup(partition).filter(|dir| dir.is_online());
-        let dir = match wished.as_ref().or(found) {
+        let dir = match preferred.as_ref().or(found) {
             Some(found) => found,
-            None if !assigned.is_nil() && !self.is_gone(assigned) => {
+            None if !assigned.is_nil() && !self.is_lost(assigned) => {
                 self.storage.dir(assigned).filter(|dir| dir.is_online())?
             }
             None => {
