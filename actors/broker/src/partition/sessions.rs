@@ -1,17 +1,23 @@
 //! The broker's fetch sessions: those of clients, sharded to reduce lock contention between cores,
 //! and those of followers.
 
+use std::sync::Arc;
+
 use ottla_log::partition::{
     FetchConclusion, FetchContext, FetchSessions, FetchedState, SessionError, SessionKind,
     SessionRequest,
 };
-use ottla_runtime::{monotonic_ms, random};
+use ottla_runtime::{MemoryBudget, monotonic_ms, random};
 use parking_lot::Mutex;
 
 use super::follower_sessions::FollowerSessions;
 use crate::throttle::{Side, Throttle};
 
 const SHARDS: usize = 8;
+
+/// The memory budget for the requests of followers: enough for several to list 10,000 partitions
+/// each at once. Their records leave from the page cache, and do not count.
+const REPLICATION_MEMORY_BYTES: u64 = 64 << 20;
 
 /// Every incremental fetch session of the broker (KIP-227).
 pub struct FetchSessionCache {
@@ -21,6 +27,9 @@ pub struct FetchSessionCache {
     pub(crate) followers: FollowerSessions,
     /// The leader-side replication throttle for followers outside the ISR.
     pub(crate) throttle: Throttle,
+    /// The memory budget of the connections of replica fetchers. Produce requests with acks=all
+    /// hold the clients' budget until followers have fetched, so followers must not wait for it.
+    pub(crate) replication_memory: Arc<MemoryBudget>,
 }
 
 impl FetchSessionCache {
@@ -37,6 +46,7 @@ impl FetchSessionCache {
             random: Mutex::new(fastrand::Rng::with_seed(random())),
             followers: FollowerSessions::default(),
             throttle: Throttle::new(Side::Leader),
+            replication_memory: MemoryBudget::new(REPLICATION_MEMORY_BYTES),
         }
     }
 

@@ -319,6 +319,7 @@ impl Connection {
         }
         let mut started = self.start_requests()?;
         if !self.read_closed && self.may_start() {
+            self.intake.use_budget(self.info.budget_or(&self.handles.budget));
             let is_idle = || self.outbox.in_flight() + self.writer.queue.len() == 0;
             match self.intake.poll_read(&self.transport, is_idle, cx) {
                 Poll::Ready(Ok(0)) => self.read_closed = true,

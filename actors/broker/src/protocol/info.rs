@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use ottla_runtime::serial;
+use ottla_runtime::{MemoryBudget, serial};
 
 use super::Listener;
 use crate::changes::ManualCommitLimiter;
@@ -40,6 +40,8 @@ pub(crate) struct ConnectionInfo {
     pub listener: Arc<Listener>,
     /// The client library, once the client has reported it in ApiVersions.
     pub software: OnceLock<ClientSoftware>,
+    /// The memory budget that replaces the clients' budget on this connection, if any.
+    budget: OnceLock<Arc<MemoryBudget>>,
     /// Whether the next request must wait for the response to the one just started.
     holds: AtomicBool,
     /// Whether a permanent rejection of this client has been logged.
@@ -66,9 +68,20 @@ impl ConnectionInfo {
             warned: AtomicBool::new(false),
             listener,
             software: OnceLock::new(),
+            budget: OnceLock::new(),
             holds: AtomicBool::new(false),
             set_by_hand: ManualCommitLimiter::default(),
         }
+    }
+
+    /// Counts this connection's later requests against `budget`.
+    pub(crate) fn set_budget(&self, budget: &Arc<MemoryBudget>) {
+        self.budget.get_or_init(|| Arc::clone(budget));
+    }
+
+    /// The connection's memory budget: its own if it has one, otherwise `shared`.
+    pub(crate) fn budget_or<'a>(&'a self, shared: &'a Arc<MemoryBudget>) -> &'a Arc<MemoryBudget> {
+        self.budget.get().unwrap_or(shared)
     }
 
     /// Records that the client got an error that retrying cannot fix. Returns true the first time,

@@ -61,6 +61,14 @@ impl Intake {
         }
     }
 
+    /// Counts buffered and later input against `budget`.
+    pub(super) fn use_budget(&mut self, budget: &Arc<MemoryBudget>) {
+        if !Arc::ptr_eq(&self.budget, budget) {
+            (self.budget, self.permit, self.grant) = (Arc::clone(budget), budget.permit(), None);
+            self.update_permit();
+        }
+    }
+
     /// Takes the bytes not yet returned as frames, for another connection actor.
     pub(super) fn take_rest(&mut self) -> PendingInput {
         self.grant = None;

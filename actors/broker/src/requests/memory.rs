@@ -11,16 +11,20 @@
 //! A request that must wait for memory before or in its handler (steps 1 and 2) keeps only its
 //! frame, and is started again once it has the memory. So a waiting request holds no memory that
 //! the budget does not count, and no response `MemoryGrant` that another request is waiting for.
+//!
+//! The connections of replica fetchers have a budget of their own, for frames and responses alike.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Decodable, HeaderVersion};
 use ottla_runtime::{Cores, MemoryBudget, MemoryPermit, Purpose};
 use ottla_wire::codec::{self, RequestSize, WireError};
 
 use super::Request;
 use crate::protocol::RequestError;
+use crate::replica::FETCHER_CLIENT_ID;
 
 /// Responses up to this size are built without reserving memory.
 const SMALL_RESPONSE: usize = 64 * 1024;
@@ -80,6 +84,9 @@ impl ResponseMemory {
 impl Request {
     /// Reserves the memory that the request's [`Cost`] calls for, and runs its handler.
     pub(super) fn start(mut self) {
+        if self.header.api_key == ApiKey::ApiVersions {
+            self.select_budget();
+        }
         let entry = self.entry;
         let (measure, per_field) = match entry.cost {
             Cost::PerField { measure, bytes } if self.body.len() > SMALL_REQUEST => {
@@ -99,6 +106,14 @@ impl Request {
         }
     }
 
+    /// Moves a replica fetcher's connection to the replication budget. That must happen at the
+    /// handshake: its first Fetch may be too large to be read while the clients' budget is used up.
+    fn select_budget(&self) {
+        if self.header.client_id.as_deref().is_some_and(|id| id.starts_with(FETCHER_CLIENT_ID)) {
+            self.session.set_budget(&self.node.fetch_sessions.replication_memory);
+        }
+    }
+
     /// Reserves `bytes` more from the memory budget for the response. Pass the wire size, and
     /// overestimate if in doubt.
     ///
@@ -111,7 +126,7 @@ impl Request {
     /// ```
     #[must_use]
     pub(super) fn reserve(mut self, bytes: usize) -> Option<Self> {
-        if self.memory.add(&self.node.budget, bytes) {
+        if self.memory.add(self.session.budget_or(&self.node.budget), bytes) {
             return Some(self);
         }
         self.restart_with_memory();
@@ -126,7 +141,7 @@ impl Request {
             // Reserve a quarter extra, so that the handler need not run yet again if the broker's
             // state grows meanwhile.
             let bytes = needed.saturating_add(needed / 4);
-            let budget = Arc::clone(&self.node.budget);
+            let budget = Arc::clone(self.session.budget_or(&self.node.budget));
             self.memory.permit = Some(budget.take(Purpose::Response, bytes).await);
             self.start();
         });
@@ -135,7 +150,7 @@ impl Request {
     /// Calls `build` as soon as the memory budget covers a response of about `bytes` bytes. For a
     /// handler that cannot be run twice. Must be called on a core.
     pub(crate) fn with_memory(mut self, bytes: usize, build: impl FnOnce(Self) + 'static) {
-        if self.memory.covers(&self.node.budget, bytes) {
+        if self.memory.covers(self.session.budget_or(&self.node.budget), bytes) {
             self.charge_reply();
             return build(self);
         }
@@ -156,7 +171,7 @@ impl Request {
         if let Some(permit) = &mut self.memory.permit {
             permit.release_grant();
         }
-        let budget = Arc::clone(&self.node.budget);
+        let budget = Arc::clone(self.session.budget_or(&self.node.budget));
         self.memory.permit = Some(budget.take(Purpose::Response, bytes).await);
         self.charge_reply();
         self

@@ -124,6 +124,34 @@ impl Internals {
     }
 }
 
+/// Produce requests with acks=all hold their memory until the followers have fetched.
+#[test]
+fn a_large_follower_fetch_is_served_while_clients_hold_all_memory() {
+    with_internals(SETTINGS, |internals, _, _| async move {
+        let address = internals.client().await.0.peer_addr().unwrap();
+        let _responses = internals.exhaust_memory().await;
+        let budget = &internals.node.budget;
+        let mut produces = budget.permit();
+        produces.hold(usize::try_from(BUDGET).unwrap());
+        let _frames =
+            [BUDGET / 8, BUDGET / 8, BUDGET].map(|it| budget.request_grant(Purpose::Request, it));
+
+        let (host, limit) = (address.ip().to_string(), std::time::Duration::from_secs(20));
+        let id = format!("{}0", crate::replica::FETCHER_CLIENT_ID);
+        let tcp = ottla_client::Tcp;
+        let follower = ottla_client::Connection::connect(&tcp, &host, address.port(), &id, limit);
+        let partition =
+            |index| wire::fetch_request::FetchPartition::default().with_partition(index);
+        let topic = wire::fetch_request::FetchTopic::default()
+            .with_partitions((0..1_000).map(partition).collect());
+        let replica = wire::fetch_request::ReplicaState::default().with_replica_id(2.into());
+        let fetch =
+            wire::FetchRequest::default().with_replica_state(replica).with_topics(vec![topic]);
+        let response = follower.await.unwrap().call(15, &fetch, limit).await.unwrap();
+        assert_eq!(response.responses[0].partitions.len(), 1_000);
+    });
+}
+
 #[test]
 fn clients_that_name_a_large_group_often_and_read_nothing_stay_within_the_budget() {
     with_internals(SETTINGS, |internals, mut client, _| async move {
