@@ -86,6 +86,13 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
         None
     }
 
+    /// A number that a file keeps when it is written or renamed, and that differs for a copy of it;
+    /// `None` if unknown. A snapshot of a whole file system preserves it.
+    fn file_identity(&self, path: &Path) -> Option<u64> {
+        let _ = path;
+        None
+    }
+
     /// The canonical path, with symbolic links resolved.
     fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
         Ok(path.to_owned())

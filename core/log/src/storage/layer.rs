@@ -187,6 +187,10 @@ impl<T: DiskLayer> Disk for T {
         self.inner().boot_id()
     }
 
+    fn file_identity(&self, path: &Path) -> Option<u64> {
+        self.inner().file_identity(path)
+    }
+
     fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
         self.inner().real_path(path)
     }

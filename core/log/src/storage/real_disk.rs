@@ -181,6 +181,14 @@ impl Disk for RealDisk {
         Ok(Some(FileStat { len: metadata.len(), modified_ms, is_dir: metadata.is_dir() }))
     }
 
+    fn file_identity(&self, path: &Path) -> Option<u64> {
+        let metadata = fs::metadata(path).ok()?;
+        // The birth time is preferred: a copy often reuses the inode of the file that it replaces.
+        let born = metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        let born_ns = born.and_then(|age| u64::try_from(age.as_nanos()).ok());
+        Some(born_ns.filter(|ns| *ns > 0).unwrap_or_else(|| metadata.ino()))
+    }
+
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DirLock>>> {
         lock_file::take(path)
     }

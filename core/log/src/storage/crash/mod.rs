@@ -95,8 +95,17 @@ impl CrashDisk {
         });
         let tree = state.tree.survive(survival, &mut rng);
         let boots = state.boots + u64::from(survival != Survival::Written);
-        let state = State { tree, boots, ..State::default() };
+        let state = State { tree, boots, file_copies: state.file_copies, ..State::default() };
         Self { state: Arc::new(Mutex::new(state)) }
+    }
+
+    /// Returns a copy made file by file, as by `cp -r`. Unlike after [`CrashDisk::copy`], which is
+    /// a snapshot of the device, each file has a new [`Disk::file_identity`].
+    #[must_use]
+    pub fn copy_files(&self) -> Self {
+        let copy = self.copy(Survival::Written);
+        copy.state.lock().file_copies += 1;
+        copy
     }
 
     /// Counts a mutating call and applies any fault injected for it.
@@ -196,6 +205,10 @@ impl Disk for CrashDisk {
 
     fn boot_id(&self) -> Option<String> {
         Some(self.state.lock().boots.to_string())
+    }
+
+    fn file_identity(&self, _path: &Path) -> Option<u64> {
+        Some(self.state.lock().file_copies)
     }
 
     fn stat(&self, path: &Path) -> io::Result<Option<FileStat>> {

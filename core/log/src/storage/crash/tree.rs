@@ -23,6 +23,8 @@ pub(super) struct State {
     pub(super) dead: bool,
     /// The number of power losses so far.
     pub(super) boots: u64,
+    /// How often the files were copied to make this disk.
+    pub(super) file_copies: u64,
 }
 
 /// The inode number of the root directory.
