@@ -1,23 +1,35 @@
-//! Agreement on the metadata log: what goes in, what comes out, and who leads.
+//! The Raft quorum of the metadata log, built on `openraft`.
 //!
-//! The controller sees only [`Consensus`] and the stream of [`Committed`] entries. The
-//! implementation here is Raft by `openraft`, with one voter by default; its log lies in
-//! `__cluster_metadata-0/` in Kafka's segment layout.
+//! The controller sees only [`Consensus`] and the stream of [`Committed`] entries. A standalone
+//! broker is a quorum of one. The log lies in `__cluster_metadata-0/`, in Kafka's segment layout.
 //!
-//! A leader that restarts must be elected again, because its log may be an older copy, and only
-//! voters that can reach a candidate vote for it (`votes.rs`).
+//! | Modules | Job |
+//! |---|---|
+//! | `raft`, `inbound`, `voter`, `write`, `members`, `view` | The running node |
+//! | `election`, `lease`, `rollback`, `turns`, `chunks` | Its decisions, without I/O |
+//! | `network`, `wire` | Requests to other nodes, and their encoding |
+//! | `log_store`, `state_machine`, `snapshots` | openraft's storage |
+//! | `quorum_state`, `checkpoint`, `log_lock`, `retry` | Small files, and helpers for storage |
 
-mod again;
-mod agreement;
+mod checkpoint;
+mod chunks;
+mod election;
+mod inbound;
+mod lease;
+mod log_lock;
 mod log_store;
 mod members;
 mod network;
 mod quorum_state;
 mod raft;
+mod retry;
+mod rollback;
 mod snapshots;
 mod state_machine;
+mod turns;
 mod types;
-mod votes;
+mod view;
+mod voter;
 mod wire;
 mod write;
 
@@ -27,21 +39,22 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::{fmt, io};
 
+pub use log_lock::LogLease;
 pub use members::{NotChanged, Part};
 pub use network::{Peers, Quorum};
 use ottla_log::storage::StorageError;
 use ottla_metadata::{EntryError, ImageDelta, MetadataImage, MetadataRecord};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
-pub use raft::{LogLease, RaftConsensus, RaftSettings};
+pub use raft::{RaftConsensus, RaftSettings};
 pub use wire::Standing;
 pub use write::NotWritten;
 
-/// One committed entry, or a jump to a snapshot, in the order of the log.
+/// One committed entry, or an installed snapshot, in log order.
 #[derive(Clone, Debug)]
 pub struct Committed {
-    /// The state after it.
+    /// The image after it.
     pub image: Arc<MetadataImage>,
-    /// What it changed; `None` when the state jumped and everything may have.
+    /// What it changed; `None` for a snapshot, which may change anything.
     pub delta: Option<ImageDelta>,
 }
 
@@ -50,20 +63,20 @@ pub struct Committed {
 pub struct Proposed {
     /// Its offset in the metadata log.
     pub offset: Offset,
-    /// The leader's epoch that wrote it.
+    /// The term of the leader that wrote it.
     pub epoch: LeaderEpoch,
 }
 
-/// Why the consensus could not do what was asked.
+/// An error of the metadata quorum.
 #[derive(Debug)]
 pub enum ConsensusError {
     /// The log or a snapshot could not be read or written.
     Storage(StorageError),
     /// The log or a snapshot is damaged.
     Entry(EntryError),
-    /// It was written, but contradicts the entries before it: every node passes it over.
+    /// The proposal conflicts with the metadata, and has changed nothing on any node.
     Rejected,
-    /// The consensus has stopped; everything must be started again from the log.
+    /// The node has stopped, and must be opened again from its log.
     Stopped,
 }
 
@@ -92,7 +105,12 @@ impl From<EntryError> for ConsensusError {
     }
 }
 
-/// The operating system refused something that concerns `path`.
+/// The error for a request to a node that has stopped.
+fn stopped<E>(_cause: E) -> io::Error {
+    io::Error::other(ConsensusError::Stopped)
+}
+
+/// The error for a failed file operation on `path`.
 fn io_error(action: &'static str, path: &Path, source: io::Error) -> StorageError {
     StorageError::Io { action, path: path.to_path_buf(), source }
 }
@@ -100,10 +118,10 @@ fn io_error(action: &'static str, path: &Path, source: io::Error) -> StorageErro
 /// A future that may be sent to another thread.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// What agrees on the order of metadata changes.
+/// The replicated log that orders metadata changes.
 pub trait Consensus: Send + Sync {
-    /// Appends `records` as one entry, provided that the entry at `base`, on which they were
-    /// decided, is still the last. Resolves when the entry is committed; it is then, or soon after,
+    /// Appends `records` as one entry, unless the metadata has changed since the entry at `base`,
+    /// on which they were decided. Resolves when the entry is committed; it is then, or soon after,
     /// in the stream of committed entries. Without records it only checks `base`.
     fn propose(
         &self,
@@ -111,12 +129,12 @@ pub trait Consensus: Send + Sync {
         records: Vec<MetadataRecord>,
     ) -> BoxFuture<Result<Proposed, NotWritten>>;
 
-    /// The state after every entry that is committed so far.
+    /// The image after the last entry that this node has applied.
     fn newest(&self) -> Arc<MetadataImage>;
 
-    /// Who leads, if anyone is known to.
+    /// The working leader: `None` if the last one elected is silent or has lost its majority.
     fn leader(&self) -> Option<BrokerId>;
 
-    /// Stops; the log is closed when the future is done.
+    /// Stops the node. The log is closed when the future resolves.
     fn shutdown(&self) -> BoxFuture<()>;
 }

@@ -1,7 +1,7 @@
 //! The quorum's log in Kafka's segment layout: `__cluster_metadata-0/`.
 //!
-//! An append counts when it is synced; the sync runs on a thread that may block. Entries are read
-//! back from the segments, the last few from memory.
+//! An append completes when it is synced, on a worker thread. Entries are read from the segments,
+//! the last few from memory.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -24,21 +24,24 @@ use ottla_runtime::{blocking, now};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, Tick, TopicPartition};
 use ottla_wire::record::{BatchHeader, BatchIter};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
-use super::again::{Life, done};
-use super::raft::Lease;
-use super::snapshots::Stored;
+use super::checkpoint::CheckpointWriter;
+use super::chunks::CHUNK_BYTES;
+use super::log_lock::LogGuard;
+use super::retry::{Shutdown, flatten};
+use super::rollback::excludes;
 use super::types::{
-    Entry, NodeId, RaftStorageError, TypeConfig, broker_id, epoch_of, from_log_entry, log_id,
-    offset_of, to_log_entry,
+    Entry, NodeId, RaftStorageError, TypeConfig, broker_id, candidate_of, epoch_of, from_log_entry,
+    log_id, node_id, offset_of, term_of, to_log_entry,
 };
 use super::{ConsensusError, io_error, quorum_state};
 
-/// Entries kept in memory: what is appended is applied, and so read, right after.
+/// The entries that are kept in memory, since new ones are soon replicated and applied.
 const TAIL: usize = 64;
 
-/// The most bytes of entries that one read returns, unless the first entry alone is larger.
-const READ_LIMIT: u32 = 4 << 20;
+/// The most bytes of entries that one read from disk returns, unless the first entry alone is larger.
+const READ_LIMIT: usize = 4 << 20;
 
 /// The log; clones share it, as openraft's log readers need it.
 #[derive(Clone, Debug)]
@@ -51,11 +54,22 @@ struct Inner {
     dir: PathBuf,
     last: Option<LogId<NodeId>>,
     purged: Option<LogId<NodeId>>,
-    tail: VecDeque<Entry>,
+    /// The last entry known to be committed. Unlike openraft's, it survives a restart.
+    committed: Option<LogId<NodeId>>,
+    checkpoint: Option<CheckpointWriter>,
+    snapshot_end: watch::Receiver<Option<LogId<NodeId>>>,
+    tail: VecDeque<CachedEntry>,
     vote: Option<Vote<NodeId>>,
     voters: Vec<BrokerId>,
-    life: Life,
-    _lease: Lease,
+    shutdown: Shutdown,
+    _guard: LogGuard,
+}
+
+#[derive(Debug)]
+struct CachedEntry {
+    entry: Entry,
+    /// Its encoded size.
+    bytes: usize,
 }
 
 #[derive(Default)]
@@ -74,18 +88,18 @@ fn failed(verb: ErrorVerb, error: &(impl std::error::Error + 'static)) -> RaftSt
 }
 
 impl LogStore {
-    /// Opens the log in `dir`, scanning all of it: it is as short as the last snapshot is young.
-    /// Only its very end may be torn, as every entry was on disk before anyone was answered; other
-    /// damage is refused, unless the snapshot holds what is damaged.
+    /// Opens the log in `dir`, and scans all of it, which is the part since the last snapshot. Only
+    /// the last entry may be torn, since each was synced before it was acknowledged. Other damage
+    /// is an error unless the snapshot covers it.
     pub(super) fn open(
         env: LogEnv,
         dir: &Path,
-        snapshot: Option<&Stored>,
-        lease: Lease,
+        snapshot_end: watch::Receiver<Option<LogId<NodeId>>>,
+        guard: LogGuard,
         now: Tick,
     ) -> Result<Self, ConsensusError> {
         drop_corrupt_prefix(&*env.disk, dir)?;
-        let purged = snapshot.and_then(|stored| stored.meta.last_log_id);
+        let purged = *snapshot_end.borrow();
         let config = LogConfig { delete: false, file_delete_delay_ms: 0, ..LogConfig::default() };
         let open = OpenLog {
             env: env.clone(),
@@ -115,43 +129,87 @@ impl LogStore {
             dir: dir.to_path_buf(),
             last,
             purged,
+            committed: purged,
+            checkpoint: None,
+            snapshot_end,
             tail: VecDeque::new(),
             vote,
             voters: Vec::new(),
-            life: Life::new(),
-            _lease: lease,
+            shutdown: Shutdown::new(),
+            _guard: guard,
         }))))
     }
 
-    /// Whether this node has ever voted or been part of a quorum.
+    /// Whether this node has neither an entry nor a vote.
     pub(super) fn is_pristine(&self) -> bool {
         let inner = self.0.lock();
         inner.last.is_none() && inner.vote.is_none()
     }
 
-    /// If `node` led when it ended, it has to be elected again; true then. Its log may be an older
-    /// copy, and it would write other entries under the epoch and offsets of committed ones.
-    pub(super) fn resign(&self, node: NodeId) -> bool {
+    pub(super) fn vote(&self) -> Vote<NodeId> {
+        self.0.lock().vote.unwrap_or_default()
+    }
+
+    /// The id of the last entry, which may be in the snapshot.
+    pub(super) fn last_log_id(&self) -> Option<LogId<NodeId>> {
+        self.0.lock().last
+    }
+
+    /// Before openraft starts: if `me` is the leader, makes it a candidate and returns true.
+    pub(super) fn resign(&self, me: BrokerId) -> bool {
+        let vote = self.vote();
+        let leads = vote.is_committed() && candidate_of(&vote) == me;
+        if leads {
+            self.skip_terms(me, 0);
+        }
+        leads
+    }
+
+    /// Before openraft starts: makes `me` a candidate, `skipped` terms after its current one.
+    pub(super) fn skip_terms(&self, me: BrokerId, skipped: u64) {
+        let vote = Vote::new(term_of(&self.vote()) + skipped, node_id(me));
+        self.0.lock().vote = Some(vote);
+    }
+
+    /// Adopts the committed entry of a checkpoint. Returns false if the log has lost that entry.
+    pub(super) fn restore_committed(&self, id: LogId<NodeId>) -> Result<bool, ConsensusError> {
         let mut inner = self.0.lock();
-        let is_own = |vote: &Vote<NodeId>| vote.leader_id().voted_for() == Some(node);
-        let Some(led) = inner.vote.filter(|vote| vote.is_committed() && is_own(vote)) else {
-            return false;
+        let is_there = Some(id) <= inner.purged || inner.id_at(id.index)? == Some(id);
+        if is_there {
+            inner.committed = inner.committed.max(Some(id));
+        }
+        Ok(is_there)
+    }
+
+    /// Records the committed entry in the checkpoint file from the next commit on.
+    pub(super) fn enable_checkpoint(&self) {
+        let mut inner = self.0.lock();
+        inner.checkpoint = Some(CheckpointWriter::new(Arc::clone(&inner.disk), &inner.dir));
+    }
+
+    /// Returns the last committed entry if a log that contains the ascending `ids` must lack it.
+    pub(super) fn conflict_with_committed(
+        &self,
+        ids: &[LogId<NodeId>],
+    ) -> Result<Option<LogId<NodeId>>, ConsensusError> {
+        let mut inner = self.0.lock();
+        let Some(committed) = inner.committed else { return Ok(None) };
+        // Two logs that share an entry share all earlier ones, so one comparison is enough.
+        let differs = match ids.iter().rfind(|id| id.index <= committed.index) {
+            Some(id) if id.index < committed.index => {
+                inner.id_at(id.index)?.is_some_and(|own| own != *id)
+            }
+            _ => false,
         };
-        inner.vote = Some(Vote::new(led.leader_id().get_term(), node));
-        true
+        Ok((differs || ids.iter().any(|id| excludes(id, &committed))).then_some(committed))
     }
 
-    /// How many entries there were, with those that a snapshot holds.
-    pub(super) fn entries(&self) -> u64 {
-        self.0.lock().last.map_or(0, |last| last.index + 1)
+    /// Makes operations that wait for the disk fail, so that openraft can stop.
+    pub(super) fn stop_retrying(&self) {
+        self.0.lock().shutdown.trigger();
     }
 
-    /// Nothing that the log waits for is waited for any longer.
-    pub(super) fn end(&self) {
-        self.0.lock().life.end();
-    }
-
-    /// Writes what is in memory; the log is complete on disk afterwards.
+    /// Closes the log, which is complete on disk afterwards.
     pub(super) fn close(&self) -> Result<(), ConsensusError> {
         let job = self.0.lock().log.close(now())?;
         if let Some(job) = job {
@@ -161,7 +219,7 @@ impl LogStore {
     }
 }
 
-/// Entries as they go into the log.
+/// Entries encoded as record batches.
 struct Encoded {
     bytes: Vec<u8>,
     batches: Vec<BatchMeta>,
@@ -190,7 +248,7 @@ impl Inner {
         encoded
     }
 
-    /// Writes what `entries` were made into, unless an earlier try has, and says what to sync.
+    /// Writes the `encoded` form of `entries`, unless an earlier attempt has, and returns the sync.
     fn append(
         &mut self,
         entries: &[Entry],
@@ -201,7 +259,10 @@ impl Inner {
         if self.log.log_end_offset() <= offset_of(&last) {
             self.log.append(now, &encoded.bytes, &encoded.batches)?;
             self.last = Some(last);
-            self.tail.extend(entries.iter().cloned());
+            for (entry, batch) in entries.iter().zip(&encoded.batches) {
+                self.tail
+                    .push_back(CachedEntry { entry: entry.clone(), bytes: batch.size as usize });
+            }
             while self.tail.len() > TAIL {
                 self.tail.pop_front();
             }
@@ -209,33 +270,51 @@ impl Inner {
         self.log.take_flush_job(now, self.log.log_end_offset())
     }
 
-    /// Entries from `start` to before `end`: all of them, from disk where memory does not reach.
-    fn read(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, ConsensusError> {
+    /// The id of the entry at `index`; `None` if it is purged or does not exist.
+    fn id_at(&mut self, index: u64) -> Result<Option<LogId<NodeId>>, ConsensusError> {
+        Ok(self.read(index, index.saturating_add(1), 0)?.pop().map(|entry| entry.log_id))
+    }
+
+    /// The entries from `start` to before `end` that fit in `max_bytes`, but at least the first.
+    fn read(
+        &mut self,
+        start: u64,
+        end: u64,
+        max_bytes: usize,
+    ) -> Result<Vec<Entry>, ConsensusError> {
         let end = end.min(self.last.map_or(0, |id| id.index + 1));
         let start = start.max(self.purged.map_or(0, |id| id.index + 1));
-        let in_memory = self.tail.front().map_or(u64::MAX, |entry| entry.log_id.index);
-        let mut out = Vec::new();
-        let mut next = start;
+        let in_memory = self.tail.front().map_or(u64::MAX, |cached| cached.entry.log_id.index);
+        let (mut out, mut next, mut total) = (Vec::new(), start, 0);
+        let mut fits = |bytes: usize| {
+            total += bytes;
+            total == bytes || total <= max_bytes
+        };
         while next < end && next < in_memory {
             let from = Offset(i64::try_from(next).unwrap_or(i64::MAX));
             let upper = Offset(i64::try_from(end.min(in_memory)).unwrap_or(i64::MAX));
-            let slice = self.log.read(from, READ_LIMIT, upper, true)?;
+            let limit = u32::try_from(max_bytes.clamp(1, READ_LIMIT)).unwrap_or(u32::MAX);
+            let slice = self.log.read(from, limit, upper, true)?;
             let read = slice.read_to_vec().map_err(|error| io_error("read", &self.dir, error))?;
             let before = next;
             for batch in BatchIter::new(&read) {
                 let batch = batch.map_err(ottla_metadata::EntryError::from)?;
-                let (offset, epoch, entry) = decode_entry(batch.bytes)?;
-                if offset >= from && offset < upper {
-                    out.push(from_log_entry(offset, epoch, entry));
-                    next = u64::try_from(offset.0).unwrap_or(0) + 1;
+                if batch.header.base_offset < from || batch.header.base_offset >= upper {
+                    continue;
                 }
+                if !fits(batch.bytes.len()) {
+                    return Ok(out);
+                }
+                let (offset, epoch, entry) = decode_entry(batch.bytes)?;
+                out.push(from_log_entry(offset, epoch, entry));
+                next = u64::try_from(offset.0).unwrap_or(0) + 1;
             }
             if next == before {
                 break;
             }
         }
-        let rest = self.tail.iter().filter(|e| e.log_id.index >= next && e.log_id.index < end);
-        out.extend(rest.cloned());
+        let rest = self.tail.iter().filter(|it| (next..end).contains(&it.entry.log_id.index));
+        out.extend(rest.take_while(|it| fits(it.bytes)).map(|it| it.entry.clone()));
         Ok(out)
     }
 }
@@ -255,7 +334,16 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
-        self.0.lock().read(start, end).map_err(|e| failed(ErrorVerb::Read, &e))
+        self.0.lock().read(start, end, usize::MAX).map_err(|e| failed(ErrorVerb::Read, &e))
+    }
+
+    /// Bounds the entries of one AppendEntries request by their size.
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> Result<Vec<Entry>, RaftStorageError> {
+        self.0.lock().read(start, end, CHUNK_BYTES).map_err(|e| failed(ErrorVerb::Read, &e))
     }
 }
 
@@ -272,10 +360,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote<NodeId>) -> Result<(), RaftStorageError> {
-        let (disk, dir, mut life) = {
+        let (disk, dir, mut retrier) = {
             let mut inner = self.0.lock();
             inner.vote = Some(*vote);
-            (Arc::clone(&inner.disk), inner.dir.clone(), inner.life.watch())
+            (Arc::clone(&inner.disk), inner.dir.clone(), inner.shutdown.retrier())
         };
         let vote = *vote;
         let save = || {
@@ -285,8 +373,23 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 saved.await.unwrap_or_else(|e| Err(io_error("write", &path, io::Error::other(e))))
             }
         };
-        let saved = life.until_possible("persist a vote", save).await;
+        let saved = retrier.retry_transient("persist a vote", save).await;
         saved.map_err(|error| StorageIOError::write_vote(AnyError::new(&error)).into())
+    }
+
+    /// The entry is not reported back to openraft at startup, which would apply the log before the
+    /// node has heard from a leader.
+    async fn save_committed(
+        &mut self,
+        committed: Option<LogId<NodeId>>,
+    ) -> Result<(), RaftStorageError> {
+        let mut inner = self.0.lock();
+        let inner = &mut *inner;
+        inner.committed = inner.committed.max(committed);
+        if let Some((checkpoint, committed)) = inner.checkpoint.as_mut().zip(inner.committed) {
+            checkpoint.write(&committed);
+        }
+        Ok(())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote<NodeId>>, RaftStorageError> {
@@ -303,15 +406,15 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        let (encoded, mut life) = {
+        let (encoded, mut retrier) = {
             let mut inner = self.0.lock();
-            (inner.encode(&entries, now()), inner.life.watch())
+            (inner.encode(&entries, now()), inner.shutdown.retrier())
         };
         let write = || std::future::ready(self.0.lock().append(&entries, &encoded, now()));
-        let job = life.until_possible("append entries", write).await;
+        let job = retrier.retry_transient("append entries", write).await;
         let job = job.map_err(|e| failed(ErrorVerb::Write, &e))?;
         let store = Arc::clone(&self.0);
-        // who waits for it is told by the callback
+        // The callback reports the result.
         drop(blocking(move || {
             let synced = match job.map(FlushJob::run) {
                 None => Ok(()),
@@ -330,17 +433,32 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut inner = self.0.lock();
         let cut = inner.log.truncate_to(now(), offset_of(&log_id), TruncationReason::Diverged);
         cut.map_err(|e| failed(ErrorVerb::Delete, &e))?;
-        inner.tail.retain(|entry| entry.log_id.index < log_id.index);
+        inner.tail.retain(|cached| cached.entry.log_id.index < log_id.index);
         let Some(last) = log_id.index.checked_sub(1) else {
             inner.last = None;
             return Ok(());
         };
-        let kept = inner.read(last, last + 1).map_err(|e| failed(ErrorVerb::Read, &e))?;
-        inner.last = kept.last().map(|entry| entry.log_id).or(inner.purged);
+        let kept = inner.id_at(last).map_err(|e| failed(ErrorVerb::Read, &e))?;
+        inner.last = kept.or(inner.purged);
         Ok(())
     }
 
     async fn purge(&mut self, log_id: LogId<NodeId>) -> Result<(), RaftStorageError> {
+        // openraft purges for a received snapshot without waiting until that is on disk. A crash in
+        // between would leave a gap.
+        let (mut snapshot_end, mut retrier) = {
+            let inner = self.0.lock();
+            (inner.snapshot_end.clone(), inner.shutdown.retrier())
+        };
+        let covered = async { snapshot_end.wait_for(|end| *end >= Some(log_id)).await.is_ok() };
+        let is_covered = tokio::select! {
+            biased;
+            is_covered = covered => is_covered,
+            () = retrier.stopped() => false,
+        };
+        if !is_covered {
+            return Err(failed(ErrorVerb::Delete, &ConsensusError::Stopped));
+        }
         let mut inner = self.0.lock();
         let start = offset_of(&log_id).plus(1);
         let purged = if inner.log.log_end_offset() < start {
@@ -349,25 +467,25 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             inner.log.advance_log_start(start)
         };
         purged.map_err(|e| failed(ErrorVerb::Delete, &e))?;
-        inner.tail.retain(|entry| entry.log_id.index > log_id.index);
+        inner.tail.retain(|cached| cached.entry.log_id.index > log_id.index);
         inner.purged = Some(log_id);
         inner.last = inner.last.max(Some(log_id));
-        let mut life = inner.life.watch();
+        inner.committed = inner.committed.max(Some(log_id));
         let store = Arc::downgrade(&self.0);
         actix_rt::spawn(async move {
-            life.until_done("remove old entries", || remove_purged(Weak::clone(&store))).await;
+            retrier.retry_always("remove old entries", || remove_purged(Weak::clone(&store))).await;
         });
         Ok(())
     }
 }
 
-/// Removes the files that the start of the log has left behind.
+/// Deletes the segments before the log start offset.
 async fn remove_purged(store: Weak<Mutex<Inner>>) -> Result<(), String> {
     let Some(store) = store.upgrade() else { return Ok(()) };
     let job = {
         let mut inner = store.lock();
         let (now, start) = (now(), inner.log.log_start_offset());
-        // what is purged goes with its segment, so the one that is written to must not keep it
+        // Only whole segments are deleted, and never the active one.
         if inner.log.active_base_offset() < start {
             inner.log.roll(now).map_err(|error| error.to_string())?;
         }
@@ -376,7 +494,7 @@ async fn remove_purged(store: Weak<Mutex<Inner>>) -> Result<(), String> {
     };
     drop(store);
     match job {
-        Some(job) => done(blocking(move || job.run())).await,
+        Some(job) => flatten(blocking(move || job.run())).await,
         None => Ok(()),
     }
 }

@@ -1,25 +1,33 @@
-//! Who votes, who only listens, and how that changes.
+//! The membership of the quorum: its voters and observers, their progress, and changes of role.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, EmptyNode, Raft};
+use ottla_runtime::monotonic_ms;
 use ottla_wire::base::BrokerId;
 
 use super::types::{NodeId, RaftMembership, TypeConfig, broker_id, node_id};
+use super::view::{self, Metrics, View};
+use super::wire::Standing;
 
-/// A node that lacks fewer entries than this may vote.
-const NEARLY_ALL: u64 = 100;
+/// An observer that lags by fewer entries than this may become a voter.
+const MAX_PROMOTION_LAG: u64 = 100;
+
+/// How long a leader that has removed itself waits for its successor before it responds.
+const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Change = ChangeMembers<NodeId, EmptyNode>;
 
-/// The nodes of the quorum, as one of them knows them.
+/// The membership of the quorum, as one node knows it.
 #[derive(Clone)]
 pub struct Members {
     raft: Raft<TypeConfig>,
-    /// While they change.
+    view: Arc<View>,
+    /// Whether a change is in progress.
     changing: Arc<AtomicBool>,
 }
 
@@ -27,96 +35,85 @@ fn is_voter(members: &RaftMembership, id: NodeId) -> bool {
     members.voter_ids().any(|voter| voter == id)
 }
 
-/// What a node is to be from now on.
+/// A node's role in the quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// It agrees on the metadata.
+    /// It replicates the log and votes.
     Voter,
-    /// It has the metadata.
+    /// It replicates the log without a vote.
     Observer,
-    /// It does not take part.
+    /// It is not a member.
     Nothing,
 }
 
-/// Why members are as they were.
+/// Why a node's role was not changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotChanged {
-    /// Others are changing just now, or nobody leads.
+    /// Another change is in progress, or there is no leader. Retriable.
     Later,
-    /// The node does not follow the metadata: it has to run first.
+    /// The node is not an observer, so it cannot become a voter.
     Unknown,
-    /// It has that part.
+    /// The node already has that role.
     Nothing,
-    /// Nobody would be left.
+    /// The node is the only voter.
     Last,
 }
 
 impl Members {
-    pub(super) fn of(raft: Raft<TypeConfig>) -> Self {
-        Self { raft, changing: Arc::default() }
+    pub(super) fn new(raft: Raft<TypeConfig>, view: Arc<View>) -> Self {
+        Self { raft, view, changing: Arc::default() }
     }
 
-    /// Who agrees on the metadata.
+    /// The voters, in ascending order.
     pub fn voters(&self) -> Vec<BrokerId> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
-        let voters: BTreeSet<_> = metrics.membership_config.membership().voter_ids().collect();
-        voters.into_iter().map(broker_id).collect()
+        self.view.metrics(view::voters_of)
     }
 
-    /// Whether this node votes.
+    /// Whether this node is a voter.
     pub fn is_voter(&self) -> bool {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
-        is_voter(metrics.membership_config.membership(), metrics.id)
+        self.view.metrics(view::is_voter)
     }
 
-    /// Whether voters have agreed on something. As long as there is no leader nobody knows what of
-    /// it, so anything that was written counts.
+    /// Whether the log has more than its initial membership. Any such entry may be committed.
     pub fn has_begun(&self) -> bool {
-        self.raft.metrics().borrow().last_log_index > Some(0)
+        self.view.metrics(|metrics| metrics.last_log_index > Some(0))
     }
 
-    /// Lets a node have the metadata, and vote if it wants to and knows nearly all.
-    pub fn admit(&self, node: BrokerId, votes: bool) {
+    /// On the leader: adds `node` as an observer, or promotes it if it `wants_vote` and has nearly
+    /// caught up. The change happens in the background; call again until it has.
+    pub fn admit(&self, node: BrokerId, wants_vote: bool) {
         let id = node_id(node);
-        let change = {
-            let metrics = self.raft.metrics();
-            let metrics = metrics.borrow();
+        let change = self.view.metrics(|metrics| {
             let members = metrics.membership_config.membership();
-            let known = metrics.replication.as_ref().and_then(|others| others.get(&id)?.as_ref());
+            let matched = metrics.replication.as_ref().and_then(|others| others.get(&id)?.as_ref());
             let last = metrics.last_log_index.unwrap_or(0);
-            let knows = known.is_some_and(|known| known.index + NEARLY_ALL > last);
+            let is_caught_up = matched.is_some_and(|it| it.index + MAX_PROMOTION_LAG > last);
             match members.get_node(&id) {
-                None => Change::AddNodes(BTreeMap::from([(id, EmptyNode::new())])),
-                Some(_) if votes && knows && !is_voter(members, id) => {
-                    Change::AddVoterIds(BTreeSet::from([id]))
+                None => Some(Change::AddNodes(BTreeMap::from([(id, EmptyNode::new())]))),
+                Some(_) if wants_vote && is_caught_up && !is_voter(members, id) => {
+                    Some(Change::AddVoterIds(BTreeSet::from([id])))
                 }
-                Some(_) => return,
+                Some(_) => None,
             }
-        };
-        self.change_soon(change);
-    }
-
-    /// Ends a change that a leader before this one began.
-    pub fn settle(&self) {
-        let is_joint = {
-            let metrics = self.raft.metrics();
-            let metrics = metrics.borrow();
-            metrics.membership_config.membership().get_joint_config().len() > 1
-        };
-        if is_joint {
-            self.change_soon(Change::AddVoterIds(BTreeSet::new()));
+        });
+        if let Some(change) = change {
+            self.change_in_background(change);
         }
     }
 
-    fn change_soon(&self, change: Change) {
-        if self.changing.swap(true, Ordering::AcqRel) {
+    /// On the leader: completes a change of voters that a previous leader left in joint consensus.
+    pub fn settle(&self) {
+        if self.view.metrics(|it| it.membership_config.membership().get_joint_config().len() > 1) {
+            self.change_in_background(Change::AddVoterIds(BTreeSet::new()));
+        }
+    }
+
+    fn change_in_background(&self, change: Change) {
+        if !self.view.is_leader() || self.changing.swap(true, Ordering::AcqRel) {
             return;
         }
         let (raft, changing) = (self.raft.clone(), Arc::clone(&self.changing));
         actix_rt::spawn(async move {
-            // if it fails, whoever wants it asks again
             match raft.change_membership(change, true).await {
                 Ok(_) => {
                     let metrics = raft.metrics().borrow().clone();
@@ -126,52 +123,82 @@ impl Members {
                     tracing::info!(?voters, ?others, "metadata quorum membership changed");
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "metadata quorum membership cannot be changed yet")
+                    tracing::debug!(%error, "metadata quorum membership cannot be changed yet");
                 }
             }
             changing.store(false, Ordering::Release);
         });
     }
 
-    /// Gives a node another part. For the leader.
-    pub(super) async fn give_part(self, node: BrokerId, part: Part) -> Result<(), NotChanged> {
+    /// On the leader: gives `node` another role.
+    pub(super) async fn set_role(&self, node: BrokerId, role: Part) -> Result<(), NotChanged> {
+        if !self.view.is_leader() {
+            return Err(NotChanged::Later);
+        }
         let (id, ids) = (node_id(node), BTreeSet::from([node_id(node)]));
-        let change = {
-            let metrics = self.raft.metrics();
-            let metrics = metrics.borrow();
+        let change = self.view.metrics(|metrics| {
             let members = metrics.membership_config.membership();
-            if metrics.current_leader != Some(metrics.id) {
-                return Err(NotChanged::Later);
-            }
-            let (is_known, votes) = (members.get_node(&id).is_some(), is_voter(members, id));
-            match part {
-                Part::Voter if !is_known => return Err(NotChanged::Unknown),
-                Part::Voter if !votes => Change::AddVoterIds(ids),
+            let (is_member, votes) = (members.get_node(&id).is_some(), is_voter(members, id));
+            match role {
+                Part::Voter if !is_member => Err(NotChanged::Unknown),
+                Part::Voter if !votes => Ok(Change::AddVoterIds(ids)),
                 Part::Observer | Part::Nothing if votes && members.voter_ids().count() == 1 => {
-                    return Err(NotChanged::Last);
+                    Err(NotChanged::Last)
                 }
-                Part::Observer | Part::Nothing if votes => Change::RemoveVoters(ids),
-                Part::Nothing if is_known => Change::RemoveNodes(ids),
-                _ => return Err(NotChanged::Nothing),
+                Part::Observer | Part::Nothing if votes => Ok(Change::RemoveVoters(ids)),
+                Part::Nothing if is_member => Ok(Change::RemoveNodes(ids)),
+                _ => Err(NotChanged::Nothing),
             }
-        };
-        let retains = part != Part::Nothing;
+        })?;
         if self.changing.swap(true, Ordering::AcqRel) {
             return Err(NotChanged::Later);
         }
-        // whoever asked may go away
+        // The caller may be dropped, but a joint consensus must be completed.
+        let (raft, changing) = (self.raft.clone(), Arc::clone(&self.changing));
         let changed = actix_rt::spawn(async move {
-            let changed = self.raft.change_membership(change, retains).await;
-            self.changing.store(false, Ordering::Release);
+            let changed = raft.change_membership(change, role != Part::Nothing).await;
+            changing.store(false, Ordering::Release);
             changed
         });
         match changed.await {
-            Ok(Ok(_)) => Ok(()),
+            Ok(Ok(_)) => {}
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
-                tracing::warn!(%error, %node, ?part, "metadata quorum membership change rejected");
-                Err(NotChanged::Unknown)
+                tracing::warn!(%error, %node, ?role, "metadata quorum membership change rejected");
+                return Err(NotChanged::Unknown);
             }
-            _ => Err(NotChanged::Later),
+            _ => return Err(NotChanged::Later),
         }
+        if node == self.view.me {
+            // The operator's next command should find a leader.
+            let has_successor = |it: &Metrics| it.current_leader.is_some_and(|id| id != it.id);
+            let wait = self.raft.wait(Some(SUCCESSOR_TIMEOUT));
+            drop(wait.metrics(has_successor, "a successor is elected").await);
+        }
+        Ok(())
+    }
+
+    /// The status of the quorum, if this node is its working leader and one of its voters.
+    pub(super) fn local_status(&self) -> Option<Standing> {
+        let leader = self.view.leader().filter(|leader| leader.id == self.view.me)?;
+        let metrics = Some(self.view.metrics(Metrics::clone)).filter(view::is_voter)?;
+        let matched = metrics.replication.as_ref()?;
+        let (lease, now_ms) = (self.view.lease.lock(), monotonic_ms());
+        let end = |index: Option<u64>| index.map_or(0, |at| (at + 1).cast_signed());
+        let state = |id: NodeId| {
+            if id == metrics.id {
+                return (leader.id.0, end(metrics.last_log_index), 0);
+            }
+            let last = matched.get(&id).copied().flatten().map(|it| it.index);
+            let silent_ms =
+                lease.acknowledged_ms(broker_id(id)).map(|at| now_ms.saturating_sub(at));
+            (broker_id(id).0, end(last), silent_ms.map_or(-1, u64::cast_signed))
+        };
+        Some(Standing {
+            leader: leader.id.0,
+            epoch: i32::try_from(leader.term).unwrap_or(i32::MAX),
+            committed: end(metrics.last_applied.map(|id| id.index)),
+            voters: view::voters_of(&metrics).into_iter().map(node_id).map(state).collect(),
+            observers: metrics.membership_config.membership().learner_ids().map(state).collect(),
+        })
     }
 }

@@ -1,159 +1,216 @@
-//! How the voters of the quorum reach each other.
+//! The transport that the broker provides, and openraft's clients on top of it.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::EmptyNode;
 use openraft::error::{
-    InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, SnapshotMismatch,
-    Unreachable,
+    InstallSnapshotError, RPCError, RaftError, RemoteError, SnapshotMismatch, Unreachable,
 };
 use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
     VoteRequest, VoteResponse,
 };
-use ottla_runtime::{monotonic_ms, now};
+use openraft::{EmptyNode, LogId, Vote};
+use ottla_runtime::{monotonic_ms, now, random};
 use ottla_wire::base::BrokerId;
 
 use super::BoxFuture;
-use super::agreement::{Agreement, Stamp};
-use super::types::{NodeId, TypeConfig, broker_id, node_id};
-use super::wire::{Answer, PieceTaken, Request};
+use super::chunks::{CHUNK_BYTES, Chunk, split};
+use super::types::{NodeId, TypeConfig, broker_id, node_id, term_of};
+use super::view::{View, voters_of};
+use super::wire::{Append, AppendResponse, Request, SnapshotResponse};
 
-/// How soon a voter that could not be reached is asked again.
-const ASK_AGAIN: Duration = Duration::from_millis(100);
+/// The pause before the next request to a node that could not be reached.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
-/// The way to the other voters.
+/// The largest request that is sent whole: a full batch of entries and the fields around it.
+const MAX_WHOLE_BYTES: usize = CHUNK_BYTES + (4 << 10);
+
+/// The transport to the other nodes of the quorum.
 pub trait Peers: Send + Sync {
-    /// Brings a request to a voter, which gives it to [`RaftConsensus::answer`], and its answer
-    /// back.
+    /// Delivers a request to [`RaftConsensus::answer`] on another node, and returns the response.
     ///
     /// [`RaftConsensus::answer`]: super::RaftConsensus::answer
     fn ask(&self, voter: BrokerId, request: Bytes) -> BoxFuture<io::Result<Bytes>>;
 
-    /// Whether a voter takes connections. It must not wait behind what was [asked](Self::ask): two
-    /// that want to know this of each other before they answer would wait for each other.
+    /// Whether a voter accepts connections. The test must not queue behind requests: two candidates
+    /// test each other before they respond to each other.
     fn reaches(&self, _voter: BrokerId) -> BoxFuture<bool> {
         Box::pin(async { true })
     }
 }
 
-/// Who agrees on the metadata, and how this node reaches the others.
+/// The quorum as a node's settings describe it, and the transport to its nodes.
 #[derive(Clone)]
 pub struct Quorum {
     pub(super) voters: Vec<BrokerId>,
     pub(super) peers: Arc<dyn Peers>,
-    /// Whether they have agreed on something before this node had any metadata.
-    pub(super) is_older: bool,
+    /// Whether the cluster had metadata before this node had any.
+    pub(super) cluster_exists: bool,
+    /// Whether there can be no other nodes.
+    pub(super) is_standalone: bool,
 }
 
 impl Quorum {
-    /// These voters; each of them is started with the same ones.
+    /// The quorum of a node that has metadata or may bootstrap it. All `voters` must be configured
+    /// with the same list.
     #[must_use]
     pub fn of(voters: Vec<BrokerId>, peers: Arc<dyn Peers>) -> Self {
-        Self { voters, peers, is_older: false }
+        Self { voters, peers, cluster_exists: false, is_standalone: false }
     }
 
-    /// A quorum that this node joins, or comes back to without its metadata. These are the voters
-    /// that its settings name, if they do.
+    /// An existing quorum that a node joins without metadata. `voters` are those in its settings,
+    /// if any.
     #[must_use]
     pub fn joined(voters: Vec<BrokerId>, peers: Arc<dyn Peers>) -> Self {
-        Self { voters, peers, is_older: true }
+        Self { cluster_exists: true, ..Self::of(voters, peers) }
     }
 
-    /// A node that agrees with itself.
-    #[must_use]
-    pub(crate) fn alone(node: BrokerId) -> Self {
-        Self::of(vec![node], Arc::new(Nobody))
+    /// The quorum of a broker that is not part of a cluster.
+    pub(super) fn standalone(node: BrokerId) -> Self {
+        Self { is_standalone: true, ..Self::of(vec![node], Arc::new(NoPeers)) }
     }
 }
 
-struct Nobody;
+struct NoPeers;
 
-impl Peers for Nobody {
+impl Peers for NoPeers {
     fn ask(&self, _: BrokerId, _: Bytes) -> BoxFuture<io::Result<Bytes>> {
         Box::pin(async { Err(io::ErrorKind::NotConnected.into()) })
     }
 }
 
-/// Makes the ways to single voters.
-pub(super) struct Network {
-    pub(super) peers: Arc<dyn Peers>,
-    pub(super) agreement: Agreement,
-}
+/// Creates a [`Client`] for each node that openraft sends to.
+pub(super) struct Network(pub(super) Arc<View>);
 
 impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Way;
+    type Network = Client;
 
-    async fn new_client(&mut self, target: NodeId, _: &EmptyNode) -> Way {
-        let (peers, agreement) = (Arc::clone(&self.peers), self.agreement.clone());
-        Way { to: broker_id(target), peers, agreement }
+    async fn new_client(&mut self, target: NodeId, _: &EmptyNode) -> Client {
+        Client { target: broker_id(target), view: Arc::clone(&self.0) }
     }
 }
 
-/// The way to one voter.
-pub(super) struct Way {
-    to: BrokerId,
-    peers: Arc<dyn Peers>,
-    agreement: Agreement,
+/// Sends openraft's requests to one node.
+pub(super) struct Client {
+    target: BrokerId,
+    view: Arc<View>,
 }
 
 type Rpc<T, E = openraft::error::Infallible> =
     Result<T, RPCError<NodeId, EmptyNode, RaftError<NodeId, E>>>;
 
-impl Way {
-    async fn ask<T: Answer, E: std::error::Error>(&self, request: Request) -> Rpc<T, E> {
-        match self.peers.ask(self.to, request.encode(now().wall_ms)).await {
-            Ok(answer) => T::decode(&answer).map_err(|_| {
-                let voter = self.to;
-                tracing::warn!(%voter, "malformed response from a voter of the metadata quorum");
-                RPCError::Network(NetworkError::new(&io::Error::from(io::ErrorKind::InvalidData)))
-            }),
-            Err(error) => Err(RPCError::Unreachable(Unreachable::new(&error))),
+/// Every failure is reported as this error, the only one after which openraft backs off.
+fn unreachable<E: std::error::Error>(error: io::Error) -> RPCError<NodeId, EmptyNode, E> {
+    RPCError::Unreachable(Unreachable::new(&error))
+}
+
+impl Client {
+    fn encode(&self, request: AppendEntriesRequest<TypeConfig>, chunk: Option<Chunk>) -> Bytes {
+        let term = term_of(&request.vote);
+        let token = self.view.lease.lock().on_send(monotonic_ms(), term, self.target);
+        let has_majority = self.view.has_majority(term);
+        Request::Append(Append { request, token, has_majority, chunk }).encode(now().wall_ms)
+    }
+
+    async fn send(&self, append: Bytes) -> io::Result<AppendResponse> {
+        let sent_ms = monotonic_ms();
+        let response: AppendResponse = self.view.call_encoded(self.target, append).await?;
+        let mut lease = self.view.lease.lock();
+        lease.on_token(self.target, response.token);
+        if !matches!(response.response, AppendEntriesResponse::HigherVote(_)) {
+            lease.on_acknowledged(monotonic_ms(), self.target, sent_ms);
         }
+        Ok(response)
+    }
+
+    /// Sends a heartbeat that may carry a chunk. It reports the latest commit, since the follower
+    /// must not renew its lease while it lacks a committed entry.
+    async fn send_heartbeat(
+        &self,
+        vote: Vote<NodeId>,
+        prev_log_id: Option<LogId<NodeId>>,
+        chunk: Option<Chunk>,
+    ) -> io::Result<AppendResponse> {
+        let applied = self.view.metrics(|it| (it.vote == vote).then_some(it.last_applied));
+        let leader_commit = applied.ok_or(io::ErrorKind::Interrupted)?;
+        let request =
+            AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit };
+        self.send(self.encode(request, chunk)).await
+    }
+
+    async fn append(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+    ) -> io::Result<AppendResponse> {
+        let (vote, prev_log_id) = (request.vote, request.prev_log_id);
+        let encoded = self.encode(request, None);
+        if encoded.len() <= MAX_WHOLE_BYTES {
+            return self.send(encoded).await;
+        }
+        // An empty request first shows whether the logs match and the follower accepts chunks.
+        let is_accepted =
+            |it: &AppendResponse| matches!(it.response, AppendEntriesResponse::Success);
+        let mut response = self.send_heartbeat(vote, prev_log_id, None).await?;
+        if is_accepted(&response) && !response.accepts_chunks {
+            return self.send(encoded).await;
+        }
+        for chunk in split(encoded, random()) {
+            if !is_accepted(&response) {
+                break;
+            }
+            response = self.send_heartbeat(vote, prev_log_id, Some(chunk)).await?;
+            // A follower that was downgraded meanwhile has skipped the chunk.
+            if !response.accepts_chunks {
+                return Err(io::ErrorKind::Unsupported.into());
+            }
+        }
+        Ok(response)
     }
 }
 
-impl RaftNetwork<TypeConfig> for Way {
+impl RaftNetwork<TypeConfig> for Client {
     fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(ASK_AGAIN))
+        Backoff::new(std::iter::repeat(RETRY_BACKOFF))
     }
 
     async fn append_entries(
         &mut self,
-        asked: AppendEntriesRequest<TypeConfig>,
+        request: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
     ) -> Rpc<AppendEntriesResponse<NodeId>> {
-        let sent_ms = monotonic_ms();
-        let request = Request::Append(asked, self.agreement.last_of(self.to));
-        let (answer, stamp): (AppendEntriesResponse<NodeId>, Stamp) = self.ask(request).await?;
-        let follows = !matches!(answer, AppendEntriesResponse::HigherVote(_));
-        self.agreement.answered(self.to, stamp, sent_ms, follows);
-        Ok(answer)
+        self.append(request).await.map(|it| it.response).map_err(unreachable)
     }
 
     async fn install_snapshot(
         &mut self,
-        asked: InstallSnapshotRequest<TypeConfig>,
+        request: InstallSnapshotRequest<TypeConfig>,
         _: RPCOption,
     ) -> Rpc<InstallSnapshotResponse<NodeId>, InstallSnapshotError> {
-        let (id, at) = (asked.meta.snapshot_id.clone(), asked.offset);
-        let taken: PieceTaken = self.ask(Request::Snapshot(asked)).await?;
-        taken.map_err(|expected| {
-            let (expect, got) = ((id.clone(), expected).into(), (id, at).into());
+        let (id, position) = (request.meta.snapshot_id.clone(), request.offset);
+        let (vote, sent_ms, request) = (request.vote, monotonic_ms(), Request::Snapshot(request));
+        let response = self.view.call::<SnapshotResponse>(self.target, &request).await;
+        let response = response.map_err(unreachable)?;
+        if response.as_ref().is_ok_and(|response| response.vote <= vote) {
+            self.view.lease.lock().on_acknowledged(monotonic_ms(), self.target, sent_ms);
+        }
+        response.map_err(|expected| {
+            let (expect, got) = ((id.clone(), expected).into(), (id, position).into());
             let mismatch = InstallSnapshotError::from(SnapshotMismatch { expect, got });
-            RemoteError::new(node_id(self.to), RaftError::APIError(mismatch)).into()
+            RemoteError::new(node_id(self.target), RaftError::APIError(mismatch)).into()
         })
     }
 
     async fn vote(
         &mut self,
-        asked: VoteRequest<NodeId>,
+        request: VoteRequest<NodeId>,
         _: RPCOption,
     ) -> Rpc<VoteResponse<NodeId>> {
-        self.ask(Request::Vote(asked)).await
+        let voters = Some(self.view.metrics(voters_of));
+        let request = Request::Vote { request, voters };
+        self.view.call(self.target, &request).await.map_err(unreachable)
     }
 }

@@ -23,7 +23,7 @@ struct QuorumState {
     data_version: i16,
 }
 
-/// Writes the vote so that it survives a loss of power.
+/// Writes the vote durably.
 pub(super) fn save(disk: &dyn Disk, dir: &Path, vote: &Vote<NodeId>) -> Result<(), StorageError> {
     let voted = vote.leader_id().voted_for().and_then(|id| i64::try_from(id).ok()).unwrap_or(-1);
     let state = QuorumState {
@@ -37,14 +37,13 @@ pub(super) fn save(disk: &dyn Disk, dir: &Path, vote: &Vote<NodeId>) -> Result<(
     replace(disk, &path, &[&bytes]).map_err(|e| io_error("write", &path, e))
 }
 
-/// Writes `parts` to a file beside `path`, syncs it, and puts it in place. What could not be
-/// written whole takes no room on the disk.
+/// Atomically and durably replaces `path` with `parts`. A failure leaves no temporary file.
 pub(super) fn replace(disk: &dyn Disk, path: &Path, parts: &[&[u8]]) -> io::Result<()> {
-    let draft = path.with_extension("tmp");
-    let written = write_whole(disk, &draft, parts).and_then(|()| disk.rename(&draft, path));
+    let temporary = path.with_extension("tmp");
+    let written = write_whole(disk, &temporary, parts).and_then(|()| disk.rename(&temporary, path));
     if let Err(error) = written {
-        // if it cannot be removed either, the next draft takes its place
-        drop(disk.remove_file(&draft));
+        // If this fails too, the next attempt overwrites the file.
+        drop(disk.remove_file(&temporary));
         return Err(error);
     }
     match path.parent() {

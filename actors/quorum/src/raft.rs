@@ -1,34 +1,51 @@
-//! The metadata quorum by `openraft`.
+//! A node of the metadata quorum: opens the log, starts openraft, and offers it to the controller.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::error::{InitializeError, InstallSnapshotError, RaftError};
+use openraft::error::{InitializeError, RaftError};
 use openraft::metrics::WaitError;
-use openraft::raft::AppendEntriesResponse;
-use openraft::{Config, EmptyNode, LogId, Raft, RaftMetrics, SnapshotPolicy, StorageHelper};
-use ottla_log::storage::{Disk, JoiningMark, LogEnv};
+use openraft::{Config, Raft, SnapshotPolicy, StorageHelper};
+use ottla_log::storage::{JoiningMark, LogEnv};
 use ottla_metadata::{MetadataImage, MetadataRecord};
-use ottla_runtime::now;
+use ottla_runtime::{monotonic_ms, random};
 use ottla_wire::base::{BrokerId, Offset, Tick};
-use tokio::sync::{OwnedMutexGuard, mpsc};
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 
-use super::agreement::Agreement;
+use super::chunks::CHUNK_BYTES;
+use super::election::{LEADER_LEASE_MS, Leader};
+use super::inbound::Inbound;
+use super::log_lock::LogLease;
 use super::log_store::LogStore;
 use super::members::{Members, NotChanged, Part};
 use super::network::{Network, Quorum};
+use super::rollback::LogTrust;
 use super::snapshots::Snapshots;
-use super::state_machine::{Newest, StateMachine};
-use super::types::{NodeId, TypeConfig, broker_id, node_id};
-use super::votes::Votes;
-use super::wire::{Answer, Malformed, PieceTaken, Request, Standing};
+use super::state_machine::{LatestImage, StateMachine};
+use super::types::{HEARTBEAT_MS, RPC_TIMEOUT_MS, RaftMembership, candidate_of, node_id, term_of};
+use super::view::{Metrics, View};
+use super::voter::Voter;
+use super::wire::{Request, Standing};
 use super::write::{NotWritten, Writer};
-use super::{BoxFuture, Committed, Consensus, ConsensusError, Proposed, io_error};
+use super::{BoxFuture, Committed, Consensus, ConsensusError, Proposed, checkpoint, io_error};
+
+/// The entries that are kept behind a snapshot, for followers that lag a little.
+const KEEP_ENTRIES: u64 = 64;
+
+/// How long a single voter may take to elect itself and apply its log.
+const SINGLE_VOTER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How often a node logs that it is waiting for the quorum.
+const WAITING_LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The range from which the terms that a restored single voter skips are drawn.
+const MIN_SKIPPED_TERMS: u64 = 1_000;
+const MAX_SKIPPED_TERMS: u64 = 100_000;
 
 /// Where and how a node takes part in the quorum.
 #[derive(Clone, Debug)]
@@ -39,212 +56,222 @@ pub struct RaftSettings {
     pub env: LogEnv,
     /// `__cluster_metadata-0`, in `metadata.log.dir`.
     pub dir: PathBuf,
-    /// A snapshot is written after so many entries.
+    /// The number of entries between two snapshots.
     pub entries_per_snapshot: u64,
-    /// Held by whoever has the log open in this process.
+    /// Shared by all controllers that this process builds.
     pub lease: LogLease,
 }
 
-/// Leave to have the metadata log open. A node that died without closing it gives it back when the
-/// last of its tasks has ended, so that the next one never writes beside it.
-#[derive(Clone, Debug, Default)]
-pub struct LogLease {
-    held: Arc<tokio::sync::Mutex<()>>,
-    applied: Arc<AtomicU64>,
-}
-
-/// A lease that was taken: held by all that may write in the metadata log's directory.
-#[derive(Clone, Debug)]
-pub(super) struct Lease {
-    _held: Arc<OwnedMutexGuard<()>>,
-    /// How many entries this process has applied, whoever held the lease.
-    applied: Arc<AtomicU64>,
-}
-
-impl LogLease {
-    /// Waits until nobody has the log open.
-    async fn take(&self) -> Lease {
-        let held = Arc::new(Arc::clone(&self.held).lock_owned().await);
-        Lease { _held: held, applied: Arc::clone(&self.applied) }
-    }
-}
-
-impl Lease {
-    /// Entries up to this one are applied.
-    pub(super) fn applied(&self, last: &LogId<NodeId>) {
-        self.applied.fetch_max(last.index + 1, Ordering::Relaxed);
+impl RaftSettings {
+    /// Fails, and takes the directory offline, if this process must not use the log again.
+    fn check_usable(&self) -> Result<(), ConsensusError> {
+        let Some(reason) = self.lease.failure() else { return Ok(()) };
+        let error = io_error("keep using", &self.dir, io::Error::other(reason.to_owned()));
+        Err(self.env.health.fail(error).into())
     }
 
-    /// Refuses a log that lacks what this process has applied: somebody took it away under the
-    /// running broker, which must not take that for the deletion of all topics.
-    fn check(&self, settings: &RaftSettings, found: u64) -> Result<(), ConsensusError> {
-        let known = self.applied.load(Ordering::Relaxed);
-        if found >= known {
-            return Ok(());
+    fn raft_config(&self) -> Config {
+        Config {
+            cluster_name: "metadata".to_owned(),
+            heartbeat_interval: HEARTBEAT_MS,
+            // Elections are started by `election.rs`, so these two only set the leader lease.
+            enable_elect: false,
+            election_timeout_min: LEADER_LEASE_MS - 1,
+            election_timeout_max: LEADER_LEASE_MS,
+            snapshot_policy: SnapshotPolicy::LogsSinceLast(self.entries_per_snapshot),
+            snapshot_max_chunk_size: CHUNK_BYTES as u64,
+            install_snapshot_timeout: RPC_TIMEOUT_MS,
+            max_in_snapshot_log_to_keep: KEEP_ENTRIES,
+            ..Config::default()
         }
-        let what = format!(
-            "the metadata log had {known} entries and now has {found}: it was removed or \
-             replaced while the broker was running"
-        );
-        let error = io_error("keep using", &settings.dir, io::Error::other(what));
-        Err(settings.env.health.fail(error).into())
     }
 }
 
 /// A node of the quorum.
 pub struct RaftConsensus {
-    raft: Raft<TypeConfig>,
-    log: LogStore,
-    newest: Newest,
-    members: Members,
-    writer: Writer,
-    agreement: Agreement,
-    votes: Votes,
-    joining: JoiningMark,
-    disk: Arc<dyn Disk>,
-    has_led: bool,
+    node: Arc<Inbound>,
+    settings: RaftSettings,
+    latest: LatestImage,
+    was_leader: bool,
+    /// The task of the election timer, which would keep openraft running if it outlived this.
+    elections: JoinHandle<()>,
 }
 
-/// A node that has just started, with the state that its log held.
+impl Drop for RaftConsensus {
+    fn drop(&mut self) {
+        self.elections.abort();
+    }
+}
+
+/// A standalone node that has applied its log.
 pub struct Started {
     /// The node.
     pub consensus: RaftConsensus,
-    /// The state at the end of its log.
+    /// The image at the end of its log.
     pub image: Arc<MetadataImage>,
 }
 
-/// Entries a follower may still need after a snapshot.
-const KEEP_ENTRIES: u64 = 64;
+/// The opened log and state machine of a node.
+struct Storage {
+    log: LogStore,
+    machine: StateMachine,
+    membership: RaftMembership,
+    trust: LogTrust,
+}
 
-/// How often a leader tells its followers that it is there; a single voter tells nobody.
-const HEARTBEAT_MS: u64 = 100;
+impl Storage {
+    async fn open(
+        settings: &RaftSettings,
+        quorum: &Quorum,
+        committed: mpsc::Sender<Committed>,
+        now: Tick,
+    ) -> Result<Self, ConsensusError> {
+        let guard = settings.lease.acquire().await;
+        let (disk, dir) = (Arc::clone(&settings.env.disk), &settings.dir);
+        if disk.list(dir).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+            settings.lease.verify_length(0);
+        }
+        settings.check_usable()?;
+        // The entry of a new directory must be as durable as the files in it.
+        let created = disk.create_dir_all(dir);
+        let created = created.and_then(|()| dir.parent().map_or(Ok(()), |it| disk.sync_dir(it)));
+        created.map_err(|error| io_error("create", dir, error))?;
+        let joining = JoiningMark::of(dir);
+        if quorum.voters.len() > 1 || quorum.cluster_exists {
+            joining.set_if_new(&*disk)?;
+        }
+        let snapshots =
+            Snapshots { disk: Arc::clone(&disk), dir: dir.clone(), guard: guard.clone() };
+        let machine = StateMachine::open(snapshots, committed)?;
+        let log = LogStore::open(settings.env.clone(), dir, machine.snapshot_end(), guard, now)?;
+        settings.lease.verify_length(log.last_log_id().map_or(0, |last| last.index + 1));
+        settings.check_usable()?;
+        let membership =
+            StorageHelper::new(&mut log.clone(), &mut machine.clone()).get_membership().await;
+        let membership = membership.map_err(|it| io_error("read", dir, io::Error::other(it)))?;
+        let membership = membership.effective().membership().clone();
+        let mut trust = if log.is_pristine() { LogTrust::Empty } else { LogTrust::Complete };
+        if !quorum.is_standalone {
+            let checkpoint = checkpoint::load(&*disk, dir);
+            let is_intact =
+                checkpoint.map_or(Ok(true), |it| log.restore_committed(it.committed))?;
+            if joining.is_set(&*disk)? {
+                trust = LogTrust::Empty;
+            } else if trust == LogTrust::Complete
+                && (!is_intact || checkpoint.is_some_and(|it| it.is_copy))
+            {
+                trust = LogTrust::Restored;
+            }
+            // The evidence of a restore must survive restarts until the log is confirmed.
+            if trust != LogTrust::Restored {
+                log.enable_checkpoint();
+            }
+        }
+        Ok(Self { log, machine, membership, trust })
+    }
 
-/// After how long without a leader the first voter wants to be elected; each further one waits so
-/// much longer: two that are alike would stand in each other's
-/// way again and again.
-const ELECTION_MS: u64 = 200;
-
-/// So many voters wait for different times where ids alone decide.
-const VOTERS: u64 = 5;
-
-/// How long a single voter may take to elect itself and to apply its log.
-const PATIENCE: Duration = Duration::from_secs(60);
-
-/// How often one of several voters says that it waits for others.
-const WAITING: Duration = Duration::from_secs(10);
-
-fn config(settings: &RaftSettings, voters: &[BrokerId]) -> Config {
-    let listed = voters.iter().position(|voter| *voter == settings.node);
-    let turn =
-        listed.map_or((node_id(settings.node) + VOTERS - 1) % VOTERS, |before| before as u64);
-    let election_ms = ELECTION_MS * (turn + 1);
-    Config {
-        cluster_name: "metadata".to_owned(),
-        heartbeat_interval: HEARTBEAT_MS,
-        election_timeout_min: election_ms,
-        // none is drawn: those of two voters never meet
-        election_timeout_max: election_ms + 1,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(settings.entries_per_snapshot),
-        max_in_snapshot_log_to_keep: KEEP_ENTRIES,
-        ..Config::default()
+    /// Makes a node that led when it stopped stand for election again, and returns whether it led
+    /// other voters. If its log is an older copy, it would otherwise write new entries under the
+    /// term and indexes of committed ones, which no other node could notice.
+    fn resign(&self, me: BrokerId) -> bool {
+        let voters: Vec<_> = self.membership.voter_ids().collect();
+        let is_single = voters == [node_id(me)];
+        if is_single && self.trust == LogTrust::Restored {
+            // No other voter can tell it which terms it has used since the copy was made.
+            let skipped = MIN_SKIPPED_TERMS + random() % (MAX_SKIPPED_TERMS - MIN_SKIPPED_TERMS);
+            self.log.skip_terms(me, skipped);
+        } else if is_single && self.membership.learner_ids().next().is_some() {
+            self.log.resign(me);
+        }
+        voters.len() > 1 && self.log.resign(me)
     }
 }
 
 impl RaftConsensus {
-    /// Opens the log of a node that is the only voter, and applies what it holds. From then on
-    /// committed entries go to `committed`.
+    /// Opens the log of a standalone node and applies it. Later entries go to `committed`.
+    ///
+    /// # Errors
+    /// The log is damaged, or cannot be read or written.
     pub async fn start(
         settings: RaftSettings,
         committed: mpsc::Sender<Committed>,
         now: Tick,
     ) -> Result<Started, ConsensusError> {
-        let alone = Quorum::alone(settings.node);
-        let consensus = Self::open(settings, alone, committed, now).await?;
+        let quorum = Quorum::standalone(settings.node);
+        let consensus = Self::open(settings, quorum, committed, now).await?;
         if consensus.may_begin() {
             consensus.begin().await?;
         }
         Ok(Started { image: consensus.catch_up().await?, consensus })
     }
 
-    /// Opens the log of one of several voters. It [answers](Self::answer) the others from now on,
-    /// and hands on what is committed once it has [caught up](Self::catch_up). If it
-    /// [may](Self::may_begin), somebody has to let it [begin](Self::begin) the log.
+    /// Opens the log of a node of a cluster. It [handles requests](Self::answer) from now on, and
+    /// sends entries to `committed` once it has [caught up](Self::catch_up). If it
+    /// [may](Self::may_begin), the caller decides whether to [bootstrap](Self::begin) the log.
+    ///
+    /// # Errors
+    /// The log is damaged, or cannot be read or written.
     pub async fn open(
         settings: RaftSettings,
         quorum: Quorum,
         committed: mpsc::Sender<Committed>,
         now: Tick,
     ) -> Result<Self, ConsensusError> {
-        let lease = settings.lease.take().await;
-        let disk = Arc::clone(&settings.env.disk);
-        if let Err(error) = disk.list(&settings.dir)
-            && error.kind() == io::ErrorKind::NotFound
-        {
-            lease.check(&settings, 0)?;
+        let me = settings.node;
+        let storage = Storage::open(&settings, &quorum, committed, now).await?;
+        let was_leader = storage.resign(me);
+        let Storage { log, machine, trust, .. } = storage;
+        if trust == LogTrust::Restored {
+            tracing::info!(
+                dir = %settings.dir.display(),
+                "the metadata log is a copy, such as a restored backup: this node relies on it \
+                 once the other voters have confirmed that it is up to date"
+            );
         }
-        // the name of a new directory must survive as surely as what will lie in it
-        let made = disk.create_dir_all(&settings.dir).and_then(|()| match settings.dir.parent() {
-            Some(parent) => disk.sync_dir(parent),
-            None => Ok(()),
+        let vote = Some(log.vote()).filter(|vote| vote.is_committed());
+        let leader = vote.map(|vote| Leader { id: candidate_of(&vote), term: term_of(&vote) });
+        let view = Arc::new(View::new(me, Arc::clone(&quorum.peers), leader));
+        let (config, latest) = (Arc::new(settings.raft_config()), machine.latest());
+        let raft = Raft::new(node_id(me), config, Network(Arc::clone(&view)), log.clone(), machine);
+        let raft = raft.await.map_err(|_| ConsensusError::Stopped)?;
+        view.attach(raft.metrics());
+        let voter =
+            Arc::new(Voter::new(raft.clone(), log.clone(), Arc::clone(&view), quorum, trust));
+        let elections = actix_rt::spawn(Arc::clone(&voter).run());
+        let node = Arc::new(Inbound {
+            members: Members::new(raft.clone(), Arc::clone(&view)),
+            writer: Writer::new(raft.clone(), Arc::clone(&view), latest.clone()),
+            lock: settings.lease.clone(),
+            reassembly: Default::default(),
+            raft,
+            log,
+            view,
+            voter,
         });
-        made.map_err(|e| io_error("create", &settings.dir, e))?;
-        let (joining, is_among_listed) = (JoiningMark::of(&settings.dir), quorum.voters.len() > 1);
-        if is_among_listed || quorum.is_older {
-            joining.set_if_new(&*disk)?;
-        }
-        let dir = settings.dir.clone();
-        let snapshots = Snapshots { disk: Arc::clone(&disk), dir, lease: lease.clone() };
-        let newest = snapshots.newest()?;
-        let log = LogStore::open(
-            settings.env.clone(),
-            &settings.dir,
-            newest.as_ref(),
-            lease.clone(),
-            now,
-        )?;
-        lease.check(&settings, log.entries())?;
-        let machine = StateMachine::open(snapshots, committed)?;
-        let forgot = log.is_pristine() || is_among_listed && joining.is_set(&*disk)?;
-        let config = Arc::new(config(&settings, &quorum.voters));
-        let node = node_id(settings.node);
-        let members =
-            StorageHelper::new(&mut log.clone(), &mut machine.clone()).get_membership().await;
-        let members =
-            members.map_err(|error| io_error("read", &settings.dir, io::Error::other(error)))?;
-        let has_led = members.effective().voter_ids().count() > 1 && log.resign(node);
-        let (agreement, peers) = (Agreement::new(), Arc::clone(&quorum.peers));
-        let network = Network { peers, agreement: agreement.clone() };
-        let raft = Raft::new(node, config, network, log.clone(), machine.clone()).await;
-        let raft = raft.map_err(|_| ConsensusError::Stopped)?;
-        let newest = machine.newest();
-        let peers = Arc::clone(&quorum.peers);
-        let votes = Votes::new(raft.clone(), quorum, forgot);
-        let writer =
-            Writer { raft: raft.clone(), newest: newest.clone(), peers, pen: Arc::default() };
-        let members = Members::of(raft.clone());
-        Ok(Self { raft, log, newest, members, writer, agreement, votes, joining, disk, has_led })
+        Ok(Self { node, settings, latest, was_leader, elections })
     }
 
-    /// Whether this node has no metadata, and knows of no cluster that it could have it from.
+    /// Whether this node has no metadata and knows of no cluster that has any.
     #[must_use]
     pub fn may_begin(&self) -> bool {
-        self.log.is_pristine() && !self.votes.is_older()
+        self.node.log.is_pristine() && !self.node.voter.cluster_exists()
     }
 
-    /// Begins the log, as each of the voters does that are listed. To be called when none of them
-    /// has one: those who have lost theirs would otherwise form a majority of their own.
+    /// Bootstraps the log with the configured voters. Call it only if none of them has a log:
+    /// voters that have lost theirs would otherwise form a majority of their own.
     ///
     /// # Errors
     /// The node has stopped, or its directory cannot be written.
     pub async fn begin(&self) -> Result<(), ConsensusError> {
-        match self.votes.listed() {
-            // It has set no mark, and is spared the sync.
-            [_] => self.votes.has_caught_up(),
+        let configured = self.node.voter.configured();
+        match configured {
+            // A single voter has no joining mark, which saves a sync.
+            [_] => self.node.voter.on_caught_up(),
             _ => self.has_joined()?,
         }
-        // each says the same, so it does not matter who is heard first
-        let voters: BTreeSet<_> = self.votes.listed().iter().copied().map(node_id).collect();
-        match self.raft.initialize(voters).await {
+        // Every voter writes the same first entry, so it does not matter which is first.
+        let voters: BTreeSet<_> = configured.iter().copied().map(node_id).collect();
+        match self.node.raft.initialize(voters).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(error) => {
                 tracing::error!(%error, "cannot bootstrap the metadata quorum");
@@ -253,209 +280,141 @@ impl RaftConsensus {
         }
     }
 
-    /// The cluster counts on nothing that this node has lost, now and after a restart.
+    /// Records durably that the cluster relies on nothing that this node may have lost.
+    ///
+    /// # Errors
+    /// The log's directory cannot be written.
     pub fn has_joined(&self) -> Result<(), ConsensusError> {
-        self.joining.clear(&*self.disk)?;
-        self.votes.has_caught_up();
+        JoiningMark::of(&self.settings.dir).clear(&*self.settings.env.disk)?;
+        self.node.voter.on_caught_up();
         Ok(())
     }
 
-    /// Leaves the log to those who have one.
+    /// Another voter has a log, so this node replicates it instead of bootstrapping one.
     pub fn wait_for_log(&self) {
-        self.votes.set_older();
+        self.node.voter.set_cluster_exists();
     }
 
-    /// A single voter waits for nobody. Nor does one that has led: its followers would wait for it.
-    async fn stand_at_once(&self) -> Result<(), ConsensusError> {
-        let me = broker_id(self.raft.metrics().borrow().id);
-        let agreed = self.raft.with_raft_state(|state| {
-            state.membership_state.effective().voter_ids().map(broker_id).collect::<Vec<_>>()
-        });
-        let agreed = agreed.await.map_err(|_| ConsensusError::Stopped)?;
-        let is_awaited = self.has_led && !self.votes.forgot();
-        if (agreed == [me] || is_awaited) && self.raft.current_leader().await.is_none() {
-            self.raft.trigger().elect().await.map_err(|_| ConsensusError::Stopped)?;
-        }
-        Ok(())
-    }
-
-    /// Waits until the voters have a leader and this node has applied its log. Returns the state
-    /// after that, which may be behind the leader's; each later entry is handed on.
+    /// Waits until the quorum has a leader and this node has applied its own log. Returns the image
+    /// at that point, which may be behind the leader's; each later entry goes to the channel.
     ///
     /// # Errors
     /// The node has stopped, or a single voter cannot apply its log.
     pub async fn catch_up(&self) -> Result<Arc<MetadataImage>, ConsensusError> {
-        self.stand_at_once().await?;
-        let caught_up = |m: &RaftMetrics<NodeId, EmptyNode>| {
-            let applied = m.last_applied.map(|id| id.index);
-            m.current_leader.is_some() && applied.is_some() && applied >= m.last_log_index
+        let Inbound { raft, view, voter, members, .. } = &*self.node;
+        let is_applied = |it: &Metrics| {
+            let applied = it.last_applied.map(|id| id.index);
+            it.current_leader.is_some() && applied.is_some() && applied >= it.last_log_index
         };
         loop {
-            let voters = self.members.voters();
-            let is_alone = voters.len() == 1 && self.members.is_voter();
-            let patience = if is_alone { PATIENCE } else { WAITING };
-            let waiting = self.raft.wait(Some(patience));
-            match waiting.metrics(caught_up, "the metadata log is applied").await {
-                Ok(m) if is_alone || m.current_leader != Some(m.id) => {
-                    return Ok(self.newest.go_live());
-                }
-                // It may have been deposed without its knowledge.
-                Ok(_) if self.raft.ensure_linearizable().await.is_ok() => {
-                    return Ok(self.newest.go_live());
-                }
+            let is_single = members.voters() == [view.me] && voter.trust() == LogTrust::Complete;
+            let limit = if is_single { SINGLE_VOTER_TIMEOUT } else { WAITING_LOG_INTERVAL };
+            let wait = raft.wait(Some(limit));
+            match wait.metrics(is_applied, "the metadata log is applied").await {
+                Ok(metrics) if is_single || metrics.current_leader != Some(metrics.id) => break,
+                // This leader may have been deposed without its knowledge.
+                Ok(_) if raft.ensure_linearizable().await.is_ok() => break,
                 Ok(_) => tokio::time::sleep(Duration::from_millis(HEARTBEAT_MS)).await,
-                Err(WaitError::Timeout(..))
-                    if voters.is_empty() && self.votes.listed().is_empty() =>
-                {
-                    tracing::info!(
-                        "waiting for the metadata quorum: no active controller is elected; if \
-                         the other voters need this node's vote, list all voters in \
-                         controller.quorum.voters"
-                    );
-                }
-                Err(WaitError::Timeout(..)) if !is_alone => {
-                    // Without metadata it knows only those of its settings.
-                    let voters = if voters.is_empty() { self.votes.listed() } else { &voters };
-                    let voters: Vec<_> = voters.iter().map(ToString::to_string).collect();
-                    let voters = voters.join(", ");
-                    tracing::info!(
-                        voters,
-                        "waiting for a majority of the metadata quorum's voters; if they are \
-                         running, their logs show whether they can reach this node"
-                    );
-                }
+                Err(WaitError::Timeout(..)) if !is_single => self.log_waiting(),
                 Err(error) => {
+                    self.settings.check_usable()?;
                     tracing::error!(%error, "the metadata log was not applied in time");
                     return Err(ConsensusError::Stopped);
                 }
             }
+            self.settings.check_usable()?;
+        }
+        self.settings.check_usable()?;
+        Ok(self.latest.start_publishing())
+    }
+
+    fn log_waiting(&self) {
+        let Inbound { voter, members, .. } = &*self.node;
+        let voters = Some(members.voters()).filter(|voters| !voters.is_empty());
+        let voters = voters.unwrap_or_else(|| voter.configured().to_vec());
+        let voters = voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        if voters.is_empty() {
+            tracing::info!(
+                "waiting for the metadata quorum: no active controller is elected; if the other \
+                 voters need this node's vote, list all voters in controller.quorum.voters"
+            );
+        } else if voter.trust() == LogTrust::Restored && members.is_voter() {
+            tracing::warn!(
+                voters,
+                "waiting for all voters of the metadata quorum, because this node's log is a \
+                 restored copy and only one of the others may have the latest changes. If a voter \
+                 is gone for good, accept the loss of such changes: stop this node, delete {} and \
+                 start it again",
+                self.settings.dir.join(checkpoint::FILE).display()
+            );
+        } else {
+            tracing::info!(
+                voters,
+                "waiting for a majority of the metadata quorum's voters; if they are running, \
+                 their logs show whether they can reach this node"
+            );
         }
     }
-}
 
-impl RaftConsensus {
-    /// Who takes part.
+    /// The membership of the quorum.
     pub fn members(&self) -> &Members {
-        &self.members
+        &self.node.members
     }
 
-    /// The leader of the quorum and the epoch in which it was elected, if one is known.
+    /// The [leader](Consensus::leader) and the term in which it was elected.
     pub fn leader_and_epoch(&self) -> Option<(BrokerId, u64)> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
-        metrics.current_leader.map(|leader| (broker_id(leader), metrics.current_term))
+        self.node.view.leader().map(|leader| (leader.id, leader.term))
     }
 
-    /// Whether this node led other voters when it ended.
+    /// Whether this node is the last elected leader and `node` is one of its voters. Unlike the
+    /// [leader](Consensus::leader), it may have no majority, and may need `node` to regain one.
+    pub fn leads_voter(&self, node: BrokerId) -> bool {
+        let leads = self.node.view.metrics(|it| it.current_leader == Some(it.id));
+        leads && self.members().is_voter() && self.members().voters().contains(&node)
+    }
+
+    /// Whether this node led other voters when it last stopped.
     pub fn has_led(&self) -> bool {
-        self.has_led
+        self.was_leader
     }
 
-    /// When the metadata here was the cluster's for certain.
+    /// The latest time on the monotonic clock, in milliseconds, at which this node's metadata is
+    /// known to have been current; 0 if never.
     pub fn agreed_ms(&self) -> u64 {
-        let me = broker_id(self.raft.metrics().borrow().id);
-        self.agreement.newest_ms(me, &self.members.voters())
+        let (view, voters) = (&self.node.view, self.members().voters());
+        view.lease.lock().renewed_ms(monotonic_ms(), view.me, &voters)
     }
 
-    /// How the quorum stands, if this node leads it.
-    fn standing(&self) -> Standing {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
-        let Some(others) = metrics.replication.as_ref() else {
-            return Standing { leader: -1, ..Standing::default() };
-        };
-        let end = |index: Option<u64>| index.map_or(0, |at| i64::try_from(at + 1).unwrap_or(0));
-        let state = |id: NodeId| {
-            let known = others.get(&id).filter(|_| metrics.id != id);
-            let upto = known.map_or(metrics.last_log_index, |upto| upto.map(|it| it.index));
-            let silent_ms =
-                if id == metrics.id { Some(0) } else { self.agreement.silent_ms(broker_id(id)) };
-            (broker_id(id).0, end(upto), silent_ms.map_or(-1, u64::cast_signed))
-        };
-        let members = metrics.membership_config.membership();
-        let voters: BTreeSet<NodeId> = members.voter_ids().collect();
-        Standing {
-            leader: broker_id(metrics.id).0,
-            epoch: i32::try_from(metrics.current_term).unwrap_or(i32::MAX),
-            committed: end(metrics.last_applied.map(|id| id.index)),
-            voters: voters.into_iter().map(state).collect(),
-            observers: members.learner_ids().map(state).collect(),
-        }
-    }
-
-    /// How the quorum stands, as whoever leads it says.
+    /// The status of the quorum according to its leader; `None` if there is no working leader.
     pub async fn ask_standing(&self) -> Option<Standing> {
-        let own = self.standing();
-        let leader = self.leader()?;
-        if own.leader >= 0 {
-            return Some(own);
+        let (view, leader) = (&self.node.view, self.leader()?);
+        if leader == view.me {
+            return self.members().local_status();
         }
-        let told: Standing = self.votes.ask(leader, Request::Standing).await?;
-        (told.leader >= 0).then_some(told)
+        let status: Standing = view.call(leader, &Request::Status).await.ok()?;
+        (status.leader >= 0).then_some(status)
     }
 
-    /// Gives a node another part.
-    pub async fn give_part(&self, node: BrokerId, part: Part) -> Result<(), NotChanged> {
-        let leader = self.leader().ok_or(NotChanged::Later)?;
-        if self.standing().leader >= 0 {
-            return self.members.clone().give_part(node, part).await;
-        }
-        let request = Request::Part { node, part }.encode(now().wall_ms);
-        let answer = self.writer.peers.ask(leader, request).await;
-        let answer = answer.map_err(|_| NotChanged::Later)?;
-        Answer::decode(&answer).unwrap_or(Err(NotChanged::Later))
-    }
-
-    /// Answers what another voter asks.
+    /// Has the leader give `node` another role.
     ///
     /// # Errors
-    /// The bytes are no such request, or this node has stopped.
+    /// The change is not possible, or not now.
+    pub async fn give_part(&self, node: BrokerId, role: Part) -> Result<(), NotChanged> {
+        let (view, leader) = (&self.node.view, self.leader().ok_or(NotChanged::Later)?);
+        if leader == view.me {
+            return self.members().set_role(node, role).await;
+        }
+        view.call(leader, &Request::SetRole { node, role }).await.unwrap_or(Err(NotChanged::Later))
+    }
+
+    /// Handles a request from another node, and returns the response.
+    ///
+    /// # Errors
+    /// The request is malformed or cannot be decided now, or this node has stopped.
     pub fn answer(&self, request: &[u8]) -> BoxFuture<io::Result<Bytes>> {
-        let (raft, request) = (self.raft.clone(), Request::decode(request));
-        let standing = self.standing();
-        let (writer, agreement) = (self.writer.clone(), self.agreement.clone());
-        let (members, votes) = (self.members.clone(), self.votes.clone());
-        Box::pin(async move {
-            let stopped = |_| io::Error::other(ConsensusError::Stopped);
-            match request.map_err(|Malformed| io::ErrorKind::InvalidData)? {
-                Request::Vote(asked) => Ok(votes.answer(asked).await?.encode()),
-                Request::Append(asked, stamp) => {
-                    votes.check_leader(&asked.vote).await?;
-                    let committed = asked.leader_commit.map_or(0, |id| id.index + 1);
-                    // A leader knows all that is committed once an entry of its own is.
-                    let epoch = asked.vote.leader_id().get_term();
-                    let has_committed =
-                        asked.leader_commit.is_some_and(|id| id.leader_id.term == epoch);
-                    let answer = raft.append_entries(asked).await.map_err(stopped)?;
-                    if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
-                        let applied = raft.metrics().borrow().last_applied;
-                        let applied = applied.map_or(0, |id| id.index + 1);
-                        agreement.returned(stamp, committed, applied);
-                        // Without a list of voters it could never vote if this leader went.
-                        if has_committed && applied >= committed || votes.listed().is_empty() {
-                            votes.has_caught_up();
-                        }
-                    }
-                    Ok((answer, agreement.stamp()).encode())
-                }
-                Request::Standing => Ok(standing.encode()),
-                Request::Part { node, part } => Ok(members.give_part(node, part).await.encode()),
-                Request::Write { base, records } => Ok(writer.write(base, records).await.encode()),
-                Request::Snapshot(asked) => {
-                    votes.check_leader(&asked.vote).await?;
-                    let taken: PieceTaken = match raft.install_snapshot(asked).await {
-                        Ok(taken) => Ok(taken),
-                        Err(RaftError::APIError(InstallSnapshotError::SnapshotMismatch(it))) => {
-                            Err(it.expect.offset)
-                        }
-                        Err(RaftError::Fatal(_)) => {
-                            return Err(io::Error::other(ConsensusError::Stopped));
-                        }
-                    };
-                    Ok(taken.encode())
-                }
-            }
-        })
+        let (node, bytes, request) =
+            (Arc::clone(&self.node), request.len(), Request::decode(request));
+        Box::pin(async move { node.handle(request?, bytes).await })
     }
 }
 
@@ -465,22 +424,21 @@ impl Consensus for RaftConsensus {
         base: Offset,
         records: Vec<MetadataRecord>,
     ) -> BoxFuture<Result<Proposed, NotWritten>> {
-        Box::pin(self.writer.clone().write_anywhere(base, records))
+        Box::pin(self.node.writer.clone().propose(base, records))
     }
 
     fn newest(&self) -> Arc<MetadataImage> {
-        self.newest.image()
+        self.latest.get()
     }
 
     fn leader(&self) -> Option<BrokerId> {
-        self.raft.metrics().borrow().current_leader.map(broker_id)
+        self.node.view.leader().map(|leader| leader.id)
     }
 
     fn shutdown(&self) -> BoxFuture<()> {
-        let raft = self.raft.clone();
-        let log = self.log.clone();
+        let (raft, log) = (self.node.raft.clone(), self.node.log.clone());
         Box::pin(async move {
-            log.end();
+            log.stop_retrying();
             if let Err(error) = raft.shutdown().await {
                 tracing::error!(%error, "the metadata quorum did not stop cleanly");
             }
@@ -492,5 +450,5 @@ impl Consensus for RaftConsensus {
 }
 
 #[cfg(test)]
-#[path = "quorum_tests.rs"]
+#[path = "tests/mod.rs"]
 mod tests;

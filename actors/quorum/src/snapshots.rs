@@ -8,8 +8,8 @@ use ottla_log::storage::{Disk, StorageError};
 use ottla_metadata::{SnapshotContent, decode_snapshot, encode_snapshot};
 use ottla_wire::base::{LeaderEpoch, Offset};
 
+use super::log_lock::LogGuard;
 use super::quorum_state::replace;
-use super::raft::Lease;
 use super::types::{NodeId, epoch_of, log_id, offset_of, stored_membership};
 use super::{ConsensusError, io_error};
 
@@ -21,10 +21,10 @@ const LIMIT: usize = 1 << 30;
 pub(super) struct Snapshots {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) dir: PathBuf,
-    pub(super) lease: Lease,
+    pub(super) guard: LogGuard,
 }
 
-/// A snapshot that was read.
+/// A snapshot file's content.
 #[derive(Clone, Debug)]
 pub(super) struct Stored {
     pub(super) meta: SnapshotMeta<NodeId, openraft::EmptyNode>,
@@ -82,7 +82,7 @@ impl Snapshots {
         Ok(found)
     }
 
-    /// The newest snapshot; one that is damaged stops the start, for the log before it is gone.
+    /// The newest snapshot; a damaged one is an error, because the log before it is gone.
     pub(super) fn newest(&self) -> Result<Option<Stored>, ConsensusError> {
         let Some((last, name)) = self.listed()?.pop() else { return Ok(None) };
         let path = self.dir.join(name);
@@ -92,7 +92,7 @@ impl Snapshots {
         Ok(Some(Stored { meta: meta(last, &content), bytes, content }))
     }
 
-    /// Writes a snapshot; those before it are removed by [`Snapshots::tidy`].
+    /// Writes a snapshot; those before it are removed by [`Snapshots::remove_old`].
     pub(super) fn write(
         &self,
         last: SnapshotId,
@@ -112,7 +112,7 @@ impl Snapshots {
     }
 
     /// Removes all snapshots but the newest.
-    pub(super) fn tidy(&self) -> Result<(), StorageError> {
+    pub(super) fn remove_old(&self) -> Result<(), StorageError> {
         let mut listed = self.listed()?;
         listed.pop();
         for (_, old) in listed {

@@ -1,7 +1,7 @@
-//! Applies committed entries to the image and hands each new image on.
+//! Applies committed entries to the image, publishes each new image, and keeps the snapshot.
 //!
-//! An entry that contradicts those before it changes nothing, here and on every other node, as all
-//! apply the same entries in the same order. Who proposed it learns so and decides anew.
+//! An entry that conflicts with earlier ones is skipped. All nodes apply the same entries in the
+//! same order, so all skip it; its proposer gets an error.
 
 use std::io::Cursor;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use openraft::{
 use ottla_metadata::{ApplyError, MetadataImage, SnapshotContent, decode_snapshot};
 use ottla_runtime::{blocking, now};
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
-use super::again::{Life, LifeWatch, done};
+use super::retry::{Retrier, Shutdown, flatten};
 use super::snapshots::{SnapshotId, Snapshots, Stored};
 use super::types::{
     Applied, Entry, NodeId, Proposal, RaftStorageError, TypeConfig, epoch_of, offset_of,
@@ -31,47 +31,66 @@ struct State {
     image: Arc<MetadataImage>,
     applied: Option<LogId<NodeId>>,
     membership: Membership,
-    snapshot: Option<Held>,
-    /// Whether entries are handed on: not while the log is replayed at start.
-    live: bool,
+    snapshot: Option<CurrentSnapshot>,
+    /// Whether entries are published, which they are not while the log is replayed at startup.
+    is_publishing: bool,
+    /// The last entry of `snapshot`. The log must not be purged beyond it.
+    snapshot_end: watch::Sender<Option<LogId<NodeId>>>,
 }
 
-/// The newest snapshot, as it would be sent.
+impl State {
+    /// The state machine has failed. Closing the channel fails a purge that waits for a snapshot.
+    fn abandon_snapshots(&mut self) {
+        self.snapshot_end = watch::Sender::new(None);
+    }
+
+    /// Keeps `snapshot`, which is on disk, unless there is a newer one: openraft may install a
+    /// snapshot from the leader while it builds one of its own.
+    fn offer_snapshot(&mut self, snapshot: CurrentSnapshot) {
+        let end = snapshot.meta.last_log_id;
+        if self.snapshot.as_ref().is_none_or(|current| current.meta.last_log_id < end) {
+            self.snapshot = Some(snapshot);
+            self.snapshot_end.send_replace(end);
+        }
+    }
+}
+
+/// The newest snapshot, encoded for followers.
 #[derive(Debug)]
-struct Held {
+struct CurrentSnapshot {
     meta: SnapshotMeta<NodeId, EmptyNode>,
     bytes: Vec<u8>,
 }
 
-impl From<Stored> for Held {
+impl From<Stored> for CurrentSnapshot {
     fn from(Stored { meta, bytes, .. }: Stored) -> Self {
         Self { meta, bytes }
     }
 }
 
-/// The state machine; clones share the state. When the last is gone, so is the node: the stream of
-/// committed entries ends.
+/// The state machine; clones share the state. The stream of committed entries ends when the last
+/// clone is dropped.
 #[derive(Clone, Debug)]
 pub(super) struct StateMachine {
     state: Arc<Mutex<State>>,
     snapshots: Snapshots,
     committed: mpsc::Sender<Committed>,
-    life: Life,
+    shutdown: Shutdown,
 }
 
-/// Shows the newest state, without keeping the state machine alive.
+/// Reads the latest image, without keeping the state machine alive.
 #[derive(Clone, Debug)]
-pub(super) struct Newest(Arc<Mutex<State>>);
+pub(super) struct LatestImage(Arc<Mutex<State>>);
 
-impl Newest {
-    pub(super) fn image(&self) -> Arc<MetadataImage> {
+impl LatestImage {
+    pub(super) fn get(&self) -> Arc<MetadataImage> {
         Arc::clone(&self.0.lock().image)
     }
 
-    /// The image so far; every entry behind it is handed on from here on.
-    pub(super) fn go_live(&self) -> Arc<MetadataImage> {
+    /// Returns the current image, and publishes every later one.
+    pub(super) fn start_publishing(&self) -> Arc<MetadataImage> {
         let mut state = self.0.lock();
-        state.live = true;
+        state.is_publishing = true;
         Arc::clone(&state.image)
     }
 }
@@ -87,7 +106,7 @@ fn image_of(content: &SnapshotContent, last: &LogId<NodeId>) -> Result<MetadataI
 }
 
 impl StateMachine {
-    /// A state machine at its newest snapshot, or at nothing.
+    /// Creates the state machine from the newest snapshot, if there is one.
     pub(super) fn open(
         snapshots: Snapshots,
         committed: mpsc::Sender<Committed>,
@@ -103,16 +122,26 @@ impl StateMachine {
             state.image = Arc::new(image);
             state.applied = Some(last);
             state.membership = stored.meta.last_membership.clone();
-            state.snapshot = Some(stored.into());
+            state.offer_snapshot(stored.into());
         }
-        Ok(Self { state: Arc::new(Mutex::new(state)), snapshots, committed, life: Life::new() })
+        Ok(Self {
+            state: Arc::new(Mutex::new(state)),
+            snapshots,
+            committed,
+            shutdown: Shutdown::new(),
+        })
     }
 
-    pub(super) fn newest(&self) -> Newest {
-        Newest(Arc::clone(&self.state))
+    /// Follows the last entry of the newest snapshot on disk.
+    pub(super) fn snapshot_end(&self) -> watch::Receiver<Option<LogId<NodeId>>> {
+        self.state.lock().snapshot_end.subscribe()
     }
 
-    /// Whether the entry changed the state, and what is to be handed on.
+    pub(super) fn latest(&self) -> LatestImage {
+        LatestImage(Arc::clone(&self.state))
+    }
+
+    /// Applies an entry, and returns the result and the image to publish.
     fn apply_entry(&self, entry: &Entry) -> (Applied, Option<Committed>) {
         let mut state = self.state.lock();
         let id = entry.log_id;
@@ -126,7 +155,7 @@ impl StateMachine {
                 Ok((image, delta)) => {
                     state.image = Arc::new(image.at(offset_of(&id), epoch_of(&id)));
                     let image = Arc::clone(&state.image);
-                    state.live.then_some(Committed { image, delta: Some(delta) })
+                    state.is_publishing.then_some(Committed { image, delta: Some(delta) })
                 }
                 Err(error) => {
                     state.applied = Some(id);
@@ -138,15 +167,15 @@ impl StateMachine {
         (Ok(()), committed)
     }
 
-    /// Removes the snapshots that the newest one replaces; nobody waits for it.
-    fn tidy(snapshots: &Snapshots, mut life: LifeWatch) {
+    /// Removes all snapshots but the newest, in the background.
+    fn remove_old(snapshots: &Snapshots, mut retrier: Retrier) {
         let snapshots = snapshots.clone();
         actix_rt::spawn(async move {
-            let tidied = life.until_done("remove old snapshots", || {
+            let removed = retrier.retry_always("remove old snapshots", || {
                 let snapshots = snapshots.clone();
-                done(blocking(move || snapshots.tidy()))
+                flatten(blocking(move || snapshots.remove_old()))
             });
-            tidied.await;
+            removed.await;
         });
     }
 }
@@ -166,30 +195,31 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let mut answers = Vec::new();
+        let mut results = Vec::new();
         for entry in entries {
             let (applied, committed) = self.apply_entry(&entry);
-            self.snapshots.lease.applied(&entry.log_id);
+            self.snapshots.guard.on_applied(&entry.log_id);
             if let Some(committed) = committed {
-                // nobody listens any more while the controller stops
+                // The receiver is gone while the controller stops.
                 drop(self.committed.send(committed).await);
             }
             if let Err(error) = &applied {
                 let offset = entry.log_id.index;
                 if matches!(error, ApplyError::UnknownResourceType { .. }) {
-                    // written by a version that knows more: passed over, it would be lost
+                    // A newer version wrote it, so skipping it would lose metadata.
+                    self.state.lock().abandon_snapshots();
                     return Err(failed(ErrorVerb::Write, error));
                 }
                 tracing::error!(offset, %error, "skipping a conflicting metadata entry");
             }
-            answers.push(applied);
+            results.push(applied);
         }
-        Ok(answers)
+        Ok(results)
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let (state, snapshots) = (Arc::clone(&self.state), self.snapshots.clone());
-        SnapshotBuilder { state, snapshots, life: self.life.watch() }
+        SnapshotBuilder { state, snapshots, retrier: self.shutdown.retrier() }
     }
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, RaftStorageError> {
@@ -201,25 +231,31 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &SnapshotMeta<NodeId, EmptyNode>,
         snapshot: Box<Cursor<Vec<u8>>>,
     ) -> Result<(), RaftStorageError> {
-        let bytes = snapshot.into_inner();
-        let content = decode_snapshot(&bytes).map_err(|e| failed(ErrorVerb::Read, &e))?;
         let Some(last) = meta.last_log_id else { return Ok(()) };
-        let image = image_of(&content, &last)
+        let (bytes, snapshots) = (snapshot.into_inner(), self.snapshots.clone());
+        let stored = blocking(move || {
+            let content = decode_snapshot(&bytes).map_err(|error| AnyError::new(&error))?;
+            let image = image_of(&content, &last)?;
+            let written = snapshots.put(SnapshotId::ending_at(&last), &bytes);
+            written.map(|()| (image, bytes)).map_err(|error| AnyError::new(&error))
+        });
+        let stored = stored.await.unwrap_or_else(|error| Err(AnyError::error(error)));
+        if stored.is_err() {
+            self.state.lock().abandon_snapshots();
+        }
+        let (image, bytes) = stored
             .map_err(|e| StorageIOError::new(ErrorSubject::StateMachine, ErrorVerb::Write, e))?;
-        self.snapshots
-            .put(SnapshotId::ending_at(&last), &bytes)
-            .map_err(|e| failed(ErrorVerb::Write, &e))?;
-        Self::tidy(&self.snapshots, self.life.watch());
+        Self::remove_old(&self.snapshots, self.shutdown.retrier());
         let image = Arc::new(image);
-        let live = {
+        let is_publishing = {
             let mut state = self.state.lock();
             state.image = Arc::clone(&image);
             state.applied = Some(last);
             state.membership = meta.last_membership.clone();
-            state.snapshot = Some(Held { meta: meta.clone(), bytes });
-            state.live
+            state.offer_snapshot(CurrentSnapshot { meta: meta.clone(), bytes });
+            state.is_publishing
         };
-        if live {
+        if is_publishing {
             drop(self.committed.send(Committed { image, delta: None }).await);
         }
         Ok(())
@@ -236,16 +272,16 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Writes snapshots beside the state machine, for as long as that takes.
+/// Writes snapshots concurrently with the state machine.
 #[derive(Debug)]
 pub(super) struct SnapshotBuilder {
     state: Arc<Mutex<State>>,
     snapshots: Snapshots,
-    life: LifeWatch,
+    retrier: Retrier,
 }
 
 impl SnapshotBuilder {
-    /// Writes the newest state down.
+    /// Writes a snapshot of the current image.
     async fn write(state: &Mutex<State>, snapshots: Snapshots) -> Result<Stored, String> {
         let (image, last, membership) = {
             let state = state.lock();
@@ -261,24 +297,43 @@ impl SnapshotBuilder {
             };
             snapshots.write(SnapshotId::ending_at(&last), content, now().wall_ms)
         });
-        done(written).await
+        flatten(written).await
     }
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, RaftStorageError> {
-        let (state, snapshots, life) = (&*self.state, &self.snapshots, &mut self.life);
+        let (state, snapshots, retrier) = (&*self.state, &self.snapshots, &mut self.retrier);
         let write = || Self::write(state, snapshots.clone());
-        let Some(stored) = life.until_done("write a snapshot", write).await else {
-            // nobody hears it any more
+        let Some(stored) = retrier.retry_always("write a snapshot", write).await else {
             return Err(failed(ErrorVerb::Write, &ConsensusError::Stopped));
         };
-        StateMachine::tidy(snapshots, life.clone());
+        StateMachine::remove_old(snapshots, retrier.clone());
         let snapshot = Snapshot {
             meta: stored.meta.clone(),
             snapshot: Box::new(Cursor::new(stored.bytes.clone())),
         };
-        state.lock().snapshot = Some(stored.into());
+        state.lock().offer_snapshot(stored.into());
         Ok(snapshot)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_wire::base::{LeaderEpoch, Offset};
+
+    use super::*;
+    use crate::types::log_id;
+
+    #[test]
+    fn a_snapshot_that_was_built_does_not_replace_a_newer_one_that_was_installed() {
+        let end = |offset| Some(log_id(Offset(offset), LeaderEpoch(1)));
+        let mut state = State::default();
+        for (offered, kept) in [(20, 20), (10, 20), (30, 30)] {
+            let meta = SnapshotMeta { last_log_id: end(offered), ..SnapshotMeta::default() };
+            state.offer_snapshot(CurrentSnapshot { meta, bytes: Vec::new() });
+            assert_eq!(state.snapshot.as_ref().unwrap().meta.last_log_id, end(kept));
+            assert_eq!(*state.snapshot_end.borrow(), end(kept));
+        }
     }
 }

@@ -6,18 +6,27 @@ use std::io::Cursor;
 use std::time::Duration;
 
 use openraft::{
-    AsyncRuntime, CommittedLeaderId, EmptyNode, EntryPayload, LogId, OptionalSend, StoredMembership,
+    AsyncRuntime, CommittedLeaderId, EmptyNode, EntryPayload, LogId, OptionalSend,
+    StoredMembership, Vote,
 };
 use ottla_metadata::{ApplyError, LogEntry, Membership, MetadataRecord};
 use ottla_runtime::random;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 use rand_core::RngCore;
 
-/// What one entry carries.
+use super::election::LEADER_LEASE_MS;
+
+/// openraft's heartbeat interval. It checks its timers, and so sends, at 1.5 times this period.
+pub(super) const HEARTBEAT_MS: u64 = 100;
+
+/// The timeout that openraft applies to a request. Each message has a much shorter one of its own.
+pub(super) const RPC_TIMEOUT_MS: u64 = 600_000;
+
+/// The records of one entry.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Proposal(pub(super) Vec<MetadataRecord>);
 
-/// What became of an entry: an error if it contradicts the entries before it and changed nothing.
+/// The result of applying an entry: an error if it conflicts with earlier ones and was skipped.
 pub(super) type Applied = Result<(), ApplyError>;
 
 openraft::declare_raft_types!(
@@ -36,11 +45,11 @@ pub(super) struct OnCore;
 
 type Tokio = openraft::TokioRuntime;
 
-/// Chance as the rest of the broker has it: it spreads elections.
+/// The runtime's random numbers, which the simulator controls.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Chance;
+pub(super) struct RuntimeRng;
 
-impl RngCore for Chance {
+impl RngCore for RuntimeRng {
     fn next_u32(&mut self) -> u32 {
         rand_core::impls::next_u32_via_fill(self)
     }
@@ -66,7 +75,7 @@ impl AsyncRuntime for OnCore {
     type Instant = <Tokio as AsyncRuntime>::Instant;
     type TimeoutError = <Tokio as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <Tokio as AsyncRuntime>::Timeout<R, T>;
-    type ThreadLocalRng = Chance;
+    type ThreadLocalRng = RuntimeRng;
     type OneshotSender<T: OptionalSend> = <Tokio as AsyncRuntime>::OneshotSender<T>;
     type OneshotReceiverError = <Tokio as AsyncRuntime>::OneshotReceiverError;
     type OneshotReceiver<T: OptionalSend> = <Tokio as AsyncRuntime>::OneshotReceiver<T>;
@@ -87,11 +96,18 @@ impl AsyncRuntime for OnCore {
         Tokio::sleep_until(deadline)
     }
 
+    /// openraft 0.9 uses its heartbeat interval as the timeout of AppendEntries, and its election
+    /// timeout as that of Vote. Both are shorter than a round trip between regions and have no
+    /// setting of their own, so they are replaced here. Its other timeouts are longer.
     fn timeout<R, F: Future<Output = R> + OptionalSend>(
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        Tokio::timeout(duration, future)
+        let is_rpc = duration <= Duration::from_millis(HEARTBEAT_MS.max(LEADER_LEASE_MS));
+        Tokio::timeout(
+            if is_rpc { Duration::from_millis(RPC_TIMEOUT_MS) } else { duration },
+            future,
+        )
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
@@ -106,7 +122,7 @@ impl AsyncRuntime for OnCore {
     }
 
     fn thread_rng() -> Self::ThreadLocalRng {
-        Chance
+        RuntimeRng
     }
 
     fn oneshot<T>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>)
@@ -128,6 +144,15 @@ pub(super) fn node_id(id: BrokerId) -> NodeId {
 
 pub(super) fn broker_id(id: NodeId) -> BrokerId {
     BrokerId(i32::try_from(id).unwrap_or(i32::MAX))
+}
+
+pub(super) fn term_of(vote: &Vote<NodeId>) -> u64 {
+    vote.leader_id().get_term()
+}
+
+/// The candidate or leader that `vote` is for; -1 before the first vote.
+pub(super) fn candidate_of(vote: &Vote<NodeId>) -> BrokerId {
+    vote.leader_id().voted_for().map_or(BrokerId(-1), broker_id)
 }
 
 /// An entry's index is its offset, its term the leader epoch: a term has one leader at most.
@@ -167,7 +192,7 @@ pub(super) fn stored_membership(
     StoredMembership::new(at, from_membership(membership))
 }
 
-/// An entry as it is written down. `leader` and `voters` are what a new leader's entry says.
+/// Converts an entry for storage. A blank entry becomes a LeaderChange with `leader` and `voters`.
 pub(super) fn to_log_entry(entry: &Entry, leader: BrokerId, voters: &[BrokerId]) -> LogEntry {
     match &entry.payload {
         EntryPayload::Blank => LogEntry::LeaderChange { leader, voters: voters.to_vec() },

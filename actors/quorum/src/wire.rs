@@ -1,22 +1,29 @@
-//! What voters say to each other, as bytes.
+//! The encoding of requests and responses between the nodes of the quorum.
 //!
 //! ```text
-//! request   kind i8 · vote, but for 3 to 5 · …
-//!   0 vote      last entry
-//!   1 append    entry before · entries, each as it lies in the log · last committed entry ·
-//!               stamp of the answer before
-//!   2 snapshot  last entry in it · voters, as an entry · id · position i64 · bytes · whether it
-//!               ends here
-//!   3 write     entry that it follows i64 · whether there are records · those, as an entry
-//!   4 standing  nothing more
-//!   5 part      node i32 · what it is from now on i8
-//! answer    outcome i8 · …; to append also its stamp
-//! vote      epoch i64 · node i32 · whether a majority gave it
-//! entry     offset i64 (-1: none) · epoch i64
-//! stamp     process i64 · milliseconds of its clock i64
+//! request     kind i8 · …
+//!   0 vote      vote · last log id
+//!               tag 0: the candidate's voters · tag 1: its current term, in a pre-vote
+//!   1 append    vote · previous log id · entries, each as in the log · committed log id · token
+//!               tag 0: the leader has no majority · tag 1: chunk
+//!   2 snapshot  vote · last log id · membership · id · position i64 · bytes · is last
+//!   3 write     base offset i64 · whether there are records · those, as an entry
+//!               tag 0: proposer i32
+//!   4 status    nothing more
+//!   5 set role  node i32 · role i8
+//! response    outcome i8 · …
+//!   to vote     tag 0: whether the pre-vote is granted
+//!   to append   token · tag 0: the node accepts chunks
+//! vote        term i64 · node i32 · whether a majority granted it
+//! log id      offset i64 (-1: none) · term i64
+//! token       process i64 · milliseconds on its clock i64
+//! chunk       transfer i64 · position i64 · whether it is the last · bytes
 //! ```
 //!
-//! Each ends with tagged fields (KIP-482), so that later versions can say more.
+//! Each message ends with tagged fields (KIP-482). The first release skips them all, so whatever
+//! was added since is a tagged field. A vote request for term 0, which nobody grants, is a probe.
+
+use std::io;
 
 use bytes::Bytes;
 use openraft::raft::{
@@ -28,52 +35,100 @@ use ottla_metadata::{LogEntry, MetadataRecord, decode_entry, encode_entry};
 use ottla_wire::base::fields::{FieldError, Reader, Writer};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 
-use super::agreement::Stamp;
+use super::chunks::Chunk;
+use super::lease::LeaseToken;
 use super::types::{
-    Entry, NodeId, TypeConfig, broker_id, epoch_of, from_log_entry, from_membership, log_id,
-    node_id, offset_of, to_log_entry, to_membership,
+    Entry, NodeId, TypeConfig, candidate_of, epoch_of, from_log_entry, from_membership, log_id,
+    node_id, offset_of, term_of, to_log_entry, to_membership,
 };
 use super::write::Outcome;
 use super::{NotChanged, Part, Proposed};
 
-/// What a voter asks of another.
+/// A request from one node to another.
 #[derive(Debug)]
 pub(super) enum Request {
-    Vote(VoteRequest<NodeId>),
-    /// With what the answer before was stamped.
-    Append(AppendEntriesRequest<TypeConfig>, Stamp),
-    Snapshot(InstallSnapshotRequest<TypeConfig>),
-    /// Write these records if `base` is the last entry.
-    Write {
-        base: Offset,
-        records: Vec<MetadataRecord>,
+    Vote {
+        request: VoteRequest<NodeId>,
+        /// The voters in the candidate's membership.
+        voters: Option<Vec<BrokerId>>,
     },
-    /// How far is everybody?
-    Standing,
-    /// Give this node another part.
-    Part {
+    Probe(Probe),
+    Append(Append),
+    Snapshot(InstallSnapshotRequest<TypeConfig>),
+    Write(Write),
+    Status,
+    SetRole {
         node: BrokerId,
-        part: Part,
+        role: Part,
     },
 }
 
-/// How the quorum stands, as its leader knows it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// A request for a node's vote and last log id, which changes neither.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Probe {
+    pub(super) sender: BrokerId,
+    pub(super) last_log_id: Option<LogId<NodeId>>,
+    /// The sender's current term, if it asks for a pre-vote.
+    pub(super) pre_vote_term: Option<u64>,
+}
+
+#[derive(Debug)]
+pub(super) struct ProbeResponse {
+    pub(super) state: VoteResponse<NodeId>,
+    /// Whether the pre-vote is granted.
+    pub(super) granted: Option<bool>,
+}
+
+/// An AppendEntries request.
+#[derive(Debug)]
+pub(super) struct Append {
+    pub(super) request: AppendEntriesRequest<TypeConfig>,
+    /// The token of the follower's previous response.
+    pub(super) token: LeaseToken,
+    pub(super) has_majority: bool,
+    /// A part of a larger request, whose entries follow the same previous log id.
+    pub(super) chunk: Option<Chunk>,
+}
+
+#[derive(Debug)]
+pub(super) struct AppendResponse {
+    pub(super) response: AppendEntriesResponse<NodeId>,
+    pub(super) token: LeaseToken,
+    pub(super) accepts_chunks: bool,
+}
+
+/// A proposal.
+#[derive(Debug)]
+pub(super) struct Write {
+    /// -1 for all nodes of the first release.
+    pub(super) proposer: BrokerId,
+    pub(super) base: Offset,
+    pub(super) records: Vec<MetadataRecord>,
+}
+
+/// The status of the quorum, as its leader knows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Standing {
-    /// Who leads; -1 if whoever was asked does not.
+    /// The leader; -1 if the node that responded is not the leader.
     pub leader: i32,
-    /// In which epoch.
+    /// The leader's term.
     pub epoch: i32,
-    /// How many entries are committed.
+    /// The number of committed entries, which is the high watermark.
     pub committed: i64,
-    /// The voters: id, how many entries each has, and for how many milliseconds it was not heard;
-    /// -1 where that is not known.
+    /// Each voter's id, its log end offset, and the milliseconds since it last acknowledged a
+    /// request, or -1 if it never has.
     pub voters: Vec<(i32, i64, i64)>,
-    /// The same for nodes that do not vote.
+    /// The same for each observer.
     pub observers: Vec<(i32, i64, i64)>,
 }
 
-/// The bytes are no message of a voter.
+impl Default for Standing {
+    fn default() -> Self {
+        Self { leader: -1, epoch: 0, committed: 0, voters: Vec::new(), observers: Vec::new() }
+    }
+}
+
+/// The bytes are not a valid message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Malformed;
 
@@ -83,12 +138,25 @@ impl From<FieldError> for Malformed {
     }
 }
 
+impl From<Malformed> for io::Error {
+    fn from(_: Malformed) -> Self {
+        io::ErrorKind::InvalidData.into()
+    }
+}
+
+type Tags = Vec<(u32, Writer)>;
 type Fields<'a> = Reader<'a, Malformed>;
 type Read<T> = Result<T, Malformed>;
 
+fn tag(number: u32, put: impl FnOnce(&mut Writer)) -> (u32, Writer) {
+    let mut field = Writer::default();
+    put(&mut field);
+    (number, field)
+}
+
 fn put_vote(out: &mut Writer, vote: &Vote<NodeId>) {
-    out.i64(vote.leader_id().get_term().cast_signed());
-    out.i32(vote.leader_id().voted_for().map_or(-1, |node| broker_id(node).0));
+    out.i64(term_of(vote).cast_signed());
+    out.i32(candidate_of(vote).0);
     out.bool(vote.is_committed());
 }
 
@@ -110,14 +178,14 @@ fn read_id(fields: &mut Fields<'_>) -> Read<Option<LogId<NodeId>>> {
     Ok((offset >= 0).then(|| log_id(Offset(offset), LeaderEpoch(epoch))))
 }
 
-fn put_stamp(out: &mut Writer, stamp: Stamp) {
-    out.i64(stamp.process.cast_signed());
-    out.i64(stamp.at_ms.cast_signed());
+fn put_token(out: &mut Writer, token: LeaseToken) {
+    out.i64(token.process.cast_signed());
+    out.i64(token.at_ms.cast_signed());
 }
 
-fn read_stamp(fields: &mut Fields<'_>) -> Read<Stamp> {
+fn read_token(fields: &mut Fields<'_>) -> Read<LeaseToken> {
     let (process, at_ms) = (fields.i64()?.cast_unsigned(), fields.i64()?.cast_unsigned());
-    Ok(Stamp { process, at_ms })
+    Ok(LeaseToken { process, at_ms })
 }
 
 fn read_entry(bytes: &[u8]) -> Read<Entry> {
@@ -149,49 +217,122 @@ fn read_membership(fields: &mut Fields<'_>) -> Read<StoredMembership<NodeId, ope
     }
 }
 
+fn put_append(out: &mut Writer, append: &Append, wall_ms: i64) -> Tags {
+    let Append { request, token, has_majority, chunk } = append;
+    put_vote(out, &request.vote);
+    put_id(out, request.prev_log_id.as_ref());
+    out.list(&request.entries, |out, entry| {
+        let (offset, epoch) = (offset_of(&entry.log_id), epoch_of(&entry.log_id));
+        let entry = to_log_entry(entry, candidate_of(&request.vote), &[]);
+        out.bytes(&encode_entry(&entry, offset, epoch, wall_ms));
+    });
+    put_id(out, request.leader_commit.as_ref());
+    put_token(out, *token);
+    let chunk = chunk.as_ref().map(|chunk| {
+        tag(1, |out| {
+            out.i64(chunk.transfer.cast_signed());
+            out.i64(chunk.position.cast_signed());
+            out.bool(chunk.is_last);
+            out.bytes(&chunk.data);
+        })
+    });
+    (!has_majority).then(|| tag(0, |_| {})).into_iter().chain(chunk).collect()
+}
+
+fn read_append(fields: &mut Fields<'_>) -> Read<Request> {
+    let request = AppendEntriesRequest {
+        vote: read_vote(fields)?,
+        prev_log_id: read_id(fields)?,
+        entries: fields.list(|fields| read_entry(read_bytes(fields)?))?,
+        leader_commit: read_id(fields)?,
+    };
+    let mut append =
+        Append { request, token: read_token(fields)?, has_majority: true, chunk: None };
+    fields.tagged(|tag, field| {
+        match tag {
+            0 => append.has_majority = false,
+            1 => {
+                append.chunk = Some(Chunk {
+                    transfer: field.i64()?.cast_unsigned(),
+                    position: field.i64()?.cast_unsigned(),
+                    is_last: field.bool()?,
+                    data: Bytes::copy_from_slice(read_bytes(field)?),
+                });
+            }
+            _ => {}
+        }
+        Ok(())
+    })?;
+    Ok(Request::Append(append))
+}
+
+fn read_vote_request(fields: &mut Fields<'_>) -> Read<Request> {
+    let (vote, last_log_id) = (read_vote(fields)?, read_id(fields)?);
+    let (mut voters, mut pre_vote_term) = (None, None);
+    fields.tagged(|tag, field| {
+        match tag {
+            0 => voters = Some(field.list(|field| field.i32().map(BrokerId))?),
+            1 => pre_vote_term = Some(field.i64()?.cast_unsigned()),
+            _ => {}
+        }
+        Ok(())
+    })?;
+    Ok(match term_of(&vote) {
+        0 => Request::Probe(Probe { sender: candidate_of(&vote), last_log_id, pre_vote_term }),
+        _ => Request::Vote { request: VoteRequest { vote, last_log_id }, voters },
+    })
+}
+
+fn read_write(fields: &mut Fields<'_>) -> Read<Request> {
+    let (base, has_records) = (Offset(fields.i64()?), fields.bool()?);
+    let records = match has_records.then(|| read_bytes(fields)).transpose()?.map(decode_entry) {
+        None => Vec::new(),
+        Some(Ok((_, _, LogEntry::Records(records)))) => records,
+        Some(_) => return Err(Malformed),
+    };
+    let mut proposer = BrokerId(-1);
+    fields.tagged(|tag, field| {
+        if tag == 0 {
+            proposer = BrokerId(field.i32()?);
+        }
+        Ok(())
+    })?;
+    Ok(Request::Write(Write { proposer, base, records }))
+}
+
 impl Request {
     pub(super) fn encode(&self, wall_ms: i64) -> Bytes {
-        let mut out = Writer::default();
+        let (mut out, mut tags) = (Writer::default(), Tags::new());
         match self {
-            Self::Vote(asked) => {
+            Self::Vote { request, voters } => {
                 out.i8(0);
-                put_vote(&mut out, &asked.vote);
-                put_id(&mut out, asked.last_log_id.as_ref());
+                put_vote(&mut out, &request.vote);
+                put_id(&mut out, request.last_log_id.as_ref());
+                if let Some(voters) = voters {
+                    tags.push(tag(0, |out| out.list(voters, |out, id| out.i32(id.0))));
+                }
             }
-            Self::Append(asked, stamp) => {
+            Self::Probe(Probe { sender, last_log_id, pre_vote_term }) => {
+                out.i8(0);
+                put_vote(&mut out, &Vote::new(0, node_id(*sender)));
+                put_id(&mut out, last_log_id.as_ref());
+                tags.extend(pre_vote_term.map(|term| tag(1, |out| out.i64(term.cast_signed()))));
+            }
+            Self::Append(append) => {
                 out.i8(1);
-                put_vote(&mut out, &asked.vote);
-                put_id(&mut out, asked.prev_log_id.as_ref());
-                let leader = asked.vote.leader_id().voted_for().map_or(BrokerId(-1), broker_id);
-                out.list(&asked.entries, |out, entry| {
-                    let (offset, epoch) = (offset_of(&entry.log_id), epoch_of(&entry.log_id));
-                    let entry = to_log_entry(entry, leader, &[]);
-                    out.bytes(&encode_entry(&entry, offset, epoch, wall_ms));
-                });
-                put_id(&mut out, asked.leader_commit.as_ref());
-                put_stamp(&mut out, *stamp);
+                tags = put_append(&mut out, append, wall_ms);
             }
-            Self::Snapshot(asked) => {
+            Self::Snapshot(request) => {
                 out.i8(2);
-                put_vote(&mut out, &asked.vote);
-                put_id(&mut out, asked.meta.last_log_id.as_ref());
-                put_membership(&mut out, &asked.meta.last_membership);
-                out.string(&asked.meta.snapshot_id);
-                out.i64(asked.offset.cast_signed());
-                out.bytes(&asked.data);
-                out.bool(asked.done);
+                put_vote(&mut out, &request.vote);
+                put_id(&mut out, request.meta.last_log_id.as_ref());
+                put_membership(&mut out, &request.meta.last_membership);
+                out.string(&request.meta.snapshot_id);
+                out.i64(request.offset.cast_signed());
+                out.bytes(&request.data);
+                out.bool(request.done);
             }
-            Self::Standing => out.i8(4),
-            Self::Part { node, part } => {
-                out.i8(5);
-                out.i32(node.0);
-                out.i8(match part {
-                    Part::Voter => 0,
-                    Part::Observer => 1,
-                    Part::Nothing => 2,
-                });
-            }
-            Self::Write { base, records } => {
+            Self::Write(Write { proposer, base, records }) => {
                 out.i8(3);
                 out.i64(base.0);
                 out.bool(!records.is_empty());
@@ -199,43 +340,30 @@ impl Request {
                     let entry = LogEntry::Records(records.clone());
                     out.bytes(&encode_entry(&entry, Offset::ZERO, LeaderEpoch(0), wall_ms));
                 }
+                tags.push(tag(0, |out| out.i32(proposer.0)));
+            }
+            Self::Status => out.i8(4),
+            Self::SetRole { node, role } => {
+                out.i8(5);
+                out.i32(node.0);
+                out.i8(match role {
+                    Part::Voter => 0,
+                    Part::Observer => 1,
+                    Part::Nothing => 2,
+                });
             }
         }
-        out.no_tagged();
+        out.tagged(tags);
         out.into()
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Read<Self> {
         let fields = &mut Fields::new(bytes);
-        let kind = fields.i8()?;
-        let vote = match kind {
-            3 => return Self::decode_write(fields),
-            4 => return fields.no_tagged().map(|()| Self::Standing),
-            5 => {
-                let node = BrokerId(fields.i32()?);
-                let part = match fields.i8()? {
-                    0 => Part::Voter,
-                    1 => Part::Observer,
-                    2 => Part::Nothing,
-                    _ => return Err(Malformed),
-                };
-                return fields.no_tagged().map(|()| Self::Part { node, part });
-            }
-            _ => read_vote(fields)?,
-        };
-        let request = match kind {
-            0 => Self::Vote(VoteRequest { vote, last_log_id: read_id(fields)? }),
-            1 => {
-                let asked = AppendEntriesRequest {
-                    vote,
-                    prev_log_id: read_id(fields)?,
-                    entries: fields.list(|fields| read_entry(read_bytes(fields)?))?,
-                    leader_commit: read_id(fields)?,
-                };
-                Self::Append(asked, read_stamp(fields)?)
-            }
+        let request = match fields.i8()? {
+            0 => return read_vote_request(fields),
+            1 => return read_append(fields),
             2 => Self::Snapshot(InstallSnapshotRequest {
-                vote,
+                vote: read_vote(fields)?,
                 meta: SnapshotMeta {
                     last_log_id: read_id(fields)?,
                     last_membership: read_membership(fields)?,
@@ -245,47 +373,76 @@ impl Request {
                 data: read_bytes(fields)?.to_vec(),
                 done: fields.bool()?,
             }),
+            3 => return read_write(fields),
+            4 => Self::Status,
+            5 => Self::SetRole {
+                node: BrokerId(fields.i32()?),
+                role: match fields.i8()? {
+                    0 => Part::Voter,
+                    1 => Part::Observer,
+                    2 => Part::Nothing,
+                    _ => return Err(Malformed),
+                },
+            },
             _ => return Err(Malformed),
         };
         fields.no_tagged()?;
         Ok(request)
     }
-
-    fn decode_write(fields: &mut Fields<'_>) -> Read<Self> {
-        let (base, has_records) = (Offset(fields.i64()?), fields.bool()?);
-        let records = match has_records.then(|| read_bytes(fields)).transpose()?.map(decode_entry) {
-            None => Vec::new(),
-            Some(Ok((_, _, LogEntry::Records(records)))) => records,
-            Some(_) => return Err(Malformed),
-        };
-        fields.no_tagged()?;
-        Ok(Self::Write { base, records })
-    }
 }
 
-/// What a voter answers.
-pub(super) trait Answer: Sized {
-    /// Writes it down.
+/// The response to a [`Request`].
+pub(super) trait Response: Sized {
+    /// Writes the fields before the tagged ones.
     fn put(&self, out: &mut Writer);
-    /// Reads it.
+    /// Reads the fields before the tagged ones.
     fn read(fields: &mut Reader<'_, Malformed>) -> Read<Self>;
+
+    fn tags(&self) -> Tags {
+        Tags::new()
+    }
+
+    fn read_tag(&mut self, _tag: u32, _field: &mut Reader<'_, Malformed>) -> Read<()> {
+        Ok(())
+    }
 
     fn encode(&self) -> Bytes {
         let mut out = Writer::default();
         self.put(&mut out);
-        out.no_tagged();
+        out.tagged(self.tags());
         out.into()
     }
 
     fn decode(bytes: &[u8]) -> Read<Self> {
         let fields = &mut Fields::new(bytes);
-        let answer = Self::read(fields)?;
-        fields.no_tagged()?;
-        Ok(answer)
+        let mut response = Self::read(fields)?;
+        fields.tagged(|tag, field| response.read_tag(tag, field))?;
+        Ok(response)
     }
 }
 
-impl Answer for VoteResponse<NodeId> {
+impl Response for ProbeResponse {
+    fn put(&self, out: &mut Writer) {
+        self.state.put(out);
+    }
+
+    fn read(fields: &mut Fields<'_>) -> Read<Self> {
+        Ok(Self { state: VoteResponse::read(fields)?, granted: None })
+    }
+
+    fn tags(&self) -> Tags {
+        self.granted.map(|granted| tag(0, |out| out.bool(granted))).into_iter().collect()
+    }
+
+    fn read_tag(&mut self, tag: u32, field: &mut Fields<'_>) -> Read<()> {
+        if tag == 0 {
+            self.granted = Some(field.bool()?);
+        }
+        Ok(())
+    }
+}
+
+impl Response for VoteResponse<NodeId> {
     fn put(&self, out: &mut Writer) {
         out.bool(self.vote_granted);
         put_vote(out, &self.vote);
@@ -298,9 +455,9 @@ impl Answer for VoteResponse<NodeId> {
     }
 }
 
-impl Answer for (AppendEntriesResponse<NodeId>, Stamp) {
+impl Response for AppendResponse {
     fn put(&self, out: &mut Writer) {
-        match &self.0 {
+        match &self.response {
             AppendEntriesResponse::Success => out.i8(0),
             AppendEntriesResponse::PartialSuccess(upto) => {
                 out.i8(1);
@@ -312,30 +469,39 @@ impl Answer for (AppendEntriesResponse<NodeId>, Stamp) {
                 put_vote(out, vote);
             }
         }
-        put_stamp(out, self.1);
+        put_token(out, self.token);
     }
 
     fn read(fields: &mut Fields<'_>) -> Read<Self> {
-        let answer = match fields.i8()? {
+        let response = match fields.i8()? {
             0 => AppendEntriesResponse::Success,
             1 => AppendEntriesResponse::PartialSuccess(read_id(fields)?),
             2 => AppendEntriesResponse::Conflict,
             3 => AppendEntriesResponse::HigherVote(read_vote(fields)?),
             _ => return Err(Malformed),
         };
-        Ok((answer, read_stamp(fields)?))
+        Ok(Self { response, token: read_token(fields)?, accepts_chunks: false })
+    }
+
+    fn tags(&self) -> Tags {
+        self.accepts_chunks.then(|| tag(0, |_| {})).into_iter().collect()
+    }
+
+    fn read_tag(&mut self, tag: u32, _: &mut Fields<'_>) -> Read<()> {
+        self.accepts_chunks |= tag == 0;
+        Ok(())
     }
 }
 
-/// A snapshot of which a piece was taken, or the position that was expected instead: then it is
-/// sent again from its start.
-pub(super) type PieceTaken = Result<InstallSnapshotResponse<NodeId>, u64>;
+/// The response to a chunk of a snapshot. The error is the position that was expected instead; the
+/// leader then starts over.
+pub(super) type SnapshotResponse = Result<InstallSnapshotResponse<NodeId>, u64>;
 
-impl Answer for PieceTaken {
+impl Response for SnapshotResponse {
     fn put(&self, out: &mut Writer) {
         out.i8(i8::from(self.is_err()));
         match self {
-            Ok(taken) => put_vote(out, &taken.vote),
+            Ok(response) => put_vote(out, &response.vote),
             Err(expected) => out.i64(expected.cast_signed()),
         }
     }
@@ -349,7 +515,7 @@ impl Answer for PieceTaken {
     }
 }
 
-/// How far each of these nodes is.
+/// Writes the replication progress of some nodes.
 fn put_states(out: &mut Writer, states: &[(i32, i64, i64)]) {
     out.list(states, |out, (id, end, silent_ms)| {
         out.i32(*id);
@@ -362,7 +528,7 @@ fn read_states(fields: &mut Fields<'_>) -> Read<Vec<(i32, i64, i64)>> {
     fields.list(|fields| Ok((fields.i32()?, fields.i64()?, fields.i64()?)))
 }
 
-impl Answer for Standing {
+impl Response for Standing {
     fn put(&self, out: &mut Writer) {
         out.i32(self.leader);
         out.i32(self.epoch);
@@ -382,7 +548,7 @@ impl Answer for Standing {
     }
 }
 
-impl Answer for Result<(), NotChanged> {
+impl Response for Result<(), NotChanged> {
     fn put(&self, out: &mut Writer) {
         out.i8(match self {
             Ok(()) => 0,
@@ -405,19 +571,19 @@ impl Answer for Result<(), NotChanged> {
     }
 }
 
-impl Answer for Outcome {
+impl Response for Outcome {
     fn put(&self, out: &mut Writer) {
         match self {
-            Self::Written(at) => {
+            Self::Committed(at) => {
                 out.i8(0);
                 put_id(out, Some(&log_id(at.offset, at.epoch)));
             }
-            Self::Late(last) => {
+            Self::Stale(last) => {
                 out.i8(1);
                 out.i64(last.0);
             }
             Self::NotLeader => out.i8(2),
-            Self::Refused => out.i8(3),
+            Self::Rejected => out.i8(3),
         }
     }
 
@@ -425,12 +591,53 @@ impl Answer for Outcome {
         match fields.i8()? {
             0 => {
                 let id = read_id(fields)?.ok_or(Malformed)?;
-                Ok(Self::Written(Proposed { offset: offset_of(&id), epoch: epoch_of(&id) }))
+                Ok(Self::Committed(Proposed { offset: offset_of(&id), epoch: epoch_of(&id) }))
             }
-            1 => Ok(Self::Late(Offset(fields.i64()?))),
+            1 => Ok(Self::Stale(Offset(fields.i64()?))),
             2 => Ok(Self::NotLeader),
-            3 => Ok(Self::Refused),
+            3 => Ok(Self::Rejected),
             _ => Err(Malformed),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The vote (term 3, node 1, committed), as the first release encodes it.
+    const VOTE: [u8; 13] = [0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 1, 1];
+    const NO_LOG_ID: [u8; 16] = [0xff; 16];
+
+    #[test]
+    fn messages_of_the_first_release_get_safe_defaults() {
+        let heartbeat = [&[1][..], &VOTE, &NO_LOG_ID, &[1], &NO_LOG_ID, &[0; 16], &[0]].concat();
+        let request = Request::decode(&heartbeat).unwrap();
+        assert!(matches!(request, Request::Append(Append { has_majority: true, chunk: None, .. })));
+        assert_eq!(request.encode(0), heartbeat);
+        assert!(!AppendResponse::decode(&[0; 18]).unwrap().accepts_chunks);
+        let state = [&[0][..], &VOTE, &NO_LOG_ID, &[0]].concat();
+        assert_eq!(ProbeResponse::decode(&state).unwrap().granted, None);
+        let write = Request::decode(&[3, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0]).unwrap();
+        assert!(matches!(write, Request::Write(Write { proposer: BrokerId(-1), .. })));
+    }
+
+    #[test]
+    fn a_truncated_request_is_malformed() {
+        let request = AppendEntriesRequest {
+            vote: Vote::new_committed(3, 1),
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        let chunk = Some(Chunk { transfer: 1, position: 2, is_last: true, data: "abc".into() });
+        let token = LeaseToken::default();
+        let append = Append { request, token, has_majority: false, chunk: chunk.clone() };
+        let bytes = Request::Append(append).encode(0);
+        let Ok(Request::Append(decoded)) = Request::decode(&bytes) else { panic!("malformed") };
+        assert_eq!((decoded.has_majority, decoded.chunk), (false, chunk));
+        for length in 0..bytes.len() {
+            assert!(Request::decode(&bytes[..length]).is_err(), "{length}");
         }
     }
 }

@@ -1,40 +1,62 @@
-//! Writing to the metadata log from any voter.
+//! Proposals: writing to the metadata log from any node.
 //!
-//! An entry goes to the leader together with the one that it was decided on, and is written only if
-//! that is still the last. So every node decides by itself, on what it knows, and who knew too
-//! little decides anew. A message that comes twice or late does nothing: another entry is the last
-//! by then.
+//! A proposal names its base, the entry whose image it was decided on. The leader appends it only
+//! if the metadata has not changed since; otherwise the proposer decides again on the newer image.
+//! A proposal that is delayed or delivered twice therefore has no effect. The leader serves
+//! proposers in turn (`turns.rs`).
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::Raft;
 use openraft::error::{Fatal, RaftError};
 use openraft::raft::ClientWriteResponse;
-use openraft::{EmptyNode, Raft, RaftMetrics};
-use ottla_metadata::MetadataRecord;
-use ottla_runtime::now;
-use ottla_wire::base::Offset;
-use tokio::sync::Mutex;
+use ottla_metadata::{METADATA_LEVEL_FEATURE, MetadataImage, MetadataLevel, MetadataRecord};
+use ottla_runtime::monotonic_ms;
+use ottla_wire::base::{BrokerId, Offset};
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
 
-use super::network::Peers;
-use super::state_machine::Newest;
-use super::types::{NodeId, Proposal, TypeConfig, broker_id, epoch_of, offset_of};
-use super::wire::{Answer, Request};
+use super::state_machine::LatestImage;
+use super::turns::Turns;
+use super::types::{Proposal, TypeConfig, epoch_of, offset_of};
+use super::view::{Metrics, View, transfer_ms};
+use super::wire::{Request, Write};
 use super::{ConsensusError, Proposed};
 
-/// How long a new leader may take to apply what was written before it.
-const SETTLE: Duration = Duration::from_secs(1);
+/// How long a leader or a proposer waits for earlier entries to be applied.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How soon a leader is looked for again.
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+/// The pause before the next proposal while there is no leader.
+const NO_LEADER_BACKOFF: Duration = Duration::from_millis(50);
 
-/// Why an entry was not written.
+/// How long a proposal waits for its turn. It must leave time for the commit within the transport's
+/// request timeout; the proposer then sends it again and keeps its place.
+const MAX_QUEUE_TIME: Duration = Duration::from_millis(700);
+
+/// How often a waiting proposal renews its place and checks whether an earlier one has expired.
+const QUEUE_POLL: Duration = Duration::from_millis(20);
+
+/// The time that a proposer on a LAN gets to decide again.
+const MIN_GRACE_MS: u64 = 200;
+const MAX_GRACE_MS: u64 = 5_000;
+
+/// The round trips that a proposer gets in addition: to receive the last entry, to learn of its
+/// commit, and to send its proposal again.
+const GRACE_ROUND_TRIPS: u64 = 3;
+
+/// The longest round trip that is allowed for, and the one assumed for an unidentified proposer.
+const MAX_ROUND_TRIP_MS: u64 = 500;
+const DEFAULT_ROUND_TRIP_MS: u64 = 30;
+
+/// Why a proposal was not written.
 #[derive(Debug)]
 pub enum NotWritten {
-    /// It was decided on too little, or nobody leads just now: decide again.
+    /// Its base is outdated, or there is no leader: decide again on the latest image.
     Late,
-    /// It will not be.
+    /// A retry will not help.
     Failed(ConsensusError),
 }
 
@@ -49,73 +71,155 @@ impl fmt::Display for NotWritten {
 
 impl std::error::Error for NotWritten {}
 
-/// What a leader says to an entry.
+/// The leader's response to a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// It is committed.
-    Written(Proposed),
-    /// This one is the last, and not the one that it was decided on.
-    Late(Offset),
-    /// This node does not lead, or does not know yet all that was written before.
+    Committed(Proposed),
+    /// Not appended; the leader's image is at this offset.
+    Stale(Offset),
+    /// The node does not lead, or has not applied all earlier entries yet.
     NotLeader,
-    /// It contradicts those before it.
-    Refused,
+    /// The records conflict with the metadata.
+    Rejected,
 }
 
-/// Writes for one node, by itself while it leads, else through the leader.
+#[derive(Default)]
+struct Queue {
+    turns: Mutex<Turns>,
+    released: Notify,
+}
+
+/// The exclusive right to check a base and append, released on drop.
+struct Turn {
+    queue: Arc<Queue>,
+    was_stale: bool,
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        self.queue.turns.lock().release(monotonic_ms(), self.was_stale);
+        self.queue.released.notify_waiters();
+    }
+}
+
+/// Sends this node's proposals to the leader, and appends those of all nodes while it leads.
 #[derive(Clone)]
 pub(super) struct Writer {
-    pub(super) raft: Raft<TypeConfig>,
-    pub(super) newest: Newest,
-    pub(super) peers: Arc<dyn Peers>,
-    /// Held by whoever writes: nothing is written between a look at the last entry and the next.
-    pub(super) pen: Arc<Mutex<()>>,
+    raft: Raft<TypeConfig>,
+    view: Arc<View>,
+    latest: LatestImage,
+    queue: Arc<Queue>,
 }
 
-/// Whether a node leads and has applied all that was written before.
-fn is_settled(metrics: &RaftMetrics<NodeId, EmptyNode>) -> bool {
+/// Whether the node leads and has applied its whole log, including an entry of its own term.
+fn is_ready(metrics: &Metrics) -> bool {
     let applied = metrics.last_applied;
     metrics.current_leader == Some(metrics.id)
         && applied.map(|id| id.index) >= metrics.last_log_index
-        && applied
-            .is_some_and(|id| i64::from(epoch_of(&id).0) == metrics.current_term.cast_signed())
+        && applied.is_some_and(|id| id.leader_id.term == metrics.current_term)
+}
+
+/// Whether `records` register a node that cannot read the cluster's metadata level, which is then
+/// logged. Only the leader can check this, since a node of an older release has no such rule.
+fn registers_outdated_node(image: &MetadataImage, records: &[MetadataRecord]) -> bool {
+    let level = image.metadata_level();
+    records.iter().any(|record| {
+        let MetadataRecord::RegisterBroker(node) = record else { return false };
+        let range = node.features.iter().find(|(name, ..)| name == METADATA_LEVEL_FEATURE);
+        let supported = range.map_or(MetadataLevel::INITIAL, |(.., max)| MetadataLevel(*max));
+        if supported < level {
+            tracing::warn!(
+                node = node.broker_id.0,
+                supported_level = supported.0,
+                cluster_level = level.0,
+                "rejected the registration of a node that cannot read the cluster's metadata \
+                 level: upgrade that node"
+            );
+        }
+        supported < level
+    })
 }
 
 impl Writer {
-    /// Writes as the leader; without records it only says whether `base` is the last entry.
-    pub(super) async fn write(self, base: Offset, records: Vec<MetadataRecord>) -> Outcome {
-        let pen = Arc::clone(&self.pen).lock_owned().await;
-        let seen =
-            |m: &RaftMetrics<NodeId, EmptyNode>| m.current_leader != Some(m.id) || is_settled(m);
-        let settled = self
-            .raft
-            .wait(Some(SETTLE))
-            .metrics(seen, "the leader has applied all earlier entries")
-            .await;
-        if !settled.is_ok_and(|metrics| is_settled(&metrics)) {
+    pub(super) fn new(raft: Raft<TypeConfig>, view: Arc<View>, latest: LatestImage) -> Self {
+        Self { raft, view, latest, queue: Arc::default() }
+    }
+
+    /// The time that `proposer` needs to send a proposal of `bytes` bytes again.
+    fn grace_ms(&self, proposer: BrokerId, bytes: usize) -> u64 {
+        let round_trip_ms = match proposer == self.view.me {
+            true => 0,
+            false => {
+                self.view.lease.lock().round_trip_ms(proposer).unwrap_or(DEFAULT_ROUND_TRIP_MS)
+            }
+        };
+        let network_ms =
+            GRACE_ROUND_TRIPS * round_trip_ms.min(MAX_ROUND_TRIP_MS) + transfer_ms(bytes);
+        (MIN_GRACE_MS + network_ms).min(MAX_GRACE_MS)
+    }
+
+    async fn wait_for_turn(&self, proposer: BrokerId, bytes: usize) -> Option<Turn> {
+        let (start, grace_ms) = (Instant::now(), self.grace_ms(proposer, bytes));
+        loop {
+            let released = self.queue.released.notified();
+            if self.queue.turns.lock().try_take(monotonic_ms(), proposer, grace_ms) {
+                return Some(Turn { queue: Arc::clone(&self.queue), was_stale: false });
+            }
+            if start.elapsed() >= MAX_QUEUE_TIME {
+                return None;
+            }
+            _ = timeout(QUEUE_POLL, released).await;
+        }
+    }
+
+    /// Appends a proposal that took `bytes` bytes to send. Without records, only checks its base.
+    pub(super) async fn write_as_leader(&self, write: Write, bytes: usize) -> Outcome {
+        let Write { proposer, base, records } = write;
+        if !self.view.is_leader() {
             return Outcome::NotLeader;
         }
-        let image = self.newest.image();
-        if image.offset() != base {
-            return Outcome::Late(image.offset());
+        let Some(mut turn) = self.wait_for_turn(proposer, bytes).await else {
+            return Outcome::Stale(self.latest.get().offset());
+        };
+        let is_decided = |it: &Metrics| it.current_leader != Some(it.id) || is_ready(it);
+        let wait = self.raft.wait(Some(APPLY_TIMEOUT));
+        let metrics = wait.metrics(is_decided, "the leader has applied its log").await;
+        let ready = metrics.ok().filter(|metrics| is_ready(metrics) && self.view.is_leader());
+        let Some(applied) = ready.and_then(|metrics| metrics.last_applied) else {
+            return Outcome::NotLeader;
+        };
+        // The entries after the image's offset changed nothing. A node that started from a snapshot
+        // ending in one of them has that entry as its base.
+        let image = self.latest.get();
+        if base < image.offset() || base > offset_of(&applied) {
+            turn.was_stale = true;
+            drop(turn);
+            return Outcome::Stale(image.offset());
         }
         if records.is_empty() {
-            return Outcome::Written(Proposed { offset: base, epoch: image.epoch() });
+            return Outcome::Committed(Proposed { offset: base, epoch: image.epoch() });
         }
-        // whoever asked may go away: the pen is free when the entry's fate is known
+        if registers_outdated_node(&image, &records) {
+            return Outcome::Rejected;
+        }
+        self.append(turn, records).await
+    }
+
+    async fn append(&self, turn: Turn, records: Vec<MetadataRecord>) -> Outcome {
+        // The caller may be dropped, but the turn must last until the entry's fate is known.
         let raft = self.raft.clone();
         let writing = actix_rt::spawn(async move {
             let written = raft.client_write(Proposal(records)).await;
-            drop(pen);
+            drop(turn);
             written
         });
         match writing.await {
             Ok(Ok(ClientWriteResponse { log_id: id, data: Ok(()), .. })) => {
-                Outcome::Written(Proposed { offset: offset_of(&id), epoch: epoch_of(&id) })
+                Outcome::Committed(Proposed { offset: offset_of(&id), epoch: epoch_of(&id) })
             }
             Ok(Ok(ClientWriteResponse { data: Err(error), .. })) => {
                 tracing::error!(%error, "a metadata change conflicts with earlier entries");
-                Outcome::Refused
+                Outcome::Rejected
             }
             Ok(Err(RaftError::Fatal(error))) if !matches!(error, Fatal::Stopped) => {
                 tracing::error!(%error, "a metadata change could not be written");
@@ -125,51 +229,69 @@ impl Writer {
         }
     }
 
-    /// Writes through whoever leads.
-    pub(super) async fn write_anywhere(
+    /// Proposes `records` to the leader, which may be this node.
+    pub(super) async fn propose(
         self,
         base: Offset,
         records: Vec<MetadataRecord>,
     ) -> Result<Proposed, NotWritten> {
-        match self.clone().ask(base, records).await {
-            Outcome::Written(proposed) => Ok(proposed),
-            Outcome::Refused => Err(NotWritten::Failed(ConsensusError::Rejected)),
-            Outcome::Late(last) => {
-                let last = u64::try_from(last.0).ok();
-                let waiting = self.raft.wait(Some(SETTLE));
-                // if it takes longer, the next try says so again
-                drop(
-                    waiting
-                        .applied_index_at_least(last, "concurrent entries are applied locally")
-                        .await,
-                );
-                Err(NotWritten::Late)
-            }
-            Outcome::NotLeader if self.raft.metrics().borrow().running_state.is_err() => {
+        let write = Write { proposer: self.view.me, base, records };
+        let outcome = match self.view.leader() {
+            Some(leader) if leader.id == self.view.me => self.write_as_leader(write, 0).await,
+            Some(leader) => self.forward(leader.id, write).await,
+            None => Outcome::NotLeader,
+        };
+        match outcome {
+            Outcome::Committed(proposed) => Ok(proposed),
+            Outcome::Rejected => Err(NotWritten::Failed(ConsensusError::Rejected)),
+            Outcome::Stale(_) => Err(NotWritten::Late),
+            Outcome::NotLeader if self.view.metrics(|it| it.running_state.is_err()) => {
                 Err(NotWritten::Failed(ConsensusError::Stopped))
             }
             Outcome::NotLeader => {
-                tokio::time::sleep(LOOK_AGAIN).await;
+                sleep(NO_LEADER_BACKOFF).await;
                 Err(NotWritten::Late)
             }
         }
     }
 
-    async fn ask(self, base: Offset, records: Vec<MetadataRecord>) -> Outcome {
-        let (me, leader) = {
-            let metrics = self.raft.metrics();
-            let metrics = metrics.borrow();
-            (broker_id(metrics.id), metrics.current_leader.map(broker_id))
-        };
-        match leader {
-            Some(leader) if leader == me => self.write(base, records).await,
-            Some(leader) => {
-                let request = Request::Write { base, records }.encode(now().wall_ms);
-                let answer = self.peers.ask(leader, request).await.ok();
-                // without an answer it may have been written: then it is the last entry by now
-                answer.and_then(|it| Outcome::decode(&it).ok()).unwrap_or(Outcome::NotLeader)
-            }
-            None => Outcome::NotLeader,
+    /// Sends a proposal to another node. If it is stale, waits for the entries that it missed.
+    async fn forward(&self, leader: BrokerId, write: Write) -> Outcome {
+        let (base, is_empty) = (write.base, write.records.is_empty());
+        let mut request = Request::Write(write);
+        let outcome = self.send(leader, &request).await;
+        let Outcome::Stale(offset) = outcome else { return outcome };
+        // One state has two offsets if either node started from a snapshot that ends in an entry
+        // without records. Deciding again would change nothing, so use the leader's offset.
+        let is_same_state = offset < base
+            || offset > base && self.has_applied(offset) && self.latest.get().offset() == base;
+        if !is_same_state {
+            return outcome;
         }
+        if let Request::Write(write) = &mut request {
+            write.base = offset;
+        }
+        match self.send(leader, &request).await {
+            // The proposer waits until its own image has reached the offset.
+            Outcome::Committed(at) if is_empty => {
+                Outcome::Committed(Proposed { offset: base, ..at })
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn send(&self, leader: BrokerId, request: &Request) -> Outcome {
+        // Without a response it may have been written, and then the retry is stale.
+        let outcome = self.view.call(leader, request).await.unwrap_or(Outcome::NotLeader);
+        if let Outcome::Stale(offset) = outcome {
+            let (wait, index) = (self.raft.wait(Some(APPLY_TIMEOUT)), u64::try_from(offset.0).ok());
+            // After a timeout, the next proposal is stale again.
+            drop(wait.applied_index_at_least(index, "concurrent entries are applied").await);
+        }
+        outcome
+    }
+
+    fn has_applied(&self, offset: Offset) -> bool {
+        self.view.metrics(|it| it.last_applied).is_some_and(|id| offset_of(&id) >= offset)
     }
 }

@@ -1,5 +1,8 @@
-//! Several voters on one thread: they die, lose power and lose each other, and what was agreed on
-//! stays.
+//! Tests of a quorum of three in simulated time: the harness, elections and crashes.
+
+mod proposals;
+mod rollbacks;
+mod slow_links;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,7 +10,7 @@ use std::path::Path;
 
 use ottla_log::storage::crash::{CrashDisk, Survival};
 use ottla_log::storage::{DirHealth, Disk};
-use ottla_metadata::{TopicRecord, allocate_producer_ids};
+use ottla_metadata::{ConfigRecord, TopicRecord, allocate_producer_ids};
 use ottla_runtime::{SimulatedWorld, new_id, now, random};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
@@ -17,11 +20,26 @@ use super::*;
 
 const VOTERS: [BrokerId; 3] = [BrokerId(1), BrokerId(2), BrokerId(3)];
 
-/// Who runs, and who is cut off.
+/// The transport's request timeout.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The speed of the network.
+#[derive(Clone, Copy, Default)]
+struct Links {
+    /// The one-way delay, in addition to a millisecond per request.
+    delay: Duration,
+    /// If set, only this node's links have the delay.
+    distant: Option<BrokerId>,
+    /// Whether each link carries only 10 Mbit/s.
+    is_narrow: bool,
+}
+
+/// The running nodes and the network between them.
 #[derive(Default)]
 struct Wires {
     nodes: Mutex<BTreeMap<BrokerId, Arc<RaftConsensus>>>,
     cut_off: Mutex<Option<BrokerId>>,
+    links: Mutex<Links>,
 }
 
 impl Wires {
@@ -29,6 +47,13 @@ impl Wires {
         let is_cut = self.cut_off.lock().is_some_and(|node| node == from || node == to);
         let node = self.nodes.lock().get(&to).filter(|_| !is_cut).cloned();
         node.ok_or_else(|| io::ErrorKind::ConnectionRefused.into())
+    }
+
+    fn delay(&self, from: BrokerId, to: BrokerId, bytes: usize) -> Duration {
+        let links = *self.links.lock();
+        let is_distant = links.distant.is_none_or(|node| node == from || node == to);
+        let transfer_ms = if links.is_narrow { bytes as u64 / 1_250 } else { 0 };
+        links.delay * u32::from(is_distant) + Duration::from_millis(transfer_ms)
     }
 }
 
@@ -40,17 +65,24 @@ struct Wire {
 impl Peers for Wire {
     fn ask(&self, to: BrokerId, request: Bytes) -> BoxFuture<io::Result<Bytes>> {
         let (from, wires) = (self.from, Arc::clone(&self.wires));
-        Box::pin(async move {
-            sleep(Duration::from_millis(1)).await;
-            let answer = wires.reach(from, to)?.answer(&request).await;
-            // what was asked may have been done, though nobody hears of it
+        let exchange = async move {
+            sleep(Duration::from_millis(1) + wires.delay(from, to, request.len())).await;
+            let response = wires.reach(from, to)?.answer(&request);
+            let response = response.await;
+            sleep(wires.delay(from, to, 0)).await;
+            // The request may have taken effect although its response is lost.
             wires.reach(from, to)?;
-            answer
-        })
+            response
+        };
+        Box::pin(async move { timeout(REQUEST_TIMEOUT, exchange).await? })
     }
 
     fn reaches(&self, to: BrokerId) -> BoxFuture<bool> {
-        Box::pin(std::future::ready(self.wires.reach(self.from, to).is_ok()))
+        let (from, wires) = (self.from, Arc::clone(&self.wires));
+        Box::pin(async move {
+            sleep(wires.delay(from, to, 0) * 2).await;
+            wires.reach(from, to).is_ok()
+        })
     }
 }
 
@@ -62,12 +94,17 @@ struct Cluster {
 
 impl Cluster {
     async fn start(entries_per_snapshot: u64) -> Self {
+        Self::start_on(Links::default(), entries_per_snapshot).await
+    }
+
+    async fn start_on(links: Links, entries_per_snapshot: u64) -> Self {
         let disks = VOTERS.map(|id| (id, CrashDisk::new())).into();
         for disk in BTreeMap::values(&disks) {
             disk.create_dir_all(Path::new("/m")).expect("made");
             disk.sync_dir(Path::new("/")).expect("synced");
         }
         let cluster = Self { wires: Arc::default(), disks, entries_per_snapshot };
+        *cluster.wires.links.lock() = links;
         for id in VOTERS {
             cluster.open(id).await;
         }
@@ -77,6 +114,22 @@ impl Cluster {
     /// Starts a node; it catches up when it can.
     async fn open(&self, id: BrokerId) {
         self.open_as(id, Quorum::of).await;
+    }
+
+    fn running(&self, id: BrokerId) -> Arc<RaftConsensus> {
+        self.node(id).expect("the node is running")
+    }
+
+    /// The running node that reports itself as leader.
+    fn leader(&self) -> Option<BrokerId> {
+        VOTERS.into_iter().find(|id| self.node(*id).is_some_and(|it| it.leader() == Some(*id)))
+    }
+
+    /// The leader and its two followers.
+    fn roles(&self) -> [BrokerId; 3] {
+        let (leader, mut ids) = (self.leader().expect("a leader is elected"), VOTERS);
+        ids.sort_by_key(|id| *id != leader);
+        ids
     }
 
     async fn open_as(&self, id: BrokerId, quorum: fn(Vec<BrokerId>, Arc<dyn Peers>) -> Quorum) {
@@ -112,10 +165,10 @@ impl Cluster {
         node.shutdown().await;
     }
 
-    /// Asks every node until one leads and has it agreed on.
-    async fn agree(&self, name: &str) {
-        let begun = Instant::now();
-        while begun.elapsed() < Duration::from_secs(60) {
+    /// Commits the topic `name` through whichever node leads.
+    async fn commit(&self, name: &str) {
+        let start = Instant::now();
+        while start.elapsed() < Duration::from_secs(60) {
             for id in VOTERS {
                 let Some(node) = self.node(id) else { continue };
                 if node.leader() == Some(id) && propose(&node, name).await {
@@ -127,16 +180,16 @@ impl Cluster {
         panic!("no leader was elected within a minute");
     }
 
-    /// All nodes know the same in the end.
+    /// Waits until all nodes have the same image.
     async fn same_image(&self) -> Arc<MetadataImage> {
-        let begun = Instant::now();
+        let start = Instant::now();
         loop {
             let images = VOTERS.map(|id| self.node(id).expect("the node is running").newest());
             if images.iter().all(|image| image.offset() == images[0].offset()) {
                 assert!(images.iter().all(|image| image.to_records() == images[0].to_records()));
                 return Arc::clone(&images[0]);
             }
-            assert!(begun.elapsed() < Duration::from_secs(60), "a node does not catch up");
+            assert!(start.elapsed() < Duration::from_secs(60), "a node does not catch up");
             sleep(Duration::from_millis(50)).await;
         }
     }
@@ -146,6 +199,27 @@ async fn propose(node: &RaftConsensus, name: &str) -> bool {
     let topic = TopicRecord { name: name.into(), topic_id: new_id() };
     let proposed = node.propose(node.newest().offset(), vec![MetadataRecord::Topic(topic)]);
     matches!(timeout(Duration::from_secs(5), proposed).await, Ok(Ok(_)))
+}
+
+/// A record that sets a broker default to a value of `bytes` bytes.
+fn setting(bytes: usize) -> MetadataRecord {
+    let (name, value) = (format!("key{}", random()), Some("x".repeat(bytes)));
+    MetadataRecord::Config(ConfigRecord {
+        resource_type: 4,
+        resource_name: String::new(),
+        name,
+        value,
+    })
+}
+
+/// Proposes `records` until they are committed, and returns how long that took.
+async fn write(node: &RaftConsensus, records: Vec<MetadataRecord>) -> Duration {
+    let start = Instant::now();
+    while let Err(error) = node.propose(node.newest().offset(), records.clone()).await {
+        assert!(matches!(error, NotWritten::Late), "{error}");
+        assert!(start.elapsed() < Duration::from_secs(60), "the proposal is never committed");
+    }
+    start.elapsed()
 }
 
 fn simulate(seed: u64, test: impl AsyncFnOnce()) {
@@ -164,11 +238,11 @@ fn simulate(seed: u64, test: impl AsyncFnOnce()) {
 fn another_node_leads_after_the_leader_has_died() {
     simulate(1, async || {
         let mut cluster = Cluster::start(1_000).await;
-        cluster.agree("a").await;
+        cluster.commit("a").await;
         let leader = VOTERS.into_iter().find(|id| cluster.node(*id).unwrap().leader() == Some(*id));
         let leader = leader.expect("a leader is elected");
         cluster.kill(leader, Survival::Written).await;
-        cluster.agree("b").await;
+        cluster.commit("b").await;
         cluster.open(leader).await;
         let node = cluster.node(leader).expect("the node is running");
         assert!(node.catch_up().await.expect("the node catches up").topic("a").is_some());
@@ -177,11 +251,11 @@ fn another_node_leads_after_the_leader_has_died() {
 }
 
 #[test]
-fn what_was_agreed_on_stays_whatever_happens() {
+fn committed_entries_survive_crashes_and_partitions() {
     for seed in 0..40 {
         simulate(seed, async || {
             let mut cluster = Cluster::start(5 + seed % 20).await;
-            let mut agreed = Vec::new();
+            let mut committed = Vec::new();
             for step in 0..60 {
                 let id = VOTERS[usize::try_from(random() % 3).unwrap()];
                 match random() % 12 {
@@ -196,7 +270,7 @@ fn what_was_agreed_on_stays_whatever_happens() {
                         if let Some(node) = node.filter(|node| node.leader() == Some(id))
                             && propose(&node, &name).await
                         {
-                            agreed.push(name);
+                            committed.push(name);
                         }
                     }
                 }
@@ -207,129 +281,13 @@ fn what_was_agreed_on_stays_whatever_happens() {
                     cluster.open(id).await;
                 }
             }
-            cluster.agree("last").await;
+            cluster.commit("last").await;
             let image = cluster.same_image().await;
-            let lost: Vec<_> = agreed.iter().filter(|name| image.topic(name).is_none()).collect();
-            assert!(lost.is_empty(), "seed {seed}: {lost:?} of {agreed:?}");
+            let lost: Vec<_> =
+                committed.iter().filter(|name| image.topic(name).is_none()).collect();
+            assert!(lost.is_empty(), "seed {seed}: {lost:?} of {committed:?}");
         });
     }
-}
-
-/// Takes blocks of producer ids, each decided on what this node knows, until it has ten.
-async fn take_blocks(wires: Arc<Wires>, id: BrokerId) -> Vec<i64> {
-    let mut taken = Vec::new();
-    let begun = Instant::now();
-    while taken.len() < 10 {
-        assert!(begun.elapsed() < Duration::from_secs(60), "node {id} cannot write");
-        let node = wires.nodes.lock().get(&id).cloned();
-        let Some(node) = node else { return taken };
-        let image = node.newest();
-        let (first, record) = allocate_producer_ids(&image, id);
-        match node.propose(image.offset(), vec![record]).await {
-            Ok(_) => taken.push(first),
-            Err(NotWritten::Late) => {}
-            // it was killed
-            Err(NotWritten::Failed(_)) => return taken,
-        }
-    }
-    taken
-}
-
-#[test]
-fn all_nodes_write_and_none_overlooks_what_another_wrote() {
-    for seed in 0..20 {
-        simulate(seed, async || {
-            let mut cluster = Cluster::start(1_000).await;
-            cluster.agree("a").await;
-            let ids = VOTERS.map(|id| take_blocks(Arc::clone(&cluster.wires), id));
-            let tasks = ids.map(actix_rt::spawn);
-            sleep(Duration::from_millis(random() % 60)).await;
-            if seed % 2 == 1 {
-                let leader = VOTERS
-                    .into_iter()
-                    .find(|id| cluster.node(*id).is_some_and(|node| node.leader() == Some(*id)));
-                cluster.kill(leader.expect("a leader is elected"), Survival::Written).await;
-            }
-            let mut all = Vec::new();
-            for task in tasks {
-                all.extend(task.await.expect("the task finishes"));
-            }
-            let count = all.len();
-            assert!(count >= 20, "seed {seed}: {count}");
-            all.sort_unstable();
-            all.dedup();
-            assert_eq!(all.len(), count, "seed {seed}: a block was allocated twice");
-        });
-    }
-}
-
-#[test]
-fn a_deposed_leader_and_a_voter_without_its_disk_are_no_majority() {
-    simulate(1, async || {
-        let mut cluster = Cluster::start(1_000).await;
-        cluster.agree("first").await;
-        let leads = |id: &BrokerId| cluster.node(*id).is_some_and(|it| it.leader() == Some(*id));
-        let old = VOTERS.into_iter().find(leads).expect("a leader");
-        *cluster.wires.cut_off.lock() = Some(old);
-        cluster.agree("kept").await;
-        let new = VOTERS.into_iter().filter(leads).find(|id| *id != old).expect("another");
-        let emptied = VOTERS.into_iter().find(|id| ![old, new].contains(id)).expect("a third");
-        for id in [new, emptied] {
-            cluster.kill(id, Survival::Written).await;
-        }
-        cluster.disks.insert(emptied, CrashDisk::new());
-        *cluster.wires.cut_off.lock() = None;
-        cluster.open_as(emptied, Quorum::joined).await;
-        let deposed = cluster.node(old).expect("the node is running");
-        assert!(!propose(&deposed, "instead").await);
-        assert_eq!(deposed.leader(), Some(old), "the deposed leader has not seen the new epoch");
-        cluster.open(new).await;
-        cluster.agree("last").await;
-        assert!(cluster.same_image().await.topic("kept").is_some());
-    });
-}
-
-#[test]
-fn a_voter_without_its_disk_elects_nobody_after_a_restart_before_it_has_joined() {
-    simulate(1, async || {
-        let mut cluster = Cluster::start(1_000).await;
-        cluster.agree("first").await;
-        let leads = |id: &BrokerId| cluster.node(*id).is_some_and(|it| it.leader() == Some(*id));
-        let (leader, others): (Vec<_>, Vec<_>) = VOTERS.into_iter().partition(leads);
-        let (leader, emptied) = (leader[0], others[0]);
-        cluster.kill(emptied, Survival::Written).await;
-        cluster.disks.insert(emptied, CrashDisk::new());
-        cluster.open_as(emptied, Quorum::joined).await;
-        cluster.agree("second").await;
-        cluster.same_image().await;
-        // Started again, it cannot tell whether it had got all that it once agreed to.
-        cluster.kill(leader, Survival::Written).await;
-        cluster.kill(emptied, Survival::Written).await;
-        cluster.open(emptied).await;
-        sleep(Duration::from_secs(10)).await;
-        for id in others {
-            assert_ne!(cluster.node(id).expect("the node is running").leader(), Some(id));
-        }
-        cluster.open(leader).await;
-        cluster.agree("last").await;
-        assert_eq!(cluster.same_image().await.topic_count(), 3);
-    });
-}
-
-#[test]
-fn a_leader_that_comes_back_with_an_older_copy_of_its_log_leads_no_more() {
-    simulate(1, async || {
-        let mut cluster = Cluster::start(1_000).await;
-        cluster.agree("first").await;
-        let leader = cluster.node(VOTERS[0]).and_then(|it| it.leader()).expect("a leader");
-        let copy = cluster.disks[&leader].copy(Survival::Written);
-        cluster.agree("kept").await;
-        cluster.kill(leader, Survival::Written).await;
-        cluster.disks.insert(leader, copy);
-        cluster.open(leader).await;
-        cluster.agree("last").await;
-        assert_eq!(cluster.same_image().await.topic_count(), 3);
-    });
 }
 
 #[test]
@@ -337,7 +295,7 @@ fn a_voter_that_is_heard_but_not_reached_is_not_elected() {
     for deaf in VOTERS {
         simulate(1, async || {
             let mut cluster = Cluster::start(1_000).await;
-            cluster.agree("first").await;
+            cluster.commit("first").await;
             cluster.same_image().await;
             for id in VOTERS {
                 cluster.kill(id, Survival::Written).await;
@@ -346,7 +304,7 @@ fn a_voter_that_is_heard_but_not_reached_is_not_elected() {
                 cluster.open(id).await;
             }
             let moved = cluster.wires.nodes.lock().remove(&deaf).expect("the node is running");
-            cluster.agree("last").await;
+            cluster.commit("last").await;
             assert_ne!(moved.leader(), Some(deaf));
         });
     }
@@ -357,11 +315,11 @@ fn nobody_waits_for_a_time_out_when_the_leader_is_back_at_once() {
     simulate(1, async || {
         let mut cluster = Cluster::start(1_000).await;
         for name in ["a", "b", "c"] {
-            cluster.agree(name).await;
+            cluster.commit(name).await;
             cluster.same_image().await;
-            let leader = cluster.node(VOTERS[0]).and_then(|it| it.leader()).expect("a leader");
+            let leader = cluster.leader().expect("a leader");
             cluster.kill(leader, Survival::Written).await;
-            let begun = Instant::now();
+            let start = Instant::now();
             cluster.open(leader).await;
             cluster
                 .node(leader)
@@ -369,7 +327,76 @@ fn nobody_waits_for_a_time_out_when_the_leader_is_back_at_once() {
                 .catch_up()
                 .await
                 .expect("the node catches up");
-            assert!(begun.elapsed() < Duration::from_millis(ELECTION_MS), "{:?}", begun.elapsed());
+            assert!(start.elapsed() < Duration::from_millis(200), "{:?}", start.elapsed());
         }
     });
+}
+
+#[test]
+fn a_killed_leader_is_replaced_within_600_ms_on_a_lan() {
+    for seed in 0..20 {
+        simulate(seed, async || {
+            let mut cluster = Cluster::start(1_000).await;
+            cluster.commit("a").await;
+            sleep(Duration::from_millis(2_000 + random() % 150)).await;
+            cluster.kill(cluster.roles()[0], Survival::Written).await;
+            let start = Instant::now();
+            cluster.commit("b").await;
+            assert!(start.elapsed() < Duration::from_millis(600), "{seed}: {:?}", start.elapsed());
+        });
+    }
+}
+
+#[test]
+fn a_voter_that_was_cut_off_does_not_depose_the_leader() {
+    simulate(1, async || {
+        let cluster = Cluster::start(1_000).await;
+        cluster.commit("a").await;
+        cluster.same_image().await;
+        let [leader, follower, _] = cluster.roles();
+        let before = cluster.running(leader).leader_and_epoch();
+        *cluster.wires.cut_off.lock() = Some(follower);
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(cluster.running(follower).leader(), None);
+        *cluster.wires.cut_off.lock() = None;
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(cluster.running(follower).leader_and_epoch(), before);
+    });
+}
+
+#[test]
+fn a_leader_without_a_majority_is_not_reported() {
+    simulate(1, async || {
+        let mut cluster = Cluster::start(1_000).await;
+        cluster.commit("a").await;
+        let [leader, second, third] = cluster.roles();
+        cluster.kill(second, Survival::Written).await;
+        cluster.kill(third, Survival::Written).await;
+        sleep(Duration::from_millis(2_100)).await;
+        let node = cluster.running(leader);
+        assert_eq!((node.leader(), node.ask_standing().await), (None, None));
+        assert!(node.leads_voter(second));
+        cluster.open(second).await;
+        cluster.commit("b").await;
+    });
+}
+
+#[test]
+fn a_leader_that_is_removed_from_the_voters_hands_over() {
+    for role in [Part::Observer, Part::Nothing] {
+        simulate(1, async || {
+            let cluster = Cluster::start(1_000).await;
+            cluster.commit("a").await;
+            cluster.same_image().await;
+            let [removed, follower, _] = cluster.roles();
+            let node = cluster.running(follower);
+            node.give_part(removed, role).await.expect("the leader is removed");
+            sleep(Duration::from_millis(50)).await;
+            let status = node.ask_standing().await.expect("a successor leads");
+            assert_ne!(status.leader, removed.0);
+            assert!(status.voters.iter().any(|(id, ..)| *id == status.leader));
+            assert_ne!(cluster.running(removed).leader(), Some(removed));
+            cluster.commit("b").await;
+        });
+    }
 }

@@ -1,0 +1,144 @@
+//! Handles the requests of other nodes of the quorum.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use openraft::error::{InstallSnapshotError, RaftError};
+use openraft::raft::{AppendEntriesResponse, InstallSnapshotRequest};
+use openraft::{LogId, Raft, Vote};
+use ottla_runtime::monotonic_ms;
+use parking_lot::Mutex;
+
+use super::chunks::Reassembly;
+use super::election::Leader;
+use super::log_lock::LogLease;
+use super::log_store::LogStore;
+use super::members::Members;
+use super::stopped;
+use super::types::{NodeId, TypeConfig, candidate_of, term_of};
+use super::view::View;
+use super::voter::Voter;
+use super::wire::{Append, AppendResponse, Request, Response, SnapshotResponse};
+use super::write::Writer;
+
+/// The parts of a node that requests are dispatched to.
+pub(super) struct Inbound {
+    pub(super) raft: Raft<TypeConfig>,
+    pub(super) log: LogStore,
+    pub(super) lock: LogLease,
+    pub(super) view: Arc<View>,
+    pub(super) voter: Arc<Voter>,
+    pub(super) members: Members,
+    pub(super) writer: Writer,
+    pub(super) reassembly: Mutex<Reassembly>,
+}
+
+impl Inbound {
+    /// Handles a request of `bytes` bytes, and returns the encoded response.
+    pub(super) async fn handle(&self, request: Request, bytes: usize) -> io::Result<Bytes> {
+        Ok(match request {
+            Request::Vote { request, voters } => {
+                self.voter.handle_vote(request, voters).await?.encode()
+            }
+            Request::Probe(probe) => self.voter.handle_probe(probe).await?.encode(),
+            Request::Append(append) => self.append_entries(append).await?.encode(),
+            Request::Snapshot(request) => self.install_snapshot(request).await?.encode(),
+            Request::Write(write) => self.writer.write_as_leader(write, bytes).await.encode(),
+            Request::Status => self.members.local_status().unwrap_or_default().encode(),
+            Request::SetRole { node, role } => self.members.set_role(node, role).await.encode(),
+        })
+    }
+
+    async fn append_entries(&self, append: Append) -> io::Result<AppendResponse> {
+        let Append { mut request, token, has_majority, chunk } = append;
+        if let Some(chunk) = chunk {
+            let complete = self.reassembly.lock().push(&chunk)?;
+            match complete.map(|bytes| Request::decode(&bytes)).transpose()? {
+                Some(Request::Append(whole)) => request.entries = whole.request.entries,
+                Some(_) => return Err(io::ErrorKind::InvalidData.into()),
+                None => {}
+            }
+        }
+        let (vote, commit) = (request.vote, request.leader_commit);
+        let entries = request.entries.iter().map(|entry| entry.log_id);
+        let ids: Vec<_> = request.prev_log_id.into_iter().chain(entries).collect();
+        self.check_leader(&vote, &ids).await?;
+        let response = self.raft.append_entries(request).await.map_err(stopped)?;
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            self.on_leader_request(&vote, has_majority);
+            let count = |id: Option<LogId<NodeId>>| id.map_or(0, |id| id.index + 1);
+            let applied = count(self.view.metrics(|metrics| metrics.last_applied));
+            // A leader without a majority may have a successor that has fenced this broker.
+            if has_majority {
+                self.view.lease.lock().on_echo(token, count(commit), applied);
+            }
+        }
+        // A leader knows all committed entries once it has committed one of its own.
+        let is_current = commit.is_some_and(|id| id.leader_id.term == term_of(&vote));
+        let has_all = ids.last().copied() >= commit;
+        if matches!(response, AppendEntriesResponse::Success) && is_current && has_all {
+            self.voter.on_caught_up();
+        }
+        let token = self.view.lease.lock().token(monotonic_ms());
+        Ok(AppendResponse { response, token, accepts_chunks: true })
+    }
+
+    async fn install_snapshot(
+        &self,
+        request: InstallSnapshotRequest<TypeConfig>,
+    ) -> io::Result<SnapshotResponse> {
+        let (vote, last) = (request.vote, request.meta.last_log_id);
+        self.check_leader(&vote, last.as_slice()).await?;
+        let response = match self.raft.install_snapshot(request).await {
+            Ok(response) => response,
+            Err(RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch))) => {
+                return Ok(Err(mismatch.expect.offset));
+            }
+            Err(RaftError::Fatal(error)) => return Err(stopped(error)),
+        };
+        if response.vote <= vote {
+            self.on_leader_request(&vote, true);
+        }
+        Ok(Ok(response))
+    }
+
+    fn on_leader_request(&self, vote: &Vote<NodeId>, has_majority: bool) {
+        let leader = Leader { id: candidate_of(vote), term: term_of(vote) };
+        let is_sooner = {
+            let mut timer = self.view.timer.lock();
+            let before = timer.deadline_ms();
+            timer.on_leader_request(monotonic_ms(), leader, has_majority);
+            before.is_none_or(|before| timer.deadline_ms().is_some_and(|after| after < before))
+        };
+        if is_sooner {
+            self.view.timer_changed.notify_one();
+        }
+    }
+
+    /// Fails unless this node may follow the leader with `vote`, whose log contains `ids`. If that
+    /// log lacks a committed entry, the node stops: following would delete the last copy of it.
+    async fn check_leader(&self, vote: &Vote<NodeId>, ids: &[LogId<NodeId>]) -> io::Result<()> {
+        self.voter.confirm_leader(vote).await?;
+        // openraft rejects a deposed leader, whose log need not have the latest commits.
+        if term_of(vote) < term_of(&self.log.vote()) {
+            return Ok(());
+        }
+        let Some(committed) = self.log.conflict_with_committed(ids).map_err(io::Error::other)?
+        else {
+            return Ok(());
+        };
+        self.lock.fail(format!(
+            "the quorum leader, node {}, lacks metadata that was committed up to offset {}, as \
+             when voters are restored from an older backup. This node has kept its data. To \
+             recover that metadata, stop all nodes, replace this directory on each of the others \
+             with a copy of this one, and start all nodes. To give it up, start this node with \
+             empty log directories",
+            candidate_of(vote),
+            committed.index,
+        ));
+        self.log.stop_retrying();
+        drop(self.raft.shutdown().await);
+        Err(stopped(()))
+    }
+}

@@ -1,0 +1,211 @@
+//! Tests of voters that come back with an empty disk or an older copy of their log.
+
+use super::*;
+
+#[test]
+fn a_deposed_leader_and_a_voter_without_its_disk_are_no_majority() {
+    simulate(1, async || {
+        let mut cluster = Cluster::start(1_000).await;
+        cluster.commit("first").await;
+        let leads = |id: &BrokerId| cluster.node(*id).is_some_and(|it| it.leader() == Some(*id));
+        let old = VOTERS.into_iter().find(leads).expect("a leader");
+        *cluster.wires.cut_off.lock() = Some(old);
+        cluster.commit("kept").await;
+        let new = VOTERS.into_iter().filter(leads).find(|id| *id != old).expect("another");
+        let emptied = VOTERS.into_iter().find(|id| ![old, new].contains(id)).expect("a third");
+        for id in [new, emptied] {
+            cluster.kill(id, Survival::Written).await;
+        }
+        cluster.disks.insert(emptied, CrashDisk::new());
+        *cluster.wires.cut_off.lock() = None;
+        cluster.open_as(emptied, Quorum::joined).await;
+        let deposed = cluster.node(old).expect("the node is running");
+        assert!(!propose(&deposed, "instead").await);
+        let elected = deposed.node.view.metrics(|metrics| metrics.current_leader);
+        assert_eq!(elected, Some(node_id(old)), "the deposed leader has not seen the new term");
+        cluster.open(new).await;
+        cluster.commit("last").await;
+        assert!(cluster.same_image().await.topic("kept").is_some());
+    });
+}
+
+#[test]
+fn a_voter_without_its_disk_elects_nobody_after_a_restart_before_it_has_joined() {
+    simulate(1, async || {
+        let mut cluster = Cluster::start(1_000).await;
+        cluster.commit("first").await;
+        let leads = |id: &BrokerId| cluster.node(*id).is_some_and(|it| it.leader() == Some(*id));
+        let (leader, others): (Vec<_>, Vec<_>) = VOTERS.into_iter().partition(leads);
+        let (leader, emptied) = (leader[0], others[0]);
+        cluster.kill(emptied, Survival::Written).await;
+        cluster.disks.insert(emptied, CrashDisk::new());
+        cluster.open_as(emptied, Quorum::joined).await;
+        cluster.commit("second").await;
+        cluster.same_image().await;
+        // After a restart it cannot tell whether it has all that it once acknowledged.
+        cluster.kill(leader, Survival::Written).await;
+        cluster.kill(emptied, Survival::Written).await;
+        cluster.open(emptied).await;
+        sleep(Duration::from_secs(10)).await;
+        for id in others {
+            assert_ne!(cluster.node(id).expect("the node is running").leader(), Some(id));
+        }
+        cluster.open(leader).await;
+        cluster.commit("last").await;
+        assert_eq!(cluster.same_image().await.topic_count(), 3);
+    });
+}
+
+#[test]
+fn a_leader_that_comes_back_with_an_older_copy_of_its_log_leads_no_more() {
+    simulate(1, async || {
+        let mut cluster = Cluster::start(1_000).await;
+        cluster.commit("first").await;
+        let leader = cluster.leader().expect("a leader");
+        let copy = cluster.disks[&leader].copy(Survival::Written);
+        cluster.commit("kept").await;
+        cluster.kill(leader, Survival::Written).await;
+        cluster.disks.insert(leader, copy);
+        cluster.open(leader).await;
+        cluster.commit("last").await;
+        assert_eq!(cluster.same_image().await.topic_count(), 3);
+    });
+}
+
+/// Commits "kept" on two voters, stops all three, and rolls the follower back to the `backup` made
+/// before. Returns the only voter that has the entry, the restored one and the lagging one.
+async fn restore_one_of_two(
+    cluster: &mut Cluster,
+    backup: impl Fn(&CrashDisk) -> CrashDisk,
+) -> [BrokerId; 3] {
+    cluster.commit("first").await;
+    cluster.same_image().await;
+    let [leader, restored, lagging] = cluster.roles();
+    cluster.kill(lagging, Survival::Written).await;
+    let copy = backup(&cluster.disks[&restored]);
+    cluster.commit("kept").await;
+    cluster.kill(restored, Survival::Written).await;
+    cluster.kill(leader, Survival::Written).await;
+    cluster.disks.insert(restored, copy);
+    [leader, restored, lagging]
+}
+
+#[test]
+fn a_restored_voter_and_a_lagging_one_wait_for_the_third() {
+    simulate(1, async || {
+        let mut cluster = Cluster::start(1_000).await;
+        let [third, restored, lagging] =
+            restore_one_of_two(&mut cluster, CrashDisk::copy_files).await;
+        cluster.open(lagging).await;
+        for _restart in 0..2 {
+            cluster.kill(restored, Survival::Written).await;
+            cluster.open(restored).await;
+            sleep(Duration::from_secs(10)).await;
+            assert_eq!(cluster.leader(), None);
+        }
+        cluster.open(third).await;
+        cluster.commit("last").await;
+        cluster.same_image().await;
+        cluster.commit("after the confirmation").await;
+        assert!(cluster.same_image().await.topic("kept").is_some());
+
+        // Once confirmed, it is an ordinary voter: two of three restart and serve.
+        for id in VOTERS {
+            cluster.kill(id, Survival::Written).await;
+        }
+        cluster.open(restored).await;
+        cluster.open(lagging).await;
+        cluster.commit("without the third").await;
+    });
+}
+
+#[test]
+fn deleting_the_checkpoint_of_a_restored_voter_accepts_the_loss() {
+    simulate(1, async || {
+        let mut cluster = Cluster::start(1_000).await;
+        let [_, restored, lagging] = restore_one_of_two(&mut cluster, CrashDisk::copy_files).await;
+        let file = Path::new("/m/__cluster_metadata-0").join(checkpoint::FILE);
+        cluster.disks[&restored].remove_file(&file).unwrap();
+        cluster.open(restored).await;
+        cluster.open(lagging).await;
+        cluster.commit("last").await;
+    });
+}
+
+#[test]
+fn voters_that_were_all_moved_to_new_disks_elect_a_leader() {
+    simulate(1, async || {
+        let mut cluster = Cluster::start(1_000).await;
+        cluster.commit("first").await;
+        cluster.same_image().await;
+        for id in VOTERS {
+            cluster.kill(id, Survival::Written).await;
+            cluster.disks.insert(id, cluster.disks[&id].copy_files());
+        }
+        for id in VOTERS {
+            cluster.open(id).await;
+        }
+        cluster.commit("last").await;
+        assert_eq!(cluster.same_image().await.topic_count(), 2);
+    });
+}
+
+#[test]
+fn a_node_stops_rather_than_truncate_entries_lost_by_an_undetectable_rollback() {
+    for rival_entries in [0, 30] {
+        simulate(1, async || {
+            let mut cluster = Cluster::start(1_000).await;
+            let snapshot = |disk: &CrashDisk| disk.copy(Survival::Written);
+            let [third, restored, lagging] = restore_one_of_two(&mut cluster, snapshot).await;
+            cluster.open(restored).await;
+            cluster.open(lagging).await;
+            cluster.commit("rival").await;
+            for number in 0..rival_entries {
+                cluster.commit(&format!("rival{number}")).await;
+            }
+            cluster.open(third).await;
+            let error = cluster.running(third).catch_up().await.expect_err("the node stops");
+            assert!(error.to_string().contains("lacks metadata that was committed"), "{error}");
+
+            // Follow the advice of the error.
+            for id in VOTERS {
+                cluster.kill(id, Survival::Written).await;
+            }
+            for id in [restored, lagging] {
+                cluster.disks.insert(id, cluster.disks[&third].copy_files());
+            }
+            for id in VOTERS {
+                cluster.open(id).await;
+            }
+            cluster.commit("last").await;
+            assert!(cluster.same_image().await.topic("kept").is_some());
+        });
+    }
+}
+
+#[test]
+fn an_emptied_voter_without_a_voter_list_elects_nobody_before_it_has_caught_up() {
+    simulate(1, async || {
+        let mut cluster = Cluster::start(1_000).await;
+        cluster.commit("first").await;
+        cluster.same_image().await;
+        let [leader, emptied, lagging] = cluster.roles();
+        cluster.kill(lagging, Survival::Written).await;
+        write(&cluster.running(leader), (0..100).map(|_| setting(10_000)).collect()).await;
+        cluster.commit("kept").await;
+        cluster.kill(emptied, Survival::Written).await;
+        cluster.disks.insert(emptied, CrashDisk::new());
+        cluster.wires.links.lock().is_narrow = true;
+        cluster.open_as(emptied, |_, peers| Quorum::joined(Vec::new(), peers)).await;
+        while cluster.running(emptied).leader().is_none() {
+            sleep(Duration::from_millis(1)).await;
+        }
+        cluster.kill(leader, Survival::Written).await;
+        cluster.open(lagging).await;
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(cluster.leader(), None);
+        cluster.open(leader).await;
+        cluster.commit("last").await;
+        assert!(cluster.same_image().await.topic("kept").is_some());
+    });
+}

@@ -1,0 +1,308 @@
+//! A node's part in elections: the task that runs the election timer, and the checks that precede
+//! openraft's handling of a candidate or a leader.
+//!
+//! The decisions are those of `election.rs` and `rollback.rs`; this file does their I/O.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use openraft::error::Fatal;
+use openraft::raft::{VoteRequest, VoteResponse};
+use openraft::{Raft, Vote};
+use ottla_runtime::{monotonic_ms, random};
+use ottla_wire::base::BrokerId;
+use parking_lot::Mutex;
+
+use super::election::{ElectionOutput, Electorate, PreVoteRequest};
+use super::log_store::LogStore;
+use super::network::Quorum;
+use super::rollback::{LogTrust, Probed, confirms_candidate, confirms_leader};
+use super::types::{NodeId, TypeConfig, broker_id, candidate_of, term_of};
+use super::view::{Metrics, View, is_removed, is_voter, voters_of};
+use super::wire::{Probe, ProbeResponse, Request, Standing};
+use super::{BoxFuture, stopped};
+
+/// How often a leader that is no longer a voter checks whether its removal is committed.
+const REMOVAL_POLL_MS: u64 = 25;
+
+/// The outcome of one pre-vote request.
+struct PreVoteResult {
+    round: u64,
+    voter: BrokerId,
+    granted: Option<bool>,
+}
+
+pub(super) struct Voter {
+    raft: Raft<TypeConfig>,
+    log: LogStore,
+    view: Arc<View>,
+    /// The voters in `controller.quorum.voters`.
+    configured: Vec<BrokerId>,
+    /// Whether the cluster had metadata before this node had any.
+    cluster_exists: AtomicBool,
+    trust: Mutex<LogTrust>,
+    /// The term of the last leader that the other voters have confirmed.
+    confirmed_term: AtomicU64,
+    /// The term of the last leader that they have not, which is logged once.
+    unconfirmed_term: AtomicU64,
+}
+
+impl Voter {
+    pub(super) fn new(
+        raft: Raft<TypeConfig>,
+        log: LogStore,
+        view: Arc<View>,
+        quorum: Quorum,
+        trust: LogTrust,
+    ) -> Self {
+        Self {
+            raft,
+            log,
+            view,
+            configured: quorum.voters,
+            cluster_exists: quorum.cluster_exists.into(),
+            trust: Mutex::new(trust),
+            confirmed_term: AtomicU64::new(0),
+            unconfirmed_term: AtomicU64::new(0),
+        }
+    }
+
+    pub(super) fn configured(&self) -> &[BrokerId] {
+        &self.configured
+    }
+
+    pub(super) fn cluster_exists(&self) -> bool {
+        self.cluster_exists.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_cluster_exists(&self) {
+        self.cluster_exists.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn trust(&self) -> LogTrust {
+        *self.trust.lock()
+    }
+
+    /// This node has every committed entry, so a rollback of its log no longer matters.
+    pub(super) fn on_caught_up(&self) {
+        let before = std::mem::replace(&mut *self.trust.lock(), LogTrust::Complete);
+        if before == LogTrust::Restored {
+            tracing::info!("the restored metadata log is confirmed to be up to date");
+            self.log.enable_checkpoint();
+        }
+        if before != LogTrust::Complete {
+            self.view.timer_changed.notify_one();
+        }
+    }
+
+    /// Responds to a request for this node's vote and last log id, which may be a pre-vote.
+    pub(super) async fn handle_probe(&self, probe: Probe) -> io::Result<ProbeResponse> {
+        // A request from the leader may still be waiting for the disk.
+        self.drain().await.map_err(stopped)?;
+        let (vote, last_log_id) = (self.log.vote(), self.log.last_log_id());
+        let granted = probe.pre_vote_term.map(|term| {
+            let log = probe.last_log_id.cmp(&last_log_id);
+            let request = PreVoteRequest { candidate: probe.sender, term, log };
+            !self.view.is_leader()
+                && self.view.timer.lock().on_pre_vote_request(monotonic_ms(), request)
+        });
+        self.view.timer_changed.notify_one();
+        Ok(ProbeResponse {
+            state: VoteResponse { vote, vote_granted: false, last_log_id },
+            granted,
+        })
+    }
+
+    /// Responds to a candidate. `voters` are those of its membership; the first release sends none.
+    /// Fails if the candidate cannot be checked now.
+    pub(super) async fn handle_vote(
+        &self,
+        request: VoteRequest<NodeId>,
+        voters: Option<Vec<BrokerId>>,
+    ) -> io::Result<VoteResponse<NodeId>> {
+        let candidate = candidate_of(&request.vote);
+        self.view.timer.lock().on_candidate(candidate, term_of(&request.vote).saturating_sub(1));
+        self.view.timer_changed.notify_one();
+        // The voters of a new cluster have nothing to lose.
+        let has_history =
+            self.cluster_exists() || request.last_log_id.is_some_and(|id| id.index > 0);
+        let needs_confirmation = match self.trust() {
+            LogTrust::Complete => false,
+            LogTrust::Restored => true,
+            LogTrust::Empty => has_history,
+        };
+        if needs_confirmation && !self.confirm_candidate(&request, voters).await {
+            return Err(io::ErrorKind::NotConnected.into());
+        }
+        // Proposals go to the leader, so one that can send but not be reached would stop them all.
+        if self.configured.contains(&candidate) && !self.view.peers.reaches(candidate).await {
+            return Err(io::ErrorKind::NotConnected.into());
+        }
+        let response = self.raft.vote(request).await.map_err(stopped)?;
+        if response.vote_granted {
+            self.view.timer.lock().on_vote_granted(monotonic_ms());
+            self.view.timer_changed.notify_one();
+        }
+        Ok(response)
+    }
+
+    async fn confirm_candidate(
+        &self,
+        request: &VoteRequest<NodeId>,
+        voters: Option<Vec<BrokerId>>,
+    ) -> bool {
+        // The candidate's membership may be as outdated as its log, so the settings count too.
+        let configured = self.configured.iter().copied();
+        let voters: BTreeSet<_> = voters.into_iter().flatten().chain(configured).collect();
+        voters.len() > 1
+            && confirms_candidate(request, &self.probe_others(&voters, &request.vote).await)
+    }
+
+    /// Fails unless this node may accept entries from the leader with `vote`.
+    pub(super) async fn confirm_leader(&self, vote: &Vote<NodeId>) -> io::Result<()> {
+        let (term, me) = (term_of(vote), self.view.me);
+        let voters: BTreeSet<BrokerId> = match self.trust() {
+            LogTrust::Complete => return Ok(()),
+            LogTrust::Restored if self.configured.len() < 2 => {
+                self.view.metrics(voters_of).into_iter().collect()
+            }
+            LogTrust::Restored | LogTrust::Empty => self.configured.iter().copied().collect(),
+        };
+        let counts = voters.len() > 1 && voters.contains(&me);
+        if !counts || term == self.confirmed_term.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let others = self.probe_others(&voters, vote).await;
+        if confirms_leader(vote, &others, voters.len()) || self.is_observer_of(vote).await {
+            self.confirmed_term.store(term, Ordering::Relaxed);
+            return Ok(());
+        }
+        if self.unconfirmed_term.swap(term, Ordering::Relaxed) != term {
+            tracing::warn!(
+                "this quorum voter has no metadata of its own, or a restored copy, and follows no \
+                 leader until the other voters confirm that leader: start the voters that are down"
+            );
+        }
+        Err(io::ErrorKind::NotConnected.into())
+    }
+
+    /// Whether the leader with `vote` does not count this node as a voter, as when a cluster grows.
+    async fn is_observer_of(&self, vote: &Vote<NodeId>) -> bool {
+        let status = self.view.call::<Standing>(candidate_of(vote), &Request::Status).await;
+        status.is_ok_and(|it| it.observers.iter().any(|(id, ..)| *id == self.view.me.0))
+    }
+
+    /// Probes all `voters` but this node and the owner of `vote`.
+    async fn probe_others(&self, voters: &BTreeSet<BrokerId>, vote: &Vote<NodeId>) -> Vec<Probed> {
+        let (sender, owner) = (self.view.me, candidate_of(vote));
+        let probe = Request::Probe(Probe { sender, last_log_id: None, pre_vote_term: None });
+        let others: Vec<_> =
+            voters.iter().copied().filter(|id| ![sender, owner].contains(id)).collect();
+        let calls = others.into_iter().map(|id| self.view.call::<ProbeResponse>(id, &probe));
+        let responses = join_all(calls.collect::<Vec<_>>()).await;
+        responses.into_iter().map(|response| response.ok().map(|it| it.state)).collect()
+    }
+
+    /// Waits until openraft has processed everything that was sent to it.
+    async fn drain(&self) -> Result<(), Fatal<NodeId>> {
+        self.raft.with_raft_state(|_| ()).await
+    }
+
+    /// Whose pre-votes this node needs; `None` if it leads or may not be elected.
+    fn electorate(&self, metrics: &Metrics) -> Option<Electorate> {
+        if metrics.current_leader == Some(metrics.id) || !is_voter(metrics) {
+            return None;
+        }
+        let required = match self.trust() {
+            LogTrust::Complete => BTreeSet::new(),
+            LogTrust::Restored => {
+                voters_of(metrics).iter().chain(&self.configured).copied().collect()
+            }
+            LogTrust::Empty => return None,
+        };
+        let sets = metrics.membership_config.membership().get_joint_config().iter();
+        let voter_sets = sets.map(|set| set.iter().copied().map(broker_id).collect()).collect();
+        Some(Electorate { voter_sets, required })
+    }
+
+    fn request_pre_vote(&self, round: u64, voter: BrokerId) -> BoxFuture<PreVoteResult> {
+        let (view, last_log_id) = (Arc::clone(&self.view), self.log.last_log_id());
+        let pre_vote_term = Some(term_of(&self.log.vote()));
+        let probe = Request::Probe(Probe { sender: view.me, last_log_id, pre_vote_term });
+        Box::pin(async move {
+            let response = view.call::<ProbeResponse>(voter, &probe).await.ok();
+            // The first release has no pre-vote, but reports its vote and log.
+            let granted = response.map(|ProbeResponse { state, granted }| {
+                let leads = state.vote.is_committed() && candidate_of(&state.vote) == voter;
+                granted.unwrap_or(!leads && state.last_log_id <= last_log_id)
+            });
+            PreVoteResult { round, voter, granted }
+        })
+    }
+
+    /// Runs the election timer until openraft stops. A panic here stops openraft in turn, so that
+    /// the supervisor rebuilds the controller instead of leaving it without elections.
+    pub(super) async fn run(self: Arc<Self>) {
+        if AssertUnwindSafe(self.run_timer()).catch_unwind().await.is_err() {
+            drop(self.raft.shutdown().await);
+        }
+    }
+
+    async fn run_timer(&self) -> Result<(), Fatal<NodeId>> {
+        let mut role = self.raft.server_metrics();
+        let mut pre_votes: FuturesUnordered<BoxFuture<PreVoteResult>> = FuturesUnordered::new();
+        let mut result: Option<PreVoteResult> = None;
+        loop {
+            self.drain().await?;
+            let metrics = self.view.metrics(Metrics::clone);
+            let leads = metrics.current_leader == Some(metrics.id);
+            if leads {
+                self.on_caught_up();
+            }
+            // A removed leader falls silent, so that the remaining voters elect one of their own.
+            let has_resigned = leads && is_removed(&metrics);
+            self.raft.runtime_config().heartbeat(!has_resigned);
+            let (electorate, mut out) = (self.electorate(&metrics), Vec::new());
+            {
+                let (mut timer, now_ms) = (self.view.timer.lock(), monotonic_ms());
+                if let Some(PreVoteResult { round, voter, granted }) = result.take() {
+                    timer.on_pre_vote_response(now_ms, round, voter, granted, &mut out);
+                }
+                timer.on_tick(now_ms, electorate, random(), &mut out);
+            }
+            for output in out {
+                match output {
+                    ElectionOutput::RequestPreVotes { round, voters } => {
+                        pre_votes.clear();
+                        pre_votes.extend(voters.iter().map(|id| self.request_pre_vote(round, *id)));
+                    }
+                    ElectionOutput::Campaign => {
+                        self.raft.trigger().elect().await?;
+                        self.drain().await?;
+                        self.view.timer.lock().on_own_vote_saved(monotonic_ms());
+                    }
+                }
+            }
+            let deadline_ms = self.view.timer.lock().deadline_ms();
+            let pause_ms = match leads && !is_voter(&metrics) && !has_resigned {
+                true => Some(REMOVAL_POLL_MS),
+                false => deadline_ms.map(|at| at.saturating_sub(monotonic_ms()).max(1)),
+            };
+            let pause = Duration::from_millis(pause_ms.unwrap_or(0));
+            tokio::select! {
+                biased;
+                changed = role.changed() => changed.map_err(|_| Fatal::Stopped)?,
+                Some(next) = pre_votes.next() => result = Some(next),
+                () = self.view.timer_changed.notified() => {}
+                () = tokio::time::sleep(pause), if pause_ms.is_some() => {}
+            }
+        }
+    }
+}
