@@ -84,7 +84,8 @@ pub use record_codec::decode_records;
 #[cfg(test)]
 pub(crate) use record_codec::encode_records;
 pub use recovery::{
-    LogExtent, LogReport, ReplicaRecovery, ReplicaReport, ReportRequest, recover_replicas,
+    AbsentReplica, LogExtent, LogReport, ReplicaRecovery, ReplicaReport, ReportRequest,
+    recover_replicas,
 };
 pub use rules::{ConfigRules, EffectiveConfig, TopicDefaults};
 pub use update_features::{Feature, FeatureUpdate, FeatureUpdates, UpgradeType, update_features};

@@ -24,7 +24,7 @@ pub enum LogCondition {
     #[default]
     Intact,
     /// The process crashed, but nothing indicates a loss. The page cache normally survives that,
-    /// but not if the volume was detached or the machine was restored from a snapshot.
+    /// so the log is doubted only as far as the other replicas can be consulted in time.
     Crashed,
     /// Recent records are probably missing: after a power loss or a failed fsync, or because the
     /// log is an older copy.
@@ -42,6 +42,9 @@ pub struct LossReport {
     pub others: LogCondition,
     /// The metadata as the broker's previous process knew it.
     pub previous: Arc<MetadataImage>,
+    /// The nodes that the active controller currently hears from. The metadata does not tell yet
+    /// if several went down at once.
+    pub running: Vec<BrokerId>,
 }
 
 impl LossReport {
@@ -65,18 +68,11 @@ impl LossReport {
         }
     }
 
-    /// The replicas to wait for if this broker's was the last in the ISR.
-    ///
-    /// After a mere crash these are the replicas that the previous process knew to be complete: the
-    /// others were behind, and most likely this log has lost nothing. The current metadata does not
-    /// tell, because it also drops replicas that went down together with this one.
-    fn awaited(&self, partition: PartitionRef<'_>, condition: LogCondition) -> Vec<BrokerId> {
-        match self.previous.partition_ref(partition.topic.id, partition.index) {
-            Some(known) if condition == LogCondition::Crashed => {
-                known.complete_replicas().collect()
-            }
-            _ => partition.replicas.clone(),
-        }
+    /// The replicas that the broker's previous process knew to be complete. The current metadata does
+    /// not tell, because it also drops replicas that went down together with this one.
+    fn complete_before(&self, partition: PartitionRef<'_>) -> Vec<BrokerId> {
+        let known = self.previous.partition_ref(partition.topic.id, partition.index);
+        known.map_or_else(|| partition.replicas.clone(), |it| it.complete_replicas().collect())
     }
 }
 
@@ -92,7 +88,12 @@ pub fn register_with_losses(
     let mut draft = Draft::new(image);
     for partition in image.partition_refs().filter(|it| unclean && is_replicated_on(*it, broker)) {
         let condition = losses.condition_of(partition);
-        let loss = Loss { broker, condition, awaited: losses.awaited(partition, condition) };
+        let loss = Loss {
+            broker,
+            condition,
+            complete_before: losses.complete_before(partition),
+            running: &losses.running,
+        };
         if let Some(record) = loss.demote(partition) {
             draft.push(record);
         }
@@ -103,9 +104,14 @@ pub fn register_with_losses(
 
 /// Demotes a running leader that has found records missing from its log.
 pub(super) fn resign_leader(partition: PartitionRef<'_>) -> Option<MetadataRecord> {
-    let (broker, awaited) = (partition.leader, partition.replicas.clone());
     // Unlike a starting broker, this one is certain that it lacks records that a follower has.
-    Loss { broker, condition: LogCondition::Lost, awaited }.demote(partition)
+    Loss {
+        broker: partition.leader,
+        condition: LogCondition::Lost,
+        complete_before: Vec::new(),
+        running: &[],
+    }
+    .demote(partition)
 }
 
 fn is_replicated_on(partition: PartitionRef<'_>, broker: BrokerId) -> bool {
@@ -113,13 +119,14 @@ fn is_replicated_on(partition: PartitionRef<'_>, broker: BrokerId) -> bool {
 }
 
 /// The possible loss of records from one replica.
-struct Loss {
+struct Loss<'a> {
     broker: BrokerId,
     condition: LogCondition,
-    awaited: Vec<BrokerId>,
+    complete_before: Vec<BrokerId>,
+    running: &'a [BrokerId],
 }
 
-impl Loss {
+impl Loss<'_> {
     fn demote(&self, partition: PartitionRef<'_>) -> Option<MetadataRecord> {
         if self.condition == LogCondition::Intact {
             return None;
@@ -127,10 +134,12 @@ impl Loss {
         let lost = [self.broker];
         let can_recover = partition.image.metadata_level() >= MetadataLevel::REPLICA_RECOVERY
             && !Bug::LaggardLeads.is_planted();
-        if can_recover && (partition.isr == lost || partition.needs_recovery()) {
+        let is_last = partition.complete_replicas().any(|id| id == self.broker)
+            && !partition.complete_replicas().any(|id| self.yields_to(partition, id));
+        if can_recover && (is_last || partition.isr == lost || partition.needs_recovery()) {
             return Some(self.require_recovery(partition));
         }
-        if partition.complete_replicas().eq(lost) {
+        if is_last {
             return self.replace_without_reports(partition);
         }
         // The broker's earlier report may describe records that it no longer has.
@@ -147,20 +156,28 @@ impl Loss {
         Some(MetadataRecord::PartitionChange(record))
     }
 
+    /// Whether the partition can simply be left to the complete replica `other`. After a mere crash
+    /// that replica must be running, because it may never return.
+    fn yields_to(&self, partition: PartitionRef<'_>, other: BrokerId) -> bool {
+        let is_running = self.running.contains(&other) && partition.image.is_alive(other);
+        other != self.broker && (self.condition > LogCondition::Crashed || is_running)
+    }
+
     /// Empties the ISR, so that the replicas' logs are compared.
     fn require_recovery(&self, partition: PartitionRef<'_>) -> MetadataRecord {
         let mut recovery = partition.recovery();
         recovery.reports.retain(|report| report.replica != self.broker);
         let was_relied_on = recovery.awaited.contains(&self.broker)
             || partition.complete_replicas().any(|id| id == self.broker);
-        if was_relied_on {
-            let is_awaited = |id: &BrokerId| {
-                *id == self.broker || self.awaited.contains(id) || recovery.awaited.contains(id)
-            };
-            recovery.awaited = partition.replicas.iter().copied().filter(is_awaited).collect();
+        if was_relied_on && self.condition > LogCondition::Crashed {
+            recovery.awaited.clone_from(&partition.replicas);
+        } else if was_relied_on && !recovery.awaited.contains(&self.broker) {
+            recovery.awaited.push(self.broker);
+            recovery.expected.clone_from(&self.complete_before);
         }
         let mut record = partition.change();
         record.leader = partition.has_leader().then_some(BrokerId(-1));
+        // The other complete replicas move to the ELR.
         partition.set_isr(&mut record, &[], &[self.broker]);
         record.recovery = Some(recovery);
         MetadataRecord::PartitionChange(record)

@@ -210,6 +210,7 @@ fn read_isr_exits(r: &mut Reader<'_>) -> Result<Vec<IsrExit>, CodecError> {
 fn recovery_field(recovery: &ReplicaRecovery) -> (u32, Writer) {
     let mut w = Writer::default();
     brokers(&mut w, &recovery.awaited);
+    brokers(&mut w, &recovery.expected);
     w.list(&recovery.reports, |w, ReplicaReport { replica, log }| {
         w.i32(replica.0);
         w.i64(log.start.0);
@@ -222,7 +223,7 @@ fn recovery_field(recovery: &ReplicaRecovery) -> (u32, Writer) {
 }
 
 fn read_recovery(r: &mut Reader<'_>) -> Result<ReplicaRecovery, CodecError> {
-    let awaited = read_brokers(r)?;
+    let (awaited, expected) = (read_brokers(r)?, read_brokers(r)?);
     let reports = r.list(|r| {
         let replica = BrokerId(r.i32()?);
         let (start, end) = (Offset(r.i64()?), Offset(r.i64()?));
@@ -231,7 +232,7 @@ fn read_recovery(r: &mut Reader<'_>) -> Result<ReplicaRecovery, CodecError> {
         Ok(ReplicaReport { replica, log })
     })?;
     r.no_tagged()?;
-    Ok(ReplicaRecovery { awaited, reports })
+    Ok(ReplicaRecovery { awaited, expected, reports })
 }
 
 fn field(write: impl FnOnce(&mut Writer)) -> Writer {

@@ -32,6 +32,9 @@ pub struct ReplicaRecovery {
     /// The replicas that must report even if they are down, because they may have committed records
     /// that the others lack.
     pub awaited: Vec<BrokerId>,
+    /// The replicas that were complete when the last ISR member crashed with no sign of a loss. They
+    /// are waited for, but not for ever.
+    pub expected: Vec<BrokerId>,
     /// The latest report of each replica.
     pub reports: Vec<ReplicaReport>,
 }
@@ -54,8 +57,17 @@ pub struct ReportRequest {
     pub topic_id: TopicId,
     /// The leader epoch in which the log must be read. Nothing is appended during this epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Whether the report would lead to an election without a replica that is down.
-    pub excludes_absent_replica: bool,
+    /// The replica that is down and that the report would leave out of the election, if any.
+    pub excludes: Option<AbsentReplica>,
+}
+
+/// A replica that is down, and that an election need not wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AbsentReplica {
+    /// Whether it had all committed records when the last ISR member crashed.
+    pub was_complete: bool,
+    /// Its broker.
+    pub broker: BrokerId,
 }
 
 /// A broker's response to a [`ReportRequest`].
@@ -88,7 +100,7 @@ impl MetadataImage {
             partition: TopicPartition::new(&*partition.topic.name, partition.index),
             topic_id: partition.topic.id,
             leader_epoch: partition.leader_epoch,
-            excludes_absent_replica: partition.excludes_absent_replica(broker),
+            excludes: partition.excluded_by_report(broker),
         };
         self.partition_refs().filter(|it| it.expects_report(broker)).map(request).collect()
     }
@@ -169,22 +181,33 @@ impl PartitionRef<'_> {
         self.replicas.iter().copied().filter(|id| self.image.broker(*id).is_some())
     }
 
-    fn excludes_absent_replica(&self, reporter: BrokerId) -> bool {
-        let awaited = self.recovery().awaited;
-        let is_excluded = |id: BrokerId| {
-            !self.is_available(id) && self.report_of(id).is_none() && !awaited.contains(&id)
+    fn excluded_by_report(&self, reporter: BrokerId) -> Option<AbsentReplica> {
+        let ReplicaRecovery { awaited, expected, .. } = self.recovery();
+        if !self.needs_recovery()
+            || !awaited.contains(&reporter)
+            || self.has_available_elr()
+            || self.unclean_election_enabled()
+        {
+            return None;
+        }
+        let is_excluded = |id: &BrokerId| {
+            !self.is_available(*id) && self.report_of(*id).is_none() && !awaited.contains(id)
         };
-        self.needs_recovery()
-            && awaited.contains(&reporter)
-            && self.registered_replicas().any(is_excluded)
+        let was_complete = |id| expected.contains(&id) || self.elr().contains(&id);
+        let absent = |broker| AbsentReplica { was_complete: was_complete(broker), broker };
+        self.registered_replicas().filter(is_excluded).map(absent).max()
+    }
+
+    /// Whether an ELR member can report. It has every committed record, so no other is needed.
+    fn has_available_elr(&self) -> bool {
+        self.elr().iter().any(|id| self.is_available(*id))
     }
 
     fn blocking_replicas(&self) -> Vec<BrokerId> {
         if !self.needs_recovery() {
             return self.complete_replicas().filter(|id| !self.is_available(*id)).collect();
         }
-        // An ELR member has every committed record, so no absent replica is needed.
-        if self.elr().iter().any(|id| self.is_available(*id)) {
+        if self.has_available_elr() {
             return Vec::new();
         }
         let awaited = self.recovery().awaited;
@@ -192,7 +215,7 @@ impl PartitionRef<'_> {
         let is_best_absent = best.iter().all(|id| !self.is_available(*id));
         let blocks = |id: &BrokerId| match self.report_of(*id) {
             Some(_) => is_best_absent && best.contains(id),
-            None => awaited.contains(id) || self.elr().contains(id),
+            None => awaited.contains(id),
         };
         self.registered_replicas().filter(|id| !self.is_available(*id)).filter(blocks).collect()
     }

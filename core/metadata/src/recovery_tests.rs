@@ -53,7 +53,8 @@ impl Cluster {
     fn restart(&mut self, id: i32, condition: LogCondition, before: &Self) {
         let MetadataRecord::RegisterBroker(record) = broker(id, None) else { panic!() };
         let previous = Arc::clone(&before.0);
-        let losses = LossReport { previous, ..LossReport::uniform(condition) };
+        let losses =
+            LossReport { previous, running: ids(&[1, 2, 3]), ..LossReport::uniform(condition) };
         self.decide(register_with_losses(&self.0, record, &losses, 1));
     }
 
@@ -146,15 +147,17 @@ fn a_log_emptied_by_retention_beats_one_that_has_only_deleted_records() {
 }
 
 #[test]
-fn a_replica_that_crashed_with_the_others_is_awaited_although_it_was_fenced() {
+fn a_replica_that_crashed_with_the_others_is_expected_although_it_was_fenced() {
     let (mut cluster, before) = (Cluster::new(2), Cluster::new(2));
     cluster.fence(&[3]);
     cluster.restart(1, LogCondition::Crashed, &before);
     cluster.restart(2, LogCondition::Crashed, &before);
     cluster.report(1, 0, 50);
-    cluster.report(2, 0, 50);
-    assert_eq!((cluster.leader(), cluster.blocking()), (-1, ids(&[3])));
+    let absent = AbsentReplica { was_complete: true, broker: BrokerId(3) };
+    assert_eq!(cluster.0.report_requests(BrokerId(2))[0].excludes, Some(absent));
     cluster.restart(3, LogCondition::Crashed, &before);
+    assert_eq!(cluster.0.report_requests(BrokerId(2))[0].excludes, None);
+    cluster.report(2, 0, 50);
     cluster.report(3, 0, 200);
     assert_eq!(cluster.leader(), 3);
 }
@@ -166,7 +169,7 @@ fn only_a_mere_crash_lets_the_last_replica_lead_without_those_that_were_behind()
         cluster.fence(&[2, 3]);
         cluster.restart(1, condition, &cluster.clone());
         let requests = cluster.0.report_requests(BrokerId(1));
-        assert_eq!(requests[0].excludes_absent_replica, leader == 1);
+        assert_eq!(requests[0].excludes.map(|it| it.was_complete), (leader == 1).then_some(false));
         cluster.report(1, 0, 200);
         assert_eq!(cluster.leader(), leader);
     }
@@ -269,4 +272,21 @@ fn a_leader_that_lacks_records_resigns() {
     cluster.fence(&[3]);
     resign(&mut cluster);
     assert_eq!((cluster.leader(), cluster.blocking()), (-1, ids(&[3])));
+}
+
+#[test]
+fn a_crashed_replica_does_not_leave_the_partition_to_one_that_may_never_return() {
+    let (mut cluster, before) = (Cluster::new(2), Cluster::new(2));
+    for id in [1, 2] {
+        let MetadataRecord::RegisterBroker(record) = broker(id, None) else { panic!() };
+        let (previous, running) = (Arc::clone(&before.0), ids(&[1, 2]));
+        let losses = LossReport { previous, running, ..LossReport::uniform(LogCondition::Crashed) };
+        cluster.decide(register_with_losses(&cluster.0, record, &losses, 1));
+    }
+    cluster.report(1, 0, 200);
+    cluster.fence(&[3]);
+    let absent = AbsentReplica { was_complete: true, broker: BrokerId(3) };
+    assert_eq!(cluster.0.report_requests(BrokerId(2))[0].excludes, Some(absent));
+    cluster.report(2, 0, 200);
+    assert_eq!(cluster.isr(), ids(&[1, 2]));
 }

@@ -239,7 +239,8 @@ fn a_voter_list_that_differs_splits_nothing() {
 
 #[test]
 fn a_voter_that_moved_in_its_own_file_alone_holds_nobody_up() {
-    let mut cluster = cluster_with_records(&replicated());
+    // The others wait this long for the log of the broker that crashed with them.
+    let mut cluster = cluster_with_records(&replicated().set("replica.lag.time.max.ms", 5_000));
     (1..=3).for_each(|id| cluster.node(id).kill());
     // Change the ports of voter 1, because it is the first to stand for election.
     let (data, dir) = (cluster.node(1).data_dir(), tempfile::tempdir().expect("a directory"));

@@ -5,6 +5,7 @@ use std::fs::OpenOptions;
 use std::path::Path;
 
 use ottla_integration::{OttlaCluster, OttlaOptions};
+use ottla_wire::record::BatchIter;
 use rustix::process::Signal;
 
 use crate::backups::copy;
@@ -23,11 +24,21 @@ fn kill_all(cluster: &mut OttlaCluster) {
     (1..=3).for_each(|id| cluster.node(id).kill());
 }
 
-/// Removes the second half of the partition's log.
+fn cut_power(cluster: &mut OttlaCluster) {
+    kill_all(cluster);
+    for id in 1..=3 {
+        std::fs::write(cluster.node(id).data_dir().join(".boot"), "earlier").expect("written");
+    }
+}
+
+/// Removes the second half of the partition's log, from the middle of a batch on.
 fn lose_tail(data: &Path) {
     let segment = data.join(format!("{TOPIC}-0/00000000000000000000.log"));
-    let file = OpenOptions::new().write(true).open(segment).expect("a segment");
-    file.set_len(file.metadata().expect("a size").len() / 2).expect("truncated");
+    let file = OpenOptions::new().write(true).open(&segment).expect("a segment");
+    let half = file.metadata().expect("a size").len() / 2;
+    let content = std::fs::read(&segment).expect("readable");
+    let is_boundary = BatchIter::new(&content).flatten().any(|it| it.position as u64 == half);
+    file.set_len(half + u64::from(is_boundary)).expect("truncated");
 }
 
 /// Restarts brokers 1 and 2, and waits until they say that they need broker 3.
@@ -52,7 +63,7 @@ fn two_replicas_that_lost_their_tails_without_a_reboot_wait_for_the_third() {
 #[test]
 fn the_advised_unclean_election_picks_the_longest_live_log() {
     let mut cluster = cluster_with_records(&options());
-    kill_all(&mut cluster);
+    cut_power(&mut cluster);
     lose_tail(&cluster.node(1).data_dir());
     restart_without_3(&mut cluster);
     let bootstrap = cluster.node(1).bootstrap();
@@ -64,10 +75,7 @@ fn the_advised_unclean_election_picks_the_longest_live_log() {
 #[test]
 fn after_a_power_loss_on_all_the_last_to_return_is_not_trusted() {
     let mut cluster = cluster_with_records(&options());
-    kill_all(&mut cluster);
-    for id in 1..=3 {
-        std::fs::write(cluster.node(id).data_dir().join(".boot"), "earlier").expect("written");
-    }
+    cut_power(&mut cluster);
     lose_tail(&cluster.node(3).data_dir());
     cluster.start_again(&[1, 2]);
     cluster.start_again(&[3]);

@@ -5,8 +5,9 @@
 //!
 //! - No replica's disk has it, and no broker removed a copy. This takes at least as many faults as
 //!   `min.insync.replicas`, and a power loss does not count if the brokers fsync every write.
-//! - A replica lost it under an unchanged boot id, and a leader was elected while every replica
-//!   that has it was down. After what looks like a mere crash, the cluster does not wait for them.
+//! - A replica was killed and replaced with a backup of that same run, and a leader was elected
+//!   while every replica that has the batch was down. This looks like a mere crash, after which the
+//!   cluster waits for them only for a while.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -132,7 +133,7 @@ impl Losses {
             for batch in batches.filter(|batch| !batch.is_in(&left)) {
                 let risk = at_risk.batches.entry(batch).or_default();
                 risk.holders = None;
-                risk.looks_like_crash |= matches!(loss, Loss::Tail | Loss::LiveBackup);
+                risk.looks_like_crash |= loss == Loss::LiveBackup;
                 at_risk.reviewed = None;
                 is_hit = true;
             }
@@ -267,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_tail_is_excused_only_if_every_better_replica_is_down() {
+    fn a_live_backup_is_excused_only_if_every_better_replica_is_down() {
         let mut risk = Risk { holders: None, looks_like_crash: true };
         assert_eq!(review(&[2, 3], &[1, 2]).judge(&batch(), &mut risk), Verdict::AtRisk);
         assert_eq!(review(&[1], &[]).judge(&batch(), &mut risk), Verdict::AtRisk);

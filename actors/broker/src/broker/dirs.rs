@@ -278,7 +278,7 @@ fn apply_plan(
     warn_about(taken, "logs were missing from the metadata and were imported into their topics");
     warn_about(plan.recreate.iter().collect(), "logs are missing and were recreated empty");
     // Opening the logs removes the signs of these losses, perhaps before they are reported.
-    for dir in dirs.iter().filter(|dir| dir.lost_power() || !plan.recreate.is_empty()) {
+    for dir in dirs.iter().filter(|dir| dir.may_have_lost_writes() || !plan.recreate.is_empty()) {
         dir.revoke_incarnation()?;
     }
     let notes = notes(disk, seen, dirs);

@@ -7,24 +7,28 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use ottla_log::storage::{Incarnation, LogDir};
 use ottla_metadata::{BrokerImage, LogCondition, LossReport, MetadataImage, MetadataLevel};
-use ottla_wire::base::{Bug, LeaderEpoch, TopicPartition};
+use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicPartition};
 use uuid::Uuid;
 
 use crate::capped_list::CappedList;
 use crate::node::Node;
 
+/// A node counts as running if it was heard this recently. Missing one only costs a comparison of
+/// the logs.
+const RUNNING_WITHIN_MS: i64 = 500;
+
 /// What a log directory shows about the broker's previous run.
 #[derive(Clone, Copy, Debug)]
 struct DirEvidence {
     was_clean: bool,
-    lost_power: bool,
+    lost_writes: bool,
     incarnation: Option<Incarnation>,
 }
 
 impl DirEvidence {
     fn of(dir: &LogDir) -> Self {
         let incarnation = dir.previous_incarnation();
-        Self { was_clean: dir.was_clean(), lost_power: dir.lost_power(), incarnation }
+        Self { was_clean: dir.was_clean(), lost_writes: dir.may_have_lost_writes(), incarnation }
     }
 
     /// Whether the directory missed the end of the run that the cluster knows as `registered`.
@@ -41,7 +45,7 @@ impl DirEvidence {
     }
 
     fn condition(self, is_outdated: bool) -> LogCondition {
-        match (is_outdated || self.lost_power, self.was_clean) {
+        match (is_outdated || self.lost_writes, self.was_clean) {
             (true, _) => LogCondition::Incomplete,
             (false, false) => LogCondition::Crashed,
             (false, true) => LogCondition::Intact,
@@ -84,7 +88,18 @@ pub(super) async fn assess(node: &Node, previous: Arc<MetadataImage>) -> LossRep
         sole_replicas.retain(|partition| logs.get(partition) == Some(&LogCondition::Lost));
         log_sole_replicas_lost(sole_replicas);
     }
-    LossReport { logs, others, previous }
+    let has_crashed = logs.values().chain([&others]).any(|it| *it == LogCondition::Crashed);
+    let running = if has_crashed { running_nodes(node).await } else { Vec::new() };
+    LossReport { logs, others, previous, running }
+}
+
+/// The nodes that the active controller has just heard from.
+async fn running_nodes(node: &Node) -> Vec<BrokerId> {
+    let Some(cluster) = node.controller.cluster() else { return Vec::new() };
+    let status = cluster.standing().await.unwrap_or_default();
+    let nodes = status.voters.into_iter().chain(status.observers);
+    let heard = nodes.filter(|(.., silent_ms)| (0..RUNNING_WITHIN_MS).contains(silent_ms));
+    heard.map(|(id, ..)| BrokerId(id)).collect()
 }
 
 /// The condition of the logs that each directory holds, by directory id.
@@ -133,7 +148,8 @@ async fn log_condition(
     }
     let reached = dir.log_dir().state_of(&partition).end;
     let extent = node.partitions.extent(&partition, LeaderEpoch::NONE).await;
-    if extent.is_none_or(|log| log.end < reached) {
+    let is_torn = dir.log_dir().progress().has_truncated(&partition);
+    if is_torn || extent.is_none_or(|log| log.end < reached) {
         condition = condition.max(LogCondition::Incomplete);
     }
     (partition, Some(condition))
@@ -171,7 +187,6 @@ fn log_sole_replicas_lost(mut lost: Vec<TopicPartition>) {
 #[cfg(test)]
 mod tests {
     use ottla_metadata::{METADATA_LEVEL_FEATURE, MetadataRecord, RegisterBrokerRecord};
-    use ottla_wire::base::BrokerId;
 
     use super::*;
 
@@ -188,8 +203,9 @@ mod tests {
     }
 
     fn dir(run: u8, has_stopped: bool) -> DirEvidence {
-        let incarnation = Some(Incarnation { id: Uuid::from_u128(run.into()), has_stopped });
-        DirEvidence { was_clean: false, lost_power: false, incarnation }
+        let incarnation =
+            Some(Incarnation { id: Uuid::from_u128(run.into()), has_stopped, was_cached: true });
+        DirEvidence { was_clean: false, lost_writes: false, incarnation }
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! with the most recent one.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
-use ottla_metadata::{LogReport, MetadataImage, ReportRequest};
+use ottla_metadata::{AbsentReplica, LogReport, MetadataImage, ReportRequest};
 use ottla_runtime::{monotonic_ms, sleep};
 use ottla_wire::base::BrokerId;
 use uuid::Uuid;
@@ -20,8 +21,8 @@ use crate::partition::Partitions;
 /// The backoff after a round that left reports or elections outstanding.
 const BACKOFF: Duration = Duration::from_millis(50);
 
-/// How long after its registration a broker holds back a report that would end a recovery without
-/// an absent replica. Brokers that were started together register within this time.
+/// How long after its registration a broker waits for an absent replica that was already behind.
+/// Brokers that were started together register within this time.
 const GRACE_MS: u64 = 2_000;
 
 /// The part of the replica manager that takes part in replica recovery.
@@ -32,6 +33,8 @@ pub(super) struct LogReporter {
     image: Arc<ArcSwap<MetadataImage>>,
     partitions: Arc<Partitions>,
     controller: ControllerHandle,
+    /// How long to wait for an absent replica that was complete: `replica.lag.time.max.ms`.
+    max_lag_ms: u64,
     /// When this process saw its own registration.
     registered_ms: Option<u64>,
     is_running: Rc<Cell<bool>>,
@@ -45,6 +48,7 @@ impl LogReporter {
             image: Arc::clone(&handles.image),
             partitions: Arc::clone(&handles.partitions),
             controller: handles.controller.clone(),
+            max_lag_ms: handles.settings.replica_lag_time_max_ms.unsigned_abs(),
             registered_ms: None,
             is_running: Rc::default(),
         }
@@ -72,13 +76,15 @@ impl LogReporter {
 
     /// Reports until the newest image needs nothing more from this broker.
     async fn run(self) {
+        let mut logged = BTreeSet::new();
         loop {
             let image = self.image.load_full();
-            let requests = image.report_requests(self.broker);
+            let mut requests = image.report_requests(self.broker);
             let is_due = image.has_due_recovery();
             if !self.is_registered_in(&image) || requests.is_empty() && !is_due {
                 return self.is_running.set(false);
             }
+            requests.retain(|request| !self.waits_for(request.excludes, &mut logged));
             let reports = self.read_logs(requests).await;
             let has_news = is_due || !reports.is_empty();
             let request = BrokerRequest::ReportLogs { incarnation: self.incarnation, reports };
@@ -92,10 +98,22 @@ impl LogReporter {
         }
     }
 
-    async fn read_logs(&self, mut requests: Vec<ReportRequest>) -> Vec<LogReport> {
-        if self.registered_ms.is_some_and(|since| monotonic_ms() < since + GRACE_MS) {
-            requests.retain(|request| !request.excludes_absent_replica);
+    /// Whether to hold back a report that would end a recovery without the replica `absent`.
+    fn waits_for(&self, absent: Option<AbsentReplica>, logged: &mut BTreeSet<BrokerId>) -> bool {
+        let Some(AbsentReplica { was_complete, broker }) = absent else { return false };
+        let limit_ms = if was_complete { self.max_lag_ms.max(GRACE_MS) } else { GRACE_MS };
+        let waited_ms = self.registered_ms.map_or(0, |since| monotonic_ms() - since);
+        if (GRACE_MS..limit_ms).contains(&waited_ms) && logged.insert(broker) {
+            tracing::warn!(
+                broker = broker.0,
+                limit_ms,
+                "replica recovery is waiting for a broker that went down together with this one"
+            );
         }
+        waited_ms < limit_ms
+    }
+
+    async fn read_logs(&self, requests: Vec<ReportRequest>) -> Vec<LogReport> {
         let read = async |request: ReportRequest| {
             let log = self.partitions.extent(&request.partition, request.leader_epoch).await?;
             Some(LogReport { request, log })

@@ -21,6 +21,7 @@ impl fmt::Debug for CrashFile {
 
 impl DiskFile for CrashFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
+        self.disk.state.lock().uncached.remove(&self.inode);
         self.disk.inspect(|tree| {
             let start = usize::try_from(position).unwrap_or(usize::MAX);
             let content = tree.content(self.inode).get(start..).unwrap_or_default();
@@ -36,6 +37,7 @@ impl DiskFile for CrashFile {
         let mut bytes = Vec::new();
         bufs.iter().for_each(|buf| bytes.extend_from_slice(buf));
         let mut state = self.disk.state.lock();
+        state.uncached.remove(&self.inode);
         match state.next_fault()? {
             None => state.tree.write(self.inode, position, bytes),
             Some(Fault::NoSpace) => {
@@ -57,6 +59,10 @@ impl DiskFile for CrashFile {
 
     fn sync_data(&self) -> io::Result<()> {
         self.disk.call(|tree| tree.sync_data(self.inode))
+    }
+
+    fn is_resident(&self, _position: u64) -> bool {
+        !self.disk.state.lock().uncached.contains(&self.inode)
     }
 
     fn fd(&self) -> Option<BorrowedFd<'_>> {

@@ -81,7 +81,9 @@ impl CrashDisk {
     #[must_use]
     pub fn remount(&self, survival: Survival) -> Self {
         let disk = self.restart(survival);
-        disk.state.lock().boots = self.state.lock().boots;
+        let mut state = disk.state.lock();
+        (state.boots, state.uncached) = (self.state.lock().boots, state.tree.inodes());
+        drop(state);
         disk
     }
 
@@ -95,7 +97,8 @@ impl CrashDisk {
         });
         let tree = state.tree.survive(survival, &mut rng);
         let boots = state.boots + u64::from(survival != Survival::Written);
-        let state = State { tree, boots, file_copies: state.file_copies, ..State::default() };
+        let (file_copies, uncached) = (state.file_copies, state.uncached.clone());
+        let state = State { tree, boots, file_copies, uncached, ..State::default() };
         Self { state: Arc::new(Mutex::new(state)) }
     }
 

@@ -1,6 +1,6 @@
 //! The contents of a [`CrashDisk`](super::CrashDisk): files and directories by inode number.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path};
 
@@ -25,6 +25,8 @@ pub(super) struct State {
     pub(super) boots: u64,
     /// How often the files were copied to make this disk.
     pub(super) file_copies: u64,
+    /// The files that have not been read or written since a remount emptied the page cache.
+    pub(super) uncached: BTreeSet<u64>,
 }
 
 /// The inode number of the root directory.
@@ -154,6 +156,10 @@ fn split(path: &Path) -> io::Result<(&Path, String)> {
 impl Tree {
     pub(super) fn is_dir(&self, path: &Path) -> bool {
         self.dir(path).is_some()
+    }
+
+    pub(super) fn inodes(&self) -> BTreeSet<u64> {
+        self.files.keys().copied().collect()
     }
 
     fn dir_number(&self, path: &Path) -> Option<u64> {

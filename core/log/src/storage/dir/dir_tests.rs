@@ -254,15 +254,31 @@ fn the_incarnation_outlasts_an_aborted_start_until_it_is_revoked() {
     let (disk, id) = (CrashDisk::new(), Uuid::from_u128(7));
     open_data(&disk).record_incarnation(id).unwrap();
     let dir = open_data(&disk);
-    assert_eq!(dir.previous_incarnation(), Some(Incarnation { id, has_stopped: false }));
+    assert_eq!(
+        dir.previous_incarnation(),
+        Some(Incarnation { id, has_stopped: false, was_cached: true })
+    );
     dir.record_incarnation(id).unwrap();
     dir.mark_clean(-1).unwrap();
     drop(dir);
     drop(open_data(&disk));
     let dir = open_data(&disk);
     assert!(!dir.was_clean());
-    assert_eq!(dir.previous_incarnation(), Some(Incarnation { id, has_stopped: true }));
+    assert_eq!(
+        dir.previous_incarnation(),
+        Some(Incarnation { id, has_stopped: true, was_cached: true })
+    );
     dir.revoke_incarnation().unwrap();
     drop(dir);
     assert_eq!(open_data(&disk).previous_incarnation(), None);
+}
+
+#[test]
+fn a_remount_is_told_from_a_crash_although_the_boot_id_is_the_same() {
+    let disk = CrashDisk::new();
+    open_data(&disk).record_incarnation(Uuid::from_u128(7)).unwrap();
+    let crashed = disk.restart(Survival::Written);
+    assert!(!open_data(&crashed).may_have_lost_writes());
+    let remounted = open_data(&crashed.remount(Survival::Synced));
+    assert!(remounted.may_have_lost_writes() && !remounted.lost_power());
 }

@@ -1,16 +1,21 @@
 //! Records which registered broker process last used a log directory, so that a directory restored
 //! from a backup is recognised even if the metadata is stored elsewhere.
 //!
+//! The file also shows whether the page cache outlived that process. A running broker keeps it
+//! cached, so if it is not, the volume was probably detached and its unsynced writes are gone,
+//! although the boot id is the same.
+//!
 //! ```text
 //! kteH49QzS3qKPk6pUjnFVA stopped
 //! ```
 
 use std::io::ErrorKind;
+use std::path::Path;
 
 use uuid::Uuid;
 
 use super::{LogDir, base64_uuid, layout, parse_base64_uuid};
-use crate::storage::{Disk, StorageError};
+use crate::storage::{Disk, OpenMode, StorageError};
 
 const FILE: &str = "ottla.incarnation";
 /// The size limit, in bytes, for reading the file.
@@ -26,13 +31,17 @@ pub struct Incarnation {
     /// Whether that process closed the directory. Unlike the clean shutdown marker, this survives a
     /// start that is aborted before it registers.
     pub has_stopped: bool,
+    /// Whether the file was still in the page cache.
+    pub was_cached: bool,
 }
 
 /// Reads the file; `None` if it is missing or unreadable.
-pub(super) fn read(disk: &dyn Disk, dir: &std::path::Path) -> Option<Incarnation> {
-    let text = layout::read_text(disk, &dir.join(FILE), MAX_FILE).ok()?;
+pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Option<Incarnation> {
+    let path = dir.join(FILE);
+    let was_cached = disk.open(&path, OpenMode::Read).ok()?.is_resident(0);
+    let text = layout::read_text(disk, &path, MAX_FILE).ok()?;
     let (id, state) = text.trim().split_once(' ')?;
-    Some(Incarnation { id: parse_base64_uuid(id)?, has_stopped: state == STOPPED })
+    Some(Incarnation { id: parse_base64_uuid(id)?, has_stopped: state == STOPPED, was_cached })
 }
 
 impl LogDir {
@@ -63,6 +72,21 @@ impl LogDir {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Reads the file, so that the records passing through the page cache do not evict it.
+    pub(super) fn keep_incarnation_cached(&self) {
+        if self.incarnation.get().is_some() {
+            read(&*self.env.disk, &self.path);
+        }
+    }
+
+    /// Whether writes of the previous process may be missing from any log of this directory.
+    #[must_use]
+    pub fn may_have_lost_writes(&self) -> bool {
+        let lost_cache =
+            self.previous_incarnation.is_some_and(|it| !it.was_cached && !it.has_stopped);
+        self.lost_power() || lost_cache && !self.was_clean
     }
 
     pub(super) fn record_stop(&self) -> Result<(), StorageError> {

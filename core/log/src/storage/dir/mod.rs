@@ -309,6 +309,7 @@ impl LogDir {
     pub fn write_checkpoints(&self) -> Result<(), StorageError> {
         self.env.health.check()?;
         let _alone = self.writing.lock();
+        self.keep_incarnation_cached();
         let settled = self.checkpoints.lock().deleted_and_unlisted();
         for which in Checkpoint::ALL {
             let entries = {

@@ -3,6 +3,9 @@
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use ottla_wire::base::{HashSet, TopicPartition};
+use parking_lot::Mutex;
+
 use super::Recovery;
 
 /// Recovery progress is logged each time this many more bytes have been scanned, which takes a few
@@ -25,6 +28,8 @@ pub struct RecoveryProgress {
     bytes_done: AtomicU64,
     /// The bytes truncated.
     bytes_truncated: AtomicU64,
+    /// The logs that were truncated.
+    truncated: Mutex<HashSet<TopicPartition>>,
 }
 
 impl RecoveryProgress {
@@ -52,7 +57,16 @@ impl RecoveryProgress {
         }
     }
 
-    pub(super) fn log_is_open(&self, recovery: &Recovery) {
+    /// Whether recovery removed a torn tail from a partition's log.
+    #[must_use]
+    pub fn has_truncated(&self, partition: &TopicPartition) -> bool {
+        self.truncated.lock().contains(partition)
+    }
+
+    pub(super) fn log_is_open(&self, partition: &TopicPartition, recovery: &Recovery) {
+        if recovery.truncated_bytes > 0 {
+            self.truncated.lock().insert(partition.clone());
+        }
         self.bytes_truncated.fetch_add(recovery.truncated_bytes, Ordering::Relaxed);
         if recovery.segments > 0 {
             self.logs_scanned.fetch_add(1, Ordering::Relaxed);

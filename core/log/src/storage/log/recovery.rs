@@ -109,7 +109,7 @@ impl Log {
                 "repaired log during recovery: removed an invalid tail or rebuilt indexes"
             );
         }
-        open.progress.log_is_open(&recovery);
+        open.progress.log_is_open(&open.partition, &recovery);
         Ok((log, recovery))
     }
 }
