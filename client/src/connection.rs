@@ -28,6 +28,14 @@ const WRITE_QUEUE: usize = 64;
 /// The maximum response size. Kafka's own clients request at most 50 MiB.
 const MAX_RESPONSE_BYTES: u64 = 256 << 20;
 
+/// The tagged field of an ApiVersions response in which an Ottla node identifies itself.
+pub const IDENTITY_TAG: i32 = 10_000;
+/// The tagged field of an ApiVersions response in which a starting Ottla node says what it waits
+/// for.
+pub const STARTUP_TAG: i32 = 10_001;
+/// The only client id to which a starting Ottla node responds.
+pub const STARTUP_PROBE_CLIENT_ID: &str = "ottla-startup-probe";
+
 /// The in-flight requests: each correlation id with the channel for its response.
 #[derive(Default)]
 struct Pending {
@@ -50,6 +58,8 @@ pub struct Connection {
     frames: mpsc::Sender<Outgoing>,
     pending: Rc<RefCell<Pending>>,
     versions: Versions,
+    /// The tagged fields of the ApiVersions response that Kafka does not define.
+    tagged_fields: BTreeMap<i32, Bytes>,
     correlation: Cell<i32>,
     tasks: [JoinHandle<()>; 2],
 }
@@ -102,6 +112,7 @@ impl Connection {
             frames,
             pending,
             versions: Versions::new(),
+            tagged_fields: BTreeMap::new(),
             correlation: Cell::new(0),
             tasks: [read, write],
         };
@@ -109,7 +120,7 @@ impl Connection {
         Ok(connection)
     }
 
-    async fn negotiate_versions(&self, timeout: Duration) -> Result<Versions, ClientError> {
+    async fn negotiate_versions(&mut self, timeout: Duration) -> Result<Versions, ClientError> {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("ottla"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
@@ -124,8 +135,21 @@ impl Connection {
             decode_response::<ApiVersionsRequest>(&mut body, 3)?
         };
         ClientError::check(response.error_code)?;
+        self.tagged_fields = response.unknown_tagged_fields;
         let keys = response.api_keys.iter();
         Ok(keys.map(|api| (api.api_key, (api.min_version, api.max_version))).collect())
+    }
+
+    /// A tagged field of the broker's ApiVersions response.
+    #[doc(hidden)]
+    pub fn tagged_field(&self, tag: i32) -> Option<&[u8]> {
+        self.tagged_fields.get(&tag).map(|field| &field[..])
+    }
+
+    /// Fails all pending and future calls.
+    #[doc(hidden)]
+    pub fn close(&self) {
+        close(&self.pending);
     }
 
     /// Whether the connection is closed.

@@ -23,7 +23,7 @@ mod transport;
 pub use admin::Admin;
 pub use cluster::Route;
 pub use config::ClientConfig;
-pub use connection::Connection;
+pub use connection::{Connection, IDENTITY_TAG, STARTUP_PROBE_CLIENT_ID, STARTUP_TAG};
 pub use consumer::{Consumer, ConsumerConfig, ConsumerError};
 pub use error::ClientError;
 pub use kafka_protocol::messages;

@@ -1,6 +1,7 @@
 //! The transport abstraction, which lets a client connect to an in-process or simulated broker.
 
 use std::io;
+use std::net::{IpAddr, UdpSocket};
 
 use futures_util::future::LocalBoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -19,6 +20,19 @@ pub trait Transport: Send + Sync {
         host: &'a str,
         port: u16,
     ) -> LocalBoxFuture<'a, io::Result<Box<dyn ByteStream>>>;
+
+    /// Resolves a host name to all of its addresses. A node uses this to find its controllers. The
+    /// default asks the system's resolver.
+    fn resolve<'a>(&'a self, host: &'a str) -> LocalBoxFuture<'a, io::Result<Vec<IpAddr>>> {
+        Box::pin(async move {
+            Ok(tokio::net::lookup_host((host, 0)).await?.map(|address| address.ip()).collect())
+        })
+    }
+
+    /// Whether `address` belongs to this machine. The default tries to bind it.
+    fn is_local(&self, address: IpAddr) -> bool {
+        UdpSocket::bind((address, 0)).is_ok()
+    }
 }
 
 /// Plain TCP.

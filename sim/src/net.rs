@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -183,6 +183,17 @@ impl Transport for Socket {
             let end = self.net.connect(self.host_id, host, port).await?;
             Ok(Box::new(end) as Box<dyn ByteStream>)
         })
+    }
+
+    fn resolve<'a>(&'a self, host: &'a str) -> LocalBoxFuture<'a, io::Result<Vec<IpAddr>>> {
+        Box::pin(async move {
+            let address = crate::names::address(self.net.names.resolve(self.host_id, host)?);
+            Ok(vec![address.parse().map_err(io::Error::other)?])
+        })
+    }
+
+    fn is_local(&self, address: IpAddr) -> bool {
+        address.to_string() == crate::names::address(self.host_id)
     }
 }
 

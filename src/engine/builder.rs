@@ -158,6 +158,7 @@ impl EngineBuilder {
             in_process_only: !self.listens,
             on_current_arbiter: self.on_current_arbiter,
             clock: self.time.clock(),
+            ..StartOptions::default()
         };
         let disk: Arc<dyn Disk> = match directory {
             // The directory is removed on stop, so nothing in it needs to survive a power loss.

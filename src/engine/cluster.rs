@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, join_all, poll_fn};
-use ottla_broker::broker::{Broker, StartError, StartOptions};
+use ottla_broker::broker::{Broker, Network, StartError, StartOptions};
 use ottla_client::{ByteStream, Tcp, Transport};
 use ottla_config::Settings;
 use ottla_log::storage::ScratchDisk;
@@ -158,10 +158,9 @@ impl EphemeralCluster {
         let all = self.pairs.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let pairs = all.chain(own.iter().map(|(key, value)| (*key, value.as_str())));
         let settings = Arc::new(Settings::with(pairs).map_err(StartError::Setting)?);
-        let options = StartOptions { clock: Clock::flowing(), ..StartOptions::default() };
-        let wire = Arc::new(Wire { from: id, net: Arc::clone(&self.net) });
-        let broker =
-            Broker::start_with_transport(settings, Arc::new(ScratchDisk), options, wire).await?;
+        let network = Network::Transport(Arc::new(Wire { from: id, net: Arc::clone(&self.net) }));
+        let options = StartOptions { clock: Clock::flowing(), network, ..StartOptions::default() };
+        let broker = Broker::start_with_options(settings, Arc::new(ScratchDisk), options).await?;
         let engine = Engine::from_broker(broker, None);
         let client = engine.listeners().first().map(|one| one.bound);
         if let (Some(client), Some((host, port))) = (client, engine.controller_address()) {

@@ -335,7 +335,7 @@ fn a_broker_that_waits_for_its_cluster_is_not_ready() {
         let ask = async |path: &str| {
             send(address, &format!("GET {path} HTTP/1.1\r\nHost: test\r\n\r\n")).await
         };
-        let waits = "not ready: waiting for a majority of the controller quorum, or loading logs\n";
+        let waits = "not ready: waiting for controller 2\n";
         loop {
             let response = ask("/readyz").await;
             if response == (503, waits.to_owned()) {

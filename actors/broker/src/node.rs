@@ -14,6 +14,7 @@ use ottla_metadata::MetadataImage;
 use ottla_runtime::{Cores, MemoryBudget, Supervisor};
 use ottla_wire::base::BrokerId;
 
+use crate::controller::cluster::NodeIdentity;
 use crate::controller::{ControllerHandle, ProducerIds};
 use crate::group::GroupsHandle;
 use crate::partition::{FetchSessionCache, Partitions};
@@ -53,7 +54,7 @@ pub struct Node {
     /// The partitions this broker hosts.
     pub partitions: Arc<Partitions>,
     /// Incremental fetch sessions.
-    pub fetch_sessions: FetchSessionCache,
+    pub fetch_sessions: Arc<FetchSessionCache>,
     /// Ids for idempotent producers.
     pub producer_ids: ProducerIds,
     /// The group coordinators.
@@ -83,6 +84,15 @@ impl Node {
             return done(request.error_response(ResponseError::NotCoordinator));
         }
         self.groups.call(&self.image.load(), group, caller, request, done);
+    }
+
+    /// How this process identifies itself to other nodes.
+    pub(crate) fn identity(&self) -> NodeIdentity {
+        NodeIdentity {
+            node_id: self.broker_id,
+            incarnation_id: self.incarnation_id,
+            cluster_id: Arc::clone(&self.cluster_id),
+        }
     }
 
     /// The handles for a replica manager, with an empty set of replica fetchers.

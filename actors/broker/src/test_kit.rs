@@ -30,7 +30,7 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
         previous_image: Default::default(),
         storage: Storage::start(&supervisor, Vec::new(), StorageOptions::default()),
         partitions: Partitions::new(broker_id, supervisor.clone()),
-        fetch_sessions: FetchSessionCache::new(1_000),
+        fetch_sessions: Arc::new(FetchSessionCache::new(1_000)),
         producer_ids: ProducerIds::default(),
         controller: ControllerHandle::new(supervisor.fatal_error().clone()),
         supervisor,

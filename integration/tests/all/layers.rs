@@ -9,10 +9,11 @@ use crate::packages::cargo;
 use crate::tidy::{fail_on, rust_sources};
 
 /// The workspace's crates in dependency order: each may depend only on those before it.
-const CRATES: [&str; 14] = [
+const CRATES: [&str; 15] = [
     "ottla-config",
     "ottla-wire",
     "ottla-metadata",
+    "ottla-cluster",
     "ottla-log",
     "ottla-coordinator",
     "ottla-runtime",
@@ -30,8 +31,14 @@ const CRATES: [&str; 14] = [
 const PUBLIC: [&str; 2] = ["ottla", "ottla-config"];
 
 /// The crates without a runtime, a socket or a clock.
-const PURE: [&str; 5] =
-    ["ottla-config", "ottla-wire", "ottla-metadata", "ottla-log", "ottla-coordinator"];
+const PURE: [&str; 6] = [
+    "ottla-config",
+    "ottla-wire",
+    "ottla-metadata",
+    "ottla-cluster",
+    "ottla-log",
+    "ottla-coordinator",
+];
 
 /// A folder of modules, its path in `use` declarations, and its modules in dependency order: each
 /// may import only from those before it.

@@ -31,6 +31,7 @@ fn every_crate_can_be_packaged() {
         "-benches",
         "-broker",
         "-client",
+        "-cluster",
         "-config",
         "-coordinator",
         "-log",

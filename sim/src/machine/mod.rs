@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::broker::{Broker, StartError};
+use ottla_broker::broker::{Broker, StartError, StartOptions};
 use ottla_config::Settings;
 use ottla_log::storage::crash::Survival;
 use ottla_runtime::{Clock, FatalError, random};
@@ -149,15 +149,20 @@ impl Machine {
             let delay = Duration::from_millis(random() % MAX_NAME_DELAY_MS);
             self.env.net.names.publish(self.host_id, Some(Instant::now() + delay));
         }
-        let (disk, net) = (Arc::new(self.disk.clone()), Arc::new(self.net.clone()));
-        let broker =
-            match Broker::start_without_sockets(settings, disk, self.clock.clone(), net).await {
-                Ok(broker) => broker,
-                Err(refusal) => {
-                    self.net.close();
-                    return Ok(Err(refusal));
-                }
-            };
+        let disk = Arc::new(self.disk.clone());
+        let options = StartOptions {
+            in_process_only: false,
+            on_current_arbiter: true,
+            clock: self.clock.clone(),
+            network: ottla_broker::broker::Network::Simulated(Arc::new(self.net.clone())),
+        };
+        let broker = match Broker::start_with_options(settings, disk, options).await {
+            Ok(broker) => broker,
+            Err(refusal) => {
+                self.net.close();
+                return Ok(Err(refusal));
+            }
+        };
         self.env.trace.note("started", self.host_id.into(), &[]);
         self.has_changed_files = false;
         self.overrides.clear();

@@ -20,7 +20,7 @@ use ottla_wire::base::{BrokerId, Offset, ProducerId, TopicPartition};
 use uuid::Uuid;
 
 use super::StartError;
-use crate::controller::{Drafts, Introduction};
+use crate::controller::cluster::{FoundCluster, ProvisionalIds};
 use crate::storage::free_space_rules;
 
 /// Added to the highest known producer id when lost metadata is rebuilt, because higher ids may
@@ -55,7 +55,7 @@ pub(super) struct Discovered {
     /// The scan of the log directories, if one was made and it identifies this node's cluster.
     pub(super) scan: Option<Inventory>,
     /// The cluster that already exists, or that another voter is about to bootstrap.
-    pub(super) cluster: Option<Introduction>,
+    pub(super) cluster: Option<FoundCluster>,
 }
 
 /// Extracts the settings that the startup checks of the log directories need.
@@ -124,11 +124,11 @@ fn open_blocking(
     let scan = scan.map_or_else(|| inspect(&**disk, &asked), Ok).map_err(StartError::LogDir)?;
     let plan = decide(&asked, &scan).map_err(|refusal| StartError::LogDir(refusal.into()))?;
     let mut known = plan.cluster_id.clone().or_else(|| settings.ottla_cluster_id.clone());
-    let drafts = settings.quorum.as_ref().and_then(Drafts::of);
-    let is_draft = |drafts: &Drafts| known.as_ref().is_none_or(|id| drafts.has(id));
-    let is_open = drafts.as_ref().is_some_and(is_draft) && is_unused_node(&scan);
-    let has_begun = cluster.as_ref().is_some_and(|it| it.has_begun);
-    let wanted = settings.ottla_cluster_id.clone().or(cluster.map(|it| it.cluster));
+    let provisional = settings.quorum.as_ref().and_then(ProvisionalIds::of);
+    let may_change = |ids: &ProvisionalIds| known.as_ref().is_none_or(|id| ids.has(id));
+    let is_open = provisional.as_ref().is_some_and(may_change) && is_unused_node(&scan);
+    let is_formed = cluster.as_ref().is_some_and(|it| it.is_formed);
+    let wanted = settings.ottla_cluster_id.clone().or(cluster.map(|it| it.id));
     if is_open && wanted.is_some() && wanted != known {
         // The node has no data yet and switches to another cluster id. Remove the old id from all
         // directories first, so that a crash cannot leave directories with different ids.
@@ -137,11 +137,11 @@ fn open_blocking(
         }
         known = None;
     }
-    let is_provisional = is_open && settings.ottla_cluster_id.is_none() && !has_begun;
-    let joins = has_begun || scan.metadata.as_ref().is_some_and(|it| it.is_joining);
+    let is_provisional = is_open && settings.ottla_cluster_id.is_none() && !is_formed;
+    let joins = is_formed || scan.metadata.as_ref().is_some_and(|it| it.is_joining);
     let cluster_id = known.or(wanted).unwrap_or_else(|| {
         let fresh = base64_uuid(fresh_id());
-        drafts.map_or(fresh.clone(), |drafts| drafts.make(&fresh))
+        provisional.map_or(fresh.clone(), |ids| ids.make(&fresh))
     });
     let owner = Owner { node_id: settings.node_id, cluster_id: cluster_id.clone() };
     let mut dirs = Vec::new();

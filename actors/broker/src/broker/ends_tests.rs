@@ -152,7 +152,10 @@ async fn every_actor_has_its_stated_reaction() {
     until_works(&broker, None, "the start").await;
     let children = broker.node().supervisor.children();
     let stated = |name: &ActorName| {
-        name.starts_with("partition ") || ACTORS.iter().any(|(actor, _)| name.starts_with(actor))
+        // The idle actor `directories` has a test of its own.
+        name.starts_with("partition ")
+            || &**name == "directories"
+            || ACTORS.iter().any(|(actor, _)| name.starts_with(actor))
     };
     for name in &children {
         assert!(stated(name), "add to ACTORS what happens to the broker without {name}");

@@ -1,9 +1,13 @@
 //! Assembles one broker: starts its parts in order and stops them in reverse order.
 
 mod dirs;
+mod early;
 mod error;
 mod limits;
 mod listen;
+mod options;
+mod startup;
+mod watchdog;
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -13,14 +17,14 @@ use arc_swap::ArcSwap;
 pub use dirs::startup_settings;
 pub use error::StartError;
 use kafka_protocol::error::ResponseError;
-use ottla_client::{Tcp, Transport};
-use ottla_config::{SettingError, Settings};
+pub use options::{Network, StartOptions, VirtualNetwork};
+use ottla_config::Settings;
 use ottla_log::storage::Disk;
-use ottla_runtime::{Clock, Cores, MemoryBudget, RestartPolicy, Supervisor, log_panics};
+use ottla_runtime::{Clock, Cores, MemoryBudget, RestartPolicy, SideThread, Supervisor};
 use ottla_wire::base::{BrokerId, TopicPartition};
-use tokio::time::Instant;
 
-use crate::controller::{self, ControllerHandle, ProducerIds};
+use self::startup::Startup;
+use crate::controller::{ControllerHandle, ProducerIds};
 use crate::metrics::{Metrics, Phase};
 use crate::node::Node;
 use crate::partition::{FetchSessionCache, Partitions};
@@ -29,48 +33,11 @@ use crate::protocol::{
     leave_thread,
 };
 use crate::replica::{LostDirs, relocate};
+use crate::requests;
 use crate::storage::{Storage, StorageOptions};
-use crate::{lifecycle, requests};
 
 /// How long in-flight requests may take to finish at shutdown.
 const DRAIN_MS: u64 = 1_500;
-
-/// Options for how a broker runs inside its host process.
-#[derive(Clone, Debug, Default)]
-pub struct StartOptions {
-    /// Whether to open no client listener: only this process uses the broker, through actor
-    /// messages.
-    pub in_process_only: bool,
-    /// Whether to run a single core on the caller's arbiter, shared with its other tasks, instead
-    /// of starting threads for the cores.
-    pub on_current_arbiter: bool,
-    /// The broker's clock.
-    pub clock: Clock,
-}
-
-/// A network without sockets, used by the simulation.
-pub trait VirtualNetwork: Transport {
-    /// Routes all further connections to `listener` to `server`.
-    fn serve(&self, server: &Arc<Server>, listener: &Arc<Listener>);
-}
-
-/// The connectivity to other nodes, for a broker that joins a cluster or can be joined.
-struct ClusterAccess {
-    found: dirs::Discovered,
-    /// The controller listener.
-    controllers: Option<listen::Bound>,
-    transport: Arc<dyn Transport>,
-    /// The simulated network, used instead of sockets.
-    wires: Option<Arc<dyn VirtualNetwork>>,
-}
-
-/// The network endpoints of a starting broker. One that is used only in process has neither
-/// `clients` nor `cluster`.
-struct Network {
-    clients: Option<listen::Bound>,
-    metrics: Option<Metrics>,
-    cluster: Option<ClusterAccess>,
-}
 
 /// A running broker.
 pub struct Broker {
@@ -80,6 +47,8 @@ pub struct Broker {
     /// The server for the controller listener, if there is one.
     controllers: Option<Arc<Server>>,
     metrics: Option<Metrics>,
+    /// The thread that detects stalled cores, in a cluster.
+    watchdog: Option<SideThread>,
     ready_after: Duration,
 }
 
@@ -103,176 +72,17 @@ impl Broker {
         disk: Arc<dyn Disk>,
         options: StartOptions,
     ) -> Result<Self, StartError> {
-        Self::start_with_transport(settings, disk, options, Arc::new(Tcp)).await
-    }
-
-    /// Like [`start_with_options`](Self::start_with_options), but reaches the other nodes of the
-    /// cluster through `transport`.
-    ///
-    /// # Errors
-    /// Returns the cause of the failed startup, with advice for the operator.
-    pub async fn start_with_transport(
-        settings: Arc<Settings>,
-        disk: Arc<dyn Disk>,
-        options: StartOptions,
-        transport: Arc<dyn Transport>,
-    ) -> Result<Self, StartError> {
+        let startup = Startup { settings, disk, options, progress: Default::default() };
         loop {
-            let (settings, disk) = (Arc::clone(&settings), Arc::clone(&disk));
-            let attempt = Self::start_once(settings, disk, options.clone(), Arc::clone(&transport));
-            if let Some(broker) = attempt.await? {
-                return Ok(broker);
+            match Box::pin(startup.attempt()).await? {
+                Some(broker) => return Ok(broker),
+                // The simulator must reset the machine's connections before the next attempt.
+                None if startup.options.network.simulated().is_some() => {
+                    return Err(StartError::Interrupted);
+                }
+                None => {}
             }
         }
-    }
-
-    /// Makes one startup attempt. Returns `None` if, while waiting to bootstrap a cluster, the node
-    /// met a voter that already has a cluster or a cluster id: the node must then start again and
-    /// join that voter's cluster.
-    async fn start_once(
-        settings: Arc<Settings>,
-        disk: Arc<dyn Disk>,
-        options: StartOptions,
-        transport: Arc<dyn Transport>,
-    ) -> Result<Option<Self>, StartError> {
-        // Bind first, so that a port in use is reported before anything else is touched.
-        let metrics = match listen::bind_metrics(&settings).await? {
-            Some(socket) => {
-                let clock = options.clock.clone();
-                Some(Metrics::start(socket, clock).map_err(StartError::Cores)?)
-            }
-            None => None,
-        };
-        if options.in_process_only {
-            let network = Network { clients: None, metrics, cluster: None };
-            return Self::start_with(settings, disk, options, network).await;
-        }
-        let clients = Some(listen::bind_all(&settings).await?);
-        if let Some(metrics) = metrics.as_ref().filter(|_| settings.quorum.is_some()) {
-            metrics.enter(Phase::Starting("discovering the cluster"));
-        }
-        // The controller listener stays closed while this node looks for a cluster to join, so that
-        // two nodes that are both looking never wait for each other.
-        let found = find_cluster(&settings, &disk, &transport).await?;
-        let controllers = listen::bind_controllers(&settings).await?;
-        let access = ClusterAccess { found, controllers, transport, wires: None };
-        let network = Network { clients, metrics, cluster: Some(access) };
-        Self::start_with(settings, disk, options, network).await
-    }
-
-    /// Starts a broker for a simulation: it runs on the caller's arbiter, uses `clock`, and
-    /// connects through the simulated network `wires`.
-    ///
-    /// # Errors
-    /// Returns the cause of the failed startup, with advice for the operator.
-    pub async fn start_without_sockets(
-        settings: Arc<Settings>,
-        disk: Arc<dyn Disk>,
-        clock: Clock,
-        wires: Arc<dyn VirtualNetwork>,
-    ) -> Result<Self, StartError> {
-        let listeners = listen::without_sockets(&settings.listeners, &settings).await;
-        let transport = Arc::clone(&wires) as Arc<dyn Transport>;
-        let found = find_cluster(&settings, &disk, &transport).await?;
-        let mut controllers = None;
-        if let Some(quorum) = &settings.quorum
-            && let Some(listener) = &quorum.listener
-        {
-            let bound = listen::without_sockets(std::slice::from_ref(listener), &settings).await;
-            controllers = Some(listen::with_advertised_address(bound, quorum));
-        }
-        let options = StartOptions { in_process_only: false, on_current_arbiter: true, clock };
-        let access = ClusterAccess { found, controllers, transport, wires: Some(wires) };
-        let network = Network { clients: Some(listeners), metrics: None, cluster: Some(access) };
-        let started = Self::start_with(settings, disk, options, network).await?;
-        started.ok_or(StartError::Interrupted)
-    }
-
-    async fn start_with(
-        settings: Arc<Settings>,
-        disk: Arc<dyn Disk>,
-        options: StartOptions,
-        network: Network,
-    ) -> Result<Option<Self>, StartError> {
-        let Network { clients: bound, metrics, cluster: mut access } = network;
-        let started_at = Instant::now();
-        let StartOptions { on_current_arbiter, clock, .. } = options;
-        let placement = CorePlacement::of(&settings, on_current_arbiter)?;
-        log_panics();
-        let files = limits::raise_file_limit();
-        let found = access.as_mut().map(|access| std::mem::take(&mut access.found));
-        let found = found.unwrap_or_default();
-        let joins = found.cluster.as_ref().is_some_and(|it| it.has_begun);
-        let opened = dirs::open_all(Arc::clone(&settings), Arc::clone(&disk), clock.clone(), found);
-        let mut opened = opened.await?;
-        let (taken_in, remembered) = (opened.imported.take(), Arc::clone(&opened.last_image));
-        let is_provisional = opened.is_provisional;
-        let node = make_node(settings, disk, opened, files, placement.start(clock)?);
-        if let Some(metrics) = &metrics {
-            metrics.watch(&node);
-        }
-        let mut listeners = bound.as_ref().map_or_else(Vec::new, |it| it.listeners.clone());
-        // A listener that is bound to two ports is advertised once.
-        listeners.dedup_by(|spare, first| spare.name == first.name);
-        // This is the only place that sets the listeners, so it cannot fail.
-        drop(node.listeners.set(listeners));
-        // Open the controller listener first: other nodes may need this node for their quorum
-        // before it has the metadata itself.
-        let (mut controllers, mut wires) = (None, None);
-        if let Some(access) = access {
-            wires = access.wires;
-            let is_reached = access.controllers.is_some();
-            if is_reached || node.settings.quorum.as_ref().is_some_and(|it| !it.votes()) {
-                let listener =
-                    access.controllers.as_ref().and_then(|it| it.listeners.first()).cloned();
-                let known = if joins { None } else { Some(remembered) };
-                lifecycle::join_cluster(&node, known, access.transport, listener);
-            }
-            controllers = access.controllers.map(|bound| serve(&node, bound, wires.as_deref()));
-        }
-        if let Some(metrics) = &metrics {
-            metrics.enter(Phase::Starting(match node.controller.cluster() {
-                Some(_) => "waiting for a majority of the controller quorum, or loading logs",
-                None => "loading logs",
-            }));
-        }
-        if let Some(reason) = lifecycle::twin(&node).await {
-            stop_cores(&node).await;
-            return Err(duplicate_node_id_error(&node, &reason));
-        }
-        let finds_older = async {
-            match node.controller.cluster().filter(|_| is_provisional) {
-                Some(cluster) => cluster.finds_older.notified().await,
-                None => std::future::pending().await,
-            }
-        };
-        let started = tokio::select! {
-            biased;
-            started = lifecycle::start(&node, taken_in) => started,
-            () = finds_older => {
-                tracing::info!("joining the cluster of another voter");
-                let ready_after = Duration::ZERO;
-                Self { node, server: None, controllers, metrics, ready_after }.kill().await;
-                return Ok(None);
-            }
-        };
-        if let Err(error) = started {
-            stop_cores(&node).await;
-            let mut dirs = node.storage.dirs().iter();
-            if let Some(full) = dirs.find_map(|dir| dir.log_dir().health().startup_error()) {
-                return Err(StartError::LogDir(full));
-            }
-            let duplicate = node.controller.cluster().and_then(|cluster| cluster.registered_at());
-            return Err(match duplicate {
-                Some(address) => duplicate_node_id_error(&node, &lifecycle::twin_runs(address)),
-                None => controller_start_error(&node, error),
-            });
-        }
-        let server = bound.map(|bound| serve(&node, bound, wires.as_deref()));
-        if let Some(metrics) = &metrics {
-            metrics.serving(server.as_ref());
-        }
-        Ok(Some(Self { node, server, controllers, metrics, ready_after: started_at.elapsed() }))
     }
 
     /// The handles of this broker's actors and shared state.
@@ -362,6 +172,9 @@ impl Broker {
     }
 
     async fn end(&self) {
+        if let Some(watchdog) = &self.watchdog {
+            watchdog.stop().await;
+        }
         stop_cores(&self.node).await;
         if let Some(metrics) = &self.metrics {
             metrics.stop().await;
@@ -385,52 +198,6 @@ impl Broker {
             controllers.stop(0).await;
         }
     }
-}
-
-/// Reads the node's cluster from its log directories or, if they name none, discovers the cluster
-/// to join.
-async fn find_cluster(
-    settings: &Arc<Settings>,
-    disk: &Arc<dyn Disk>,
-    transport: &Arc<dyn Transport>,
-) -> Result<dirs::Discovered, StartError> {
-    let Some(quorum) = &settings.quorum else { return Ok(dirs::Discovered::default()) };
-    let scan = dirs::find_metadata(settings, disk).await?;
-    let cluster = match &scan {
-        Some(_) => None,
-        None => controller::find_cluster(quorum, settings.node_id, transport).await,
-    };
-    Ok(dirs::Discovered { scan, cluster })
-}
-
-/// Builds the startup error for a failed controller, with the root cause if it is known.
-fn controller_start_error(node: &Node, error: controller::ControllerError) -> StartError {
-    let Some(why) = node.controller.failure() else {
-        return StartError::Controller(error);
-    };
-    let (path, source) = (node.metadata_dir.clone(), std::io::Error::other(why.to_string()));
-    let action = "start the controller in";
-    StartError::LogDir(ottla_log::storage::StorageError::Io { action, path, source })
-}
-
-fn duplicate_node_id_error(node: &Node, reason: &str) -> StartError {
-    let (key, value) = (error::key_of_id(&node.settings).to_owned(), node.broker_id.to_string());
-    StartError::Setting(SettingError::Conflict { key, value, reason: reason.to_owned() })
-}
-
-/// Starts a server on these listeners.
-fn serve(
-    node: &Arc<Node>,
-    bound: listen::Bound,
-    wires: Option<&dyn VirtualNetwork>,
-) -> Arc<Server> {
-    let listen::Bound { sockets, listeners } = bound;
-    let bound = sockets.into_iter().zip(listeners.iter().cloned()).collect();
-    let server = Arc::new(start_server(node, bound, listen::rules(&node.settings)));
-    if let Some(wires) = wires {
-        listeners.iter().for_each(|listener| wires.serve(&server, listener));
-    }
-    server
 }
 
 /// Starts accepting connections on `sockets`, with the request handlers of `node`.
@@ -510,7 +277,7 @@ fn make_node(
         previous_image: Some(opened.last_image).into(),
         storage: Storage::start(&supervisor, opened.dirs, options),
         partitions: Partitions::new(broker_id, supervisor.clone()),
-        fetch_sessions: FetchSessionCache::new(usize::try_from(slots).unwrap_or(0)),
+        fetch_sessions: Arc::new(FetchSessionCache::new(usize::try_from(slots).unwrap_or(0))),
         producer_ids: ProducerIds::default(),
         controller: ControllerHandle::new(supervisor.fatal_error().clone()),
         supervisor,

@@ -11,6 +11,7 @@ use kafka_protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
+use ottla_cluster::lifecycle::Lifecycle;
 use ottla_metadata::{
     ApiError, FeatureUpdates, LossReport, MetadataImport, PartitionAlteration,
     RegisterBrokerRecord, ResourceAlteration,
@@ -144,8 +145,9 @@ impl ControllerHandle {
     /// Lets others lead what this broker leads, before it stops.
     pub(crate) async fn leave(&self) {
         let Some(cluster) = self.cluster() else { return };
-        cluster.take_part(false);
-        if cluster.has_given_way() {
+        cluster.status.update(Lifecycle::on_stop);
+        // The registration is that of the process that has replaced this one.
+        if cluster.status.duplicate().is_some() {
             return;
         }
         tracing::info!("controlled shutdown started: transferring partition leadership");

@@ -20,7 +20,9 @@ impl StreamHandler<Next> for ControllerActor {
         self.return_if_fenced(&next.0.image, ctx);
         let Next(committed) = next;
         if let Some(cluster) = &self.cluster {
-            cluster.contacts.on_image(&self.given, &committed.image);
+            cluster
+                .contacts
+                .update(|it, now_ms| it.on_image(now_ms, &self.given, &committed.image));
         }
         if let Some(delta) = committed.delta.as_ref().filter(|_| self.cluster.is_some()) {
             let leader = self.consensus.as_ref().and_then(|consensus| consensus.leader());

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use ottla_cluster::liveness::Fence;
 use ottla_metadata::{MetadataImage, RegisterBrokerRecord, fence_brokers};
-use ottla_runtime::{monotonic_ms, run_interval};
+use ottla_runtime::run_interval;
 use ottla_wire::base::BrokerId;
 use tokio::sync::oneshot;
 
@@ -14,43 +15,39 @@ use super::ControllerActor;
 use super::messages::{Command, Registration};
 use super::outputs::{Outcome, Waiter};
 
-/// How often the leader of the quorum looks whether the others are there.
-const LOOK: Duration = Duration::from_millis(25);
-
-/// Whoever did not look for so long stood still itself, and has to listen first.
-const STOOD_STILL_MS: u64 = 500;
+/// How often the liveness state machine is ticked.
+const TICK: Duration = Duration::from_millis(25);
 
 impl ControllerActor {
-    /// From now on this node, whenever it leads the quorum, sees to it that nobody waits for a dead
-    /// broker.
+    /// Starts fencing unresponsive brokers whenever this node is the active controller.
     pub(super) fn watch_brokers(&mut self, ctx: &mut Context<Self>) {
         if self.cluster.is_some() {
-            run_interval(ctx, LOOK, Self::look_for_dead_brokers);
+            run_interval(ctx, TICK, Self::check_liveness);
         }
     }
 
-    fn look_for_dead_brokers(&mut self, ctx: &mut Context<Self>) {
-        let (Some(cluster), Some(consensus)) = (&self.cluster, &self.consensus) else { return };
-        let now_ms = monotonic_ms();
-        let stood_still = now_ms.saturating_sub(self.looked_ms) > STOOD_STILL_MS;
-        self.looked_ms = now_ms;
-        if stood_still || consensus.leader() != Some(self.context.broker) {
-            self.leads_since_ms = None;
-            return;
+    fn check_liveness(&mut self, ctx: &mut Context<Self>) {
+        let Some(cluster) = &self.cluster else { return };
+        let Some(voter) = cluster.voter.load_full() else { return };
+        let led = voter.leader_and_epoch().filter(|(leader, _)| *leader == self.context.broker);
+        let (epoch, image) = (led.map(|(_, epoch)| epoch), self.pipeline.tip());
+        let mut unresponsive = Vec::new();
+        cluster.contacts.update(|it, now_ms| it.on_tick(now_ms, epoch, image, &mut unresponsive));
+        if epoch.is_some() {
+            voter.members().settle();
+            for probe in cluster.observer_probes(image) {
+                ctx.spawn(probe.into_actor(self));
+            }
         }
-        let since_ms = *self.leads_since_ms.get_or_insert(now_ms);
-        let image = self.pipeline.tip();
-        cluster.settle_members();
-        cluster.look_for_late_visitors(image);
-        let unresponsive = cluster.unresponsive(image, since_ms);
         if unresponsive.is_empty() {
             return;
         }
-        let records = fence_brokers(image, &unresponsive.keys().copied().collect::<Vec<_>>());
+        let brokers: Vec<_> = unresponsive.iter().map(|fence| fence.broker).collect();
+        let records = fence_brokers(image, &brokers);
         // If another entry wins the race, the next check finds these brokers again.
         let told = move |outcome| {
             if outcome == Outcome::Done {
-                for (BrokerId(broker), reason) in unresponsive {
+                for Fence { broker: BrokerId(broker), reason } in unresponsive {
                     tracing::warn!(broker, reason, "unresponsive broker fenced");
                 }
             }
@@ -59,7 +56,7 @@ impl ControllerActor {
         self.submit(records, Waiter::new(told), ctx);
     }
 
-    /// A broker that others took for dead, and that is not, makes itself known again.
+    /// Registers this broker again if it was fenced while running.
     pub(super) fn return_if_fenced(&mut self, image: &MetadataImage, ctx: &mut Context<Self>) {
         let me = self.cluster.as_ref().and_then(|cluster| cluster.own_registration(image));
         let Some(fenced) = me.filter(|broker| broker.fenced && !self.returning) else { return };
@@ -68,11 +65,11 @@ impl ControllerActor {
         let registration = Registration { record, losses: Default::default() };
         let (reply, answer) = oneshot::channel();
         self.decide(Command::RegisterBroker(registration, reply), ctx);
-        // as long as somebody waits, it is decided until it holds
+        // A command is retried for as long as its response is awaited.
         self.returning = true;
         ctx.spawn(answer.into_actor(self).map(|answer, this, ctx| {
             this.returning = false;
-            // It may have been taken for dead once more meanwhile.
+            // The broker may have been fenced again meanwhile.
             if matches!(answer, Ok(Ok(()))) {
                 this.return_if_fenced(&Arc::clone(&this.given), ctx);
             }

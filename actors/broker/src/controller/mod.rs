@@ -11,10 +11,8 @@ mod broker_request;
 pub(crate) mod cluster;
 mod commands;
 pub(crate) mod config_entries;
-mod contacts;
 mod event_counts;
 mod events;
-pub(crate) mod founding;
 mod handle;
 mod handlers;
 mod liveness;
@@ -25,9 +23,6 @@ mod producer_ids;
 mod refusals;
 mod rules;
 mod shared_address;
-mod twins;
-mod visits;
-mod way;
 
 use std::sync::Arc;
 
@@ -36,7 +31,6 @@ pub(crate) use broker_request::BrokerRequest;
 pub(crate) use cluster::is_heard;
 pub use config_entries::topic_settings;
 pub(crate) use event_counts::EventTotals;
-pub(crate) use founding::{Drafts, Introduction, find_cluster};
 pub use handle::{ControllerError, ControllerHandle};
 pub use messages::AutoCreated;
 #[cfg(test)]
@@ -127,10 +121,6 @@ pub(crate) struct ControllerActor {
     told: refusals::ToldRefusals,
     /// The others that decide, if there are any.
     cluster: Option<Arc<Cluster>>,
-    /// Since when this node leads the quorum.
-    leads_since_ms: Option<u64>,
-    /// When it last looked whether the others are there.
-    looked_ms: u64,
     /// Since when no decision was in time.
     late_since_ms: Option<u64>,
     /// Whether this broker is registering again, after others took it for dead.
@@ -158,8 +148,6 @@ impl ControllerActor {
             dice,
             told,
             cluster: None,
-            leads_since_ms: None,
-            looked_ms: 0,
             late_since_ms: None,
             returning: false,
             failure: handle::Failure::default(),
@@ -251,7 +239,7 @@ async fn open(
     let consensus = Arc::new(opened);
     cluster.publish(Some(Arc::clone(&consensus)));
     if consensus.may_begin() {
-        match cluster.begins().await {
+        match cluster.bootstrap.should_form().await {
             true => consensus.begin().await?,
             false => consensus.wait_for_log(),
         }

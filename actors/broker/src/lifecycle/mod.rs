@@ -1,9 +1,11 @@
 //! The life of a broker in its cluster: starts its controller and replica manager, registers it,
-//! and runs its periodic checks.
+//! and runs the actors that look after its lease, its leaderships and its log directories.
 
-mod duties;
+mod actor;
+mod leader;
+mod log_dirs;
 mod loss;
 mod registration;
 mod start;
 
-pub(crate) use start::{join_cluster, start, twin, twin_runs};
+pub(crate) use start::{ClusterAccess, join_cluster, start};

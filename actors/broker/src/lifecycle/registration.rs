@@ -39,7 +39,7 @@ async fn record_incarnation(node: &Node) {
 }
 
 /// Whether this node is a broker, and not only a controller.
-pub(super) fn serves(node: &Node) -> bool {
+fn serves(node: &Node) -> bool {
     !node.settings.listeners.is_empty()
 }
 
@@ -78,6 +78,6 @@ fn protocol_id(protocol: SecurityProtocol) -> i16 {
 }
 
 /// The ids of the log directories that are online.
-pub(super) fn usable(node: &Node) -> Vec<Uuid> {
+fn usable(node: &Node) -> Vec<Uuid> {
     node.storage.dirs().iter().filter(|dir| dir.is_online()).map(|dir| dir.id()).collect()
 }

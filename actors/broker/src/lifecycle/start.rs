@@ -1,7 +1,7 @@
-//! Starts the controller and the replica manager of a broker, and makes the broker known.
+//! Starts the controller and the replica manager of a broker, and registers the broker.
 
-use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::Addr;
 use arc_swap::ArcSwapOption;
@@ -9,12 +9,13 @@ use ottla_client::Transport;
 use ottla_log::storage::{DirHealth, LogEnv};
 use ottla_metadata::{CLUSTER_METADATA, MetadataImage, MetadataImport};
 use ottla_quorum::{LogLease, RaftSettings};
-use ottla_runtime::{Child, Cores, LastResort, Route, Supervisor, tell};
-use uuid::Uuid;
+use ottla_runtime::{Child, LastResort, Route, Supervisor, sleep, tell};
 
-use super::duties;
-use super::registration::{self, serves, usable};
-use crate::controller::cluster::{Cluster, ClusterParts};
+use super::actor::{self, LifecycleHandles};
+use super::leader::{self, LeaderHandles};
+use super::log_dirs::{self, LogDirHandles};
+use super::registration;
+use crate::controller::cluster::{Cluster, ClusterParts, StartupProgress};
 use crate::controller::{
     CONTROL_CORE, ControllerActor, ControllerContext, ControllerError, SettingsRules,
 };
@@ -26,21 +27,28 @@ use crate::storage::free_space_rules;
 /// Entries of the metadata log between two snapshots.
 const ENTRIES_PER_SNAPSHOT: u64 = 2_000;
 
-/// Starts the controller of `node`, waits until its metadata is carried out (partitions are open,
-/// settings in force), registers the broker, and writes down again what was lost and found.
-/// Listeners must be bound.
+/// How often a starting node checks whether its metadata is current.
+const METADATA_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Starts the controller of `node`, waits until its metadata is applied (partitions are open,
+/// settings in effect), registers the broker, and imports the state `found` on disk. Listeners must
+/// be bound.
 ///
 /// # Errors
-/// The metadata log cannot be used; a log line says why.
+/// The metadata log cannot be used, or another process has the node id.
 pub(crate) async fn start(
     node: &Arc<Node>,
     found: Option<MetadataImport>,
 ) -> Result<(), ControllerError> {
+    if let Some(cluster) = node.controller.cluster() {
+        // A second process must not take part in elections either.
+        reject_duplicate(cluster).await?;
+    }
     let supervisor: &Supervisor = &node.supervisor;
     let handles = node.replica_handles();
     let manager: Arc<ArcSwapOption<Addr<ReplicaManager>>> = Arc::default();
     let current = Arc::clone(&manager);
-    // without it what the controller answers would not be so
+    // The controller's responses promise that this actor has applied the change.
     let child = Child::new("replica manager", CONTROL_CORE, LastResort::StopBroker, {
         move |_, exit_notice| ReplicaManager::new(handles.clone(), exit_notice)
     });
@@ -72,35 +80,77 @@ pub(crate) async fn start(
         handle.direct_to(Some(route.addr.as_ref().clone().recipient()));
     };
     supervisor.start(child.publish(publish));
-    // What a second node with this id lacks, the broker has not lost.
-    if let Some(cluster) = node.controller.cluster()
-        && cluster.is_registered_elsewhere().await
-    {
-        return Err(ControllerError::Unavailable);
+    if let Some(cluster) = node.controller.cluster() {
+        // A second process must not report its empty disks as the losses of the running broker.
+        await_metadata(node, cluster).await?;
+        reject_duplicate(cluster).await?;
     }
     registration::register(node).await?;
     if let Some(cluster) = node.controller.cluster() {
-        // With the mark, the next start would declare lost what this broker gets from now on.
-        let voter = cluster.voter.load_full().ok_or(ControllerError::Unavailable)?;
-        voter.has_joined().map_err(|error| {
-            node.controller.failure.note(&error);
-            ControllerError::StorageFailed
-        })?;
-        cluster.has_registered(node.incarnation_id, &node.image.load());
-        cluster.take_part(serves(node));
-        cluster.compare_voters();
-        duties::begin(node);
+        activate(node, cluster)?;
     }
     if let Some(found) = found {
         node.controller.take_in(found).await?;
     }
-    watch_directories(node);
+    watch_log_dirs(node);
     compare_min_in_sync(node);
     Ok(())
 }
 
-/// Says so if the settings promise another durability than is in force. A cluster keeps the value
-/// with which it began, as Kafka does: eligible replicas are only safe if all brokers use one.
+async fn reject_duplicate(cluster: &Cluster) -> Result<(), ControllerError> {
+    cluster.verify_own_addresses().await;
+    cluster.status.duplicate().map_or(Ok(()), |_| Err(ControllerError::Unavailable))
+}
+
+/// Waits until the quorum has confirmed this node's metadata once.
+async fn await_metadata(node: &Node, cluster: &Cluster) -> Result<(), ControllerError> {
+    while cluster.voter.load().as_ref().is_none_or(|voter| voter.agreed_ms() == 0) {
+        if node.supervisor.fatal_error().reason().is_some() {
+            return Err(ControllerError::StorageFailed);
+        }
+        sleep(METADATA_POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Makes a node that has just registered an active member of its cluster.
+fn activate(node: &Node, cluster: &Cluster) -> Result<(), ControllerError> {
+    // With the joining mark, the next start would report as lost what this broker gets from now on.
+    let voter = cluster.voter.load_full().ok_or(ControllerError::Unavailable)?;
+    voter.has_joined().map_err(|error| {
+        node.controller.failure.note(&error);
+        ControllerError::StorageFailed
+    })?;
+    cluster.renew_lease();
+    cluster.status.update(|lifecycle| lifecycle.on_registered(&node.image.load()));
+    cluster.compare_voters();
+    let handles = LeaderHandles {
+        settings: Arc::clone(&node.settings),
+        session_ms: cluster.session_ms(),
+        image: Arc::clone(&node.image),
+        partitions: Arc::clone(&node.partitions),
+        fetch_sessions: Arc::clone(&node.fetch_sessions),
+        controller: node.controller.clone(),
+    };
+    leader::start(handles, &node.supervisor);
+    Ok(())
+}
+
+fn watch_log_dirs(node: &Node) {
+    let handles = LogDirHandles {
+        broker_id: node.broker_id,
+        configured: node.settings.log_dirs.clone(),
+        metadata_dir: node.metadata_dir.clone(),
+        storage: Arc::clone(&node.storage),
+        controller: node.controller.clone(),
+        status: node.controller.cluster().map(|cluster| Arc::clone(&cluster.status)),
+        fatal_error: node.supervisor.fatal_error().clone(),
+    };
+    log_dirs::start(handles, &node.supervisor);
+}
+
+/// Warns if the settings promise another durability than is in effect. A cluster keeps the value
+/// that it was formed with, as Kafka does: the ELR is safe only if all brokers use the same.
 fn compare_min_in_sync(node: &Node) {
     const KEY: &str = "min.insync.replicas";
     let given = node.settings.min_insync_replicas;
@@ -113,45 +163,38 @@ fn compare_min_in_sync(node: &Node) {
     }
 }
 
-/// Lets `node` find the others of its cluster by `transport`, if its settings name any: by what it
-/// remembers of them, which is nothing if it joins those who have formed one. To be called before
-/// [`start`], and before `listener` is served, by which they reach this node.
-pub(crate) fn join_cluster(
-    node: &Node,
-    remembered: Option<Arc<MetadataImage>>,
-    transport: Arc<dyn Transport>,
-    listener: Option<Arc<Listener>>,
-) {
-    if let Some(quorum) = &node.settings.quorum {
-        let cluster = Cluster::new(ClusterParts {
-            node_id: node.broker_id,
-            cluster_id: Arc::clone(&node.cluster_id),
-            settings: quorum.clone(),
-            remembered,
-            transport,
-            listener,
-            cores: Arc::downgrade(&node.cores),
-            lost: node.supervisor.fatal_error().clone(),
-        });
-        let weak = Arc::downgrade(&cluster);
-        node.controller.join(cluster);
-        node.cores.run_on(CONTROL_CORE, move || drop(actix::spawn(Cluster::attend(weak))));
-    }
+/// How a node reaches the other nodes of its cluster, and they reach it.
+pub(crate) struct ClusterAccess {
+    /// The metadata found on disk; `None` if the node joins a cluster that has already formed.
+    pub(crate) remembered: Option<Arc<MetadataImage>>,
+    pub(crate) transport: Arc<dyn Transport>,
+    /// The controller listener, if the node has one.
+    pub(crate) listener: Option<Arc<Listener>>,
+    pub(crate) progress: StartupProgress,
 }
 
-/// Why `node` must not serve: another one runs with its id.
-pub(crate) async fn twin(node: &Node) -> Option<String> {
-    node.controller.cluster()?.twin().await.map(|place| twin_runs(&place))
-}
-
-/// Why a node must not serve whose id another one has.
-pub(crate) fn twin_runs(place: &str) -> String {
-    format!("another node with this id is running {place}: give this node a different id")
+/// Makes `node` a member of a cluster, if its settings name one. Must be called before [`start`],
+/// and before the controller listener is served.
+pub(crate) fn join_cluster(node: &Node, access: ClusterAccess) {
+    let Some(settings) = node.settings.quorum.clone() else { return };
+    let ClusterAccess { remembered, transport, listener, progress } = access;
+    let identity = node.identity();
+    let parts = ClusterParts { identity, settings, remembered, transport, listener, progress };
+    let cluster = Cluster::start(parts, &node.supervisor);
+    node.controller.join(Arc::clone(&cluster));
+    let handles = LifecycleHandles {
+        node_id: node.broker_id,
+        cluster,
+        image: Arc::clone(&node.image),
+        partitions: Arc::clone(&node.partitions),
+        fatal_error: node.supervisor.fatal_error().clone(),
+    };
+    actor::start(handles, &node.supervisor);
 }
 
 fn raft_settings(node: &Node) -> RaftSettings {
     let path = &node.metadata_dir;
-    // inside a log directory its lock and its health count for the metadata log too
+    // Inside a log directory, the metadata log shares that directory's lock and health.
     let home = node.storage.dirs().iter().find(|dir| dir.log_dir().path() == path.as_path());
     let env = match home {
         Some(dir) => dir.log_dir().env().clone(),
@@ -170,46 +213,4 @@ fn raft_settings(node: &Node) -> RaftSettings {
         entries_per_snapshot: ENTRIES_PER_SNAPSHOT,
         lease: LogLease::default(),
     }
-}
-
-/// From now on a log directory that fails is made known to the cluster.
-fn watch_directories(node: &Arc<Node>) {
-    let weak = Arc::downgrade(node);
-    let cores: Arc<Cores> = Arc::clone(&node.cores);
-    let watch: crate::storage::OfflineWatch = Arc::new(move |directory: Uuid| {
-        let weak = weak.clone();
-        cores.run_on(CONTROL_CORE, move || {
-            actix::spawn(async move {
-                if let Some(node) = weak.upgrade() {
-                    directory_failed(&node, directory).await;
-                }
-            });
-        });
-    });
-    node.storage.watch(&watch);
-}
-
-async fn directory_failed(node: &Node, directory: Uuid) {
-    let left = usable(node);
-    if left.is_empty() {
-        let dirs = node.settings.log_dirs.iter().map(|dir| absolute(dir));
-        let dirs = dirs.collect::<Vec<_>>().join(", ");
-        return node
-            .supervisor
-            .fatal_error()
-            .report(&format!("all log directories have failed: {dirs}"));
-    }
-    let metadata = &node.metadata_dir;
-    if node.storage.dir(directory).is_some_and(|dir| dir.log_dir().path() == metadata.as_path()) {
-        let dir = absolute(metadata);
-        let why = format!("the log directory that holds the metadata log has failed: {dir}");
-        return node.supervisor.fatal_error().report(&why);
-    }
-    if let Err(error) = node.controller.log_dirs_failed(node.broker_id, left).await {
-        tracing::error!(%directory, %error, "cannot report a log directory failure");
-    }
-}
-
-fn absolute(dir: &Path) -> String {
-    std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned()).display().to_string()
 }

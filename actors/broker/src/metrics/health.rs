@@ -44,7 +44,7 @@ pub(super) async fn check_liveness(monitored: &Monitored) -> Result<(), String> 
 pub(super) fn check_readiness(monitored: &Monitored) -> Result<(), String> {
     match *monitored.phase.lock() {
         Phase::Serving => {}
-        Phase::Starting(why) => return Err(why.to_owned()),
+        Phase::Starting => return Err(monitored.progress.get()),
         Phase::Stopping => return Err("the broker is stopping".to_owned()),
     }
     let Some(node) = monitored.node.get() else { return Ok(()) };

@@ -34,14 +34,14 @@ use std::sync::{Arc, OnceLock};
 use ottla_runtime::{Clock, SideThread};
 use parking_lot::Mutex;
 
+use crate::controller::cluster::StartupProgress;
 use crate::node::Node;
 use crate::protocol::Server;
 
 /// The broker's lifecycle phase, as far as it affects clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// The broker does not serve yet; the text says why.
-    Starting(&'static str),
+    Starting,
     Serving,
     Stopping,
 }
@@ -50,6 +50,8 @@ pub(crate) enum Phase {
 /// before them.
 pub(crate) struct Monitored {
     phase: Mutex<Phase>,
+    /// Why the broker does not serve yet.
+    progress: StartupProgress,
     node: OnceLock<Arc<Node>>,
     server: OnceLock<Arc<Server>>,
 }
@@ -63,10 +65,15 @@ pub(crate) struct Metrics {
 
 impl Metrics {
     /// Starts serving on `socket` immediately, so that health checks work during startup.
-    pub(crate) fn start(socket: TcpListener, clock: Clock) -> std::io::Result<Self> {
+    pub(crate) fn start(
+        socket: TcpListener,
+        clock: Clock,
+        progress: StartupProgress,
+    ) -> std::io::Result<Self> {
         let address = socket.local_addr()?;
         let monitored = Arc::new(Monitored {
-            phase: Mutex::new(Phase::Starting("the broker is starting")),
+            phase: Mutex::new(Phase::Starting),
+            progress,
             node: OnceLock::new(),
             server: OnceLock::new(),
         });

@@ -91,6 +91,16 @@ pub(crate) struct AcceptorParts {
     pub hosts: Arc<Hosts>,
 }
 
+impl AcceptorParts {
+    /// Closes the connections that wait in the backlog. Can be called from any thread.
+    pub(super) fn reject_backlog(&self) {
+        let accepted = (0..MIN_BACKLOG).map(|_| accept(&self.socket));
+        accepted
+            .take_while(|it| it.as_ref().err().is_none_or(is_per_connection_error))
+            .for_each(drop);
+    }
+}
+
 /// The actor that accepts connections on one listening socket.
 ///
 /// Runs on core 0 under the broker's supervisor and never blocks. After a panic it restarts with
@@ -266,7 +276,8 @@ fn hand_over(parts: &AcceptorParts, socket: std::net::TcpStream, peer: SocketAdd
     // A core has no `ConnectionHost` while that actor restarts. The socket is then closed, and the
     // client reconnects.
     if let Some(host) = parts.hosts.get(core) {
-        let incoming = Incoming::Tcp(socket);
+        let incoming = Incoming::Tcp(Arc::new(socket));
+        parts.hosts.gate.register_incoming(&incoming);
         tell(&host.addr, Adopt { incoming, info, permit, moves: 0, assigned, pending_input: None });
     }
 }

@@ -277,6 +277,7 @@ impl Connection {
         if moves > self.moves {
             permit.record_move();
         }
+        self.hosts.gate.register_incoming(&incoming);
         let pending_input = Some(self.intake.take_rest());
         let info = Arc::clone(&self.info);
         tell(&host.addr, Adopt { incoming, info, permit, moves, assigned: true, pending_input });

@@ -101,6 +101,7 @@ impl ConnectionHost {
 
     fn adopt(&mut self, adopt: Adopt, ctx: &mut Context<Self>) -> std::io::Result<()> {
         let transport = Arc::new(Transport::new(adopt.incoming)?);
+        self.hosts.gate.register(&transport);
         let (id, peer) = (adopt.info.id, adopt.info.peer);
         let affinity = CoreAffinity::new(self.core, adopt.moves);
         let outbox = Outbox::new(Arc::clone(&transport), affinity);

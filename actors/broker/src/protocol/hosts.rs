@@ -7,12 +7,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use ottla_runtime::{Registry, Route};
 
 use super::ConnectionHost;
+use super::gate::Gate;
 
 /// The `ConnectionHost` actor of each core, which owns that core's connections.
 #[derive(Default)]
 pub(crate) struct Hosts {
     by_core: Registry<usize, ConnectionHost>,
     turn: AtomicUsize,
+    /// The connections of all hosts.
+    pub(super) gate: Gate,
 }
 
 impl Hosts {

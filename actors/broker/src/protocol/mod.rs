@@ -26,6 +26,7 @@ mod counts;
 mod dispatch;
 mod fd_reserve;
 mod frames;
+mod gate;
 mod host;
 mod hosts;
 mod info;

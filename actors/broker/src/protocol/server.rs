@@ -2,12 +2,13 @@
 //! stopped together.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use actix::Addr;
 use ottla_client::ByteStream;
 use ottla_runtime::{Child, LastResort, ReplyPort, Route, Supervisor, tell};
 use parking_lot::Mutex;
+use tokio::sync::mpsc;
 
 use super::acceptor::{Acceptor, AcceptorParts, admit};
 use super::host::{ConnectionHost, ConnectionRules};
@@ -24,6 +25,10 @@ pub struct Server {
     acceptors: Vec<AcceptorSlot>,
     hosts: Arc<Hosts>,
     quotas: Arc<ConnectionQuotas>,
+    /// The listening sockets, which close with their acceptors.
+    listening: Vec<Weak<AcceptorParts>>,
+    /// Takes all streams, if this server only forwards them.
+    forward: Option<mpsc::Sender<Box<dyn ByteStream + Send>>>,
 }
 
 impl Server {
@@ -37,6 +42,7 @@ impl Server {
         rules: ConnectionRules,
     ) -> Self {
         let hosts = start_hosts(supervisor, &Arc::new(handles), rules);
+        let mut listening = Vec::new();
         let acceptors = sockets.into_iter().map(|(socket, listener)| {
             let parts = AcceptorParts {
                 socket,
@@ -44,10 +50,31 @@ impl Server {
                 quotas: Arc::clone(&quotas),
                 hosts: Arc::clone(&hosts),
             };
+            let parts = Arc::new(parts);
+            listening.push(Arc::downgrade(&parts));
             start_acceptor(supervisor, parts)
         });
         let acceptors = acceptors.collect();
-        Self { acceptors, hosts, quotas }
+        Self { acceptors, hosts, quotas, listening, forward: None }
+    }
+
+    /// A server without actors that passes each stream of [`connect`](Self::connect) to `forward`.
+    /// It stands in for a listening socket on a simulated network before the cores have started.
+    pub(crate) fn forwarding(
+        quotas: Arc<ConnectionQuotas>,
+        forward: mpsc::Sender<Box<dyn ByteStream + Send>>,
+    ) -> Self {
+        let (acceptors, listening, forward) = (Vec::new(), Vec::new(), Some(forward));
+        Self { acceptors, hosts: Arc::default(), quotas, listening, forward }
+    }
+
+    /// Closes all connections and rejects new ones, or accepts connections again. Needs no core.
+    /// While the acceptors' core is stalled, only each further call empties the backlog.
+    pub(crate) fn set_rejecting(&self, is_rejecting: bool) {
+        self.hosts.gate.set_closed(is_rejecting);
+        if is_rejecting {
+            self.listening.iter().filter_map(Weak::upgrade).for_each(|it| it.reject_backlog());
+        }
     }
 
     /// Serves `stream` like a connection that `listener` has accepted from `peer`. The listener
@@ -61,6 +88,9 @@ impl Server {
         stream: Box<dyn ByteStream + Send>,
         peer: SocketAddr,
     ) {
+        if let Some(forward) = &self.forward {
+            return drop(forward.try_send(stream));
+        }
         self.quotas.capacity_available(listener).await;
         let Some((info, permit)) = admit(&self.quotas, listener, peer) else { return };
         let incoming = Incoming::Stream(stream);
@@ -132,11 +162,10 @@ fn start_hosts(
     hosts
 }
 
-fn start_acceptor(supervisor: &Supervisor, parts: AcceptorParts) -> AcceptorSlot {
+fn start_acceptor(supervisor: &Supervisor, parts: Arc<AcceptorParts>) -> AcceptorSlot {
     let current = Arc::new(Mutex::new(None));
     let published = Arc::clone(&current);
     let name = format!("acceptor {}", parts.listener.name);
-    let parts = Arc::new(parts);
     let child = Child::new(name, 0, LastResort::KeepTrying, move |_, exit_notice| {
         Acceptor::new(Arc::clone(&parts), exit_notice)
     });

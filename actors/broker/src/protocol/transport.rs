@@ -3,6 +3,7 @@
 use std::io;
 use std::net::Shutdown;
 use std::os::fd::AsFd;
+use std::sync::Arc;
 use std::task::Context;
 
 use ottla_client::ByteStream;
@@ -14,7 +15,8 @@ use super::stream::AnyStream;
 
 /// The server's end of a connection that no core serves yet.
 pub(super) enum Incoming {
-    Tcp(std::net::TcpStream),
+    /// Shared only so that the gate can hold a weak reference.
+    Tcp(Arc<std::net::TcpStream>),
     Stream(Box<dyn ByteStream + Send>),
 }
 
@@ -31,7 +33,10 @@ impl Transport {
     /// Must be called on the core that serves the connection.
     pub(super) fn new(incoming: Incoming) -> io::Result<Self> {
         Ok(match incoming {
-            Incoming::Tcp(socket) => Self::Tcp(TcpStream::from_std(socket)?),
+            Incoming::Tcp(socket) => {
+                let socket = Arc::try_unwrap(socket).or_else(|shared| shared.try_clone())?;
+                Self::Tcp(TcpStream::from_std(socket)?)
+            }
             Incoming::Stream(stream) => Self::Stream(AnyStream::new(stream)),
         })
     }
@@ -48,7 +53,7 @@ impl Transport {
     /// must then drop this end.
     pub(super) fn for_another_core(&self) -> Option<Incoming> {
         let socket = self.tcp()?.as_fd().try_clone_to_owned().ok()?;
-        Some(Incoming::Tcp(socket.into()))
+        Some(Incoming::Tcp(Arc::new(socket.into())))
     }
 
     /// The number of bytes received but not yet read. For a non-socket stream, at most the small

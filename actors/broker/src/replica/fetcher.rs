@@ -261,7 +261,10 @@ async fn connect(
     // A broker keeps one fetch session per follower and client id. With the leader in the id, a
     // fetcher that reaches the wrong broker does not evict the session of the right fetcher.
     let client_id = format!("{FETCHER_CLIENT_ID}{}-{}", id.index, id.leader);
-    PeerConnection::open(cluster.transport(), &endpoint.host, endpoint.port, &client_id).await
+    let opening =
+        PeerConnection::open(cluster.transport(), &endpoint.host, endpoint.port, &client_id);
+    let peer = opening.await?;
+    cluster.verify_broker(&peer.connection, broker).map(|()| peer)
 }
 
 /// Reports the state of the connection to `leader`, which may be this node's first sign of its death.

@@ -52,7 +52,7 @@ impl PeerRequest for ListOffsetsRequest {
 
 /// An open connection.
 pub(super) struct PeerConnection {
-    connection: Connection,
+    pub(super) connection: Connection,
     last_read: Arc<Mutex<Instant>>,
 }
 

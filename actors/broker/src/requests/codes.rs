@@ -21,6 +21,14 @@ pub(crate) trait Codes {
     fn each_code(&self, note: &mut dyn FnMut(i16));
 }
 
+impl Codes for EnvelopeResponse {
+    fn each_code(&self, note: &mut dyn FnMut(i16)) {
+        if !crate::controller::cluster::is_routine_envelope_error(self.error_code) {
+            note(self.error_code);
+        }
+    }
+}
+
 /// Calls `$note` with each error code at the end of a path of nested list fields, such as `topics
 /// partitions error_code`.
 macro_rules! walk {
@@ -64,7 +72,6 @@ codes! {
     DescribeQuorumResponse: [error_code] [topics partitions error_code];
     DescribeTopicPartitionsResponse: [topics error_code] [topics partitions error_code];
     ElectLeadersResponse: [error_code] [replica_election_results partition_result error_code];
-    EnvelopeResponse: [error_code];
     FindCoordinatorResponse: [error_code] [coordinators error_code];
     HeartbeatResponse: [error_code];
     IncrementalAlterConfigsResponse: [responses error_code];

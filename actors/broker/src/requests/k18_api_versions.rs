@@ -12,6 +12,7 @@ use kafka_protocol::messages::api_versions_response::{
 };
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
+use ottla_client::IDENTITY_TAG;
 use ottla_metadata::MetadataImage;
 use ottla_wire::codec::api::Api;
 
@@ -39,7 +40,11 @@ pub(crate) fn handle(mut request: Request) {
     }
     let served = served_at(&request.node, &request.listener);
     let keys = advertised(served, &request.session).map(row).collect();
-    let response = with_features(&request.node.image.load()).with_api_keys(keys);
+    let mut response = with_features(&request.node.image.load()).with_api_keys(keys);
+    // Other nodes check that a name has led them to the node that they meant.
+    if request.header.version >= 3 && body.client_software_name.as_str() == "ottla" {
+        response.unknown_tagged_fields.insert(IDENTITY_TAG, request.node.identity().encode());
+    }
     request.respond(&response);
 }
 

@@ -10,7 +10,7 @@ use super::Request;
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<EnvelopeRequest>() else { return };
     let Some(cluster) = request.node.controller.cluster() else { return };
-    let response = cluster.answer(&body);
+    let response = cluster.respond(&body, &request.session);
     actix_rt::spawn(async move {
         let response = response.await;
         request.respond(&response);

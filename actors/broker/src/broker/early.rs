@@ -1,0 +1,104 @@
+//! Responds on a listener before the broker can serve it: tools learn why a node is not ready, and
+//! controllers without metadata learn that of each other.
+//!
+//! This runs inside the start-up future, because the cores may not exist yet. Each connection gets
+//! at most two small responses within a time limit.
+
+use std::convert::Infallible;
+use std::net::TcpListener;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::{self, LocalBoxStream};
+use kafka_protocol::messages::{ApiKey, ApiVersionsResponse, EnvelopeRequest};
+use ottla_client::{ByteStream, STARTUP_PROBE_CLIENT_ID, STARTUP_TAG};
+use ottla_wire::codec::{decode, decode_header};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::{sleep, timeout};
+
+use crate::controller::cluster::{Announcement, StartupProgress};
+use crate::requests::encode;
+
+const MAX_CONNECTIONS: usize = 64;
+const MAX_REQUEST_BYTES: usize = 4_096;
+const CONNECTION_LIMIT: Duration = Duration::from_secs(3);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+
+/// The connections that arrive at a listener.
+pub(super) type Connections = LocalBoxStream<'static, Box<dyn ByteStream + Send>>;
+
+/// What is said on a listener.
+pub(super) enum Responder {
+    /// A tool's probe gets the reason for the delay. Every other client is disconnected, and so
+    /// tries another broker or retries.
+    Clients(StartupProgress),
+    /// Other controllers learn that this node has no metadata.
+    Controllers(Announcement),
+}
+
+/// Accepts on duplicates of `sockets`, from the first poll on. A socket that cannot be duplicated
+/// keeps its connections in the backlog.
+pub(super) fn accept_on(sockets: &[TcpListener]) -> Connections {
+    let accept = |socket: tokio::net::TcpListener| async move {
+        loop {
+            match socket.accept().await {
+                Ok((stream, _)) => {
+                    return Some((Box::new(stream) as Box<dyn ByteStream + Send>, socket));
+                }
+                Err(_) => sleep(ACCEPT_BACKOFF).await,
+            }
+        }
+    };
+    let duplicate = |it: &TcpListener| tokio::net::TcpListener::from_std(it.try_clone().ok()?).ok();
+    let each =
+        sockets.iter().filter_map(duplicate).map(|it| stream::unfold(it, accept).boxed_local());
+    stream::select_all(each).boxed_local()
+}
+
+impl Responder {
+    /// Responds until the future is dropped. Connections that are open then still complete.
+    pub(super) async fn serve(self, mut connections: Connections) -> Infallible {
+        let responder = Rc::new(self);
+        while let Some(stream) = connections.next().await {
+            if Rc::strong_count(&responder) <= MAX_CONNECTIONS {
+                let responder = Rc::clone(&responder);
+                actix_rt::spawn(async move {
+                    _ = timeout(CONNECTION_LIMIT, responder.converse(stream)).await;
+                });
+            }
+        }
+        std::future::pending().await
+    }
+
+    async fn converse(&self, mut stream: Box<dyn ByteStream + Send>) -> Option<()> {
+        for _ in 0..2 {
+            let length = usize::try_from(stream.read_u32().await.ok()?).ok();
+            let mut frame = vec![0; length.filter(|length| *length <= MAX_REQUEST_BYTES)?];
+            stream.read_exact(&mut frame).await.ok()?;
+            stream.write_all(&self.respond(frame.into())?).await.ok()?;
+        }
+        stream.shutdown().await.ok()
+    }
+
+    fn respond(&self, mut frame: Bytes) -> Option<Bytes> {
+        let header = decode_header(&mut frame).ok()?;
+        let (key, version, id) = (header.api_key, header.version, header.correlation_id);
+        let is_probe = header.client_id.as_deref() == Some(STARTUP_PROBE_CLIENT_ID);
+        let versions = ApiVersionsResponse::default();
+        match (self, key) {
+            (Self::Clients(progress), ApiKey::ApiVersions) if is_probe => {
+                let response =
+                    versions.with_unknown_tagged_field(STARTUP_TAG, progress.get().into());
+                encode(key, version, id, &response).ok()
+            }
+            (Self::Controllers(_), ApiKey::ApiVersions) => encode(key, version, id, &versions).ok(),
+            (Self::Controllers(announcement), ApiKey::Envelope) => {
+                let request: EnvelopeRequest = decode(&mut frame, version).ok()?;
+                encode(key, version, id, &announcement.respond(&request)).ok()
+            }
+            _ => None,
+        }
+    }
+}

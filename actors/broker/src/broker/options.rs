@@ -1,0 +1,66 @@
+//! Options for how a broker runs inside its host process.
+
+use std::fmt;
+use std::sync::Arc;
+
+use ottla_client::{Tcp, Transport};
+use ottla_runtime::Clock;
+
+use crate::protocol::{Listener, Server};
+
+/// Options for how a broker runs inside its host process.
+#[derive(Clone, Debug, Default)]
+pub struct StartOptions {
+    /// Whether to open no client listener: only this process uses the broker, through actor
+    /// messages.
+    pub in_process_only: bool,
+    /// Whether to run a single core on the caller's arbiter, shared with its other tasks, instead
+    /// of starting threads for the cores.
+    pub on_current_arbiter: bool,
+    /// The broker's clock.
+    pub clock: Clock,
+    /// How the broker reaches other nodes, and is reached.
+    pub network: Network,
+}
+
+/// The network of a broker.
+#[derive(Clone, Default)]
+pub enum Network {
+    /// Plain TCP.
+    #[default]
+    Tcp,
+    /// TCP listeners, and this transport for connections to other nodes.
+    Transport(Arc<dyn Transport>),
+    /// No sockets at all.
+    Simulated(Arc<dyn VirtualNetwork>),
+}
+
+/// A network without sockets, used by the simulation.
+pub trait VirtualNetwork: Transport {
+    /// Routes all further connections to `listener` to `server`.
+    fn serve(&self, server: &Arc<Server>, listener: &Arc<Listener>);
+}
+
+impl Network {
+    pub(super) fn transport(&self) -> Arc<dyn Transport> {
+        match self {
+            Self::Tcp => Arc::new(Tcp),
+            Self::Transport(transport) => Arc::clone(transport),
+            Self::Simulated(network) => Arc::clone(network) as Arc<dyn Transport>,
+        }
+    }
+
+    pub(super) fn simulated(&self) -> Option<&dyn VirtualNetwork> {
+        if let Self::Simulated(network) = self { Some(&**network) } else { None }
+    }
+}
+
+impl fmt::Debug for Network {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Tcp => "Tcp",
+            Self::Transport(_) => "Transport",
+            Self::Simulated(_) => "Simulated",
+        })
+    }
+}

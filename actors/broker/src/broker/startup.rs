@@ -1,0 +1,256 @@
+//! The steps of a broker's start: bind, find the cluster, open the log directories, register, serve.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use futures_util::StreamExt;
+use ottla_config::{SettingError, Settings};
+use ottla_log::storage::{Disk, StorageError};
+use ottla_runtime::{SideThread, log_panics};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::dirs::{self, Discovered};
+use super::early::{Connections, Responder, accept_on};
+use super::listen::{self, Bound};
+use super::watchdog::{self, WatchdogHandles};
+use super::{
+    Broker, CorePlacement, StartError, StartOptions, error, limits, make_node, start_server,
+};
+use crate::controller::ControllerError;
+use crate::controller::cluster::{Announcement, Discoverer, StartupProgress};
+use crate::lifecycle::{self, ClusterAccess};
+use crate::metrics::Metrics;
+use crate::node::Node;
+use crate::protocol::{ConnectionQuotas, Server};
+
+/// For how long the clients of a starting cluster node wait in the backlog before they are turned
+/// away. Most starts are over sooner.
+const CLIENT_GRACE: Duration = Duration::from_secs(1);
+
+/// The backlog of a simulated listener.
+const SIMULATED_BACKLOG: usize = 64;
+
+/// The inputs of a start.
+pub(super) struct Startup {
+    pub(super) settings: Arc<Settings>,
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) options: StartOptions,
+    pub(super) progress: StartupProgress,
+}
+
+/// The bound listeners. A broker that is used only in process has neither `clients` nor
+/// `controllers`.
+struct Endpoints {
+    clients: Option<Bound>,
+    controllers: Option<Bound>,
+    metrics: Option<Metrics>,
+}
+
+impl Startup {
+    /// Makes one attempt. Returns `None` if the node was about to form a cluster but must take the
+    /// cluster id of another voter, and so start again.
+    pub(super) async fn attempt(&self) -> Result<Option<Broker>, StartError> {
+        let (settings, is_simulated) = (&self.settings, self.options.network.simulated().is_some());
+        // Bind first, so that a port in use is reported before anything else is touched.
+        let socket = if is_simulated { None } else { listen::bind_metrics(settings).await? };
+        let start =
+            |socket| Metrics::start(socket, self.options.clock.clone(), self.progress.clone());
+        let metrics = socket.map(start).transpose().map_err(StartError::Cores)?;
+        if self.options.in_process_only {
+            let endpoints = Endpoints { clients: None, controllers: None, metrics };
+            return self.assemble(endpoints, Discovered::default()).await;
+        }
+        let clients = match is_simulated {
+            true => listen::without_sockets(&settings.listeners, settings).await,
+            false => listen::bind_all(settings).await?,
+        };
+        let early = settings.quorum.as_ref().map(|_| accept_on(&clients.sockets));
+        let explain = async {
+            let Some(connections) = early else { return pending().await };
+            tokio::time::sleep(CLIENT_GRACE).await;
+            Responder::Clients(self.progress.clone()).serve(connections).await
+        };
+        let start = async {
+            let (found, controllers) = self.discover().await?;
+            let endpoints = Endpoints { clients: Some(clients), controllers, metrics };
+            self.assemble(endpoints, found).await
+        };
+        tokio::select! {
+            biased;
+            started = Box::pin(start) => started,
+            never = explain => match never {},
+        }
+    }
+
+    /// Reads the node's cluster from its log directories or, if they name none, asks the other
+    /// nodes. Also binds the controller listener.
+    async fn discover(&self) -> Result<(Discovered, Option<Bound>), StartError> {
+        let Some(quorum) = &self.settings.quorum else { return Ok((Discovered::default(), None)) };
+        if let scan @ Some(_) = dirs::find_metadata(&self.settings, &self.disk).await? {
+            return Ok((Discovered { scan, cluster: None }, self.bind_controllers().await?));
+        }
+        self.progress.set("discovering the cluster");
+        let (transport, announcement) = (self.options.network.transport(), Announcement::default());
+        let discoverer =
+            Discoverer { settings: quorum, node_id: self.settings.node_id, transport: &*transport };
+        let finding = discoverer.find_cluster(&announcement, &self.progress);
+        // Listed voters respond only once they have a provisional cluster id.
+        if !quorum.voters.is_empty() {
+            let cluster = finding.await;
+            return Ok((Discovered { scan: None, cluster }, self.bind_controllers().await?));
+        }
+        let controllers = self.bind_controllers().await?;
+        let announce = Responder::Controllers(announcement.clone());
+        let cluster = tokio::select! {
+            biased;
+            cluster = finding => cluster,
+            never = announce.serve(self.early_connections(controllers.as_ref())) => match never {},
+        };
+        Ok((Discovered { scan: None, cluster }, controllers))
+    }
+
+    async fn bind_controllers(&self) -> Result<Option<Bound>, StartError> {
+        if self.options.network.simulated().is_none() {
+            return listen::bind_controllers(&self.settings).await;
+        }
+        let Some(quorum) = &self.settings.quorum else { return Ok(None) };
+        let Some(listener) = &quorum.listener else { return Ok(None) };
+        let bound = listen::without_sockets(std::slice::from_ref(listener), &self.settings).await;
+        Ok(Some(listen::with_advertised_address(bound, quorum)))
+    }
+
+    /// The connections that arrive at `bound` before it is served.
+    fn early_connections(&self, bound: Option<&Bound>) -> Connections {
+        let Some((network, bound)) = self.options.network.simulated().zip(bound) else {
+            return accept_on(bound.map_or(&[], |bound| &bound.sockets));
+        };
+        let (sender, mut receiver) = mpsc::channel(SIMULATED_BACKLOG);
+        let quotas = ConnectionQuotas::new(Arc::new(ArcSwap::new(Arc::clone(&self.settings))));
+        let server = Arc::new(Server::forwarding(quotas, sender));
+        bound.listeners.iter().for_each(|listener| network.serve(&server, listener));
+        futures_util::stream::poll_fn(move |cx| receiver.poll_recv(cx)).boxed_local()
+    }
+
+    async fn assemble(
+        &self,
+        endpoints: Endpoints,
+        found: Discovered,
+    ) -> Result<Option<Broker>, StartError> {
+        let Endpoints { clients, controllers, metrics } = endpoints;
+        let (settings, disk) = (Arc::clone(&self.settings), Arc::clone(&self.disk));
+        let (started_at, clock) = (Instant::now(), self.options.clock.clone());
+        let placement = CorePlacement::of(&settings, self.options.on_current_arbiter)?;
+        log_panics();
+        self.progress.set(StartupProgress::LOADING);
+        let files = limits::raise_file_limit();
+        let joins = found.cluster.as_ref().is_some_and(|it| it.is_formed);
+        let opened = dirs::open_all(Arc::clone(&settings), Arc::clone(&disk), clock.clone(), found);
+        let mut opened = opened.await?;
+        let remembered = (!joins).then(|| Arc::clone(&opened.last_image));
+        let (imported, is_provisional) = (opened.imported.take(), opened.is_provisional);
+        let node = make_node(settings, disk, opened, files, placement.start(clock)?);
+        if let Some(metrics) = &metrics {
+            metrics.watch(&node);
+        }
+        let mut listeners = clients.as_ref().map_or_else(Vec::new, |it| it.listeners.clone());
+        // A listener that is bound to two ports is advertised once.
+        listeners.dedup_by(|spare, first| spare.name == first.name);
+        // This is the only place that sets the listeners, so it cannot fail.
+        drop(node.listeners.set(listeners));
+        let is_observer = node.settings.quorum.as_ref().is_some_and(|it| !it.votes());
+        if controllers.is_some() || is_observer && clients.is_some() {
+            let listener = controllers.as_ref().and_then(|it| it.listeners.first()).cloned();
+            let (transport, progress) = (self.options.network.transport(), self.progress.clone());
+            let access = ClusterAccess { remembered, transport, listener, progress };
+            lifecycle::join_cluster(&node, access);
+        }
+        // Other nodes may need this one for their quorum before it has the metadata itself.
+        let controllers = controllers.map(|bound| self.serve(&node, bound));
+        let (server, watchdog, ready_after) = (None, None, Duration::ZERO);
+        let mut broker = Broker { node, server, controllers, metrics, watchdog, ready_after };
+        let started = tokio::select! {
+            biased;
+            started = lifecycle::start(&broker.node, imported) => Some(started),
+            interrupted = interruption(&broker.node, is_provisional) => interrupted.map(Err),
+        };
+        match started {
+            Some(Ok(())) => {}
+            Some(Err(error)) => {
+                let error = start_error(&broker.node, error);
+                broker.kill().await;
+                return Err(error);
+            }
+            None => {
+                tracing::info!("joining the cluster of another voter");
+                broker.kill().await;
+                return Ok(None);
+            }
+        }
+        broker.server = clients.map(|bound| self.serve(&broker.node, bound));
+        broker.watchdog = self.start_watchdog(&broker);
+        if let Some(metrics) = &broker.metrics {
+            metrics.serving(broker.server.as_ref());
+        }
+        broker.ready_after = started_at.elapsed();
+        Ok(Some(broker))
+    }
+
+    /// Starts a server on these listeners.
+    fn serve(&self, node: &Arc<Node>, bound: Bound) -> Arc<Server> {
+        let Bound { sockets, listeners } = bound;
+        let bound = sockets.into_iter().zip(listeners.iter().cloned()).collect();
+        let server = Arc::new(start_server(node, bound, listen::rules(&node.settings)));
+        if let Some(network) = self.options.network.simulated() {
+            listeners.iter().for_each(|listener| network.serve(&server, listener));
+        }
+        server
+    }
+
+    /// A broker on its caller's arbiter starts no thread, which keeps a simulation deterministic.
+    fn start_watchdog(&self, broker: &Broker) -> Option<SideThread> {
+        let node = &broker.node;
+        let cluster = node.controller.cluster().filter(|_| !self.options.on_current_arbiter)?;
+        let started = watchdog::start(WatchdogHandles {
+            broker_id: node.broker_id,
+            cores: Arc::clone(&node.cores),
+            status: Arc::clone(&cluster.status),
+            image: Arc::clone(&node.image),
+            server: broker.server.clone(),
+            fatal_error: node.supervisor.fatal_error().clone(),
+        });
+        let log = |error: &std::io::Error| {
+            tracing::error!(%error, "cannot start the watchdog: a hung disk will not be detected");
+        };
+        started.inspect_err(log).ok()
+    }
+}
+
+/// Resolves if the start must be abandoned: with an error if another process has the node id, and
+/// with `None` if a provisional cluster id is superseded.
+async fn interruption(node: &Node, is_provisional: bool) -> Option<ControllerError> {
+    let Some(cluster) = node.controller.cluster() else { return pending().await };
+    tokio::select! {
+        biased;
+        () = cluster.status.duplicate_found() => Some(ControllerError::Unavailable),
+        () = cluster.bootstrap.superseded(), if is_provisional => None,
+    }
+}
+
+/// Explains a failed registration by its root cause, if that is known.
+fn start_error(node: &Node, error: ControllerError) -> StartError {
+    if let Some(reason) = node.controller.cluster().and_then(|it| it.status.duplicate()) {
+        let (key, value) =
+            (error::key_of_id(&node.settings).to_owned(), node.broker_id.to_string());
+        return StartError::Setting(SettingError::Conflict { key, value, reason });
+    }
+    let mut dirs = node.storage.dirs().iter();
+    if let Some(full) = dirs.find_map(|dir| dir.log_dir().health().startup_error()) {
+        return StartError::LogDir(full);
+    }
+    let Some(why) = node.controller.failure() else { return StartError::Controller(error) };
+    let (path, source) = (node.metadata_dir.clone(), std::io::Error::other(why.to_string()));
+    StartError::LogDir(StorageError::Io { action: "start the controller in", path, source })
+}

@@ -1,0 +1,124 @@
+//! Detects a stalled core, as when a disk hangs, from a thread that does no I/O on disks.
+//!
+//! The broker then fences itself, so that others take over its partitions. It also closes its
+//! client connections and rejects new ones: clients would otherwise wait for their own timeouts.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use actix::prelude::*;
+use arc_swap::ArcSwap;
+use ottla_cluster::lifecycle::Fault;
+use ottla_cluster::timing::LEASE_MS;
+use ottla_metadata::MetadataImage;
+use ottla_runtime::{Cores, FatalError, SideThread, start_here};
+use ottla_wire::base::BrokerId;
+
+use crate::controller::cluster::NodeStatus;
+use crate::protocol::Server;
+
+/// How often the cores are probed.
+const PROBE_INTERVAL_MS: u64 = 250;
+
+/// The same during a stall, and so the longest that a new connection waits for its rejection.
+const STALLED_INTERVAL_MS: u64 = 25;
+
+/// How long a core may ignore a probe before the broker fences itself.
+const FENCE_AFTER_MS: u64 = 1_500;
+
+/// The same for closing connections. After a shorter stall, the broker keeps its partitions.
+const DISCONNECT_AFTER_MS: u64 = LEASE_MS;
+
+/// What the [`Watchdog`] uses.
+pub(super) struct WatchdogHandles {
+    pub(super) broker_id: BrokerId,
+    pub(super) cores: Arc<Cores>,
+    pub(super) status: Arc<NodeStatus>,
+    pub(super) image: Arc<ArcSwap<MetadataImage>>,
+    /// The server of the client listeners.
+    pub(super) server: Option<Arc<Server>>,
+    pub(super) fatal_error: FatalError,
+}
+
+/// Starts the watchdog, which ends with the returned thread.
+pub(super) fn start(handles: WatchdogHandles) -> std::io::Result<SideThread> {
+    let thread = SideThread::start("ottla-watchdog", handles.cores.clock().clone())?;
+    thread.run(move || {
+        let probes = (0..handles.cores.count()).map(|_| Probe::default()).collect();
+        drop(start_here("watchdog", Watchdog { handles, probes }));
+    });
+    Ok(thread)
+}
+
+/// The actor that probes the cores.
+///
+/// Runs on its own thread, owned by the broker, and takes no messages. The supervisor restarts
+/// actors through the cores, which this one must not depend on, so a panic stops the broker.
+struct Watchdog {
+    handles: WatchdogHandles,
+    probes: Vec<Probe>,
+}
+
+/// The probe of one core; at most one is queued there.
+#[derive(Default)]
+struct Probe {
+    is_pending: Arc<AtomicBool>,
+    /// The sum of the intervals for which it has been pending. A pause of the whole process, or a
+    /// jump of the clock, therefore adds only one interval.
+    waited_ms: u64,
+}
+
+impl Watchdog {
+    fn check(&mut self, passed_ms: u64, ctx: &mut Context<Self>) {
+        for (core, probe) in self.probes.iter_mut().enumerate() {
+            if probe.is_pending.swap(true, Ordering::AcqRel) {
+                probe.waited_ms += passed_ms;
+                continue;
+            }
+            probe.waited_ms = 0;
+            let is_pending = Arc::clone(&probe.is_pending);
+            self.handles.cores.run_on(core, move || is_pending.store(false, Ordering::Release));
+        }
+        let waited_ms = self.probes.iter().map(|probe| probe.waited_ms).max().unwrap_or(0);
+        let is_stalled = waited_ms >= FENCE_AFTER_MS;
+        let is_change =
+            self.handles.status.update(|it| it.on_fault(Fault::StalledCore, is_stalled));
+        if let Some(server) = &self.handles.server {
+            server.set_rejecting(waited_ms >= DISCONNECT_AFTER_MS && self.has_other_brokers());
+        }
+        match (is_change, is_stalled) {
+            (false, _) => {}
+            (true, false) => tracing::info!("all cores are responsive again"),
+            (true, true) => tracing::error!(
+                "a core has been unresponsive for {FENCE_AFTER_MS} ms, possibly a hung disk: this \
+                 broker has fenced itself, and other brokers serve its clients until the core \
+                 responds"
+            ),
+        }
+        let pause_ms = if is_stalled { STALLED_INTERVAL_MS } else { PROBE_INTERVAL_MS };
+        ctx.run_later(Duration::from_millis(pause_ms), move |it, ctx| it.check(pause_ms, ctx));
+    }
+
+    /// Whether clients have anywhere else to go.
+    fn has_other_brokers(&self) -> bool {
+        let image = self.handles.image.load();
+        image.brokers().any(|broker| broker.id != self.handles.broker_id && !broker.fenced)
+    }
+}
+
+impl Actor for Watchdog {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        self.check(0, ctx);
+    }
+}
+
+impl Drop for Watchdog {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.handles.fatal_error.report("the watchdog panicked");
+        }
+    }
+}

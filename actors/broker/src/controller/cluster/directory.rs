@@ -1,0 +1,124 @@
+//! The addresses of the controllers: from the settings, or else from their registrations.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_client::Transport;
+use ottla_cluster::timing::CONNECT_MS;
+use ottla_config::{QuorumSettings, Voter};
+use ottla_metadata::MetadataImage;
+use ottla_quorum::Consensus;
+use ottla_runtime::timeout;
+use ottla_wire::base::BrokerId;
+
+use super::ConsensusSlot;
+use super::wire::Address;
+use crate::protocol::Listener;
+
+/// The most addresses of one name that are used.
+const MAX_ADDRESSES: usize = 64;
+
+/// Where the controllers listen.
+pub(super) struct Directory {
+    pub(super) node_id: BrokerId,
+    pub(super) settings: QuorumSettings,
+    /// This node's controller listener.
+    pub(super) listener: Option<Arc<Listener>>,
+    /// The metadata found on disk, by which the voters find each other before there is a leader.
+    /// `None` if this node joins a cluster that has already formed.
+    pub(super) remembered: Option<Arc<MetadataImage>>,
+    pub(super) consensus: ConsensusSlot,
+}
+
+impl From<&Voter> for Address {
+    fn from(voter: &Voter) -> Self {
+        Self { host: voter.host.clone(), port: voter.port }
+    }
+}
+
+impl Directory {
+    /// The nodes of `controller.quorum.voters`.
+    pub(super) fn listed(&self) -> impl Iterator<Item = BrokerId> {
+        self.settings.voters.iter().map(|voter| BrokerId(voter.id))
+    }
+
+    fn configured(&self, id: BrokerId) -> Option<Address> {
+        self.settings.voters.iter().find(|voter| voter.id == id.0).map(Address::from)
+    }
+
+    fn registered(&self, image: &MetadataImage, id: BrokerId) -> Option<Address> {
+        let endpoint = image.broker(id)?.endpoint(&self.settings.name)?;
+        Some(Address { host: endpoint.host.clone(), port: endpoint.port })
+    }
+
+    fn newest(&self) -> Option<Arc<MetadataImage>> {
+        self.consensus.load().as_ref().map(|consensus| consensus.newest())
+    }
+
+    pub(super) fn address_of(&self, id: BrokerId) -> Option<Address> {
+        self.configured(id)
+            .or_else(|| self.registered(&*self.newest()?, id))
+            .or_else(|| self.registered(self.remembered.as_ref()?, id))
+    }
+
+    /// Where a running process with this node's id would listen.
+    pub(super) fn own_addresses(&self) -> Vec<Address> {
+        let me = self.node_id;
+        let image = self.newest().filter(|image| image.is_alive(me));
+        let registered = image.and_then(|image| self.registered(&image, me));
+        let mut all: Vec<_> = self.configured(me).into_iter().chain(registered).collect();
+        all.dedup();
+        all
+    }
+
+    /// Whether the other nodes look for this one at its listener.
+    pub(super) fn is_reachable(&self) -> bool {
+        let own = self.listener.as_ref();
+        let own =
+            own.map(|it| Address { host: it.advertised_host.clone(), port: it.advertised_port });
+        let registered = || self.registered(&*self.newest()?, self.node_id);
+        self.configured(self.node_id).is_some() || own.is_some() && registered() == own
+    }
+
+    /// Whether this node had registered as a controller before it last stopped.
+    pub(super) fn was_controller(&self) -> bool {
+        self.remembered.as_ref().is_some_and(|it| self.registered(it, self.node_id).is_some())
+    }
+
+    /// Every known address at which another controller may listen.
+    pub(super) fn controllers(&self) -> Vec<Address> {
+        let voters = self.consensus.load().as_ref().map(|it| it.members().voters());
+        let ids = self.listed().chain(voters.unwrap_or_default());
+        let known = ids.filter(|id| *id != self.node_id).filter_map(|id| self.address_of(id));
+        let bootstrap = self.settings.bootstrap.iter().cloned();
+        let mut all: Vec<_> = bootstrap.map(|(host, port)| Address { host, port }).collect();
+        all.extend(known);
+        all.sort_unstable();
+        all.dedup();
+        all
+    }
+}
+
+/// The IP addresses of `host`, sorted; empty if it does not resolve.
+pub(super) async fn resolve(transport: &dyn Transport, host: &str) -> Vec<IpAddr> {
+    if let Ok(literal) = host.parse() {
+        return vec![literal];
+    }
+    let found = timeout(Duration::from_millis(CONNECT_MS), transport.resolve(host)).await;
+    let mut found = found.and_then(Result::ok).unwrap_or_default();
+    found.sort_unstable();
+    found.dedup();
+    found.truncate(MAX_ADDRESSES);
+    found
+}
+
+/// The nodes behind an address whose host resolves to `ips`. A dual-stack name lists each node
+/// twice, so only one address family counts, and the name of a single node is kept.
+pub(super) fn expand(address: &Address, ips: &[IpAddr]) -> Vec<Address> {
+    let is_v4 = ips.iter().any(IpAddr::is_ipv4);
+    let family = ips.iter().filter(|ip| ip.is_ipv4() == is_v4);
+    let all: Vec<_> =
+        family.map(|ip| Address { host: ip.to_string(), port: address.port }).collect();
+    if all.len() > 1 { all } else { vec![address.clone()] }
+}

@@ -1,0 +1,138 @@
+//! Responds to the requests of other nodes, after checking who sent them.
+
+use std::future::ready;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::{EnvelopeRequest, EnvelopeResponse};
+use ottla_cluster::bootstrap::Candidacy;
+use ottla_quorum::{BoxFuture, Consensus, RaftConsensus};
+
+use super::HOW_TO_JOIN;
+use super::directory::Directory;
+use super::sessions::ObserverSessions;
+use super::status::NodeStatus;
+use super::wire::{DUPLICATE, ITSELF, Introduction, NodeIdentity, Poll, Sender, Wish, rejection};
+use crate::protocol::ConnectionInfo;
+
+/// The receiving side of the controller listener.
+pub(super) struct Inbound {
+    identity: NodeIdentity,
+    directory: Arc<Directory>,
+    status: Arc<NodeStatus>,
+    pub(super) sessions: Arc<ObserverSessions>,
+    /// Whether a request from another cluster has been logged.
+    has_logged_foreign: AtomicBool,
+}
+
+fn now(response: EnvelopeResponse) -> BoxFuture<EnvelopeResponse> {
+    Box::pin(ready(response))
+}
+
+impl Inbound {
+    pub(super) fn new(
+        identity: NodeIdentity,
+        directory: Arc<Directory>,
+        status: Arc<NodeStatus>,
+        sessions: Arc<ObserverSessions>,
+    ) -> Self {
+        Self { identity, directory, status, sessions, has_logged_foreign: AtomicBool::new(false) }
+    }
+
+    pub(super) fn respond(
+        &self,
+        request: &EnvelopeRequest,
+        connection: &Arc<ConnectionInfo>,
+    ) -> BoxFuture<EnvelopeResponse> {
+        let cluster_id = request.request_principal.as_deref().unwrap_or_default();
+        if cluster_id.is_empty() {
+            return now(self.introduce());
+        }
+        if cluster_id != self.identity.cluster_id.as_bytes() {
+            self.log_foreign(cluster_id);
+            return now(rejection(ResponseError::InconsistentClusterId));
+        }
+        let sender = Sender::of(request);
+        if let Some(sender) = sender.filter(|sender| sender.node_id == self.identity.node_id) {
+            let is_itself = sender.incarnation_id == self.identity.incarnation_id;
+            return now(rejection(if is_itself { ITSELF } else { DUPLICATE }));
+        }
+        let consensus = self.directory.consensus.load_full();
+        let Some(consensus) = consensus.filter(|_| !self.status.is_self_fenced()) else {
+            return now(rejection(ResponseError::NotController));
+        };
+        if request.request_data.is_empty() {
+            return now(EnvelopeResponse::default());
+        }
+        if let Some((sender, poll)) = sender.zip(Poll::decode(&request.request_data)) {
+            return self.serve_observer(&consensus, sender, poll, connection);
+        }
+        let response = consensus.answer(&request.request_data);
+        Box::pin(async move {
+            match response.await {
+                Ok(data) => EnvelopeResponse::default().with_response_data(Some(data)),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot handle a request from a quorum voter");
+                    rejection(ResponseError::InvalidRequest)
+                }
+            }
+        })
+    }
+
+    fn introduce(&self) -> EnvelopeResponse {
+        // Until the metadata log is open, nobody knows whether it holds a cluster.
+        let Some(consensus) = &*self.directory.consensus.load() else {
+            return rejection(ResponseError::NotController);
+        };
+        let is_formed = consensus.members().has_begun();
+        let is_unlisted = self.directory.settings.voters.is_empty();
+        let is_joining = !is_formed && is_unlisted && self.directory.remembered.is_none();
+        let (cluster_id, candidacy) =
+            (self.identity.cluster_id.to_string(), is_joining.then_some(Candidacy::Joins));
+        Introduction { cluster_id, is_formed, candidacy }.response()
+    }
+
+    fn log_foreign(&self, cluster_id: &[u8]) {
+        // Listed voters connect to each other, and the connecting side logs the mismatch.
+        let is_unlisted = self.directory.settings.voters.is_empty();
+        if is_unlisted && !self.has_logged_foreign.swap(true, Ordering::Relaxed) {
+            tracing::warn!(
+                cluster = ?String::from_utf8_lossy(cluster_id.get(..64).unwrap_or(cluster_id)),
+                "rejected a request from a node of another cluster that treats this node as a \
+                 member; {HOW_TO_JOIN}"
+            );
+        }
+    }
+
+    /// Gives an observer its next message, or redirects it to the quorum leader.
+    fn serve_observer(
+        &self,
+        consensus: &RaftConsensus,
+        sender: Sender,
+        poll: Poll,
+        connection: &Arc<ConnectionInfo>,
+    ) -> BoxFuture<EnvelopeResponse> {
+        let leader = consensus.leader();
+        if leader != Some(self.identity.node_id) {
+            let hint = leader.and_then(|leader| self.directory.address_of(leader));
+            let hint = hint.map(|address| address.encode());
+            return now(rejection(ResponseError::NotController).with_response_data(hint));
+        }
+        let Some(queue) = self.sessions.on_poll(sender, connection, poll.response) else {
+            return now(rejection(DUPLICATE));
+        };
+        let id = sender.node_id;
+        if poll.wish == Wish::Leave {
+            self.sessions.end(id);
+            return now(EnvelopeResponse::default());
+        }
+        // The other voters must be able to reach a voter.
+        let promote = poll.wish == Wish::Vote && self.directory.address_of(id).is_some();
+        consensus.members().admit(id, promote);
+        let connection = connection.id;
+        Box::pin(async move {
+            EnvelopeResponse::default().with_response_data(Some(queue.next(connection).await))
+        })
+    }
+}

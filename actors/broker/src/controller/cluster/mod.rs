@@ -1,0 +1,383 @@
+//! This node's view of its cluster, and its connections to the other nodes.
+//!
+//! Quorum messages are opaque here. They travel in Kafka's Envelope request, signed with the
+//! cluster id, the node id and the incarnation id. Voters are reached at their controller listener;
+//! observers need no such listener, because they poll the quorum leader.
+//!
+//! | file | job |
+//! |---|---|
+//! | `wire` | The messages between nodes, and who sent them |
+//! | `connection` | A connection to a controller listener, with timeouts for slow links |
+//! | `directory` | The addresses of the controllers |
+//! | `discovery` | Finds the cluster to join, or the voters to form one with |
+//! | `status` | This process's lifecycle and lease |
+//! | `contacts` | The liveness of the other nodes |
+//! | `peers`, `peer` | Outgoing requests; one `PeerActor` for each voter |
+//! | `inbound`, `sessions` | Incoming requests, and the observers that poll this node |
+//! | `observer` | `ObserverActor`: polls the quorum leader while this node is no voter |
+//!
+//! [`Cluster`] wires these parts together and answers the questions of the rest of the broker.
+
+mod connection;
+mod contacts;
+mod directory;
+mod discovery;
+mod inbound;
+mod observer;
+mod peer;
+mod peers;
+mod sessions;
+mod status;
+mod wire;
+
+use std::fmt;
+use std::sync::Arc;
+
+use arc_swap::ArcSwapOption;
+pub(crate) use discovery::{
+    Announcement, Bootstrap, Discoverer, FoundCluster, ProvisionalIds, StartupProgress,
+};
+use futures_util::future::{LocalBoxFuture, join_all};
+use kafka_protocol::messages::{EnvelopeRequest, EnvelopeResponse};
+use ottla_client::{ClientError, Connection, Transport};
+use ottla_cluster::bootstrap::waiting_for;
+use ottla_cluster::lifecycle::Duplicate;
+use ottla_cluster::timing::LEASE_MS;
+use ottla_config::{QuorumSettings, Voter};
+use ottla_metadata::{BrokerImage, MetadataImage};
+use ottla_quorum::{
+    BoxFuture, Consensus, NotChanged, Part, Peers, Quorum, RaftConsensus, Standing,
+};
+use ottla_runtime::{Supervisor, monotonic_ms};
+use ottla_wire::base::BrokerId;
+pub(crate) use status::NodeStatus;
+pub(crate) use wire::{NodeIdentity, is_routine_envelope_error};
+
+use self::connection::{PeerConnection, probe};
+use self::contacts::Contacts;
+use self::directory::Directory;
+use self::inbound::Inbound;
+use self::observer::ObserverHandles;
+use self::peer::PeerHandles;
+use self::peers::PeerSet;
+use self::sessions::ObserverSessions;
+use self::wire::{Address, DUPLICATE};
+use crate::protocol::{ConnectionInfo, Listener};
+
+/// This node's member of the metadata quorum; empty while the controller is not running.
+type ConsensusSlot = Arc<ArcSwapOption<RaftConsensus>>;
+
+/// The advice for a node that is in the wrong cluster.
+const HOW_TO_JOIN: &str = "a node can join a cluster only with empty log directories; to keep its \
+     data, make it a controller and let new, empty nodes join it";
+
+/// One node's view of its cluster.
+pub(crate) struct Cluster {
+    identity: NodeIdentity,
+    transport: Arc<dyn Transport>,
+    directory: Arc<Directory>,
+    peers: Arc<PeerSet>,
+    inbound: Inbound,
+    pub(super) contacts: Arc<Contacts>,
+    pub(crate) status: Arc<NodeStatus>,
+    pub(crate) bootstrap: Bootstrap,
+    pub(crate) voter: ConsensusSlot,
+}
+
+impl fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Cluster").field("id", &self.identity.cluster_id).finish_non_exhaustive()
+    }
+}
+
+/// Whether a node that has been silent for so long counts as running; negative means never heard.
+pub(crate) fn is_heard(silent_ms: i64) -> bool {
+    u64::try_from(silent_ms).is_ok_and(|ms| ms < LEASE_MS)
+}
+
+/// The inputs of [`Cluster::start`].
+pub(crate) struct ClusterParts {
+    pub(crate) identity: NodeIdentity,
+    pub(crate) settings: QuorumSettings,
+    /// The metadata found on disk; `None` if the node joins a cluster that has already formed.
+    pub(crate) remembered: Option<Arc<MetadataImage>>,
+    pub(crate) transport: Arc<dyn Transport>,
+    /// The controller listener, if the node has one.
+    pub(crate) listener: Option<Arc<Listener>>,
+    pub(crate) progress: StartupProgress,
+}
+
+impl Cluster {
+    /// Wires the parts together and starts their actors.
+    pub(crate) fn start(parts: ClusterParts, supervisor: &Supervisor) -> Arc<Self> {
+        let ClusterParts { identity, settings, transport, .. } = parts;
+        let node_id = identity.node_id;
+        let voter = ConsensusSlot::default();
+        let contacts = Arc::new(Contacts::new(node_id, settings.session_timeout_ms));
+        let status = Arc::new(NodeStatus::new(&identity, supervisor.fatal_error().clone()));
+        let sessions = Arc::new(ObserverSessions::new(Arc::clone(&contacts)));
+        let directory = Arc::new(Directory {
+            node_id,
+            settings,
+            listener: parts.listener,
+            remembered: parts.remembered,
+            consensus: Arc::clone(&voter),
+        });
+        let handles = PeerHandles {
+            identity: identity.clone(),
+            transport: Arc::clone(&transport),
+            directory: Arc::clone(&directory),
+            contacts: Arc::clone(&contacts),
+        };
+        let observer = ObserverHandles {
+            identity: identity.clone(),
+            transport: Arc::clone(&transport),
+            directory: Arc::clone(&directory),
+            status: Arc::clone(&status),
+        };
+        observer::start(observer, supervisor);
+        let peers =
+            PeerSet::new(handles, Arc::clone(&sessions), Arc::clone(&status), supervisor.clone());
+        let inbound =
+            Inbound::new(identity.clone(), Arc::clone(&directory), Arc::clone(&status), sessions);
+        let bootstrap = Bootstrap::new(
+            identity.cluster_id.clone(),
+            Arc::clone(&directory),
+            Arc::clone(&transport),
+            parts.progress,
+        );
+        let peers = Arc::new(peers);
+        Arc::new(Self {
+            identity,
+            transport,
+            directory,
+            peers,
+            inbound,
+            contacts,
+            status,
+            bootstrap,
+            voter,
+        })
+    }
+
+    /// The initial voters of the metadata quorum, and the connections to all its members.
+    pub(crate) fn quorum(&self) -> Quorum {
+        let peers = Arc::clone(&self.peers) as Arc<dyn Peers>;
+        let listed: Vec<_> = self.directory.listed().collect();
+        match (self.directory.remembered.is_none(), listed.is_empty()) {
+            (true, _) => Quorum::joined(listed, peers),
+            (false, true) => Quorum::of(vec![self.identity.node_id], peers),
+            (false, false) => Quorum::of(listed, peers),
+        }
+    }
+
+    /// Makes this node's member of the quorum respond to the others; `None` while it has none.
+    pub(crate) fn publish(&self, voter: Option<Arc<RaftConsensus>>) {
+        let is_voter = voter.as_ref().is_some_and(|it| it.members().is_voter());
+        if is_voter && !self.directory.settings.votes() {
+            tracing::warn!(
+                "the local metadata belongs to a single-node cluster, so this node stays \
+                 standalone; {HOW_TO_JOIN}"
+            );
+        }
+        self.voter.store(voter);
+    }
+
+    /// Responds to another node.
+    pub(crate) fn respond(
+        &self,
+        request: &EnvelopeRequest,
+        connection: &Arc<ConnectionInfo>,
+    ) -> BoxFuture<EnvelopeResponse> {
+        self.inbound.respond(request, connection)
+    }
+
+    /// Sends a handshake to the addresses at which the other nodes expect this one, and tells the
+    /// lifecycle if another incarnation responds there.
+    pub(crate) async fn verify_own_addresses(&self) {
+        let check = async |address: Address| {
+            let connection = PeerConnection::open(&*self.transport, &address).await.ok()?;
+            let response = connection.call(&self.identity.handshake()).await.ok()?;
+            (response.error_code == DUPLICATE.code()).then(|| address.to_string())
+        };
+        let found = join_all(self.directory.own_addresses().into_iter().map(check)).await;
+        if let Some(address) = found.into_iter().flatten().next() {
+            self.status.update(|it| it.on_duplicate(monotonic_ms(), Duplicate::Listening(address)));
+        }
+    }
+
+    /// Checks that a connection to a client listener has reached `broker` of this cluster. After a
+    /// change of addresses, a stale name may lead to another node.
+    ///
+    /// # Errors
+    /// It has reached another node: drop the connection, so that the name is resolved again.
+    pub(crate) fn verify_broker(
+        &self,
+        connection: &Connection,
+        broker: BrokerId,
+    ) -> Result<(), ClientError> {
+        let found = NodeIdentity::of(connection);
+        match found.and_then(|found| found.mismatch(&self.identity.cluster_id, broker)) {
+            None => Ok(()),
+            Some(trouble) => {
+                tracing::debug!(%broker, trouble, "a connection reached the wrong node");
+                Err(ClientError::Disconnected)
+            }
+        }
+    }
+
+    /// The checks to run for observers whose connection has closed: one whose client listener
+    /// refuses connections has died.
+    pub(super) fn observer_probes(
+        &self,
+        image: &MetadataImage,
+    ) -> Vec<LocalBoxFuture<'static, ()>> {
+        let check = |id: BrokerId| {
+            let endpoint = image.broker(id).filter(|_| image.is_alive(id))?.endpoints.first()?;
+            let address = Address { host: endpoint.host.clone(), port: endpoint.port };
+            let (transport, contacts) = (Arc::clone(&self.transport), Arc::clone(&self.contacts));
+            Some(Box::pin(async move {
+                if let Err(error) = probe(&*transport, &address).await {
+                    contacts.connect_failed(id, error.kind());
+                }
+            }) as LocalBoxFuture<'static, ()>)
+        };
+        self.inbound.sessions.due_for_probe().into_iter().filter_map(check).collect()
+    }
+
+    /// Why this node does not serve yet; `None` while the bootstrap reports that itself.
+    pub(crate) fn startup_delay(&self) -> Option<String> {
+        let voter = self.voter.load_full().filter(|voter| !voter.may_begin())?;
+        if voter.agreed_ms() > 0 && self.hears_voters() {
+            return Some(StartupProgress::LOADING.to_owned());
+        }
+        let mut voters = voter.members().voters();
+        if voters.is_empty() {
+            voters.extend(self.directory.listed());
+        }
+        let is_missing =
+            |id: &&BrokerId| **id != self.identity.node_id && !self.contacts.is_responsive(**id);
+        Some(match voter.members().is_voter() {
+            true => {
+                let missing = voters.iter().filter(is_missing).map(ToString::to_string);
+                waiting_for(&missing.collect::<Vec<_>>())
+            }
+            false => {
+                let known = self.directory.controllers();
+                let known: Vec<_> = known.iter().map(ToString::to_string).collect();
+                format!("waiting for an active controller among {}", known.join(", "))
+            }
+        })
+    }
+
+    /// The effective session timeout.
+    pub(crate) fn session_ms(&self) -> u64 {
+        self.contacts.update(|liveness, _| liveness.session_ms())
+    }
+
+    /// How this node reaches the others.
+    pub(crate) fn transport(&self) -> &dyn Transport {
+        &*self.transport
+    }
+
+    /// Whether `listener` is this node's controller listener.
+    pub(crate) fn speaks_at(&self, listener: &str) -> bool {
+        self.directory.settings.listener.as_ref().is_some_and(|own| own.name == listener)
+    }
+
+    /// The name of the controller listener on every controller.
+    pub(crate) fn controllers_listener(&self) -> &str {
+        &self.directory.settings.name
+    }
+
+    /// This node's controller listener, if it has one.
+    pub(crate) fn listener(&self) -> Option<&Arc<Listener>> {
+        self.directory.listener.as_ref()
+    }
+
+    /// The address of a controller: from the settings, or else from its registration.
+    pub(crate) fn address_of(&self, id: BrokerId) -> Option<Voter> {
+        self.directory.address_of(id).map(|address| Voter::new(id.0, address.host, address.port))
+    }
+
+    /// This process's registration in `image`, while it may act as that broker.
+    pub(crate) fn own_registration<'a>(&self, image: &'a MetadataImage) -> Option<&'a BrokerImage> {
+        self.status.read(|lifecycle| lifecycle.registration(image))
+    }
+
+    /// Extends the lease to what the quorum has confirmed.
+    pub(crate) fn renew_lease(&self) {
+        if let Some(confirmed_ms) = self.voter.load().as_ref().map(|voter| voter.agreed_ms()) {
+            self.status.update(|lifecycle| lifecycle.on_confirmed(confirmed_ms));
+        }
+    }
+
+    /// Whether the metadata lease is valid: nobody can have fenced this broker without its
+    /// knowledge.
+    pub(crate) fn is_in_touch(&self) -> bool {
+        self.status.has_lease()
+    }
+
+    /// Whether a majority of the voters has recently confirmed the local metadata.
+    pub(crate) fn hears_voters(&self) -> bool {
+        self.status.has_quorum()
+    }
+
+    /// The voters of the metadata quorum; empty while they are unknown.
+    pub(crate) fn voters(&self) -> Vec<BrokerId> {
+        self.voter.load().as_ref().map_or_else(Vec::new, |voter| voter.members().voters())
+    }
+
+    /// Warns if the settings list other voters than the metadata, which takes precedence.
+    pub(crate) fn compare_voters(&self) {
+        let voters = self.voters();
+        // This node may be about to be promoted.
+        let is_other = |id: &BrokerId| *id != self.identity.node_id;
+        let listed = self.directory.listed().filter(is_other);
+        let differs = listed.ne(voters.iter().copied().filter(is_other));
+        if differs && !self.directory.settings.voters.is_empty() {
+            let voters = voters.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+            tracing::warn!(
+                voters,
+                "controller.quorum.voters differs from the voters in the cluster metadata, \
+                 which remain in effect"
+            );
+        }
+    }
+
+    /// Whether this node is the quorum leader.
+    pub(crate) fn leads(&self) -> bool {
+        let leader = self.voter.load().as_ref().and_then(|voter| voter.leader());
+        leader == Some(self.identity.node_id)
+    }
+
+    /// Changes a node's role in the quorum.
+    pub(crate) async fn give_part(&self, node: BrokerId, part: Part) -> Result<(), NotChanged> {
+        let voter = self.voter.load_full().ok_or(NotChanged::Later)?;
+        voter.give_part(node, part).await
+    }
+
+    /// The status of the quorum, if its leader can be reached.
+    pub(crate) async fn standing(&self) -> Option<Standing> {
+        self.renew_lease();
+        // A leader that has lost its majority does not step down by itself.
+        let voter = self.voter.load_full().filter(|_| self.is_in_touch())?;
+        voter.ask_standing().await
+    }
+
+    /// A replica fetcher has connected to `broker`, or lost its connection. On a node that does not
+    /// lead the quorum, that may be the only sign of a failure.
+    pub(crate) fn set_connected(&self, broker: BrokerId, is_connected: bool) {
+        self.contacts.update(|it, now_ms| it.on_connection(now_ms, broker, is_connected));
+    }
+
+    /// Whether a broker was fenced so recently that clients may still take it for a leader.
+    pub(crate) fn has_just_gone(&self, broker: BrokerId) -> bool {
+        self.contacts.update(|it, now_ms| it.was_recently_fenced(now_ms, broker))
+    }
+
+    /// Whether a broker seems to have just died, and `image` does not show that yet.
+    pub(crate) fn is_unsettled(&self, image: &MetadataImage) -> bool {
+        self.contacts.update(|it, now_ms| it.is_failover_pending(now_ms, image))
+    }
+}

@@ -1,0 +1,210 @@
+//! The actor that polls the quorum leader for the metadata log while this node is not a voter, or
+//! is one whose new address the others do not know yet.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use actix::prelude::*;
+use kafka_protocol::error::ResponseError;
+use ottla_client::Transport;
+use ottla_cluster::lifecycle::{Duplicate, Lifecycle};
+use ottla_quorum::{Consensus, RaftConsensus};
+use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, monotonic_ms, run_later};
+
+use super::connection::PeerConnection;
+use super::directory::{Directory, expand, resolve};
+use super::status::NodeStatus;
+use super::wire::{Address, DUPLICATE, NodeIdentity, OTHER_CLUSTER, Poll, Wish};
+use crate::controller::CONTROL_CORE;
+
+/// The pause before another controller is tried.
+const BACKOFF: Duration = Duration::from_millis(100);
+
+/// The pause before a leader hint is followed.
+const REDIRECT_BACKOFF: Duration = Duration::from_millis(10);
+
+/// How often a voter checks that it still is one, and the pause after reaching another cluster.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What the [`ObserverActor`] uses.
+pub(super) struct ObserverHandles {
+    pub(super) identity: NodeIdentity,
+    pub(super) transport: Arc<dyn Transport>,
+    pub(super) directory: Arc<Directory>,
+    pub(super) status: Arc<NodeStatus>,
+}
+
+pub(super) fn start(handles: ObserverHandles, supervisor: &Supervisor) {
+    let handles = Arc::new(handles);
+    let has_voted = Arc::new(AtomicBool::new(handles.directory.was_controller()));
+    let factory = move |_: &mut Context<ObserverActor>, exit_notice| ObserverActor {
+        handles: Arc::clone(&handles),
+        has_voted: Arc::clone(&has_voted),
+        has_logged_removal: false,
+        turn: 0,
+        _exit_notice: exit_notice,
+    };
+    supervisor.start(Child::new("observer", CONTROL_CORE, LastResort::KeepTrying, factory));
+}
+
+/// The actor that polls the quorum leader.
+///
+/// Runs on the control core under the supervisor, takes no messages and never blocks. After a panic
+/// it looks for the leader again.
+struct ObserverActor {
+    handles: Arc<ObserverHandles>,
+    /// Whether this node has been a voter, also before its last restart. If it is none now, the
+    /// operator has removed it, and it must not ask to be promoted.
+    has_voted: Arc<AtomicBool>,
+    has_logged_removal: bool,
+    /// Selects the next controller to try.
+    turn: usize,
+    _exit_notice: ExitNotice,
+}
+
+/// Where to poll next.
+enum Next {
+    /// At this address: the leader's.
+    At(Address),
+    /// At any known address but this one, which has just failed.
+    Elsewhere(Option<Address>),
+}
+
+/// How a series of polls at one address ended.
+enum Ended {
+    Redirected(Address),
+    Duplicate,
+    OtherCluster,
+    /// The connection failed, no leader is known there, or this node need not poll any more.
+    Closed,
+}
+
+impl ObserverActor {
+    fn poll_later(ctx: &mut Context<Self>, pause: Duration, next: Next) {
+        run_later(ctx, pause, move |actor, ctx| actor.poll(next, ctx));
+    }
+
+    fn poll(&mut self, next: Next, ctx: &mut Context<Self>) {
+        let consensus = self.handles.directory.consensus.load_full();
+        // There is nothing to replicate until the voters have formed the cluster.
+        let Some(consensus) = consensus.filter(|it| !it.may_begin()) else {
+            return Self::poll_later(ctx, BACKOFF, next);
+        };
+        if !self.handles.must_poll(&consensus) {
+            self.has_voted.store(true, Ordering::Relaxed);
+            return Self::poll_later(ctx, IDLE_INTERVAL, Next::Elsewhere(None));
+        }
+        let wish = self.wish(&consensus);
+        self.turn = self.turn.wrapping_add(1);
+        let (handles, turn) = (Arc::clone(&self.handles), self.turn);
+        let polling = async move {
+            let address = match next {
+                Next::At(address) => address,
+                Next::Elsewhere(failed) => handles.pick(turn, failed.as_ref()).await?,
+            };
+            Some((handles.poll_at(&consensus, &address, wish).await, address))
+        };
+        ctx.spawn(polling.into_actor(self).map(|ended, actor, ctx| match ended {
+            Some((ended, address)) => actor.on_ended(ended, address, ctx),
+            None => Self::poll_later(ctx, BACKOFF, Next::Elsewhere(None)),
+        }));
+    }
+
+    fn wish(&mut self, consensus: &RaftConsensus) -> Wish {
+        if !self.handles.directory.settings.votes() {
+            return Wish::Replicate;
+        }
+        if !self.has_voted.load(Ordering::Relaxed) {
+            return Wish::Vote;
+        }
+        if !consensus.members().is_voter() && !std::mem::replace(&mut self.has_logged_removal, true)
+        {
+            tracing::info!(
+                "this controller has left the voters and runs as an observer; `ottla \
+                 metadata-quorum add-controller` makes it a voter again"
+            );
+        }
+        Wish::Replicate
+    }
+
+    fn on_ended(&self, ended: Ended, address: Address, ctx: &mut Context<Self>) {
+        let (pause, next) = match ended {
+            Ended::Redirected(leader) => (REDIRECT_BACKOFF, Next::At(leader)),
+            Ended::Duplicate => {
+                let status = &self.handles.status;
+                status.update(|it| it.on_duplicate(monotonic_ms(), Duplicate::HoldsSession));
+                (BACKOFF, Next::At(address))
+            }
+            Ended::OtherCluster => {
+                tracing::warn!(%address, trouble = OTHER_CLUSTER, "a controller rejected this node");
+                (IDLE_INTERVAL, Next::Elsewhere(Some(address)))
+            }
+            Ended::Closed => (BACKOFF, Next::Elsewhere(Some(address))),
+        };
+        Self::poll_later(ctx, pause, next);
+    }
+}
+
+impl ObserverHandles {
+    fn must_poll(&self, consensus: &RaftConsensus) -> bool {
+        let is_reached = consensus.members().is_voter() && self.directory.is_reachable();
+        !is_reached && consensus.leader() != Some(self.identity.node_id)
+    }
+
+    /// Takes turns among the known controllers, and among the nodes behind each name.
+    async fn pick(&self, turn: usize, failed: Option<&Address>) -> Option<Address> {
+        let known = self.directory.controllers();
+        let mut in_turn = known.iter().cycle().skip(turn.checked_rem(known.len())?).take(2);
+        let name = in_turn.find(|address| Some(*address) != failed).or(known.first())?;
+        let nodes = expand(name, &resolve(&*self.transport, &name.host).await);
+        nodes.get(turn / known.len() % nodes.len()).cloned()
+    }
+
+    /// Polls one controller for as long as it leads.
+    async fn poll_at(
+        &self,
+        consensus: &Arc<RaftConsensus>,
+        address: &Address,
+        wish: Wish,
+    ) -> Ended {
+        let Ok(connection) = PeerConnection::open(&*self.transport, address).await else {
+            return Ended::Closed;
+        };
+        // Only the leader can tell which of two processes with this id has the better claim.
+        if connection.peer.as_ref().is_some_and(|peer| peer.node_id == self.identity.node_id) {
+            return Ended::Closed;
+        }
+        let mut poll = Poll { wish, response: None };
+        loop {
+            let Ok(response) = connection.call(&self.identity.envelope(poll.encode())).await else {
+                return Ended::Closed;
+            };
+            let data = response.response_data.unwrap_or_default();
+            match ResponseError::try_from_code(response.error_code) {
+                None => self.status.update(Lifecycle::on_accepted),
+                Some(DUPLICATE) => return Ended::Duplicate,
+                Some(ResponseError::InconsistentClusterId) => return Ended::OtherCluster,
+                Some(_) => return Address::decode(&data).map_or(Ended::Closed, Ended::Redirected),
+            }
+            let current = self.directory.consensus.load_full();
+            if poll.wish == Wish::Leave || !current.is_some_and(|it| Arc::ptr_eq(&it, consensus)) {
+                return Ended::Closed;
+            }
+            poll.response = if data.is_empty() { None } else { consensus.answer(&data).await.ok() };
+            // While it replays the log, a node may see a membership that is no longer in effect.
+            let is_current = data.is_empty() || consensus.agreed_ms() > 0;
+            if is_current && !self.must_poll(consensus) {
+                poll.wish = Wish::Leave;
+            }
+        }
+    }
+}
+
+impl Actor for ObserverActor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        self.poll(Next::Elsewhere(None), ctx);
+    }
+}

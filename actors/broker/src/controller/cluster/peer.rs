@@ -1,0 +1,250 @@
+//! The actor that keeps a connection to one voter.
+//!
+//! A connection is used only after its other end has proved to be the expected node of this
+//! cluster. Otherwise it is closed, and the next attempt resolves the name again.
+
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use actix::prelude::*;
+use bytes::Bytes;
+use kafka_protocol::error::ResponseError;
+use ottla_client::{ClientError, Transport};
+use ottla_runtime::{ExitNotice, monotonic_ms};
+use ottla_wire::base::BrokerId;
+use tokio::sync::oneshot;
+use uuid::Uuid;
+
+use super::connection::PeerConnection;
+use super::contacts::Contacts;
+use super::directory::Directory;
+use super::wire::{Address, DUPLICATE, ITSELF, NodeIdentity, OTHER_CLUSTER, wrong_node};
+
+/// The most requests that are queued or in flight to one node.
+pub(super) const MAX_IN_FLIGHT: usize = 64;
+
+/// How long a voter may be unreachable before that is a warning. An orderly restart is shorter.
+const WARN_AFTER_MS: u64 = 60_000;
+
+/// Sent by the quorum to a peer actor or an observer's session: deliver this message. Replies with
+/// the node's response.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct PeerRequest {
+    pub(super) data: Bytes,
+    pub(super) reply: oneshot::Sender<io::Result<Bytes>>,
+}
+
+/// What a [`PeerActor`] uses.
+#[derive(Clone)]
+pub(super) struct PeerHandles {
+    pub(super) identity: NodeIdentity,
+    pub(super) transport: Arc<dyn Transport>,
+    pub(super) directory: Arc<Directory>,
+    pub(super) contacts: Arc<Contacts>,
+}
+
+/// Why there is no connection.
+enum ConnectError {
+    Unreachable(ClientError),
+    /// The node is starting, or has fenced itself.
+    NotReady,
+    /// Another node has responded, as the text says.
+    WrongNode(String),
+}
+
+impl From<ClientError> for ConnectError {
+    fn from(error: ClientError) -> Self {
+        Self::Unreachable(error)
+    }
+}
+
+/// The actor that sends the quorum's requests to one voter.
+///
+/// Runs on the control core under the supervisor and never blocks. If it panics, the requests in
+/// flight fail, the quorum retries them, and the restarted actor reconnects.
+pub(super) struct PeerActor {
+    node: BrokerId,
+    handles: PeerHandles,
+    link: Option<Link>,
+    outage: Option<Outage>,
+    _exit_notice: ExitNotice,
+}
+
+struct Link {
+    address: Address,
+    connection: Rc<PeerConnection>,
+    /// The future that waits for the connection to close.
+    watcher: SpawnHandle,
+}
+
+/// A period without a connection, and what has been logged about it.
+struct Outage {
+    since_ms: u64,
+    trouble: String,
+    is_warning: bool,
+}
+
+impl PeerActor {
+    pub(super) fn new(node: BrokerId, handles: PeerHandles, exit_notice: ExitNotice) -> Self {
+        Self { node, handles, link: None, outage: None, _exit_notice: exit_notice }
+    }
+
+    /// Connects, and then sends `request`. Further requests wait in the mailbox meanwhile.
+    fn connect(&mut self, request: Option<PeerRequest>, ctx: &mut Context<Self>) {
+        if let Some(link) = self.link.take() {
+            ctx.cancel_future(link.watcher);
+            self.on_closed(&link.connection);
+        }
+        let Some(address) = self.handles.directory.address_of(self.node) else { return };
+        let opening = open(self.handles.clone(), self.node, address.clone());
+        ctx.wait(opening.into_actor(self).map(move |opened, actor, ctx| match opened {
+            Ok(connection) => {
+                let connection = actor.on_connected(address, connection, ctx);
+                if let Some(request) = request {
+                    actor.send(connection, request, ctx);
+                }
+            }
+            // Dropping the request fails it.
+            Err(error) => actor.on_failed(&address, error),
+        }));
+    }
+
+    fn on_closed(&self, connection: &PeerConnection) {
+        self.handles.contacts.update(|liveness, now_ms| {
+            liveness.on_connection(now_ms, self.node, false);
+            if let Some(incarnation) = incarnation_of(connection) {
+                liveness.on_session_closed(self.node, incarnation);
+            }
+        });
+    }
+
+    fn on_connected(
+        &mut self,
+        address: Address,
+        connection: PeerConnection,
+        ctx: &mut Context<Self>,
+    ) -> Rc<PeerConnection> {
+        if self.outage.take().is_some() {
+            tracing::info!(voter = %format!("{}@{address}", self.node), "a controller is reachable again");
+        }
+        let (node, incarnation) = (self.node, incarnation_of(&connection));
+        self.handles.contacts.update(|it, now_ms| it.on_response(now_ms, node, incarnation));
+        let connection = Rc::new(connection);
+        let watched = Rc::clone(&connection);
+        let closed = async move { watched.closed().await }.into_actor(self);
+        // Reconnecting at once shows whether the process has died.
+        let watcher = ctx.spawn(closed.map(|(), actor, ctx| {
+            if let Some(link) = actor.link.take_if(|link| link.connection.is_closed()) {
+                actor.on_closed(&link.connection);
+                actor.connect(None, ctx);
+            }
+        }));
+        self.link = Some(Link { address, connection: Rc::clone(&connection), watcher });
+        connection
+    }
+
+    fn on_failed(&mut self, address: &Address, error: ConnectError) {
+        let (trouble, is_mistake) = match error {
+            ConnectError::Unreachable(error) => {
+                if let ClientError::Connect { kind, .. } = error {
+                    self.handles.contacts.connect_failed(self.node, kind);
+                }
+                (error.to_string(), false)
+            }
+            ConnectError::NotReady => ("it is starting, or has fenced itself".to_owned(), false),
+            ConnectError::WrongNode(trouble) => (trouble, true),
+        };
+        let now_ms = monotonic_ms();
+        let since_ms = self.outage.as_ref().map_or(now_ms, |outage| outage.since_ms);
+        let is_warning = is_mistake || now_ms >= since_ms + WARN_AFTER_MS;
+        if self
+            .outage
+            .as_ref()
+            .is_some_and(|it| it.trouble == trouble && it.is_warning == is_warning)
+        {
+            return;
+        }
+        let voter = format!("{}@{address}", self.node);
+        if is_warning {
+            tracing::warn!(%voter, trouble, "cannot reach a controller");
+        } else {
+            tracing::info!(%voter, trouble, "cannot reach a controller");
+        }
+        self.outage = Some(Outage { since_ms, trouble, is_warning });
+    }
+
+    fn send(&self, connection: Rc<PeerConnection>, request: PeerRequest, ctx: &mut Context<Self>) {
+        let (node, contacts) = (self.node, Arc::clone(&self.handles.contacts));
+        let (envelope, reply) = (self.handles.identity.envelope(request.data), request.reply);
+        let call = async move {
+            let result = match connection.call(&envelope).await {
+                Ok(response) if response.error_code == 0 => {
+                    let incarnation = incarnation_of(&connection);
+                    contacts.update(|it, now_ms| it.on_response(now_ms, node, incarnation));
+                    Ok(response.response_data.unwrap_or_default())
+                }
+                Ok(response) => {
+                    let code = response.error_code;
+                    Err(io::Error::other(format!("rejected with error code {code}")))
+                }
+                Err(ClientError::TimedOut) => Err(io::ErrorKind::TimedOut.into()),
+                Err(error) => Err(io::Error::other(error)),
+            };
+            // The requester may have timed out.
+            drop(reply.send(result));
+        };
+        ctx.spawn(call.into_actor(self));
+    }
+}
+
+fn incarnation_of(connection: &PeerConnection) -> Option<Uuid> {
+    connection.peer.as_ref().map(|peer| peer.incarnation_id)
+}
+
+/// Connects to `address` and verifies that `node` responds there.
+async fn open(
+    handles: PeerHandles,
+    node: BrokerId,
+    address: Address,
+) -> Result<PeerConnection, ConnectError> {
+    let own = &handles.identity;
+    let connection = PeerConnection::open(&*handles.transport, &address).await?;
+    // The handshake goes to a wrong node too, so that it can log the mistake.
+    let code = connection.call(&own.handshake()).await?.error_code;
+    let trouble = match (ResponseError::try_from_code(code), &connection.peer) {
+        (Some(ResponseError::InconsistentClusterId), _) => Some(OTHER_CLUSTER.to_owned()),
+        (Some(DUPLICATE), _) => Some("it has the same node.id as this node".to_owned()),
+        (Some(ITSELF), _) => Some(wrong_node("this node itself")),
+        (Some(ResponseError::NotController), _) => return Err(ConnectError::NotReady),
+        (_, Some(peer)) => peer.mismatch(&own.cluster_id, node),
+        // An earlier release does not tell its id, but it does reject a request signed with it.
+        (_, None) => {
+            let challenge = NodeIdentity { node_id: node, ..own.clone() }.handshake();
+            let code = connection.call(&challenge).await?.error_code;
+            (code != DUPLICATE.code()).then(|| wrong_node("another node"))
+        }
+    };
+    trouble.map_or(Ok(connection), |trouble| Err(ConnectError::WrongNode(trouble)))
+}
+
+impl Actor for PeerActor {
+    type Context = Context<Self>;
+}
+
+impl Handler<PeerRequest> for PeerActor {
+    type Result = ();
+
+    fn handle(&mut self, request: PeerRequest, ctx: &mut Context<Self>) {
+        if request.reply.is_closed() {
+            return;
+        }
+        let address = self.handles.directory.address_of(self.node);
+        let link = self.link.as_ref().filter(|link| Some(&link.address) == address.as_ref());
+        match link.filter(|link| !link.connection.is_closed()) {
+            Some(link) => self.send(Rc::clone(&link.connection), request, ctx),
+            None => self.connect(Some(request), ctx),
+        }
+    }
+}

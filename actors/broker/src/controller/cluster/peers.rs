@@ -1,0 +1,116 @@
+//! Routes the quorum's requests: to an observer's session, or else to the actor that is connected
+//! to the node's controller listener.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::Addr;
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+use ottla_cluster::timing::response_timeout_ms;
+use ottla_quorum::{BoxFuture, Peers};
+use ottla_runtime::{Child, LastResort, Route, Supervisor, tell, timeout};
+use ottla_wire::base::BrokerId;
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+use super::connection::probe;
+use super::peer::{MAX_IN_FLIGHT, PeerActor, PeerHandles, PeerRequest};
+use super::sessions::ObserverSessions;
+use super::status::NodeStatus;
+use crate::controller::CONTROL_CORE;
+
+/// The routes to all other members of the quorum.
+pub(super) struct PeerSet {
+    handles: PeerHandles,
+    sessions: Arc<ObserverSessions>,
+    status: Arc<NodeStatus>,
+    supervisor: Supervisor,
+    actors: Mutex<BTreeMap<BrokerId, Arc<PeerSlot>>>,
+}
+
+/// The current address of a [`PeerActor`], and the bound on its requests.
+struct PeerSlot {
+    addr: ArcSwapOption<Addr<PeerActor>>,
+    permits: Semaphore,
+}
+
+impl PeerSet {
+    pub(super) fn new(
+        handles: PeerHandles,
+        sessions: Arc<ObserverSessions>,
+        status: Arc<NodeStatus>,
+        supervisor: Supervisor,
+    ) -> Self {
+        Self { handles, sessions, status, supervisor, actors: Mutex::default() }
+    }
+
+    /// The actor for `node`, which starts at first use; `None` if its address is unknown.
+    fn actor(&self, node: BrokerId) -> Option<Arc<PeerSlot>> {
+        self.handles.directory.address_of(node)?;
+        let mut actors = self.actors.lock();
+        let slot = actors.entry(node).or_insert_with(|| {
+            let permits = Semaphore::new(MAX_IN_FLIGHT);
+            let slot = Arc::new(PeerSlot { addr: ArcSwapOption::empty(), permits });
+            let (name, handles) = (format!("peer {node}"), self.handles.clone());
+            let child = Child::new(name, CONTROL_CORE, LastResort::KeepTrying, move |_, notice| {
+                PeerActor::new(node, handles.clone(), notice)
+            });
+            let published = Arc::clone(&slot);
+            let publish = move |route: Route<PeerActor>| published.addr.store(Some(route.addr));
+            self.supervisor.start(child.publish(publish));
+            slot
+        });
+        Some(Arc::clone(slot))
+    }
+}
+
+impl Peers for PeerSet {
+    fn ask(&self, node: BrokerId, request: Bytes) -> BoxFuture<io::Result<Bytes>> {
+        if self.status.is_self_fenced() {
+            return Box::pin(async { Err(io::ErrorKind::NotConnected.into()) });
+        }
+        let bytes = request.len();
+        self.handles.contacts.update(|liveness, now_ms| liveness.on_send(now_ms, node, bytes));
+        match self.sessions.route(node) {
+            Some(queue) => Box::pin(ask_observer(queue, request)),
+            None => Box::pin(ask_voter(self.actor(node), request)),
+        }
+    }
+
+    fn reaches(&self, node: BrokerId) -> BoxFuture<bool> {
+        let address = self.handles.directory.address_of(node);
+        let transport = Arc::clone(&self.handles.transport);
+        // A connection cannot leave the core that opens it.
+        let probed = actix_rt::spawn(async move {
+            let Some(address) = address else { return false };
+            probe(&*transport, &address).await.is_ok()
+        });
+        Box::pin(async { probed.await.unwrap_or(false) })
+    }
+}
+
+async fn ask_voter(slot: Option<Arc<PeerSlot>>, data: Bytes) -> io::Result<Bytes> {
+    let slot = slot.ok_or(io::ErrorKind::NotConnected)?;
+    let _permit = slot.permits.acquire().await;
+    let addr = slot.addr.load_full().ok_or(io::ErrorKind::NotConnected)?;
+    let (reply, response) = oneshot::channel();
+    tell(&addr, PeerRequest { data, reply });
+    response.await.map_err(|_| io::ErrorKind::NotConnected)?
+}
+
+async fn ask_observer(queue: mpsc::Sender<PeerRequest>, data: Bytes) -> io::Result<Bytes> {
+    // The distance to an observer is not known here.
+    let limit = Duration::from_millis(response_timeout_ms(u64::MAX, data.len()));
+    let asked = async {
+        let (reply, response) = oneshot::channel();
+        queue.send(PeerRequest { data, reply }).await.ok()?;
+        response.await.ok()
+    };
+    timeout(limit, asked)
+        .await
+        .ok_or(io::ErrorKind::TimedOut)?
+        .ok_or(io::ErrorKind::NotConnected)?
+}

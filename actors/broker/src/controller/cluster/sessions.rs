@@ -1,0 +1,160 @@
+//! The quorum leader's sessions with the observers that poll it.
+//!
+//! ```text
+//! observer ──► poll, with its response to the previous message
+//!          ◄── the next message; or nothing, after a short wait
+//! ```
+//!
+//! A session lasts while its connection is open and the observer is responsive, however long a
+//! round trip takes.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_runtime::{monotonic_ms, timeout};
+use ottla_wire::base::BrokerId;
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+use uuid::Uuid;
+
+use super::contacts::Contacts;
+use super::peer::{MAX_IN_FLIGHT, PeerRequest};
+use super::wire::Sender;
+use crate::protocol::{ConnectionId, ConnectionInfo};
+
+/// How long a poll waits for a message.
+const POLL_WAIT: Duration = Duration::from_millis(100);
+
+/// How long an observer gets to reconnect before its client listener is probed, and the interval
+/// between probes.
+const PROBE_INTERVAL_MS: u64 = 250;
+
+/// After how long without a poll a session is forgotten.
+const FORGET_MS: u64 = 600_000;
+
+/// The observers that poll this node.
+pub(super) struct ObserverSessions {
+    sessions: Mutex<BTreeMap<BrokerId, Session>>,
+    contacts: Arc<Contacts>,
+}
+
+struct Session {
+    incarnation_id: Uuid,
+    connection: Weak<ConnectionInfo>,
+    polled_ms: u64,
+    probed_ms: u64,
+    sender: mpsc::Sender<PeerRequest>,
+    queue: Arc<Queue>,
+}
+
+impl Session {
+    fn is_connected(&self) -> bool {
+        self.connection.strong_count() > 0
+    }
+}
+
+/// The messages that wait for an observer's next poll.
+pub(super) struct Queue {
+    messages: tokio::sync::Mutex<mpsc::Receiver<PeerRequest>>,
+    delivered: Mutex<Option<Delivered>>,
+}
+
+/// A message whose response must come with the next poll on the same connection.
+struct Delivered {
+    connection: ConnectionId,
+    reply: oneshot::Sender<io::Result<Bytes>>,
+}
+
+impl Queue {
+    /// The next message; empty if there is none within [`POLL_WAIT`].
+    pub(super) async fn next(&self, connection: ConnectionId) -> Bytes {
+        let next = async {
+            let mut messages = self.messages.lock().await;
+            loop {
+                let PeerRequest { data, reply } = messages.recv().await?;
+                if !reply.is_closed() {
+                    *self.delivered.lock() = Some(Delivered { connection, reply });
+                    return Some(data);
+                }
+            }
+        };
+        timeout(POLL_WAIT, next).await.flatten().unwrap_or_default()
+    }
+}
+
+impl ObserverSessions {
+    pub(super) fn new(contacts: Arc<Contacts>) -> Self {
+        Self { sessions: Mutex::default(), contacts }
+    }
+
+    /// The queue to `node`, if it has a live session.
+    pub(super) fn route(&self, node: BrokerId) -> Option<mpsc::Sender<PeerRequest>> {
+        let sessions = self.sessions.lock();
+        let session = sessions.get(&node).filter(|session| session.is_connected())?;
+        self.contacts.is_responsive(node).then(|| session.sender.clone())
+    }
+
+    /// Records a poll and delivers its `response`. Returns `None` if another live process has the
+    /// sender's node id.
+    pub(super) fn on_poll(
+        &self,
+        sender: Sender,
+        connection: &Arc<ConnectionInfo>,
+        response: Option<Bytes>,
+    ) -> Option<Arc<Queue>> {
+        let Sender { node_id, incarnation_id } = sender;
+        let mut sessions = self.sessions.lock();
+        let closed = sessions.get(&node_id).filter(|session| !session.is_connected());
+        let is_accepted = self.contacts.update(|liveness, now_ms| {
+            if let Some(closed) = closed {
+                liveness.on_session_closed(node_id, closed.incarnation_id);
+            }
+            liveness.on_poll(now_ms, node_id, incarnation_id)
+        });
+        if !is_accepted {
+            return None;
+        }
+        if sessions.get(&node_id).is_some_and(|it| it.incarnation_id != incarnation_id) {
+            sessions.remove(&node_id);
+        }
+        let session = sessions.entry(node_id).or_insert_with(|| {
+            let (sender, messages) = mpsc::channel(MAX_IN_FLIGHT);
+            let queue = Arc::new(Queue { messages: messages.into(), delivered: Mutex::default() });
+            let connection = Weak::new();
+            Session { incarnation_id, connection, polled_ms: 0, probed_ms: 0, sender, queue }
+        });
+        (session.connection, session.polled_ms) = (Arc::downgrade(connection), monotonic_ms());
+        let delivered = session.queue.delivered.lock().take();
+        if let Some((delivered, response)) = delivered.zip(response)
+            && delivered.connection == connection.id
+        {
+            // The requester may have timed out.
+            drop(delivered.reply.send(Ok(response)));
+        }
+        Some(Arc::clone(&session.queue))
+    }
+
+    /// Ends the session of a node that has become a voter.
+    pub(super) fn end(&self, node: BrokerId) {
+        self.sessions.lock().remove(&node);
+    }
+
+    /// The observers whose connection has closed and that have not reconnected.
+    pub(super) fn due_for_probe(&self) -> Vec<BrokerId> {
+        let (now_ms, mut sessions) = (monotonic_ms(), self.sessions.lock());
+        sessions.retain(|_, session| now_ms < session.polled_ms + FORGET_MS);
+        let mut due = Vec::new();
+        for (id, session) in sessions.iter_mut().filter(|(_, session)| !session.is_connected()) {
+            // No response to a delivered message can arrive any more.
+            *session.queue.delivered.lock() = None;
+            if now_ms >= session.polled_ms.max(session.probed_ms) + PROBE_INTERVAL_MS {
+                session.probed_ms = now_ms;
+                due.push(*id);
+            }
+        }
+        due
+    }
+}

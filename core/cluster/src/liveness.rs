@@ -1,0 +1,214 @@
+//! Broker liveness: when each node was last heard, and which ones the active controller fences.
+//!
+//! A refused connection fences a broker at once, and silence after the session timeout. The time
+//! that a large message needs to reach a broker does not count as silence.
+
+use std::collections::BTreeMap;
+
+use ottla_metadata::MetadataImage;
+use ottla_wire::base::BrokerId;
+use uuid::Uuid;
+
+use crate::timing::{LEASE_MS, transfer_ms};
+
+/// A longer gap between ticks means that this node was paused and could not have heard anybody.
+const PAUSE_MS: u64 = 500;
+
+/// How long a failover may take after a connection to a broker is lost.
+const FAILOVER_MS: u64 = 1_500;
+
+/// For how long clients may still take a fenced broker for a leader.
+const RECENTLY_FENCED_MS: u64 = 5_000;
+
+/// A broker to fence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fence {
+    /// Its id.
+    pub broker: BrokerId,
+    /// The reason, for the log.
+    pub reason: &'static str,
+}
+
+/// The liveness state machine. Every node keeps one, because any voter may be elected.
+#[derive(Debug)]
+pub struct Liveness {
+    node: BrokerId,
+    session_ms: u64,
+    contacts: BTreeMap<BrokerId, Contact>,
+    /// The term in which this node is the active controller.
+    term: Option<Term>,
+    ticked_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Term {
+    epoch: u64,
+    /// Silence counts from here at the earliest.
+    since_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Contact {
+    heard_ms: u64,
+    refused_ms: u64,
+    /// When a connection to the node was lost, unless there is a new one.
+    lost_ms: Option<u64>,
+    /// When the node was fenced, unless it has registered since.
+    fenced_ms: Option<u64>,
+    /// The extension of the session for the largest message in flight.
+    allowance_ms: u64,
+    /// When that message must have arrived.
+    arrival_ms: u64,
+    holder: Option<Holder>,
+}
+
+/// The process that has a node's session.
+#[derive(Clone, Copy, Debug)]
+struct Holder {
+    incarnation: Uuid,
+    heard_ms: u64,
+}
+
+impl Contact {
+    fn hear(&mut self, now_ms: u64) {
+        (self.heard_ms, self.lost_ms) = (self.heard_ms.max(now_ms), None);
+        if now_ms >= self.arrival_ms {
+            self.allowance_ms = 0;
+        }
+    }
+
+    /// Gives the session to `incarnation`, unless another live one has it.
+    fn claim(&mut self, now_ms: u64, incarnation: Uuid) -> bool {
+        let is_taken = self
+            .holder
+            .is_some_and(|it| it.incarnation != incarnation && now_ms < it.heard_ms + LEASE_MS);
+        if !is_taken {
+            self.holder = Some(Holder { incarnation, heard_ms: now_ms });
+        }
+        !is_taken
+    }
+}
+
+impl Liveness {
+    /// The machine of `node`. The session timeout is raised to the length of the lease, whatever
+    /// each node's settings say.
+    #[must_use]
+    pub fn new(node: BrokerId, session_timeout_ms: u64) -> Self {
+        let session_ms = session_timeout_ms.max(LEASE_MS);
+        Self { node, session_ms, contacts: BTreeMap::new(), term: None, ticked_ms: 0 }
+    }
+
+    /// The effective session timeout.
+    #[must_use]
+    pub fn session_ms(&self) -> u64 {
+        self.session_ms
+    }
+
+    fn contact(&mut self, node: BrokerId) -> &mut Contact {
+        self.contacts.entry(node).or_default()
+    }
+
+    /// A voter has responded. Older releases do not tell their `incarnation`.
+    pub fn on_response(&mut self, now_ms: u64, node: BrokerId, incarnation: Option<Uuid>) {
+        let contact = self.contact(node);
+        contact.hear(now_ms);
+        if let Some(incarnation) = incarnation {
+            contact.claim(now_ms, incarnation);
+        }
+    }
+
+    /// An observer has polled. Returns false, and ignores it, if another live process has its id.
+    #[must_use]
+    pub fn on_poll(&mut self, now_ms: u64, node: BrokerId, incarnation: Uuid) -> bool {
+        let contact = self.contact(node);
+        let is_accepted = contact.claim(now_ms, incarnation);
+        if is_accepted {
+            contact.hear(now_ms);
+        }
+        is_accepted
+    }
+
+    /// The connection of a process has closed, so its successor need not wait for a timeout.
+    pub fn on_session_closed(&mut self, node: BrokerId, incarnation: Uuid) {
+        self.contact(node).holder.take_if(|holder| holder.incarnation == incarnation);
+    }
+
+    /// A message of `bytes` is being sent to `node`. Retries do not add up.
+    pub fn on_send(&mut self, now_ms: u64, node: BrokerId, bytes: usize) {
+        let (contact, needed_ms) = (self.contact(node), transfer_ms(bytes));
+        contact.allowance_ms = contact.allowance_ms.max(needed_ms);
+        contact.arrival_ms = contact.arrival_ms.max(now_ms + needed_ms);
+    }
+
+    /// The host of `node` has refused a connection.
+    pub fn on_refused(&mut self, now_ms: u64, node: BrokerId) {
+        self.contact(node).refused_ms = now_ms;
+    }
+
+    /// A connection to `node` was made, or lost.
+    pub fn on_connection(&mut self, now_ms: u64, node: BrokerId, is_open: bool) {
+        self.contact(node).lost_ms = (!is_open).then_some(now_ms);
+    }
+
+    /// The metadata has changed. Fencing or registering a broker completes its failover.
+    pub fn on_image(&mut self, now_ms: u64, before: &MetadataImage, after: &MetadataImage) {
+        for broker in after.brokers() {
+            let Some(was) = before.broker(broker.id) else { continue };
+            if (was.epoch, was.fenced) != (broker.epoch, broker.fenced) {
+                let contact = self.contact(broker.id);
+                (contact.lost_ms, contact.fenced_ms) = (None, broker.fenced.then_some(now_ms));
+            }
+        }
+    }
+
+    /// Time has passed. `epoch` is that in which this node leads the quorum, if it does.
+    pub fn on_tick(
+        &mut self,
+        now_ms: u64,
+        epoch: Option<u64>,
+        image: &MetadataImage,
+        out: &mut Vec<Fence>,
+    ) {
+        let was_paused = now_ms > std::mem::replace(&mut self.ticked_ms, now_ms) + PAUSE_MS;
+        let continued = self.term.filter(|term| Some(term.epoch) == epoch && !was_paused);
+        self.term = continued.or(epoch.map(|epoch| Term { epoch, since_ms: now_ms }));
+        let Some(term) = self.term else { return };
+        let others = image.brokers().map(|broker| broker.id).filter(|id| *id != self.node);
+        for broker in others.filter(|id| image.is_alive(*id)) {
+            let contact = self.contacts.get(&broker).copied().unwrap_or_default();
+            let last_ms = contact.heard_ms.max(term.since_ms);
+            if contact.refused_ms > last_ms {
+                out.push(Fence { broker, reason: "connection refused" });
+            } else if now_ms >= last_ms + self.session_ms + contact.allowance_ms {
+                assert!(now_ms - last_ms >= LEASE_MS, "a lease expires before its session");
+                out.push(Fence { broker, reason: "session timed out" });
+            }
+        }
+    }
+
+    /// Whether `node` was heard within a lease, not counting transfers.
+    #[must_use]
+    pub fn is_responsive(&self, now_ms: u64, node: BrokerId) -> bool {
+        let contact = self.contacts.get(&node).filter(|it| it.heard_ms > it.refused_ms);
+        contact.is_some_and(|it| now_ms < it.heard_ms + LEASE_MS + it.allowance_ms)
+    }
+
+    /// Whether `broker` was fenced so recently that clients may still take it for a leader.
+    #[must_use]
+    pub fn was_recently_fenced(&self, now_ms: u64, broker: BrokerId) -> bool {
+        let fenced_ms = self.contacts.get(&broker).and_then(|contact| contact.fenced_ms);
+        fenced_ms.is_some_and(|at_ms| now_ms < at_ms + RECENTLY_FENCED_MS)
+    }
+
+    /// Whether a broker seems to have just died, and `image` does not show that yet.
+    #[must_use]
+    pub fn is_failover_pending(&self, now_ms: u64, image: &MetadataImage) -> bool {
+        self.contacts.iter().any(|(id, contact)| {
+            contact.lost_ms.is_some_and(|at_ms| now_ms < at_ms + FAILOVER_MS) && image.is_alive(*id)
+        })
+    }
+}
+
+#[cfg(test)]
+#[path = "liveness_tests.rs"]
+mod tests;

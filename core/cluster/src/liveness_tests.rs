@@ -1,0 +1,83 @@
+//! Tests of broker liveness. Node 1 is the active controller, and node 2 is the one that fails.
+
+use super::*;
+use crate::testing::{FIRST, SECOND, fence, three_brokers};
+
+const START: u64 = 10_000;
+const FAILING: BrokerId = BrokerId(2);
+
+/// Ticks every 100 ms from `from_ms`, with `each` before each tick, until a broker is fenced.
+/// Returns how long that took, and the reason.
+fn run(
+    machine: &mut Liveness,
+    from_ms: u64,
+    mut each: impl FnMut(&mut Liveness, u64),
+) -> Option<(u64, &'static str)> {
+    let image = three_brokers();
+    (from_ms..from_ms + 60_000).step_by(100).find_map(|now_ms| {
+        let mut out = Vec::new();
+        machine.on_response(now_ms, BrokerId(3), None);
+        each(machine, now_ms);
+        machine.on_tick(now_ms, Some(1), &image, &mut out);
+        assert!(out.iter().all(|fence| fence.broker == FAILING), "{out:?}");
+        out.first().map(|fence| (now_ms - from_ms, fence.reason))
+    })
+}
+
+fn machine() -> Liveness {
+    Liveness::new(BrokerId(1), 0)
+}
+
+#[test]
+fn silence_fences_after_the_session_and_a_refusal_at_once() {
+    assert_eq!(run(&mut machine(), START, |_, _| {}), Some((LEASE_MS, "session timed out")));
+    let mut patient = Liveness::new(BrokerId(1), 9_000);
+    assert_eq!(run(&mut patient, START, |_, _| {}), Some((9_000, "session timed out")));
+    let refuse = |machine: &mut Liveness, now_ms| machine.on_refused(now_ms, FAILING);
+    assert_eq!(run(&mut machine(), START, refuse), Some((100, "connection refused")));
+}
+
+#[test]
+fn silence_counts_neither_before_an_election_nor_during_a_pause() {
+    for (epoch, ticked_ms) in [(None, START), (Some(0), START), (Some(1), START - 1_000)] {
+        let mut machine = machine();
+        for now_ms in (0..=ticked_ms).step_by(100) {
+            machine.on_tick(now_ms, epoch, &three_brokers(), &mut Vec::new());
+        }
+        assert_eq!(run(&mut machine, START, |_, _| {}).unwrap().0, LEASE_MS);
+    }
+}
+
+#[test]
+fn a_transfer_extends_the_session_once() {
+    let retry = |machine: &mut Liveness, now_ms| machine.on_send(now_ms, FAILING, 1_000_000);
+    let mut machine = machine();
+    assert_eq!(run(&mut machine, START, retry).unwrap().0, LEASE_MS + 2_000);
+    machine.on_response(3 * START, FAILING, None);
+    assert_eq!(run(&mut machine, 3 * START, |_, _| {}).unwrap().0, LEASE_MS);
+}
+
+#[test]
+fn one_live_process_holds_a_session() {
+    let mut machine = machine();
+    machine.on_response(START, FAILING, Some(FIRST));
+    assert!(!machine.on_poll(START + LEASE_MS - 1, FAILING, SECOND));
+    assert!(machine.on_poll(START + LEASE_MS, FAILING, SECOND));
+    machine.on_response(START + LEASE_MS, FAILING, Some(FIRST));
+    machine.on_session_closed(FAILING, FIRST);
+    assert!(!machine.on_poll(START + LEASE_MS, FAILING, FIRST));
+    machine.on_session_closed(FAILING, SECOND);
+    assert!(machine.on_poll(START + LEASE_MS, FAILING, FIRST));
+}
+
+#[test]
+fn a_failover_is_pending_until_the_broker_is_fenced() {
+    let (mut machine, image) = (machine(), three_brokers());
+    machine.on_connection(START, FAILING, false);
+    assert!(machine.is_failover_pending(START, &image));
+    assert!(!machine.is_failover_pending(START + FAILOVER_MS, &image));
+    machine.on_image(START, &image, &fence(&image, 2));
+    assert!(!machine.is_failover_pending(START, &image));
+    assert!(machine.was_recently_fenced(START, FAILING));
+    assert!(!machine.was_recently_fenced(START + RECENTLY_FENCED_MS, FAILING));
+}
