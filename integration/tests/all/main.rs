@@ -45,6 +45,7 @@ mod released_data;
 mod relocation;
 mod replica_recovery;
 mod replicas;
+mod replication;
 mod resource_limits;
 mod rolling;
 mod settings;
