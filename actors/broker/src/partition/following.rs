@@ -154,6 +154,11 @@ impl Handler<FollowerFetched> for PartitionActor {
         if msg.epoch != self.machine.leader_epoch() {
             return;
         }
+        // Followers are served only after registration, so the leadership is confirmed. If the log
+        // lost its tail, they cannot join the ISR until a batch marks the lost offsets.
+        if self.marked_epoch != Some(msg.epoch) {
+            self.begin_epoch(true);
+        }
         self.machine.on_follower_log_start(msg.replica, msg.log_start, &mut self.out);
         self.machine.on_follower_fetch(now(), msg.replica, msg.end, &mut self.out);
         if let Some(broker_epoch) = msg.broker_epoch {
@@ -303,6 +308,7 @@ impl PartitionActor {
         if self.machine.serves() && self.log().is_ok() {
             let epoch = self.machine.leader_epoch();
             let writes = writes && self.machine.admit(1).is_ok();
+            self.marked_epoch = writes.then_some(epoch);
             self.tell_log(move |log| BeginEpoch { log, epoch, writes });
         }
     }

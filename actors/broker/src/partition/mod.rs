@@ -85,6 +85,8 @@ pub struct PartitionActor {
     stopping: Option<Stop>,
     driver: DeadlineDriver,
     proposals: IsrProposals,
+    /// The last leader epoch in which the log was allowed to mark a lost tail.
+    marked_epoch: Option<LeaderEpoch>,
     /// Its reference count tracks the writes from the replica fetcher (`Replicate`) that are in
     /// flight: each holds a clone until the log has applied it.
     in_flight_actions: Arc<()>,
@@ -119,6 +121,7 @@ impl PartitionActor {
             stopping: None,
             driver: DeadlineDriver::new(),
             proposals,
+            marked_epoch: None,
             in_flight_actions: Arc::default(),
             exit_notice,
         }

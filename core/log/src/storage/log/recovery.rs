@@ -418,8 +418,8 @@ impl Opening<'_> {
     /// records and nothing has been appended since. Followers still have to fetch past that gap.
     fn lost_from(&mut self, active: &Segment) -> Option<Offset> {
         let location = self.location();
-        let may_have = active.size() == 0 && !self.open.config.compact;
-        let last = self.segments.back_mut().filter(|_| may_have)?;
+        // This holds for a compacted log too: a cleaner keeps the last batch that it has seen.
+        let last = self.segments.back_mut().filter(|_| active.size() == 0)?;
         // Report no gap if the last closed segment cannot be read, because it has then lost more
         // than its newest records.
         last.load_end(location).ok().filter(|end| *end < active.base_offset())

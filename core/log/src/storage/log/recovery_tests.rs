@@ -31,6 +31,7 @@ fn append(log: &mut Log, timestamp: i64) {
 struct Fixture {
     _dir: tempfile::TempDir,
     path: PathBuf,
+    config: Arc<LogConfig>,
     seen: Seen,
 }
 
@@ -60,7 +61,7 @@ impl Fixture {
         let mut log = Log::create(env, &path, partition, config(), Tick::at(1)).unwrap();
         (0..100).for_each(|at| append(&mut log, 1000 + at));
         assert_eq!(log.segment_count(), 3);
-        (Self { _dir: dir, path, seen: Seen::default() }, log)
+        (Self { _dir: dir, path, config: config(), seen: Seen::default() }, log)
     }
 
     fn open(&mut self, recovery_point: i64, clean: bool) -> (Log, Recovery) {
@@ -73,7 +74,7 @@ impl Fixture {
             env: LogEnv { disk: Arc::new(RealDisk), health: DirHealth::new(&self.path) },
             dir: &self.path,
             partition: TopicPartition::new("t", 0),
-            config: config(),
+            config: Arc::clone(&self.config),
             state,
             now: Tick::at(1),
             progress: &RecoveryProgress::default(),
@@ -282,7 +283,13 @@ fn no_offset_comes_twice_when_the_newest_segments_are_gone() {
 
 #[test]
 fn a_lost_end_is_known_until_something_is_written_behind_it() {
+    assert_lost_end_is_known(false);
+    assert_lost_end_is_known(true);
+}
+
+fn assert_lost_end_is_known(compact: bool) {
     let (mut fixture, log) = Fixture::new();
+    Arc::make_mut(&mut fixture.config).compact = compact;
     let last = log.base_offsets().last().unwrap();
     drop(log);
     RealDisk.remove_file(&fixture.segment(last, names::LOG)).unwrap();
