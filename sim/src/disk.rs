@@ -69,6 +69,11 @@ impl SimDisk {
         Self { disk: self.disk.copy(Survival::Written), ..Self::new(self.trace.clone()) }
     }
 
+    /// Returns a copy made file by file, which a broker can tell from the original.
+    pub(crate) fn copy_files(&self) -> Self {
+        Self { disk: self.disk.copy_files(), ..Self::new(self.trace.clone()) }
+    }
+
     /// Returns the paths of the subdirectories of `dir`.
     pub(crate) fn subdirs(&self, dir: &Path) -> Vec<PathBuf> {
         let entries = self.disk.list(dir).unwrap_or_default().into_iter();

@@ -159,6 +159,8 @@ async fn simulate(seed: u64, options: &Options, plan: &[Event]) -> Outcome {
     Outcome { seed, trace, steps, records, plan, actions, violations }
 }
 
+#[cfg(test)]
+mod directed_tests;
 // Only builds with debug assertions can plant bugs.
 #[cfg(all(test, debug_assertions))]
 mod planted_tests;

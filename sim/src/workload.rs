@@ -15,8 +15,10 @@ use crate::net::HostId;
 use crate::operator::Operator;
 use crate::plan::Event;
 
-/// The timeout for faults to end after their time, and for each phase after them.
+/// The timeout for faults to end after their time, and for the clients to finish.
 const TIMEOUT: Duration = Duration::from_secs(600);
+/// The timeout for reading the logs, which may first have to wait for the cluster to recover.
+const READ_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs the workload with the faults of `plan`, and returns the final logs.
 ///
@@ -139,7 +141,7 @@ async fn verify(cluster: &Cluster) -> Result<Logs, String> {
 }
 
 async fn read_logs(cluster: &Cluster, when: &str) -> Result<Logs, String> {
-    let logs = timeout(TIMEOUT, cluster.clients.read_all()).await;
+    let logs = timeout(READ_TIMEOUT, cluster.clients.read_all()).await;
     logs.unwrap_or_else(|_| Err("timed out".to_owned())).map_err(|error| {
         let cause = recovery::check(cluster).err().map(|cause| format!("; {cause}"));
         format!("cannot read the logs {when}: {error}{}", cause.unwrap_or_default())

@@ -239,7 +239,10 @@ impl History {
             for (offset, value) in log {
                 self.observe(partition, *offset, value.clone());
             }
-            if let Some(gap) = log.windows(2).find(|pair| pair[1].0 != pair[0].0 + 1) {
+            // a log that knows of its lost tail does not reuse those offsets
+            let is_destroyed = |at| self.destroyed.iter().any(|it| (it.1, it.2) == (partition, at));
+            let mut gaps = log.windows(2).filter(|pair| pair[1].0 != pair[0].0 + 1);
+            if let Some(gap) = gaps.find(|pair| !is_destroyed(pair[0].0 + 1)) {
                 self.add_violation(format!(
                     "{partition}: offset gap: {} is followed by {}",
                     gap[0].0, gap[1].0

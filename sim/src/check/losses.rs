@@ -161,7 +161,13 @@ impl Losses {
             if at_risk.reviewed.as_ref() == Some(&leadership) {
                 continue;
             }
-            let disk = |id| Some((id, observer.disks.get(&id)?.recoverable_batches(partition)));
+            let disk = |id| {
+                let disk = observer.disks.get(&id)?;
+                Some(match observer.running.contains_key(&id) {
+                    true => (id, disk.batches(partition)),
+                    false => (id, disk.recoverable_batches(partition)),
+                })
+            };
             let replicas = image.replicas.iter().filter_map(|id| disk(machine_of(*id)?));
             // the election happened at some time since the previous sample
             let live = observer.live().intersection(&self.were_live).copied().collect();

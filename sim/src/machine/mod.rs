@@ -267,6 +267,11 @@ impl Machine {
         result.map_err(|error| format!("cannot change the files of node {}: {error}", self.host_id))
     }
 
+    /// Replaces every file of the stopped broker with a copy of it.
+    pub(crate) fn copy_files(&mut self) {
+        self.set_disk(self.disk.copy_files());
+    }
+
     /// Returns the bytes in use in the broker's memory budget, and the number of waiters.
     pub(crate) fn memory_in_use(&self) -> (u64, usize) {
         let budget = self.broker.as_ref().map(|broker| &broker.node().budget);

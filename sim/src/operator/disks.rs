@@ -89,6 +89,11 @@ impl<'a> Operator<'a> {
             self.env.log(what);
             let replace = |disk: &SimDisk| disk.replace_dir(Path::new(ROOT), &backup.files);
             machines[0].change_files(backup.loss, replace)?;
+            // otherwise the files keep their identity, as when a snapshot of the device is restored
+            if self.rng.bool() {
+                self.env.log("the files are new copies".to_owned());
+                machines[0].copy_files();
+            }
         }
         self.bring_up(&mut machines).await
     }

@@ -1,0 +1,106 @@
+//! Directed tests: situations that are set up step by step instead of drawn from a seed.
+
+use futures_util::future::{join_all, try_join_all};
+use ottla_client::admin::NewTopic;
+use ottla_wire::base::TopicPartition;
+use tokio::time::{Instant, sleep};
+
+use super::*;
+use crate::check::recovery;
+use crate::machine::Shutdown;
+use crate::plan::ALL_MACHINES;
+use crate::topology::SPARE;
+
+/// Runs `test` on three started nodes that are configured for `fault` on `machine`.
+fn with_cluster(
+    fault: Fault,
+    machine: u8,
+    test: impl AsyncFnOnce(&Cluster) -> Result<(), String> + Send + 'static,
+) {
+    let result = on_simulation_thread(1, async move || {
+        let cluster = Cluster::new(1, 3, &[Event { at: Duration::ZERO, fault, machine }]);
+        cluster.start().await?;
+        let result = test(&cluster).await;
+        cluster.kill().await;
+        result
+    });
+    assert_eq!(result, Ok(Ok(())));
+}
+
+#[test]
+fn three_nodes_serve_and_fail_over_at_300_ms_of_round_trip() {
+    with_cluster(Fault::DistantLink, ALL_MACHINES, async |cluster| {
+        cluster.clients.create_topic().await?;
+        cluster.clients.write_to_all().await?;
+        // each node fails once, so the quorum leader is among them
+        for (id, how) in [(1, Shutdown::Kill), (2, Shutdown::Power), (3, Shutdown::Kill)] {
+            let mut machine = cluster.hold(id).await;
+            machine.shut_down(how).await;
+            let failed = Instant::now();
+            cluster.clients.write_to_all().await?;
+            // this includes the client's timeout for connecting to a machine without power
+            assert!(failed.elapsed() < Duration::from_secs(20), "{:?}", failed.elapsed());
+            machine.boot().await?;
+            wait_for_recovery(cluster).await?;
+        }
+        Ok(())
+    });
+}
+
+async fn wait_for_recovery(cluster: &Cluster) -> Result<(), String> {
+    tokio::select! {
+        biased;
+        Err(error) = check::observer::watch(&cluster.env) => Err(error),
+        result = recovery::wait(cluster) => result,
+    }
+}
+
+#[test]
+fn a_broker_joins_a_cluster_with_large_metadata_over_10_mbit() {
+    // Long settings make 4 MB of metadata, more than 10,000 partitions have, at a small part of
+    // their cost.
+    const TOPICS: usize = 130;
+    let value = vec!["1000000000:1000000000"; 1_400].join(",");
+    with_cluster(Fault::SlowLink, SPARE, async move |cluster| {
+        let admin = cluster.admin()?;
+        for number in 0..TOPICS {
+            let mut topic = NewTopic::new(&format!("large{number}"), 1);
+            topic.replication_factor = 1;
+            topic.configs.insert("leader.replication.throttled.replicas".to_owned(), value.clone());
+            let results = admin.create_topics(&[topic], false).await;
+            assert!(matches!(results.as_deref(), Ok([(_, Ok(()))])), "{results:?}");
+        }
+        let begun = Instant::now();
+        cluster.hold(SPARE).await.start().await?;
+        let took = begun.elapsed();
+        assert!(took > Duration::from_secs(3) && took < Duration::from_secs(15), "{took:?}");
+        sleep(Duration::from_secs(3)).await;
+        let mut observer = cluster.env.observer.borrow_mut();
+        observer.refresh();
+        assert_eq!(observer.running[&SPARE].image.load().topic_count(), TOPICS);
+        assert!(observer.live().contains(&SPARE));
+        Ok(())
+    });
+}
+
+#[test]
+fn writes_resume_at_once_after_every_replica_has_lost_its_tail() {
+    with_cluster(Fault::PowerAll, ALL_MACHINES, async |cluster| {
+        cluster.clients.create_topic().await?;
+        for _ in 0..5 {
+            cluster.clients.write_to_all().await?;
+        }
+        // let the high watermarks reach their checkpoint, so that recovery skips the lost offsets
+        sleep(Duration::from_secs(6)).await;
+        let mut machines = cluster.hold_all(&cluster.members()).await;
+        join_all(machines.iter_mut().map(|machine| machine.shut_down(Shutdown::Power))).await;
+        try_join_all(machines.iter_mut().map(|machine| machine.boot())).await?;
+        let begun = Instant::now();
+        cluster.clients.write_to_all().await?;
+        assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
+        let disk = machines[0].disk();
+        let has_gap = |it: &TopicPartition| disk.batches(it) != disk.recoverable_batches(it);
+        assert!(clients::partitions().iter().any(has_gap), "no offsets were skipped");
+        Ok(())
+    });
+}
