@@ -448,6 +448,11 @@ impl ProducerStates {
         if batch.producer_id.0 < 0 || batch.base_sequence != 0 {
             return;
         }
+        if let MapEntry::Vacant(free) = self.producers.entry(batch.producer_id) {
+            free.insert(ProducerState::empty());
+            self.evict_oldest();
+        }
+        // Eviction removes producers without a batch first, so this one may need adding again.
         let state = self.producers.entry(batch.producer_id).or_insert_with(ProducerState::empty);
         if batch.producer_epoch > state.epoch {
             state.set_epoch(batch.producer_epoch);

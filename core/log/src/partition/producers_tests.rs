@@ -110,6 +110,19 @@ fn a_crowd_of_producers_is_bounded() {
 }
 
 #[test]
+fn producers_whose_first_batch_was_rejected_are_bounded() {
+    let mut states = ProducerStates::bounded(DAY, 100);
+    written(&mut states, batch(5000, 0, 0, 0, 1));
+    for id in 0..1000 {
+        states.on_rejected(&batch(id, 0, 0, 1, 1));
+        assert!(states.len() <= 100);
+        let pipelined = states.check(&[batch(id, 0, 1, 1, 1)]);
+        assert!(matches!(pipelined, Err(SequenceError::OutOfOrder { .. })), "{id}");
+    }
+    assert!(states.get(ProducerId(5000)).is_some(), "a producer with records is kept");
+}
+
+#[test]
 fn records_without_a_producer_leave_no_trace() {
     let mut states = ProducerStates::new(DAY);
     let plain = batch(-1, -1, -1, 0, 5);
