@@ -494,6 +494,9 @@ impl<A, W> PartitionMachine<A, W> {
         debug_assert!(required <= self.bounds.log_end, "an ack waits for unwritten {required}");
         if self.bounds.high_watermark >= required || Bug::AckBeforeCommit.is_planted() {
             out.push(Output::Acked { port, result: self.committed() });
+        } else if let Err(error) = self.admit(1) {
+            // Leadership was lost during the write, so no follower will ever confirm it.
+            out.push(Output::Acked { port, result: Err(error) });
         } else if let Err(port) = self.purgatory.park_ack(required, deadline_ms, port) {
             out.push(Output::Acked { port, result: Err(PartitionError::Busy) });
         }

@@ -65,6 +65,18 @@ fn poll(seen: Offset, deadline_ms: u64, request: RequestId, watcher: u32) -> Lon
 }
 
 #[test]
+fn a_write_that_ends_after_a_leader_change_is_rejected_at_once() {
+    let mut machine = opened(leadership(1, 3, &IDS), 2);
+    let mut out = Vec::new();
+    machine.on_leadership(leadership(2, 4, &IDS), &mut out);
+    let effect = AppendEffect { log_end: Offset(11), log_start: Offset(0), bytes: 10 };
+    let ack = PendingAck { required: Offset(11), deadline_ms: 30_000, port: 7 };
+    machine.on_appended(effect, Some(ack), &mut out);
+    let error = PartitionError::NotLeader { leader: IDS[1], epoch: LeaderEpoch(4) };
+    assert_eq!(out, [Output::Acked { port: 7, result: Err(error) }]);
+}
+
+#[test]
 fn a_follower_joins_when_it_has_what_was_there_at_the_start() {
     let mut machine = opened(leadership(1, 3, &IDS[..2]), 1);
     let out = &mut Vec::new();
