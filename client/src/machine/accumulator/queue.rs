@@ -131,8 +131,9 @@ impl<W> Queue<W> {
     }
 
     fn take_sequence(&mut self, id: ProducerId, epoch: ProducerEpoch, count: usize) -> Sequence {
-        let next = self.next.filter(|next| next.id == id);
-        let next = next.unwrap_or(Sequence { id, epoch, base: 0 });
+        // A partition keeps its producer id when another partition needs a new one: the leader
+        // orders batches only within one id.
+        let next = self.next.unwrap_or(Sequence { id, epoch, base: 0 });
         self.next = Some(after(next, count));
         next
     }

@@ -20,6 +20,8 @@ impl<W> Accumulator<W> {
         if self.busy.is_empty() {
             return;
         }
+        // Before the check for a producer id, because a bump may find that a new one is needed.
+        self.maybe_bump_epochs();
         if self.identity == ProducerIdState::Missing {
             self.identity = ProducerIdState::Requested;
             out.push(Output::NeedProducerId);
@@ -27,7 +29,6 @@ impl<W> Accumulator<W> {
         if self.identity == ProducerIdState::Requested {
             return;
         }
-        self.maybe_bump_epochs();
         let mut ready = self.ready(now, metadata, out);
         while !ready.is_empty() {
             ready.retain(|node, partitions| self.send_one(*node, partitions, out));
@@ -96,12 +97,13 @@ impl<W> Accumulator<W> {
         self.finish_flushes(out);
     }
 
-    /// Bumps the epoch of partitions that need it and have nothing in flight.
+    /// Bumps the epoch of partitions that need it and have nothing in flight. If one has no higher
+    /// epoch left, a new producer id is needed.
     fn maybe_bump_epochs(&mut self) {
         for queue in self.partitions.values_mut() {
-            if queue.needs_epoch_bump && queue.in_flight() == 0 && !queue.bump_epoch() {
-                // This producer id has no higher epoch left, so the next poll requests a new
-                // producer id.
+            let is_exhausted =
+                queue.needs_epoch_bump && queue.in_flight() == 0 && !queue.bump_epoch();
+            if is_exhausted && self.identity != ProducerIdState::Requested {
                 self.identity = ProducerIdState::Missing;
             }
         }

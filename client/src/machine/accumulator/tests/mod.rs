@@ -249,6 +249,42 @@ fn an_order_that_is_lost_begins_anew_under_a_higher_epoch() {
 }
 
 #[test]
+fn exhausted_epochs_hold_back_batches_until_there_is_a_new_producer_id() {
+    let producers = |outputs: Outputs<u32>| -> Vec<(i32, i64, i32)> {
+        let batches = outputs.into_iter().flat_map(|output| match output {
+            Output::Send { batches, .. } => batches,
+            _ => Vec::new(),
+        });
+        let fields = |batch: PartitionBatch| {
+            let header = BatchIter::new(&batch.records).next().unwrap().unwrap().header;
+            (batch.partition.partition, header.producer_id.0, header.base_sequence)
+        };
+        batches.map(fields).collect()
+    };
+    let to_other_partition = |bench: &mut Bench| {
+        let record = NewRecord { partition: Some(1), ..record("other") };
+        bench.machine.on_record(bench.now, &bench.metadata, record, 5, &mut bench.out);
+        bench.poll()
+    };
+    let mut bench = Bench::new(AccumulatorConfig { linger_ms: 0, ..Default::default() });
+    bench.metadata = metadata(2);
+    bench.machine.on_producer_id(ProducerId(7), ProducerEpoch(i16::MAX - 1));
+    assert_eq!(producers(to_other_partition(&mut bench)), [(1, 7, 0)]);
+    bench.machine.on_sent(0, &mut Vec::new());
+    assert_eq!(producers(bench.record("a", 0)), [(0, 7, 0)]);
+
+    bench.machine.on_no_response(bench.now, 1, &mut Vec::new());
+    assert_eq!(producers(bench.after(1_000)), [(0, 7, 0)]);
+    let outputs = bench.respond(2, ResponseError::OutOfOrderSequenceNumber.code(), -1);
+    assert_eq!(outputs, [Output::NeedProducerId]);
+    assert_eq!(bench.after(2_000), [], "nothing is sent without a producer id");
+
+    bench.machine.on_producer_id(ProducerId(8), ProducerEpoch(0));
+    assert_eq!(producers(bench.poll()), [(0, 8, 0)]);
+    assert_eq!(producers(to_other_partition(&mut bench)), [(1, 7, 1)]);
+}
+
+#[test]
 fn a_batch_that_is_too_large_is_halved_and_its_sequences_with_it() {
     let mut bench = Bench::new(AccumulatorConfig::default());
     for waiter in 0..5 {
