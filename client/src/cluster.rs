@@ -1,6 +1,7 @@
 //! A client's broker connections and its cached cluster metadata.
 
 use std::cell::{Ref, RefCell};
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -113,6 +114,21 @@ impl Cluster {
         let connection = self.connection_on(lane, route).await?;
         let version = connection.version::<R>(max)?;
         connection.call(version, &build(version), timeout).await
+    }
+
+    /// Like [`call`](Self::call), for a request that only some versions can express. Fails with
+    /// [`ClientError::Unsupported`] if the broker has none of `versions`.
+    pub(crate) async fn call_within<R: Request>(
+        &self,
+        route: &Route,
+        versions: RangeInclusive<i16>,
+        build: impl FnOnce(i16) -> R,
+    ) -> Result<R::Response, ClientError> {
+        let connection = self.connection(route).await?;
+        let first = R::VERSIONS.min.max(*versions.start());
+        let last = R::VERSIONS.max.min(*versions.end());
+        let version = connection.version_within::<R>(first, last)?;
+        connection.call(version, &build(version), self.config.request_timeout).await
     }
 
     /// Like [`call`](Self::call), to any reachable broker.

@@ -3,6 +3,10 @@
 //! One task reads and one task writes. Each caller waits on its own oneshot channel, so cancelling
 //! a call does not affect the others. The connection closes when its handle is dropped, or on the
 //! first request timeout, because all later requests would wait for the same broker.
+//!
+//! A broker that enforces a quota responds with a throttle time and reads nothing more from the
+//! connection for that long (KIP-219). Writing pauses meanwhile, and the time does not count
+//! towards any request's timeout.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -19,8 +23,10 @@ use ottla_wire::base::host_and_port;
 use ottla_wire::codec::{WireError, decode_response};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::time::Instant;
 
 use super::error::ClientError;
+use super::throttle;
 use super::transport::{ByteStream, Transport};
 
 /// The capacity of the write queue, in frames. Callers wait while it is full.
@@ -42,6 +48,8 @@ struct Pending {
     waiting: VecDeque<(i32, oneshot::Sender<Bytes>)>,
     closed: bool,
     ended: Rc<Notify>,
+    /// When the broker's latest throttle time ends.
+    throttled_until: Option<Instant>,
 }
 
 /// A frame to write, with an optional channel that is notified once it is written.
@@ -190,7 +198,30 @@ impl Connection {
         timeout: Duration,
     ) -> Result<R::Response, ClientError> {
         let mut body = self.round_trip(version, request, timeout).await?;
+        self.throttle(throttle::leading_time_ms(R::KEY, version, &body));
         Ok(decode_response::<R>(&mut body, schema_version::<R>(version))?)
+    }
+
+    /// Pauses writing for a response's throttle time.
+    pub(crate) fn throttle(&self, time_ms: i32) {
+        if let Some(pause) = throttle::pause(time_ms) {
+            let until = &mut self.pending.borrow_mut().throttled_until;
+            *until = (*until).max(Some(Instant::now() + pause));
+        }
+    }
+
+    /// Awaits a response for `timeout`, counted from the end of the throttle time if that is later.
+    async fn await_response<F: Future>(&self, timeout: Duration, response: F) -> Option<F::Output> {
+        let mut response = std::pin::pin!(response);
+        let mut wait = timeout;
+        loop {
+            if let Some(output) = timeout_with_grace(wait, &mut response).await {
+                return Some(output);
+            }
+            // Only a response to an earlier request extends the throttle time, so this loop ends.
+            let deadline = self.pending.borrow().throttled_until?.checked_add(timeout)?;
+            wait = deadline.checked_duration_since(Instant::now()).filter(|it| !it.is_zero())?;
+        }
     }
 
     /// Sends a request that gets no response (acks=0). Returns once it is written to the socket.
@@ -229,7 +260,7 @@ impl Connection {
             permit.send(Outgoing { frame, written: None });
             response.await.map_err(|_| ClientError::Disconnected)
         };
-        let Some(response) = timeout_with_grace(timeout, asked).await else {
+        let Some(response) = self.await_response(timeout, asked).await else {
             close(&self.pending);
             return Err(ClientError::TimedOut);
         };
@@ -298,12 +329,20 @@ async fn read_frame(reader: &mut ReadHalf<Box<dyn ByteStream>>) -> Option<(i32, 
     (read as u64 == length).then_some((correlation, frame))
 }
 
+/// The end of the throttle time, if it is still ahead.
+fn throttled_until(pending: &RefCell<Pending>) -> Option<Instant> {
+    pending.borrow().throttled_until.filter(|until| *until > Instant::now())
+}
+
 async fn write(
     mut writer: WriteHalf<Box<dyn ByteStream>>,
     mut queue: mpsc::Receiver<Outgoing>,
     pending: Rc<RefCell<Pending>>,
 ) {
     while let Some(Outgoing { frame, written }) = queue.recv().await {
+        while let Some(until) = throttled_until(&pending) {
+            tokio::time::sleep_until(until).await;
+        }
         if writer.write_all(&frame).await.is_err() {
             break;
         }

@@ -18,7 +18,13 @@ pub mod consumer;
 mod error;
 pub mod machine;
 pub mod producer;
+mod throttle;
 mod transport;
+
+#[cfg(test)]
+mod kafka_tests;
+#[cfg(test)]
+mod mock_broker;
 
 pub use admin::Admin;
 pub use cluster::Route;

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use futures_util::future::join_all;
 use kafka_protocol::error::ResponseError;
@@ -21,13 +22,13 @@ const UNKNOWN_TOPIC_ATTEMPTS: u32 = 3;
 pub(super) async fn call_with_retries<R: Request>(
     cluster: &Cluster,
     route: &Route,
-    max: i16,
+    versions: RangeInclusive<i16>,
     build: impl Fn(i16) -> R,
     code: impl Fn(&R::Response) -> i16,
     last: &RefCell<ClientError>,
 ) -> Result<R::Response, ClientError> {
     loop {
-        let response = cluster.call(route, max, cluster.config().request_timeout, &build).await;
+        let response = cluster.call_within(route, versions.clone(), &build).await;
         let retriable = match &response {
             Ok(response) => {
                 let error = ResponseError::try_from_code(code(response));

@@ -20,6 +20,7 @@ mod topics;
 
 use std::cell::RefCell;
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -154,12 +155,29 @@ impl Admin {
         R: Request,
         R::Response: Send + 'static,
     {
+        self.request_within(route, 0..=max, build, code).await
+    }
+
+    /// Like [`request_with`](Self::request_with), for a request that an older version would turn
+    /// into a different operation.
+    async fn request_within<R>(
+        &self,
+        route: Route,
+        versions: RangeInclusive<i16>,
+        build: impl Fn(i16) -> R + Send + 'static,
+        code: impl Fn(&R::Response) -> i16 + Send + 'static,
+    ) -> Result<R::Response, ClientError>
+    where
+        R: Request,
+        R::Response: Send + 'static,
+    {
         self.run(move |cluster| {
             Box::pin(async move {
                 let limit = cluster.config().api_timeout;
                 // On timeout, the last connect error is more informative than `TimedOut`.
                 let last = RefCell::new(ClientError::TimedOut);
-                let tries = calls::call_with_retries(&cluster, &route, max, build, code, &last);
+                let tries =
+                    calls::call_with_retries(&cluster, &route, versions, build, code, &last);
                 let response = tokio::time::timeout(limit, tries).await;
                 response.unwrap_or_else(|_| Err(last.into_inner()))
             })

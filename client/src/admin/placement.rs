@@ -40,7 +40,8 @@ impl Admin {
     /// reassignment in progress. With `keeps_count`, the replication factor must not change.
     ///
     /// # Errors
-    /// No response was received, or the whole request was rejected.
+    /// No response was received, the whole request was rejected, or the broker is too old for the
+    /// chosen option.
     pub async fn reassign(
         &self,
         targets: &BTreeMap<TopicPartition, Option<Vec<i32>>>,
@@ -57,17 +58,15 @@ impl Admin {
                 .with_partitions(partitions.collect())
         });
         let topics: Vec<_> = topics.collect();
-        let build = move |version: i16| {
-            let request = AlterPartitionReassignmentsRequest::default()
-                .with_timeout_ms(OPERATION_TIMEOUT_MS)
-                .with_topics(topics.clone());
-            match version {
-                0 => request,
-                _ => request.with_allow_replication_factor_change(!keeps_count),
-            }
-        };
+        let request = AlterPartitionReassignmentsRequest::default()
+            .with_timeout_ms(OPERATION_TIMEOUT_MS)
+            .with_topics(topics)
+            .with_allow_replication_factor_change(!keeps_count);
+        // Version 0 always allows the replication factor to change.
+        let versions = i16::from(keeps_count)..=i16::MAX;
+        let build = move |_| request.clone();
         let response =
-            self.request_with(Route::Controller, i16::MAX, build, |it| it.error_code).await?;
+            self.request_within(Route::Controller, versions, build, |it| it.error_code).await?;
         ClientError::check(response.error_code)?;
         let results = response.responses.iter().flat_map(|topic| {
             topic.partitions.iter().map(|it| {
@@ -95,7 +94,8 @@ impl Admin {
     /// selects all partitions.
     ///
     /// # Errors
-    /// No response was received, or the whole request was rejected.
+    /// No response was received, the whole request was rejected, or the broker is too old for the
+    /// chosen option.
     pub async fn elect_leaders(
         &self,
         partitions: Option<&[TopicPartition]>,
@@ -110,15 +110,15 @@ impl Admin {
             });
             topics.collect::<Vec<_>>()
         });
-        let build = move |version: i16| {
-            let request = ElectLeadersRequest::default()
-                .with_timeout_ms(OPERATION_TIMEOUT_MS)
-                .with_topic_partitions(named.clone());
-            // Version 0 supports only preferred leader elections.
-            if version == 0 { request } else { request.with_election_type(i8::from(unclean)) }
-        };
+        let request = ElectLeadersRequest::default()
+            .with_timeout_ms(OPERATION_TIMEOUT_MS)
+            .with_topic_partitions(named)
+            .with_election_type(i8::from(unclean));
+        // Version 0 supports only preferred leader elections.
+        let versions = i16::from(unclean)..=i16::MAX;
+        let build = move |_| request.clone();
         let response =
-            self.request_with(Route::Controller, i16::MAX, build, |it| it.error_code).await?;
+            self.request_within(Route::Controller, versions, build, |it| it.error_code).await?;
         ClientError::check(response.error_code)?;
         let results = response.replica_election_results.iter().flat_map(|topic| {
             topic.partition_result.iter().map(|it| {

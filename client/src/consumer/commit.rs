@@ -81,22 +81,25 @@ pub(super) async fn try_commit(
     response
 }
 
-/// Commits offsets, retrying retriable errors indefinitely. The caller applies the timeout.
+/// Commits offsets, retrying retriable errors until `default.api.timeout.ms` expires.
 pub(super) async fn commit_with_retries(
     cluster: &Cluster,
     group: &str,
     identity: &Identity,
     offsets: &Offsets,
 ) -> Result<(), ConsumerError> {
-    loop {
-        match try_commit(cluster, group, identity, offsets).await {
-            Ok(()) => return Ok(()),
-            Err(error) if error.is_retriable() && !is_membership_error(&error) => {
-                tokio::time::sleep(cluster.config().retry_backoff).await;
+    let attempts = async {
+        loop {
+            match try_commit(cluster, group, identity, offsets).await {
+                Err(error) if error.is_retriable() && !is_membership_error(&error) => {
+                    tokio::time::sleep(cluster.config().retry_backoff).await;
+                }
+                result => return result,
             }
-            Err(error) => return Err(error.into()),
         }
-    }
+    };
+    let result = tokio::time::timeout(cluster.config().api_timeout, attempts).await;
+    Ok(result.unwrap_or(Err(ClientError::TimedOut))?)
 }
 
 /// Whether the error concerns the group membership rather than the commit itself.

@@ -56,10 +56,7 @@ impl Handler<Commit> for ConsumerActor {
         self.spawn_request(ctx, async move |cluster| {
             let (group, identity) = (&rebalance.group, &rebalance.identity);
             let result = if commit.retry {
-                let limit = cluster.config().api_timeout;
-                let tries = commit::commit_with_retries(&cluster, group, identity, &offsets);
-                let result = tokio::time::timeout(limit, tries).await;
-                result.unwrap_or(Err(ClientError::TimedOut.into()))
+                commit::commit_with_retries(&cluster, group, identity, &offsets).await
             } else {
                 commit::try_commit(&cluster, group, identity, &offsets).await.map_err(Into::into)
             };
@@ -157,6 +154,7 @@ impl Handler<Answered> for ConsumerActor {
                 let fetcher = &mut self.hold.0.lock().fetcher;
                 match response {
                     Ok(response) => fetcher.on_epoch_ends(tick, id, &response, &mut outputs),
+                    Err(ClientError::Unsupported { .. }) => fetcher.on_validation_unsupported(id),
                     Err(_) => fetcher.on_lookup_failed(tick, id, &mut outputs),
                 }
             }

@@ -86,7 +86,7 @@ impl Rebalance {
     /// Commits the current positions of these partitions.
     ///
     /// # Errors
-    /// The commit failed.
+    /// The commit failed, or did not succeed within `default.api.timeout.ms`.
     pub async fn commit_positions(&self, partitions: &Partitions) -> Result<(), ConsumerError> {
         let mut positions = self.shared.lock().fetcher.positions();
         positions.retain(|partition, _| partitions.contains(partition));
@@ -97,11 +97,39 @@ impl Rebalance {
     /// Commits offsets.
     ///
     /// # Errors
-    /// The commit failed.
+    /// The commit failed, or did not succeed within `default.api.timeout.ms`.
     pub async fn commit(
         &self,
         offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,
     ) -> Result<(), ConsumerError> {
         commit::commit_with_retries(&self.cluster, &self.group, &self.identity, offsets).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::ClientError;
+    use crate::machine::Fetcher;
+    use crate::machine::fetcher::FetcherConfig;
+    use crate::mock_broker::MockBroker;
+
+    #[actix::test]
+    async fn a_commit_without_a_coordinator_times_out() {
+        tokio::time::pause();
+        let config = MockBroker::new().config();
+        let limit = config.api_timeout;
+        let rebalance = Rebalance {
+            shared: Shared::new(Fetcher::new(FetcherConfig::default())),
+            cluster: Cluster::new(config),
+            group: "billing".to_owned(),
+            identity: Identity { generation: 1, member_id: "m".to_owned(), instance_id: None },
+        };
+        let offsets = [(TopicPartition::new("t", 0), OffsetAndMetadata::at(Offset(1)))].into();
+        let commit = rebalance.commit(&offsets);
+        let result = tokio::time::timeout(limit + Duration::from_secs(1), commit).await;
+        assert_eq!(result, Ok(Err(ClientError::TimedOut.into())));
     }
 }

@@ -23,6 +23,9 @@ use crate::machine::fetcher::{EpochQuery, IsolationLevel, OffsetQuery, Output, O
 
 /// The last Fetch version that uses topic names rather than ids.
 const MAX_FETCH_VERSION: i16 = 12;
+/// The first OffsetForLeaderEpoch version that a consumer may use. Kafka 2.1 and 2.2 serve the
+/// earlier ones only to principals that may act as brokers (KIP-320).
+const MIN_EPOCH_END_VERSION: i16 = 3;
 
 impl ConsumerActor {
     pub(super) fn apply_outputs(&mut self, outputs: Outputs, ctx: &mut Context<Self>) {
@@ -120,9 +123,8 @@ impl ConsumerActor {
             .with_replica_id((-1).into())
             .with_topics(topics.collect());
         self.spawn_request(ctx, async move |cluster| {
-            let timeout = cluster.config().request_timeout;
-            let build = |_| request.clone();
-            let response = cluster.call(&Route::Broker(node), i16::MAX, timeout, build).await;
+            let versions = MIN_EPOCH_END_VERSION..=i16::MAX;
+            let response = cluster.call_within(&Route::Broker(node), versions, |_| request).await;
             Completion::EpochEnds { id, response }
         });
     }

@@ -19,6 +19,7 @@ use crate::cluster::{Cluster, Route};
 use crate::error::ClientError;
 use crate::machine::accumulator::{Output, Outputs, PartitionBatch, PartitionResponse};
 use crate::machine::{Endpoint, LeaderHint};
+use crate::throttle;
 
 /// The last Produce version that uses topic names rather than ids.
 const MAX_PRODUCE_VERSION: i16 = 12;
@@ -141,7 +142,11 @@ async fn produce(
         return connection.send(version, &request).await.map(|()| None);
     }
     let timeout = cluster.config().request_timeout;
-    connection.call(version, &request, timeout).await.map(Some)
+    let response = connection.call(version, &request, timeout).await?;
+    if version >= throttle::FIRST_PRODUCE_VERSION {
+        connection.throttle(response.throttle_time_ms);
+    }
+    Ok(Some(response))
 }
 
 async fn init_producer_id(cluster: &Cluster) -> Result<InitProducerIdResponse, ClientError> {

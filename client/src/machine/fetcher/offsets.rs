@@ -228,6 +228,16 @@ impl Fetcher {
         self.back_off(now, missing.keys());
     }
 
+    /// Handles a leader that is too old to validate positions: fetching resumes without the check
+    /// for log truncation.
+    pub(crate) fn on_validation_unsupported(&mut self, id: u64) {
+        for partition in self.finish_lookup(id).into_keys() {
+            if let Some(state) = self.partitions.get_mut(&partition) {
+                state.phase = Phase::Ready;
+            }
+        }
+    }
+
     fn on_epoch_end(&mut self, partition: &TopicPartition, epoch: i32, end: Offset) {
         let version = self.new_version();
         let may_reset = SeekTo::by(self.config.reset, Tick::default()).is_some();

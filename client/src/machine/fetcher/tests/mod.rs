@@ -319,6 +319,16 @@ fn a_new_leader_is_asked_whether_the_log_is_the_same() {
 }
 
 #[test]
+fn fetching_resumes_at_a_new_leader_that_cannot_validate_the_position() {
+    let (mut fetcher, _) = reading(ResetPolicy::None, &metadata(&[(1, 1)]));
+    let new = metadata(&[(2, 3)]);
+    let out = poll(&mut fetcher, 1, &new);
+    let [Output::EpochEnds { id, .. }] = &out[..] else { panic!("{out:?}") };
+    fetcher.on_validation_unsupported(*id);
+    assert_eq!(the_fetch(&poll(&mut fetcher, 2, &new)).1, [(0, 5)]);
+}
+
+#[test]
 fn broken_records_are_told_until_the_application_seeks_past_them() {
     let leaders = metadata(&[(1, 1), (1, 1)]);
     let mut fetcher = fetcher(ResetPolicy::Latest);
