@@ -38,7 +38,7 @@ impl Handler<Append> for PartitionActor {
             Err(refusal) => return msg.reply.send(Err(refusal.into())),
         };
         let deadline_ms = monotonic_ms().saturating_add(u64::from(msg.timeout_ms));
-        let ack = AckPort { acks: msg.acks, deadline_ms, reply: msg.reply };
+        let ack = AckPort { acks: msg.acks, deadline_ms, leader_epoch, reply: msg.reply };
         let context = AppendContext { leader_epoch, origin: msg.origin };
         let records = msg.records;
         self.tell_log(move |log| AppendLog { log, records, context, ack });
@@ -59,7 +59,7 @@ impl Handler<LogAppended> for PartitionActor {
             AppendEffect { log_end: info.log_end, log_start: info.log_start, bytes: info.bytes };
         let parked = if ack.acks == -1 {
             let required = info.last_offset.plus(1);
-            let port = ParkedAck::Append { reply: ack.reply, info };
+            let port = ParkedAck::Append { reply: ack.reply, info, leader_epoch: ack.leader_epoch };
             Some(PendingAck { required, deadline_ms: ack.deadline_ms, port })
         } else {
             ack.reply.send(Ok(info));

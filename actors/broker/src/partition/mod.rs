@@ -60,7 +60,7 @@ use crate::storage::{Attach, HighWatermark, LogId, Release, StorageActor};
 /// A reply that waits for the ISR.
 pub(crate) enum ParkedAck {
     /// To an append with acks=all.
-    Append { reply: ReplyPort<AppendReply>, info: AppendInfo },
+    Append { reply: ReplyPort<AppendReply>, info: AppendInfo, leader_epoch: LeaderEpoch },
     /// To a deletion of records.
     Delete { reply: ReplyPort<DeleteRecordsReply>, log_start: Offset },
 }

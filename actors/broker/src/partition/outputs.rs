@@ -1,10 +1,11 @@
 //! Applies the state machine's outputs.
 
 use actix::Context;
-use ottla_log::partition::{Output, WakeReason};
+use ottla_log::partition::{Output, PartitionError, WakeReason};
 
 use super::wait::Watcher;
 use super::{ParkedAck, PartitionActor, deadline};
+use crate::storage::replies::{AppendRejected, WriteStatus};
 
 impl PartitionActor {
     pub(super) fn run(&mut self, ctx: &mut Context<Self>) {
@@ -26,8 +27,12 @@ impl PartitionActor {
 
     fn apply_output(&mut self, output: Output<ParkedAck, Watcher>) {
         match output {
-            Output::Acked { port: ParkedAck::Append { reply, info }, result } => {
-                reply.send(result.map(|()| info).map_err(Into::into));
+            Output::Acked { port: ParkedAck::Append { reply, info, leader_epoch }, result } => {
+                let rejected = |error: PartitionError| AppendRejected {
+                    write: WriteStatus::Written { info: Box::new(info), leader_epoch },
+                    ..error.into()
+                };
+                reply.send(result.map(|()| info).map_err(rejected));
             }
             Output::Acked { port: ParkedAck::Delete { reply, log_start }, result } => {
                 reply.send(result.map(|()| log_start));

@@ -14,7 +14,7 @@ use super::data::NOT_OPEN;
 use super::events::LogAppended;
 use super::messages::{AckPort, AppendLog, LogId, WriteOut};
 use super::offload::OffloadTask;
-use super::replies::AppendRejected;
+use super::replies::{AppendRejected, WriteStatus};
 use super::slot::{PendingReply, Slot, WriteReply};
 
 /// The maximum number of appends per write.
@@ -250,5 +250,6 @@ fn rejection(error: AppendError, slot: &Slot) -> AppendRejected {
         _ => (None, Vec::new()),
     };
     let log_start = slot.log.log().log_start_offset();
-    AppendRejected { code, message, record_errors, leader: None, log_start }
+    let write = WriteStatus::NotWritten;
+    AppendRejected { code, message, record_errors, leader: None, log_start, write }
 }

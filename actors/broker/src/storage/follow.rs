@@ -79,7 +79,8 @@ impl StorageActor {
         let flush = match slot.log.mark_lost_tail(now(), msg.epoch) {
             Ok(None) => return,
             Ok(Some(info)) => {
-                let ack = AckPort { acks: 1, deadline_ms: 0, reply: ReplyPort::new(drop) };
+                let reply = ReplyPort::new(drop);
+                let ack = AckPort { acks: 1, deadline_ms: 0, leader_epoch: msg.epoch, reply };
                 slot.respond_in_order(LogAppended { result: Ok(info), ack })
             }
             Err(error) => {

@@ -86,6 +86,8 @@ pub(crate) struct AckPort {
     pub acks: i16,
     /// The deadline for acks=all, in monotonic milliseconds.
     pub deadline_ms: u64,
+    /// The leader epoch in which the records are written.
+    pub leader_epoch: LeaderEpoch,
     /// The reply port.
     pub reply: ReplyPort<AppendReply>,
 }

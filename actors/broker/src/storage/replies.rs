@@ -23,6 +23,25 @@ pub struct AppendRejected {
     pub leader: Option<(BrokerId, LeaderEpoch)>,
     /// The log start offset; -1 if unknown.
     pub log_start: Offset,
+    /// Whether the records reached the log before the rejection.
+    pub write: WriteStatus,
+}
+
+/// Whether the records of a rejected append are in this broker's log. The embedded engine uses it
+/// to retry an append without a producer id and yet without a duplicate.
+#[derive(Clone, Debug)]
+pub enum WriteStatus {
+    /// The records were not written.
+    NotWritten,
+    /// The records were written but not acknowledged, so a later leader may or may not have them.
+    Written {
+        /// The offsets of the records; boxed, because every reply would grow by their size.
+        info: Box<AppendInfo>,
+        /// The leader epoch in which they were written.
+        leader_epoch: LeaderEpoch,
+    },
+    /// The actor that had the append stopped without a reply.
+    Unknown,
 }
 
 impl From<PartitionError> for AppendRejected {
@@ -33,13 +52,14 @@ impl From<PartitionError> for AppendRejected {
             record_errors: Vec::new(),
             leader: refusal.current_leader(),
             log_start: Offset::NONE,
+            write: WriteStatus::NotWritten,
         }
     }
 }
 
 impl Retriable for AppendRejected {
     fn no_response() -> Self {
-        PartitionError::no_response().into()
+        Self { write: WriteStatus::Unknown, ..PartitionError::no_response().into() }
     }
 }
 
