@@ -1,4 +1,5 @@
-//! Appends records to a partition with one `Append` message, as a produce request does.
+//! Appends records to a partition with one `Append` message, as a produce request does. In a
+//! cluster, appends pass through the partition's queue in `routing`, which finds the leader.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use ottla_runtime::ReplyPort;
 use ottla_wire::base::Offset;
 use tokio::sync::oneshot;
 
-use super::{Batch, EngineError, Partition, Topic};
+use super::routing::NewAppend;
+use super::{Admin, Batch, EngineError, Partition, Topic};
 
 /// When an append is acknowledged.
 ///
@@ -104,7 +106,8 @@ impl Partition {
     /// Appends a batch.
     ///
     /// Batches are appended in the order in which their futures are first polled. There is no need
-    /// to wait for one before starting the next.
+    /// to wait for one before starting the next. In a cluster, an append follows the partition's
+    /// leader and is written once, also if the leader changes meanwhile.
     ///
     /// ```
     /// # use ottla::{Batch, Engine};
@@ -123,7 +126,8 @@ impl Partition {
     ///
     /// # Errors
     /// Fails if the records are invalid, the partition does not exist or cannot accept writes now,
-    /// or the engine has been stopped.
+    /// or the engine has been stopped. After a [retriable](EngineError::is_retriable) error, such
+    /// as a timeout, the batch may have been written nevertheless.
     pub fn append(
         &self,
         batch: Batch,
@@ -157,16 +161,19 @@ async fn append(
     if acks == Acks::None {
         return Ok(unknown(index));
     }
+    // For a duplicate, the leader reports the batch's timestamp regardless of its type.
+    let is_append_time = !info.duplicate
+        || setting(topic, "message.timestamp.type").is_some_and(|it| it == "LogAppendTime");
     Ok(Appended {
         partition: index,
         first_offset: info.first_offset,
         last_offset: info.last_offset,
-        log_append_time: Some(info.log_append_time).filter(|time| *time >= 0),
+        log_append_time: Some(info.log_append_time).filter(|time| *time >= 0 && is_append_time),
     })
 }
 
 /// Takes one of the topic handle's in-flight slots, reserves the batch's size from the memory
-/// budget, and puts the batch into its partition's mailbox. Calls run one at a time, so that a
+/// budget, and puts the batch into its partition's mailbox or queue. Calls run one at a time, so that a
 /// batch that waits for a slot or for memory is not overtaken.
 async fn send(topic: &Topic, partition: Option<i32>, batch: Batch) -> Result<Sent, EngineError> {
     let key = batch.key().map(<[u8]>::to_vec);
@@ -181,18 +188,29 @@ async fn send(topic: &Topic, partition: Option<i32>, batch: Batch) -> Result<Sen
     let slots = Arc::clone(topic.in_flight());
     let slot = slots.acquire_owned().await.map_err(|_| EngineError::Stopped)?;
     let bytes = records.size();
-    let memory = topic.shared().admit(bytes).await?;
+    let (shared, partition) = (topic.shared(), topic.at(index));
+    let queue = shared.router().and_then(|router| router.appends(&partition));
+    let (mut memory, mut buffer) = (None, None);
+    match shared.router().filter(|_| queue.as_ref().is_some_and(|queue| !queue.is_direct())) {
+        None => memory = Some(shared.admit(bytes).await?),
+        Some(router) => {
+            shared.check_size(bytes)?;
+            buffer = Some(router.reserve(bytes).await?);
+        }
+    }
     let (sender, receiver) = oneshot::channel();
     // The reply callback holds the in-flight slot and the memory reservation until the append
     // completes, even if the caller is gone.
     let reply = ReplyPort::new(move |response| {
-        drop((slot, memory));
+        drop((slot, memory, buffer));
         drop(sender.send(response));
     });
     let (acks, timeout_ms) = topic.acks_and_timeout();
-    let origin = AppendOrigin::Client;
-    let message = Append { records, acks: acks.code(), timeout_ms, origin, reply };
-    topic.shared().deliver(&topic.at(index), message);
+    let (acks, origin) = (acks.code(), AppendOrigin::Client);
+    match queue {
+        Some(queue) => queue.append(NewAppend { records, acks, timeout_ms, waiter: reply }),
+        None => shared.deliver(&partition, Append { records, acks, timeout_ms, origin, reply }),
+    }
     drop(turn);
     Ok((index, bytes, receiver))
 }
@@ -202,8 +220,7 @@ fn explain(topic: &Topic, index: i32, bytes: usize, code: ResponseError) -> Opti
     let name = topic.name();
     match code {
         ResponseError::MessageTooLarge => {
-            let spec = topic.shared().node().ok()?.partitions.spec(&topic.at(index))?;
-            let most = spec.records.validation.max_message_bytes;
+            let most: usize = setting(topic, "max.message.bytes")?.parse().ok()?;
             (bytes > most)
                 .then(|| format!("{bytes} bytes exceed max.message.bytes of {name}, {most}"))
         }
@@ -214,6 +231,11 @@ fn explain(topic: &Topic, index: i32, bytes: usize, code: ResponseError) -> Opti
         }
         _ => None,
     }
+}
+
+/// The effective value of one of the topic's settings.
+fn setting(topic: &Topic, key: &str) -> Option<String> {
+    Admin::new(Arc::clone(topic.shared())).topic_config(topic.name()).ok()?.remove(key)
 }
 
 /// Turns a retriable error into `Stopped` if the engine has stopped, because there is nowhere left

@@ -81,8 +81,8 @@ impl ClusterBuilder {
 /// Engines that form a cluster.
 ///
 /// Each is a complete broker with listeners on 127.0.0.1. Traffic between nodes uses TCP and can be
-/// blocked between any two. An engine's own handles reach only the partitions that it leads;
-/// [`client`](crate::client) finds the leader like any Kafka client.
+/// blocked between any two. Every engine's handles reach all partitions and groups, over the same
+/// links. Kafka clients, such as [`client`](crate::client), can always reach every node.
 ///
 /// ```
 /// # use ottla::client::{NewRecord, Producer, ProducerConfig};
@@ -158,10 +158,11 @@ impl EphemeralCluster {
         let all = self.pairs.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let pairs = all.chain(own.iter().map(|(key, value)| (*key, value.as_str())));
         let settings = Arc::new(Settings::with(pairs).map_err(StartError::Setting)?);
-        let network = Network::Transport(Arc::new(Wire { from: id, net: Arc::clone(&self.net) }));
+        let wire: Arc<dyn Transport> = Arc::new(Wire { from: id, net: Arc::clone(&self.net) });
+        let network = Network::Transport(Arc::clone(&wire));
         let options = StartOptions { clock: Clock::flowing(), network, ..StartOptions::default() };
         let broker = Broker::start_with_options(settings, Arc::new(ScratchDisk), options).await?;
-        let engine = Engine::from_broker(broker, None);
+        let engine = Engine::from_broker(broker, None, wire);
         let client = engine.listeners().first().map(|one| one.bound);
         if let (Some(client), Some((host, port))) = (client, engine.controller_address()) {
             let controller = format!("{host}:{port}");

@@ -49,7 +49,8 @@ pub enum EngineError {
         /// The invalid records: each one's index in the batch, and the reason.
         records: Vec<(i32, Option<String>)>,
     },
-    /// The controller or a group coordinator rejected the call.
+    /// The controller, a group coordinator or another broker rejected the call, or could not be
+    /// reached.
     Refused {
         /// The Kafka error code.
         code: ResponseError,
@@ -85,8 +86,11 @@ impl EngineError {
     pub fn is_retriable(&self) -> bool {
         // Corruption is permanent, although its error code is retriable. Kafka's consumer also
         // reports it instead of retrying.
-        !matches!(self, Self::Partition(PartitionError::Damaged { .. }))
-            && self.code().is_retriable()
+        !matches!(
+            self,
+            Self::Partition(PartitionError::Damaged { .. })
+                | Self::Refused { code: ResponseError::CorruptMessage, .. }
+        ) && self.code().is_retriable()
     }
 
     /// Converts a response's error code and message to a result.

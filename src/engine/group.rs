@@ -1,5 +1,5 @@
 //! The consumer group handle and its committed offsets, implemented with messages to the
-//! coordinator.
+//! coordinator, or with requests if it is on another broker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +23,7 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use super::EngineError;
+use super::routing::Retry;
 use super::shared::Shared;
 
 /// The API versions that in-process group requests claim, which select the coordinator's rules.
@@ -31,9 +32,11 @@ use super::shared::Shared;
 const VERSION: i16 = 8;
 const JOIN_VERSION: i16 = 3;
 
-/// The number of attempts while a coordinator is loading, and the backoff between them.
-const MAX_ATTEMPTS: usize = 100;
-const RETRY_BACKOFF: Duration = Duration::from_millis(20);
+/// How long a call is retried while the coordinator is loading, outside a cluster.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a call waits for a coordinator in a cluster, where one may have to be elected first.
+pub(super) const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A handle to a consumer group, which may also have members over TCP.
 ///
@@ -200,17 +203,24 @@ impl Group {
     }
 
     /// Sends a request to the coordinator, retrying while it loads its partition of the offsets
-    /// topic.
+    /// topic or moves to another broker.
     pub(super) async fn call(&self, request: &Request) -> Result<Response, EngineError> {
         self.ensure_coordinator().await?;
-        for _ in 1..MAX_ATTEMPTS {
-            let response = self.call_once(request.clone()).await?;
-            if !is_loading(&response) {
+        let is_in_cluster = self.shared.router().is_some();
+        let mut retry = Retry::new(if is_in_cluster { COORDINATOR_TIMEOUT } else { LOAD_TIMEOUT });
+        loop {
+            let attempt = self.call_once(request.clone());
+            let response = match is_in_cluster {
+                false => attempt.await?,
+                true => match tokio::time::timeout_at(retry.deadline(), attempt).await {
+                    Ok(response) => response?,
+                    Err(_) => request.error_response(ResponseError::CoordinatorNotAvailable),
+                },
+            };
+            if !is_coordinator_missing(&response) || !retry.back_off().await {
                 return Ok(response);
             }
-            tokio::time::sleep(RETRY_BACKOFF).await;
         }
-        self.call_once(request.clone()).await
     }
 
     /// Creates the offsets topic if it does not exist, as FindCoordinator does.
@@ -224,6 +234,12 @@ impl Group {
     }
 
     pub(super) async fn call_once(&self, request: Request) -> Result<Response, EngineError> {
+        self.shared.node()?;
+        if let Some(router) = self.shared.router()
+            && let Some(coordinator) = router.remote_coordinator(&self.id)
+        {
+            return router.call_coordinator(coordinator, request).await;
+        }
         let (sender, receiver) = oneshot::channel();
         // The caller may be gone; the request took effect regardless.
         self.send(request, move |response| drop(sender.send(response)))?;
@@ -232,6 +248,11 @@ impl Group {
 
     /// Sends a request to the coordinator without waiting for the response.
     pub(super) fn notify(&self, request: Request) {
+        if let Some(router) = self.shared.router()
+            && let Some(coordinator) = router.remote_coordinator(&self.id)
+        {
+            return router.notify_coordinator(&coordinator, request);
+        }
         // A stopped engine has no coordinator to notify.
         drop(self.send(request, drop));
     }
@@ -277,19 +298,24 @@ pub(super) fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-fn is_loading(response: &Response) -> bool {
-    let loading = |code: i16| {
-        code == ResponseError::CoordinatorLoadInProgress.code()
-            || code == ResponseError::NotCoordinator.code()
-    };
+/// Whether an error code means that the group has no coordinator that can serve it yet.
+pub(super) fn is_coordinator_error(code: i16) -> bool {
+    use ResponseError as E;
+    matches!(
+        E::try_from_code(code),
+        Some(E::CoordinatorLoadInProgress | E::NotCoordinator | E::CoordinatorNotAvailable)
+    )
+}
+
+fn is_coordinator_missing(response: &Response) -> bool {
     match response {
         Response::Commit(response) => {
             let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-            partitions.any(|partition| loading(partition.error_code))
+            partitions.any(|partition| is_coordinator_error(partition.error_code))
         }
-        Response::Fetch(response) => loading(response.error_code),
-        Response::Describe(response) => loading(response.error_code),
-        Response::Delete(Err(error)) => loading(error.code()),
+        Response::Fetch(response) => is_coordinator_error(response.error_code),
+        Response::Describe(response) => is_coordinator_error(response.error_code),
+        Response::Delete(Err(error)) => is_coordinator_error(error.code()),
         _ => false,
     }
 }

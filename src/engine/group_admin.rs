@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
+use kafka_protocol::messages::list_groups_response::ListedGroup;
 use ottla_broker::changes::Requester;
 use ottla_client::machine::assignor::protocol::{PROTOCOL_TYPE, decode_assignment};
 use ottla_coordinator::group::{Request, Response};
 use tokio::sync::oneshot;
 
-use super::group::caller_of;
+use super::group::{COORDINATOR_TIMEOUT, caller_of};
+use super::routing::{Retry, Router};
 use super::{Admin, EngineError, Group};
 
 /// One entry in the list of groups.
@@ -91,26 +94,22 @@ pub struct GroupMemberDescription {
     pub instance_id: Option<String>,
     /// The member's `client.id`.
     pub client_id: String,
-    /// The member's host; `in-process` for a member inside this process.
+    /// The member's host; `in-process` for a member in the coordinator's own process.
     pub host: String,
     /// The assigned partitions by topic; empty unless the group is stable.
     pub assignment: BTreeMap<String, Vec<i32>>,
 }
 
 impl Admin {
-    /// Lists all groups, sorted by id.
+    /// Lists all groups, sorted by id. In a cluster, these are the groups of all brokers.
     ///
     /// # Errors
-    /// Fails if a coordinator is still loading after three seconds, or the engine has been stopped.
+    /// Fails if a coordinator is unavailable or still loading, or the engine has been stopped.
     pub async fn groups(&self) -> Result<Vec<GroupListing>, EngineError> {
-        let request = Request::List { states: Vec::new(), types: Vec::new() };
-        let caller = caller_of(&request);
-        let (sender, receiver) = oneshot::channel();
-        // The send result is ignored because the caller may have stopped waiting.
-        let done = move |listed| drop(sender.send(listed));
-        self.shared().node()?.groups.list(caller, Vec::new(), Vec::new(), done);
-        let listed = receiver.await.map_err(|_| EngineError::Stopped)?;
-        let listed = listed.map_err(|code| EngineError::Refused { code, message: None })?;
+        let listed = match self.shared().router() {
+            Some(router) => self.cluster_groups(router).await?,
+            None => self.local_groups().await?,
+        };
         let mut groups: Vec<GroupListing> = listed
             .into_iter()
             .map(|group| GroupListing {
@@ -120,7 +119,38 @@ impl Admin {
             })
             .collect();
         groups.sort_unstable();
+        // While a coordinator moves, both brokers may list its groups.
+        groups.dedup_by(|one, other| one.id == other.id);
         Ok(groups)
+    }
+
+    async fn cluster_groups(&self, router: &Router) -> Result<Vec<ListedGroup>, EngineError> {
+        let mut retry = Retry::new(COORDINATOR_TIMEOUT);
+        loop {
+            let attempt = async { tokio::try_join!(self.local_groups(), router.list_groups()) };
+            let error = match tokio::time::timeout_at(retry.deadline(), attempt).await {
+                Ok(Ok((local, remote))) => return Ok([local, remote].concat()),
+                Ok(Err(error)) => error,
+                Err(_) => {
+                    EngineError::Refused { code: ResponseError::RequestTimedOut, message: None }
+                }
+            };
+            self.shared().node()?;
+            if !error.is_retriable() || !retry.back_off().await {
+                return Err(error);
+            }
+        }
+    }
+
+    async fn local_groups(&self) -> Result<Vec<ListedGroup>, EngineError> {
+        let request = Request::List { states: Vec::new(), types: Vec::new() };
+        let caller = caller_of(&request);
+        let (sender, receiver) = oneshot::channel();
+        // The send result is ignored because the caller may have stopped waiting.
+        let done = move |listed| drop(sender.send(listed));
+        self.shared().node()?.groups.list(caller, Vec::new(), Vec::new(), done);
+        let listed = receiver.await.map_err(|_| EngineError::Stopped)?;
+        listed.map_err(|code| EngineError::Refused { code, message: None })
     }
 }
 

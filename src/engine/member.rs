@@ -25,8 +25,9 @@ use ottla_wire::base::{Offset, TopicName, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::Instant;
 
-use super::group::{GroupMember, text};
+use super::group::{COORDINATOR_TIMEOUT, GroupMember, is_coordinator_error, text};
 use super::subscribe::{LONG_POLL, deliver, recover};
 use super::{Delivery, EngineError, Group, Partition, ReadOptions, SubscriptionEnd, Topic};
 
@@ -123,7 +124,8 @@ impl Group {
     /// ```
     ///
     /// # Errors
-    /// Fails if the group rejects the member or the engine has been stopped.
+    /// Fails if the group rejects the member, has no coordinator for 30 seconds, or the engine has
+    /// been stopped.
     pub async fn join(
         &self,
         topics: &[&str],
@@ -137,6 +139,7 @@ impl Group {
             subscriber: Arc::new(subscriber),
             identity: GroupMember::default(),
             owned: Vec::new(),
+            coordinator_deadline: Some(Instant::now() + COORDINATOR_TIMEOUT),
             assign,
             leaving,
         };
@@ -208,6 +211,8 @@ struct Member {
     subscriber: Arc<Recipient<Delivery>>,
     identity: GroupMember,
     owned: Vec<TopicPartition>,
+    /// When the first join fails for lack of a coordinator. Later joins wait indefinitely.
+    coordinator_deadline: Option<Instant>,
     assign: watch::Sender<Vec<TopicPartition>>,
     leaving: watch::Receiver<bool>,
 }
@@ -215,8 +220,13 @@ struct Member {
 impl Member {
     async fn run(mut self) -> Result<(), SubscriptionEnd> {
         self.group.ensure_coordinator().await.map_err(SubscriptionEnd::Failed)?;
+        let mut leaving = self.leaving.clone();
         loop {
-            let Some(counts) = self.join().await.map_err(SubscriptionEnd::Failed)? else {
+            let joined = tokio::select! {
+                _ = leaving.wait_for(|leave| *leave) => break,
+                joined = self.join() => joined.map_err(SubscriptionEnd::Failed)?,
+            };
+            let Some(counts) = joined else {
                 // The join must be retried, for example because another rebalance has begun.
                 tokio::time::sleep(RETRY_BACKOFF).await;
                 continue;
@@ -224,17 +234,35 @@ impl Member {
             match self.work(&counts).await? {
                 StopReason::Rejoin => {}
                 StopReason::Fenced => self.identity = GroupMember::default(),
-                StopReason::Leave => return Ok(()),
+                StopReason::Leave => break,
             }
         }
+        // Wait for the response, so that the application's next call finds the member gone. If the
+        // request fails, the coordinator removes the member when its session expires.
+        if let Some(request) = self.take_leave_request() {
+            drop(self.call(request).await);
+        }
+        Ok(())
+    }
+
+    /// Gives up the member id, and returns the request that tells the coordinator.
+    fn take_leave_request(&mut self) -> Option<Request> {
+        let id = Some(std::mem::take(&mut self.identity).id).filter(|id| !id.is_empty())?;
+        let request = LeaveGroupRequest::default()
+            .with_group_id(self.group.wire_id())
+            .with_members(vec![MemberIdentity::default().with_member_id(id)]);
+        Some(Request::Leave(request))
     }
 
     /// Runs one round of JoinGroup and SyncGroup. Returns `None` if it must be retried, otherwise
     /// the topics' partition counts, which are empty unless this member is the group leader.
     async fn join(&mut self) -> Result<Option<PartitionCounts>, EngineError> {
-        let Response::Join(joined) = self.call(Request::Join(self.join_request())).await? else {
-            return Err(EngineError::unexpected());
-        };
+        let mut joined = self.send_join().await?;
+        if joined.error_code == ResponseError::MemberIdRequired.code() {
+            // A remote coordinator assigns the member id first (KIP-394).
+            self.identity.id = joined.member_id;
+            joined = self.send_join().await?;
+        }
         if !self.check_join_result(joined.error_code)? {
             return Ok(None);
         }
@@ -263,6 +291,13 @@ impl Member {
         Ok(Some(counts))
     }
 
+    async fn send_join(&self) -> Result<JoinGroupResponse, EngineError> {
+        match self.call(Request::Join(self.join_request())).await? {
+            Response::Join(joined) => Ok(joined),
+            _ => Err(EngineError::unexpected()),
+        }
+    }
+
     fn join_request(&self) -> JoinGroupRequest {
         let wanted = Wanted {
             topics: self.topics.clone(),
@@ -287,14 +322,20 @@ impl Member {
     /// Whether a JoinGroup or SyncGroup response is a success; false means retry. Fails on a
     /// permanent error.
     fn check_join_result(&mut self, code: i16) -> Result<bool, EngineError> {
+        if is_coordinator_error(code) {
+            let is_late = self.coordinator_deadline.is_some_and(|at| at <= Instant::now());
+            return if is_late {
+                EngineError::check(code, None).map(|()| false)
+            } else {
+                Ok(false)
+            };
+        }
+        if let Some(deadline) = &mut self.coordinator_deadline {
+            *deadline = Instant::now() + COORDINATOR_TIMEOUT;
+        }
         match ResponseError::try_from_code(code) {
             None => Ok(true),
-            Some(
-                ResponseError::RebalanceInProgress
-                | ResponseError::CoordinatorLoadInProgress
-                | ResponseError::CoordinatorNotAvailable
-                | ResponseError::NotCoordinator,
-            ) => Ok(false),
+            Some(ResponseError::RebalanceInProgress) => Ok(false),
             Some(ResponseError::UnknownMemberId | ResponseError::IllegalGeneration) => {
                 self.identity = GroupMember::default();
                 Ok(false)
@@ -347,7 +388,14 @@ impl Member {
         let positions: Positions = Arc::default();
         let (stop, stopping) = watch::channel(false);
         let mut tasks = JoinSet::new();
-        let begin = self.start_offsets().await.map_err(SubscriptionEnd::Failed)?;
+        let begin = match self.start_offsets().await {
+            Ok(begin) => begin,
+            Err(error) if is_coordinator_error(error.code().code()) => {
+                return Ok(StopReason::Rejoin);
+            }
+            Err(error) => return Err(SubscriptionEnd::Failed(error)),
+        };
+        self.coordinator_deadline = None;
         let mut committed = begin.clone();
         positions.lock().clone_from(&begin);
         for partition in begin.into_keys() {
@@ -428,17 +476,15 @@ impl Member {
         })
     }
 
-    /// The starting offset of each partition: the committed offset, or else the earliest.
+    /// The starting offset of each partition: the committed offset, or else 0. The first read skips
+    /// from there to the earliest record, so a partition without a leader delays no other.
     async fn start_offsets(&self) -> Result<BTreeMap<TopicPartition, Offset>, EngineError> {
         let mut begin = BTreeMap::new();
         for topic in &self.topics {
             let committed = self.group.committed(topic).await?;
             for partition in self.owned.iter().filter(|partition| partition.topic == *topic) {
-                let index = partition.partition;
-                let offset = match committed.get(&index) {
-                    Some(committed) => committed.offset,
-                    None => self.topic(topic).partition(index).earliest().await?,
-                };
+                let offset =
+                    committed.get(&partition.partition).map_or(Offset::ZERO, |it| it.offset);
                 begin.insert(partition.clone(), offset);
             }
         }
@@ -481,14 +527,9 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        if self.identity.id.is_empty() {
-            return;
+        if let Some(request) = self.take_leave_request() {
+            self.group.notify(request);
         }
-        let identity = MemberIdentity::default().with_member_id(self.identity.id.clone());
-        let request = LeaveGroupRequest::default()
-            .with_group_id(self.group.wire_id())
-            .with_members(vec![identity]);
-        self.group.notify(Request::Leave(request));
     }
 }
 

@@ -7,10 +7,12 @@
 //! | `subscribe` | batches pushed to an actor, one at a time |
 //! | `group`, `member` | committed offsets; consumer group membership |
 //! | `admin`, `group_admin`, `log_dirs` | topics and settings; groups; log directories |
+//! | `routing` | in a cluster: reaches leaders and coordinators on other brokers |
 //! | `cluster` | several engines that form a cluster, for tests |
 //! | `clock` | the engine's clock, which tests can advance |
 //!
-//! This module holds no broker state: every call is one message to the actor that owns the state.
+//! This module holds no broker state: every call is one message to the actor that owns the state,
+//! or a request to the broker that has it.
 //!
 //! Appends reserve bytes from the same memory budget as network requests, and a `Topic` has the
 //! same in-flight limit as a connection. A batch built in this process (`BuiltBatch`) is not
@@ -29,6 +31,7 @@ mod group_admin;
 mod log_dirs;
 mod member;
 mod read;
+mod routing;
 mod shared;
 mod stream;
 mod subscribe;
@@ -38,6 +41,8 @@ mod topic;
 mod arbiter_tests;
 #[cfg(test)]
 mod changes_tests;
+#[cfg(test)]
+mod cluster_tests;
 #[cfg(test)]
 mod metrics_tests;
 #[cfg(test)]
@@ -60,9 +65,11 @@ pub use log_dirs::{LogDir, LogSize};
 pub use member::Membership;
 use ottla_broker::broker::{Broker, StartError};
 use ottla_broker::protocol::Listener;
+use ottla_client::{Tcp, Transport};
 use ottla_config::Settings;
 use ottla_log::storage::RealDisk;
 pub use read::{Read, ReadOptions, TimedOffset};
+use routing::Router;
 use shared::Shared;
 pub use subscribe::{Delivery, StartAt, Subscription, SubscriptionEnd};
 use tempfile::TempDir;
@@ -148,7 +155,7 @@ impl Engine {
     /// Returns why the start failed and what to do about it.
     pub async fn start(settings: Settings) -> Result<Self, StartError> {
         let broker = Broker::start(Arc::new(settings), Arc::new(RealDisk)).await?;
-        Ok(Self::from_broker(broker, None))
+        Ok(Self::from_broker(broker, None, Arc::new(Tcp)))
     }
 
     /// The number of voters in the metadata quorum.
@@ -169,8 +176,16 @@ impl Engine {
         }
     }
 
-    fn from_broker(broker: Broker, directory: Option<TempDir>) -> Self {
-        let shared = Arc::new(Shared::new(Arc::clone(broker.node())));
+    /// Wraps a broker that reaches the other nodes of its cluster, if any, through `transport`.
+    fn from_broker(
+        broker: Broker,
+        directory: Option<TempDir>,
+        transport: Arc<dyn Transport>,
+    ) -> Self {
+        let node = broker.node();
+        let is_in_cluster = node.settings.quorum.is_some() && broker.server().is_some();
+        let router = is_in_cluster.then(|| Router::start(node, transport));
+        let shared = Arc::new(Shared::new(Arc::clone(node), router));
         let discards = directory.as_ref().is_some_and(|directory| {
             let settings = &broker.node().settings;
             let mut paths = settings.log_dirs.iter().chain([&settings.metadata_log_dir]);
@@ -257,13 +272,16 @@ impl Engine {
     pub async fn stop(mut self) {
         self.shared.stop();
         if let Some(running) = self.running.take() {
-            running.stop().await;
+            running.stop(Arc::clone(&self.shared)).await;
         }
     }
 }
 
 impl Running {
-    async fn stop(self) {
+    async fn stop(self, shared: Arc<Shared>) {
+        if let Some(router) = shared.router() {
+            router.drain().await;
+        }
         if self.discards {
             self.broker.discard().await;
         } else {
@@ -291,7 +309,7 @@ impl Drop for Engine {
         }
         // Drop must not block, so the application's system arbiter runs the shutdown.
         if let Some(system) = actix::System::try_current() {
-            system.arbiter().spawn(running.stop());
+            system.arbiter().spawn(running.stop(Arc::clone(&self.shared)));
         }
     }
 }

@@ -1,4 +1,5 @@
 //! Reads records and offsets from a partition, with the messages that Fetch and ListOffsets use.
+//! If another broker leads the partition, those requests are sent to it instead.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -14,8 +15,10 @@ use ottla_log::storage::FoundOffset;
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::{BatchIter, RecordIter, TimestampType};
+use tokio::time::Instant;
 
 use super::append::stopped_or;
+use super::routing::{Fetched, Router, Target, deadline_after};
 use super::{EngineError, Partition, Record};
 
 /// A consumer's `max.partition.fetch.bytes`.
@@ -130,8 +133,8 @@ pub struct TimedOffset {
 }
 
 /// Kafka's special timestamps (`ListOffsetsRequest`).
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
+pub(super) const LATEST: i64 = -1;
+pub(super) const EARLIEST: i64 = -2;
 
 impl Partition {
     /// Reads up to 1 MiB of records starting at `offset`, without waiting. Returns no records at
@@ -178,12 +181,18 @@ impl Partition {
     ) -> impl Future<Output = Result<Read, EngineError>> + Send + use<> {
         let partition = self.clone();
         async move {
-            let outcome = partition.fetch(offset, options).await?;
-            if let Some(slice) = &outcome.records {
-                let (shared, at) = (partition.topic.shared(), partition.topic.at(partition.index));
-                shared.node()?.partitions.note_sent(&at, slice.length, false);
-            }
-            decode(offset, outcome)
+            let Some(router) = partition.topic.shared().router() else {
+                return partition.read_local(offset, options).await;
+            };
+            // An attempt at a new leader waits only for the rest of the time.
+            let wait_until = deadline_after(options.wait);
+            let local = || {
+                let wait = wait_until.saturating_duration_since(Instant::now());
+                partition.read_local(offset, ReadOptions { wait, ..options })
+            };
+            let remote = |target| read_remote(router, target, offset, options, wait_until);
+            // Boxed, so that the future stays small for an engine outside a cluster.
+            Box::pin(partition.at_leader(router, options.wait, local, remote)).await
         }
     }
 
@@ -234,21 +243,71 @@ impl Partition {
     /// Fails if the offset is beyond the end of the log or the topic is internal, and otherwise
     /// like [`Self::earliest`].
     pub async fn delete_records_before(&self, offset: Offset) -> Result<Offset, EngineError> {
-        let (reply, response) = ReplyPort::oneshot();
-        self.deliver(DeleteRecords { before: offset, timeout_ms: 30_000, reply })?;
-        let begin = response.await.map_err(|rejected| stopped_or(&self.topic, rejected.into()))?;
+        let local = || self.delete_local(offset);
+        let begin = match self.topic.shared().router() {
+            None => local().await?,
+            Some(router) => {
+                let remote = |target| router.delete_records(target, offset);
+                self.at_leader(router, Duration::ZERO, local, remote).await?
+            }
+        };
         let begins = [(self.topic.name(), self.index, begin.0)];
         Requester::embedded().deleted_records(begins.into_iter());
         Ok(begin)
     }
 
+    /// Runs `local` or `remote` at the partition's leader. `wait` is how long they may take beyond
+    /// the topic handle's timeout.
+    async fn at_leader<T, L, R>(
+        &self,
+        router: &Router,
+        wait: Duration,
+        local: impl Fn() -> L,
+        remote: impl Fn(Target) -> R,
+    ) -> Result<T, EngineError>
+    where
+        L: Future<Output = Result<T, EngineError>>,
+        R: Future<Output = Result<T, EngineError>>,
+    {
+        self.topic.shared().node()?;
+        let timeout = self.topic.leader_timeout().saturating_add(wait);
+        let result = router.at_leader(&self.topic.at(self.index), timeout, local, remote).await;
+        result.map_err(|error| stopped_or(&self.topic, error))
+    }
+
+    async fn delete_local(&self, before: Offset) -> Result<Offset, EngineError> {
+        let (reply, response) = ReplyPort::oneshot();
+        let (_, timeout_ms) = self.topic.acks_and_timeout();
+        self.deliver(DeleteRecords { before, timeout_ms, reply })?;
+        response.await.map_err(|rejected| stopped_or(&self.topic, rejected.into()))
+    }
+
     async fn list(&self, timestamp: i64) -> Result<Option<FoundOffset>, EngineError> {
+        let local = || self.list_local(timestamp);
+        let Some(router) = self.topic.shared().router() else { return local().await };
+        let remote = |target| router.list_offset(target, timestamp);
+        self.at_leader(router, Duration::ZERO, local, remote).await
+    }
+
+    async fn list_local(&self, timestamp: i64) -> Result<Option<FoundOffset>, EngineError> {
         let (reply, response) = ReplyPort::oneshot();
         let isolation = Isolation::ReadUncommitted;
         let current_leader_epoch = LeaderEpoch::NONE;
         let message = ListOffset { timestamp, isolation, current_leader_epoch, reply };
         self.deliver(message)?;
         response.await.map_err(|rejected| stopped_or(&self.topic, rejected.into()))
+    }
+
+    async fn read_local(&self, from: Offset, options: ReadOptions) -> Result<Read, EngineError> {
+        let outcome = self.fetch(from, options).await?;
+        let mut records = Bytes::new();
+        if let Some(slice) = &outcome.records {
+            let at = self.topic.at(self.index);
+            self.topic.shared().node()?.partitions.note_sent(&at, slice.length, false);
+            records = slice.read_to_vec()?.into();
+        }
+        let ReadOutcome { high_watermark, log_start, .. } = outcome;
+        decode(from, Fetched { records, high_watermark, log_start })
     }
 
     async fn fetch(&self, from: Offset, options: ReadOptions) -> Result<ReadOutcome, EngineError> {
@@ -314,17 +373,39 @@ impl Drop for WatchGuard<'_> {
     }
 }
 
+/// Reads from another broker. Requests are shared with other reads and return at the first record,
+/// so `min_bytes` is reached by fetching again behind the records so far.
+async fn read_remote(
+    router: &Router,
+    target: Target,
+    from: Offset,
+    options: ReadOptions,
+    wait_until: Instant,
+) -> Result<Read, EngineError> {
+    let wait_until = if options.min_bytes == 0 { Instant::now() } else { wait_until };
+    let size = |fetched: &Fetched| u32::try_from(fetched.records.len()).unwrap_or(u32::MAX);
+    let first = router.fetch(&target, from, options.max_bytes, wait_until).await?;
+    let mut bytes = size(&first);
+    let mut read = decode(from, first)?;
+    while bytes < options.min_bytes.min(options.max_bytes) && Instant::now() < wait_until {
+        let room = options.max_bytes - bytes;
+        let fetched = router.fetch(&target, read.next_offset, room, wait_until).await?;
+        if !(1..=room).contains(&size(&fetched)) {
+            break;
+        }
+        bytes += size(&fetched);
+        let mut more = decode(read.next_offset, fetched)?;
+        read.records.append(&mut more.records);
+        read = Read { records: read.records, ..more };
+    }
+    Ok(read)
+}
+
 /// Decodes the records from offset `from` on. Batches are read whole, so earlier records are
 /// skipped.
-fn decode(from: Offset, outcome: ReadOutcome) -> Result<Read, EngineError> {
-    let mut read = Read {
-        records: Vec::new(),
-        next_offset: from,
-        high_watermark: outcome.high_watermark,
-        log_start: outcome.log_start,
-    };
-    let Some(slice) = outcome.records else { return Ok(read) };
-    let bytes = Bytes::from(slice.read_to_vec()?);
+fn decode(from: Offset, fetched: Fetched) -> Result<Read, EngineError> {
+    let Fetched { records: bytes, high_watermark, log_start } = fetched;
+    let mut read = Read { records: Vec::new(), next_offset: from, high_watermark, log_start };
     for batch in BatchIter::new(&bytes) {
         let batch = batch?;
         let header = &batch.header;

@@ -12,22 +12,38 @@ use ottla_runtime::{Clock, MemoryPermit, Purpose};
 use ottla_wire::base::TopicPartition;
 
 use super::EngineError;
+use super::routing::Router;
 
 /// The broker, and whether it is still running.
 pub(super) struct Shared {
     node: Arc<Node>,
+    /// `None` unless the broker is a node of a cluster.
+    router: Option<Router>,
     stopped: AtomicBool,
     /// Rate-limits the log line for offset commits by non-members of a group.
     pub(super) set_by_hand: ManualCommitLimiter,
 }
 
 impl Shared {
-    pub(super) fn new(node: Arc<Node>) -> Self {
-        Self { node, stopped: AtomicBool::new(false), set_by_hand: ManualCommitLimiter::default() }
+    pub(super) fn new(node: Arc<Node>, router: Option<Router>) -> Self {
+        Self {
+            node,
+            router,
+            stopped: AtomicBool::new(false),
+            set_by_hand: ManualCommitLimiter::default(),
+        }
     }
 
     pub(super) fn stop(&self) {
         self.stopped.store(true, Ordering::Release);
+        if let Some(router) = &self.router {
+            router.close();
+        }
+    }
+
+    /// The router, if the broker is a node of a cluster.
+    pub(super) fn router(&self) -> Option<&Router> {
+        self.router.as_ref()
     }
 
     /// The broker's clock.
@@ -47,12 +63,14 @@ impl Shared {
     /// Reserves `bytes` from the broker's memory budget, waiting if necessary, under the same
     /// limits as network requests.
     pub(super) async fn admit(&self, bytes: usize) -> Result<MemoryPermit, EngineError> {
-        let node = self.node()?;
-        let limit = usize::try_from(node.settings.socket_request_max_bytes).unwrap_or(0);
-        if bytes > limit {
-            return Err(EngineError::TooLarge { bytes, limit });
-        }
-        Ok(node.budget.take(Purpose::Request, bytes).await)
+        self.check_size(bytes)?;
+        Ok(self.node.budget.take(Purpose::Request, bytes).await)
+    }
+
+    /// Checks that the engine is running and that a request of `bytes` is not too large for it.
+    pub(super) fn check_size(&self, bytes: usize) -> Result<(), EngineError> {
+        let limit = usize::try_from(self.node()?.settings.socket_request_max_bytes).unwrap_or(0);
+        if bytes > limit { Err(EngineError::TooLarge { bytes, limit }) } else { Ok(()) }
     }
 
     /// Sends a message to a partition, or rejects it if it cannot be delivered.

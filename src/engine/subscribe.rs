@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{MailboxError, Message, Recipient};
+use ottla_log::partition::PartitionError;
 use ottla_wire::base::{Offset, TopicName};
 use parking_lot::Mutex;
 use tokio::task::{JoinHandle, JoinSet};
@@ -386,8 +387,8 @@ pub(super) async fn recover(
     error: EngineError,
     from: Offset,
 ) -> Result<Offset, EngineError> {
-    if error.code() == kafka_protocol::error::ResponseError::OffsetOutOfRange {
-        let first = partition.earliest().await?;
+    if let EngineError::Partition(PartitionError::OffsetOutOfRange { log_start: first, .. }) = error
+    {
         // If the offset is beyond the end of the log, wait for the log to reach it.
         tokio::time::sleep(if first > from { Duration::ZERO } else { RETRY_BACKOFF }).await;
         return Ok(from.max(first));

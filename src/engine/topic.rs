@@ -100,7 +100,8 @@ impl Topic {
         self
     }
 
-    /// Sets how long appends with [`Acks::All`] wait for replicas, in whole milliseconds. The
+    /// Sets how long appends with [`Acks::All`] wait for replicas, in whole milliseconds. In a
+    /// cluster, it also limits how long any call waits for the partition's leader to respond. The
     /// default is 30 seconds.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
@@ -154,6 +155,11 @@ impl Topic {
 
     pub(super) fn acks_and_timeout(&self) -> (Acks, u32) {
         (self.acks, self.timeout_ms)
+    }
+
+    /// How long a call may take to reach the leader.
+    pub(super) fn leader_timeout(&self) -> Duration {
+        Duration::from_millis(self.timeout_ms.into())
     }
 
     pub(super) fn at(&self, partition: i32) -> TopicPartition {

@@ -1,0 +1,189 @@
+//! The router's actor and its messages.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::dev::ToEnvelope;
+use actix::{Actor, Addr, AsyncContext, Context, Handler, Message};
+use arc_swap::ArcSwapOption;
+use futures_util::future::LocalBoxFuture;
+use kafka_protocol::messages::FetchResponse;
+use ottla_client::Transport;
+use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, tell};
+use ottla_wire::base::{BrokerId, HashMap, Offset};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::appends::AppendDriver;
+use super::connections::Connections;
+use super::leaders::Leaders;
+use super::read_queue::{FETCH_VERSION, InFlightFetch, ReadQueue, RemoteRead};
+use crate::engine::EngineError;
+
+/// How often the actor checks for a new metadata image.
+const IMAGE_INTERVAL: Duration = Duration::from_millis(25);
+
+/// Owns the engine's connections and runs each request as a task.
+///
+/// Runs on the broker's last core and never blocks. Each message belongs to a caller that waits or
+/// to an append that holds memory, which bounds the mailbox. A restart cancels all tasks: reads and
+/// group calls are retried by their callers, and queued appends fail with a retriable error.
+pub(super) struct RouterActor {
+    leaders: Leaders,
+    image_offset: Offset,
+    connections: Rc<Connections>,
+    reads: HashMap<BrokerId, ReadQueue>,
+    tasks: JoinSet<()>,
+    _exit_notice: ExitNotice,
+}
+
+/// The address of the actor, across restarts.
+#[derive(Clone, Default)]
+pub(super) struct ActorHandle(Arc<ArcSwapOption<Addr<RouterActor>>>);
+
+impl ActorHandle {
+    pub(super) fn start(
+        supervisor: &Supervisor,
+        leaders: Leaders,
+        listener: String,
+        transport: Arc<dyn Transport>,
+    ) -> Self {
+        let core = supervisor.cores().count() - 1;
+        let child = Child::new("router", core, LastResort::KeepTrying, move |_, exit_notice| {
+            let connections =
+                Connections::new(leaders.clone(), listener.clone(), Arc::clone(&transport));
+            RouterActor {
+                leaders: leaders.clone(),
+                image_offset: Offset::NONE,
+                connections: Rc::new(connections),
+                reads: HashMap::default(),
+                tasks: JoinSet::new(),
+                _exit_notice: exit_notice,
+            }
+        });
+        let handle = Self::default();
+        let published = handle.clone();
+        supervisor.start(child.publish(move |route| published.0.store(Some(route.addr))));
+        handle
+    }
+
+    /// Sends a message. It is dropped if the actor is not running.
+    pub(super) fn tell<M>(&self, message: M)
+    where
+        M: Message<Result = ()> + Send + 'static,
+        RouterActor: Handler<M>,
+        Context<RouterActor>: ToEnvelope<RouterActor, M>,
+    {
+        if let Some(addr) = self.0.load_full() {
+            tell(&*addr, message);
+        }
+    }
+}
+
+impl Actor for RouterActor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        ctx.run_interval(IMAGE_INTERVAL, |actor, _| actor.check_image());
+    }
+}
+
+impl RouterActor {
+    fn check_image(&mut self) {
+        self.reap();
+        let offset = self.leaders.image().offset();
+        if std::mem::replace(&mut self.image_offset, offset) != offset {
+            self.connections.retain_live();
+            self.reads.retain(|_, queue| !queue.is_idle());
+            self.leaders.notify_changed();
+        }
+    }
+
+    /// Frees the finished tasks. A task's panic restarts the actor, whose state it may have left
+    /// incomplete.
+    fn reap(&mut self) {
+        while let Some(ended) = self.tasks.try_join_next() {
+            if let Err(error) = ended
+                && let Ok(panic) = error.try_into_panic()
+            {
+                std::panic::resume_unwind(panic);
+            }
+        }
+    }
+
+    fn send_fetches(&mut self, broker: BrokerId, ctx: &mut Context<Self>) {
+        let Some(queue) = self.reads.get_mut(&broker) else { return };
+        while let Some(fetch) = queue.next_fetch(Instant::now()) {
+            let (connections, actor) = (Rc::clone(&self.connections), ctx.address());
+            self.tasks.spawn_local(async move {
+                let (request, wait) = (fetch.request(), fetch.wait());
+                let response = connections.long_poll(broker, FETCH_VERSION, &request, wait).await;
+                tell(&actor, FetchDone { broker, fetch, response });
+            });
+        }
+    }
+}
+
+type Work = Box<dyn FnOnce(Rc<Connections>) -> LocalBoxFuture<'static, ()> + Send>;
+
+/// Sent by the router: run a request. The work carries its own reply channel, if it has one.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct Call(pub(super) Work);
+
+/// Sent by a task of the actor: a Fetch request has ended.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct FetchDone {
+    broker: BrokerId,
+    fetch: InFlightFetch,
+    response: Result<FetchResponse, EngineError>,
+}
+
+impl Message for RemoteRead {
+    type Result = ();
+}
+
+impl Message for AppendDriver {
+    type Result = ();
+}
+
+impl Handler<Call> for RouterActor {
+    type Result = ();
+
+    fn handle(&mut self, Call(work): Call, _: &mut Context<Self>) {
+        self.tasks.spawn_local(work(Rc::clone(&self.connections)));
+    }
+}
+
+impl Handler<AppendDriver> for RouterActor {
+    type Result = ();
+
+    fn handle(&mut self, driver: AppendDriver, _: &mut Context<Self>) {
+        self.tasks.spawn_local(driver.run(Rc::clone(&self.connections)));
+    }
+}
+
+impl Handler<RemoteRead> for RouterActor {
+    type Result = ();
+
+    fn handle(&mut self, read: RemoteRead, ctx: &mut Context<Self>) {
+        let broker = read.leader.broker;
+        self.reads.entry(broker).or_default().on_read(read);
+        self.send_fetches(broker, ctx);
+    }
+}
+
+impl Handler<FetchDone> for RouterActor {
+    type Result = ();
+
+    fn handle(&mut self, done: FetchDone, ctx: &mut Context<Self>) {
+        let queue = self.reads.get_mut(&done.broker).expect("a queue with a fetch is kept");
+        for finished in queue.on_response(Instant::now(), done.fetch, done.response) {
+            // The reader may have stopped waiting.
+            drop(finished.reply.send(finished.result));
+        }
+        self.send_fetches(done.broker, ctx);
+    }
+}

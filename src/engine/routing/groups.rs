@@ -1,0 +1,164 @@
+//! Calls to the group coordinators on other brokers.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::list_groups_response::ListedGroup;
+use kafka_protocol::messages::{
+    DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest, OffsetFetchRequest,
+};
+use ottla_coordinator::group::{OFFSETS_TOPIC, Request, Response, partition_for};
+use ottla_wire::base::{BrokerId, TopicPartition};
+use uuid::Uuid;
+
+use super::actor::Call;
+use super::connections::Connections;
+use super::{Router, Target};
+use crate::engine::EngineError;
+use crate::engine::group::text;
+
+// The versions that have the same fields and errors as a call to a local coordinator. JoinGroup is
+// newer, so that a new member learns its id first and a lost response leaves no member behind.
+const JOIN_VERSION: i16 = 7;
+const SYNC_VERSION: i16 = 5;
+const HEARTBEAT_VERSION: i16 = 4;
+const LEAVE_VERSION: i16 = 4;
+const OFFSETS_VERSION: i16 = 8;
+const DESCRIBE_VERSION: i16 = 6;
+const LIST_VERSION: i16 = 4;
+const DELETE_VERSION: i16 = 2;
+
+/// How long a coordinator may hold JoinGroup or SyncGroup: Kafka's default rebalance timeout.
+const REBALANCE_WAIT: Duration = Duration::from_secs(300);
+
+impl Router {
+    /// Returns a group's partition of the offsets topic, if another broker leads it.
+    pub(in crate::engine) fn remote_coordinator(&self, group: &str) -> Option<Target> {
+        let count = self.leaders.image().topic(OFFSETS_TOPIC)?.partitions.len();
+        let index = partition_for(group, i32::try_from(count).ok()?);
+        let target = self.leaders.target(&TopicPartition::new(OFFSETS_TOPIC, index)).ok()??;
+        (!target.leader.is_local).then_some(target)
+    }
+
+    /// Sends a request to a coordinator. If that is unreachable or replaced, the response has the
+    /// error NOT_COORDINATOR, as from a local coordinator that resigns.
+    pub(in crate::engine) async fn call_coordinator(
+        &self,
+        target: Target,
+        request: Request,
+    ) -> Result<Response, EngineError> {
+        let moved = request.error_response(ResponseError::NotCoordinator);
+        let broker = target.leader.broker;
+        let call =
+            self.call(move |connections| async move { send(&connections, broker, request).await });
+        tokio::select! {
+            biased;
+            result = call => match result {
+                Err(error) if error.is_retriable() => Ok(moved),
+                result => result,
+            },
+            () = self.leaders.changed(target.id, Some(target.leader)) => Ok(moved),
+        }
+    }
+
+    /// Sends a request to a coordinator once, without waiting for the response.
+    pub(in crate::engine) fn notify_coordinator(&self, target: &Target, request: Request) {
+        let (broker, in_flight) = (target.leader.broker, Arc::clone(&self.notifications));
+        self.actor.tell(Call(Box::new(move |connections| {
+            Box::pin(async move {
+                if let Err(error) = send(&connections, broker, request).await {
+                    tracing::debug!(%error, "could not notify a group coordinator");
+                }
+                drop(in_flight);
+            })
+        })));
+    }
+
+    /// Lists the groups of all other brokers. Fails if some groups have no coordinator.
+    pub(in crate::engine) async fn list_groups(&self) -> Result<Vec<ListedGroup>, EngineError> {
+        let coordinators = self.coordinators()?;
+        let remote = coordinators.iter().filter(|target| !target.leader.is_local);
+        let brokers: BTreeSet<BrokerId> = remote.map(|target| target.leader.broker).collect();
+        let listed = self.call(move |connections| async move {
+            let mut groups = Vec::new();
+            for broker in brokers {
+                let request = ListGroupsRequest::default();
+                let response = connections.call(broker, LIST_VERSION, &request).await?;
+                EngineError::check(response.error_code, None)?;
+                groups.extend(response.groups);
+            }
+            Ok(groups)
+        });
+        let groups = listed.await?;
+        // Groups whose coordinator has moved meanwhile may be missing.
+        let stayed = |target: &Target| self.leaders.of(target.id) == Ok(Some(target.leader));
+        if coordinators.iter().all(stayed) { Ok(groups) } else { Err(no_coordinator()) }
+    }
+
+    fn coordinators(&self) -> Result<Vec<Target>, EngineError> {
+        let count = self.leaders.image().topic(OFFSETS_TOPIC).map_or(0, |it| it.partitions.len());
+        let coordinator = |index| {
+            let partition = TopicPartition::new(OFFSETS_TOPIC, index);
+            self.leaders.target(&partition)?.ok_or_else(no_coordinator)
+        };
+        (0..).take(count).map(coordinator).collect()
+    }
+}
+
+fn no_coordinator() -> EngineError {
+    EngineError::Refused { code: ResponseError::CoordinatorNotAvailable, message: None }
+}
+
+/// Sends a coordinator's request as the Kafka request that it stands for.
+async fn send(
+    connections: &Connections,
+    broker: BrokerId,
+    request: Request,
+) -> Result<Response, EngineError> {
+    let response = match request {
+        Request::Join(request) => {
+            let call = connections.long_poll(broker, JOIN_VERSION, &request, REBALANCE_WAIT);
+            Some(Response::Join(call.await?))
+        }
+        Request::Sync(request) => {
+            let call = connections.long_poll(broker, SYNC_VERSION, &request, REBALANCE_WAIT);
+            Some(Response::Sync(call.await?))
+        }
+        Request::Heartbeat(request) => {
+            Some(Response::Heartbeat(connections.call(broker, HEARTBEAT_VERSION, &request).await?))
+        }
+        Request::Leave(request) => {
+            Some(Response::Leave(connections.call(broker, LEAVE_VERSION, &request).await?))
+        }
+        // The coordinator's broker fills in topic ids, which this version cannot carry.
+        Request::Commit(mut request) => {
+            request.topics.iter_mut().for_each(|topic| topic.topic_id = Uuid::nil());
+            Some(Response::Commit(connections.call(broker, OFFSETS_VERSION, &request).await?))
+        }
+        Request::Fetch { mut group, stable } => {
+            group.topics.iter_mut().flatten().for_each(|topic| topic.topic_id = Uuid::nil());
+            let request =
+                OffsetFetchRequest::default().with_groups(vec![group]).with_require_stable(stable);
+            let mut response = connections.call(broker, OFFSETS_VERSION, &request).await?;
+            response.groups.pop().map(Response::Fetch)
+        }
+        Request::Describe(group) => {
+            let request = DescribeGroupsRequest::default().with_groups(vec![text(&group).into()]);
+            let mut response = connections.call(broker, DESCRIBE_VERSION, &request).await?;
+            response.groups.pop().map(Response::Describe)
+        }
+        Request::Delete(group) => {
+            let groups = vec![text(&group).into()];
+            let request = DeleteGroupsRequest::default().with_groups_names(groups);
+            let mut response = connections.call(broker, DELETE_VERSION, &request).await?;
+            let error =
+                response.results.pop().map(|it| ResponseError::try_from_code(it.error_code));
+            error.map(|error| Response::Delete(error.map_or(Ok(()), Err)))
+        }
+        // The engine sends no other request to the coordinator of one group.
+        _ => None,
+    };
+    response.ok_or_else(EngineError::unexpected)
+}
