@@ -203,8 +203,11 @@ mod tests {
     }
 
     fn dir(run: u8, has_stopped: bool) -> DirEvidence {
-        let incarnation =
-            Some(Incarnation { id: Uuid::from_u128(run.into()), has_stopped, was_cached: true });
+        let incarnation = Some(Incarnation {
+            id: Uuid::from_u128(run.into()),
+            has_stopped,
+            is_undisturbed: true,
+        });
         DirEvidence { was_clean: false, lost_writes: false, incarnation }
     }
 

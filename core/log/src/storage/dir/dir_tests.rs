@@ -256,7 +256,7 @@ fn the_incarnation_outlasts_an_aborted_start_until_it_is_revoked() {
     let dir = open_data(&disk);
     assert_eq!(
         dir.previous_incarnation(),
-        Some(Incarnation { id, has_stopped: false, was_cached: true })
+        Some(Incarnation { id, has_stopped: false, is_undisturbed: true })
     );
     dir.record_incarnation(id).unwrap();
     dir.mark_clean(-1).unwrap();
@@ -266,7 +266,7 @@ fn the_incarnation_outlasts_an_aborted_start_until_it_is_revoked() {
     assert!(!dir.was_clean());
     assert_eq!(
         dir.previous_incarnation(),
-        Some(Incarnation { id, has_stopped: true, was_cached: true })
+        Some(Incarnation { id, has_stopped: true, is_undisturbed: true })
     );
     dir.revoke_incarnation().unwrap();
     drop(dir);
@@ -274,11 +274,12 @@ fn the_incarnation_outlasts_an_aborted_start_until_it_is_revoked() {
 }
 
 #[test]
-fn a_remount_is_told_from_a_crash_although_the_boot_id_is_the_same() {
+fn a_remount_or_a_copy_is_told_from_a_crash_although_the_boot_id_is_the_same() {
     let disk = CrashDisk::new();
     open_data(&disk).record_incarnation(Uuid::from_u128(7)).unwrap();
     let crashed = disk.restart(Survival::Written);
     assert!(!open_data(&crashed).may_have_lost_writes());
+    assert!(open_data(&crashed.copy_files()).may_have_lost_writes());
     let remounted = open_data(&crashed.remount(Survival::Synced));
     assert!(remounted.may_have_lost_writes() && !remounted.lost_power());
 }

@@ -1,12 +1,13 @@
 //! Records which registered broker process last used a log directory, so that a directory restored
 //! from a backup is recognised even if the metadata is stored elsewhere.
 //!
-//! The file also shows whether the page cache outlived that process. A running broker keeps it
-//! cached, so if it is not, the volume was probably detached and its unsynced writes are gone,
-//! although the boot id is the same.
+//! The file also shows whether the logs are exactly as a crashed process left them, which the boot
+//! id cannot prove. A running broker keeps the file in the page cache, so if it is not there, the
+//! volume was probably detached or restored from a snapshot. And the file holds the identity of
+//! `meta.properties`, which differs in a copy of the directory.
 //!
 //! ```text
-//! kteH49QzS3qKPk6pUjnFVA stopped
+//! kteH49QzS3qKPk6pUjnFVA stopped 1766736000123456789
 //! ```
 
 use std::io::ErrorKind;
@@ -14,7 +15,7 @@ use std::path::Path;
 
 use uuid::Uuid;
 
-use super::{LogDir, base64_uuid, layout, parse_base64_uuid};
+use super::{LogDir, base64_uuid, layout, meta, parse_base64_uuid};
 use crate::storage::{Disk, OpenMode, StorageError};
 
 const FILE: &str = "ottla.incarnation";
@@ -31,8 +32,8 @@ pub struct Incarnation {
     /// Whether that process closed the directory. Unlike the clean shutdown marker, this survives a
     /// start that is aborted before it registers.
     pub has_stopped: bool,
-    /// Whether the file was still in the page cache.
-    pub was_cached: bool,
+    /// Whether these are the files that the process wrote, and its page cache has outlived it.
+    pub is_undisturbed: bool,
 }
 
 /// Reads the file; `None` if it is missing or unreadable.
@@ -40,8 +41,15 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Option<Incarnation> {
     let path = dir.join(FILE);
     let was_cached = disk.open(&path, OpenMode::Read).ok()?.is_resident(0);
     let text = layout::read_text(disk, &path, MAX_FILE).ok()?;
-    let (id, state) = text.trim().split_once(' ')?;
-    Some(Incarnation { id: parse_base64_uuid(id)?, has_stopped: state == STOPPED, was_cached })
+    let mut words = text.split_whitespace();
+    let (id, has_stopped) = (parse_base64_uuid(words.next()?)?, words.next()? == STOPPED);
+    let is_original = words.next()?.parse() == Ok(identity(disk, dir));
+    Some(Incarnation { id, has_stopped, is_undisturbed: was_cached && is_original })
+}
+
+/// A number that differs for a copy of the directory; 0 if the file system has none.
+fn identity(disk: &dyn Disk, dir: &Path) -> u64 {
+    disk.file_identity(&meta::path(dir)).unwrap_or(0)
 }
 
 impl LogDir {
@@ -84,9 +92,9 @@ impl LogDir {
     /// Whether writes of the previous process may be missing from any log of this directory.
     #[must_use]
     pub fn may_have_lost_writes(&self) -> bool {
-        let lost_cache =
-            self.previous_incarnation.is_some_and(|it| !it.was_cached && !it.has_stopped);
-        self.lost_power() || lost_cache && !self.was_clean
+        let is_disturbed =
+            self.previous_incarnation.is_some_and(|it| !it.is_undisturbed && !it.has_stopped);
+        self.lost_power() || is_disturbed && !self.was_clean
     }
 
     pub(super) fn record_stop(&self) -> Result<(), StorageError> {
@@ -94,7 +102,8 @@ impl LogDir {
     }
 
     fn write_incarnation(&self, id: Uuid, state: &str) -> Result<(), StorageError> {
-        let text = format!("{} {state}\n", base64_uuid(id));
+        let identity = identity(&*self.env.disk, &self.path);
+        let text = format!("{} {state} {identity}\n", base64_uuid(id));
         layout::write_atomically(&*self.env.disk, &self.path.join(FILE), text.as_bytes())
     }
 }
