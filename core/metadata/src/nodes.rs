@@ -35,8 +35,9 @@ pub struct NodeDirectory {
 
 impl NodeDirectory {
     /// The tagged field of DescribeCluster in which a request asks for the directory and the
-    /// response carries it. It is an Ottla extension, far above Kafka's tags.
-    pub const TAG: i32 = 10_000;
+    /// response carries it. It is an Ottla extension: far above Kafka's tags, but below 4,096,
+    /// because our decoder, also in the first release, takes a larger tag for an excessive count.
+    pub const TAG: i32 = 1_000;
 
     /// Encodes `voters` and the registrations in `image`.
     #[must_use]
