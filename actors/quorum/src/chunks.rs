@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 
-use super::wire::Malformed;
+use super::wire::DecodeError::{self, Malformed};
 
 /// The payload of one message, in bytes: a tenth of a second at 10 Mbit/s.
 pub(super) const CHUNK_BYTES: usize = 128 << 10;
@@ -45,7 +45,7 @@ pub(super) struct Reassembly {
 impl Reassembly {
     /// Adds a chunk, and returns the request if that completes it. Fails, and changes nothing, if
     /// the chunk neither starts a request nor continues the current one.
-    pub(super) fn push(&mut self, chunk: &Chunk) -> Result<Option<Vec<u8>>, Malformed> {
+    pub(super) fn push(&mut self, chunk: &Chunk) -> Result<Option<Vec<u8>>, DecodeError> {
         if chunk.position == 0 {
             *self = Self { transfer: chunk.transfer, bytes: Vec::new() };
         }

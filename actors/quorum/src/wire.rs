@@ -31,10 +31,13 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use openraft::{LogId, SnapshotMeta, StoredMembership, Vote};
-use ottla_metadata::{LogEntry, MetadataRecord, decode_entry, encode_entry};
+use ottla_metadata::{
+    CodecError, EntryError, LogEntry, MetadataLevel, MetadataRecord, decode_entry, encode_entry,
+};
 use ottla_wire::base::fields::{FieldError, Reader, Writer};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 
+use self::DecodeError::Malformed;
 use super::chunks::Chunk;
 use super::lease::LeaseToken;
 use super::types::{
@@ -128,25 +131,35 @@ impl Default for Standing {
     }
 }
 
-/// The bytes are not a valid message.
+/// Why a message cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Malformed;
+pub(super) enum DecodeError {
+    /// The bytes are not a valid message.
+    Malformed,
+    /// An entry raises the metadata level above that of this build.
+    UnsupportedLevel(MetadataLevel),
+}
 
-impl From<FieldError> for Malformed {
+impl From<FieldError> for DecodeError {
     fn from(_: FieldError) -> Self {
-        Self
+        Malformed
     }
 }
 
-impl From<Malformed> for io::Error {
-    fn from(_: Malformed) -> Self {
-        io::ErrorKind::InvalidData.into()
+impl From<DecodeError> for io::Error {
+    fn from(error: DecodeError) -> Self {
+        match error {
+            Malformed => io::ErrorKind::InvalidData.into(),
+            DecodeError::UnsupportedLevel(level) => {
+                Self::new(io::ErrorKind::Unsupported, CodecError::UnsupportedLevel(level))
+            }
+        }
     }
 }
 
 type Tags = Vec<(u32, Writer)>;
-type Fields<'a> = Reader<'a, Malformed>;
-type Read<T> = Result<T, Malformed>;
+type Fields<'a> = Reader<'a, DecodeError>;
+type Read<T> = Result<T, DecodeError>;
 
 fn tag(number: u32, put: impl FnOnce(&mut Writer)) -> (u32, Writer) {
     let mut field = Writer::default();
@@ -189,7 +202,12 @@ fn read_token(fields: &mut Fields<'_>) -> Read<LeaseToken> {
 }
 
 fn read_entry(bytes: &[u8]) -> Read<Entry> {
-    let (offset, epoch, entry) = decode_entry(bytes).map_err(|_| Malformed)?;
+    let (offset, epoch, entry) = decode_entry(bytes).map_err(|error| match error {
+        EntryError::Codec(CodecError::UnsupportedLevel(level)) => {
+            DecodeError::UnsupportedLevel(level)
+        }
+        _ => Malformed,
+    })?;
     Ok(from_log_entry(offset, epoch, entry))
 }
 
@@ -396,13 +414,13 @@ pub(super) trait Response: Sized {
     /// Writes the fields before the tagged ones.
     fn put(&self, out: &mut Writer);
     /// Reads the fields before the tagged ones.
-    fn read(fields: &mut Reader<'_, Malformed>) -> Read<Self>;
+    fn read(fields: &mut Reader<'_, DecodeError>) -> Read<Self>;
 
     fn tags(&self) -> Tags {
         Tags::new()
     }
 
-    fn read_tag(&mut self, _tag: u32, _field: &mut Reader<'_, Malformed>) -> Read<()> {
+    fn read_tag(&mut self, _tag: u32, _field: &mut Reader<'_, DecodeError>) -> Read<()> {
         Ok(())
     }
 
@@ -620,6 +638,16 @@ mod tests {
         assert_eq!(ProbeResponse::decode(&state).unwrap().granted, None);
         let write = Request::decode(&[3, 0, 0, 0, 0, 0, 0, 0, 9, 0, 0]).unwrap();
         assert!(matches!(write, Request::Write(Write { proposer: BrokerId(-1), .. })));
+    }
+
+    #[test]
+    fn an_entry_above_the_supported_level_says_so() {
+        let name = ottla_metadata::METADATA_LEVEL_FEATURE.to_owned();
+        let entry = LogEntry::Records(vec![MetadataRecord::FeatureLevel { name, level: 99 }]);
+        let bytes = encode_entry(&entry, Offset(1), LeaderEpoch(1), 0);
+        let error = io::Error::from(read_entry(&bytes).unwrap_err());
+        assert_eq!(error.kind(), io::ErrorKind::Unsupported);
+        assert!(error.to_string().contains("metadata level 99"), "{error}");
     }
 
     #[test]

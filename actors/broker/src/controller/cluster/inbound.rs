@@ -69,10 +69,12 @@ impl Inbound {
             return self.serve_observer(&consensus, sender, poll, connection);
         }
         let response = consensus.answer(&request.request_data);
+        let status = Arc::clone(&self.status);
         Box::pin(async move {
             match response.await {
                 Ok(data) => EnvelopeResponse::default().with_response_data(Some(data)),
                 Err(error) => {
+                    status.stop_if_unsupported(&error);
                     tracing::debug!(%error, "cannot handle a request from a quorum voter");
                     rejection(ResponseError::InvalidRequest)
                 }

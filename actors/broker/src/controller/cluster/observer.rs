@@ -191,7 +191,12 @@ impl ObserverHandles {
             if poll.wish == Wish::Leave || !current.is_some_and(|it| Arc::ptr_eq(&it, consensus)) {
                 return Ended::Closed;
             }
-            poll.response = if data.is_empty() { None } else { consensus.answer(&data).await.ok() };
+            poll.response = if data.is_empty() {
+                None
+            } else {
+                let response = consensus.answer(&data).await;
+                response.inspect_err(|error| self.status.stop_if_unsupported(error)).ok()
+            };
             // While it replays the log, a node may see a membership that is no longer in effect.
             let is_current = data.is_empty() || consensus.agreed_ms() > 0;
             if is_current && !self.must_poll(consensus) {

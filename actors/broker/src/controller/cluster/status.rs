@@ -54,6 +54,14 @@ impl NodeStatus {
         result
     }
 
+    /// Stops the node if a quorum request failed because of the cluster's metadata level: no retry
+    /// would succeed.
+    pub(super) fn stop_if_unsupported(&self, error: &std::io::Error) {
+        if error.get_ref().is_some_and(|cause| cause.is::<ottla_metadata::CodecError>()) {
+            self.fatal_error.report(&error.to_string());
+        }
+    }
+
     pub(super) fn has_lease(&self) -> bool {
         monotonic_ms() < self.lease_deadline_ms.load(Ordering::Acquire)
             && (self.fatal_error.reason().is_none() || Bug::ZombieCoordinator.is_planted())
