@@ -1,15 +1,22 @@
 //! UnregisterBroker (key 64), version 0: removes a decommissioned node from the cluster.
 
+use std::time::Duration;
+
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use ottla_metadata::ApiError;
 use ottla_quorum::Part;
+use ottla_runtime::{sleep, timeout};
 use ottla_wire::base::BrokerId;
 
 use super::Request;
 use super::admin::{DEFAULT_TIMEOUT_MS, message, request_timeout};
 use super::voters::{RoleChange, change_role, check_majority};
 use crate::controller::is_heard;
+
+/// How long a request waits for the quorum to have a leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
+const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Unregisters the node and removes it from the metadata quorum.
 pub(crate) fn handle(mut request: Request) {
@@ -48,7 +55,16 @@ async fn unregister(request: &Request, node: BrokerId) -> Result<(), ApiError> {
 /// registration shows neither: a node without the broker role is always fenced.
 async fn check_quorum(request: &Request, removal: RoleChange) -> Result<(), ApiError> {
     let Some(cluster) = request.node.controller.cluster() else { return Ok(()) };
-    let Some(quorum) = cluster.standing().await else {
+    // Stopping the node may have started an election.
+    let status = async {
+        loop {
+            match cluster.standing().await {
+                Some(status) => return status,
+                None => sleep(RETRY_BACKOFF).await,
+            }
+        }
+    };
+    let Some(quorum) = timeout(LEADER_TIMEOUT, status).await else {
         let text = "the controller quorum has no leader: start the voters that are down, and retry";
         return Err(ApiError::new(ResponseError::RequestTimedOut, text));
     };
