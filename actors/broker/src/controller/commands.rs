@@ -1,4 +1,4 @@
-//! From a command to core's decision.
+//! Turns each command into metadata records and a response, with the decisions of `ottla-metadata`.
 
 use std::collections::BTreeMap;
 
@@ -21,21 +21,22 @@ use super::messages::{AutoCreated, Command, ProducerIdBlock, Registration, Reply
 use super::outputs::{Outcome, Undecided, Waiter};
 use super::{ControllerActor, ControllerError, ControllerRules};
 
-/// Who waits, when the answer is `response`; `again` makes the command anew.
+/// A waiter that replies with `response` once the records are applied. If another entry wins the
+/// race, `retry` rebuilds the command so that it is decided on the newer image.
 fn waiter<T: Send + 'static>(
     reply: Reply<T>,
     response: T,
-    again: impl FnOnce(Reply<T>) -> Command + Send + 'static,
+    retry: impl FnOnce(Reply<T>) -> Command + Send + 'static,
 ) -> Waiter {
-    // the asker may have gone away; the change stands all the same
+    // A failed send is ignored: the change is committed even if the sender has given up.
     Waiter::new(move |outcome| {
-        let answer = match outcome {
+        let result = match outcome {
             Outcome::Done => Ok(response),
             Outcome::Failed(error) => Err(error),
             Outcome::Again if reply.is_closed() => return None,
-            Outcome::Again => return Some(Undecided::Command(again(reply))),
+            Outcome::Again => return Some(Undecided::Command(retry(reply))),
         };
-        drop(reply.send(answer));
+        drop(reply.send(result));
         None
     })
 }
@@ -54,8 +55,8 @@ fn single_attempt(reply: Reply<()>) -> Waiter {
 }
 
 impl Command {
-    /// Whether a client asked for it, and can ask again.
-    pub(super) fn is_a_clients(&self) -> bool {
+    /// Whether the command comes from a client, which can retry after an error.
+    pub(super) fn is_from_client(&self) -> bool {
         !matches!(
             self,
             Self::Broker(..)
@@ -67,6 +68,7 @@ impl Command {
 }
 
 impl ControllerActor {
+    /// Decides `command` on the newest image, including pending records, and submits the result.
     pub(super) fn decide(&mut self, command: Command, ctx: &mut Context<Self>) {
         if let Command::Shutdown(reply) = command {
             return self.shut_down(reply, ctx);
@@ -79,7 +81,7 @@ impl ControllerActor {
         };
         let image = std::sync::Arc::clone(self.pipeline.tip());
         let rules = std::sync::Arc::clone(&self.context.rules);
-        let mut world = DecisionContext {
+        let mut context = DecisionContext {
             image: &image,
             broker: self.context.broker,
             rules: &*rules,
@@ -88,47 +90,47 @@ impl ControllerActor {
         };
         let (mut records, waiter) = match command {
             Command::CreateTopics(request, reply) => {
-                let decision = create_topics(&mut world, &request);
-                let again = move |reply| Command::CreateTopics(request, reply);
-                (decision.records, waiter(reply, decision.response, again))
+                let decision = create_topics(&mut context, &request);
+                let retry = move |reply| Command::CreateTopics(request, reply);
+                (decision.records, waiter(reply, decision.response, retry))
             }
             Command::AutoCreate(names, reply) => {
-                let (records, created) = auto_create(&mut world, &*rules, names.clone());
-                self.told.log(&created, now());
+                let (records, created) = auto_create(&mut context, &*rules, names.clone());
+                self.creation_failures.log(&created, now());
                 (records, waiter(reply, created, move |reply| Command::AutoCreate(names, reply)))
             }
             Command::DeleteTopics(request, reply) => {
                 let decision = delete_topics(&image, &request);
-                let again = move |reply| Command::DeleteTopics(request, reply);
-                (decision.records, waiter(reply, decision.response, again))
+                let retry = move |reply| Command::DeleteTopics(request, reply);
+                (decision.records, waiter(reply, decision.response, retry))
             }
             Command::CreatePartitions(request, reply) => {
-                let decision = create_partitions(&mut world, &request);
-                let again = move |reply| Command::CreatePartitions(request, reply);
-                (decision.records, waiter(reply, decision.response, again))
+                let decision = create_partitions(&mut context, &request);
+                let retry = move |reply| Command::CreatePartitions(request, reply);
+                (decision.records, waiter(reply, decision.response, retry))
             }
             Command::AlterConfigs(change, reply) => {
-                let decision = alter_configs(&world, &change.resources, change.validate_only);
-                let again = move |reply| Command::AlterConfigs(change, reply);
-                (decision.records, waiter(reply, decision.response, again))
+                let decision = alter_configs(&context, &change.resources, change.validate_only);
+                let retry = move |reply| Command::AlterConfigs(change, reply);
+                (decision.records, waiter(reply, decision.response, retry))
             }
             Command::AlterPartitions(alterations, reply) => {
                 let decision = alter_partitions(&image, &alterations);
-                let again = move |reply| Command::AlterPartitions(alterations, reply);
-                (decision.records, waiter(reply, decision.response, again))
+                let retry = move |reply| Command::AlterPartitions(alterations, reply);
+                (decision.records, waiter(reply, decision.response, retry))
             }
             Command::UpdateFeatures(updates, reply) => {
                 let Some(voters) = self.quorum_voters() else {
                     return drop(reply.send(Err(ControllerError::Unavailable)));
                 };
                 let decision = update_features(&image, &voters, &updates);
-                let again = move |reply| Command::UpdateFeatures(updates, reply);
-                (decision.records, waiter(reply, decision.response, again))
+                let retry = move |reply| Command::UpdateFeatures(updates, reply);
+                (decision.records, waiter(reply, decision.response, retry))
             }
             Command::UnregisterBroker(broker, reply) => {
                 let decision = unregister_broker(&image, broker);
-                let again = move |reply| Command::UnregisterBroker(broker, reply);
-                (decision.records, waiter(reply, decision.response, again))
+                let retry = move |reply| Command::UnregisterBroker(broker, reply);
+                (decision.records, waiter(reply, decision.response, retry))
             }
             Command::Broker(request, reply) => {
                 let records = request.decide(&image, self.context.broker, consensus.leader());
@@ -140,11 +142,11 @@ impl ControllerActor {
                 (vec![record], waiter(reply, block, Command::AllocateProducerIds))
             }
             Command::RegisterBroker(registration, reply) => {
-                let least = rules.min_insync_replicas();
+                let min_isr = rules.min_insync_replicas();
                 let Registration { record, losses } = &registration;
-                let mut records = register_with_losses(&image, record.clone(), losses, least);
-                if image.features().is_empty() && rules.lets_laggards_lead() {
-                    // like min.insync.replicas it is the cluster's, not that of who decides
+                let mut records = register_with_losses(&image, record.clone(), losses, min_isr);
+                if image.features().is_empty() && rules.unclean_election_enabled() {
+                    // Like min.insync.replicas, this must not depend on which node decides.
                     records.push(MetadataRecord::Config(ConfigRecord {
                         resource_type: ResourceType::Broker.code(),
                         resource_name: String::new(),
@@ -152,19 +154,19 @@ impl ControllerActor {
                         value: Some(true.to_string()),
                     }));
                 }
-                let again = move |reply| Command::RegisterBroker(registration, reply);
-                (records, waiter(reply, (), again))
+                let retry = move |reply| Command::RegisterBroker(registration, reply);
+                (records, waiter(reply, (), retry))
             }
             Command::TakeIn(found, reply) => {
-                let configs = |name: &TopicName| lost_settings(name, &*rules, &image);
+                let configs = |name: &TopicName| imported_topic_settings(name, &*rules, &image);
                 let broker = self.context.broker;
                 let records = import_metadata(&image, broker, &found, &configs, &mut self.dice);
                 (records, waiter(reply, (), move |reply| Command::TakeIn(found, reply)))
             }
             Command::LogDirsFailed(broker, usable, reply) => {
                 let records = log_dirs_failed(&image, broker, usable.clone());
-                let again = move |reply| Command::LogDirsFailed(broker, usable, reply);
-                (records, waiter(reply, (), again))
+                let retry = move |reply| Command::LogDirsFailed(broker, usable, reply);
+                (records, waiter(reply, (), retry))
             }
             Command::Shutdown(reply) => (Vec::new(), waiter(reply, (), Command::Shutdown)),
         };
@@ -172,7 +174,7 @@ impl ControllerActor {
         self.submit(records, waiter, ctx);
     }
 
-    /// Puts records on their way to the log.
+    /// Submits `records` to the pipeline; `waiter` learns the outcome.
     pub(super) fn submit(
         &mut self,
         records: Vec<MetadataRecord>,
@@ -188,30 +190,33 @@ impl ControllerActor {
     }
 }
 
+/// Replies to `command` with `error`.
 pub(super) fn refuse(command: Command, error: ControllerError) {
-    fn no<T>(reply: Reply<T>, error: ControllerError) {
+    fn fail<T>(reply: Reply<T>, error: ControllerError) {
         drop(reply.send(Err(error)));
     }
     match command {
-        Command::CreateTopics(_, reply) => no(reply, error),
-        Command::AutoCreate(_, reply) => no(reply, error),
-        Command::DeleteTopics(_, reply) => no(reply, error),
-        Command::CreatePartitions(_, reply) => no(reply, error),
-        Command::AlterConfigs(_, reply) | Command::AlterPartitions(_, reply) => no(reply, error),
-        Command::UnregisterBroker(_, reply) | Command::UpdateFeatures(_, reply) => no(reply, error),
-        Command::AllocateProducerIds(reply) => no(reply, error),
+        Command::CreateTopics(_, reply) => fail(reply, error),
+        Command::AutoCreate(_, reply) => fail(reply, error),
+        Command::DeleteTopics(_, reply) => fail(reply, error),
+        Command::CreatePartitions(_, reply) => fail(reply, error),
+        Command::AlterConfigs(_, reply) | Command::AlterPartitions(_, reply) => fail(reply, error),
+        Command::UnregisterBroker(_, reply) | Command::UpdateFeatures(_, reply) => {
+            fail(reply, error)
+        }
+        Command::AllocateProducerIds(reply) => fail(reply, error),
         Command::Broker(_, reply)
         | Command::RegisterBroker(_, reply)
         | Command::TakeIn(_, reply)
         | Command::LogDirsFailed(_, _, reply)
-        | Command::Shutdown(reply) => no(reply, error),
+        | Command::Shutdown(reply) => fail(reply, error),
     }
 }
 
-/// Creates the topics that do not exist. What is too much for one request is refused before any of
-/// it is looked at.
+/// Creates the topics that do not exist. Too many names are rejected as a whole, before any of
+/// them is validated.
 fn auto_create(
-    world: &mut DecisionContext<'_>,
+    context: &mut DecisionContext<'_>,
     rules: &dyn ControllerRules,
     names: Vec<TopicName>,
 ) -> (Vec<MetadataRecord>, Vec<AutoCreated>) {
@@ -219,17 +224,17 @@ fn auto_create(
         let refused = names.into_iter().map(|name| (name, Err(too_many_partitions())));
         return (Vec::new(), refused.collect());
     }
-    let image = world.image;
+    let image = context.image;
     let auto = |name: &TopicName| auto_topic(name, &rules.auto_topic(image, name));
     let topics = names.iter().filter(|n| image.topic(n).is_none()).map(auto).collect();
     let request = CreateTopicsRequest::default().with_topics(topics);
-    let decision = create_topics(world, &request);
+    let decision = create_topics(context, &request);
     (decision.records, auto_created(names, &decision.response))
 }
 
-/// Settings for a topic that was found without its own: nothing of it may be deleted before its
-/// owner has looked at it.
-fn lost_settings(
+/// The settings of an imported topic whose own are lost. Retention is unlimited, so that no record
+/// is deleted before an operator has reviewed them.
+fn imported_topic_settings(
     name: &TopicName,
     rules: &dyn ControllerRules,
     image: &MetadataImage,

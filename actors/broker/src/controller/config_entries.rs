@@ -1,5 +1,5 @@
-//! Lists the effective value and the synonyms of each setting of a resource, for the DescribeConfigs
-//! and CreateTopics responses.
+//! Lists the effective value and the synonyms of each setting of a resource, for the
+//! DescribeConfigs and CreateTopics responses.
 
 use std::collections::BTreeMap;
 

@@ -82,7 +82,7 @@ pub(crate) trait ControllerRules: ConfigRules + Send + Sync {
     /// The name of the controller listener; `None` on a standalone node.
     fn controller_listener(&self) -> Option<&str>;
     /// `unclean.leader.election.enable` of a new cluster.
-    fn lets_laggards_lead(&self) -> bool {
+    fn unclean_election_enabled(&self) -> bool {
         false
     }
 }
@@ -118,7 +118,7 @@ pub(crate) struct ControllerActor {
     /// Whether it will be given again, as the manager died over it.
     giving_again: bool,
     dice: RandomDice,
-    told: refusals::ToldRefusals,
+    creation_failures: refusals::CreationFailureLog,
     /// The others that decide, if there are any.
     cluster: Option<Arc<Cluster>>,
     /// Since when no decision was in time.
@@ -137,7 +137,7 @@ impl ControllerActor {
         let given = Arc::new(MetadataImage::default());
         let pipeline = Pipeline::new(Arc::clone(&given));
         let (consensus, giving_again, dice) = (None, false, RandomDice);
-        let told = refusals::ToldRefusals::default();
+        let creation_failures = refusals::CreationFailureLog::default();
         Self {
             context,
             exit_notice,
@@ -146,7 +146,7 @@ impl ControllerActor {
             given,
             giving_again,
             dice,
-            told,
+            creation_failures,
             cluster: None,
             late_since_ms: None,
             returning: false,

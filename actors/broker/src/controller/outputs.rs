@@ -127,7 +127,7 @@ impl ControllerActor {
         for output in out {
             let PipelineOutput::Fail(waiter) = output else { continue };
             match waiter.again() {
-                Some(Undecided::Command(command)) if is_hopeless && command.is_a_clients() => {
+                Some(Undecided::Command(command)) if is_hopeless && command.is_from_client() => {
                     refuse(command, ControllerError::Unavailable);
                 }
                 Some(Undecided::Command(command)) => self.decide(command, ctx),

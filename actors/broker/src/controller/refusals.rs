@@ -14,12 +14,12 @@ const MAX_TOPICS: usize = 100;
 
 /// The topics whose failed creation was logged in the current period.
 #[derive(Debug, Default)]
-pub(super) struct ToldRefusals {
+pub(super) struct CreationFailureLog {
     period_start_ms: u64,
     topics: BTreeSet<TopicName>,
 }
 
-impl ToldRefusals {
+impl CreationFailureLog {
     /// Logs the failures in `results` that have not been logged in this period.
     pub(super) fn log(&mut self, results: &[AutoCreated], now: Tick) {
         for (topic, result) in results {
@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn a_topic_is_logged_once_an_hour() {
-        let mut logged = ToldRefusals::default();
+        let mut logged = CreationFailureLog::default();
         let at = |monotonic_ms| Tick { monotonic_ms, wall_ms: 0 };
         let topic = |n: usize| TopicName::from(format!("t{n}"));
         assert!(logged.is_new(&topic(0), at(5)));

@@ -126,8 +126,7 @@ impl ControllerRules for SettingsRules {
         }
         // Fenced brokers count: they catch up when they return. Brokers that register later are
         // added then.
-        let eligible = image.brokers().filter(|it| it.has_broker_role());
-        let brokers = eligible.filter(|broker| !broker.in_controlled_shutdown).count();
+        let brokers = image.brokers().filter(|node| node.has_broker_role()).count();
         let wanted = settings.offsets_topic_replication_factor;
         let setting = |key: &str, value: &str| (key.to_owned(), value.to_owned());
         AutoTopic {
@@ -157,7 +156,7 @@ impl ControllerRules for SettingsRules {
         self.settings.quorum.as_ref().map(|quorum| quorum.name.as_str())
     }
 
-    fn lets_laggards_lead(&self) -> bool {
+    fn unclean_election_enabled(&self) -> bool {
         self.settings.unclean_leader_election_enable
     }
 }
