@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -168,16 +169,21 @@ impl Process {
 
     /// Returns the ports that the process listens on; empty for another user's process.
     pub(crate) fn ports(&self) -> Vec<u16> {
+        let mut ports: Vec<u16> = self.addresses().iter().map(SocketAddr::port).collect();
+        ports.sort_unstable();
+        ports.dedup();
+        ports
+    }
+
+    /// Returns the addresses that the process listens on; empty for another user's process.
+    pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
         let sockets = self.open_files().map(|path| path.to_string_lossy().into_owned());
         let sockets: BTreeSet<String> = sockets.collect();
         let tables = ["net/tcp", "net/tcp6"].map(|name| fs::read_to_string(self.proc_path(name)));
         let lines: Vec<String> = tables.into_iter().flatten().collect();
         let found = lines.iter().flat_map(|table| table.lines()).filter_map(listening);
         let own = found.filter(|(inode, _)| sockets.contains(&format!("socket:[{inode}]")));
-        let mut ports: Vec<u16> = own.map(|(_, port)| port).collect();
-        ports.sort_unstable();
-        ports.dedup();
-        ports
+        own.map(|(_, address)| address).collect()
     }
 
     /// Sends a signal. Succeeds if the process has already exited.
@@ -213,15 +219,20 @@ fn arguments(call: &Invocation, there: &ProcessEnv) -> Option<start::Arguments> 
     }
 }
 
-/// Returns the inode and port of a listening socket from its line in `/proc`.
-fn listening(line: &str) -> Option<(&str, u16)> {
+/// Returns the inode and address of a listening socket from its line in `/proc`.
+fn listening(line: &str) -> Option<(&str, SocketAddr)> {
     /// The TCP state of a listening socket.
     const LISTEN: &str = "0A";
     let mut words = line.split_whitespace().skip(1);
-    let (_, port) = words.next()?.rsplit_once(':')?;
+    let (host, port) = words.next()?.rsplit_once(':')?;
     let state = words.nth(1)?;
     let inode = words.nth(5)?;
-    (state == LISTEN).then_some((inode, u16::from_str_radix(port, 16).ok()?))
+    // The kernel prints an address as 32-bit words in the machine's byte order.
+    let word = |at: usize| u32::from_str_radix(host.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
+    let bytes = (0..host.len()).step_by(8).map(word).collect::<Option<Vec<_>>>()?.concat();
+    let v4 = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
+    let ip = v4.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok()?;
+    (state == LISTEN).then_some((inode, SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?)))
 }
 
 /// Returns an executable's file name, even if the file was replaced while running.
@@ -277,7 +288,7 @@ mod tests {
     fn the_table_of_sockets_tells_who_listens() {
         let line = "   0: 0100007F:2384 00000000:0000 0A 00000000:00000000 00:00000000 00000000  \
                     1000        0 41234 1 0000000000000000 100 0 0 10 0";
-        assert_eq!(listening(line), Some(("41234", 9092)));
+        assert_eq!(listening(line).map(|(inode, at)| (inode, at.port())), Some(("41234", 9092)));
         assert_eq!(listening(&line.replace(" 0A ", " 01 ")), None);
         assert_eq!(listening("  sl  local_address rem_address   st tx_queue rx_queue tr"), None);
     }

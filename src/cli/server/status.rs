@@ -5,6 +5,8 @@
 
 use std::process::ExitCode;
 
+use futures_util::future::join_all;
+use ottla_tools::kit;
 use serde_json::json;
 
 use super::here;
@@ -32,13 +34,24 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         Holder::Broker(broker) => Some(broker),
         _ => None,
     };
-    let running = |it| format!("Running: {}, data in {}\n", describe(it), found.dirs_text());
+    let starting = broker.and_then(startup_delay);
+    let delay = starting.as_ref().map(|why| format!("Not ready: {why}\n")).unwrap_or_default();
+    let running = |it| format!("Running: {}, data in {}\n{delay}", describe(it), found.dirs_text());
     let (pid, ports) = (broker.map(|it| it.pid), broker.map(Process::ports));
     let result = json!({
-        "running": broker.is_some(), "process": pid, "ports": ports, "data": found.paths()
+        "running": broker.is_some(), "process": pid, "ports": ports, "data": found.paths(),
+        "starting": starting
     });
     arguments.output.print(&broker.map(running).unwrap_or_default(), &result)?;
     Ok(if broker.is_some() { ExitCode::SUCCESS } else { found.report_not_running() })
+}
+
+/// What the broker waits for, if it is a cluster node that is still starting.
+fn startup_delay(broker: &Process) -> Option<String> {
+    // Linux connects to the local host if an address is unspecified.
+    let addresses: Vec<_> = broker.addresses().iter().map(ToString::to_string).collect();
+    let probes = addresses.iter().map(|address| kit::startup_delay(address));
+    kit::block_on(async { join_all(probes).await }).into_iter().flatten().next()
 }
 
 /// Describes the broker's process and listening ports.

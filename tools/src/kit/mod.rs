@@ -112,7 +112,7 @@ pub use progress::Progress;
 pub(crate) use progress::length_of_input;
 pub use properties::Properties;
 pub(crate) use reach::NO_QUORUM;
-pub use reach::{check_address, is_without_quorum, reach, remember_cluster};
+pub use reach::{check_address, is_without_quorum, reach, remember_cluster, startup_delay};
 pub use runtime::{block_on, interrupted};
 pub(crate) use runtime::{signalled, warn_of_unreachable};
 pub use spec::{Kind, Spec};

@@ -6,9 +6,12 @@ use std::cell::RefCell;
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
-use ottla_client::{Admin, ClientConfig, ClientError};
+use ottla_client::{
+    Admin, ClientConfig, ClientError, Connection, STARTUP_PROBE_CLIENT_ID, STARTUP_TAG, Tcp,
+};
 use ottla_wire::base::host_and_port;
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -19,6 +22,8 @@ use super::stale::{is_quorum_lost, warn_of_lost_quorum};
 const DIAGNOSIS_DELAY: Duration = Duration::from_secs(1);
 /// The connect and request timeout when probing the cluster's addresses.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same for asking a node why it is still starting. It is silent for its first second.
+const STARTUP_PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 thread_local! {
     /// The client configuration of the cluster that the command uses.
@@ -39,9 +44,16 @@ pub(super) async fn explain() {
     config.request_timeout = PROBE_TIMEOUT;
     config.connect_timeout = PROBE_TIMEOUT;
     let addresses = config.bootstrap.join(",");
+    let delays = join_all(config.bootstrap.iter().map(|address| startup_delay(address))).await;
+    for (address, delay) in config.bootstrap.iter().zip(&delays) {
+        if let Some(delay) = delay {
+            eprintln!("WARN {address} is starting: {delay}; still trying");
+        }
+    }
     let Ok(admin) = Admin::start(config) else { return };
     let cluster = match admin.describe_cluster().await {
         Ok(cluster) => cluster,
+        Err(_) if delays.iter().any(Option::is_some) => return,
         Err(ClientError::TimedOut | ClientError::Disconnected) => {
             return eprintln!("WARN {addresses} {NO_BROKER}; still trying");
         }
@@ -56,6 +68,17 @@ pub(super) async fn explain() {
     if is_quorum_lost(&admin).await {
         warn_of_lost_quorum();
     }
+}
+
+/// What the node at this client address waits for, if it is an Ottla node that is still starting.
+pub async fn startup_delay(address: &str) -> Option<String> {
+    let (host, port) = address.rsplit_once(':')?;
+    let (host, port) = (host.trim_matches(['[', ']']), port.parse().ok()?);
+    let limit = STARTUP_PROBE_TIMEOUT;
+    let probe = Connection::connect(&Tcp, host, port, STARTUP_PROBE_CLIENT_ID, limit);
+    let connection = timeout(limit, probe).await.ok()?.ok()?;
+    let text = String::from_utf8_lossy(connection.tagged_field(STARTUP_TAG)?);
+    Some(text.replace(char::is_control, " "))
 }
 
 /// The warning for an address at which some other service may be listening.

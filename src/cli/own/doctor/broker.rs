@@ -116,7 +116,13 @@ async fn addresses(bootstrap: &str) -> (Section, usize) {
     let mut reached = 0;
     for address in &all {
         match connect(address).await {
-            Ok(()) => reached += 1,
+            Ok(()) => match kit::startup_delay(address).await {
+                None => reached += 1,
+                Some(delay) => {
+                    let advice = "start the controllers that are down; the node's log has details";
+                    section.add(Severity::Error, *address, format!("is starting: {delay}"), advice);
+                }
+            },
             Err(why) => {
                 // With several bootstrap addresses, an unreachable one is only a warning, because
                 // clients need just one that works.
