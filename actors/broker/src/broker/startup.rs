@@ -216,6 +216,7 @@ impl Startup {
         let started = watchdog::start(WatchdogHandles {
             broker_id: node.broker_id,
             cores: Arc::clone(&node.cores),
+            storage: Arc::clone(&node.storage),
             status: Arc::clone(&cluster.status),
             image: Arc::clone(&node.image),
             server: broker.server.clone(),

@@ -1,4 +1,4 @@
-//! Detects a stalled core, as when a disk hangs, from a thread that does no I/O on disks.
+//! Detects a stalled core or a hung disk, from a thread that does no I/O on disks.
 //!
 //! The broker then fences itself, so that others take over its partitions. It also closes its
 //! client connections and rejects new ones: clients would otherwise wait for their own timeouts.
@@ -17,6 +17,7 @@ use ottla_wire::base::BrokerId;
 
 use crate::controller::cluster::NodeStatus;
 use crate::protocol::Server;
+use crate::storage::Storage;
 
 /// How often the cores are probed.
 const PROBE_INTERVAL_MS: u64 = 250;
@@ -30,10 +31,14 @@ const FENCE_AFTER_MS: u64 = 1_500;
 /// The same for closing connections. After a shorter stall, the broker keeps its partitions.
 const DISCONNECT_AFTER_MS: u64 = LEASE_MS;
 
+/// How much longer writes may take on worker threads, to which they move because the disk is slow.
+const SLOW_DISK_GRACE_MS: u64 = 3_000;
+
 /// What the [`Watchdog`] uses.
 pub(super) struct WatchdogHandles {
     pub(super) broker_id: BrokerId,
     pub(super) cores: Arc<Cores>,
+    pub(super) storage: Arc<Storage>,
     pub(super) status: Arc<NodeStatus>,
     pub(super) image: Arc<ArcSwap<MetadataImage>>,
     /// The server of the client listeners.
@@ -46,7 +51,8 @@ pub(super) fn start(handles: WatchdogHandles) -> std::io::Result<SideThread> {
     let thread = SideThread::start("ottla-watchdog", handles.cores.clock().clone())?;
     thread.run(move || {
         let probes = (0..handles.cores.count()).map(|_| Probe::default()).collect();
-        drop(start_here("watchdog", Watchdog { handles, probes }));
+        let disks = handles.storage.dirs().iter().map(|_| Disk::default()).collect();
+        drop(start_here("watchdog", Watchdog { handles, probes, disks }));
     });
     Ok(thread)
 }
@@ -58,6 +64,15 @@ pub(super) fn start(handles: WatchdogHandles) -> std::io::Result<SideThread> {
 struct Watchdog {
     handles: WatchdogHandles,
     probes: Vec<Probe>,
+    disks: Vec<Disk>,
+}
+
+/// The offloaded writes of one log directory.
+#[derive(Default)]
+struct Disk {
+    progress: Option<u64>,
+    /// For how long none has completed.
+    waited_ms: u64,
 }
 
 /// The probe of one core; at most one is queued there.
@@ -70,7 +85,8 @@ struct Probe {
 }
 
 impl Watchdog {
-    fn check(&mut self, passed_ms: u64, ctx: &mut Context<Self>) {
+    /// Returns for how long the slowest core has not responded.
+    fn probe_cores(&mut self, passed_ms: u64) -> u64 {
         for (core, probe) in self.probes.iter_mut().enumerate() {
             if probe.is_pending.swap(true, Ordering::AcqRel) {
                 probe.waited_ms += passed_ms;
@@ -80,7 +96,22 @@ impl Watchdog {
             let is_pending = Arc::clone(&probe.is_pending);
             self.handles.cores.run_on(core, move || is_pending.store(false, Ordering::Release));
         }
-        let waited_ms = self.probes.iter().map(|probe| probe.waited_ms).max().unwrap_or(0);
+        self.probes.iter().map(|probe| probe.waited_ms).max().unwrap_or(0)
+    }
+
+    /// Returns for how long, beyond the grace period, the slowest disk has completed no write.
+    fn probe_disks(&mut self, passed_ms: u64) -> u64 {
+        for (dir, disk) in self.handles.storage.dirs().iter().zip(&mut self.disks) {
+            let progress = dir.offload_progress();
+            let is_stuck = progress.is_some() && progress == disk.progress;
+            *disk = Disk { progress, waited_ms: if is_stuck { disk.waited_ms + passed_ms } else { 0 } };
+        }
+        let waited_ms = self.disks.iter().map(|disk| disk.waited_ms).max().unwrap_or(0);
+        waited_ms.saturating_sub(SLOW_DISK_GRACE_MS)
+    }
+
+    fn check(&mut self, passed_ms: u64, ctx: &mut Context<Self>) {
+        let waited_ms = self.probe_cores(passed_ms).max(self.probe_disks(passed_ms));
         let is_stalled = waited_ms >= FENCE_AFTER_MS;
         let is_change =
             self.handles.status.update(|it| it.on_fault(Fault::StalledCore, is_stalled));
@@ -89,11 +120,10 @@ impl Watchdog {
         }
         match (is_change, is_stalled) {
             (false, _) => {}
-            (true, false) => tracing::info!("all cores are responsive again"),
+            (true, false) => tracing::info!("all cores and disks are responsive again"),
             (true, true) => tracing::error!(
-                "a core has been unresponsive for {FENCE_AFTER_MS} ms, possibly a hung disk: this \
-                 broker has fenced itself, and other brokers serve its clients until the core \
-                 responds"
+                "a core or a disk is unresponsive: this broker has fenced itself, and other \
+                 brokers serve its clients until it recovers"
             ),
         }
         let pause_ms = if is_stalled { STALLED_INTERVAL_MS } else { PROBE_INTERVAL_MS };

@@ -165,6 +165,11 @@ impl StorageDir {
         self.offloaded.await_return(partition).await;
     }
 
+    /// A count that rises while offloaded writes complete; `None` while there are none.
+    pub(crate) fn offload_progress(&self) -> Option<u64> {
+        self.offloaded.progress()
+    }
+
     /// The slow-disk detector.
     pub(super) fn slow_disk_detector(&self) -> &SlowDiskDetector {
         &self.slow_disk_detector

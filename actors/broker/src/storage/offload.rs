@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_log::storage::StorageError;
 use ottla_runtime::now;
@@ -28,9 +29,16 @@ use super::{StorageActor, StorageDir};
 pub(super) struct OffloadedLogs {
     names: Mutex<HashSet<TopicPartition>>,
     returned: Notify,
+    /// How many logs workers have returned so far.
+    returns: AtomicU64,
 }
 
 impl OffloadedLogs {
+    /// A count that rises whenever a worker returns a log; `None` while none holds one.
+    pub(super) fn progress(&self) -> Option<u64> {
+        (!self.names.lock().is_empty()).then(|| self.returns.load(Ordering::Relaxed))
+    }
+
     /// Waits until no worker holds the log.
     pub(super) async fn await_return(&self, partition: &TopicPartition) {
         loop {
@@ -128,6 +136,7 @@ impl Drop for Claim {
     fn drop(&mut self) {
         let loans = self.dir.offloaded();
         loans.names.lock().remove(&self.partition);
+        loans.returns.fetch_add(1, Ordering::Relaxed);
         loans.returned.notify_waiters();
     }
 }
