@@ -25,8 +25,11 @@ use super::BrokerRequest;
 use super::cluster::Cluster;
 use super::messages::{AutoCreated, Command, ConfigChange, ProducerIdBlock, Registration, Reply};
 
-/// How long a broker that stops waits until others lead what it led.
-const LEAVE: Duration = Duration::from_secs(2);
+/// How long a controlled shutdown may take. It takes a few round trips.
+const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// How often a controlled shutdown checks that there is still a quorum to wait for.
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How soon a controller that did not do it is asked again.
 const ASK_AGAIN: Duration = Duration::from_millis(20);
@@ -151,7 +154,16 @@ impl ControllerHandle {
             return;
         }
         tracing::info!("controlled shutdown started: transferring partition leadership");
-        if timeout(LEAVE, self.request(BrokerRequest::ControlledShutdown)).await == Some(true) {
+        let transfer = async {
+            let mut request = std::pin::pin!(self.request(BrokerRequest::ControlledShutdown));
+            loop {
+                match timeout(QUORUM_CHECK_INTERVAL, &mut request).await {
+                    None if cluster.hears_voters() => {}
+                    done => return done == Some(true),
+                }
+            }
+        };
+        if timeout(CONTROLLED_SHUTDOWN_TIMEOUT, transfer).await == Some(true) {
             tracing::info!("controlled shutdown completed");
         } else {
             tracing::warn!(
