@@ -32,6 +32,7 @@ mod kafka_tools;
 mod kcat;
 mod layers;
 mod logs;
+mod membership;
 mod monitoring;
 mod native_client;
 mod native_consumer;

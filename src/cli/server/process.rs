@@ -228,7 +228,8 @@ fn listening(line: &str) -> Option<(&str, SocketAddr)> {
     let state = words.nth(1)?;
     let inode = words.nth(5)?;
     // The kernel prints an address as 32-bit words in the machine's byte order.
-    let word = |at: usize| u32::from_str_radix(host.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
+    let word =
+        |at: usize| u32::from_str_radix(host.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
     let bytes = (0..host.len()).step_by(8).map(word).collect::<Option<Vec<_>>>()?.concat();
     let v4 = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
     let ip = v4.or_else(|_| <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from)).ok()?;

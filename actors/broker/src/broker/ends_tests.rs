@@ -152,7 +152,7 @@ async fn every_actor_has_its_stated_reaction() {
     until_works(&broker, None, "the start").await;
     let children = broker.node().supervisor.children();
     let stated = |name: &ActorName| {
-        // The idle actor `directories` has a test of its own.
+        // No request reaches `directories`; `hang_tests.rs` makes it fail in a cluster.
         name.starts_with("partition ")
             || &**name == "directories"
             || ACTORS.iter().any(|(actor, _)| name.starts_with(actor))

@@ -1,12 +1,15 @@
-//! Tests a cluster of three in which one broker's disk hangs while its process keeps running.
+//! Tests a cluster of three in which a disk hangs or an actor panics while the process keeps running.
 
 use std::path::Path;
 
 use ottla_client::admin::{NewTopic, OffsetSpec};
 use ottla_client::{Admin, ClientConfig, NewRecord, Producer, ProducerConfig};
 use ottla_log::storage::ScratchDisk;
+use ottla_runtime::fault::{self, FaultKind, Moment};
 use ottla_runtime::{sleep, timeout};
 use ottla_wire::base::Offset;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 use super::*;
 use crate::storage::slow_disk::{Gate, SlowDisk};
@@ -47,8 +50,39 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
     assert!(timeout(LIMIT, wait).await.is_some(), "timed out waiting until {what}");
 }
 
+/// Sends ApiVersions, and returns whether a response begins to arrive.
+async fn responds(stream: &mut TcpStream) -> bool {
+    let exchange = async {
+        stream.write_all(&[0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff]).await?;
+        stream.read_u32().await
+    };
+    timeout(LIMIT, exchange).await.expect("a response, or a closed connection").is_ok()
+}
+
 #[test]
 fn a_leader_whose_disk_hangs_gives_way_and_is_back_when_it_thaws() {
+    // This core's stall would not stop the broker's heartbeats without the watchdog.
+    hang_leader(Stall::Core(1));
+}
+
+#[test]
+fn clients_are_disconnected_although_the_control_core_hangs() {
+    hang_leader(Stall::Core(0));
+}
+
+#[test]
+fn a_disk_that_was_slow_before_it_hung_is_detected_too() {
+    hang_leader(Stall::Worker);
+}
+
+/// The thread that the disk blocks.
+#[derive(Clone, Copy)]
+enum Stall {
+    Core(usize),
+    Worker,
+}
+
+fn hang_leader(stall: Stall) {
     let dir = tempfile::tempdir().unwrap();
     actix::System::new().block_on(async {
         let slow = SlowDisk::default();
@@ -60,12 +94,11 @@ fn a_leader_whose_disk_hangs_gives_way_and_is_back_when_it_thaws() {
         let admin = Admin::start(ClientConfig::new(&address)).unwrap();
         let topic = NewTopic { assignments: vec![vec![2, 1, 3]; 2], ..NewTopic::new(TOPIC, -1) };
         assert_eq!(admin.create_topics(&[topic], false).await.unwrap()[0].1, Ok(()));
-        // Use the partition on core 1. A hang on core 0, the control core, would stop the broker's
-        // heartbeats even without the watchdog that detects hung cores.
+        let wanted = if let Stall::Core(core) = stall { core } else { 1 };
         let mut both = (0..2).map(|index| TopicPartition::new(TOPIC, index));
         let core = |at: &TopicPartition| second.node.partitions.route(at).map(|route| route.core);
         until("both partitions are started", || both.clone().all(|at| core(&at).is_some())).await;
-        let at = both.find(|at| core(at) == Some(1)).expect("one on each core");
+        let at = both.find(|at| core(at) == Some(wanted)).expect("one on each core");
         let state = || {
             let image = first.node.image.load();
             image.partition(TOPIC, at.partition).map(|it| (it.leader.0, it.isr.len())).unwrap()
@@ -79,18 +112,61 @@ fn a_leader_whose_disk_hangs_gives_way_and_is_back_when_it_thaws() {
             written.expect("a response").expect("the record is written").offset
         };
         assert_eq!(send().await, Offset(0));
+        let connect = async || TcpStream::connect(second.listeners()[0].bound).await.unwrap();
+        let mut idle = connect().await;
+        assert!(responds(&mut idle).await);
 
         let hang = Hang(Arc::clone(&slow.writes));
+        let mut next = 1;
+        if let Stall::Worker = stall {
+            hang.0.set(true);
+            let release = async {
+                until("a write waits", || *hang.0.waiting.lock() > 0).await;
+                sleep(Duration::from_millis(50)).await;
+                hang.0.set(false);
+            };
+            assert_eq!(tokio::join!(send(), release).0, Offset(next));
+            next += 1;
+        }
         hang.0.set(true);
-        assert_eq!(send().await, Offset(1));
+        assert_eq!(send().await, Offset(next));
         until("another broker leads", || matches!(state(), (1 | 3, 2))).await;
+        let closed = timeout(LIMIT, idle.read_to_end(&mut Vec::new())).await;
+        assert!(closed.is_some(), "an open connection is closed");
+        assert!(!responds(&mut connect().await).await, "a new connection is rejected");
 
         drop(hang);
         until("the broker is back in the ISR", || state().1 == 3).await;
-        assert_eq!(send().await, Offset(2));
-        assert_eq!(admin.offset(&at, OffsetSpec::Latest).await.unwrap().unwrap().0, Offset(3));
+        assert!(responds(&mut connect().await).await);
+        assert_eq!(send().await, Offset(next + 1));
+        let end = admin.offset(&at, OffsetSpec::Latest).await.unwrap().unwrap().0;
+        assert_eq!(end, Offset(next + 2));
         for broker in [third, second, first] {
             broker.kill().await;
         }
     });
+}
+
+#[actix::test]
+async fn the_actors_of_cluster_membership_are_restarted() {
+    let dir = tempfile::tempdir().unwrap();
+    let first = join(1, dir.path(), Arc::new(ScratchDisk), None).await;
+    let second = join(2, dir.path(), Arc::new(ScratchDisk), Some(&first)).await;
+    let find = |actor: &str| first.node.supervisor.children().into_iter().find(|it| **it == *actor);
+    until("the second node is a voter", || find("peer 2").is_some()).await;
+    for actor in ["peer 2", "observer", "lifecycle", "leader", "directories"] {
+        let name = find(actor).expect(actor);
+        // The second fault can only strike a restarted actor.
+        for _ in 0..2 {
+            fault::inject(&name, FaultKind::Panic(Moment::Before));
+            until(actor, || !fault::is_armed(&name)).await;
+        }
+    }
+    // A third node can register only if both voters still replicate.
+    let third = join(3, dir.path(), Arc::new(ScratchDisk), Some(&first)).await;
+    until("the lease is valid", || first.node.controller.cluster().unwrap().is_in_touch()).await;
+    assert_eq!(first.node.supervisor.fatal_error().reason(), None);
+    for broker in [third, second, first] {
+        broker.kill().await;
+    }
 }

@@ -104,7 +104,8 @@ impl Watchdog {
         for (dir, disk) in self.handles.storage.dirs().iter().zip(&mut self.disks) {
             let progress = dir.offload_progress();
             let is_stuck = progress.is_some() && progress == disk.progress;
-            *disk = Disk { progress, waited_ms: if is_stuck { disk.waited_ms + passed_ms } else { 0 } };
+            *disk =
+                Disk { progress, waited_ms: if is_stuck { disk.waited_ms + passed_ms } else { 0 } };
         }
         let waited_ms = self.disks.iter().map(|disk| disk.waited_ms).max().unwrap_or(0);
         waited_ms.saturating_sub(SLOW_DISK_GRACE_MS)

@@ -196,7 +196,7 @@ impl Discoverer<'_> {
     }
 
     /// What a bootstrap address stands for, and the other nodes behind it.
-    async fn locate(&self, address: Address) -> (Location, Vec<Address>) {
+    pub(super) async fn locate(&self, address: Address) -> (Location, Vec<Address>) {
         let ips = resolve(self.transport, &address.host).await;
         if ips.is_empty() {
             return (Location::Unresolved, vec![address]);

@@ -30,6 +30,9 @@ mod sessions;
 mod status;
 mod wire;
 
+#[cfg(test)]
+mod tests;
+
 use std::fmt;
 use std::sync::Arc;
 

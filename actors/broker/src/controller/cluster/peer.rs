@@ -46,7 +46,7 @@ pub(super) struct PeerHandles {
 }
 
 /// Why there is no connection.
-enum ConnectError {
+pub(super) enum ConnectError {
     Unreachable(ClientError),
     /// The node is starting, or has fenced itself.
     NotReady,
@@ -204,7 +204,7 @@ fn incarnation_of(connection: &PeerConnection) -> Option<Uuid> {
 }
 
 /// Connects to `address` and verifies that `node` responds there.
-async fn open(
+pub(super) async fn open(
     handles: PeerHandles,
     node: BrokerId,
     address: Address,

@@ -1,0 +1,148 @@
+//! Tests of name resolution, of identity checks and of timeouts between nodes.
+
+use std::io;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use kafka_protocol::messages::{ApiKey, ApiVersionsResponse};
+use ottla_client::{ByteStream, Tcp};
+use ottla_cluster::bootstrap::Location;
+use ottla_config::Settings;
+use ottla_log::storage::ScratchDisk;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio::time::{Instant, sleep};
+
+use super::peer::ConnectError;
+use super::*;
+use crate::broker::Broker;
+use crate::requests::encode;
+
+/// The network of the machine 10.0.0.1. Its only peer sends one byte a second, and falls silent
+/// after one response.
+struct Fake;
+
+impl Transport for Fake {
+    fn connect<'a>(
+        &'a self,
+        _: &'a str,
+        _: u16,
+    ) -> LocalBoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
+        let (near, far) = tokio::io::duplex(1_024);
+        actix_rt::spawn(trickle(far));
+        Box::pin(async { Ok(Box::new(near) as Box<dyn ByteStream>) })
+    }
+
+    fn resolve<'a>(&'a self, host: &'a str) -> LocalBoxFuture<'a, io::Result<Vec<IpAddr>>> {
+        let found: &[&str] = match host {
+            "one" | "service" => &["10.0.0.1"],
+            "two" => &["10.0.0.2", "fd00::2"],
+            "all" => &["10.0.0.1", "10.0.0.2", "10.0.0.3"],
+            "localhost" => &["::1", "127.0.0.1"],
+            _ => return Box::pin(async { Err(io::ErrorKind::NotFound.into()) }),
+        };
+        Box::pin(async move { Ok(found.iter().map(|ip| ip.parse().unwrap()).collect()) })
+    }
+
+    fn is_local(&self, address: IpAddr) -> bool {
+        address.is_loopback() || address == IpAddr::from([10, 0, 0, 1])
+    }
+}
+
+async fn trickle(mut stream: DuplexStream) -> io::Result<()> {
+    let versions = encode(ApiKey::ApiVersions, 3, 1, &ApiVersionsResponse::default());
+    let envelope = encode(ApiKey::Envelope, 0, 2, &EnvelopeResponse::default());
+    for (response, pause) in [(versions, None), (envelope, Some(Duration::from_secs(1)))] {
+        let mut request = vec![0; stream.read_u32().await? as usize];
+        stream.read_exact(&mut request).await?;
+        for byte in response.unwrap() {
+            stream.write_u8(byte).await?;
+            if let Some(pause) = pause {
+                sleep(pause).await;
+            }
+        }
+    }
+    stream.read_to_end(&mut Vec::new()).await.map(drop)
+}
+
+fn address(host: &str, port: u16) -> Address {
+    Address { host: host.to_owned(), port }
+}
+
+#[actix::test]
+async fn only_a_name_of_this_node_alone_is_local() {
+    let locate = async |host: &str, port| {
+        let pairs = [
+            ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"),
+            ("advertised.listeners", "PLAINTEXT://one:9092,CONTROLLER://one:9093"),
+            ("controller.listener.names", "CONTROLLER"),
+            ("controller.quorum.bootstrap.servers", &format!("{host}:{port}")),
+        ];
+        let settings = Settings::with(pairs).unwrap();
+        let settings = settings.quorum.as_ref().unwrap();
+        let discoverer = Discoverer { settings, node_id: 1, transport: &Fake };
+        let (location, others) = discoverer.locate(address(host, port)).await;
+        (location, others.into_iter().map(|it| it.host).collect::<Vec<_>>().join(" "))
+    };
+    for own in ["one", "10.0.0.1", "localhost"] {
+        assert_eq!(locate(own, 9093).await, (Location::Local, String::new()));
+    }
+    assert_eq!(locate("one", 9094).await, (Location::Remote, "one".to_owned()));
+    assert_eq!(locate("two", 9093).await, (Location::Remote, "two".to_owned()));
+    assert_eq!(locate("late", 9093).await, (Location::Unresolved, "late".to_owned()));
+    assert_eq!(locate("all", 9093).await, (Location::Shared, "10.0.0.2 10.0.0.3".to_owned()));
+    assert_eq!(locate("service", 9093).await, (Location::Shared, String::new()));
+}
+
+#[test]
+fn a_slow_response_is_awaited_and_silence_is_not() {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    let runtime = runtime.enable_time().start_paused(true).build().unwrap();
+    tokio::task::LocalSet::new().block_on(&runtime, async {
+        let connection = PeerConnection::open(&Fake, &address("two", 9093)).await.unwrap();
+        let started = Instant::now();
+        assert!(connection.call(&EnvelopeRequest::default()).await.is_ok());
+        assert!(started.elapsed() > Duration::from_secs(10));
+
+        let started = Instant::now();
+        assert_eq!(connection.call(&EnvelopeRequest::default()).await, Err(ClientError::TimedOut));
+        assert!(connection.is_closed() && started.elapsed() < Duration::from_secs(3));
+    });
+}
+
+#[actix::test]
+async fn a_connection_must_reach_the_expected_node_of_this_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let pairs = [
+        ("node.id", "1"),
+        ("listeners", "PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
+        ("controller.listener.names", "CONTROLLER"),
+        ("controller.quorum.bootstrap.servers", "127.0.0.1:0"),
+        ("log.dirs", dir.path().to_str().unwrap()),
+        ("ottla.cores", "1"),
+    ];
+    let settings = Arc::new(Settings::with(pairs).unwrap());
+    let broker = Broker::start(settings, Arc::new(ScratchDisk)).await.unwrap();
+    let cluster = broker.node().controller.cluster().unwrap();
+    let (host, port) = broker.controller_address().unwrap();
+    let trouble = async |identity: NodeIdentity, expected| {
+        let (directory, contacts) = (Arc::clone(&cluster.directory), Arc::clone(&cluster.contacts));
+        let handles = PeerHandles { identity, transport: Arc::new(Tcp), directory, contacts };
+        match peer::open(handles, BrokerId(expected), address(&host, port)).await {
+            Ok(_) => String::new(),
+            Err(ConnectError::WrongNode(trouble)) => trouble,
+            Err(_) => panic!("the node is unreachable"),
+        }
+    };
+    let other = NodeIdentity { node_id: BrokerId(3), ..cluster.identity.clone() };
+    assert_eq!(trouble(other.clone(), 1).await, "");
+    assert!(trouble(other.clone(), 2).await.starts_with("node 1 responds"));
+    assert!(trouble(cluster.identity.clone(), 2).await.starts_with("this node itself"));
+    let foreign = NodeIdentity { cluster_id: "foreign".into(), ..other };
+    assert!(trouble(foreign, 1).await.contains("another cluster"));
+
+    let (port, limit) = (broker.listeners()[0].bound.port(), Duration::from_secs(60));
+    let connection = Connection::connect(&Tcp, "127.0.0.1", port, "test", limit).await.unwrap();
+    assert!(cluster.verify_broker(&connection, BrokerId(1)).is_ok());
+    assert!(cluster.verify_broker(&connection, BrokerId(2)).is_err());
+    broker.kill().await;
+}
