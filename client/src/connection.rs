@@ -35,10 +35,10 @@ const WRITE_QUEUE: usize = 64;
 const MAX_RESPONSE_BYTES: u64 = 256 << 20;
 
 /// The tagged field of an ApiVersions response in which an Ottla node identifies itself.
-pub const IDENTITY_TAG: i32 = 10_000;
+pub const IDENTITY_TAG: i32 = 1_000;
 /// The tagged field of an ApiVersions response in which a starting Ottla node says what it waits
 /// for.
-pub const STARTUP_TAG: i32 = 10_001;
+pub const STARTUP_TAG: i32 = 1_001;
 /// The only client id to which a starting Ottla node responds.
 pub const STARTUP_PROBE_CLIENT_ID: &str = "ottla-startup-probe";
 
