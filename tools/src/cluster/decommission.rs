@@ -175,7 +175,8 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
             }
             Step::AwaitStop if given.has("no-wait") => {
                 let text = format!(
-                    "Broker {id} has no replicas. Stop it, and repeat this command to unregister it."
+                    "Broker {id} has no replicas. Stop it, and repeat this command to \
+                     unregister it."
                 );
                 return given.report(&json!({"broker": id, "unregistered": false}), &text, out);
             }

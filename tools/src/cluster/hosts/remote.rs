@@ -183,7 +183,8 @@ impl Remote {
     /// Replaces `server.properties`, provided that the installed binary accepts the new file.
     pub(super) fn configure(&self, host: &Host, properties: &str) -> Result<(), String> {
         let script = r#"cd "$dir" && cat > server.properties.new || exit 1
-            ./ottla config server.properties.new > /dev/null || { rm server.properties.new; exit 1; }
+            ./ottla config server.properties.new > /dev/null ||
+              { rm server.properties.new; exit 1; }
             mv server.properties.new server.properties"#;
         self.run(host, script, properties.as_bytes()).map(drop)
     }
