@@ -7,6 +7,7 @@ use ottla_wire::base::{Bug, plant};
 use parking_lot::Mutex;
 
 use super::*;
+use crate::fault::Scope;
 
 /// The number of seeds within which each bug must be found.
 const SEEDS: u64 = 2_000;
@@ -30,52 +31,59 @@ fn first_seed(bug: Bug) -> u64 {
     }
 }
 
-fn search(bug: Bug, machines: u8, faults: &[Fault]) -> Option<(u64, String)> {
-    // the `StaleLatestOffset` bug shows only if a leader was elected just before the run ends,
-    // which is more likely with short runs
-    let length = Duration::from_secs(if bug == Bug::StaleLatestOffset { 10 } else { 60 });
-    let options = Options { length, faults: faults.to_vec(), machines };
+/// The runs in which a bug is searched for.
+fn options(bug: Bug) -> Options {
+    let (machines, faults): (u8, &[Fault]) = match bug {
+        Bug::ReadTruncatesLog => (1, &[Fault::Rot]),
+        Bug::GapEndsLog => (1, &[Fault::Gap]),
+        Bug::RecoveryTruncatesTooMuch => (1, &[Fault::Kill]),
+        Bug::ProducerStateLost => (1, &[Fault::Silence, Fault::Restart]),
+        Bug::AckBeforeFsync | Bug::StaleSync => (1, &[Fault::Power, Fault::SlowDisk]),
+        Bug::CancelledTimer
+        | Bug::IndexOffByOne
+        | Bug::PartialOffsetCommit
+        | Bug::DeleteTooMuch
+        | Bug::RetainTooLittle => (1, &[]),
+        Bug::PowerLossIgnored => (3, &[Fault::PowerAll]),
+        Bug::EmptyDiskLeader | Bug::LaggardLeads => (3, &[Fault::WipeDisk]),
+        Bug::TwoLeaders | Bug::ZombieCoordinator => (3, &[Fault::Cut]),
+        Bug::StaleElr => (3, &[Fault::MinIsr]),
+        Bug::ReplacedReassignmentDropsReplicas => (3, &[Fault::Reassign]),
+        Bug::RecreatedLogLeads => (3, &[Fault::WipePartition]),
+        Bug::BootIdTrusted => (3, &[Fault::LoseTail]),
+        _ => (3, &[Fault::Kill, Fault::Cut, Fault::Pause]),
+    };
+    let seconds = match bug {
+        // this bug shows only if a leader was elected just before the run ends, which is more
+        // likely with short runs
+        Bug::StaleLatestOffset => 10,
+        _ if faults.iter().any(|fault| fault.scope() == Scope::Operator) => 20,
+        _ => 60,
+    };
+    Options { length: Duration::from_secs(seconds), faults: faults.to_vec(), machines }
+}
+
+fn search(bug: Bug) -> Option<(u64, String)> {
+    let mut options = options(bug);
+    // `CancelledTimer` shows as evicted group members, which faults could also cause legitimately
+    if std::env::var("OTTLA_SIM_PLANTED").is_ok_and(|value| value == "all")
+        && bug != Bug::CancelledTimer
+    {
+        options.faults = FAULTS.map(|(_, fault)| fault).to_vec();
+    }
     (first_seed(bug)..SEEDS).chain(0..first_seed(bug)).find_map(|seed| {
         let outcome = run_after(move || plant(Some(bug)), seed, &options);
         Some((seed, outcome.violations.into_iter().next()?))
     })
 }
 
-#[test]
-fn planted_bugs_are_found() {
-    let every = FAULTS.map(|(_, fault)| fault);
-    let under_all = std::env::var("OTTLA_SIM_PLANTED").is_ok_and(|value| value == "all");
-    let faults = |bug| -> (u8, &[Fault]) {
-        let (machines, faults): (u8, &[Fault]) = match bug {
-            Bug::ReadTruncatesLog => (1, &[Fault::Rot]),
-            Bug::GapEndsLog => (1, &[Fault::Gap]),
-            Bug::RecoveryTruncatesTooMuch => (1, &[Fault::Kill]),
-            Bug::ProducerStateLost => (1, &[Fault::Silence, Fault::Restart]),
-            Bug::AckBeforeFsync | Bug::StaleSync => (1, &[Fault::Power, Fault::SlowDisk]),
-            // always search without faults: this bug shows as evicted group members, which faults
-            // could also cause legitimately
-            Bug::CancelledTimer => return (1, &[]),
-            Bug::IndexOffByOne
-            | Bug::PartialOffsetCommit
-            | Bug::DeleteTooMuch
-            | Bug::RetainTooLittle => (1, &[]),
-            Bug::PowerLossIgnored => (3, &[Fault::Power]),
-            Bug::EmptyDiskLeader => (3, &[Fault::NewDisks]),
-            Bug::TwoLeaders | Bug::ZombieCoordinator => (3, &[Fault::Cut]),
-            Bug::StaleElr => (3, &[Fault::MinIsr]),
-            Bug::ReplacedReassignmentDropsReplicas => (3, &[Fault::Reassign]),
-            Bug::RecreatedLogLeads => (3, &[Fault::WipePartition]),
-            Bug::LaggardLeads => (3, &[Fault::WipeDisk]),
-            Bug::BootIdTrusted => (3, &[Fault::LoseTail]),
-            _ => (3, &[Fault::Kill, Fault::Cut, Fault::Pause]),
-        };
-        (machines, if under_all { &every } else { faults })
-    };
-    let (left, missed) = (Mutex::new(Bug::ALL.iter()), Mutex::new(Vec::new()));
+/// Searches for each bug whose runs `is_selected`, on two threads.
+fn assert_found(is_selected: fn(&Options) -> bool) {
+    let bugs = Bug::ALL.into_iter().filter(|bug| is_selected(&options(*bug)));
+    let (left, missed) = (Mutex::new(bugs), Mutex::new(Vec::new()));
     let work = || {
         while let Some(bug) = { left.lock().next() } {
-            let (machines, faults) = faults(*bug);
-            match search(*bug, machines, faults) {
+            match search(bug) {
                 Some((seed, violation)) => println!("{bug:?}: seed {seed}, {violation:.100}"),
                 None => missed.lock().push(bug),
             }
@@ -87,4 +95,23 @@ fn planted_bugs_are_found() {
     });
     let missed = missed.into_inner();
     assert!(missed.is_empty(), "not found within {SEEDS} seeds: {missed:?}");
+}
+
+fn has_operator(options: &Options) -> bool {
+    options.faults.iter().any(|fault| fault.scope() == Scope::Operator)
+}
+
+#[test]
+fn bugs_of_a_single_broker_are_found() {
+    assert_found(|options| options.machines == 1);
+}
+
+#[test]
+fn bugs_of_a_cluster_are_found_by_machine_faults() {
+    assert_found(|options| options.machines > 1 && !has_operator(options));
+}
+
+#[test]
+fn bugs_of_a_cluster_are_found_by_the_operator() {
+    assert_found(has_operator);
 }
