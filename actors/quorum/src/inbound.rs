@@ -12,21 +12,21 @@ use parking_lot::Mutex;
 
 use super::chunks::Reassembly;
 use super::election::Leader;
-use super::log_lock::LogLease;
+use super::log_lock::LogLock;
 use super::log_store::LogStore;
 use super::members::Members;
-use super::stopped;
 use super::types::{NodeId, TypeConfig, candidate_of, term_of};
 use super::view::View;
 use super::voter::Voter;
 use super::wire::{Append, AppendResponse, Request, Response, SnapshotResponse};
 use super::write::Writer;
+use super::{checkpoint, stopped};
 
 /// The parts of a node that requests are dispatched to.
 pub(super) struct Inbound {
     pub(super) raft: Raft<TypeConfig>,
     pub(super) log: LogStore,
-    pub(super) lock: LogLease,
+    pub(super) lock: LogLock,
     pub(super) view: Arc<View>,
     pub(super) voter: Arc<Voter>,
     pub(super) members: Members,
@@ -128,12 +128,15 @@ impl Inbound {
         else {
             return Ok(());
         };
+        let discard = match self.log.is_in_snapshot(committed) {
+            true => "start this node with empty log directories".to_owned(),
+            false => format!("delete the file {} in it and start this node", checkpoint::FILE),
+        };
         self.lock.fail(format!(
             "the quorum leader, node {}, lacks metadata that was committed up to offset {}, as \
              when voters are restored from an older backup. This node has kept its data. To \
              recover that metadata, stop all nodes, replace this directory on each of the others \
-             with a copy of this one, and start all nodes. To give it up, start this node with \
-             empty log directories",
+             with a copy of this one, and start all nodes. To give it up, {discard}",
             candidate_of(vote),
             committed.index,
         ));

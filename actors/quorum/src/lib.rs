@@ -39,15 +39,15 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::{fmt, io};
 
-pub use log_lock::LogLease;
-pub use members::{NotChanged, Part};
+pub use log_lock::LogLock;
+pub use members::{QuorumRole, RoleChangeError};
 pub use network::{Peers, Quorum};
 use ottla_log::storage::StorageError;
 use ottla_metadata::{EntryError, ImageDelta, MetadataImage, MetadataRecord};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 pub use raft::{RaftConsensus, RaftSettings};
-pub use wire::Standing;
-pub use write::NotWritten;
+pub use wire::{QuorumStatus, ReplicaProgress};
+pub use write::ProposeError;
 
 /// One committed entry, or an installed snapshot, in log order.
 #[derive(Clone, Debug)]
@@ -127,7 +127,7 @@ pub trait Consensus: Send + Sync {
         &self,
         base: Offset,
         records: Vec<MetadataRecord>,
-    ) -> BoxFuture<Result<Proposed, NotWritten>>;
+    ) -> BoxFuture<Result<Proposed, ProposeError>>;
 
     /// The image after the last entry that this node has applied.
     fn newest(&self) -> Arc<MetadataImage>;

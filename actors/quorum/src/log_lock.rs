@@ -12,7 +12,7 @@ use super::types::NodeId;
 /// The right to have the metadata log open. A controller that panicked releases it when the last of
 /// its tasks has ended, so that its successor never writes at the same time.
 #[derive(Clone, Debug, Default)]
-pub struct LogLease {
+pub struct LogLock {
     mutex: Arc<Mutex<()>>,
     history: Arc<History>,
 }
@@ -32,7 +32,7 @@ pub(super) struct LogGuard {
     history: Arc<History>,
 }
 
-impl LogLease {
+impl LogLock {
     /// Waits until nobody has the log open.
     pub(super) async fn acquire(&self) -> LogGuard {
         let held = Arc::new(Arc::clone(&self.mutex).lock_owned().await);

@@ -155,14 +155,12 @@ impl LogStore {
         self.0.lock().last
     }
 
-    /// Before openraft starts: if `me` is the leader, makes it a candidate and returns true.
-    pub(super) fn resign(&self, me: BrokerId) -> bool {
+    /// Before openraft starts: if `me` is the leader, makes it a candidate.
+    pub(super) fn resign(&self, me: BrokerId) {
         let vote = self.vote();
-        let leads = vote.is_committed() && candidate_of(&vote) == me;
-        if leads {
+        if vote.is_committed() && candidate_of(&vote) == me {
             self.skip_terms(me, 0);
         }
-        leads
     }
 
     /// Before openraft starts: makes `me` a candidate, `skipped` terms after its current one.
@@ -202,6 +200,11 @@ impl LogStore {
             _ => false,
         };
         Ok((differs || ids.iter().any(|id| excludes(id, &committed))).then_some(committed))
+    }
+
+    /// Whether the snapshot covers `id`, which can then not be truncated.
+    pub(super) fn is_in_snapshot(&self, id: LogId<NodeId>) -> bool {
+        Some(id) <= *self.0.lock().snapshot_end.borrow()
     }
 
     /// Makes operations that wait for the disk fail, so that openraft can stop.

@@ -12,7 +12,7 @@ use ottla_wire::base::BrokerId;
 
 use super::types::{NodeId, RaftMembership, TypeConfig, broker_id, node_id};
 use super::view::{self, Metrics, View};
-use super::wire::Standing;
+use super::wire::{QuorumStatus, ReplicaProgress};
 
 /// An observer that lags by fewer entries than this may become a voter.
 const MAX_PROMOTION_LAG: u64 = 100;
@@ -37,26 +37,26 @@ fn is_voter(members: &RaftMembership, id: NodeId) -> bool {
 
 /// A node's role in the quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Part {
+pub enum QuorumRole {
     /// It replicates the log and votes.
     Voter,
     /// It replicates the log without a vote.
     Observer,
     /// It is not a member.
-    Nothing,
+    NonMember,
 }
 
 /// Why a node's role was not changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NotChanged {
+pub enum RoleChangeError {
     /// Another change is in progress, or there is no leader. Retriable.
-    Later,
+    Unavailable,
     /// The node is not an observer, so it cannot become a voter.
-    Unknown,
+    NotObserver,
     /// The node already has that role.
-    Nothing,
+    Unchanged,
     /// The node is the only voter.
-    Last,
+    LastVoter,
 }
 
 impl Members {
@@ -75,7 +75,7 @@ impl Members {
     }
 
     /// Whether the log has more than its initial membership. Any such entry may be committed.
-    pub fn has_begun(&self) -> bool {
+    pub fn is_formed(&self) -> bool {
         self.view.metrics(|metrics| metrics.last_log_index > Some(0))
     }
 
@@ -102,7 +102,7 @@ impl Members {
     }
 
     /// On the leader: completes a change of voters that a previous leader left in joint consensus.
-    pub fn settle(&self) {
+    pub fn complete_change(&self) {
         if self.view.metrics(|it| it.membership_config.membership().get_joint_config().len() > 1) {
             self.change_in_background(Change::AddVoterIds(BTreeSet::new()));
         }
@@ -131,32 +131,40 @@ impl Members {
     }
 
     /// On the leader: gives `node` another role.
-    pub(super) async fn set_role(&self, node: BrokerId, role: Part) -> Result<(), NotChanged> {
+    pub(super) async fn set_role(
+        &self,
+        node: BrokerId,
+        role: QuorumRole,
+    ) -> Result<(), RoleChangeError> {
         if !self.view.is_leader() {
-            return Err(NotChanged::Later);
+            return Err(RoleChangeError::Unavailable);
         }
         let (id, ids) = (node_id(node), BTreeSet::from([node_id(node)]));
         let change = self.view.metrics(|metrics| {
             let members = metrics.membership_config.membership();
             let (is_member, votes) = (members.get_node(&id).is_some(), is_voter(members, id));
             match role {
-                Part::Voter if !is_member => Err(NotChanged::Unknown),
-                Part::Voter if !votes => Ok(Change::AddVoterIds(ids)),
-                Part::Observer | Part::Nothing if votes && members.voter_ids().count() == 1 => {
-                    Err(NotChanged::Last)
+                QuorumRole::Voter if !is_member => Err(RoleChangeError::NotObserver),
+                QuorumRole::Voter if !votes => Ok(Change::AddVoterIds(ids)),
+                QuorumRole::Observer | QuorumRole::NonMember
+                    if votes && members.voter_ids().count() == 1 =>
+                {
+                    Err(RoleChangeError::LastVoter)
                 }
-                Part::Observer | Part::Nothing if votes => Ok(Change::RemoveVoters(ids)),
-                Part::Nothing if is_member => Ok(Change::RemoveNodes(ids)),
-                _ => Err(NotChanged::Nothing),
+                QuorumRole::Observer | QuorumRole::NonMember if votes => {
+                    Ok(Change::RemoveVoters(ids))
+                }
+                QuorumRole::NonMember if is_member => Ok(Change::RemoveNodes(ids)),
+                _ => Err(RoleChangeError::Unchanged),
             }
         })?;
         if self.changing.swap(true, Ordering::AcqRel) {
-            return Err(NotChanged::Later);
+            return Err(RoleChangeError::Unavailable);
         }
         // The caller may be dropped, but a joint consensus must be completed.
         let (raft, changing) = (self.raft.clone(), Arc::clone(&self.changing));
         let changed = actix_rt::spawn(async move {
-            let changed = raft.change_membership(change, role != Part::Nothing).await;
+            let changed = raft.change_membership(change, role != QuorumRole::NonMember).await;
             changing.store(false, Ordering::Release);
             changed
         });
@@ -164,9 +172,9 @@ impl Members {
             Ok(Ok(_)) => {}
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
                 tracing::warn!(%error, %node, ?role, "metadata quorum membership change rejected");
-                return Err(NotChanged::Unknown);
+                return Err(RoleChangeError::NotObserver);
             }
-            _ => return Err(NotChanged::Later),
+            _ => return Err(RoleChangeError::Unavailable),
         }
         if node == self.view.me {
             // The operator's next command should find a leader.
@@ -178,22 +186,26 @@ impl Members {
     }
 
     /// The status of the quorum, if this node is its working leader and one of its voters.
-    pub(super) fn local_status(&self) -> Option<Standing> {
+    pub(super) fn local_status(&self) -> Option<QuorumStatus> {
         let leader = self.view.leader().filter(|leader| leader.id == self.view.me)?;
         let metrics = Some(self.view.metrics(Metrics::clone)).filter(view::is_voter)?;
         let matched = metrics.replication.as_ref()?;
         let (lease, now_ms) = (self.view.lease.lock(), monotonic_ms());
         let end = |index: Option<u64>| index.map_or(0, |at| (at + 1).cast_signed());
         let state = |id: NodeId| {
-            if id == metrics.id {
-                return (leader.id.0, end(metrics.last_log_index), 0);
-            }
-            let last = matched.get(&id).copied().flatten().map(|it| it.index);
+            let node = broker_id(id);
+            let (last, acknowledged_ms) = match node == leader.id {
+                true => (metrics.last_log_index, Some(now_ms)),
+                false => {
+                    let last = matched.get(&id).copied().flatten().map(|it| it.index);
+                    (last, lease.acknowledged_ms(node))
+                }
+            };
             let silent_ms =
-                lease.acknowledged_ms(broker_id(id)).map(|at| now_ms.saturating_sub(at));
-            (broker_id(id).0, end(last), silent_ms.map_or(-1, u64::cast_signed))
+                acknowledged_ms.map_or(-1, |at| now_ms.saturating_sub(at).cast_signed());
+            ReplicaProgress { id: node, log_end_offset: end(last), silent_ms }
         };
-        Some(Standing {
+        Some(QuorumStatus {
             leader: leader.id.0,
             epoch: i32::try_from(leader.term).unwrap_or(i32::MAX),
             committed: end(metrics.last_applied.map(|id| id.index)),

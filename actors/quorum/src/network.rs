@@ -31,14 +31,14 @@ const MAX_WHOLE_BYTES: usize = CHUNK_BYTES + (4 << 10);
 
 /// The transport to the other nodes of the quorum.
 pub trait Peers: Send + Sync {
-    /// Delivers a request to [`RaftConsensus::answer`] on another node, and returns the response.
+    /// Delivers a request to [`RaftConsensus::handle_request`] on another node, and returns the response.
     ///
-    /// [`RaftConsensus::answer`]: super::RaftConsensus::answer
-    fn ask(&self, voter: BrokerId, request: Bytes) -> BoxFuture<io::Result<Bytes>>;
+    /// [`RaftConsensus::handle_request`]: super::RaftConsensus::handle_request
+    fn send(&self, voter: BrokerId, request: Bytes) -> BoxFuture<io::Result<Bytes>>;
 
     /// Whether a voter accepts connections. The test must not queue behind requests: two candidates
     /// test each other before they respond to each other.
-    fn reaches(&self, _voter: BrokerId) -> BoxFuture<bool> {
+    fn is_reachable(&self, _voter: BrokerId) -> BoxFuture<bool> {
         Box::pin(async { true })
     }
 }
@@ -58,27 +58,27 @@ impl Quorum {
     /// The quorum of a node that has metadata or may bootstrap it. All `voters` must be configured
     /// with the same list.
     #[must_use]
-    pub fn of(voters: Vec<BrokerId>, peers: Arc<dyn Peers>) -> Self {
+    pub fn new(voters: Vec<BrokerId>, peers: Arc<dyn Peers>) -> Self {
         Self { voters, peers, cluster_exists: false, is_standalone: false }
     }
 
     /// An existing quorum that a node joins without metadata. `voters` are those in its settings,
     /// if any.
     #[must_use]
-    pub fn joined(voters: Vec<BrokerId>, peers: Arc<dyn Peers>) -> Self {
-        Self { cluster_exists: true, ..Self::of(voters, peers) }
+    pub fn existing(voters: Vec<BrokerId>, peers: Arc<dyn Peers>) -> Self {
+        Self { cluster_exists: true, ..Self::new(voters, peers) }
     }
 
     /// The quorum of a broker that is not part of a cluster.
     pub(super) fn standalone(node: BrokerId) -> Self {
-        Self { is_standalone: true, ..Self::of(vec![node], Arc::new(NoPeers)) }
+        Self { is_standalone: true, ..Self::new(vec![node], Arc::new(NoPeers)) }
     }
 }
 
 struct NoPeers;
 
 impl Peers for NoPeers {
-    fn ask(&self, _: BrokerId, _: Bytes) -> BoxFuture<io::Result<Bytes>> {
+    fn send(&self, _: BrokerId, _: Bytes) -> BoxFuture<io::Result<Bytes>> {
         Box::pin(async { Err(io::ErrorKind::NotConnected.into()) })
     }
 }

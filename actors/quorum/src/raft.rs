@@ -20,9 +20,9 @@ use tokio::task::JoinHandle;
 use super::chunks::CHUNK_BYTES;
 use super::election::{LEADER_LEASE_MS, Leader};
 use super::inbound::Inbound;
-use super::log_lock::LogLease;
+use super::log_lock::LogLock;
 use super::log_store::LogStore;
-use super::members::{Members, NotChanged, Part};
+use super::members::{Members, QuorumRole, RoleChangeError};
 use super::network::{Network, Quorum};
 use super::rollback::LogTrust;
 use super::snapshots::Snapshots;
@@ -30,8 +30,8 @@ use super::state_machine::{LatestImage, StateMachine};
 use super::types::{HEARTBEAT_MS, RPC_TIMEOUT_MS, RaftMembership, candidate_of, node_id, term_of};
 use super::view::{Metrics, View};
 use super::voter::Voter;
-use super::wire::{Request, Standing};
-use super::write::{NotWritten, Writer};
+use super::wire::{QuorumStatus, Request};
+use super::write::{ProposeError, Writer};
 use super::{BoxFuture, Committed, Consensus, ConsensusError, Proposed, checkpoint, io_error};
 
 /// The entries that are kept behind a snapshot, for followers that lag a little.
@@ -59,13 +59,13 @@ pub struct RaftSettings {
     /// The number of entries between two snapshots.
     pub entries_per_snapshot: u64,
     /// Shared by all controllers that this process builds.
-    pub lease: LogLease,
+    pub lock: LogLock,
 }
 
 impl RaftSettings {
     /// Fails, and takes the directory offline, if this process must not use the log again.
     fn check_usable(&self) -> Result<(), ConsensusError> {
-        let Some(reason) = self.lease.failure() else { return Ok(()) };
+        let Some(reason) = self.lock.failure() else { return Ok(()) };
         let error = io_error("keep using", &self.dir, io::Error::other(reason.to_owned()));
         Err(self.env.health.fail(error).into())
     }
@@ -92,7 +92,6 @@ pub struct RaftConsensus {
     node: Arc<Inbound>,
     settings: RaftSettings,
     latest: LatestImage,
-    was_leader: bool,
     /// The task of the election timer, which would keep openraft running if it outlived this.
     elections: JoinHandle<()>,
 }
@@ -126,10 +125,10 @@ impl Storage {
         committed: mpsc::Sender<Committed>,
         now: Tick,
     ) -> Result<Self, ConsensusError> {
-        let guard = settings.lease.acquire().await;
+        let guard = settings.lock.acquire().await;
         let (disk, dir) = (Arc::clone(&settings.env.disk), &settings.dir);
         if disk.list(dir).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
-            settings.lease.verify_length(0);
+            settings.lock.verify_length(0);
         }
         settings.check_usable()?;
         // The entry of a new directory must be as durable as the files in it.
@@ -144,7 +143,7 @@ impl Storage {
             Snapshots { disk: Arc::clone(&disk), dir: dir.clone(), guard: guard.clone() };
         let machine = StateMachine::open(snapshots, committed)?;
         let log = LogStore::open(settings.env.clone(), dir, machine.snapshot_end(), guard, now)?;
-        settings.lease.verify_length(log.last_log_id().map_or(0, |last| last.index + 1));
+        settings.lock.verify_length(log.last_log_id().map_or(0, |last| last.index + 1));
         settings.check_usable()?;
         let membership =
             StorageHelper::new(&mut log.clone(), &mut machine.clone()).get_membership().await;
@@ -170,20 +169,19 @@ impl Storage {
         Ok(Self { log, machine, membership, trust })
     }
 
-    /// Makes a node that led when it stopped stand for election again, and returns whether it led
-    /// other voters. If its log is an older copy, it would otherwise write new entries under the
-    /// term and indexes of committed ones, which no other node could notice.
-    fn resign(&self, me: BrokerId) -> bool {
+    /// Makes a node that led other nodes when it stopped stand for election again. If its log is an
+    /// older copy, it would otherwise write new entries under the term and indexes of committed
+    /// ones, which no other node could notice.
+    fn resign(&self, me: BrokerId) {
         let voters: Vec<_> = self.membership.voter_ids().collect();
         let is_single = voters == [node_id(me)];
         if is_single && self.trust == LogTrust::Restored {
             // No other voter can tell it which terms it has used since the copy was made.
             let skipped = MIN_SKIPPED_TERMS + random() % (MAX_SKIPPED_TERMS - MIN_SKIPPED_TERMS);
             self.log.skip_terms(me, skipped);
-        } else if is_single && self.membership.learner_ids().next().is_some() {
+        } else if voters.len() > 1 || is_single && self.membership.learner_ids().next().is_some() {
             self.log.resign(me);
         }
-        voters.len() > 1 && self.log.resign(me)
     }
 }
 
@@ -199,15 +197,15 @@ impl RaftConsensus {
     ) -> Result<Started, ConsensusError> {
         let quorum = Quorum::standalone(settings.node);
         let consensus = Self::open(settings, quorum, committed, now).await?;
-        if consensus.may_begin() {
-            consensus.begin().await?;
+        if consensus.may_bootstrap() {
+            consensus.bootstrap().await?;
         }
         Ok(Started { image: consensus.catch_up().await?, consensus })
     }
 
-    /// Opens the log of a node of a cluster. It [handles requests](Self::answer) from now on, and
+    /// Opens the log of a node of a cluster. It [handles requests](Self::handle_request) from now on, and
     /// sends entries to `committed` once it has [caught up](Self::catch_up). If it
-    /// [may](Self::may_begin), the caller decides whether to [bootstrap](Self::begin) the log.
+    /// [may](Self::may_bootstrap), the caller decides whether to [bootstrap](Self::bootstrap) the log.
     ///
     /// # Errors
     /// The log is damaged, or cannot be read or written.
@@ -219,7 +217,7 @@ impl RaftConsensus {
     ) -> Result<Self, ConsensusError> {
         let me = settings.node;
         let storage = Storage::open(&settings, &quorum, committed, now).await?;
-        let was_leader = storage.resign(me);
+        storage.resign(me);
         let Storage { log, machine, trust, .. } = storage;
         if trust == LogTrust::Restored {
             tracing::info!(
@@ -241,19 +239,19 @@ impl RaftConsensus {
         let node = Arc::new(Inbound {
             members: Members::new(raft.clone(), Arc::clone(&view)),
             writer: Writer::new(raft.clone(), Arc::clone(&view), latest.clone()),
-            lock: settings.lease.clone(),
+            lock: settings.lock.clone(),
             reassembly: Default::default(),
             raft,
             log,
             view,
             voter,
         });
-        Ok(Self { node, settings, latest, was_leader, elections })
+        Ok(Self { node, settings, latest, elections })
     }
 
     /// Whether this node has no metadata and knows of no cluster that has any.
     #[must_use]
-    pub fn may_begin(&self) -> bool {
+    pub fn may_bootstrap(&self) -> bool {
         self.node.log.is_pristine() && !self.node.voter.cluster_exists()
     }
 
@@ -262,12 +260,12 @@ impl RaftConsensus {
     ///
     /// # Errors
     /// The node has stopped, or its directory cannot be written.
-    pub async fn begin(&self) -> Result<(), ConsensusError> {
+    pub async fn bootstrap(&self) -> Result<(), ConsensusError> {
         let configured = self.node.voter.configured();
         match configured {
             // A single voter has no joining mark, which saves a sync.
             [_] => self.node.voter.on_caught_up(),
-            _ => self.has_joined()?,
+            _ => self.mark_joined()?,
         }
         // Every voter writes the same first entry, so it does not matter which is first.
         let voters: BTreeSet<_> = configured.iter().copied().map(node_id).collect();
@@ -284,14 +282,14 @@ impl RaftConsensus {
     ///
     /// # Errors
     /// The log's directory cannot be written.
-    pub fn has_joined(&self) -> Result<(), ConsensusError> {
+    pub fn mark_joined(&self) -> Result<(), ConsensusError> {
         JoiningMark::of(&self.settings.dir).clear(&*self.settings.env.disk)?;
         self.node.voter.on_caught_up();
         Ok(())
     }
 
     /// Another voter has a log, so this node replicates it instead of bootstrapping one.
-    pub fn wait_for_log(&self) {
+    pub fn skip_bootstrap(&self) {
         self.node.voter.set_cluster_exists();
     }
 
@@ -373,25 +371,20 @@ impl RaftConsensus {
         leads && self.members().is_voter() && self.members().voters().contains(&node)
     }
 
-    /// Whether this node led other voters when it last stopped.
-    pub fn has_led(&self) -> bool {
-        self.was_leader
-    }
-
     /// The latest time on the monotonic clock, in milliseconds, at which this node's metadata is
     /// known to have been current; 0 if never.
-    pub fn agreed_ms(&self) -> u64 {
+    pub fn lease_renewed_ms(&self) -> u64 {
         let (view, voters) = (&self.node.view, self.members().voters());
         view.lease.lock().renewed_ms(monotonic_ms(), view.me, &voters)
     }
 
     /// The status of the quorum according to its leader; `None` if there is no working leader.
-    pub async fn ask_standing(&self) -> Option<Standing> {
+    pub async fn status(&self) -> Option<QuorumStatus> {
         let (view, leader) = (&self.node.view, self.leader()?);
         if leader == view.me {
             return self.members().local_status();
         }
-        let status: Standing = view.call(leader, &Request::Status).await.ok()?;
+        let status: QuorumStatus = view.call(leader, &Request::Status).await.ok()?;
         (status.leader >= 0).then_some(status)
     }
 
@@ -399,19 +392,21 @@ impl RaftConsensus {
     ///
     /// # Errors
     /// The change is not possible, or not now.
-    pub async fn give_part(&self, node: BrokerId, role: Part) -> Result<(), NotChanged> {
-        let (view, leader) = (&self.node.view, self.leader().ok_or(NotChanged::Later)?);
+    pub async fn set_role(&self, node: BrokerId, role: QuorumRole) -> Result<(), RoleChangeError> {
+        let (view, leader) = (&self.node.view, self.leader().ok_or(RoleChangeError::Unavailable)?);
         if leader == view.me {
             return self.members().set_role(node, role).await;
         }
-        view.call(leader, &Request::SetRole { node, role }).await.unwrap_or(Err(NotChanged::Later))
+        view.call(leader, &Request::SetRole { node, role })
+            .await
+            .unwrap_or(Err(RoleChangeError::Unavailable))
     }
 
     /// Handles a request from another node, and returns the response.
     ///
     /// # Errors
     /// The request is malformed or cannot be decided now, or this node has stopped.
-    pub fn answer(&self, request: &[u8]) -> BoxFuture<io::Result<Bytes>> {
+    pub fn handle_request(&self, request: &[u8]) -> BoxFuture<io::Result<Bytes>> {
         let (node, bytes, request) =
             (Arc::clone(&self.node), request.len(), Request::decode(request));
         Box::pin(async move { node.handle(request?, bytes).await })
@@ -423,7 +418,7 @@ impl Consensus for RaftConsensus {
         &self,
         base: Offset,
         records: Vec<MetadataRecord>,
-    ) -> BoxFuture<Result<Proposed, NotWritten>> {
+    ) -> BoxFuture<Result<Proposed, ProposeError>> {
         Box::pin(self.node.writer.clone().propose(base, records))
     }
 

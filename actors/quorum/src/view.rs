@@ -119,7 +119,7 @@ impl View {
         request: Bytes,
     ) -> io::Result<T> {
         let limit = Duration::from_millis(REQUEST_TIMEOUT_MS + transfer_ms(request.len()));
-        let response = tokio::time::timeout(limit, self.peers.ask(to, request)).await??;
+        let response = tokio::time::timeout(limit, self.peers.send(to, request)).await??;
         T::decode(&response).map_err(|_| {
             tracing::warn!(node = %to, "malformed response from a node of the metadata quorum");
             io::ErrorKind::InvalidData.into()

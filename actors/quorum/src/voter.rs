@@ -26,7 +26,7 @@ use super::network::Quorum;
 use super::rollback::{LogTrust, Probed, confirms_candidate, confirms_leader};
 use super::types::{NodeId, TypeConfig, broker_id, candidate_of, term_of};
 use super::view::{Metrics, View, is_removed, is_voter, voters_of};
-use super::wire::{Probe, ProbeResponse, Request, Standing};
+use super::wire::{Probe, ProbeResponse, QuorumStatus, Request};
 use super::{BoxFuture, stopped};
 
 /// How often a leader that is no longer a voter checks whether its removal is committed.
@@ -142,7 +142,7 @@ impl Voter {
             return Err(io::ErrorKind::NotConnected.into());
         }
         // Proposals go to the leader, so one that can send but not be reached would stop them all.
-        if self.configured.contains(&candidate) && !self.view.peers.reaches(candidate).await {
+        if self.configured.contains(&candidate) && !self.view.peers.is_reachable(candidate).await {
             return Err(io::ErrorKind::NotConnected.into());
         }
         let response = self.raft.vote(request).await.map_err(stopped)?;
@@ -195,8 +195,8 @@ impl Voter {
 
     /// Whether the leader with `vote` does not count this node as a voter, as when a cluster grows.
     async fn is_observer_of(&self, vote: &Vote<NodeId>) -> bool {
-        let status = self.view.call::<Standing>(candidate_of(vote), &Request::Status).await;
-        status.is_ok_and(|it| it.observers.iter().any(|(id, ..)| *id == self.view.me.0))
+        let status = self.view.call::<QuorumStatus>(candidate_of(vote), &Request::Status).await;
+        status.is_ok_and(|it| it.observers.iter().any(|observer| observer.id == self.view.me))
     }
 
     /// Probes all `voters` but this node and the owner of `vote`.

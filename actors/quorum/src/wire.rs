@@ -45,7 +45,7 @@ use super::types::{
     node_id, offset_of, term_of, to_log_entry, to_membership,
 };
 use super::write::Outcome;
-use super::{NotChanged, Part, Proposed};
+use super::{Proposed, QuorumRole, RoleChangeError};
 
 /// A request from one node to another.
 #[derive(Debug)]
@@ -62,7 +62,7 @@ pub(super) enum Request {
     Status,
     SetRole {
         node: BrokerId,
-        role: Part,
+        role: QuorumRole,
     },
 }
 
@@ -111,21 +111,31 @@ pub(super) struct Write {
 
 /// The status of the quorum, as its leader knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct QuorumStatus {
     /// The leader; -1 if the node that responded is not the leader.
     pub leader: i32,
     /// The leader's term.
     pub epoch: i32,
     /// The number of committed entries, which is the high watermark.
     pub committed: i64,
-    /// Each voter's id, its log end offset, and the milliseconds since it last acknowledged a
-    /// request, or -1 if it never has.
-    pub voters: Vec<(i32, i64, i64)>,
-    /// The same for each observer.
-    pub observers: Vec<(i32, i64, i64)>,
+    /// The voters, in ascending order.
+    pub voters: Vec<ReplicaProgress>,
+    /// The nodes that replicate the log without a vote.
+    pub observers: Vec<ReplicaProgress>,
 }
 
-impl Default for Standing {
+/// How far one node has replicated the metadata log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicaProgress {
+    /// The node.
+    pub id: BrokerId,
+    /// The number of entries that it has.
+    pub log_end_offset: i64,
+    /// The milliseconds since it last acknowledged a request; -1 if it never has.
+    pub silent_ms: i64,
+}
+
+impl Default for QuorumStatus {
     fn default() -> Self {
         Self { leader: -1, epoch: 0, committed: 0, voters: Vec::new(), observers: Vec::new() }
     }
@@ -365,9 +375,9 @@ impl Request {
                 out.i8(5);
                 out.i32(node.0);
                 out.i8(match role {
-                    Part::Voter => 0,
-                    Part::Observer => 1,
-                    Part::Nothing => 2,
+                    QuorumRole::Voter => 0,
+                    QuorumRole::Observer => 1,
+                    QuorumRole::NonMember => 2,
                 });
             }
         }
@@ -396,9 +406,9 @@ impl Request {
             5 => Self::SetRole {
                 node: BrokerId(fields.i32()?),
                 role: match fields.i8()? {
-                    0 => Part::Voter,
-                    1 => Part::Observer,
-                    2 => Part::Nothing,
+                    0 => QuorumRole::Voter,
+                    1 => QuorumRole::Observer,
+                    2 => QuorumRole::NonMember,
                     _ => return Err(Malformed),
                 },
             },
@@ -533,26 +543,24 @@ impl Response for SnapshotResponse {
     }
 }
 
-/// Writes the replication progress of some nodes.
-fn put_states(out: &mut Writer, states: &[(i32, i64, i64)]) {
-    out.list(states, |out, (id, end, silent_ms)| {
-        out.i32(*id);
-        out.i64(*end);
-        out.i64(*silent_ms);
-    });
+fn put_progress(out: &mut Writer, replica: &ReplicaProgress) {
+    out.i32(replica.id.0);
+    out.i64(replica.log_end_offset);
+    out.i64(replica.silent_ms);
 }
 
-fn read_states(fields: &mut Fields<'_>) -> Read<Vec<(i32, i64, i64)>> {
-    fields.list(|fields| Ok((fields.i32()?, fields.i64()?, fields.i64()?)))
+fn read_progress(fields: &mut Fields<'_>) -> Read<ReplicaProgress> {
+    let id = BrokerId(fields.i32()?);
+    Ok(ReplicaProgress { id, log_end_offset: fields.i64()?, silent_ms: fields.i64()? })
 }
 
-impl Response for Standing {
+impl Response for QuorumStatus {
     fn put(&self, out: &mut Writer) {
         out.i32(self.leader);
         out.i32(self.epoch);
         out.i64(self.committed);
-        put_states(out, &self.voters);
-        put_states(out, &self.observers);
+        out.list(&self.voters, put_progress);
+        out.list(&self.observers, put_progress);
     }
 
     fn read(fields: &mut Fields<'_>) -> Read<Self> {
@@ -560,30 +568,30 @@ impl Response for Standing {
             leader: fields.i32()?,
             epoch: fields.i32()?,
             committed: fields.i64()?,
-            voters: read_states(fields)?,
-            observers: read_states(fields)?,
+            voters: fields.list(read_progress)?,
+            observers: fields.list(read_progress)?,
         })
     }
 }
 
-impl Response for Result<(), NotChanged> {
+impl Response for Result<(), RoleChangeError> {
     fn put(&self, out: &mut Writer) {
         out.i8(match self {
             Ok(()) => 0,
-            Err(NotChanged::Later) => 1,
-            Err(NotChanged::Unknown) => 2,
-            Err(NotChanged::Nothing) => 3,
-            Err(NotChanged::Last) => 4,
+            Err(RoleChangeError::Unavailable) => 1,
+            Err(RoleChangeError::NotObserver) => 2,
+            Err(RoleChangeError::Unchanged) => 3,
+            Err(RoleChangeError::LastVoter) => 4,
         });
     }
 
     fn read(fields: &mut Fields<'_>) -> Read<Self> {
         Ok(match fields.i8()? {
             0 => Ok(()),
-            1 => Err(NotChanged::Later),
-            2 => Err(NotChanged::Unknown),
-            3 => Err(NotChanged::Nothing),
-            4 => Err(NotChanged::Last),
+            1 => Err(RoleChangeError::Unavailable),
+            2 => Err(RoleChangeError::NotObserver),
+            3 => Err(RoleChangeError::Unchanged),
+            4 => Err(RoleChangeError::LastVoter),
             _ => return Err(Malformed),
         })
     }

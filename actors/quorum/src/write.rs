@@ -53,23 +53,23 @@ const DEFAULT_ROUND_TRIP_MS: u64 = 30;
 
 /// Why a proposal was not written.
 #[derive(Debug)]
-pub enum NotWritten {
+pub enum ProposeError {
     /// Its base is outdated, or there is no leader: decide again on the latest image.
-    Late,
+    Stale,
     /// A retry will not help.
     Failed(ConsensusError),
 }
 
-impl fmt::Display for NotWritten {
+impl fmt::Display for ProposeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Late => f.write_str("the metadata changed concurrently"),
+            Self::Stale => f.write_str("the metadata changed concurrently"),
             Self::Failed(error) => error.fmt(f),
         }
     }
 }
 
-impl std::error::Error for NotWritten {}
+impl std::error::Error for ProposeError {}
 
 /// The leader's response to a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -234,7 +234,7 @@ impl Writer {
         self,
         base: Offset,
         records: Vec<MetadataRecord>,
-    ) -> Result<Proposed, NotWritten> {
+    ) -> Result<Proposed, ProposeError> {
         let write = Write { proposer: self.view.me, base, records };
         let outcome = match self.view.leader() {
             Some(leader) if leader.id == self.view.me => self.write_as_leader(write, 0).await,
@@ -243,14 +243,14 @@ impl Writer {
         };
         match outcome {
             Outcome::Committed(proposed) => Ok(proposed),
-            Outcome::Rejected => Err(NotWritten::Failed(ConsensusError::Rejected)),
-            Outcome::Stale(_) => Err(NotWritten::Late),
+            Outcome::Rejected => Err(ProposeError::Failed(ConsensusError::Rejected)),
+            Outcome::Stale(_) => Err(ProposeError::Stale),
             Outcome::NotLeader if self.view.metrics(|it| it.running_state.is_err()) => {
-                Err(NotWritten::Failed(ConsensusError::Stopped))
+                Err(ProposeError::Failed(ConsensusError::Stopped))
             }
             Outcome::NotLeader => {
                 sleep(NO_LEADER_BACKOFF).await;
-                Err(NotWritten::Late)
+                Err(ProposeError::Stale)
             }
         }
     }

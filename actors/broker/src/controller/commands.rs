@@ -18,7 +18,7 @@ use ottla_runtime::now;
 use ottla_wire::base::{ProducerId, TopicName};
 
 use super::messages::{AutoCreated, Command, ProducerIdBlock, Registration, Reply};
-use super::outputs::{Outcome, Undecided, Waiter};
+use super::outputs::{Outcome, Retry, Waiter};
 use super::{ControllerActor, ControllerError, ControllerRules};
 
 /// A waiter that replies with `response` once the records are applied. If another entry wins the
@@ -33,8 +33,8 @@ fn waiter<T: Send + 'static>(
         let result = match outcome {
             Outcome::Done => Ok(response),
             Outcome::Failed(error) => Err(error),
-            Outcome::Again if reply.is_closed() => return None,
-            Outcome::Again => return Some(Undecided::Command(retry(reply))),
+            Outcome::Stale if reply.is_closed() => return None,
+            Outcome::Stale => return Some(Retry::Command(retry(reply))),
         };
         drop(reply.send(result));
         None
@@ -48,7 +48,7 @@ fn single_attempt(reply: Reply<()>) -> Waiter {
         _ = reply.send(match outcome {
             Outcome::Done => Ok(()),
             Outcome::Failed(error) => Err(error),
-            Outcome::Again => Err(ControllerError::Lost),
+            Outcome::Stale => Err(ControllerError::Lost),
         });
         None
     })

@@ -14,7 +14,7 @@ use ottla_log::storage::{DirHealth, Disk, LogEnv, RealDisk};
 use ottla_metadata::{
     BrokerEndpoint, MetadataImage, RegisterBrokerRecord, ResourceAlteration, read_incremental,
 };
-use ottla_quorum::{LogLease, RaftSettings};
+use ottla_quorum::{LogLock, RaftSettings};
 use ottla_runtime::{Child, Cores, ExitNotice, LastResort, RestartPolicy, Route, Supervisor, tell};
 use ottla_wire::base::BrokerId;
 use parking_lot::Mutex;
@@ -58,7 +58,7 @@ pub(super) fn context(
             env: LogEnv { disk, health: DirHealth::new(dir) },
             dir: dir.join("__cluster_metadata-0"),
             entries_per_snapshot,
-            lease: LogLease::default(),
+            lock: LogLock::default(),
         },
         rules: Arc::new(rules),
         publish: Arc::new(move |image| published.store(image)),

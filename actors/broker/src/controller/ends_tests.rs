@@ -8,7 +8,7 @@ use std::time::Duration;
 use ottla_log::storage::crash::{CrashDisk, ErrnoDisk, Fault};
 use ottla_log::storage::{Disk, DiskCall, DiskLayer, RealDisk, ScratchDisk};
 use ottla_metadata::{MetadataRecord, TopicRecord};
-use ottla_quorum::{Committed, ConsensusError, NotWritten};
+use ottla_quorum::{Committed, ConsensusError, ProposeError};
 use ottla_runtime::tell;
 use ottla_wire::base::TopicId;
 use parking_lot::Mutex;
@@ -258,7 +258,7 @@ async fn an_entry_that_contradicts_those_before_it_changes_nothing_at_any_start(
     let (first, _, _listening) = node(dir.path()).await;
     first.propose(first.newest().offset(), topic("a", 1)).await.unwrap();
     let refused = first.propose(first.newest().offset(), topic("a", 2)).await;
-    assert!(matches!(refused, Err(NotWritten::Failed(ConsensusError::Rejected))), "{refused:?}");
+    assert!(matches!(refused, Err(ProposeError::Failed(ConsensusError::Rejected))), "{refused:?}");
     first.propose(first.newest().offset(), topic("b", 3)).await.unwrap();
     assert_eq!(first.newest().topic_count(), 2);
     first.shutdown().await;

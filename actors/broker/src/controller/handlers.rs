@@ -31,10 +31,10 @@ impl StreamHandler<Next> for ControllerActor {
             change.log(leads, &self.event_counts);
             super::shared_address::warn(change, self.context.broker, leads);
         }
-        self.carry_out(committed.image, committed.delta, ctx);
+        self.apply_image(committed.image, committed.delta, ctx);
     }
 
     fn finished(&mut self, ctx: &mut Context<Self>) {
-        self.lose_consensus(ctx);
+        self.on_quorum_stopped(ctx);
     }
 }

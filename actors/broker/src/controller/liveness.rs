@@ -34,7 +34,7 @@ impl ControllerActor {
         let mut unresponsive = Vec::new();
         cluster.contacts.update(|it, now_ms| it.on_tick(now_ms, epoch, image, &mut unresponsive));
         if epoch.is_some() {
-            voter.members().settle();
+            voter.members().complete_change();
             for probe in cluster.observer_probes(image) {
                 ctx.spawn(probe.into_actor(self));
             }

@@ -116,13 +116,13 @@ pub(crate) struct ControllerActor {
     /// The image that this broker's replica manager was given last.
     given: Arc<MetadataImage>,
     /// Whether it will be given again, as the manager died over it.
-    giving_again: bool,
+    is_retrying_apply: bool,
     dice: RandomDice,
     creation_failures: refusals::CreationFailureLog,
     /// The others that decide, if there are any.
     cluster: Option<Arc<Cluster>>,
     /// Since when no decision was in time.
-    late_since_ms: Option<u64>,
+    stale_since_ms: Option<u64>,
     /// Whether this broker is registering again, after others took it for dead.
     returning: bool,
     /// Is told why the metadata log cannot be opened.
@@ -136,7 +136,7 @@ impl ControllerActor {
     pub(crate) fn new(context: ControllerContext, exit_notice: ExitNotice) -> Self {
         let given = Arc::new(MetadataImage::default());
         let pipeline = Pipeline::new(Arc::clone(&given));
-        let (consensus, giving_again, dice) = (None, false, RandomDice);
+        let (consensus, is_retrying_apply, dice) = (None, false, RandomDice);
         let creation_failures = refusals::CreationFailureLog::default();
         Self {
             context,
@@ -144,11 +144,11 @@ impl ControllerActor {
             consensus,
             pipeline,
             given,
-            giving_again,
+            is_retrying_apply,
             dice,
             creation_failures,
             cluster: None,
-            late_since_ms: None,
+            stale_since_ms: None,
             returning: false,
             failure: handle::Failure::default(),
             event_counts: Arc::default(),
@@ -181,7 +181,7 @@ impl Actor for ControllerActor {
         let start = open(self.context.raft.clone(), self.cluster.clone(), sender);
         let start = start.into_actor(self).map(move |started, controller, ctx| match started {
             Ok((consensus, image)) => {
-                controller.begin(consensus, image, ctx);
+                controller.on_log_applied(consensus, image, ctx);
                 ctx.add_stream(Arrivals(receiver));
             }
             Err(error) => {
@@ -238,10 +238,10 @@ async fn open(
     let opened = RaftConsensus::open(settings, cluster.quorum(), committed, now()).await?;
     let consensus = Arc::new(opened);
     cluster.publish(Some(Arc::clone(&consensus)));
-    if consensus.may_begin() {
+    if consensus.may_bootstrap() {
         match cluster.bootstrap.should_form().await {
-            true => consensus.begin().await?,
-            false => consensus.wait_for_log(),
+            true => consensus.bootstrap().await?,
+            false => consensus.skip_bootstrap(),
         }
     }
     let image = consensus.catch_up().await?;

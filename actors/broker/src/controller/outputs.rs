@@ -1,4 +1,5 @@
-//! What the pipeline wants done, done.
+//! Executes the outputs of the controller's pipeline: proposes entries, applies images on this
+//! broker, and responds to waiters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,43 +8,43 @@ use actix::prelude::*;
 use ottla_metadata::{
     ImageDelta, MetadataImage, MetadataRecord, Pipeline, PipelineOutput, assign_directories,
 };
-use ottla_quorum::{Consensus, ConsensusError, NotWritten, Proposed};
+use ottla_quorum::{Consensus, ConsensusError, ProposeError, Proposed};
 use ottla_runtime::{ExitReason, ReplyPort, monotonic_ms};
 
 use super::commands::refuse;
 use super::messages::{ApplyImage, Carried, Command, Reply};
 use super::{ControllerActor, ControllerError, OwnRecords};
 
-/// How soon the next replica manager is looked for.
-const GIVE_AGAIN: Duration = Duration::from_millis(20);
+/// The pause before an image is sent to a replica manager that is restarting.
+const APPLY_RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
-/// How long clients wait for a cluster without a leader.
-const PATIENCE_MS: u64 = 15_000;
+/// How long a client's command is retried while no proposal succeeds.
+const CLIENT_TIMEOUT_MS: u64 = 15_000;
 
-/// What came of a decision.
+/// The outcome of a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// It is carried out.
+    /// It is committed, and applied on this broker.
     Done,
-    /// It came to nothing.
+    /// It was not committed.
     Failed(ControllerError),
-    /// It was made on too little, and is made again.
-    Again,
+    /// It was based on an outdated image, and must be made again.
+    Stale,
 }
 
-/// What is to be decided again.
-pub(super) enum Undecided {
-    /// What somebody asked for.
+/// The input of a decision that must be made again.
+pub(super) enum Retry {
+    /// A command.
     Command(Command),
-    /// Where this broker has put replicas.
+    /// The log directories that this broker has chosen for new replicas.
     Directories(Carried),
 }
 
-/// Someone who waits for a change to be carried out. What is to be decided again is given back.
-pub(super) struct Waiter(Box<dyn FnOnce(Outcome) -> Option<Undecided> + Send>);
+/// Receives the outcome of a decision. If that is stale, it may return the input for a retry.
+pub(super) struct Waiter(Box<dyn FnOnce(Outcome) -> Option<Retry> + Send>);
 
 impl Waiter {
-    pub(super) fn new(f: impl FnOnce(Outcome) -> Option<Undecided> + Send + 'static) -> Self {
+    pub(super) fn new(f: impl FnOnce(Outcome) -> Option<Retry> + Send + 'static) -> Self {
         Self(Box::new(f))
     }
 
@@ -55,14 +56,14 @@ impl Waiter {
         drop((self.0)(Outcome::Failed(error)));
     }
 
-    fn again(self) -> Option<Undecided> {
-        (self.0)(Outcome::Again)
+    fn stale(self) -> Option<Retry> {
+        (self.0)(Outcome::Stale)
     }
 }
 
 impl ControllerActor {
-    /// The log is open and applied up to `image`: carries it out and begins to answer.
-    pub(super) fn begin(
+    /// The log is open and applied up to `image`, so the controller starts to serve.
+    pub(super) fn on_log_applied(
         &mut self,
         consensus: Arc<dyn Consensus>,
         image: Arc<MetadataImage>,
@@ -79,7 +80,7 @@ impl ControllerActor {
             partitions = image.partition_count(),
             "metadata log applied"
         );
-        self.carry_out(image, None, ctx);
+        self.apply_image(image, None, ctx);
         self.watch_brokers(ctx);
         self.start_maintenance(ctx);
     }
@@ -100,16 +101,18 @@ impl ControllerActor {
         ctx.spawn(proposed.map(|outcome, controller, ctx| controller.on_proposed(outcome, ctx)));
     }
 
-    fn on_proposed(&mut self, outcome: Result<Proposed, NotWritten>, ctx: &mut Context<Self>) {
+    fn on_proposed(&mut self, outcome: Result<Proposed, ProposeError>, ctx: &mut Context<Self>) {
         let mut out = Vec::new();
         match outcome {
             Ok(proposed) => {
-                self.late_since_ms = None;
+                self.stale_since_ms = None;
                 self.pipeline.committed(proposed.offset, &mut out);
             }
-            Err(NotWritten::Late) => return self.decide_again(ctx),
-            Err(NotWritten::Failed(ConsensusError::Stopped)) => return self.lose_consensus(ctx),
-            Err(NotWritten::Failed(error)) => {
+            Err(ProposeError::Stale) => return self.decide_again(ctx),
+            Err(ProposeError::Failed(ConsensusError::Stopped)) => {
+                return self.on_quorum_stopped(ctx);
+            }
+            Err(ProposeError::Failed(error)) => {
                 tracing::error!(%error, "a metadata change was not committed");
                 self.pipeline.failed(self.newest(), &mut out);
             }
@@ -117,28 +120,29 @@ impl ControllerActor {
         self.run(out, ctx);
     }
 
-    /// Others have written meanwhile, or there is no leader: what was not written is decided on
-    /// what is known now. Clients are not kept for ever.
+    /// Another node's entry came first, or there is no leader: repeats all uncommitted decisions on
+    /// the latest image. The broker's own commands have no timeout.
     fn decide_again(&mut self, ctx: &mut Context<Self>) {
         let now_ms = monotonic_ms();
-        let is_hopeless = now_ms - *self.late_since_ms.get_or_insert(now_ms) >= PATIENCE_MS;
+        let has_timed_out =
+            now_ms - *self.stale_since_ms.get_or_insert(now_ms) >= CLIENT_TIMEOUT_MS;
         let mut out = Vec::new();
         self.pipeline.failed(self.newest(), &mut out);
         for output in out {
             let PipelineOutput::Fail(waiter) = output else { continue };
-            match waiter.again() {
-                Some(Undecided::Command(command)) if is_hopeless && command.is_from_client() => {
+            match waiter.stale() {
+                Some(Retry::Command(command)) if has_timed_out && command.is_from_client() => {
                     refuse(command, ControllerError::Unavailable);
                 }
-                Some(Undecided::Command(command)) => self.decide(command, ctx),
-                Some(Undecided::Directories(carried)) => self.note_directories(carried, ctx),
+                Some(Retry::Command(command)) => self.decide(command, ctx),
+                Some(Retry::Directories(carried)) => self.record_directories(carried, ctx),
                 None => {}
             }
         }
     }
 
-    /// Publishes an image and has this broker carry it out.
-    pub(super) fn carry_out(
+    /// Publishes an image and sends it to the replica manager.
+    pub(super) fn apply_image(
         &mut self,
         image: Arc<MetadataImage>,
         delta: Option<ImageDelta>,
@@ -146,43 +150,42 @@ impl ControllerActor {
     ) {
         self.given = Arc::clone(&image);
         (self.context.publish)(Arc::clone(&image));
-        let (done, answer) = ReplyPort::oneshot();
+        let (done, applied) = ReplyPort::oneshot();
         let offset = image.offset();
         (self.context.replicas)(ApplyImage { image, delta, done });
-        let answer = answer.into_actor(self).map(move |carried, controller, ctx| {
-            let Some(carried) = carried else { return controller.give_again(ctx) };
+        let applied = applied.into_actor(self).map(move |carried, controller, ctx| {
+            let Some(carried) = carried else { return controller.retry_apply(ctx) };
             let mut out = Vec::new();
             controller.pipeline.applied(offset, &mut out);
             controller.run(out, ctx);
-            controller.note_directories(carried, ctx);
+            controller.record_directories(carried, ctx);
         });
-        ctx.spawn(answer);
+        ctx.spawn(applied);
     }
 
-    /// The manager died with an image in its hands: the next one gets the newest whole. Until it
-    /// has carried that out, nobody is told that it is so.
-    fn give_again(&mut self, ctx: &mut Context<Self>) {
-        if !std::mem::replace(&mut self.giving_again, true) {
-            ctx.run_later(GIVE_AGAIN, |controller, ctx| {
-                controller.giving_again = false;
-                controller.carry_out(Arc::clone(&controller.given), None, ctx);
+    /// The replica manager died while it applied an image, so its successor gets the latest one
+    /// without a delta. Waiters are released only when that is applied.
+    fn retry_apply(&mut self, ctx: &mut Context<Self>) {
+        if !std::mem::replace(&mut self.is_retrying_apply, true) {
+            ctx.run_later(APPLY_RETRY_BACKOFF, |controller, ctx| {
+                controller.is_retrying_apply = false;
+                controller.apply_image(Arc::clone(&controller.given), None, ctx);
             });
         }
     }
 
-    /// Writes down where this broker put new replicas; nobody waits for it.
-    fn note_directories(&mut self, carried: Carried, ctx: &mut Context<Self>) {
+    /// Records the log directories of this broker's new replicas, in the background.
+    fn record_directories(&mut self, carried: Carried, ctx: &mut Context<Self>) {
         let records: OwnRecords =
             assign_directories(self.pipeline.tip(), self.context.broker, &carried.directories);
         if !records.is_empty() {
-            let again =
-                |outcome| (outcome == Outcome::Again).then_some(Undecided::Directories(carried));
-            self.submit(records, Waiter::new(again), ctx);
+            let retry =
+                |outcome| (outcome == Outcome::Stale).then_some(Retry::Directories(carried));
+            self.submit(records, Waiter::new(retry), ctx);
         }
     }
 
-    /// What the next decision is to be made on, after one that came to nothing. What was committed
-    /// may not have been carried out here yet.
+    /// The image to decide on after a failed proposal. The replica manager may not have it yet.
     fn newest(&self) -> Arc<MetadataImage> {
         match &self.consensus {
             Some(consensus) => consensus.newest(),
@@ -190,16 +193,16 @@ impl ControllerActor {
         }
     }
 
-    /// The consensus has ended by itself: everyone who waits is told, and the guardian has all of
-    /// it built anew from the log.
-    pub(super) fn lose_consensus(&mut self, ctx: &mut Context<Self>) {
+    /// The quorum node has stopped by itself: fails all waiters, and has the supervisor rebuild the
+    /// controller from the log.
+    pub(super) fn on_quorum_stopped(&mut self, ctx: &mut Context<Self>) {
         let mut out = Vec::new();
         self.pipeline.failed(self.newest(), &mut out);
         self.run(out, ctx);
         self.give_up(ExitReason::UpstreamGone, ctx);
     }
 
-    /// Closes the log, answers, and ends.
+    /// Closes the log, replies, and stops the actor.
     pub(super) fn shut_down(&mut self, reply: Reply<()>, ctx: &mut Context<Self>) {
         let mut out = Vec::new();
         self.pipeline.failed(self.newest(), &mut out);
@@ -212,7 +215,7 @@ impl ControllerActor {
             }
         };
         ctx.wait(closed.into_actor(self).map(move |(), _, ctx| {
-            // the asker may have gone away
+            // The caller may have stopped waiting.
             _ = reply.send(Ok(()));
             ctx.stop();
         }));

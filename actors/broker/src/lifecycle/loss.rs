@@ -96,10 +96,10 @@ pub(super) async fn assess(node: &Node, previous: Arc<MetadataImage>) -> LossRep
 /// The nodes that the active controller has just heard from.
 async fn running_nodes(node: &Node) -> Vec<BrokerId> {
     let Some(cluster) = node.controller.cluster() else { return Vec::new() };
-    let status = cluster.standing().await.unwrap_or_default();
+    let status = cluster.quorum_status().await.unwrap_or_default();
     let nodes = status.voters.into_iter().chain(status.observers);
-    let heard = nodes.filter(|(.., silent_ms)| (0..RUNNING_WITHIN_MS).contains(silent_ms));
-    heard.map(|(id, ..)| BrokerId(id)).collect()
+    let heard = nodes.filter(|node| (0..RUNNING_WITHIN_MS).contains(&node.silent_ms));
+    heard.map(|node| node.id).collect()
 }
 
 /// The condition of the logs that each directory holds, by directory id.

@@ -8,7 +8,7 @@ use arc_swap::ArcSwapOption;
 use ottla_client::Transport;
 use ottla_log::storage::{DirHealth, LogEnv};
 use ottla_metadata::{CLUSTER_METADATA, MetadataImage, MetadataImport};
-use ottla_quorum::{LogLease, RaftSettings};
+use ottla_quorum::{LogLock, RaftSettings};
 use ottla_runtime::{Child, LastResort, Route, Supervisor, sleep, tell};
 
 use super::actor::{self, LifecycleHandles};
@@ -104,7 +104,7 @@ async fn reject_duplicate(cluster: &Cluster) -> Result<(), ControllerError> {
 
 /// Waits until the quorum has confirmed this node's metadata once.
 async fn await_metadata(node: &Node, cluster: &Cluster) -> Result<(), ControllerError> {
-    while cluster.voter.load().as_ref().is_none_or(|voter| voter.agreed_ms() == 0) {
+    while cluster.voter.load().as_ref().is_none_or(|voter| voter.lease_renewed_ms() == 0) {
         if node.supervisor.fatal_error().reason().is_some() {
             return Err(ControllerError::StorageFailed);
         }
@@ -117,7 +117,7 @@ async fn await_metadata(node: &Node, cluster: &Cluster) -> Result<(), Controller
 fn activate(node: &Node, cluster: &Cluster) -> Result<(), ControllerError> {
     // With the joining mark, the next start would report as lost what this broker gets from now on.
     let voter = cluster.voter.load_full().ok_or(ControllerError::Unavailable)?;
-    voter.has_joined().map_err(|error| {
+    voter.mark_joined().map_err(|error| {
         node.controller.failure.note(&error);
         ControllerError::StorageFailed
     })?;
@@ -211,6 +211,6 @@ fn raft_settings(node: &Node) -> RaftSettings {
         env,
         dir: path.join(format!("{CLUSTER_METADATA}-0")),
         entries_per_snapshot: ENTRIES_PER_SNAPSHOT,
-        lease: LogLease::default(),
+        lock: LogLock::default(),
     }
 }

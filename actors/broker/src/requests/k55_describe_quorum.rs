@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::CLUSTER_METADATA;
-use ottla_quorum::Standing;
+use ottla_quorum::{QuorumStatus, ReplicaProgress};
 use ottla_runtime::now;
 use ottla_wire::base::{BrokerId, HashSet};
 use uuid::Uuid;
@@ -30,12 +30,13 @@ const TIMESTAMPS: i16 = 1;
 const ADDRESSES: i16 = 2;
 
 /// The quorum status of a standalone node, which is its own only voter.
-fn standalone_status(node: &Node) -> Standing {
+fn standalone_status(node: &Node) -> QuorumStatus {
     let (image, me) = (node.image.load(), node.broker_id.0);
     let committed = image.offset().0 + 1;
-    let voters = vec![(me, committed, 0)];
+    let voters =
+        vec![ReplicaProgress { id: node.broker_id, log_end_offset: committed, silent_ms: 0 }];
     let (epoch, observers) = (image.epoch().0, Vec::new());
-    Standing { leader: me, epoch, committed, voters, observers }
+    QuorumStatus { leader: me, epoch, committed, voters, observers }
 }
 
 /// The id of a node's log directory if it has exactly one, which then holds the metadata log.
@@ -57,7 +58,7 @@ pub(crate) fn handle(mut request: Request) {
     actix_rt::spawn(async move {
         let version = request.header.version;
         let found = match request.node.controller.cluster() {
-            Some(cluster) => cluster.standing().await,
+            Some(cluster) => cluster.quorum_status().await,
             None => Some(standalone_status(&request.node)),
         };
         let partition = |index: i32| {
@@ -71,7 +72,8 @@ pub(crate) fn handle(mut request: Request) {
                 return partition.with_error_code(code).with_leader_id(WireBroker(-1));
             };
             let wall_ms = now().wall_ms;
-            let state = |(id, end, silent_ms): &(i32, i64, i64)| {
+            let state = |replica: &ReplicaProgress| {
+                let ReplicaProgress { id: BrokerId(id), log_end_offset: end, silent_ms } = replica;
                 let state = ReplicaState::default()
                     .with_replica_id(WireBroker(*id))
                     .with_log_end_offset(*end);
@@ -111,7 +113,7 @@ pub(crate) fn handle(mut request: Request) {
         if version >= ADDRESSES {
             let cluster = request.node.controller.cluster();
             let voters = found.iter().flat_map(|found| &found.voters);
-            let addresses = voters.filter_map(|(id, ..)| {
+            let addresses = voters.filter_map(|ReplicaProgress { id: BrokerId(id), .. }| {
                 let cluster = cluster?;
                 let address = cluster.address_of(BrokerId(*id))?;
                 let listener = Listener::default()

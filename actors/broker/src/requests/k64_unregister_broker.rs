@@ -5,7 +5,7 @@ use std::time::Duration;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use ottla_metadata::ApiError;
-use ottla_quorum::Part;
+use ottla_quorum::QuorumRole;
 use ottla_runtime::{sleep, timeout};
 use ottla_wire::base::BrokerId;
 
@@ -33,7 +33,7 @@ pub(crate) fn handle(mut request: Request) {
 
 async fn unregister(request: &Request, node: BrokerId) -> Result<(), ApiError> {
     let controller = &request.node.controller;
-    let removal = RoleChange { node, part: Part::Nothing };
+    let removal = RoleChange { node, role: QuorumRole::NonMember };
     check_quorum(request, removal).await?;
     controller.unregister_broker(node, request_timeout(DEFAULT_TIMEOUT_MS)).await?;
     let Some(cluster) = controller.cluster() else { return Ok(()) };
@@ -58,7 +58,7 @@ async fn check_quorum(request: &Request, removal: RoleChange) -> Result<(), ApiE
     // Stopping the node may have started an election.
     let status = async {
         loop {
-            match cluster.standing().await {
+            match cluster.quorum_status().await {
                 Some(status) => return status,
                 None => sleep(RETRY_BACKOFF).await,
             }
@@ -72,8 +72,7 @@ async fn check_quorum(request: &Request, removal: RoleChange) -> Result<(), ApiE
     let image = request.node.image.load();
     let is_controller_only = image.broker(node).is_some_and(|it| !it.has_broker_role());
     let mut members = quorum.voters.iter().chain(&quorum.observers);
-    if is_controller_only && members.any(|(id, _, silent_ms)| *id == node.0 && is_heard(*silent_ms))
-    {
+    if is_controller_only && members.any(|it| it.id == node && is_heard(it.silent_ms)) {
         let text = format!("controller {node} is still running: stop it first");
         return Err(ApiError::new(ResponseError::InvalidRequest, text));
     }

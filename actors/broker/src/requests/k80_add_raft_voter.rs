@@ -1,7 +1,7 @@
 //! AddRaftVoter (key 80), version 0: promotes an observer of the metadata log to a voter (KIP-853).
 
 use kafka_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
-use ottla_quorum::Part;
+use ottla_quorum::QuorumRole;
 use ottla_wire::base::BrokerId;
 
 use super::Request;
@@ -12,7 +12,7 @@ use super::voters::{RoleChange, change_role, check_cluster};
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<AddRaftVoterRequest>() else { return };
     actix_rt::spawn(async move {
-        let what = RoleChange { node: BrokerId(body.voter_id), part: Part::Voter };
+        let what = RoleChange { node: BrokerId(body.voter_id), role: QuorumRole::Voter };
         let done = match check_cluster(&request, body.cluster_id.as_ref()) {
             Ok(()) => change_role(&request, what, body.timeout_ms).await,
             refused => refused,

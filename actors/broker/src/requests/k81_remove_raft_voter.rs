@@ -2,7 +2,7 @@
 //! continues as an observer.
 
 use kafka_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
-use ottla_quorum::Part;
+use ottla_quorum::QuorumRole;
 use ottla_wire::base::BrokerId;
 
 use super::Request;
@@ -13,7 +13,7 @@ use super::voters::{RoleChange, change_role, check_cluster};
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<RemoveRaftVoterRequest>() else { return };
     actix_rt::spawn(async move {
-        let what = RoleChange { node: BrokerId(body.voter_id), part: Part::Observer };
+        let what = RoleChange { node: BrokerId(body.voter_id), role: QuorumRole::Observer };
         let done = match check_cluster(&request, body.cluster_id.as_ref()) {
             Ok(()) => change_role(&request, what, DEFAULT_TIMEOUT_MS).await,
             refused => refused,

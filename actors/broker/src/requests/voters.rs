@@ -5,7 +5,7 @@ use std::time::Duration;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::ApiError;
-use ottla_quorum::{NotChanged, Part, Standing};
+use ottla_quorum::{QuorumRole, QuorumStatus, RoleChangeError};
 use ottla_runtime::{sleep, timeout};
 use ottla_wire::base::BrokerId;
 
@@ -20,28 +20,28 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RoleChange {
     pub(super) node: BrokerId,
-    pub(super) part: Part,
+    pub(super) role: QuorumRole,
 }
 
 /// Converts the reason why a role change failed to a client error.
-fn to_error(why: NotChanged, change: RoleChange) -> ApiError {
-    let RoleChange { node, part } = change;
+fn to_error(why: RoleChangeError, change: RoleChange) -> ApiError {
+    let RoleChange { node, role } = change;
     let (code, text) = match why {
-        NotChanged::Later => return ApiError::bare(ResponseError::RequestTimedOut),
-        NotChanged::Unknown => (
+        RoleChangeError::Unavailable => return ApiError::bare(ResponseError::RequestTimedOut),
+        RoleChangeError::NotObserver => (
             ResponseError::InvalidRequest,
             format!(
                 "node {node} is not an observer of the metadata quorum: start it with \
                  controller.quorum.bootstrap.servers and a controller listener"
             ),
         ),
-        NotChanged::Nothing if part == Part::Voter => {
+        RoleChangeError::Unchanged if role == QuorumRole::Voter => {
             (ResponseError::DuplicateVoter, format!("node {node} is already a voter"))
         }
-        NotChanged::Nothing => {
+        RoleChangeError::Unchanged => {
             (ResponseError::VoterNotFound, format!("node {node} is not a voter"))
         }
-        NotChanged::Last => {
+        RoleChangeError::LastVoter => {
             (ResponseError::InvalidRequest, format!("node {node} is the only voter"))
         }
     };
@@ -58,35 +58,34 @@ pub(super) async fn change_role(
         let text = "this node is standalone: it has no controller listener";
         return Err(ApiError::new(ResponseError::InvalidRequest, text));
     };
-    if let Some(standing) = cluster.standing().await {
-        check_majority(&standing, change, |id| cluster.has_just_gone(id))?;
+    if let Some(status) = cluster.quorum_status().await {
+        check_majority(&status, change, |id| cluster.has_just_gone(id))?;
     }
     let given = async {
         loop {
-            match cluster.give_part(change.node, change.part).await {
-                Err(NotChanged::Later) => sleep(RETRY_BACKOFF).await,
+            match cluster.set_role(change.node, change.role).await {
+                Err(RoleChangeError::Unavailable) => sleep(RETRY_BACKOFF).await,
                 given => return given,
             }
         }
     };
     let given = timeout(bounded_timeout(timeout_ms), given).await;
-    given.unwrap_or(Err(NotChanged::Later)).map_err(|why| to_error(why, change))
+    given.unwrap_or(Err(RoleChangeError::Unavailable)).map_err(|why| to_error(why, change))
 }
 
 /// Rejects a role change that would leave no live majority of voters: the quorum could then commit
 /// nothing, not even a change that undoes this one.
 pub(super) fn check_majority(
-    standing: &Standing,
+    status: &QuorumStatus,
     change: RoleChange,
     has_just_gone: impl Fn(BrokerId) -> bool,
 ) -> Result<(), ApiError> {
-    let RoleChange { node, part } = change;
-    let stay = standing.voters.iter().filter(|(id, ..)| part == Part::Voter || *id != node.0);
-    let comes = standing.observers.iter().filter(|(id, ..)| part == Part::Voter && *id == node.0);
+    let RoleChange { node, role } = change;
+    let stay = status.voters.iter().filter(|it| role == QuorumRole::Voter || it.id != node);
+    let comes = status.observers.iter().filter(|it| role == QuorumRole::Voter && it.id == node);
     let voters: Vec<_> = stay.chain(comes).collect();
-    let is_down = |id, silent_ms| !is_heard(silent_ms) || has_just_gone(BrokerId(id));
-    let down = voters.iter().filter(|(id, _, silent_ms)| is_down(*id, *silent_ms));
-    let down: Vec<_> = down.map(|(id, ..)| id.to_string()).collect();
+    let down = voters.iter().filter(|it| !is_heard(it.silent_ms) || has_just_gone(it.id));
+    let down: Vec<_> = down.map(|it| it.id.to_string()).collect();
     if down.is_empty() || down.len() * 2 < voters.len() {
         return Ok(());
     }

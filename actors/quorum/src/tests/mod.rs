@@ -63,11 +63,11 @@ struct Wire {
 }
 
 impl Peers for Wire {
-    fn ask(&self, to: BrokerId, request: Bytes) -> BoxFuture<io::Result<Bytes>> {
+    fn send(&self, to: BrokerId, request: Bytes) -> BoxFuture<io::Result<Bytes>> {
         let (from, wires) = (self.from, Arc::clone(&self.wires));
         let exchange = async move {
             sleep(Duration::from_millis(1) + wires.delay(from, to, request.len())).await;
-            let response = wires.reach(from, to)?.answer(&request);
+            let response = wires.reach(from, to)?.handle_request(&request);
             let response = response.await;
             sleep(wires.delay(from, to, 0)).await;
             // The request may have taken effect although its response is lost.
@@ -77,7 +77,7 @@ impl Peers for Wire {
         Box::pin(async move { timeout(REQUEST_TIMEOUT, exchange).await? })
     }
 
-    fn reaches(&self, to: BrokerId) -> BoxFuture<bool> {
+    fn is_reachable(&self, to: BrokerId) -> BoxFuture<bool> {
         let (from, wires) = (self.from, Arc::clone(&self.wires));
         Box::pin(async move {
             sleep(wires.delay(from, to, 0) * 2).await;
@@ -113,7 +113,7 @@ impl Cluster {
 
     /// Starts a node; it catches up when it can.
     async fn open(&self, id: BrokerId) {
-        self.open_as(id, Quorum::of).await;
+        self.open_as(id, Quorum::new).await;
     }
 
     fn running(&self, id: BrokerId) -> Arc<RaftConsensus> {
@@ -139,7 +139,7 @@ impl Cluster {
             env: LogEnv { disk, health: DirHealth::new(Path::new("/m")) },
             dir: "/m/__cluster_metadata-0".into(),
             entries_per_snapshot: self.entries_per_snapshot,
-            lease: LogLease::default(),
+            lock: LogLock::default(),
         };
         let peers = Arc::new(Wire { from: id, wires: Arc::clone(&self.wires) });
         let (sender, mut committed) = mpsc::channel(8);
@@ -148,8 +148,8 @@ impl Cluster {
         let node = RaftConsensus::open(settings, quorum, sender, now())
             .await
             .expect("the node opens its log");
-        if node.may_begin() {
-            node.begin().await.expect("the node bootstraps the log");
+        if node.may_bootstrap() {
+            node.bootstrap().await.expect("the node bootstraps the log");
         }
         self.wires.nodes.lock().insert(id, Arc::new(node));
     }
@@ -216,7 +216,7 @@ fn setting(bytes: usize) -> MetadataRecord {
 async fn write(node: &RaftConsensus, records: Vec<MetadataRecord>) -> Duration {
     let start = Instant::now();
     while let Err(error) = node.propose(node.newest().offset(), records.clone()).await {
-        assert!(matches!(error, NotWritten::Late), "{error}");
+        assert!(matches!(error, ProposeError::Stale), "{error}");
         assert!(start.elapsed() < Duration::from_secs(60), "the proposal is never committed");
     }
     start.elapsed()
@@ -374,7 +374,7 @@ fn a_leader_without_a_majority_is_not_reported() {
         cluster.kill(third, Survival::Written).await;
         sleep(Duration::from_millis(2_100)).await;
         let node = cluster.running(leader);
-        assert_eq!((node.leader(), node.ask_standing().await), (None, None));
+        assert_eq!((node.leader(), node.status().await), (None, None));
         assert!(node.leads_voter(second));
         cluster.open(second).await;
         cluster.commit("b").await;
@@ -383,18 +383,18 @@ fn a_leader_without_a_majority_is_not_reported() {
 
 #[test]
 fn a_leader_that_is_removed_from_the_voters_hands_over() {
-    for role in [Part::Observer, Part::Nothing] {
+    for role in [QuorumRole::Observer, QuorumRole::NonMember] {
         simulate(1, async || {
             let cluster = Cluster::start(1_000).await;
             cluster.commit("a").await;
             cluster.same_image().await;
             let [removed, follower, _] = cluster.roles();
             let node = cluster.running(follower);
-            node.give_part(removed, role).await.expect("the leader is removed");
+            node.set_role(removed, role).await.expect("the leader is removed");
             sleep(Duration::from_millis(50)).await;
-            let status = node.ask_standing().await.expect("a successor leads");
+            let status = node.status().await.expect("a successor leads");
             assert_ne!(status.leader, removed.0);
-            assert!(status.voters.iter().any(|(id, ..)| *id == status.leader));
+            assert!(status.voters.iter().any(|voter| voter.id.0 == status.leader));
             assert_ne!(cluster.running(removed).leader(), Some(removed));
             cluster.commit("b").await;
         });

@@ -16,9 +16,9 @@ async fn take_blocks(wires: Arc<Wires>, id: BrokerId) -> Vec<i64> {
         let (first, record) = allocate_producer_ids(&image, id);
         match node.propose(image.offset(), vec![record]).await {
             Ok(_) => taken.push(first),
-            Err(NotWritten::Late) => {}
+            Err(ProposeError::Stale) => {}
             // The node was killed.
-            Err(NotWritten::Failed(_)) => return taken,
+            Err(ProposeError::Failed(_)) => return taken,
         }
     }
     taken
@@ -91,7 +91,10 @@ fn a_proposer_that_lost_and_fell_silent_delays_the_others_briefly() {
         let stale = cluster.same_image().await.offset();
         cluster.commit("b").await;
         let [leader, follower, _] = cluster.roles().map(|id| cluster.running(id));
-        assert!(matches!(follower.propose(stale, vec![setting(1)]).await, Err(NotWritten::Late)));
+        assert!(matches!(
+            follower.propose(stale, vec![setting(1)]).await,
+            Err(ProposeError::Stale)
+        ));
         let took = write(&leader, vec![setting(1)]).await;
         assert!((150..300).contains(&took.as_millis()), "{took:?}");
     });
@@ -147,7 +150,7 @@ fn the_leader_rejects_the_registration_of_a_node_below_the_metadata_level() {
         let (base, last) = (cluster.same_image().await.offset(), leader.node.log.last_log_id());
         for features in [Vec::new(), vec![(name.clone(), 1, 1)]] {
             let result = follower.propose(base, register(features)).await;
-            assert!(matches!(result, Err(NotWritten::Failed(ConsensusError::Rejected))));
+            assert!(matches!(result, Err(ProposeError::Failed(ConsensusError::Rejected))));
         }
         assert_eq!(leader.node.log.last_log_id(), last, "nothing is written");
         follower.propose(base, register(vec![(name, 1, 2)])).await.expect("it is supported");

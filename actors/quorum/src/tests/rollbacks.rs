@@ -18,7 +18,7 @@ fn a_deposed_leader_and_a_voter_without_its_disk_are_no_majority() {
         }
         cluster.disks.insert(emptied, CrashDisk::new());
         *cluster.wires.cut_off.lock() = None;
-        cluster.open_as(emptied, Quorum::joined).await;
+        cluster.open_as(emptied, Quorum::existing).await;
         let deposed = cluster.node(old).expect("the node is running");
         assert!(!propose(&deposed, "instead").await);
         let elected = deposed.node.view.metrics(|metrics| metrics.current_leader);
@@ -39,7 +39,7 @@ fn a_voter_without_its_disk_elects_nobody_after_a_restart_before_it_has_joined()
         let (leader, emptied) = (leader[0], others[0]);
         cluster.kill(emptied, Survival::Written).await;
         cluster.disks.insert(emptied, CrashDisk::new());
-        cluster.open_as(emptied, Quorum::joined).await;
+        cluster.open_as(emptied, Quorum::existing).await;
         cluster.commit("second").await;
         cluster.same_image().await;
         // After a restart it cannot tell whether it has all that it once acknowledged.
@@ -184,6 +184,28 @@ fn a_node_stops_rather_than_truncate_entries_lost_by_an_undetectable_rollback() 
 }
 
 #[test]
+fn a_node_that_stopped_for_lost_entries_follows_once_its_checkpoint_is_deleted() {
+    simulate(1, async || {
+        let mut cluster = Cluster::start(1_000).await;
+        let snapshot = |disk: &CrashDisk| disk.copy(Survival::Written);
+        let [third, restored, lagging] = restore_one_of_two(&mut cluster, snapshot).await;
+        cluster.open(restored).await;
+        cluster.open(lagging).await;
+        cluster.commit("rival").await;
+        for _restart in 0..2 {
+            cluster.open(third).await;
+            let error = cluster.running(third).catch_up().await.expect_err("the node stops");
+            assert!(error.to_string().contains("delete the file ottla.committed"), "{error}");
+            cluster.kill(third, Survival::Written).await;
+        }
+        let file = Path::new("/m/__cluster_metadata-0").join(checkpoint::FILE);
+        cluster.disks[&third].remove_file(&file).unwrap();
+        cluster.open(third).await;
+        assert!(cluster.same_image().await.topic("rival").is_some());
+    });
+}
+
+#[test]
 fn an_emptied_voter_without_a_voter_list_elects_nobody_before_it_has_caught_up() {
     simulate(1, async || {
         let mut cluster = Cluster::start(1_000).await;
@@ -196,7 +218,7 @@ fn an_emptied_voter_without_a_voter_list_elects_nobody_before_it_has_caught_up()
         cluster.kill(emptied, Survival::Written).await;
         cluster.disks.insert(emptied, CrashDisk::new());
         cluster.wires.links.lock().is_narrow = true;
-        cluster.open_as(emptied, |_, peers| Quorum::joined(Vec::new(), peers)).await;
+        cluster.open_as(emptied, |_, peers| Quorum::existing(Vec::new(), peers)).await;
         while cluster.running(emptied).leader().is_none() {
             sleep(Duration::from_millis(1)).await;
         }

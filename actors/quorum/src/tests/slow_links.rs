@@ -11,7 +11,7 @@ async fn assert_stable(cluster: &Cluster, seconds: u64) {
         sleep(Duration::from_millis(100)).await;
         for node in VOTERS.map(|id| cluster.running(id)) {
             assert_eq!(node.leader_and_epoch(), leader);
-            assert!(monotonic_ms() < node.agreed_ms() + 2_000, "the lease has expired");
+            assert!(monotonic_ms() < node.lease_renewed_ms() + 2_000, "the lease has expired");
         }
     }
 }

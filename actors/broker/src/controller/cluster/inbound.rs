@@ -68,7 +68,7 @@ impl Inbound {
         if let Some((sender, poll)) = sender.zip(Poll::decode(&request.request_data)) {
             return self.serve_observer(&consensus, sender, poll, connection);
         }
-        let response = consensus.answer(&request.request_data);
+        let response = consensus.handle_request(&request.request_data);
         let status = Arc::clone(&self.status);
         Box::pin(async move {
             match response.await {
@@ -87,7 +87,7 @@ impl Inbound {
         let Some(consensus) = &*self.directory.consensus.load() else {
             return rejection(ResponseError::NotController);
         };
-        let is_formed = consensus.members().has_begun();
+        let is_formed = consensus.members().is_formed();
         let is_unlisted = self.directory.settings.voters.is_empty();
         let is_joining = !is_formed && is_unlisted && self.directory.remembered.is_none();
         let (cluster_id, candidacy) =
@@ -116,7 +116,8 @@ impl Inbound {
         connection: &Arc<ConnectionInfo>,
     ) -> BoxFuture<EnvelopeResponse> {
         let leader = consensus.leader();
-        if leader != Some(self.identity.node_id) {
+        // A leader without a majority may need a voter that has moved in order to regain one.
+        if leader != Some(self.identity.node_id) && !consensus.leads_voter(sender.node_id) {
             let hint = leader.and_then(|leader| self.directory.address_of(leader));
             let hint = hint.map(|address| address.encode());
             return now(rejection(ResponseError::NotController).with_response_data(hint));

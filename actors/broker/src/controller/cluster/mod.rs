@@ -49,7 +49,7 @@ use ottla_cluster::timing::LEASE_MS;
 use ottla_config::{QuorumSettings, Voter};
 use ottla_metadata::{BrokerImage, MetadataImage};
 use ottla_quorum::{
-    BoxFuture, Consensus, NotChanged, Part, Peers, Quorum, RaftConsensus, Standing,
+    BoxFuture, Consensus, Peers, Quorum, QuorumRole, QuorumStatus, RaftConsensus, RoleChangeError,
 };
 use ottla_runtime::{Supervisor, monotonic_ms};
 use ottla_wire::base::BrokerId;
@@ -168,9 +168,9 @@ impl Cluster {
         let peers = Arc::clone(&self.peers) as Arc<dyn Peers>;
         let listed: Vec<_> = self.directory.listed().collect();
         match (self.directory.remembered.is_none(), listed.is_empty()) {
-            (true, _) => Quorum::joined(listed, peers),
-            (false, true) => Quorum::of(vec![self.identity.node_id], peers),
-            (false, false) => Quorum::of(listed, peers),
+            (true, _) => Quorum::existing(listed, peers),
+            (false, true) => Quorum::new(vec![self.identity.node_id], peers),
+            (false, false) => Quorum::new(listed, peers),
         }
     }
 
@@ -250,8 +250,8 @@ impl Cluster {
 
     /// Why this node does not serve yet; `None` while the bootstrap reports that itself.
     pub(crate) fn startup_delay(&self) -> Option<String> {
-        let voter = self.voter.load_full().filter(|voter| !voter.may_begin())?;
-        if voter.agreed_ms() > 0 && self.hears_voters() {
+        let voter = self.voter.load_full().filter(|voter| !voter.may_bootstrap())?;
+        if voter.lease_renewed_ms() > 0 && self.hears_voters() {
             return Some(StartupProgress::LOADING.to_owned());
         }
         let mut voters = voter.members().voters();
@@ -310,7 +310,8 @@ impl Cluster {
 
     /// Extends the lease to what the quorum has confirmed.
     pub(crate) fn renew_lease(&self) {
-        if let Some(confirmed_ms) = self.voter.load().as_ref().map(|voter| voter.agreed_ms()) {
+        if let Some(confirmed_ms) = self.voter.load().as_ref().map(|voter| voter.lease_renewed_ms())
+        {
             self.status.update(|lifecycle| lifecycle.on_confirmed(confirmed_ms));
         }
     }
@@ -355,17 +356,20 @@ impl Cluster {
     }
 
     /// Changes a node's role in the quorum.
-    pub(crate) async fn give_part(&self, node: BrokerId, part: Part) -> Result<(), NotChanged> {
-        let voter = self.voter.load_full().ok_or(NotChanged::Later)?;
-        voter.give_part(node, part).await
+    pub(crate) async fn set_role(
+        &self,
+        node: BrokerId,
+        role: QuorumRole,
+    ) -> Result<(), RoleChangeError> {
+        let voter = self.voter.load_full().ok_or(RoleChangeError::Unavailable)?;
+        voter.set_role(node, role).await
     }
 
     /// The status of the quorum, if its leader can be reached.
-    pub(crate) async fn standing(&self) -> Option<Standing> {
+    pub(crate) async fn quorum_status(&self) -> Option<QuorumStatus> {
         self.renew_lease();
-        // A leader that has lost its majority does not step down by itself.
         let voter = self.voter.load_full().filter(|_| self.is_in_touch())?;
-        voter.ask_standing().await
+        voter.status().await
     }
 
     /// A replica fetcher has connected to `broker`, or lost its connection. On a node that does not

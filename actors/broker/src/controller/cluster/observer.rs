@@ -88,7 +88,7 @@ impl ObserverActor {
     fn poll(&mut self, next: Next, ctx: &mut Context<Self>) {
         let consensus = self.handles.directory.consensus.load_full();
         // There is nothing to replicate until the voters have formed the cluster.
-        let Some(consensus) = consensus.filter(|it| !it.may_begin()) else {
+        let Some(consensus) = consensus.filter(|it| !it.may_bootstrap()) else {
             return Self::poll_later(ctx, BACKOFF, next);
         };
         if !self.handles.must_poll(&consensus) {
@@ -194,11 +194,11 @@ impl ObserverHandles {
             poll.response = if data.is_empty() {
                 None
             } else {
-                let response = consensus.answer(&data).await;
+                let response = consensus.handle_request(&data).await;
                 response.inspect_err(|error| self.status.stop_if_unsupported(error)).ok()
             };
             // While it replays the log, a node may see a membership that is no longer in effect.
-            let is_current = data.is_empty() || consensus.agreed_ms() > 0;
+            let is_current = data.is_empty() || consensus.lease_renewed_ms() > 0;
             if is_current && !self.must_poll(consensus) {
                 poll.wish = Wish::Leave;
             }

@@ -68,7 +68,7 @@ impl PeerSet {
 }
 
 impl Peers for PeerSet {
-    fn ask(&self, node: BrokerId, request: Bytes) -> BoxFuture<io::Result<Bytes>> {
+    fn send(&self, node: BrokerId, request: Bytes) -> BoxFuture<io::Result<Bytes>> {
         if self.status.is_self_fenced() {
             return Box::pin(async { Err(io::ErrorKind::NotConnected.into()) });
         }
@@ -80,7 +80,7 @@ impl Peers for PeerSet {
         }
     }
 
-    fn reaches(&self, node: BrokerId) -> BoxFuture<bool> {
+    fn is_reachable(&self, node: BrokerId) -> BoxFuture<bool> {
         let address = self.handles.directory.address_of(node);
         let transport = Arc::clone(&self.handles.transport);
         // A connection cannot leave the core that opens it.
