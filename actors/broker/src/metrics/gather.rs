@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::lag::{GroupLag, Lags};
 use super::process::Process;
-use super::replication::{ClusterView, PartitionState};
+use super::replication::{ClusterView, PartitionState, QuorumView};
 use super::{Monitored, Phase, health};
 use crate::controller::EventTotals;
 use crate::node::Node;
@@ -47,6 +47,7 @@ pub(super) struct Broker {
     /// is correct.
     pub(super) cluster: Option<ClusterView>,
     pub(super) metadata: (Offset, i32),
+    pub(super) quorum: QuorumView,
     pub(super) events: EventTotals,
     pub(super) hosted: usize,
     pub(super) led: usize,
@@ -193,11 +194,11 @@ async fn snapshot_broker(monitored: &Monitored, node: &Node, state: &mut ScrapeS
         probe_cores(node),
     );
     let idle = state.idle(cores.iter().map(|it| it.0).sum::<f64>() / cores.len().max(1) as f64);
-    let (image, quorum) = (node.image.load_full(), node.controller.cluster());
+    let image = node.image.load_full();
     let is_serving = *monitored.phase.lock() == Phase::Serving;
-    let is_current = is_serving && quorum.is_none_or(|quorum| quorum.is_in_touch());
-    let is_active = is_current && quorum.is_none_or(|quorum| quorum.leads());
-    let cluster = is_active.then(|| ClusterView::of(&image));
+    let is_current = is_serving && node.controller.cluster().is_none_or(|it| it.is_in_touch());
+    let quorum = if is_current { QuorumView::of(node) } else { QuorumView::UNATTACHED };
+    let cluster = (quorum.leader == Some(node.broker_id)).then(|| ClusterView::of(&image));
     let (views, totals) = node.partitions.snapshot(&image);
     let mut hosted = Hosted::new(node, &image, totals);
     logs.into_iter().for_each(|log| hosted.add_log(log));
@@ -230,6 +231,7 @@ async fn snapshot_broker(monitored: &Monitored, node: &Node, state: &mut ScrapeS
         is_current,
         cluster,
         metadata: (image.offset(), image.epoch().0),
+        quorum,
         events: node.controller.event_counts.totals(),
         hosted: count,
         led,

@@ -10,7 +10,7 @@ use crate::controller::EventTotals;
 use crate::metrics::gather::{Broker, PartitionProblem, TopicView};
 use crate::metrics::lag::GroupLag;
 use crate::metrics::process::Process;
-use crate::metrics::replication::{ClusterView, PartitionState};
+use crate::metrics::replication::{ClusterView, PartitionState, QuorumView};
 use crate::partition::Totals;
 
 fn under_replicated(index: i32) -> PartitionState {
@@ -61,6 +61,7 @@ fn large() -> MetricsSnapshot {
         cluster_id: "a-cluster".into(),
         is_current: true,
         events: EventTotals::default(),
+        quorum: QuorumView::UNATTACHED,
         at_min_isr: 0,
         idle: 1.0,
         cluster: Some(ClusterView {

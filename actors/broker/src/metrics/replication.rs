@@ -1,9 +1,11 @@
-//! The state of replication as the metadata describes it: leaders, ISRs and brokers.
+//! The state of replication as the metadata describes it: leaders, ISRs, brokers and the quorum.
 
 use std::sync::Arc;
 
 use ottla_metadata::{MetadataImage, PartitionImage};
 use ottla_wire::base::{BrokerId, TopicName, TopicPartition, host_and_port};
+
+use crate::node::Node;
 
 /// The leader and ISR of one partition.
 #[derive(Clone, Debug)]
@@ -24,11 +26,11 @@ pub(super) struct PartitionState {
 }
 
 impl PartitionState {
-    /// Judges a partition whose topic has this `min.insync.replicas`.
+    /// Judges a partition whose leader applies this `min.insync.replicas`.
     pub(super) fn new(partition: TopicPartition, known: &PartitionImage, min_isr: usize) -> Self {
         // Replicas that a reassignment is still copying are not missing.
         let replication_factor = known.replicas.len().saturating_sub(known.adding_replicas.len());
-        let min_isr = min_isr.min(replication_factor).max(1);
+        let min_isr = min_isr.min(known.replicas.len()).max(1);
         // An offline partition keeps its last leader in the ISR, although that one is gone.
         let in_sync = if known.has_leader() { known.isr.len() } else { 0 };
         Self {
@@ -45,6 +47,32 @@ impl PartitionState {
     /// The problems, in descending order of gravity. A greater array is a worse state.
     pub(super) fn problems(&self) -> [bool; 4] {
         [self.is_under_min_isr, self.is_under_replicated, !self.is_preferred, self.is_at_min_isr]
+    }
+}
+
+/// A node's place in the controller quorum.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct QuorumView {
+    pub(super) leader: Option<BrokerId>,
+    /// The node's Raft state, under Kafka's name.
+    pub(super) state: &'static str,
+}
+
+impl QuorumView {
+    /// The view of a node that has no contact with a leader.
+    pub(super) const UNATTACHED: Self = Self { leader: None, state: "unattached" };
+
+    /// Returns the view of a node whose metadata is current.
+    pub(super) fn of(node: &Node) -> Self {
+        let (cluster, me) = (node.controller.cluster(), node.broker_id);
+        let leader = cluster.map_or(Some(me), |cluster| cluster.leader());
+        let state = match leader {
+            None => return Self::UNATTACHED,
+            Some(leader) if leader == me => "leader",
+            _ if cluster.is_some_and(|cluster| cluster.voters().contains(&me)) => "follower",
+            _ => "observer",
+        };
+        Self { leader, state }
     }
 }
 

@@ -349,10 +349,9 @@ impl Cluster {
         }
     }
 
-    /// Whether this node is the quorum leader.
-    pub(crate) fn leads(&self) -> bool {
-        let leader = self.voter.load().as_ref().and_then(|voter| voter.leader());
-        leader == Some(self.identity.node_id)
+    /// The leader of the quorum, as far as this node knows.
+    pub(crate) fn leader(&self) -> Option<BrokerId> {
+        self.voter.load().as_ref().and_then(|voter| voter.leader())
     }
 
     /// Changes a node's role in the quorum.

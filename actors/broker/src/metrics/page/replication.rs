@@ -1,4 +1,4 @@
-//! Replication metrics: leaders, ISRs and unhealthy partitions.
+//! Replication metrics: leaders, ISRs, unhealthy partitions and the controller quorum.
 
 use std::fmt;
 
@@ -10,6 +10,7 @@ impl Page<'_> {
     pub(super) fn replication(&mut self, broker: &Broker) -> fmt::Result {
         self.states(broker)?;
         self.events(broker)?;
+        self.quorum(broker)?;
         let troubles = broker.problems.iter().map(|(partition, problem)| {
             ((partition_labels(partition), [("trouble", problem.name())]), 1_i64)
         });
@@ -89,6 +90,30 @@ impl Page<'_> {
             "kafka_cluster_partition_atminisr",
             "1 if the partition's ISR has exactly the minimum size.",
             flags(|state| state.is_at_min_isr, false),
+        )
+    }
+
+    fn quorum(&mut self, broker: &Broker) -> fmt::Result {
+        let (offset, epoch) = broker.metadata;
+        self.gauges(
+            "kafka_server_raftmetrics_current_state",
+            "Always 1; the label is this node's state in the controller quorum.",
+            [([("current_state", broker.quorum.state)], 1_i64)],
+        )?;
+        self.gauge(
+            "kafka_server_raftmetrics_current_leader",
+            "Node id of the quorum leader; -1 if this node has no contact with one.",
+            broker.quorum.leader.map_or(-1, |leader| i64::from(leader.0)),
+        )?;
+        self.gauge(
+            "kafka_server_raftmetrics_current_epoch",
+            "Leader epoch of the last metadata applied here.",
+            epoch,
+        )?;
+        self.gauge(
+            "kafka_server_raftmetrics_high_watermark",
+            "End offset of the committed metadata applied here.",
+            offset.0 + 1,
         )
     }
 
