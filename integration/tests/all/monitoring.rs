@@ -182,6 +182,10 @@ fn without_a_quorum_nothing_looks_healthy() {
     for name in PROBLEMS.into_iter().chain(["kafka_brokers"]) {
         assert_eq!(cluster.metric(name), None, "{name}");
     }
+    let mut status = Command::new(binary::ottla());
+    status.args(["status", "--data"]).arg(cluster.nodes.node(active[0]).data_dir());
+    let status = String::from_utf8(status.output().expect("it runs").stdout).expect("text");
+    assert!(status.contains("Not ready: controller quorum lost"), "{status}");
     let survivor = cluster.nodes.node(active[0]).bootstrap();
     std::thread::scope(|scope| {
         for words in [
@@ -316,5 +320,22 @@ fn commands_with_nothing_to_do_say_why() {
         let done = Command::new(binary::ottla()).args(words.split(' ')).env_clear().output();
         let said = String::from_utf8_lossy(&done.expect("it runs").stderr).into_owned();
         assert!(said.contains(expected), "{words}: {said}");
+    }
+}
+
+#[test]
+fn a_waiting_node_is_found_before_it_has_a_data_directory() {
+    // The ports of a stopped cluster are free, and no other test is given them.
+    let mut cluster = OttlaCluster::start_by_addresses(3, &OttlaOptions::default());
+    (1..=3).for_each(|id| cluster.node(id).kill());
+    let (address, home) = (cluster.node(1).bootstrap(), tempfile::tempdir().expect("a directory"));
+    let _waiting = cluster.node(1).options().spawn(home.path());
+    let reason = ": waiting for";
+    wait_for_line(reason, || run("doctor", &address, "").out);
+    for words in ["status", "doctor"] {
+        let mut command = Command::new(binary::ottla());
+        let done = command.arg(words).env_clear().current_dir(home.path()).output();
+        let done = done.expect("it runs");
+        assert!(String::from_utf8_lossy(&done.stdout).contains(reason), "{words}: {done:?}");
     }
 }

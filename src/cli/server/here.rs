@@ -61,6 +61,9 @@ impl LocalBroker {
                 break;
             }
         }
+        if matches!(holder, Holder::Nobody) {
+            holder = starting_broker(&dirs).map_or(Holder::Nobody, Holder::Broker);
+        }
         Ok(Self { settings, dirs, holder })
     }
 
@@ -131,6 +134,19 @@ impl LocalBroker {
         };
         Some(Failure::LocalBroker(text))
     }
+}
+
+/// Finds a broker that is configured for one of `dirs` but has not opened any directory yet, as
+/// while it waits for the other controllers of a new cluster.
+fn starting_broker(dirs: &[PathBuf]) -> Option<Process> {
+    let brokers = Process::ids().filter_map(Process::of).filter(|it| it.arguments().is_some());
+    // Another user's process shows neither its open files nor its working directory.
+    let mut starting = brokers.filter(|it| it.data_dirs().is_empty() && !it.ports().is_empty());
+    starting.find(|broker| {
+        let base = broker.process_env().dir;
+        let is_wanted = |dir: &PathBuf| dirs.contains(&absolute(base.join(dir)));
+        broker.settings().is_ok_and(|loaded| loaded.settings.log_dirs.iter().any(is_wanted))
+    })
 }
 
 /// The data directories, as absolute paths.

@@ -150,6 +150,11 @@ impl Process {
         let Some(arguments) = self.arguments() else {
             return Err(Failure::LocalBroker(format!("process {} is not a broker", self.pid)));
         };
+        // In this process, such a path would name its own input, and reading it might block.
+        if self.words.iter().any(|word| word == "/dev/stdin" || word.starts_with("/dev/fd/")) {
+            let why = format!("process {} read its settings from a pipe", self.pid);
+            return Err(Failure::LocalBroker(why));
+        }
         arguments.load(&self.process_env())
     }
 

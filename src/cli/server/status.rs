@@ -1,11 +1,13 @@
-//! `ottla status`: shows whether a local broker is running.
+//! `ottla status`: shows whether a local broker is running and, if it does not serve, why.
 //!
 //! The exit code is 0 if a broker is running and 3 if not, as for `systemctl status`. It is 1 if
 //! that cannot be determined or another program uses the data directory.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use futures_util::future::join_all;
+use ottla_client::{Admin, ClientConfig};
 use ottla_tools::kit;
 use serde_json::json;
 
@@ -13,6 +15,9 @@ use super::here;
 use super::process::{Holder, Process};
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
+
+/// How long to wait for a response from the broker.
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -35,12 +40,14 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         _ => None,
     };
     let starting = broker.and_then(startup_delay);
-    let delay = starting.as_ref().map(|why| format!("Not ready: {why}\n")).unwrap_or_default();
+    let is_quorum_lost = starting.is_none() && found.client_address().is_some_and(has_lost_quorum);
+    let why = starting.as_deref().or(is_quorum_lost.then_some(kit::NO_QUORUM));
+    let delay = why.map(|why| format!("Not ready: {why}\n")).unwrap_or_default();
     let running = |it| format!("Running: {}, data in {}\n{delay}", describe(it), found.dirs_text());
     let (pid, ports) = (broker.map(|it| it.pid), broker.map(Process::ports));
     let result = json!({
         "running": broker.is_some(), "process": pid, "ports": ports, "data": found.paths(),
-        "starting": starting
+        "starting": starting, "quorumLost": is_quorum_lost
     });
     arguments.output.print(&broker.map(running).unwrap_or_default(), &result)?;
     Ok(if broker.is_some() { ExitCode::SUCCESS } else { found.report_not_running() })
@@ -52,6 +59,15 @@ fn startup_delay(broker: &Process) -> Option<String> {
     let addresses: Vec<_> = broker.addresses().iter().map(ToString::to_string).collect();
     let probes = addresses.iter().map(|address| kit::startup_delay(address));
     kit::block_on(async { join_all(probes).await }).into_iter().flatten().next()
+}
+
+/// Whether the broker at this address reports that the controller quorum is lost.
+fn has_lost_quorum(address: String) -> bool {
+    let config = ClientConfig { api_timeout: TIMEOUT, ..ClientConfig::new(&address) };
+    kit::block_on(async {
+        let Ok(admin) = Admin::start(config) else { return false };
+        kit::is_quorum_lost(&admin).await
+    })
 }
 
 /// Describes the broker's process and listening ports.

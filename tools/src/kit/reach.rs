@@ -86,11 +86,11 @@ const NO_BROKER: &str =
     "does not respond like a broker: it hangs, or the port is not a PLAINTEXT client listener";
 
 /// The message for a cluster whose metadata quorum has no majority.
-pub(crate) const NO_QUORUM: &str =
+pub const NO_QUORUM: &str =
     "controller quorum lost: a majority of the voters is unreachable; start those that are down";
 
 /// Whether this DescribeQuorum error means that the quorum has no majority.
-pub fn is_without_quorum(error: &ClientError) -> bool {
+pub(crate) fn is_without_quorum(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused(ResponseError::NotLeaderOrFollower))
 }
 

@@ -64,7 +64,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         // which can be read only once.
         let loaded = arguments.settings.load();
         let is_bare = arguments.settings.is_empty()
-            && loaded.as_ref().is_ok_and(|loaded| !has_data(&loaded.settings));
+            && loaded.as_ref().is_ok_and(|loaded| !is_in_use(&loaded.settings));
         if arguments.context.is_some() {
             from_context(arguments)?
         } else if is_bare {
@@ -86,10 +86,11 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     Ok(if report.is_healthy() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Whether a broker has used one of the configured log directories.
-fn has_data(settings: &Settings) -> bool {
+/// Whether a broker has used one of the configured log directories, or is about to.
+fn is_in_use(settings: &Settings) -> bool {
     let names = ["meta.properties".to_owned(), format!("{CLUSTER_METADATA}-0")];
     settings.log_dirs.iter().any(|dir| names.iter().any(|name| dir.join(name).exists()))
+        || LocalBroker::with(settings.clone()).is_ok_and(|it| it.client_address().is_some())
 }
 
 /// Checks the cluster of the named or current context (a saved connection), or else the one at the
