@@ -6,10 +6,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use actix::prelude::*;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::{LocalBoxFuture, join_all, try_join_all};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kafka_protocol::error::ResponseError;
-use ottla_client::{ClientConfig, TopicPartition};
+use ottla_client::{ByteStream, ClientConfig, TopicPartition};
 use ottla_coordinator::group::OFFSETS_TOPIC;
 use ottla_log::partition::PartitionError;
 use ottla_wire::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
@@ -30,7 +30,8 @@ struct Nodes {
 fn with_nodes(test: impl AsyncFnOnce(&mut Nodes)) {
     System::new().block_on(async {
         let builder = Engine::ephemeral_cluster(3).config("auto.leader.rebalance.enable", false);
-        let cluster = builder.start().await.expect("started");
+        let cluster = tokio::time::timeout(TIMEOUT, builder.start()).await;
+        let cluster = cluster.expect("the cluster forms in time").expect("started");
         let admin = ottla_client::Admin::start(ClientConfig::new(&cluster.bootstrap())).unwrap();
         let mut nodes = Nodes { cluster, admin };
         tokio::time::timeout(TIMEOUT, test(&mut nodes)).await.expect("the test ends in time");
@@ -335,6 +336,35 @@ fn a_group_works_with_a_remote_coordinator_and_outlives_it() {
         assert!(deliveries.try_recv().is_err(), "nothing was delivered twice");
         group.delete().await.unwrap();
         assert_eq!(nodes.engine(3).admin().groups().await, Ok(Vec::new()));
+    });
+}
+
+/// A transport on which every address leads to one port, as stale DNS records would.
+struct Misdirected(u16);
+
+impl Transport for Misdirected {
+    fn connect<'a>(
+        &'a self,
+        _: &'a str,
+        _: u16,
+    ) -> LocalBoxFuture<'a, std::io::Result<Box<dyn ByteStream>>> {
+        Tcp.connect("127.0.0.1", self.0)
+    }
+}
+
+#[test]
+fn an_address_that_leads_to_another_cluster_is_not_used() {
+    with_nodes(async |nodes| {
+        nodes.create("t", vec![vec![2]]).await;
+        let other = Engine::ephemeral().config("node.id", 2).start().await.unwrap();
+        other.topic("t").append(Batch::value("not ours")).await.unwrap();
+        let node = Arc::clone(nodes.engine(1).shared.node().unwrap());
+        let router = Router::start(&node, Arc::new(Misdirected(other.listeners()[0].bound.port())));
+        let topic = Topic::new(Arc::new(Shared::new(node, Some(router))), "t");
+        let partition = topic.timeout(Duration::from_millis(500)).partition(0);
+        assert!(partition.delete_records_before(Offset(1)).await.unwrap_err().is_retriable());
+        assert_eq!(other.topic("t").partition(0).earliest().await, Ok(Offset(0)));
+        other.stop().await;
     });
 }
 

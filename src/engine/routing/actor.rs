@@ -9,14 +9,13 @@ use actix::{Actor, Addr, AsyncContext, Context, Handler, Message};
 use arc_swap::ArcSwapOption;
 use futures_util::future::LocalBoxFuture;
 use kafka_protocol::messages::FetchResponse;
-use ottla_client::Transport;
 use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, tell};
 use ottla_wire::base::{BrokerId, HashMap, Offset};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::appends::AppendDriver;
-use super::connections::Connections;
+use super::connections::{Connections, Connector};
 use super::leaders::Leaders;
 use super::read_queue::{FETCH_VERSION, InFlightFetch, ReadQueue, RemoteRead};
 use crate::engine::EngineError;
@@ -43,16 +42,10 @@ pub(super) struct RouterActor {
 pub(super) struct ActorHandle(Arc<ArcSwapOption<Addr<RouterActor>>>);
 
 impl ActorHandle {
-    pub(super) fn start(
-        supervisor: &Supervisor,
-        leaders: Leaders,
-        listener: String,
-        transport: Arc<dyn Transport>,
-    ) -> Self {
+    pub(super) fn start(supervisor: &Supervisor, leaders: Leaders, connector: Connector) -> Self {
         let core = supervisor.cores().count() - 1;
         let child = Child::new("router", core, LastResort::KeepTrying, move |_, exit_notice| {
-            let connections =
-                Connections::new(leaders.clone(), listener.clone(), Arc::clone(&transport));
+            let connections = Connections::new(leaders.clone(), connector.clone());
             RouterActor {
                 leaders: leaders.clone(),
                 image_offset: Offset::NONE,

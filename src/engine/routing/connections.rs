@@ -11,6 +11,7 @@ use std::time::Duration;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::Request;
 use ottla_broker::changes::EMBEDDED;
+use ottla_broker::controller::ControllerHandle;
 use ottla_client::{ClientError, Connection, Transport};
 use ottla_wire::base::{BrokerId, HashMap};
 use tokio::sync::{Mutex, Notify, Semaphore};
@@ -29,16 +30,38 @@ const MAX_CALLS: usize = 8;
 /// The maximum number of unused connections kept open per broker.
 const MAX_IDLE: usize = 12;
 
+/// Opens connections to the brokers of this node's cluster.
+#[derive(Clone)]
+pub(super) struct Connector {
+    /// `inter.broker.listener.name`.
+    pub(super) listener: String,
+    pub(super) transport: Arc<dyn Transport>,
+    pub(super) controller: ControllerHandle,
+}
+
+impl Connector {
+    async fn connect(&self, peer: &Peer) -> Result<Connection, ClientError> {
+        let transport = &*self.transport;
+        let opened =
+            Connection::connect(transport, &peer.host, peer.port, EMBEDDED.0, CONNECT_TIMEOUT);
+        let opened = tokio::time::timeout(CONNECT_TIMEOUT, opened).await;
+        let connection = opened.unwrap_or(Err(ClientError::TimedOut))?;
+        // A stale name may lead to another cluster that has a topic or group of the same name.
+        self.controller.verify_broker(&connection, peer.broker)?;
+        Ok(connection)
+    }
+}
+
 /// The connections to all brokers. They are opened on first use.
 pub(super) struct Connections {
     leaders: Leaders,
-    listener: String,
-    transport: Arc<dyn Transport>,
+    connector: Connector,
     peers: RefCell<HashMap<BrokerId, Rc<Peer>>>,
 }
 
 /// The connections to one registration of a broker.
 struct Peer {
+    broker: BrokerId,
     broker_epoch: i64,
     host: String,
     port: u16,
@@ -50,8 +73,8 @@ struct Peer {
 }
 
 impl Connections {
-    pub(super) fn new(leaders: Leaders, listener: String, transport: Arc<dyn Transport>) -> Self {
-        Self { leaders, listener, transport, peers: RefCell::default() }
+    pub(super) fn new(leaders: Leaders, connector: Connector) -> Self {
+        Self { leaders, connector, peers: RefCell::default() }
     }
 
     /// Sends a request that the broker answers without waiting for other clients.
@@ -80,7 +103,7 @@ impl Connections {
             let idle = peer.idle.borrow_mut().pop();
             let connection = match idle {
                 Some(connection) => connection,
-                None => self.connect(&peer).await?,
+                None => self.connector.connect(&peer).await?,
             };
             connection.version_within::<R>(version, version)?;
             let response = connection.call(version, request, wait + REQUEST_TIMEOUT).await?;
@@ -109,7 +132,8 @@ impl Connections {
         if let Some(open) = slot.as_ref().filter(|connection| !connection.is_closed()) {
             return Ok(Rc::clone(open));
         }
-        let opened = self.connect(&peer).await.map_err(|error| request_error(broker, &error))?;
+        let opened =
+            self.connector.connect(&peer).await.map_err(|error| request_error(broker, &error))?;
         Ok(Rc::clone(slot.insert(Rc::new(opened))))
     }
 
@@ -143,8 +167,8 @@ impl Connections {
         let image = self.leaders.image();
         let registered = image.broker(broker).filter(|_| image.is_alive(broker));
         let registered = registered.ok_or_else(|| request_error(broker, &ClientError::NotKnown))?;
-        let endpoint = registered.endpoint(&self.listener).ok_or_else(|| {
-            let listener = &self.listener;
+        let endpoint = registered.endpoint(&self.connector.listener).ok_or_else(|| {
+            let listener = &self.connector.listener;
             let message = format!(
                 "broker {broker} has no listener {listener}: set inter.broker.listener.name to a \
                  listener that all brokers have"
@@ -152,6 +176,7 @@ impl Connections {
             EngineError::Refused { code: ResponseError::ListenerNotFound, message: Some(message) }
         })?;
         let peer = Rc::new(Peer {
+            broker,
             broker_epoch: registered.epoch,
             host: endpoint.host.clone(),
             port: endpoint.port,
@@ -162,13 +187,6 @@ impl Connections {
         });
         self.peers.borrow_mut().insert(broker, Rc::clone(&peer));
         Ok(peer)
-    }
-
-    async fn connect(&self, peer: &Peer) -> Result<Connection, ClientError> {
-        let transport = &*self.transport;
-        let opened =
-            Connection::connect(transport, &peer.host, peer.port, EMBEDDED.0, CONNECT_TIMEOUT);
-        tokio::time::timeout(CONNECT_TIMEOUT, opened).await.unwrap_or(Err(ClientError::TimedOut))
     }
 }
 

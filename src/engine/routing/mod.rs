@@ -33,7 +33,7 @@ use std::time::Duration;
 use actor::{ActorHandle, Call};
 pub(super) use append_queue::NewAppend;
 pub(super) use appends::PartitionAppends;
-use connections::Connections;
+use connections::{Connections, Connector};
 pub(super) use leaders::Target;
 use leaders::{Leaders, PartitionId};
 use ottla_broker::node::Node;
@@ -78,8 +78,9 @@ impl Router {
     pub(super) fn start(node: &Node, transport: Arc<dyn Transport>) -> Self {
         let leaders = Leaders::new(node.broker_id, Arc::clone(&node.image));
         let listener = node.settings.inter_broker_listener_name.to_string();
+        let connector = Connector { listener, transport, controller: node.controller.clone() };
         Self {
-            actor: ActorHandle::start(&node.supervisor, leaders.clone(), listener, transport),
+            actor: ActorHandle::start(&node.supervisor, leaders.clone(), connector),
             leaders,
             partitions: Arc::clone(&node.partitions),
             appends: RwLock::default(),

@@ -11,6 +11,7 @@ use kafka_protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
+use ottla_client::{ClientError, Connection};
 use ottla_cluster::lifecycle::Lifecycle;
 use ottla_metadata::{
     ApiError, FeatureUpdates, LossReport, MetadataImport, PartitionAlteration,
@@ -114,6 +115,18 @@ impl ControllerHandle {
     /// The others that decide, if there are any.
     pub(crate) fn cluster(&self) -> Option<&Arc<Cluster>> {
         self.cluster.get()
+    }
+
+    /// Checks that a connection has reached `broker` of this cluster.
+    ///
+    /// # Errors
+    /// Another node responds at that address.
+    pub fn verify_broker(
+        &self,
+        connection: &Connection,
+        broker: BrokerId,
+    ) -> Result<(), ClientError> {
+        self.cluster().map_or(Ok(()), |cluster| cluster.verify_broker(connection, broker))
     }
 
     /// Why the controller has not started, if that is known.
