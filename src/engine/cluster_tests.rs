@@ -116,9 +116,11 @@ async fn receive(deliveries: &mut mpsc::UnboundedReceiver<Delivery>, count: usiz
 
 /// Appends, reads and deletes in an empty partition, with the results that a single broker gives.
 async fn check_partition(partition: Partition) {
+    // Recent timestamps, so that all records stay in one segment.
+    let start = ottla_runtime::now().wall_ms - 10_000;
     let mut batch = Batch::new().compressed(Compression::Zstd);
-    batch.push_at(1_000, Some(b"k"), Some(b"a"), &[("h", Some(b"x"))]);
-    batch.push_at(2_000, None, Some(b"b"), &[]);
+    batch.push_at(start, Some(b"k"), Some(b"a"), &[("h", Some(b"x"))]);
+    batch.push_at(start + 2, None, Some(b"b"), &[]);
     let appended = partition.append(batch).await.unwrap();
     assert_eq!((appended.first_offset, appended.last_offset), (Offset(0), Offset(1)));
     assert_eq!(appended.log_append_time, None);
@@ -127,9 +129,8 @@ async fn check_partition(partition: Partition) {
     assert_eq!(with(Acks::Leader).append(Batch::value("d")).await.unwrap().first_offset, Offset(3));
 
     // Rejected batches fail alone, although they share a round with valid ones.
-    let encoded = |builder: BatchBuilder| {
-        let mut builder = builder;
-        builder.push(3_000, None, Some(b"e"), &[]);
+    let encoded = |mut builder: BatchBuilder| {
+        builder.push(start + 3, None, Some(b"e"), &[]);
         builder.build(Offset::ZERO, LeaderEpoch::NONE, Compression::None)
     };
     let mut corrupt = encoded(BatchBuilder::new()).to_vec();
@@ -155,13 +156,13 @@ async fn check_partition(partition: Partition) {
     assert_eq!((read.next_offset, read.high_watermark), (Offset(7), Offset(7)));
     assert_eq!(
         (read.records[0].timestamp, &read.records[0].headers[0].key[..]),
-        (1_000, &b"h"[..])
+        (start, &b"h"[..])
     );
     let small = ReadOptions { max_bytes: 1, ..ReadOptions::default() };
     assert_eq!(partition.read_with(Offset(1), small).await.unwrap().next_offset, Offset(2));
     assert_eq!(partition.read(Offset(7)).await.unwrap().records, []);
-    let found = partition.at_or_after(1_500).await.unwrap();
-    assert_eq!(found, Some(TimedOffset { offset: Offset(1), timestamp: 2_000 }));
+    let found = partition.at_or_after(start + 1).await.unwrap();
+    assert_eq!(found, Some(TimedOffset { offset: Offset(1), timestamp: start + 2 }));
     assert_eq!(partition.at_or_after(i64::MAX).await, Ok(None));
 
     let options = ReadOptions { min_bytes: 1_000, ..ReadOptions::wait(TIMEOUT) };
