@@ -80,7 +80,7 @@ impl Node {
     ) {
         // A broker that is out of touch with the controller may have been fenced, and another
         // broker may have become the group's coordinator and stored newer state.
-        if self.controller.cluster().is_some_and(|cluster| !cluster.is_in_touch()) {
+        if self.controller.cluster().is_some_and(|cluster| !cluster.has_lease()) {
             return done(request.error_response(ResponseError::NotCoordinator));
         }
         self.groups.call(&self.image.load(), group, caller, request, done);

@@ -1,4 +1,4 @@
-//! Tests a cluster of three in which a disk hangs or an actor panics while the process keeps running.
+//! Tests a cluster of three in which a disk hangs or an actor panics.
 
 use std::path::Path;
 
@@ -164,7 +164,7 @@ async fn the_actors_of_cluster_membership_are_restarted() {
     }
     // A third node can register only if both voters still replicate.
     let third = join(3, dir.path(), Arc::new(ScratchDisk), Some(&first)).await;
-    until("the lease is valid", || first.node.controller.cluster().unwrap().is_in_touch()).await;
+    until("the lease is valid", || first.node.controller.cluster().unwrap().has_lease()).await;
     assert_eq!(first.node.supervisor.fatal_error().reason(), None);
     for broker in [third, second, first] {
         broker.kill().await;

@@ -186,7 +186,7 @@ impl Broker {
             metrics.enter(Phase::Stopping);
         }
         if self.node.settings.controlled_shutdown_enable {
-            self.node.controller.leave().await;
+            self.node.controller.controlled_shutdown().await;
         }
         if let Some(server) = &self.server {
             server.stop(DRAIN_MS).await;

@@ -1,4 +1,4 @@
-//! The steps of a broker's start: bind, find the cluster, open the log directories, register, serve.
+//! The steps of a start: bind, find the cluster, open the log directories, register, serve.
 
 use std::future::pending;
 use std::sync::Arc;

@@ -86,7 +86,7 @@ impl ControllerActor {
             broker: self.context.broker,
             rules: &*rules,
             defaults: rules.topic_defaults(&image),
-            rng: &mut self.dice,
+            rng: &mut self.rng,
         };
         let (mut records, waiter) = match command {
             Command::CreateTopics(request, reply) => {
@@ -160,7 +160,7 @@ impl ControllerActor {
             Command::TakeIn(found, reply) => {
                 let configs = |name: &TopicName| imported_topic_settings(name, &*rules, &image);
                 let broker = self.context.broker;
-                let records = import_metadata(&image, broker, &found, &configs, &mut self.dice);
+                let records = import_metadata(&image, broker, &found, &configs, &mut self.rng);
                 (records, waiter(reply, (), move |reply| Command::TakeIn(found, reply)))
             }
             Command::LogDirsFailed(broker, usable, reply) => {

@@ -34,7 +34,7 @@ impl Handler<ApplyImage> for Nobody {
     type Result = ();
 
     fn handle(&mut self, message: ApplyImage, _: &mut Context<Self>) {
-        message.done.send(Some(Carried::default()));
+        message.done.send(Some(ImageApplied::default()));
     }
 }
 

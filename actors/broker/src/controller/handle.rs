@@ -1,4 +1,4 @@
-//! How the rest of the broker asks the controller.
+//! The handle through which the rest of the broker sends commands to the controller.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -32,15 +32,15 @@ const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(6);
 /// How often a controlled shutdown checks that there is still a quorum to wait for.
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// How soon a controller that did not do it is asked again.
-const ASK_AGAIN: Duration = Duration::from_millis(20);
+/// The pause before a failed command is retried.
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
-/// Why the controller gave no answer.
+/// Why the controller did not complete a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ControllerError {
     /// The controller is starting, stopping or being rebuilt.
     Unavailable,
-    /// The controller has as much to do as it may take on.
+    /// The controller's mailbox is full.
     Busy,
     /// The controller died, or lost its leadership, before the change was committed.
     Lost,
@@ -49,7 +49,7 @@ pub enum ControllerError {
 }
 
 impl ControllerError {
-    /// The code a client sees; all but the last are retriable, as they pass by themselves.
+    /// The code a client sees; all but the last are retriable.
     #[must_use]
     pub fn code(self) -> ResponseError {
         match self {
@@ -80,39 +80,39 @@ impl std::error::Error for ControllerError {}
 pub(crate) struct Failure(Arc<OnceLock<Arc<str>>>);
 
 impl Failure {
-    /// The first reason stays: later ones follow from it.
+    /// Keeps only the first reason, which causes the later ones.
     pub(crate) fn note(&self, why: &dyn fmt::Display) {
         self.0.get_or_init(|| why.to_string().into());
     }
 }
 
-/// A handle on the controller that stays good while the guardian rebuilds its actor.
+/// A handle on the controller that stays valid when the supervisor restarts its actor.
 ///
-/// Each method answers when the change is committed, visible in the node's image, and carried out
-/// on this broker: a produce right after `create_topics` finds its partition.
+/// Each method returns when the change is committed, visible in the node's image, and applied on
+/// this broker: a produce right after `create_topics` finds its partition.
 #[derive(Clone, Debug, Default)]
 pub struct ControllerHandle {
     inbox: Arc<ArcSwapOption<Recipient<Command>>>,
     cluster: Arc<OnceLock<Arc<Cluster>>>,
-    lost: FatalError,
+    fatal_error: FatalError,
     pub(crate) failure: Failure,
     pub(crate) event_counts: Arc<super::event_counts::EventCounts>,
 }
 
 impl ControllerHandle {
-    /// A handle for a broker that says by `lost` whether it can go on.
+    /// A handle whose calls fail for good once `fatal_error` is reported.
     #[must_use]
-    pub(crate) fn new(lost: FatalError) -> Self {
-        Self { lost, ..Self::default() }
+    pub(crate) fn new(fatal_error: FatalError) -> Self {
+        Self { fatal_error, ..Self::default() }
     }
 
-    /// This node is one of several that decide.
+    /// Makes this node a member of `cluster`.
     pub(crate) fn join(&self, cluster: Arc<Cluster>) {
-        // once, before the controller starts
+        // This is called once, before the controller starts.
         drop(self.cluster.set(cluster));
     }
 
-    /// The others that decide, if there are any.
+    /// This node's cluster; `None` if it is standalone.
     pub(crate) fn cluster(&self) -> Option<&Arc<Cluster>> {
         self.cluster.get()
     }
@@ -131,7 +131,7 @@ impl ControllerHandle {
 
     /// Why the controller has not started, if that is known.
     pub(crate) fn failure(&self) -> Option<Arc<str>> {
-        self.failure.0.get().cloned().or_else(|| self.lost.reason())
+        self.failure.0.get().cloned().or_else(|| self.fatal_error.reason())
     }
 
     /// Makes one attempt at a request of this broker; returns whether it is known to be applied.
@@ -150,16 +150,16 @@ impl ControllerHandle {
     /// Repeats a request of this broker until it is applied; `false` after a fatal error.
     pub(crate) async fn request(&self, request: BrokerRequest) -> bool {
         while !self.try_request(request.clone()).await {
-            if self.lost.reason().is_some() {
+            if self.fatal_error.reason().is_some() {
                 return false;
             }
-            sleep(ASK_AGAIN).await;
+            sleep(RETRY_BACKOFF).await;
         }
         true
     }
 
-    /// Lets others lead what this broker leads, before it stops.
-    pub(crate) async fn leave(&self) {
+    /// Transfers this broker's leaderships before it stops.
+    pub(crate) async fn controlled_shutdown(&self) {
         let Some(cluster) = self.cluster() else { return };
         cluster.status.update(Lifecycle::on_stop);
         // The registration is that of the process that has replaced this one.
@@ -171,7 +171,7 @@ impl ControllerHandle {
             let mut request = std::pin::pin!(self.request(BrokerRequest::ControlledShutdown));
             loop {
                 match timeout(QUORUM_CHECK_INTERVAL, &mut request).await {
-                    None if cluster.hears_voters() => {}
+                    None if cluster.has_quorum() => {}
                     done => return done == Some(true),
                 }
             }
@@ -186,7 +186,7 @@ impl ControllerHandle {
         }
     }
 
-    /// From here on commands go to `inbox`; `None` while there is no controller.
+    /// Sends further commands to `inbox`; `None` while there is no controller.
     pub(crate) fn direct_to(&self, inbox: Option<Recipient<Command>>) {
         self.inbox.store(inbox.map(Arc::new));
     }
@@ -195,15 +195,15 @@ impl ControllerHandle {
         &self,
         command: impl FnOnce(Reply<T>) -> Command,
     ) -> Result<T, ControllerError> {
-        let answer = tokio::select! {
+        let response = tokio::select! {
             biased;
-            answer = self.offer(command) => answer,
-            _ = self.lost.wait() => Err(ControllerError::StorageFailed),
+            response = self.offer(command) => response,
+            _ = self.fatal_error.wait() => Err(ControllerError::StorageFailed),
         };
-        answer.map_err(|error| match error {
-            // nobody comes back to answer
+        response.map_err(|error| match error {
+            // The controller will not be restarted.
             ControllerError::Unavailable | ControllerError::Lost
-                if self.lost.reason().is_some() =>
+                if self.fatal_error.reason().is_some() =>
             {
                 ControllerError::StorageFailed
             }
@@ -224,7 +224,7 @@ impl ControllerHandle {
                     Err(error @ ControllerError::StorageFailed) => {
                         return Err(ApiError::new(error.code(), error.to_string()));
                     }
-                    Err(_) => sleep(ASK_AGAIN).await,
+                    Err(_) => sleep(RETRY_BACKOFF).await,
                 }
             }
         };
@@ -236,7 +236,7 @@ impl ControllerHandle {
         &self,
         command: impl FnOnce(Reply<T>) -> Command,
     ) -> Result<T, ControllerError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         {
             let inbox = self.inbox.load();
             let inbox = inbox.as_ref().ok_or(ControllerError::Unavailable)?;
@@ -245,10 +245,10 @@ impl ControllerHandle {
                 OfferError::Closed(_) => ControllerError::Unavailable,
             })?;
         }
-        answer.await.map_err(|_| ControllerError::Lost)?
+        response.await.map_err(|_| ControllerError::Lost)?
     }
 
-    /// Creates topics, or with validate-only says what would happen.
+    /// Creates topics, or with validate-only only reports the outcome.
     pub async fn create_topics(
         &self,
         request: CreateTopicsRequest,
@@ -281,7 +281,7 @@ impl ControllerHandle {
         self.ask(|reply| Command::CreatePartitions(request, reply)).await
     }
 
-    /// Changes dynamic settings; the answers stand in the order of `resources`.
+    /// Changes dynamic settings; the results are in the order of `resources`.
     pub async fn alter_configs(
         &self,
         resources: Vec<ResourceAlteration>,
@@ -329,12 +329,12 @@ impl ControllerHandle {
         self.ask(|reply| Command::RegisterBroker(registration, reply)).await
     }
 
-    /// Writes down again what the metadata had lost.
+    /// Imports state that was found on disk but is missing from the metadata.
     pub(crate) async fn take_in(&self, found: MetadataImport) -> Result<(), ControllerError> {
         self.ask(|reply| Command::TakeIn(Box::new(found), reply)).await
     }
 
-    /// Makes known that log directories failed; `usable` are the ids of those that are left.
+    /// Reports failed log directories; `usable` are the ids of the remaining ones.
     pub(crate) async fn log_dirs_failed(
         &self,
         broker: BrokerId,
@@ -343,14 +343,14 @@ impl ControllerHandle {
         self.ask(|reply| Command::LogDirsFailed(broker, usable, reply)).await
     }
 
-    /// Gets a block of producer ids that nobody else is given.
+    /// Allocates a block of producer ids.
     pub(crate) async fn allocate_producer_ids(&self) -> Result<ProducerIdBlock, ControllerError> {
         self.ask(Command::AllocateProducerIds).await
     }
 
-    /// Closes the metadata log; the controller has ended when this answers.
+    /// Closes the metadata log; the controller has stopped when this returns.
     pub(crate) async fn shutdown(&self) -> Result<(), ControllerError> {
-        // also of a broker that cannot go on
+        // This must work after a fatal error too.
         let closed = self.offer(Command::Shutdown).await;
         self.direct_to(None);
         closed

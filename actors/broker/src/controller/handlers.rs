@@ -17,17 +17,17 @@ impl Handler<Command> for ControllerActor {
 impl StreamHandler<Next> for ControllerActor {
     fn handle(&mut self, next: Next, ctx: &mut Context<Self>) {
         self.pipeline.arrived(&next.0.image);
-        self.return_if_fenced(&next.0.image, ctx);
+        self.register_if_fenced(&next.0.image, ctx);
         let Next(committed) = next;
         if let Some(cluster) = &self.cluster {
             cluster
                 .contacts
-                .update(|it, now_ms| it.on_image(now_ms, &self.given, &committed.image));
+                .update(|it, now_ms| it.on_image(now_ms, &self.last_image, &committed.image));
         }
         if let Some(delta) = committed.delta.as_ref().filter(|_| self.cluster.is_some()) {
             let leader = self.consensus.as_ref().and_then(|consensus| consensus.leader());
             let leads = leader == Some(self.context.broker);
-            let change = Change { before: &self.given, after: &committed.image, delta };
+            let change = Change { before: &self.last_image, after: &committed.image, delta };
             change.log(leads, &self.event_counts);
             super::shared_address::warn(change, self.context.broker, leads);
         }

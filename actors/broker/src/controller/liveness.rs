@@ -45,7 +45,7 @@ impl ControllerActor {
         let brokers: Vec<_> = unresponsive.iter().map(|fence| fence.broker).collect();
         let records = fence_brokers(image, &brokers);
         // If another entry wins the race, the next check finds these brokers again.
-        let told = move |outcome| {
+        let log = move |outcome| {
             if outcome == Outcome::Done {
                 for Fence { broker: BrokerId(broker), reason } in unresponsive {
                     tracing::warn!(broker, reason, "unresponsive broker fenced");
@@ -53,25 +53,25 @@ impl ControllerActor {
             }
             None
         };
-        self.submit(records, Waiter::new(told), ctx);
+        self.submit(records, Waiter::new(log), ctx);
     }
 
     /// Registers this broker again if it was fenced while running.
-    pub(super) fn return_if_fenced(&mut self, image: &MetadataImage, ctx: &mut Context<Self>) {
+    pub(super) fn register_if_fenced(&mut self, image: &MetadataImage, ctx: &mut Context<Self>) {
         let me = self.cluster.as_ref().and_then(|cluster| cluster.own_registration(image));
-        let Some(fenced) = me.filter(|broker| broker.fenced && !self.returning) else { return };
+        let Some(fenced) = me.filter(|broker| broker.fenced && !self.is_registering) else { return };
         tracing::warn!("this broker was fenced although it is running: registering again");
         let record = RegisterBrokerRecord { fenced: false, ..fenced.registration() };
         let registration = Registration { record, losses: Default::default() };
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.decide(Command::RegisterBroker(registration, reply), ctx);
         // A command is retried for as long as its response is awaited.
-        self.returning = true;
-        ctx.spawn(answer.into_actor(self).map(|answer, this, ctx| {
-            this.returning = false;
+        self.is_registering = true;
+        ctx.spawn(response.into_actor(self).map(|response, this, ctx| {
+            this.is_registering = false;
             // The broker may have been fenced again meanwhile.
-            if matches!(answer, Ok(Ok(()))) {
-                this.return_if_fenced(&Arc::clone(&this.given), ctx);
+            if matches!(response, Ok(Ok(()))) {
+                this.register_if_fenced(&Arc::clone(&this.last_image), ctx);
             }
         }));
     }

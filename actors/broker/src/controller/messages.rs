@@ -1,4 +1,4 @@
-//! What the controller can be asked, and what it tells others.
+//! The messages that the controller actor receives and sends.
 
 use std::sync::Arc;
 
@@ -18,10 +18,10 @@ use uuid::Uuid;
 
 use super::{BrokerRequest, ControllerError};
 
-/// The port of one answer.
+/// The port for one response.
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, ControllerError>>;
 
-/// A block of producer ids that only the asker may hand out.
+/// A block of producer ids reserved for the requester.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerIdBlock {
     /// The first id of the block.
@@ -33,11 +33,11 @@ pub(crate) struct ProducerIdBlock {
 /// How the automatic creation of one topic ended: `Ok` also when it exists already.
 pub type AutoCreated = (TopicName, Result<(), ApiError>);
 
-/// A request to the controller, answered when it is committed and applied on this broker.
+/// A request to the controller. Replies when it is committed and applied on this broker.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) enum Command {
-    /// Create topics; with validate-only, say what would happen.
+    /// Create topics; with validate-only, only report the outcome.
     CreateTopics(CreateTopicsRequest, Reply<CreateTopicsResponse>),
     /// Create topics with the broker's defaults; one that exists is no error.
     AutoCreate(Vec<TopicName>, Reply<Vec<AutoCreated>>),
@@ -53,58 +53,59 @@ pub(crate) enum Command {
     UpdateFeatures(FeatureUpdates, Reply<Result<(), ApiError>>),
     /// Remove the registration of a decommissioned broker.
     UnregisterBroker(BrokerId, Reply<Result<(), ApiError>>),
-    /// Carry out a request of this broker. It is decided once: the sender retries.
+    /// Apply a request of this broker. It is attempted once: the sender retries.
     Broker(BrokerRequest, Reply<()>),
-    /// Hand out a block of producer ids.
+    /// Allocate a block of producer ids.
     AllocateProducerIds(Reply<ProducerIdBlock>),
-    /// A broker has started.
+    /// Register a broker.
     RegisterBroker(Registration, Reply<()>),
-    /// Topics were found whose metadata is lost.
+    /// Import topics that were found on disk without metadata.
     TakeIn(Box<MetadataImport>, Reply<()>),
-    /// Log directories of a broker failed; these are left.
+    /// Record that log directories of a broker have failed; the listed ones remain.
     LogDirsFailed(BrokerId, Vec<Uuid>, Reply<()>),
-    /// The broker stops: close the metadata log. Answered when it is closed.
+    /// Close the metadata log, because the broker stops. Replies when it is closed.
     Shutdown(Reply<()>),
 }
 
-/// Changes of settings that were asked for together.
+/// The setting changes of one request.
 #[derive(Debug)]
 pub(crate) struct ConfigChange {
     /// The resources, in the order of the request.
     pub resources: Vec<ResourceAlteration>,
-    /// Whether nothing shall be written.
+    /// Whether to validate without writing.
     pub validate_only: bool,
 }
 
 /// A broker that has started.
 #[derive(Debug)]
 pub(crate) struct Registration {
-    /// What is known of it.
+    /// Its registration record.
     pub record: RegisterBrokerRecord,
     /// The condition of its logs.
     pub losses: LossReport,
 }
 
-/// Controller → replica manager; told, in the order of the log; answered when carried out.
+/// Sent by the controller to the replica manager, in log order: apply this image.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct ApplyImage {
-    /// The state to carry out.
+    /// The image to apply.
     pub image: Arc<MetadataImage>,
-    /// What changed since the last; `None` when everything may have.
+    /// The changes since the previous image; `None` if anything may have changed.
     pub delta: Option<ImageDelta>,
-    /// Answered when partitions exist and settings are in force; none if the manager died over it.
-    pub done: ReplyPort<Option<Carried>>,
+    /// Replies when the partitions exist and the settings are in effect; `None` if the manager
+    /// died first.
+    pub done: ReplyPort<Option<ImageApplied>>,
 }
 
-/// What carrying out an image led to.
+/// The result of applying an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Carried {
+pub(crate) struct ImageApplied {
     /// Log directories chosen for new replicas.
     pub directories: Vec<DirectoryAssignment>,
 }
 
-/// Consensus → controller; told; an entry is committed.
+/// Sent by the quorum to the controller: an entry is committed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct Next(pub(super) ottla_quorum::Committed);

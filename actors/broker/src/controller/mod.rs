@@ -1,10 +1,10 @@
 //! The controller actor: one metadata log, one image.
 //!
-//! A command is decided by core on the newest state, written to the metadata log as one entry with
-//! whatever else was decided meanwhile, and answered when the entry is committed, visible in the
-//! node's image and carried out by this broker's replica manager.
+//! A command is validated against the newest image and written to the metadata log, in one entry
+//! with the other commands that arrived meanwhile. Its response is sent when the entry is committed
+//! and this broker's replica manager has applied the resulting image.
 //!
-//! An entry that contradicts earlier ones changes nothing on any node, and its proposer gets an
+//! An entry that conflicts with earlier ones changes nothing on any node, and its proposer gets an
 //! error.
 
 mod broker_request;
@@ -28,14 +28,14 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 pub(crate) use broker_request::BrokerRequest;
-pub(crate) use cluster::is_heard;
+pub(crate) use cluster::is_responsive;
 pub use config_entries::topic_settings;
 pub(crate) use event_counts::EventTotals;
 pub use handle::{ControllerError, ControllerHandle};
 pub use messages::AutoCreated;
 #[cfg(test)]
 pub(crate) use messages::Command;
-pub(crate) use messages::{ApplyImage, Carried};
+pub(crate) use messages::{ApplyImage, ImageApplied};
 use ottla_metadata::{
     ConfigRules, MetadataImage, MetadataRecord, Pipeline, RandomSource, TopicDefaults,
 };
@@ -53,10 +53,10 @@ use self::messages::Next;
 /// The core of the actors that serve no data.
 pub(crate) const CONTROL_CORE: usize = 0;
 
-/// Committed entries on their way to the controller.
+/// The capacity of the queue of committed entries.
 const COMMITTED_QUEUE: usize = 64;
 
-/// How a topic is created when nobody says how: partitions, replication factor, settings.
+/// The parameters of an automatically created topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AutoTopic {
     /// Its number of partitions.
@@ -69,7 +69,7 @@ pub(crate) struct AutoTopic {
 
 /// What the controller looks up outside the metadata: settings and their definitions.
 pub(crate) trait ControllerRules: ConfigRules + Send + Sync {
-    /// What topics get when a request does not say.
+    /// The defaults for what a request leaves unspecified.
     fn topic_defaults(&self, image: &MetadataImage) -> TopicDefaults;
     /// How `name` is created automatically.
     fn auto_topic(&self, image: &MetadataImage, name: &TopicName) -> AutoTopic;
@@ -92,40 +92,39 @@ pub(crate) trait ControllerRules: ConfigRules + Send + Sync {
 pub(crate) struct ControllerContext {
     /// This broker.
     pub broker: BrokerId,
-    /// Where and how it takes part in the metadata quorum.
+    /// The settings of this node's member of the metadata quorum.
     pub raft: RaftSettings,
     /// Settings and their definitions.
     pub rules: Arc<dyn ControllerRules>,
     /// Publishes the newest image.
     pub publish: Arc<dyn Fn(Arc<MetadataImage>) + Send + Sync>,
-    /// The way to who carries images out on this broker, whichever incarnation that is.
+    /// Sends an image to the current replica manager.
     pub replicas: Arc<dyn Fn(ApplyImage) + Send + Sync>,
 }
 
-/// The controller: decides, writes and answers.
+/// The actor that turns commands into metadata records.
 ///
-/// Lives on the control core, owned by the guardian, which rebuilds it from the metadata log when
-/// it panics or its consensus ends, and ends the broker where that does not help. Mailbox:
-/// commands, bounded. It blocks on nothing: syncs run on other threads. While it is rebuilt,
-/// commands are refused as retriable.
+/// Runs on the control core and never blocks. If it panics or its quorum stops, the supervisor
+/// rebuilds it from the metadata log, and commands fail with a retriable error meanwhile. Its
+/// permanent failure stops the broker.
 pub(crate) struct ControllerActor {
     context: ControllerContext,
     exit_notice: ExitNotice,
     consensus: Option<Arc<dyn Consensus>>,
     pipeline: Pipeline<outputs::Waiter>,
-    /// The image that this broker's replica manager was given last.
-    given: Arc<MetadataImage>,
-    /// Whether it will be given again, as the manager died over it.
+    /// The last image that was sent to the replica manager.
+    last_image: Arc<MetadataImage>,
+    /// Whether that image will be sent again, because the manager died while applying it.
     is_retrying_apply: bool,
-    dice: RandomDice,
+    rng: RuntimeRandom,
     creation_failures: refusals::CreationFailureLog,
-    /// The others that decide, if there are any.
+    /// `None` on a standalone node.
     cluster: Option<Arc<Cluster>>,
-    /// Since when no decision was in time.
+    /// Since when every proposal has been based on a stale image.
     stale_since_ms: Option<u64>,
-    /// Whether this broker is registering again, after others took it for dead.
-    returning: bool,
-    /// Is told why the metadata log cannot be opened.
+    /// Whether this broker is registering again, after it was fenced.
+    is_registering: bool,
+    /// Records why the metadata log cannot be opened.
     failure: handle::Failure,
     event_counts: Arc<event_counts::EventCounts>,
 }
@@ -134,37 +133,37 @@ impl ControllerActor {
     /// A controller that opens its log when it starts.
     #[must_use]
     pub(crate) fn new(context: ControllerContext, exit_notice: ExitNotice) -> Self {
-        let given = Arc::new(MetadataImage::default());
-        let pipeline = Pipeline::new(Arc::clone(&given));
-        let (consensus, is_retrying_apply, dice) = (None, false, RandomDice);
+        let last_image = Arc::new(MetadataImage::default());
+        let pipeline = Pipeline::new(Arc::clone(&last_image));
+        let (consensus, is_retrying_apply, rng) = (None, false, RuntimeRandom);
         let creation_failures = refusals::CreationFailureLog::default();
         Self {
             context,
             exit_notice,
             consensus,
             pipeline,
-            given,
+            last_image,
             is_retrying_apply,
-            dice,
+            rng,
             creation_failures,
             cluster: None,
             stale_since_ms: None,
-            returning: false,
+            is_registering: false,
             failure: handle::Failure::default(),
             event_counts: Arc::default(),
         }
     }
 
-    /// As [`new`](Self::new), for the controller behind `handle`, which may be one of several.
+    /// As [`new`](Self::new), sharing the cluster and the counters of `handle`.
     pub(crate) fn behind(
         handle: &ControllerHandle,
         context: ControllerContext,
         exit_notice: ExitNotice,
     ) -> Self {
-        let mut one = Self::new(context, exit_notice);
-        (one.cluster, one.failure) = (handle.cluster().cloned(), handle.failure.clone());
-        one.event_counts = Arc::clone(&handle.event_counts);
-        one
+        let mut actor = Self::new(context, exit_notice);
+        (actor.cluster, actor.failure) = (handle.cluster().cloned(), handle.failure.clone());
+        actor.event_counts = Arc::clone(&handle.event_counts);
+        actor
     }
 
     fn give_up(&mut self, reason: ExitReason, ctx: &mut Context<Self>) {
@@ -182,12 +181,12 @@ impl Actor for ControllerActor {
         let start = start.into_actor(self).map(move |started, controller, ctx| match started {
             Ok((consensus, image)) => {
                 controller.on_log_applied(consensus, image, ctx);
-                ctx.add_stream(Arrivals(receiver));
+                ctx.add_stream(CommittedStream(receiver));
             }
             Err(error) => {
                 tracing::error!(%error, "the controller failed to start");
                 controller.failure.note(&error);
-                // what is damaged stays so; anything else may be had a little later
+                // Corruption is permanent; any other cause may pass.
                 let health = &controller.context.raft.env.health;
                 let damaged =
                     matches!(error, ottla_quorum::ConsensusError::Entry(_)) || health.is_offline();
@@ -205,7 +204,7 @@ impl Actor for ControllerActor {
     }
 
     fn stopping(&mut self, _ctx: &mut Self::Context) -> Running {
-        // a panic leaves the log to whoever is built next
+        // After a panic, the restarted actor recovers the log.
         if let Some(consensus) = self.consensus.take()
             && !std::thread::panicking()
         {
@@ -217,15 +216,15 @@ impl Actor for ControllerActor {
 
 impl Drop for ControllerActor {
     fn drop(&mut self) {
-        // whoever is built next opens the log, which no other part of this process may have open
+        // The restarted actor can open the log only when nothing else holds it.
         if let Some(cluster) = &self.cluster {
             cluster.publish(None);
         }
     }
 }
 
-/// Opens the metadata log, and waits until it is applied. One of several voters answers the others
-/// from before that: without it they may have no leader.
+/// Opens the metadata log, and waits until it is applied. A voter responds to the others before
+/// that, because they may need it to elect a leader.
 async fn open(
     settings: RaftSettings,
     cluster: Option<Arc<Cluster>>,
@@ -249,9 +248,9 @@ async fn open(
 }
 
 /// Committed entries as a stream.
-struct Arrivals(mpsc::Receiver<ottla_quorum::Committed>);
+struct CommittedStream(mpsc::Receiver<ottla_quorum::Committed>);
 
-impl futures_util::Stream for Arrivals {
+impl futures_util::Stream for CommittedStream {
     type Item = Next;
 
     fn poll_next(
@@ -262,11 +261,11 @@ impl futures_util::Stream for Arrivals {
     }
 }
 
-/// Chance and ids from the operating system.
+/// Random numbers and ids from the runtime.
 #[derive(Clone, Copy, Debug, Default)]
-struct RandomDice;
+struct RuntimeRandom;
 
-impl RandomSource for RandomDice {
+impl RandomSource for RuntimeRandom {
     fn below(&mut self, n: usize) -> usize {
         usize::try_from(random() % n.max(1) as u64).unwrap_or(0)
     }
@@ -283,7 +282,7 @@ impl RandomSource for RandomDice {
     }
 }
 
-/// Records that the controller itself decided, with nobody waiting.
+/// Records that the controller writes without a request.
 type OwnRecords = Vec<MetadataRecord>;
 
 #[cfg(test)]

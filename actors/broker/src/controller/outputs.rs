@@ -12,7 +12,7 @@ use ottla_quorum::{Consensus, ConsensusError, ProposeError, Proposed};
 use ottla_runtime::{ExitReason, ReplyPort, monotonic_ms};
 
 use super::commands::refuse;
-use super::messages::{ApplyImage, Carried, Command, Reply};
+use super::messages::{ApplyImage, ImageApplied, Command, Reply};
 use super::{ControllerActor, ControllerError, OwnRecords};
 
 /// The pause before an image is sent to a replica manager that is restarting.
@@ -37,7 +37,7 @@ pub(super) enum Retry {
     /// A command.
     Command(Command),
     /// The log directories that this broker has chosen for new replicas.
-    Directories(Carried),
+    Directories(ImageApplied),
 }
 
 /// Receives the outcome of a decision. If that is stale, it may return the input for a retry.
@@ -148,7 +148,7 @@ impl ControllerActor {
         delta: Option<ImageDelta>,
         ctx: &mut Context<Self>,
     ) {
-        self.given = Arc::clone(&image);
+        self.last_image = Arc::clone(&image);
         (self.context.publish)(Arc::clone(&image));
         let (done, applied) = ReplyPort::oneshot();
         let offset = image.offset();
@@ -169,13 +169,13 @@ impl ControllerActor {
         if !std::mem::replace(&mut self.is_retrying_apply, true) {
             ctx.run_later(APPLY_RETRY_BACKOFF, |controller, ctx| {
                 controller.is_retrying_apply = false;
-                controller.apply_image(Arc::clone(&controller.given), None, ctx);
+                controller.apply_image(Arc::clone(&controller.last_image), None, ctx);
             });
         }
     }
 
     /// Records the log directories of this broker's new replicas, in the background.
-    fn record_directories(&mut self, carried: Carried, ctx: &mut Context<Self>) {
+    fn record_directories(&mut self, carried: ImageApplied, ctx: &mut Context<Self>) {
         let records: OwnRecords =
             assign_directories(self.pipeline.tip(), self.context.broker, &carried.directories);
         if !records.is_empty() {

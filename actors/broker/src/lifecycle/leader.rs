@@ -1,4 +1,4 @@
-//! The actor that looks after the partitions that this broker leads: it has their followers checked,
+//! The actor that looks after the partitions that this broker leads: it checks their followers,
 //! sends their ISR changes to the controller, and restores preferred leaders.
 
 use std::sync::Arc;

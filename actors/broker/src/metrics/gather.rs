@@ -196,7 +196,7 @@ async fn snapshot_broker(monitored: &Monitored, node: &Node, state: &mut ScrapeS
     let idle = state.idle(cores.iter().map(|it| it.0).sum::<f64>() / cores.len().max(1) as f64);
     let image = node.image.load_full();
     let is_serving = *monitored.phase.lock() == Phase::Serving;
-    let is_current = is_serving && node.controller.cluster().is_none_or(|it| it.is_in_touch());
+    let is_current = is_serving && node.controller.cluster().is_none_or(|it| it.has_lease());
     let quorum = if is_current { QuorumView::of(node) } else { QuorumView::UNATTACHED };
     let cluster = (quorum.leader == Some(node.broker_id)).then(|| ClusterView::of(&image));
     let (views, totals) = node.partitions.snapshot(&image);

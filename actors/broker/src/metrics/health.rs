@@ -52,7 +52,7 @@ pub(super) fn check_readiness(monitored: &Monitored) -> Result<(), String> {
         return Err(format!("fatal broker error: {why}"));
     }
     let Some(cluster) = node.controller.cluster() else { return Ok(()) };
-    if !cluster.is_in_touch() {
+    if !cluster.has_lease() {
         return Err("cannot reach a majority of the controller quorum".to_owned());
     }
     let is_broker = node.listeners.get().is_some_and(|listeners| !listeners.is_empty());

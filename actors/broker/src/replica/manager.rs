@@ -19,7 +19,7 @@ use super::placement::{LostDirs, Placement};
 use super::plan::{Hosted, Plan, Planner};
 use super::reconcile::reconcile_logs;
 use super::relocate::{self, RelocationHandles};
-use crate::controller::{ApplyImage, Carried, ControllerHandle, settings_under};
+use crate::controller::{ApplyImage, ImageApplied, ControllerHandle, settings_under};
 use crate::group::{CoordinatorHost, GroupsHandle};
 use crate::partition::Partitions;
 use crate::storage::Storage;
@@ -112,7 +112,7 @@ impl ReplicaManager {
         // one. Applying it would remove the partitions created in between.
         if self.applied.is_some_and(|applied| image.offset() < applied) {
             self.accepts_delta = false;
-            return done.send(Some(Carried::default()));
+            return done.send(Some(ImageApplied::default()));
         }
         self.applied = Some(image.offset());
         let is_registered = self.reporter.is_registered_in(&image);
@@ -144,7 +144,7 @@ impl ReplicaManager {
             }
             relocate::resume(&handles.relocation(), &image);
             handles.groups.on_image(&handles.coordinator_host(), &image, delta.as_ref());
-            done.send(Some(Carried { directories }));
+            done.send(Some(ImageApplied { directories }));
         };
         ctx.wait(applied.into_actor(self));
         if let Some(reports) = reports {

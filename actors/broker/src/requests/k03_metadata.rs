@@ -220,7 +220,7 @@ impl View<'_> {
         self.image
             .brokers()
             .filter(|broker| {
-                !broker.fenced || cluster.is_some_and(|it| it.has_just_gone(broker.id))
+                !broker.fenced || cluster.is_some_and(|it| it.was_recently_fenced(broker.id))
             })
             .filter_map(|broker| {
                 let endpoint = broker.endpoint(self.listener)?;

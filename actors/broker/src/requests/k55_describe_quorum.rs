@@ -117,7 +117,7 @@ pub(crate) fn handle(mut request: Request) {
                 let cluster = cluster?;
                 let address = cluster.address_of(BrokerId(*id))?;
                 let listener = Listener::default()
-                    .with_name(StrBytes::from_string(cluster.controllers_listener().to_owned()))
+                    .with_name(StrBytes::from_string(cluster.controller_listener_name().to_owned()))
                     .with_host(StrBytes::from_string(address.host))
                     .with_port(address.port);
                 let voter = Voter::default().with_node_id(WireBroker(*id));

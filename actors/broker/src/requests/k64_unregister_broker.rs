@@ -12,7 +12,7 @@ use ottla_wire::base::BrokerId;
 use super::Request;
 use super::admin::{DEFAULT_TIMEOUT_MS, message, request_timeout};
 use super::voters::{RoleChange, change_role, check_majority};
-use crate::controller::is_heard;
+use crate::controller::is_responsive;
 
 /// How long a request waits for the quorum to have a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -72,9 +72,9 @@ async fn check_quorum(request: &Request, removal: RoleChange) -> Result<(), ApiE
     let image = request.node.image.load();
     let is_controller_only = image.broker(node).is_some_and(|it| !it.has_broker_role());
     let mut members = quorum.voters.iter().chain(&quorum.observers);
-    if is_controller_only && members.any(|it| it.id == node && is_heard(it.silent_ms)) {
+    if is_controller_only && members.any(|it| it.id == node && is_responsive(it.silent_ms)) {
         let text = format!("controller {node} is still running: stop it first");
         return Err(ApiError::new(ResponseError::InvalidRequest, text));
     }
-    check_majority(&quorum, removal, |id| cluster.has_just_gone(id))
+    check_majority(&quorum, removal, |id| cluster.was_recently_fenced(id))
 }

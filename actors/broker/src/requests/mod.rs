@@ -131,7 +131,7 @@ impl Request {
     pub(crate) fn after_failover(self, proceed: fn(Self)) {
         let is_settled = |node: &Node| {
             let cluster = node.controller.cluster();
-            cluster.is_none_or(|cluster| !cluster.is_unsettled(&node.image.load()))
+            cluster.is_none_or(|cluster| !cluster.is_failover_pending(&node.image.load()))
         };
         if is_settled(&self.node) {
             return proceed(self);

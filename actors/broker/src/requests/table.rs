@@ -198,7 +198,7 @@ static CONTROLLERS: &[Entry] = &[
 /// Returns the APIs served on a listener.
 pub(crate) fn served_at(node: &Node, listener: &Listener) -> &'static [Entry] {
     match node.controller.cluster() {
-        Some(cluster) if cluster.speaks_at(&listener.name) => CONTROLLERS,
+        Some(cluster) if cluster.is_controller_listener(&listener.name) => CONTROLLERS,
         _ => TABLE,
     }
 }

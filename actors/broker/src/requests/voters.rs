@@ -11,7 +11,7 @@ use ottla_wire::base::BrokerId;
 
 use super::Request;
 use super::admin::bounded_timeout;
-use crate::controller::is_heard;
+use crate::controller::is_responsive;
 
 /// The retry backoff while the quorum is in the middle of a change.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
@@ -59,18 +59,18 @@ pub(super) async fn change_role(
         return Err(ApiError::new(ResponseError::InvalidRequest, text));
     };
     if let Some(status) = cluster.quorum_status().await {
-        check_majority(&status, change, |id| cluster.has_just_gone(id))?;
+        check_majority(&status, change, |id| cluster.was_recently_fenced(id))?;
     }
-    let given = async {
+    let changed = async {
         loop {
             match cluster.set_role(change.node, change.role).await {
                 Err(RoleChangeError::Unavailable) => sleep(RETRY_BACKOFF).await,
-                given => return given,
+                changed => return changed,
             }
         }
     };
-    let given = timeout(bounded_timeout(timeout_ms), given).await;
-    given.unwrap_or(Err(RoleChangeError::Unavailable)).map_err(|why| to_error(why, change))
+    let changed = timeout(bounded_timeout(timeout_ms), changed).await;
+    changed.unwrap_or(Err(RoleChangeError::Unavailable)).map_err(|why| to_error(why, change))
 }
 
 /// Rejects a role change that would leave no live majority of voters: the quorum could then commit
@@ -78,13 +78,13 @@ pub(super) async fn change_role(
 pub(super) fn check_majority(
     status: &QuorumStatus,
     change: RoleChange,
-    has_just_gone: impl Fn(BrokerId) -> bool,
+    was_recently_fenced: impl Fn(BrokerId) -> bool,
 ) -> Result<(), ApiError> {
     let RoleChange { node, role } = change;
-    let stay = status.voters.iter().filter(|it| role == QuorumRole::Voter || it.id != node);
-    let comes = status.observers.iter().filter(|it| role == QuorumRole::Voter && it.id == node);
-    let voters: Vec<_> = stay.chain(comes).collect();
-    let down = voters.iter().filter(|it| !is_heard(it.silent_ms) || has_just_gone(it.id));
+    let remaining = status.voters.iter().filter(|it| role == QuorumRole::Voter || it.id != node);
+    let added = status.observers.iter().filter(|it| role == QuorumRole::Voter && it.id == node);
+    let voters: Vec<_> = remaining.chain(added).collect();
+    let down = voters.iter().filter(|it| !is_responsive(it.silent_ms) || was_recently_fenced(it.id));
     let down: Vec<_> = down.map(|it| it.id.to_string()).collect();
     if down.is_empty() || down.len() * 2 < voters.len() {
         return Ok(());

@@ -26,7 +26,7 @@ use uuid::Uuid;
 use super::HOW_TO_JOIN;
 use super::connection::PeerConnection;
 use super::directory::{Directory, expand, resolve};
-use super::wire::{Address, Introduction, OTHER_CLUSTER, rejection};
+use super::wire::{Address, Introduction, OTHER_CLUSTER, rejection, wrong_node};
 
 /// The pause between rounds at first, when the other nodes are probably starting too.
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
@@ -353,7 +353,7 @@ async fn ask(transport: &dyn Transport, target: &Target) -> Result<Answer, Strin
     // Under a stale name, one empty node could otherwise count as two voters.
     match (&answer, connection.peer.as_ref().zip(target.id)) {
         (Answer::Forming(_), Some((peer, id))) if peer.node_id.0 != id => {
-            Err(super::wire::wrong_node(&format!("node {}", peer.node_id)))
+            Err(wrong_node(&format!("node {}", peer.node_id)))
         }
         _ => Ok(answer),
     }

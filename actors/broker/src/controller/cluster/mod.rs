@@ -94,7 +94,7 @@ impl fmt::Debug for Cluster {
 }
 
 /// Whether a node that has been silent for so long counts as running; negative means never heard.
-pub(crate) fn is_heard(silent_ms: i64) -> bool {
+pub(crate) fn is_responsive(silent_ms: i64) -> bool {
     u64::try_from(silent_ms).is_ok_and(|ms| ms < LEASE_MS)
 }
 
@@ -251,7 +251,7 @@ impl Cluster {
     /// Why this node does not serve yet; `None` while the bootstrap reports that itself.
     pub(crate) fn startup_delay(&self) -> Option<String> {
         let voter = self.voter.load_full().filter(|voter| !voter.may_bootstrap())?;
-        if voter.lease_renewed_ms() > 0 && self.hears_voters() {
+        if voter.lease_renewed_ms() > 0 && self.has_quorum() {
             return Some(StartupProgress::LOADING.to_owned());
         }
         let mut voters = voter.members().voters();
@@ -284,12 +284,12 @@ impl Cluster {
     }
 
     /// Whether `listener` is this node's controller listener.
-    pub(crate) fn speaks_at(&self, listener: &str) -> bool {
+    pub(crate) fn is_controller_listener(&self, listener: &str) -> bool {
         self.directory.settings.listener.as_ref().is_some_and(|own| own.name == listener)
     }
 
     /// The name of the controller listener on every controller.
-    pub(crate) fn controllers_listener(&self) -> &str {
+    pub(crate) fn controller_listener_name(&self) -> &str {
         &self.directory.settings.name
     }
 
@@ -318,12 +318,12 @@ impl Cluster {
 
     /// Whether the metadata lease is valid: nobody can have fenced this broker without its
     /// knowledge.
-    pub(crate) fn is_in_touch(&self) -> bool {
+    pub(crate) fn has_lease(&self) -> bool {
         self.status.has_lease()
     }
 
     /// Whether a majority of the voters has recently confirmed the local metadata.
-    pub(crate) fn hears_voters(&self) -> bool {
+    pub(crate) fn has_quorum(&self) -> bool {
         self.status.has_quorum()
     }
 
@@ -367,7 +367,7 @@ impl Cluster {
     /// The status of the quorum, if its leader can be reached.
     pub(crate) async fn quorum_status(&self) -> Option<QuorumStatus> {
         self.renew_lease();
-        let voter = self.voter.load_full().filter(|_| self.is_in_touch())?;
+        let voter = self.voter.load_full().filter(|_| self.has_lease())?;
         voter.status().await
     }
 
@@ -378,12 +378,12 @@ impl Cluster {
     }
 
     /// Whether a broker was fenced so recently that clients may still take it for a leader.
-    pub(crate) fn has_just_gone(&self, broker: BrokerId) -> bool {
+    pub(crate) fn was_recently_fenced(&self, broker: BrokerId) -> bool {
         self.contacts.update(|it, now_ms| it.was_recently_fenced(now_ms, broker))
     }
 
     /// Whether a broker seems to have just died, and `image` does not show that yet.
-    pub(crate) fn is_unsettled(&self, image: &MetadataImage) -> bool {
+    pub(crate) fn is_failover_pending(&self, image: &MetadataImage) -> bool {
         self.contacts.update(|it, now_ms| it.is_failover_pending(now_ms, image))
     }
 }

@@ -137,7 +137,8 @@ impl ObserverActor {
                 (BACKOFF, Next::At(address))
             }
             Ended::OtherCluster => {
-                tracing::warn!(%address, trouble = OTHER_CLUSTER, "a controller rejected this node");
+                let trouble = OTHER_CLUSTER;
+                tracing::warn!(%address, trouble, "a controller rejected this node");
                 (IDLE_INTERVAL, Next::Elsewhere(Some(address)))
             }
             Ended::Closed => (BACKOFF, Next::Elsewhere(Some(address))),

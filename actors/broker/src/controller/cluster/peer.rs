@@ -127,7 +127,8 @@ impl PeerActor {
         ctx: &mut Context<Self>,
     ) -> Rc<PeerConnection> {
         if self.outage.take().is_some() {
-            tracing::info!(voter = %format!("{}@{address}", self.node), "a controller is reachable again");
+            let voter = format!("{}@{address}", self.node);
+            tracing::info!(%voter, "a controller is reachable again");
         }
         let (node, incarnation) = (self.node, incarnation_of(&connection));
         self.handles.contacts.update(|it, now_ms| it.on_response(now_ms, node, incarnation));
