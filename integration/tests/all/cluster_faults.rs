@@ -124,7 +124,7 @@ fn new_voters_that_wait_for_a_single_broker_join_its_cluster() {
     wait_for_line(&format!("{unused} has no effect"), || command_output("doctor", &third));
     command_output(&format!("configs --alter --broker-defaults --add-config {unused}"), &third);
     wait_for("the cure", LIMIT, || {
-        (!command_output("doctor", &third).contains(unused)).then_some(())
+        (!command_output("doctor", &third).contains("has no effect")).then_some(())
     });
 }
 
