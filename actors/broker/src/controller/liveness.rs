@@ -59,7 +59,9 @@ impl ControllerActor {
     /// Registers this broker again if it was fenced while running.
     pub(super) fn register_if_fenced(&mut self, image: &MetadataImage, ctx: &mut Context<Self>) {
         let me = self.cluster.as_ref().and_then(|cluster| cluster.own_registration(image));
-        let Some(fenced) = me.filter(|broker| broker.fenced && !self.is_registering) else { return };
+        let Some(fenced) = me.filter(|broker| broker.fenced && !self.is_registering) else {
+            return;
+        };
         tracing::warn!("this broker was fenced although it is running: registering again");
         let record = RegisterBrokerRecord { fenced: false, ..fenced.registration() };
         let registration = Registration { record, losses: Default::default() };

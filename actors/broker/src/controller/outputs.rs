@@ -12,7 +12,7 @@ use ottla_quorum::{Consensus, ConsensusError, ProposeError, Proposed};
 use ottla_runtime::{ExitReason, ReplyPort, monotonic_ms};
 
 use super::commands::refuse;
-use super::messages::{ApplyImage, ImageApplied, Command, Reply};
+use super::messages::{ApplyImage, Command, ImageApplied, Reply};
 use super::{ControllerActor, ControllerError, OwnRecords};
 
 /// The pause before an image is sent to a replica manager that is restarting.

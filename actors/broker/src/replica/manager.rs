@@ -19,7 +19,7 @@ use super::placement::{LostDirs, Placement};
 use super::plan::{Hosted, Plan, Planner};
 use super::reconcile::reconcile_logs;
 use super::relocate::{self, RelocationHandles};
-use crate::controller::{ApplyImage, ImageApplied, ControllerHandle, settings_under};
+use crate::controller::{ApplyImage, ControllerHandle, ImageApplied, settings_under};
 use crate::group::{CoordinatorHost, GroupsHandle};
 use crate::partition::Partitions;
 use crate::storage::Storage;

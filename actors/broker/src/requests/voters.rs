@@ -84,7 +84,8 @@ pub(super) fn check_majority(
     let remaining = status.voters.iter().filter(|it| role == QuorumRole::Voter || it.id != node);
     let added = status.observers.iter().filter(|it| role == QuorumRole::Voter && it.id == node);
     let voters: Vec<_> = remaining.chain(added).collect();
-    let down = voters.iter().filter(|it| !is_responsive(it.silent_ms) || was_recently_fenced(it.id));
+    let down =
+        voters.iter().filter(|it| !is_responsive(it.silent_ms) || was_recently_fenced(it.id));
     let down: Vec<_> = down.map(|it| it.id.to_string()).collect();
     if down.is_empty() || down.len() * 2 < voters.len() {
         return Ok(());
