@@ -124,6 +124,19 @@ impl SimDisk {
         self.batches(partition).into_iter().take_while(is_next).collect()
     }
 
+    /// Returns the log end offset of this machine's replica of `partition`, if it has a segment.
+    pub(crate) fn log_end(&self, partition: &TopicPartition) -> Option<i64> {
+        let end_of = |dir: PathBuf| {
+            let names = self.disk.list(&dir).ok()?.into_iter().map(|file| file.name);
+            let last = names.filter(|name| name.ends_with(".log")).max()?;
+            let content = self.content(&dir.join(&last)).ok()?;
+            let batch = BatchIter::new(&content).map_while(Result::ok).last();
+            batch.map(|it| it.header.next_offset().0).or(last.strip_suffix(".log")?.parse().ok())
+        };
+        let dirs = self.replicas().into_iter().filter(|(other, _)| other == partition);
+        dirs.filter_map(|(_, dir)| end_of(dir)).max()
+    }
+
     /// Removes a directory durably.
     pub(crate) fn remove_dir(&self, dir: &Path) -> io::Result<()> {
         self.disk.remove_dir_all(dir)?;

@@ -46,6 +46,8 @@ pub(crate) struct History {
     /// The partition and offset of each acknowledged record. The offset is missing if the record
     /// was written by an attempt whose response was lost.
     acknowledged: BTreeMap<RecordId, (Partition, Option<i64>)>,
+    /// The acknowledged record with the highest offset in each partition.
+    last_acknowledged: BTreeMap<Partition, (i64, RecordId)>,
     seen: BTreeMap<(Partition, i64), Bytes>,
     committed: BTreeMap<Partition, i64>,
     /// The highest log start offset requested for each partition.
@@ -69,6 +71,8 @@ pub(crate) struct History {
 enum Suspicion {
     /// Consumers read two different records at one offset.
     Changed { partition: Partition, offset: i64, records: [Option<RecordId>; 2] },
+    /// A replica that counts as complete lacks an acknowledged record.
+    Incomplete { id: RecordId, partition: Partition, offset: i64 },
     /// A committed offset moved backwards.
     Regressed { partition: Partition },
 }
@@ -83,6 +87,10 @@ impl History {
 
     /// Records that a producer received an acknowledgement.
     pub(crate) fn acknowledge(&mut self, id: RecordId, partition: Partition, offset: Option<i64>) {
+        if let Some(offset) = offset {
+            let last = self.last_acknowledged.entry(partition).or_insert((offset, id));
+            *last = (offset, id).max(*last);
+        }
         if let Some(before) = self.acknowledged.insert(id, (partition, offset)) {
             self.add_violation(format!("{id:?} was acknowledged twice: {before:?} and {offset:?}"));
         }
@@ -113,6 +121,19 @@ impl History {
                 self.suspect(Suspicion::Changed { partition, offset, records: [old, new] }, &what);
             }
             Entry::Vacant(new) => drop(new.insert(value)),
+        }
+    }
+
+    /// Checks that the log of a member of the ISR or ELR, which ends at `end`, reaches the last
+    /// acknowledged record.
+    pub(crate) fn check_complete(&mut self, partition: Partition, replica: u8, end: i64) {
+        let Some(&(offset, id)) = self.last_acknowledged.get(&partition) else { return };
+        if end <= offset {
+            let what = format!(
+                "{partition}: replica {replica} is in the ISR or ELR, but its log ends at {end} \
+                 and offset {offset} was acknowledged"
+            );
+            self.suspect(Suspicion::Incomplete { id, partition, offset }, &what);
         }
     }
 
@@ -152,6 +173,9 @@ impl History {
                 .iter()
                 .flatten()
                 .any(|id| self.destroyed.contains(&(*id, partition, offset))),
+            Suspicion::Incomplete { id, partition, offset } => {
+                self.destroyed.contains(&(id, partition, offset))
+            }
             // a consumer whose position is beyond the log end resets it, and commits the new one
             Suspicion::Regressed { partition } => {
                 self.commits_destroyed || self.has_lost_records(partition)
@@ -361,6 +385,12 @@ mod tests {
         one(|_| {}, &[(0, id(1, 1)), (2, id(1, 2))], "0 is followed by 2");
         one(|history| history.observe(0, 0, id(2, 1).value()), &[(0, id(1, 1))], "changed from");
         one(|history| history.observe(0, 7, Bytes::from_static(b"x")), &[], "never produced");
+        let short = |history: &mut History| {
+            history.acknowledge(id(1, 1), 0, Some(0));
+            history.check_complete(0, 2, 1);
+            history.check_complete(0, 3, 0);
+        };
+        one(short, &[(0, id(1, 1))], "replica 3 is in the ISR or ELR");
         let back = |history: &mut History| {
             history.commit(0, 5);
             history.check_committed(0, 4, history.committed()[&0]);

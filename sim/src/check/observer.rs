@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use ottla_broker::node::Node;
 use ottla_metadata::{MetadataImage, PartitionImage};
-use ottla_wire::base::BrokerId;
+use ottla_wire::base::{BrokerId, TopicPartition};
 
+use super::history::History;
+use crate::clients::TOPIC;
 use crate::disk::SimDisk;
 use crate::environment::Environment;
 use crate::net::HostId;
@@ -39,6 +41,11 @@ pub(crate) struct Observer {
     pub(crate) disks: BTreeMap<HostId, SimDisk>,
     /// The nodes that have completed their startup and still run.
     pub(crate) running: BTreeMap<HostId, Arc<Node>>,
+    /// The nodes that are shutting down, and may still acknowledge records.
+    stopping: BTreeMap<HostId, Arc<Node>>,
+    /// The nodes whose disk a fault has hit since their last start, so that the cluster may not
+    /// know yet.
+    pub(crate) damaged: BTreeSet<HostId>,
     /// The newest metadata that any node has had.
     pub(crate) image: Arc<MetadataImage>,
     /// The topics that the operator created.
@@ -54,6 +61,8 @@ impl Observer {
     /// The node serves as part of a second cluster.
     pub(crate) fn on_started(&mut self, machine: HostId, node: &Arc<Node>) -> Result<(), String> {
         self.running.insert(machine, Arc::clone(node));
+        self.damaged.remove(&machine);
+        self.refresh();
         let (first, own) =
             (self.cluster_id.get_or_insert(node.cluster_id.clone()), &node.cluster_id);
         if first == own {
@@ -62,18 +71,47 @@ impl Observer {
         Err(format!("two clusters: node {machine} serves as cluster {own}, others as {first}"))
     }
 
+    /// Records that a node begins to shut down, or is being killed.
+    pub(crate) fn on_stopping(&mut self, machine: HostId) {
+        self.stopping.extend(self.running.remove_entry(&machine));
+    }
+
+    /// Records that a node's process has ended.
+    pub(crate) fn on_stopped(&mut self, machine: HostId) {
+        self.refresh();
+        self.stopping.remove(&machine);
+    }
+
     /// The brokers that run and are not fenced.
     pub(crate) fn live(&self) -> BTreeSet<HostId> {
         let running = self.running.keys().copied();
         running.filter(|id| self.image.is_alive(BrokerId((*id).into()))).collect()
     }
 
-    /// Takes the newest metadata of the running nodes. Returns whether it is newer than before.
-    pub(crate) fn refresh(&mut self) -> bool {
-        let images = self.running.values().map(|node| node.image.load_full());
-        let newest = images.max_by_key(|image| image.offset());
-        let newer = newest.filter(|image| image.offset() > self.image.offset());
-        newer.map(|image| self.image = image).is_some()
+    /// Takes the newest metadata of any node.
+    pub(crate) fn refresh(&mut self) {
+        for node in self.running.values().chain(self.stopping.values()) {
+            let image = node.image.load_full();
+            if image.offset() > self.image.offset() {
+                self.image = image;
+            }
+        }
+    }
+
+    /// Checks that the members of each ISR and ELR have all acknowledged records. This finds a
+    /// wrong election even if the cluster notices it in time to lose nothing.
+    pub(crate) fn check_complete_replicas(&self, history: &mut History) {
+        let Some(topic) = self.image.topic(TOPIC) else { return };
+        for (it, index) in topic.partitions.iter().zip(0..) {
+            let complete = it.isr.iter().chain(self.image.elr(topic.id, index));
+            let ids = complete.filter_map(|id| machine_of(*id));
+            for id in ids.filter(|id| !self.damaged.contains(id)) {
+                let partition = TopicPartition::new(TOPIC, index);
+                if let Some(end) = self.disks.get(&id).and_then(|disk| disk.log_end(&partition)) {
+                    history.check_complete(index, id, end);
+                }
+            }
+        }
     }
 
     /// Checks that each leader is in its ISR, and each ISR member and replica can host the data.
@@ -113,11 +151,14 @@ pub(crate) async fn watch(env: &Environment) -> Result<Infallible, String> {
     if !env.topology.is_cluster() {
         return std::future::pending().await;
     }
+    let mut checked = None;
     loop {
         tokio::time::sleep(SAMPLE_INTERVAL).await;
         let mut observer = env.observer.borrow_mut();
-        if observer.refresh() {
+        observer.refresh();
+        if checked.replace(observer.image.offset()) != Some(observer.image.offset()) {
             observer.check_partitions()?;
+            observer.check_complete_replicas(&mut env.history.borrow_mut());
         }
         env.losses.borrow_mut().on_sample(&observer, env);
     }

@@ -168,7 +168,12 @@ impl Machine {
         self.overrides.clear();
         let node = self.broker.insert(broker).node();
         self.fatal_error.send_replace(Some(node.supervisor.fatal_error().clone()));
-        self.env.observer.borrow_mut().on_started(self.host_id, node).map(Ok)
+        let mut observer = self.env.observer.borrow_mut();
+        observer.on_started(self.host_id, node)?;
+        if self.env.topology.is_cluster() {
+            observer.check_complete_replicas(&mut self.env.history.borrow_mut());
+        }
+        Ok(Ok(()))
     }
 
     /// Ends the broker process.
@@ -197,7 +202,7 @@ impl Machine {
         if let Some(broker) = self.take_broker() {
             broker.kill().await;
         }
-        self.withdraw_name();
+        self.on_stopped();
     }
 
     /// Kills the broker process even if its start has not completed. The machine is unusable
@@ -214,16 +219,17 @@ impl Machine {
             broker.stop().await;
         }
         self.net.close();
-        self.withdraw_name();
+        self.on_stopped();
     }
 
     fn take_broker(&mut self) -> Option<Broker> {
         self.fatal_error.send_replace(None);
-        self.env.observer.borrow_mut().running.remove(&self.host_id);
+        self.env.observer.borrow_mut().on_stopping(self.host_id);
         self.broker.take()
     }
 
-    fn withdraw_name(&self) {
+    fn on_stopped(&self) {
+        self.env.observer.borrow_mut().on_stopped(self.host_id);
         if self.env.topology.has_late_names {
             self.env.net.names.publish(self.host_id, None);
         }
@@ -243,6 +249,7 @@ impl Machine {
     fn replace_disk(&mut self, loss: Loss, new: impl FnOnce(&Self) -> SimDisk) {
         let before = self.env.topology.is_cluster().then(|| Contents::of(&self.disk));
         self.set_disk(new(self));
+        self.env.observer.borrow_mut().damaged.insert(self.host_id);
         if let Some(before) = before {
             self.env.losses.borrow_mut().on_fault(loss, before, &self.disk, &self.env);
         }

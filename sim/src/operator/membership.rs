@@ -226,6 +226,7 @@ impl Operator<'_> {
     fn attribute_disk(&self, node: HostId, disk: &SimDisk) {
         let previous = self.env.observer.borrow_mut().disks.insert(node, disk.clone());
         if let Some(previous) = previous {
+            self.env.observer.borrow_mut().damaged.insert(node);
             self.env.losses.borrow_mut().on_fault(
                 Loss::Files,
                 Contents::of(&previous),
