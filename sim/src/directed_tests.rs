@@ -1,7 +1,10 @@
 //! Directed tests: situations that are set up step by step instead of drawn from a seed.
 
+use std::path::Path;
+
 use futures_util::future::{join_all, try_join_all};
 use ottla_client::admin::NewTopic;
+use ottla_log::storage::crash::Survival;
 use ottla_wire::base::TopicPartition;
 use tokio::time::{Instant, sleep};
 
@@ -101,6 +104,17 @@ fn writes_resume_at_once_after_every_replica_has_lost_its_tail() {
         let disk = machines[0].disk();
         let has_gap = |it: &TopicPartition| disk.batches(it) != disk.recoverable_batches(it);
         assert!(clients::partitions().iter().any(has_gap), "no offsets were skipped");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_new_metadata_directory_survives_a_power_loss() {
+    with_cluster(Fault::MetadataDir, ALL_MACHINES, async |cluster| {
+        let mut machine = cluster.hold(1).await;
+        machine.kill().await;
+        let synced = machine.disk().restart(Survival::Synced);
+        assert!(synced.has_metadata(&Path::new(disk::ROOT).join("metadata")));
         Ok(())
     });
 }

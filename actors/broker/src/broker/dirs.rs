@@ -12,7 +12,7 @@ use ottla_log::storage::start::{
 };
 use ottla_log::storage::{
     Disk, ErrorClass, LogDir, MetadataScan, Owner, StorageError, base64_uuid,
-    complete_interrupted_moves, names,
+    complete_interrupted_moves, create_dir_durably, names,
 };
 use ottla_metadata::{MetadataImage, MetadataImport};
 use ottla_runtime::{Clock, blocking, new_id};
@@ -177,7 +177,7 @@ fn open_blocking(
     let is_new = scan.metadata.as_ref().is_none_or(|it| it.is_joining);
     let is_fresh_start = settings.quorum.is_some() && is_new && all_there;
     if !settings.log_dirs.contains(&plan.metadata_dir) {
-        let made = disk.create_dir_all(&plan.metadata_dir);
+        let made = create_dir_durably(&**disk, &plan.metadata_dir);
         made.map_err(|source| {
             let (action, path) = ("create directory", plan.metadata_dir.clone());
             StartError::LogDir(StorageError::Io { action, path, source })

@@ -64,7 +64,7 @@ mod unsynced;
 pub use config::LogConfig;
 pub use dir::{
     Checkpoint, Incarnation, LogDir, MetaProperties, Owner, base64_uuid,
-    complete_interrupted_moves, parse_base64_uuid, read_partition_metadata,
+    complete_interrupted_moves, create_dir_durably, parse_base64_uuid, read_partition_metadata,
     write_partition_metadata,
 };
 pub(crate) use dir::{EpochStart, read_leader_epochs};

@@ -107,7 +107,8 @@ impl LogDir {
         fresh_id: Uuid,
         now: Tick,
     ) -> Result<Self, StorageError> {
-        create(&*disk, path).map_err(|error| StorageError::io("create directory", path, error))?;
+        create_dir_durably(&*disk, path)
+            .map_err(|error| StorageError::io("create directory", path, error))?;
         let lock_path = path.join(LOCK);
         let lock = disk.lock(&lock_path);
         let lock = lock.map_err(|error| StorageError::io("lock", &lock_path, error))?;
@@ -529,8 +530,11 @@ impl LogDir {
     }
 }
 
-/// Durably creates a log directory if it is missing.
-fn create(disk: &dyn Disk, path: &Path) -> std::io::Result<()> {
+/// Durably creates a log directory, or the directory of the metadata log, if it is missing.
+///
+/// # Errors
+/// The directory cannot be created or synced.
+pub fn create_dir_durably(disk: &dyn Disk, path: &Path) -> std::io::Result<()> {
     // A directory with `meta.properties` has been in use and is already durable.
     if disk.exists(&meta::path(path))? {
         return Ok(());
