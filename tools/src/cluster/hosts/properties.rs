@@ -84,6 +84,11 @@ fn render(host: &Host, hosts: &[Host], cluster: &str) -> Result<String, String> 
     }
     let votes =
         host.setting("process.roles").map_or(listed.is_some(), |it| it.contains("controller"));
+    // A controller does not start with a voter list that omits it.
+    let voters = match votes && listed.is_none() {
+        true => format!("{voters},{}", voter_entry(host)),
+        false => voters,
+    };
     let (address, port) = (host.address(), host.port);
     let listeners = [
         host.is_broker().then(|| format!("PLAINTEXT://:{port}")),
@@ -151,7 +156,7 @@ mod tests {
         let files = edited("a", "a\nb\nc").unwrap();
         assert_eq!(files, edited("other", "a\nb\nc").unwrap());
         let files = edited("a\nb\nc", "a\nb\nd node.id=4 process.roles=broker,controller").unwrap();
-        assert_eq!(value(&files[2], VOTERS), Some("1@a:9093,2@b:9093,3@c:9093"));
+        assert_eq!(value(&files[2], VOTERS), Some("1@a:9093,2@b:9093,3@c:9093,4@d:9093"));
         assert_eq!(value(&files[2], "listeners"), Some("PLAINTEXT://:9092,CONTROLLER://:9093"));
     }
 
