@@ -99,7 +99,7 @@ impl Assignments {
                 updates.of(id).is_complete = true;
             }
         }
-        for partition in &plan.delete {
+        for partition in plan.delete.iter().chain(&plan.close) {
             self.set(partition, None, &mut updates);
         }
         for spec in plan.host.iter().map(|hosted| &hosted.spec) {

@@ -125,6 +125,8 @@ impl ReplicaManager {
         let mut plan = self.plan(&image, delta.as_ref());
         if !is_registered {
             self.has_withheld |= plan.withhold_leadership(self.handles.broker_id);
+            // If the metadata was restored from a backup, the logs are newer than this image.
+            plan.close.append(&mut plan.delete);
         }
         let may_owe_reports = plan.has_leaderless()
             || delta.as_ref().is_none_or(|it| {
@@ -132,7 +134,7 @@ impl ReplicaManager {
             });
         let reports = self.reporter.on_image(&image, may_owe_reports);
         // Only an image with this process's registration is known to be newer than the disks.
-        self.must_reconcile |= plan.is_complete;
+        self.must_reconcile |= plan.is_complete || !plan.close.is_empty();
         let reconciles = is_registered && std::mem::take(&mut self.must_reconcile);
         let updates = self.assignments.apply(&self.handles, &image, &plan);
         let handles = Arc::clone(&self.handles);

@@ -18,8 +18,8 @@ pub(super) struct Plan {
     pub(super) is_complete: bool,
     /// Partitions to stop and delete, before anything is started.
     pub(super) delete: Vec<TopicPartition>,
-    /// Partitions to stop, leaving their logs to be reconciled: the image does not show why they
-    /// are gone.
+    /// Partitions to stop, leaving their logs to be reconciled: the image does not prove that they
+    /// are obsolete.
     pub(super) close: Vec<TopicPartition>,
     /// Partitions to start, or to update if they are running.
     pub(super) host: Vec<Hosted>,
