@@ -100,7 +100,6 @@ impl Node {
         ReplicaHandles {
             broker_id: self.broker_id,
             incarnation_id: self.incarnation_id,
-            cluster_id: Arc::clone(&self.cluster_id),
             settings: Arc::clone(&self.settings),
             dynamic: Arc::clone(&self.dynamic),
             image: Arc::clone(&self.image),

@@ -164,7 +164,7 @@ fn a_follower_that_reaches_the_wrong_broker_says_so_and_reconnects() {
     cluster.node(2).stop();
     relay.target.store(cluster.node(3).port(), Ordering::Relaxed);
     cluster.node(2).start_again();
-    wait_for_line("another broker listens at the leader's address", || cluster.node(2).log());
+    wait_for_line("node 3 responds at this address", || cluster.node(2).log());
     relay.target.store(cluster.node(1).port(), Ordering::Relaxed);
     cluster.wait_for_isr("t", 2);
 }

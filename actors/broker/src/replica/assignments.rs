@@ -161,7 +161,6 @@ fn assign(
 fn start_fetcher(handles: &ReplicaHandles, id: FetcherId) -> Arc<Addr<ReplicaFetcher>> {
     let fetcher_handles = FetcherHandles {
         broker_id: handles.broker_id,
-        cluster_id: Arc::clone(&handles.cluster_id),
         settings: Arc::clone(&handles.settings),
         image: Arc::clone(&handles.image),
         partitions: Arc::clone(&handles.partitions),

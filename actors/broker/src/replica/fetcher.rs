@@ -40,7 +40,6 @@ pub(super) struct FetcherId {
 #[derive(Clone)]
 pub(super) struct FetcherHandles {
     pub(super) broker_id: BrokerId,
-    pub(super) cluster_id: Arc<str>,
     pub(super) settings: Arc<Settings>,
     pub(super) image: Arc<ArcSwap<MetadataImage>>,
     pub(super) partitions: Arc<Partitions>,
@@ -86,8 +85,6 @@ impl ReplicaFetcher {
         let unsigned = |value: i32| u32::try_from(value).unwrap_or(0);
         let machine = FollowerMachine::new(FollowerConfig {
             broker: handles.broker_id,
-            leader: id.leader,
-            cluster_id: handles.cluster_id.to_string(),
             max_wait_ms: unsigned(settings.replica_fetch_wait_max_ms),
             partition_max_bytes: unsigned(settings.replica_fetch_max_bytes),
             response_max_bytes: unsigned(settings.replica_fetch_response_max_bytes),
@@ -142,9 +139,9 @@ impl ReplicaFetcher {
                 }
                 FollowerOutput::FetchFromFollower { follower, request } => {
                     let opened = connect(self.handles.clone(), self.id, follower);
-                    let response = async move { opened.await?.call(&*request).await };
+                    let response = async move { opened.await.ok()?.call(&*request).await.ok() };
                     ctx.spawn(response.into_actor(self).map(|response, fetcher, ctx| {
-                        fetcher.machine.on_repair_fetched(now(), response.ok(), &mut fetcher.out);
+                        fetcher.machine.on_repair_fetched(now(), response, &mut fetcher.out);
                         fetcher.run(ctx);
                     }));
                 }
@@ -180,7 +177,7 @@ impl ReplicaFetcher {
                 }
             };
             let response = connection.call(&request).await;
-            Ok::<_, ClientError>((connection, response))
+            Ok::<_, FetchFailure>((connection, response))
         };
         ctx.spawn(exchange.into_actor(self).map(move |outcome, fetcher, ctx| {
             match outcome {
@@ -192,20 +189,16 @@ impl ReplicaFetcher {
                     if error == ClientError::Disconnected {
                         set_connected(&fetcher.handles, id.leader, false);
                     }
-                    fetcher.on_failure(&error);
+                    fetcher.on_failure(failure(error));
                 }
-                Err(error) => fetcher.on_failure(&error),
+                Err(failure) => fetcher.on_failure(failure),
             }
             fetcher.run(ctx);
         }));
     }
 
-    fn on_failure(&mut self, error: &ClientError) {
-        tracing::debug!(leader = %self.id.leader, %error, "replica fetch failed");
-        let failure = match error {
-            ClientError::TimedOut => FetchFailure::TimedOut,
-            other => FetchFailure::Connection(other.to_string()),
-        };
+    fn on_failure(&mut self, failure: FetchFailure) {
+        tracing::debug!(leader = %self.id.leader, error = %failure, "replica fetch failed");
         self.machine.on_failure(now(), failure, &mut self.out);
     }
 
@@ -247,24 +240,31 @@ impl Handler<Replicated> for ReplicaFetcher {
     }
 }
 
-/// Connects to the inter-broker listener of `broker`.
+fn failure(error: ClientError) -> FetchFailure {
+    match error {
+        ClientError::TimedOut => FetchFailure::TimedOut,
+        other => FetchFailure::Connection(other.to_string()),
+    }
+}
+
+/// Connects to the inter-broker listener of `broker`, and verifies that it has reached that broker.
 async fn connect(
     handles: FetcherHandles,
     id: FetcherId,
     broker: BrokerId,
-) -> Result<PeerConnection, ClientError> {
+) -> Result<PeerConnection, FetchFailure> {
     let image = handles.image.load_full();
     let listener = &handles.settings.inter_broker_listener_name;
     let endpoint = image.broker(broker).and_then(|broker| broker.endpoint(listener));
     let (endpoint, cluster) =
-        endpoint.zip(handles.controller.cluster()).ok_or(ClientError::NotKnown)?;
+        endpoint.zip(handles.controller.cluster()).ok_or_else(|| failure(ClientError::NotKnown))?;
     // A broker keeps one fetch session per follower and client id. With the leader in the id, a
     // fetcher that reaches the wrong broker does not evict the session of the right fetcher.
     let client_id = format!("{FETCHER_CLIENT_ID}{}-{}", id.index, id.leader);
     let opening =
         PeerConnection::open(cluster.transport(), &endpoint.host, endpoint.port, &client_id);
-    let peer = opening.await?;
-    cluster.verify_broker(&peer.connection, broker).map(|()| peer)
+    let peer = opening.await.map_err(failure)?;
+    cluster.verify_broker(&peer.connection, broker).map(|()| peer).map_err(FetchFailure::Connection)
 }
 
 /// Reports the state of the connection to `leader`, which may be this node's first sign of its death.
@@ -292,3 +292,7 @@ fn log(leader: BrokerId, event: FollowerEvent) {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "fetcher_tests.rs"]
+mod tests;

@@ -29,7 +29,6 @@ use crate::storage::Storage;
 pub(crate) struct ReplicaHandles {
     pub(crate) broker_id: BrokerId,
     pub(crate) incarnation_id: Uuid,
-    pub(crate) cluster_id: Arc<str>,
     /// The static settings.
     pub(crate) settings: Arc<Settings>,
     /// The effective settings, which the manager replaces when the image changes them.

@@ -20,7 +20,6 @@ mod tests;
 mod types;
 
 pub use machine::FollowerMachine;
-pub use requests::target_broker;
 pub use types::{
     Assignment, Conditions, FetchFailure, FollowerAction, FollowerConfig, FollowerEvent,
     FollowerOutput, FollowerPosition, LogCommand, PartitionId,

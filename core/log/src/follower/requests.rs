@@ -1,34 +1,20 @@
 //! Builds a replica fetcher's requests.
 
-use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::{
     FetchPartition, FetchTopic, ForgottenTopic, ReplicaState,
 };
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
 use kafka_protocol::protocol::StrBytes;
-use ottla_wire::base::BrokerId;
 
 use super::machine::{FollowerMachine, Partition, Phase, RETRY_MS, State};
 use super::{FollowerOutput, FollowerPosition, PartitionId};
-
-/// The tagged field of a Fetch request in which a replica fetcher names the broker that it means to
-/// reach. Kafka has no such field; a broker that does not know the tag ignores it, provided
-/// that the number is small enough for the decoder's guard against large counts.
-const TARGET_BROKER_TAG: i32 = 100;
 
 /// The timestamp with which ListOffsets asks for the log start offset.
 const EARLIEST: i64 = -2;
 
 /// How often the leader's log start offset is requested for a log that rejects writes.
 const LIST_INTERVAL_MS: u64 = 1_000;
-
-/// The broker that a replica fetcher addressed this request to, if the request names one.
-#[must_use]
-pub fn target_broker(request: &FetchRequest) -> Option<BrokerId> {
-    let field = request.unknown_tagged_fields.get(&TARGET_BROKER_TAG)?;
-    Some(BrokerId(i32::from_be_bytes(*field.first_chunk()?)))
-}
 
 fn wire_size(value: u32) -> i32 {
     i32::try_from(value).unwrap_or(i32::MAX)
@@ -79,7 +65,7 @@ impl FollowerMachine {
             .with_replica_id(self.config.broker.0.into())
             .with_replica_epoch(broker_epoch);
         let request = self
-            .request_to(self.config.leader)
+            .request()
             .with_replica_state(replica)
             .with_max_wait_ms(wire_size(wait_ms))
             .with_session_id(self.session.id)
@@ -90,28 +76,20 @@ impl FollowerMachine {
         Phase::Fetching { sent_ms: now_ms, wait_ms }
     }
 
-    /// A sessionless consumer fetch from `follower`, which therefore returns only committed
+    /// A sessionless consumer fetch from another follower, which therefore returns only committed
     /// records. It carries both leader epochs, so that a diverging replica returns nothing.
     pub(super) fn repair_request(
         &self,
         id: PartitionId,
         position: FollowerPosition,
-        follower: BrokerId,
     ) -> FetchRequest {
         let partition = self.partitions.get(&id).expect("a repaired partition is assigned");
         let topics = vec![topic(id, self.requested(id, partition, position))];
-        self.request_to(follower).with_session_epoch(-1).with_topics(topics)
+        self.request().with_session_epoch(-1).with_topics(topics)
     }
 
-    fn request_to(&self, target: BrokerId) -> FetchRequest {
-        FetchRequest::default()
-            .with_cluster_id(Some(StrBytes::from_string(self.config.cluster_id.clone())))
-            .with_unknown_tagged_field(
-                TARGET_BROKER_TAG,
-                Bytes::copy_from_slice(&target.0.to_be_bytes()),
-            )
-            .with_min_bytes(1)
-            .with_max_bytes(wire_size(self.size.limit()))
+    fn request(&self) -> FetchRequest {
+        FetchRequest::default().with_min_bytes(1).with_max_bytes(wire_size(self.size.limit()))
     }
 
     fn requested(

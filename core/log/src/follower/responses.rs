@@ -284,7 +284,7 @@ impl FollowerMachine {
         };
         self.repair = Some((id, follower));
         self.set_state(id, State::Repairing(position.end));
-        let request = Box::new(self.repair_request(id, position, follower));
+        let request = Box::new(self.repair_request(id, position));
         out.push(FollowerOutput::FetchFromFollower { follower, request });
     }
 

@@ -17,7 +17,6 @@ use super::*;
 use crate::partition::PartitionError;
 
 const TOPIC: TopicId = TopicId::from_u128(7);
-const LEADER: BrokerId = BrokerId(1);
 const OTHER: BrokerId = BrokerId(3);
 const MAX_BYTES: u32 = 10 << 20;
 
@@ -73,8 +72,6 @@ impl Rig {
     fn new(assignments: Vec<Assignment>) -> Self {
         let machine = FollowerMachine::new(FollowerConfig {
             broker: BrokerId(2),
-            leader: LEADER,
-            cluster_id: "cluster".to_owned(),
             max_wait_ms: 500,
             partition_max_bytes: MAX_BYTES,
             response_max_bytes: MAX_BYTES,
@@ -164,7 +161,7 @@ fn only_changed_and_lagging_partitions_are_listed() {
     let bytes = data.records.clone().unwrap();
     let full = rig.fetch(vec![data, records(1, 0)]);
     assert_eq!((full.session_epoch, listed(&full)), (0, vec![(0, 0), (1, 0), (2, 0)]));
-    assert_eq!((target_broker(&full), full.replica_state.replica_epoch), (Some(LEADER), 5));
+    assert_eq!(full.replica_state.replica_epoch, 5);
 
     let commands = rig.apply(vec![at(10), at(0)]);
     assert_eq!(commands[0].committed, Offset(3));
@@ -254,11 +251,7 @@ fn only_a_lasting_failure_is_logged_and_only_once() {
 #[test]
 fn a_connection_to_the_wrong_broker_is_closed() {
     let mut rig = Rig::new(vec![in_sync(0)]);
-    rig.request();
-    rig.respond(FetchResponse::default().with_error_code(ResponseError::InvalidVoterKey.code()));
-    assert_eq!(rig.out.pop(), Some(FollowerOutput::Disconnect));
-
-    // A broker that ignores the target id gives itself away by serving no partition.
+    // A broker that does not identify itself gives itself away by serving no partition.
     let reject = |rig: &mut Rig| {
         rig.fetch(vec![error(0, ResponseError::NotLeaderOrFollower)]);
         rig.apply(vec![at(0)]);
@@ -296,7 +289,7 @@ fn a_corrupt_batch_is_fetched_from_another_follower() {
     rig.fetch(vec![records(0, 100)]);
     rig.apply(vec![at(0)]);
     let FollowerOutput::FetchFromFollower { follower, request } = rig.next() else { panic!() };
-    assert_eq!((follower, target_broker(&request)), (OTHER, Some(OTHER)));
+    assert_eq!(follower, OTHER);
     assert_eq!(request.replica_state.replica_id.0, -1, "it reads only committed records");
     rig.machine.on_repair_fetched(rig.now(), Some(response(vec![records(0, 100)])), &mut rig.out);
     assert_eq!(rig.apply(vec![at(10)])[0].committed, Offset::NONE);

@@ -13,10 +13,6 @@ use ottla_wire::codec::reason;
 pub struct FollowerConfig {
     /// This broker.
     pub broker: BrokerId,
-    /// The broker to fetch from.
-    pub leader: BrokerId,
-    /// The cluster id, which the leader verifies.
-    pub cluster_id: String,
     /// `replica.fetch.wait.max.ms`.
     pub max_wait_ms: u32,
     /// `replica.fetch.max.bytes`.
@@ -167,16 +163,9 @@ pub enum FetchFailure {
 
 impl fmt::Display for FetchFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const ADVICE: &str = "check its advertised.listeners and what that name resolves to";
         match self {
             Self::Connection(why) => f.write_str(why),
             Self::TimedOut => f.write_str("request timed out"),
-            Self::Rejected(ResponseError::InvalidVoterKey) => {
-                write!(f, "another broker listens at the leader's address: {ADVICE}")
-            }
-            Self::Rejected(ResponseError::InconsistentClusterId) => {
-                write!(f, "a broker of another cluster listens at the leader's address: {ADVICE}")
-            }
             Self::Rejected(error) => f.write_str(&reason(*error)),
             Self::NotLeader => {
                 f.write_str("the broker at the leader's address serves none of the partitions")

@@ -42,7 +42,7 @@ pub(crate) use discovery::{
 };
 use futures_util::future::{LocalBoxFuture, join_all};
 use kafka_protocol::messages::{EnvelopeRequest, EnvelopeResponse};
-use ottla_client::{ClientError, Connection, Transport};
+use ottla_client::{Connection, Transport};
 use ottla_cluster::bootstrap::waiting_for;
 use ottla_cluster::lifecycle::Duplicate;
 use ottla_cluster::timing::LEASE_MS;
@@ -218,15 +218,11 @@ impl Cluster {
         &self,
         connection: &Connection,
         broker: BrokerId,
-    ) -> Result<(), ClientError> {
+    ) -> Result<(), String> {
         let found = NodeIdentity::of(connection);
-        match found.and_then(|found| found.mismatch(&self.identity.cluster_id, broker)) {
-            None => Ok(()),
-            Some(trouble) => {
-                tracing::debug!(%broker, trouble, "a connection reached the wrong node");
-                Err(ClientError::Disconnected)
-            }
-        }
+        found
+            .and_then(|found| found.mismatch(&self.identity.cluster_id, broker))
+            .map_or(Ok(()), Err)
     }
 
     /// The checks to run for observers whose connection has closed: one whose client listener

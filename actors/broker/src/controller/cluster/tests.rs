@@ -104,7 +104,10 @@ fn a_slow_response_is_awaited_and_silence_is_not() {
         assert!(started.elapsed() > Duration::from_secs(10));
 
         let started = Instant::now();
-        assert_eq!(connection.call(&EnvelopeRequest::default()).await, Err(ClientError::TimedOut));
+        assert_eq!(
+            connection.call(&EnvelopeRequest::default()).await,
+            Err(ottla_client::ClientError::TimedOut)
+        );
         assert!(connection.is_closed() && started.elapsed() < Duration::from_secs(3));
     });
 }

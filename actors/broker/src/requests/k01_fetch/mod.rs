@@ -25,7 +25,6 @@ mod replica_selector;
 use encode::FetchResponseData;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchRequest;
-use ottla_log::follower::target_broker;
 use ottla_log::partition::{
     FetchRequestPartition, Isolation, SessionRequest, TopicRef, dedup_partitions,
 };
@@ -68,9 +67,6 @@ struct Limits {
 /// Starts the fetch, once the memory budget allows.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<FetchRequest>() else { return };
-    if let Some(error) = misdirected(&request, &body) {
-        return reject(request, error);
-    }
     let version = request.header.version;
     let limits = limits(&request, &body);
     let rack = body.rack_id.clone();
@@ -90,16 +86,6 @@ pub(crate) fn handle(mut request: Request) {
         }
         Err(error) => reject(request, error.code()),
     }
-}
-
-/// The error for a fetch that names another cluster or broker, because a stale or swapped address
-/// has led it here. Kafka's quorum protocol uses the same two codes for that.
-fn misdirected(request: &Request, body: &FetchRequest) -> Option<ResponseError> {
-    let node = &request.node;
-    if body.cluster_id.as_deref().is_some_and(|id| id != &*node.cluster_id) {
-        return Some(ResponseError::InconsistentClusterId);
-    }
-    target_broker(body).filter(|id| *id != node.broker_id).map(|_| ResponseError::InvalidVoterKey)
 }
 
 fn reject(request: Request, error: ResponseError) {

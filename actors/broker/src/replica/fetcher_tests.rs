@@ -1,0 +1,81 @@
+//! Tests that replication survives restarts of the fetcher and of the replica manager.
+
+use std::net::TcpListener;
+
+use kafka_protocol::messages::CreateTopicsRequest;
+use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
+use kafka_protocol::protocol::StrBytes;
+use ottla_log::storage::{AppendOrigin, RealDisk};
+use ottla_runtime::ReplyPort;
+use ottla_runtime::fault::{self, FaultKind, Moment};
+use ottla_wire::base::{Offset, TopicPartition};
+use tempfile::TempDir;
+
+use super::*;
+use crate::broker::Broker;
+use crate::partition::messages::Append;
+use crate::partition::testing::{batch, until};
+
+/// Starts a broker of a cluster whose only voter is broker 1, at `controller`.
+async fn start(id: &str, controller: &str, dir: &TempDir) -> Broker {
+    let (roles, listeners) = match id {
+        "1" => ("broker,controller", format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{controller}")),
+        _ => ("broker", "PLAINTEXT://127.0.0.1:0".to_owned()),
+    };
+    let voters = format!("1@{controller}");
+    let pairs = [
+        ("node.id", id),
+        ("process.roles", roles),
+        ("listeners", &listeners),
+        ("controller.listener.names", "CONTROLLER"),
+        ("controller.quorum.voters", &voters),
+        ("log.dirs", dir.path().to_str().unwrap()),
+        ("ottla.cores", "1"),
+    ];
+    Broker::start(Arc::new(Settings::with(pairs).unwrap()), Arc::new(RealDisk)).await.unwrap()
+}
+
+/// Creates a topic that broker 1 leads, and appends a record to each of `topics` so far. Waits until
+/// the follower has them all.
+async fn replicate(leader: &Broker, follower: &Broker, topics: &[&'static str]) {
+    let replicas = CreatableReplicaAssignment::default().with_broker_ids(vec![1.into(), 2.into()]);
+    let topic = CreatableTopic::default()
+        .with_name(StrBytes::from_static_str(topics[topics.len() - 1]).into())
+        .with_num_partitions(-1)
+        .with_replication_factor(-1)
+        .with_assignments(vec![replicas]);
+    let request = CreateTopicsRequest::default().with_topics(vec![topic]);
+    let created = leader.node().controller.create_topics(request).await.unwrap();
+    assert_eq!(created.topics[0].error_code, 0);
+    for topic in topics {
+        let partition = TopicPartition::new(*topic, 0);
+        let (reply, appended) = ReplyPort::oneshot();
+        let (records, origin) = (batch(1).into(), AppendOrigin::Client);
+        let append = Append { records, acks: 1, timeout_ms: 0, origin, reply };
+        leader.node().partitions.send(&partition, append);
+        let end: Offset = appended.await.unwrap().log_end;
+        until(async || follower.node().partitions.high_watermark(&partition) == Some(end)).await;
+    }
+}
+
+#[actix::test]
+async fn replication_resumes_after_a_panic_of_the_fetcher_or_the_manager() {
+    let dirs = [(); 2].map(|()| TempDir::new().unwrap());
+    let controller = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let leader = start("1", &controller, &dirs[0]).await;
+    let follower = start("2", &controller, &dirs[1]).await;
+    until(async || leader.node().image.load().is_alive(BrokerId(2))).await;
+    replicate(&leader, &follower, &["a"]).await;
+
+    let children = follower.node().supervisor.children();
+    let actor = |prefix| children.iter().find(|name| name.starts_with(prefix)).unwrap();
+    fault::inject(actor("fetcher"), FaultKind::Panic(Moment::Before));
+    until(async || !fault::is_armed(actor("fetcher"))).await;
+    replicate(&leader, &follower, &["a", "b"]).await;
+
+    fault::inject(actor("replica manager"), FaultKind::Panic(Moment::Before));
+    replicate(&leader, &follower, &["a", "b", "c"]).await;
+    assert!(!fault::is_armed(actor("replica manager")));
+    follower.stop().await;
+    leader.stop().await;
+}
