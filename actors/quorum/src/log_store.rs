@@ -40,7 +40,7 @@ use super::{ConsensusError, io_error, quorum_state};
 /// The entries that are kept in memory, since new ones are soon replicated and applied.
 const TAIL: usize = 64;
 
-/// The most bytes of entries that one read from disk returns, unless the first entry alone is larger.
+/// The most bytes that one read from disk returns, unless the first entry alone is larger.
 const READ_LIMIT: usize = 4 << 20;
 
 /// The log; clones share it, as openraft's log readers need it.

@@ -31,7 +31,7 @@ const MAX_WHOLE_BYTES: usize = CHUNK_BYTES + (4 << 10);
 
 /// The transport to the other nodes of the quorum.
 pub trait Peers: Send + Sync {
-    /// Delivers a request to [`RaftConsensus::handle_request`] on another node, and returns the response.
+    /// Delivers a request to [`RaftConsensus::handle_request`] on another node, for its response.
     ///
     /// [`RaftConsensus::handle_request`]: super::RaftConsensus::handle_request
     fn send(&self, voter: BrokerId, request: Bytes) -> BoxFuture<io::Result<Bytes>>;

@@ -203,9 +203,9 @@ impl RaftConsensus {
         Ok(Started { image: consensus.catch_up().await?, consensus })
     }
 
-    /// Opens the log of a node of a cluster. It [handles requests](Self::handle_request) from now on, and
-    /// sends entries to `committed` once it has [caught up](Self::catch_up). If it
-    /// [may](Self::may_bootstrap), the caller decides whether to [bootstrap](Self::bootstrap) the log.
+    /// Opens the log of a node of a cluster. It [handles requests](Self::handle_request) from now
+    /// on, and sends entries to `committed` once it has [caught up](Self::catch_up). If it
+    /// [may](Self::may_bootstrap), the caller decides whether to [bootstrap](Self::bootstrap).
     ///
     /// # Errors
     /// The log is damaged, or cannot be read or written.
