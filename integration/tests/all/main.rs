@@ -48,6 +48,7 @@ mod replica_recovery;
 mod replicas;
 mod replication;
 mod resource_limits;
+mod restored_voter;
 mod rolling;
 mod settings;
 mod start;
