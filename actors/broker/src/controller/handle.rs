@@ -126,7 +126,11 @@ impl ControllerHandle {
         connection: &Connection,
         broker: BrokerId,
     ) -> Result<(), ClientError> {
-        self.cluster().map_or(Ok(()), |cluster| cluster.verify_broker(connection, broker))
+        let Some(cluster) = self.cluster() else { return Ok(()) };
+        cluster.verify_broker(connection, broker).map_err(|trouble| {
+            tracing::debug!(%broker, trouble, "a connection reached the wrong node");
+            ClientError::Disconnected
+        })
     }
 
     /// Why the controller has not started, if that is known.
