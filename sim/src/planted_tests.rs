@@ -27,6 +27,7 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::StaleLatestOffset => 134,
         Bug::TruncateToHighWatermark => 12,
         Bug::KeepsDivergentRecords => 8,
+        Bug::RecreatedLogLeads => 2,
         _ => 0,
     }
 }

@@ -61,7 +61,6 @@ impl LossReport {
     fn condition_of(&self, partition: PartitionRef<'_>) -> LogCondition {
         let name = TopicPartition::new(Arc::clone(&partition.topic.name), partition.index);
         match self.logs.get(&name).copied().unwrap_or(self.others) {
-            LogCondition::Crashed if Bug::BootIdTrusted.is_planted() => LogCondition::Intact,
             LogCondition::Incomplete if Bug::PowerLossIgnored.is_planted() => LogCondition::Intact,
             LogCondition::Lost if Bug::EmptyDiskLeader.is_planted() => LogCondition::Intact,
             condition => condition,

@@ -141,6 +141,9 @@ async fn log_condition(
     let Some(dir) = node.storage.dir_at_startup(&partition) else {
         return (partition, assigned.map(|id| missing_log_condition(node, id)));
     };
+    if Bug::BootIdTrusted.is_planted() && !dir.log_dir().lost_power() {
+        return (partition, Some(LogCondition::Intact));
+    }
     let mut condition = dirs.get(&dir.id()).copied().unwrap_or_default();
     if condition == LogCondition::Incomplete && node.lost_dirs.all_others {
         // An earlier start on the new disk created this log but did not get to register.

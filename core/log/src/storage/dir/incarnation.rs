@@ -13,7 +13,6 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use ottla_wire::base::Bug;
 use uuid::Uuid;
 
 use super::{LogDir, base64_uuid, layout, meta, parse_base64_uuid};
@@ -40,8 +39,7 @@ pub struct Incarnation {
 /// Reads the file; `None` if it is missing or unreadable.
 pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Option<Incarnation> {
     let path = dir.join(FILE);
-    let was_cached =
-        disk.open(&path, OpenMode::Read).ok()?.is_resident(0) || Bug::BootIdTrusted.is_planted();
+    let was_cached = disk.open(&path, OpenMode::Read).ok()?.is_resident(0);
     let text = layout::read_text(disk, &path, MAX_FILE).ok()?;
     let mut words = text.split_whitespace();
     let (id, has_stopped) = (parse_base64_uuid(words.next()?)?, words.next()? == STOPPED);
