@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ottla_coordinator::group::Lag;
 use ottla_metadata::is_internal_topic;
+use ottla_wire::base::{Offset, TopicPartition};
 use serde_json::{Value, json};
 
 use super::sample::{Health, Sample};
@@ -31,7 +32,7 @@ impl History {
         while self.0.get(1).is_some_and(|second| age(second) >= WINDOW) {
             self.0.pop_front();
         }
-        let view = View::between(self.0.front().unwrap_or(&now), &now);
+        let view = View::over(self.0.make_contiguous(), &now);
         if self.0.back().is_none_or(|last| age(last) >= SPACING) {
             self.0.push_back(now);
         }
@@ -104,8 +105,13 @@ pub(super) struct View {
 impl View {
     /// Computes the rates between two samples.
     pub(super) fn between(before: &Sample, now: &Sample) -> Self {
-        let seconds = now.at.saturating_duration_since(before.at).as_secs_f64();
-        let rate = |records: i64| if seconds > 0.0 { float(records.max(0)) / seconds } else { 0.0 };
+        Self::over(std::slice::from_ref(before), now)
+    }
+
+    /// Computes the rates from the `earlier` samples, oldest first, up to `now`.
+    fn over(earlier: &[Sample], now: &Sample) -> Self {
+        let seconds = earlier.first().map_or(0.0, |first| seconds_between(first, now));
+        let produced_in = |at: &TopicPartition| rate(earlier, now, |it| it.ends.get(at).copied());
         let mut topics: BTreeMap<&str, TopicRow> = BTreeMap::new();
         let mut partitions = Vec::new();
         for at in now.ends.keys().chain(&now.health.offline) {
@@ -114,7 +120,7 @@ impl View {
                 .or_insert_with(|| TopicRow { name: at.topic.to_string(), ..TopicRow::default() });
             row.partitions += 1;
             let Some(end) = now.ends.get(at) else { continue };
-            let produced = before.ends.get(at).map_or(0.0, |known| rate(end.0 - known.0));
+            let produced = produced_in(at);
             row.produced += produced;
             if is_internal_topic(&at.topic) {
                 continue;
@@ -130,7 +136,6 @@ impl View {
         }
         let mut groups = Vec::new();
         for (name, group) in &now.groups {
-            let known = before.groups.get(name);
             let mut row = GroupRow {
                 name: name.clone(),
                 state: group.state.clone(),
@@ -139,16 +144,18 @@ impl View {
                 ..GroupRow::default()
             };
             let mut arriving = 0.0;
-            for (at, offset) in &group.committed {
-                let earlier = known.and_then(|known| known.committed.get(at));
-                let consumed = earlier.map_or(0.0, |earlier| rate(offset.0 - earlier.0));
+            for at in group.committed.keys() {
+                let consumed =
+                    rate(earlier, now, |it| it.groups.get(name)?.committed.get(at).copied());
                 row.consumed += consumed;
                 if let Some(topic) = topics.get_mut(&*at.topic) {
                     topic.consumed += consumed;
                 }
-                let ends = now.ends.get(at).zip(before.ends.get(at));
-                arriving += ends.map_or(0.0, |(end, known)| rate(end.0 - known.0));
+                arriving += produced_in(at);
             }
+            let has_committed =
+                |it: &&Sample| it.groups.get(name).is_some_and(|it| !it.committed.is_empty());
+            let before = earlier.iter().find(has_committed).unwrap_or(now);
             row.outlook = outlook(&row, row.consumed - arriving, before, now);
             groups.push(row);
         }
@@ -254,10 +261,25 @@ impl View {
     }
 }
 
+fn seconds_between(before: &Sample, now: &Sample) -> f64 {
+    now.at.saturating_duration_since(before.at).as_secs_f64()
+}
+
+/// Returns by how much an offset grew per second, since the oldest sample that has it. A topic or
+/// group that appeared within the window thus gets a rate at once.
+fn rate(earlier: &[Sample], now: &Sample, offset: impl Fn(&Sample) -> Option<Offset>) -> f64 {
+    let first = earlier.iter().find_map(|it| Some((seconds_between(it, now), offset(it)?)));
+    match (first, offset(now)) {
+        (Some((seconds, from)), Some(to)) if seconds > 0.0 => {
+            float((to.0 - from.0).max(0)) / seconds
+        }
+        _ => 0.0,
+    }
+}
+
 /// Judges a group whose lag shrinks by `gain` records per second between two samples.
 fn outlook(row: &GroupRow, gain: f64, before: &Sample, now: &Sample) -> Outlook {
-    let is_observed = now.at.saturating_duration_since(before.at) >= MIN_OBSERVATION
-        && before.groups.get(&row.name).is_some_and(|group| !group.committed.is_empty());
+    let is_observed = now.at.saturating_duration_since(before.at) >= MIN_OBSERVATION;
     match row.lag.records {
         _ if row.lag.unknown_partitions() > 0 => Outlook::Unknown,
         0 => Outlook::CaughtUp,
@@ -382,6 +404,16 @@ mod tests {
     fn a_group_that_is_too_slow_never_catches_up() {
         assert_eq!(observe(0)[10].outlook, Outlook::Never);
         assert_eq!(observe(50)[100].outlook, Outlook::Never);
+    }
+
+    #[test]
+    fn what_appears_within_the_window_has_a_rate_from_its_second_sample() {
+        let at = |second| Instant::now() + Duration::from_secs(second);
+        let (first, second) = (at(0), at(1));
+        let mut history = History::new(sample(first, &[], &[]));
+        history.add(sample(second, &[(0, 100)], &[(0, 50)]));
+        let view = history.add(sample(second + Duration::from_secs(2), &[(0, 300)], &[(0, 150)]));
+        assert_eq!((view.produced, view.consumed), (100.0, 50.0));
     }
 
     #[test]
