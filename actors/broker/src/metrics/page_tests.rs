@@ -104,13 +104,14 @@ fn ten_thousand_partitions_fit_into_200_kilobytes() {
 fn errors_have_kafkas_names_and_labels_are_quoted() {
     let mut seen = large();
     if let Some(broker) = &mut seen.broker {
-        broker.errors = vec![((0, 6), 7), ((3, 29_000), 8)];
+        broker.errors = vec![((0, 6), 7), ((3, 29_000), 8), ((11, 79), 1)];
         broker.connections = vec![("A\"B\\C".to_owned(), 9)];
     }
     let page = write(seen).expect("written");
     let errors = "kafka_network_requestmetrics_errors_total";
     let known = "{request=\"Produce\",error=\"NOT_LEADER_OR_FOLLOWER\"} 7\n";
     assert!(page.contains(&format!("{errors}{known}")), "{page}");
+    assert!(!page.contains("MEMBER_ID_REQUIRED"));
     assert!(page.contains("{listener=\"A\\\"B\\\\C\"} 9\n"));
 }
 

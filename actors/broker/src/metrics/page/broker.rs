@@ -136,7 +136,11 @@ impl Page<'_> {
             "Completed requests.",
             requests().map(|(labels, times)| (labels, times.count())),
         )?;
-        let errors = broker.errors.iter().map(|((key, code), count)| {
+        // Every consumer gets MEMBER_ID_REQUIRED once, as a step of joining its group (KIP-394).
+        let errors = broker.errors.iter();
+        let errors =
+            errors.filter(|((_, code), _)| *code != ResponseError::MemberIdRequired.code());
+        let errors = errors.map(|((key, code), count)| {
             let key = ApiKey::try_from(*key).map_or(String::new(), |key| format!("{key:?}"));
             ([("request", key), ("error", error_name(*code))], *count)
         });
