@@ -173,8 +173,8 @@ async fn append(
 }
 
 /// Takes one of the topic handle's in-flight slots, reserves the batch's size from the memory
-/// budget, and puts the batch into its partition's mailbox or queue. Calls run one at a time, so that a
-/// batch that waits for a slot or for memory is not overtaken.
+/// budget, and puts the batch into its partition's mailbox or queue. Calls run one at a time, so
+/// that a batch that waits for a slot or for memory is not overtaken.
 async fn send(topic: &Topic, partition: Option<i32>, batch: Batch) -> Result<Sent, EngineError> {
     let key = batch.key().map(<[u8]>::to_vec);
     let records = batch.into_records(topic.shared().clock());

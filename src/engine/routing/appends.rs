@@ -195,8 +195,8 @@ impl AppendDriver {
         self.appends.update(|queue, out| queue.on_forwarded(Instant::now(), leader, replies, out));
     }
 
-    /// Awaits a request and expires appends meanwhile. Gives the request up when the leader changes,
-    /// or when all appends up to `last_id` have expired.
+    /// Awaits a request and expires appends meanwhile. Gives the request up when the leader
+    /// changes, or when all appends up to `last_id` have expired.
     async fn while_useful<T>(
         &self,
         target: &Target,

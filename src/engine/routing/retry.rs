@@ -15,8 +15,8 @@ const MAX_BACKOFF: Duration = Duration::from_millis(100);
 /// Longer timeouts are cut to this, so that adding one to an `Instant` cannot overflow.
 const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3_600);
 
-/// Whether an error means that the leader has changed, is about to, or cannot be reached. A partition
-/// that is in this node's metadata is unknown only to a broker whose metadata is behind.
+/// Whether an error means that the leader has changed, is about to, or cannot be reached. A
+/// partition that is in this node's metadata is unknown only to a broker whose metadata is behind.
 pub(super) fn is_leader_error(code: ResponseError) -> bool {
     use ResponseError as E;
     matches!(
