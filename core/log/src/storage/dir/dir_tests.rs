@@ -223,7 +223,7 @@ fn a_volume_on_a_file_system_that_is_only_read_can_be_started_on() {
         let disk = ErrnoDisk::over(Arc::new(CrashDisk::new()));
         // The calls are: stat, create, sync of `/mnt`, sync of `/`.
         disk.fail(3, 1, errno);
-        assert_eq!(create(&disk, path).is_ok(), starts);
+        assert_eq!(create_dir_durably(&disk, path).is_ok(), starts);
         assert_eq!(disk.calls(), 4);
     }
 }
