@@ -50,7 +50,11 @@ struct Layers {
 
 const MODULES: [Layers; 5] = [
     Layers { folder: "core/wire/src/", path: "crate::", modules: &["base", "record", "codec"] },
-    Layers { folder: "core/log/src/", path: "crate::", modules: &["partition", "storage"] },
+    Layers {
+        folder: "core/log/src/",
+        path: "crate::",
+        modules: &["partition", "follower", "storage"],
+    },
     Layers {
         folder: "actors/broker/src/",
         path: "crate::",

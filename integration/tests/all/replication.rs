@@ -92,6 +92,12 @@ fn dirs(node: &OttlaProcess, prefix: &str) -> Vec<String> {
     names.filter(|name| name.starts_with(prefix)).collect()
 }
 
+/// The port that a broker's client listener is bound to, whichever it advertises.
+fn bound_port(node: &OttlaProcess) -> u16 {
+    let listener = node.options().get("listeners").and_then(|all| all.split(',').next());
+    listener.and_then(|it| it.rsplit(':').next()?.parse().ok()).expect("a client listener")
+}
+
 /// Forwards each new connection to the port in `target`.
 struct Relay {
     port: u16,
@@ -107,7 +113,7 @@ impl Relay {
         let advertised = format!("PLAINTEXT://127.0.0.1:{port}");
         let first = options.clone().set("advertised.listeners", advertised);
         let mut cluster = OttlaCluster::start_each(&[first, options.clone(), options.clone()]);
-        let target = Arc::new(AtomicU16::new(cluster.node(1).port()));
+        let target = Arc::new(AtomicU16::new(bound_port(cluster.node(1))));
         let relay = Self { port, target: Arc::clone(&target) };
         thread::spawn(move || {
             for near in listener.incoming().flatten() {
@@ -165,7 +171,7 @@ fn a_follower_that_reaches_the_wrong_broker_says_so_and_reconnects() {
     relay.target.store(cluster.node(3).port(), Ordering::Relaxed);
     cluster.node(2).start_again();
     wait_for_line("node 3 responds at this address", || cluster.node(2).log());
-    relay.target.store(cluster.node(1).port(), Ordering::Relaxed);
+    relay.target.store(bound_port(cluster.node(1)), Ordering::Relaxed);
     cluster.wait_for_isr("t", 2);
 }
 

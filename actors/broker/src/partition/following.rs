@@ -285,7 +285,10 @@ impl PartitionActor {
         let spec = self.cell.spec.load();
         let partition = spec.partition.clone();
         if to.is_empty() {
-            tracing::error!(%partition, "resigning as leader: a follower has records that this log has lost");
+            tracing::error!(
+                %partition,
+                "resigning as leader: a follower has records that this log has lost"
+            );
         }
         let change = IsrChange {
             topic_id: spec.topic_id,

@@ -48,7 +48,7 @@ pub(super) struct FetcherHandles {
     pub(super) throttle: Arc<Throttle>,
 }
 
-/// Sent by the replica manager to a replica fetcher: the partitions that it replicates have changed.
+/// Sent by the replica manager to a replica fetcher: its partitions have changed.
 #[derive(Default, Message)]
 #[rtype(result = "()")]
 pub(super) struct AssignPartitions {
@@ -267,7 +267,7 @@ async fn connect(
     cluster.verify_broker(&peer.connection, broker).map(|()| peer).map_err(FetchFailure::Connection)
 }
 
-/// Reports the state of the connection to `leader`, which may be this node's first sign of its death.
+/// Reports the state of the connection to `leader`, whose loss may be the first sign of death.
 fn set_connected(handles: &FetcherHandles, leader: BrokerId, is_connected: bool) {
     if let Some(cluster) = handles.controller.cluster() {
         cluster.set_connected(leader, is_connected);

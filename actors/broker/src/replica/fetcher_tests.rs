@@ -35,8 +35,8 @@ async fn start(id: &str, controller: &str, dir: &TempDir) -> Broker {
     Broker::start(Arc::new(Settings::with(pairs).unwrap()), Arc::new(RealDisk)).await.unwrap()
 }
 
-/// Creates a topic that broker 1 leads, and appends a record to each of `topics` so far. Waits until
-/// the follower has them all.
+/// Creates the last of `topics` with broker 1 as its leader, appends a record to each of them, and
+/// waits until the follower has them all.
 async fn replicate(leader: &Broker, follower: &Broker, topics: &[&'static str]) {
     let replicas = CreatableReplicaAssignment::default().with_broker_ids(vec![1.into(), 2.into()]);
     let topic = CreatableTopic::default()

@@ -1,4 +1,4 @@
-//! Derives from an image, or from its delta, which partitions this broker starts, updates and stops.
+//! Derives from an image or its delta which partitions this broker starts, updates and stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

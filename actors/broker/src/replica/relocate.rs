@@ -261,7 +261,7 @@ impl Mover {
     /// Copies the next chunk.
     async fn read(&mut self, copying: Copying) -> Result<(), Interruption> {
         if let Some(pause) = self.pause(0) {
-            // A pause lasts at most a second, after which the target and the rate are checked again.
+            // A pause lasts at most a second; then the target and the rate are checked again.
             self.copy = Some(copying);
             sleep(pause).await;
             return Ok(());

@@ -129,7 +129,7 @@ enum Step {
 #[derive(Debug, Default)]
 pub(super) struct Link {
     /// Whether the current connection has served a partition. Only the leader of the requested
-    /// epoch does that, which proves the peer's identity even if its release does not identify itself.
+    /// epoch does that, which proves the peer's identity even if its handshake has none.
     pub(super) is_verified: bool,
     /// When the current, unverified connection first rejected a partition.
     pub(super) rejecting_since_ms: Option<u64>,

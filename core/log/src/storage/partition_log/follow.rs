@@ -177,8 +177,8 @@ impl PartitionLog {
         (last >= self.log.log_start_offset()).then(|| self.epochs.epoch_for_offset(last)).flatten()
     }
 
-    /// The records that this log really has, for comparing it with other replicas. Offsets that were
-    /// skipped because their records are lost do not count.
+    /// The records that this log really has, for comparing it with other replicas. Offsets that
+    /// were skipped because their records are lost do not count.
     #[must_use]
     pub fn extent(&self) -> LogExtent {
         let end = self.log.lost_tail_start().unwrap_or(self.log.log_end_offset());
