@@ -19,7 +19,7 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::ProducerStateLost => 2,
         Bug::StaleSync => 3,
         Bug::PartialOffsetCommit => 1,
-        Bug::ReadTruncatesLog => 6,
+        Bug::ReadTruncatesLog => 9,
         Bug::RetainTooLittle => 11,
         Bug::FollowerSkipsProducerState => 14,
         Bug::PowerLossIgnored => 10,
@@ -28,6 +28,7 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::TruncateToHighWatermark => 12,
         Bug::KeepsDivergentRecords => 8,
         Bug::RecreatedLogLeads => 2,
+        Bug::BootIdTrusted => 1,
         _ => 0,
     }
 }

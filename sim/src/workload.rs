@@ -143,7 +143,8 @@ async fn verify(cluster: &Cluster) -> Result<Logs, String> {
 async fn read_logs(cluster: &Cluster, when: &str) -> Result<Logs, String> {
     let logs = timeout(READ_TIMEOUT, cluster.clients.read_all()).await;
     logs.unwrap_or_else(|_| Err("timed out".to_owned())).map_err(|error| {
-        let cause = recovery::check(cluster).err().map(|cause| format!("; {cause}"));
+        let cause = recovery::check(cluster).err().filter(|_| cluster.env.topology.is_cluster());
+        let cause = cause.map(|cause| format!("; {cause}"));
         format!("cannot read the logs {when}: {error}{}", cause.unwrap_or_default())
     })
 }
