@@ -163,8 +163,8 @@ impl Values {
 
     /// Makes an error about a resolved key quote the placeholder: the value may be a secret.
     pub(crate) fn redact(&self, mut error: SettingError) -> SettingError {
-        if let SettingError::Invalid { key, value, .. } | SettingError::Conflict { key, value, .. } =
-            &mut error
+        use SettingError::{Conflict, Invalid};
+        if let Invalid { key, value, .. } | Conflict { key, value, .. } = &mut error
             && let Some(written) = self.resolved.get(key.as_str())
         {
             value.clone_from(written);

@@ -13,7 +13,7 @@ use super::partition_ref::PartitionRef;
 
 /// What the metadata shows about the log of a replica, from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Evidence {
+pub(super) enum Evidence {
     /// The replica's broker is unregistered, or no longer has the log directory that held the
     /// replica.
     Lost,
@@ -28,7 +28,7 @@ enum Evidence {
 }
 
 impl PartitionRef<'_> {
-    fn evidence(&self, replica: BrokerId) -> Evidence {
+    pub(super) fn evidence(&self, replica: BrokerId) -> Evidence {
         let exit = self.isr_exits.iter().find(|exit| exit.replica == replica);
         let directory = exit.map_or_else(|| self.directory_of(replica), |exit| exit.directory);
         let has_directory =
@@ -59,7 +59,8 @@ impl PartitionRef<'_> {
     /// committed records.
     pub(super) fn best_live_replica(&self, excluded: &[BrokerId]) -> Option<BrokerId> {
         self.most_recent_available(excluded).first().copied().or_else(|| {
-            let is_live = |id| self.image.is_alive(id) && !excluded.contains(&id);
+            let is_live =
+                |id| self.image.is_alive(id) && !self.is_unreadable(id) && !excluded.contains(&id);
             self.best_replicas(is_live).first().copied()
         })
     }

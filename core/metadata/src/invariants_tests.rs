@@ -126,10 +126,14 @@ fn records_of(image: &MetadataImage, step: &Step) -> Vec<MetadataRecord> {
             vec![MetadataRecord::FeatureLevel { name, level: MetadataLevel::LATEST.0 }]
         }
         17.. => {
-            let (end, last_epoch) = (Offset(others.len() as i64), LeaderEpoch(step.flag.into()));
-            let log = LogExtent { start: Offset(0), end, last_epoch };
+            let epochs =
+                vec![EpochStart { epoch: LeaderEpoch(step.flag.into()), start: Offset(0) }];
+            let log =
+                LogExtent { end: Offset(others.len() as i64), epochs, ..LogExtent::default() };
+            let log = Some(log).filter(|_| step.kind < 21);
             let requests = image.report_requests(id).into_iter();
-            let reports: Vec<_> = requests.map(|request| LogReport { request, log }).collect();
+            let reports: Vec<_> =
+                requests.map(|request| LogReport { request, log: log.clone() }).collect();
             recover_replicas(image, id, Uuid::nil(), &reports)
         }
         6 => elect_preferred_leaders(image),

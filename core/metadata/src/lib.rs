@@ -23,6 +23,7 @@ mod internal_topics;
 mod invariants;
 mod leaders;
 mod level;
+mod log_extent;
 mod loss;
 mod names;
 mod nodes;
@@ -68,6 +69,7 @@ pub use leaders::{
     IsrChange, alter_isr, controlled_shutdown, elect_preferred_leaders, fence_brokers,
 };
 pub use level::{METADATA_LEVEL_FEATURE, MetadataLevel, upgrade_level};
+pub use log_extent::{EpochStart, LogExtent};
 pub use loss::{LogCondition, LossReport, register_with_losses};
 pub use names::{
     CLUSTER_METADATA, CONSUMER_OFFSETS, InvalidTopicName, is_internal_topic, validate_topic_name,
@@ -84,8 +86,7 @@ pub use record_codec::decode_records;
 #[cfg(test)]
 pub(crate) use record_codec::encode_records;
 pub use recovery::{
-    AbsentReplica, LogExtent, LogReport, ReplicaRecovery, ReplicaReport, ReportRequest,
-    recover_replicas,
+    AbsentReplica, LogReport, ReplicaRecovery, ReplicaReport, ReportRequest, recover_replicas,
 };
 pub use rules::{ConfigRules, EffectiveConfig, TopicDefaults};
 pub use update_features::{Feature, FeatureUpdate, FeatureUpdates, UpgradeType, update_features};

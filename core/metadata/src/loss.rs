@@ -67,8 +67,8 @@ impl LossReport {
         }
     }
 
-    /// The replicas that the broker's previous process knew to be complete. The current metadata does
-    /// not tell, because it also drops replicas that went down together with this one.
+    /// The replicas that the broker's previous process knew to be complete. The current metadata
+    /// does not tell, because it also drops replicas that went down together with this one.
     fn complete_before(&self, partition: PartitionRef<'_>) -> Vec<BrokerId> {
         let known = self.previous.partition_ref(partition.topic.id, partition.index);
         known.map_or_else(|| partition.replicas.clone(), |it| it.complete_replicas().collect())

@@ -48,15 +48,17 @@ pub fn alter_partitions(
     let mut draft = Draft::new(image);
     let mut response = Vec::with_capacity(alterations.len());
     for PartitionAlteration { topic, partition, operation } in alterations {
-        let record = match operation {
+        let result = match operation {
             PartitionOperation::ElectLeader { unclean } => {
                 elect_leader(&draft.image, topic, *partition, *unclean)
+                    .map(|record| push_election(&mut draft, record))
             }
             PartitionOperation::Reassign { target, keeps_count } => {
                 reassign(&draft.image, topic, *partition, target.as_deref(), *keeps_count)
+                    .map(|record| draft.push(record))
             }
         };
-        response.push(record.map(|record| draft.push(record)));
+        response.push(result);
     }
     Decision { records: draft.records, response }
 }
@@ -80,7 +82,7 @@ fn elect_leader(
     topic: &str,
     index: i32,
     unclean: bool,
-) -> Result<MetadataRecord, ApiError> {
+) -> Result<PartitionChangeRecord, ApiError> {
     let partition = find(image, topic, index)?;
     let mut record = partition.change();
     let preferred = partition.replicas.first().copied().unwrap_or(BrokerId(-1));
@@ -95,7 +97,7 @@ fn elect_leader(
         let is_ready = image.is_alive(preferred) && partition.isr.contains(&preferred);
         record.leader = is_ready.then_some(preferred);
         return match record.leader {
-            Some(_) => Ok(MetadataRecord::PartitionChange(record)),
+            Some(_) => Ok(record),
             None => Err(ApiError::new(
                 ResponseError::PreferredLeaderNotAvailable,
                 format!("preferred leader {preferred} is down or not in the ISR"),
@@ -109,7 +111,18 @@ fn elect_leader(
     record.leader = Some(next);
     // The other replicas may have diverged, so none of them enters the ELR.
     partition.set_isr(&mut record, &[next], &partition.replicas);
-    Ok(MetadataRecord::PartitionChange(record))
+    Ok(record)
+}
+
+/// Adds an election to `draft`, and completes the reassignment that the new ISR may satisfy. No ISR
+/// change would follow to do that.
+pub(super) fn push_election(draft: &mut Draft, election: PartitionChangeRecord) {
+    let (topic_id, index) = (election.topic_id, election.partition_id);
+    draft.push(MetadataRecord::PartitionChange(election));
+    let partition = draft.image.partition_ref(topic_id, index);
+    if let Some(record) = partition.and_then(|it| maybe_complete_reassignment(it, &it.isr)) {
+        draft.push(record);
+    }
 }
 
 /// Starts reassigning a partition to `target`, preferred leader first; `None` cancels an ongoing

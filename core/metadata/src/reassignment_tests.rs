@@ -101,8 +101,8 @@ fn leaders_are_chosen_by_hand() {
     // lead.
     let back = after(&all, &broker(1, None));
     assert_eq!(partition(&back).leader, BrokerId(-1));
-    let led =
-        partition(&after(&back, &elect_leader(&back, "t", 0, true).expect("broker 1 is alive")));
+    let election = elect_leader(&back, "t", 0, true).expect("broker 1 is alive");
+    let led = partition(&after(&back, &MetadataRecord::PartitionChange(election)));
     assert_eq!((led.leader, led.isr), (BrokerId(1), ids(&[1])));
 }
 

@@ -12,11 +12,12 @@ use uuid::Uuid;
 
 use super::codec::{CodecError, Reader, Writer};
 use super::level::{METADATA_LEVEL_FEATURE, MetadataLevel};
+use super::log_extent::{EpochStart, LogExtent};
 use super::record::{
     BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, IsrExit,
     MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
 };
-use super::recovery::{LogExtent, ReplicaRecovery, ReplicaReport};
+use super::recovery::{ReplicaRecovery, ReplicaReport};
 
 const FRAME_VERSION: u32 = 1;
 
@@ -207,15 +208,36 @@ fn read_isr_exits(r: &mut Reader<'_>) -> Result<Vec<IsrExit>, CodecError> {
     })
 }
 
+fn log_extent(w: &mut Writer, log: &LogExtent) {
+    w.i64(log.start.0);
+    w.i64(log.end.0);
+    w.i64(log.high_watermark.0);
+    w.list(&log.epochs, |w, entry| {
+        w.i32(entry.epoch.0);
+        w.i64(entry.start.0);
+    });
+}
+
+fn read_log_extent(r: &mut Reader<'_>) -> Result<LogExtent, CodecError> {
+    Ok(LogExtent {
+        start: Offset(r.i64()?),
+        end: Offset(r.i64()?),
+        high_watermark: Offset(r.i64()?),
+        epochs: r
+            .list(|r| Ok(EpochStart { epoch: LeaderEpoch(r.i32()?), start: Offset(r.i64()?) }))?,
+    })
+}
+
 fn recovery_field(recovery: &ReplicaRecovery) -> (u32, Writer) {
     let mut w = Writer::default();
     brokers(&mut w, &recovery.awaited);
     brokers(&mut w, &recovery.expected);
     w.list(&recovery.reports, |w, ReplicaReport { replica, log }| {
         w.i32(replica.0);
-        w.i64(log.start.0);
-        w.i64(log.end.0);
-        w.i32(log.last_epoch.0);
+        w.bool(log.is_some());
+        if let Some(log) = log {
+            log_extent(w, log);
+        }
         w.no_tagged();
     });
     w.no_tagged();
@@ -226,8 +248,7 @@ fn read_recovery(r: &mut Reader<'_>) -> Result<ReplicaRecovery, CodecError> {
     let (awaited, expected) = (read_brokers(r)?, read_brokers(r)?);
     let reports = r.list(|r| {
         let replica = BrokerId(r.i32()?);
-        let (start, end) = (Offset(r.i64()?), Offset(r.i64()?));
-        let log = LogExtent { start, end, last_epoch: LeaderEpoch(r.i32()?) };
+        let log = if r.bool()? { Some(read_log_extent(r)?) } else { None };
         r.no_tagged()?;
         Ok(ReplicaReport { replica, log })
     })?;

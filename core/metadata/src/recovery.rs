@@ -3,28 +3,19 @@
 //!
 //! Every live replica of a leaderless partition reports where its log ends. While the ISR has a
 //! member, the reports only guide an unclean election. Once the last member may have lost records
-//! (see `loss.rs`), the ISR is empty, and the replica with the most recent log is elected as soon as
-//! no absent replica can be better.
+//! (see `loss.rs`), the ISR is empty, and the replica with the most recent log is elected as soon
+//! as no absent replica can be better.
 
-use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
+use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use uuid::Uuid;
 
 use super::decision::Draft;
 use super::image::{MetadataImage, PartitionKey};
 use super::level::MetadataLevel;
+use super::log_extent::LogExtent;
 use super::partition_ref::PartitionRef;
-use super::record::MetadataRecord;
-
-/// The extent of a replica's log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LogExtent {
-    /// The log start offset.
-    pub start: Offset,
-    /// The offset after the last record that is really present.
-    pub end: Offset,
-    /// The leader epoch of the last record; -1 if the log is empty.
-    pub last_epoch: LeaderEpoch,
-}
+use super::reassignment::push_election;
+use super::record::{MetadataRecord, PartitionChangeRecord};
 
 /// What is known about the replicas of a leaderless partition. Electing a leader clears it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,20 +23,20 @@ pub struct ReplicaRecovery {
     /// The replicas that must report even if they are down, because they may have committed records
     /// that the others lack.
     pub awaited: Vec<BrokerId>,
-    /// The replicas that were complete when the last ISR member crashed with no sign of a loss. They
-    /// are waited for, but not for ever.
+    /// The replicas that were complete when the last ISR member crashed with no sign of a loss.
+    /// They are waited for, but not for ever.
     pub expected: Vec<BrokerId>,
     /// The latest report of each replica.
     pub reports: Vec<ReplicaReport>,
 }
 
 /// The log of one replica, as recorded in the metadata.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaReport {
     /// The replica's broker.
     pub replica: BrokerId,
-    /// Its log.
-    pub log: LogExtent,
+    /// Its log; `None` if that cannot be opened.
+    pub log: Option<LogExtent>,
 }
 
 /// A leaderless partition whose replica on some broker has yet to report.
@@ -57,11 +48,13 @@ pub struct ReportRequest {
     pub topic_id: TopicId,
     /// The leader epoch in which the log must be read. Nothing is appended during this epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The replica that is down and that the report would leave out of the election, if any.
+    /// Whether the log has been reported as unreadable, so that only a readable one is news.
+    pub is_unreadable: bool,
+    /// A replica that has not reported, and that this report could leave out of the election.
     pub excludes: Option<AbsentReplica>,
 }
 
-/// A replica that is down, and that an election need not wait for.
+/// A replica that has not reported, and that an election need not wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AbsentReplica {
     /// Whether it had all committed records when the last ISR member crashed.
@@ -75,8 +68,8 @@ pub struct AbsentReplica {
 pub struct LogReport {
     /// The request.
     pub request: ReportRequest,
-    /// The broker's log.
-    pub log: LogExtent,
+    /// The broker's log; `None` if that cannot be opened.
+    pub log: Option<LogExtent>,
 }
 
 impl MetadataImage {
@@ -100,6 +93,7 @@ impl MetadataImage {
             partition: TopicPartition::new(&*partition.topic.name, partition.index),
             topic_id: partition.topic.id,
             leader_epoch: partition.leader_epoch,
+            is_unreadable: partition.is_unreadable(broker),
             excludes: partition.excluded_by_report(broker),
         };
         self.partition_refs().filter(|it| it.expects_report(broker)).map(request).collect()
@@ -132,16 +126,19 @@ pub fn recover_replicas(
         let found = found.filter(|it| it.leader_epoch == request.leader_epoch);
         let Some(partition) = found.filter(|it| it.expects_report(broker)) else { continue };
         let mut recovery = partition.recovery();
-        recovery.reports.push(ReplicaReport { replica: broker, log: *log });
+        recovery.reports.retain(|report| report.replica != broker);
+        recovery.reports.push(ReplicaReport { replica: broker, log: log.clone() });
         let mut record = partition.change();
         record.recovery = Some(recovery);
         draft.push(MetadataRecord::PartitionChange(record));
     }
-    let elections = draft.image.recovering().filter_map(|it| it.recovery_election());
-    draft.records.iter().cloned().chain(elections).collect()
+    let elections: Vec<_> =
+        draft.image.recovering().filter_map(|it| it.recovery_election()).collect();
+    elections.into_iter().for_each(|election| push_election(&mut draft, election));
+    draft.records
 }
 
-impl PartitionRef<'_> {
+impl<'a> PartitionRef<'a> {
     /// A copy of the partition's recovery state.
     pub(super) fn recovery(&self) -> ReplicaRecovery {
         self.image.recovery(self.topic.id, self.index).cloned().unwrap_or_default()
@@ -153,13 +150,21 @@ impl PartitionRef<'_> {
         self.isr.is_empty() && self.image.recovery(self.topic.id, self.index).is_some()
     }
 
-    fn report_of(&self, replica: BrokerId) -> Option<LogExtent> {
+    fn report(&self, replica: BrokerId) -> Option<&'a ReplicaReport> {
         let reports = &self.image.recovery(self.topic.id, self.index)?.reports;
-        reports.iter().find(|report| report.replica == replica).map(|report| report.log)
+        reports.iter().find(|report| report.replica == replica)
+    }
+
+    fn report_of(&self, replica: BrokerId) -> Option<&'a LogExtent> {
+        self.report(replica)?.log.as_ref()
+    }
+
+    pub(super) fn is_unreadable(&self, replica: BrokerId) -> bool {
+        self.report(replica).is_some_and(|report| report.log.is_none())
     }
 
     /// Whether the replica's broker is unfenced and its log directory is online.
-    fn is_available(&self, replica: BrokerId) -> bool {
+    fn is_online(&self, replica: BrokerId) -> bool {
         let directory = self.directory_of(replica);
         self.image.broker(replica).is_some_and(|broker| {
             let dirs = &broker.log_dirs;
@@ -167,12 +172,16 @@ impl PartitionRef<'_> {
         })
     }
 
+    fn is_available(&self, replica: BrokerId) -> bool {
+        self.is_online(replica) && !self.is_unreadable(replica)
+    }
+
     fn expects_report(&self, replica: BrokerId) -> bool {
         !self.has_leader()
             && self.replicas.len() > 1
             && self.replicas.contains(&replica)
             && self.image.metadata_level() >= MetadataLevel::REPLICA_RECOVERY
-            && self.is_available(replica)
+            && self.is_online(replica)
             && self.report_of(replica).is_none()
     }
 
@@ -181,33 +190,26 @@ impl PartitionRef<'_> {
         self.replicas.iter().copied().filter(|id| self.image.broker(*id).is_some())
     }
 
+    /// Goes by the reports and not by who is fenced, because a dead broker is fenced only later.
     fn excluded_by_report(&self, reporter: BrokerId) -> Option<AbsentReplica> {
         let ReplicaRecovery { awaited, expected, .. } = self.recovery();
-        if !self.needs_recovery()
-            || !awaited.contains(&reporter)
-            || self.has_available_elr()
-            || self.unclean_election_enabled()
-        {
-            return None;
-        }
-        let is_excluded = |id: &BrokerId| {
-            !self.is_available(*id) && self.report_of(*id).is_none() && !awaited.contains(id)
-        };
+        let has_reported = |id: &BrokerId| self.report_of(*id).is_some();
+        let may_exclude = self.needs_recovery()
+            && awaited.contains(&reporter)
+            && !self.elr().iter().any(has_reported)
+            && !self.unclean_election_enabled();
+        let is_excluded = |id: &BrokerId| may_exclude && !has_reported(id) && !awaited.contains(id);
         let was_complete = |id| expected.contains(&id) || self.elr().contains(&id);
         let absent = |broker| AbsentReplica { was_complete: was_complete(broker), broker };
         self.registered_replicas().filter(is_excluded).map(absent).max()
-    }
-
-    /// Whether an ELR member can report. It has every committed record, so no other is needed.
-    fn has_available_elr(&self) -> bool {
-        self.elr().iter().any(|id| self.is_available(*id))
     }
 
     fn blocking_replicas(&self) -> Vec<BrokerId> {
         if !self.needs_recovery() {
             return self.complete_replicas().filter(|id| !self.is_available(*id)).collect();
         }
-        if self.has_available_elr() {
+        // An ELR member has every committed record, so no absent replica is needed.
+        if self.elr().iter().any(|id| self.is_available(*id)) {
             return Vec::new();
         }
         let awaited = self.recovery().awaited;
@@ -222,16 +224,26 @@ impl PartitionRef<'_> {
 
     /// Of the `candidates` that have reported, returns those with the most recent log.
     ///
-    /// As in Raft, a log whose last record has a higher epoch, or the same epoch and a higher
-    /// offset, contains every committed record of the other. Records below any candidate's log
-    /// start offset were deleted on purpose and do not count.
-    fn most_recent(&self, mut candidates: Vec<BrokerId>) -> Vec<BrokerId> {
-        let logs = || candidates.iter().filter_map(|id| self.report_of(*id));
-        let Some(start) = logs().map(|log| log.start).max() else { return Vec::new() };
-        let rank = |log: LogExtent| ((log.end > start).then_some(log.last_epoch), log.end);
-        let best = logs().map(rank).max();
-        candidates.retain(|id| self.report_of(*id).map(rank) == best);
-        candidates
+    /// As in Raft, a higher last epoch wins, and then a higher end offset. But unlike in Raft, a
+    /// leader commits older records without writing one of its own epoch. So uncommitted records of
+    /// a higher epoch lose against diverging ones on a replica that was in the ISR later. Records
+    /// below any candidate's log start offset were deleted on purpose and do not count.
+    fn most_recent(&self, candidates: Vec<BrokerId>) -> Vec<BrokerId> {
+        let reported = candidates.into_iter().filter_map(|id| Some((id, self.report_of(id)?)));
+        let reported: Vec<_> = reported.collect();
+        let Some(start) = reported.iter().map(|(_, log)| log.start).max() else {
+            return Vec::new();
+        };
+        let is_superseded = |id: BrokerId, log: &LogExtent| {
+            reported.iter().any(|(other, theirs)| {
+                self.evidence(*other) > self.evidence(id) && log.branches_off_uncommitted(theirs)
+            })
+        };
+        let ranks = reported.iter().filter(|(id, log)| !is_superseded(*id, log));
+        let ranks =
+            ranks.map(|(id, log)| (*id, (log.last_epoch().filter(|_| log.end > start), log.end)));
+        let best = ranks.clone().map(|(_, rank)| rank).max();
+        ranks.filter(|(_, rank)| Some(*rank) == best).map(|(id, _)| id).collect()
     }
 
     /// Of the available replicas that are not `excluded`, returns those with the most recent log;
@@ -247,14 +259,14 @@ impl PartitionRef<'_> {
     }
 
     /// The election that ends the recovery, if it is due. Replicas with equal logs form the ISR.
-    fn recovery_election(&self) -> Option<MetadataRecord> {
+    fn recovery_election(&self) -> Option<PartitionChangeRecord> {
         let is_due = self.unclean_election_enabled()
             || self.needs_recovery() && self.blocking_replicas().is_empty();
         let isr = self.most_recent_available(&[]);
         let mut record = self.change();
         record.leader = Some(*isr.first().filter(|_| is_due)?);
         self.set_isr(&mut record, &isr, &self.replicas);
-        Some(MetadataRecord::PartitionChange(record))
+        Some(record)
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use ottla_wire::base::Offset;
+
 use super::super::testing::{broker, cluster, ids, placed};
 use super::super::*;
 use super::*;
@@ -58,9 +60,9 @@ impl Cluster {
         self.decide(register_with_losses(&self.0, record, &losses, 1));
     }
 
-    fn report_log(&mut self, id: i32, log: LogExtent) {
+    fn report_log(&mut self, id: i32, log: impl Into<Option<LogExtent>>) {
         let [request] = self.0.report_requests(BrokerId(id)).try_into().unwrap();
-        let reports = [LogReport { request, log }];
+        let reports = [LogReport { request, log: log.into() }];
         self.decide(recover_replicas(&self.0, BrokerId(id), Uuid::nil(), &reports));
     }
 
@@ -87,7 +89,9 @@ impl Cluster {
 }
 
 fn extent(start: i64, epoch: i32, end: i64) -> LogExtent {
-    LogExtent { start: Offset(start), end: Offset(end), last_epoch: LeaderEpoch(epoch) }
+    let (start, end) = (Offset(start), Offset(end));
+    let epochs = (epoch >= 0).then_some(EpochStart { epoch: LeaderEpoch(epoch), start });
+    LogExtent { start, end, high_watermark: end, epochs: epochs.into_iter().collect() }
 }
 
 /// All brokers have restarted at once, in the given order.
@@ -156,9 +160,9 @@ fn a_replica_that_crashed_with_the_others_is_expected_although_it_was_fenced() {
     let absent = AbsentReplica { was_complete: true, broker: BrokerId(3) };
     assert_eq!(cluster.0.report_requests(BrokerId(2))[0].excludes, Some(absent));
     cluster.restart(3, LogCondition::Crashed, &before);
+    cluster.report(3, 0, 200);
     assert_eq!(cluster.0.report_requests(BrokerId(2))[0].excludes, None);
     cluster.report(2, 0, 50);
-    cluster.report(3, 0, 200);
     assert_eq!(cluster.leader(), 3);
 }
 
@@ -245,10 +249,10 @@ fn an_unclean_election_compares_logs_while_the_isr_is_down() {
 fn reports_of_another_process_or_epoch_are_ignored() {
     let cluster = all_restarted([1, 2, 3], LogCondition::Crashed);
     let [request] = cluster.0.report_requests(BrokerId(1)).try_into().unwrap();
-    let report = LogReport { request: request.clone(), log: extent(0, 0, 9) };
+    let report = LogReport { request: request.clone(), log: Some(extent(0, 0, 9)) };
     assert_eq!(recover_replicas(&cluster.0, BrokerId(1), Uuid::max(), &[report]), []);
     let request = ReportRequest { leader_epoch: LeaderEpoch(0), ..request };
-    let report = LogReport { request, log: extent(0, 0, 9) };
+    let report = LogReport { request, log: Some(extent(0, 0, 9)) };
     assert_eq!(recover_replicas(&cluster.0, BrokerId(1), Uuid::nil(), &[report]), []);
 }
 
@@ -284,9 +288,58 @@ fn a_crashed_replica_does_not_leave_the_partition_to_one_that_may_never_return()
         cluster.decide(register_with_losses(&cluster.0, record, &losses, 1));
     }
     cluster.report(1, 0, 200);
-    cluster.fence(&[3]);
     let absent = AbsentReplica { was_complete: true, broker: BrokerId(3) };
-    assert_eq!(cluster.0.report_requests(BrokerId(2))[0].excludes, Some(absent));
+    let excludes = cluster.0.report_requests(BrokerId(2))[0].excludes;
+    assert_eq!(excludes, Some(absent), "also before broker 3 is fenced");
+    cluster.fence(&[3]);
     cluster.report(2, 0, 200);
     assert_eq!(cluster.isr(), ids(&[1, 2]));
+}
+
+/// Broker 2 led epoch 1 and left the ISR. The others then committed offsets 100 to 109 of epoch 0.
+#[test]
+fn uncommitted_records_of_a_higher_epoch_lose_against_a_later_isr_member() {
+    let branch = |high_watermark| {
+        let mut log = LogExtent { high_watermark: Offset(high_watermark), ..extent(0, 0, 101) };
+        log.epochs.push(EpochStart { epoch: LeaderEpoch(1), start: Offset(100) });
+        log
+    };
+    // Broker 2 wins if its record is committed, or if the others have only lost it.
+    for (high_watermark, others_end, leader) in [(100, 110, 1), (101, 110, 2), (100, 100, 2)] {
+        let mut cluster = Cluster::new(2);
+        cluster.fence(&[2]);
+        let before = cluster.clone();
+        for id in [1, 2, 3] {
+            cluster.restart(id, LogCondition::Incomplete, &before);
+        }
+        cluster.report(1, 0, others_end);
+        cluster.report(3, 0, others_end);
+        cluster.report_log(2, branch(high_watermark));
+        assert_eq!(cluster.leader(), leader);
+    }
+}
+
+#[test]
+fn a_log_that_cannot_be_opened_is_named_and_never_elected() {
+    let mut cluster = all_restarted([1, 2, 3], LogCondition::Incomplete);
+    cluster.report(1, 0, 50);
+    cluster.report(2, 0, 60);
+    cluster.report_log(3, None);
+    assert_eq!((cluster.leader(), cluster.blocking()), (-1, ids(&[3])));
+    let mut repaired = cluster.clone();
+    repaired.report(3, 0, 200);
+    let operation = PartitionOperation::ElectLeader { unclean: true };
+    let election = PartitionAlteration { topic: "t".into(), partition: 0, operation };
+    cluster.decide(alter_partitions(&cluster.0, &[election]).records);
+    assert_eq!((repaired.leader(), cluster.leader()), (3, 2));
+}
+
+#[test]
+fn an_election_completes_the_reassignment_that_it_satisfies() {
+    let mut cluster = all_restarted([1, 2, 3], LogCondition::Incomplete);
+    let operation = PartitionOperation::Reassign { target: Some(ids(&[1, 2])), keeps_count: false };
+    let reassignment = PartitionAlteration { topic: "t".into(), partition: 0, operation };
+    cluster.decide(alter_partitions(&cluster.0, &[reassignment]).records);
+    (1..=3).for_each(|id| cluster.report(id, -1, 0));
+    assert_eq!(cluster.0.partition("t", 0).unwrap().replicas, ids(&[1, 2]));
 }

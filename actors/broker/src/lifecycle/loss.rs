@@ -152,7 +152,7 @@ async fn log_condition(
     let reached = dir.log_dir().state_of(&partition).end;
     let extent = node.partitions.extent(&partition, LeaderEpoch::NONE).await;
     let is_torn = dir.log_dir().progress().has_truncated(&partition);
-    if is_torn || extent.is_none_or(|log| log.end < reached) {
+    if is_torn || !extent.is_ok_and(|log| log.end >= reached) {
         condition = condition.max(LogCondition::Incomplete);
     }
     (partition, Some(condition))

@@ -41,15 +41,14 @@ impl Handler<ReadExtent> for PartitionActor {
 }
 
 impl Partitions {
-    /// Reads the extent of a partition's log in leader epoch `epoch` or later; `None` if the log is
-    /// not open or the epoch has not been applied yet.
+    /// Reads the extent of a partition's log in leader epoch `epoch` or later.
     pub(crate) async fn extent(
         &self,
         partition: &TopicPartition,
         epoch: LeaderEpoch,
-    ) -> Option<LogExtent> {
+    ) -> Result<LogExtent, PartitionError> {
         let (reply, response) = ReplyPort::oneshot();
         self.send(partition, ReadExtent { epoch, reply });
-        response.await.ok()
+        response.await
     }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::future::join_all;
+use ottla_log::partition::PartitionError;
 use ottla_metadata::{AbsentReplica, LogReport, MetadataImage, ReportRequest};
 use ottla_runtime::{monotonic_ms, sleep};
 use ottla_wire::base::BrokerId;
@@ -19,7 +20,7 @@ use crate::controller::{BrokerRequest, ControllerHandle};
 use crate::partition::Partitions;
 
 /// The backoff after a round that left reports or elections outstanding.
-const BACKOFF: Duration = Duration::from_millis(50);
+const BACKOFF: Duration = Duration::from_millis(25);
 
 /// How long after its registration a broker waits for an absent replica that was already behind.
 /// Brokers that were started together register within this time.
@@ -115,7 +116,11 @@ impl LogReporter {
 
     async fn read_logs(&self, requests: Vec<ReportRequest>) -> Vec<LogReport> {
         let read = async |request: ReportRequest| {
-            let log = self.partitions.extent(&request.partition, request.leader_epoch).await?;
+            let log = match self.partitions.extent(&request.partition, request.leader_epoch).await {
+                Ok(log) => Some(log),
+                Err(PartitionError::StorageError) if !request.is_unreadable => None,
+                Err(_) => return None,
+            };
             Some(LogReport { request, log })
         };
         join_all(requests.into_iter().map(read)).await.into_iter().flatten().collect()

@@ -24,7 +24,8 @@ impl Handler<FindExtent> for StorageActor {
     fn handle(&mut self, FindExtent { log, reply }: FindExtent, _: &mut Context<Self>) {
         self.run_or_defer(log, move |this| {
             this.write_out(log);
-            reply.send(this.slots.get_mut(log).map(|slot| slot.log.extent()).ok_or(NOT_OPEN));
+            let Some(slot) = this.slots.get_mut(log) else { return reply.send(Err(NOT_OPEN)) };
+            reply.send(Ok(slot.log.extent(slot.high_watermark.get().unwrap_or_default())));
         });
     }
 }

@@ -26,7 +26,8 @@ pub(super) struct Boot {
 }
 
 impl Boot {
-    /// Compares the stored boot id with the current one. If either is unknown, no reboot is assumed.
+    /// Compares the stored boot id with the current one. If either is unknown, no reboot is
+    /// assumed.
     pub(super) fn detect(disk: &dyn Disk, dir: &Path) -> Result<Self, StorageError> {
         // Treat an unreadable file as missing.
         let before = layout::read_text(disk, &dir.join(BOOT), MAX_FILE).unwrap_or_default();

@@ -236,8 +236,8 @@ impl LogDir {
         self.env.disk.exists(&path).map_err(|error| StorageError::io("stat", &path, error))
     }
 
-    /// Whether the machine rebooted after an unclean shutdown of this directory, or its disk failed,
-    /// so that unsynced writes may be lost.
+    /// Whether the machine rebooted after an unclean shutdown of this directory, or its disk
+    /// failed, so that unsynced writes may be lost.
     #[must_use]
     pub fn lost_power(&self) -> bool {
         !self.was_clean && self.boot.lost_power()

@@ -3,7 +3,7 @@
 
 use std::io::IoSlice;
 
-use ottla_metadata::{LogExtent, is_internal_topic};
+use ottla_metadata::{EpochStart, LogExtent, is_internal_topic};
 use ottla_wire::base::{Bug, LeaderEpoch, Offset, Tick};
 use ottla_wire::record::{
     Batch, BatchBuilder, BatchIter, Compression, NO_TIMESTAMP, RecordError, verify_crc,
@@ -180,11 +180,16 @@ impl PartitionLog {
     /// The records that this log really has, for comparing it with other replicas. Offsets that
     /// were skipped because their records are lost do not count.
     #[must_use]
-    pub fn extent(&self) -> LogExtent {
+    pub fn extent(&self, high_watermark: Offset) -> LogExtent {
         let end = self.log.lost_tail_start().unwrap_or(self.log.log_end_offset());
         let start = self.log.log_start_offset().min(end);
-        let epoch = self.epochs.epoch_for_offset(end.plus(-1)).filter(|_| start < end);
-        LogExtent { start, end, last_epoch: epoch.unwrap_or(LeaderEpoch::NONE) }
+        let entries = self.epochs.entries().iter().rev();
+        let entries = entries.filter(|it| start < end && it.start_offset < end);
+        let newest = entries.take(LogExtent::MAX_EPOCHS);
+        let mut epochs: Vec<_> =
+            newest.map(|it| EpochStart { epoch: it.epoch, start: it.start_offset }).collect();
+        epochs.reverse();
+        LogExtent { start, end, high_watermark: high_watermark.min(end), epochs }
     }
 
     /// The offset up to which this log may match the leader's. `epoch` is the leader's largest

@@ -1,0 +1,43 @@
+//! The summary of a replica's log that is compared in a replica recovery.
+
+use ottla_wire::base::{LeaderEpoch, Offset};
+
+/// The extent of a replica's log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogExtent {
+    /// The log start offset.
+    pub start: Offset,
+    /// The offset after the last record that is really present.
+    pub end: Offset,
+    /// The high watermark as far as the replica knows it.
+    pub high_watermark: Offset,
+    /// The newest leader epochs that have records, oldest first; empty if the log is.
+    pub epochs: Vec<EpochStart>,
+}
+
+/// The first offset of a leader epoch in a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EpochStart {
+    /// The leader epoch.
+    pub epoch: LeaderEpoch,
+    /// The offset of its first record.
+    pub start: Offset,
+}
+
+impl LogExtent {
+    /// The number of epochs that a replica reports.
+    pub const MAX_EPOCHS: usize = 8;
+
+    /// The leader epoch of the last record.
+    pub(super) fn last_epoch(&self) -> Option<LeaderEpoch> {
+        self.epochs.last().map(|entry| entry.epoch)
+    }
+
+    /// Whether this log has records of a later epoch at offsets where `other` has its own, and none
+    /// of them is known to be committed.
+    pub(super) fn branches_off_uncommitted(&self, other: &Self) -> bool {
+        let Some(theirs) = other.last_epoch() else { return false };
+        let branch = self.epochs.iter().find(|entry| entry.epoch > theirs);
+        branch.is_some_and(|it| it.start < other.end && it.start >= self.high_watermark)
+    }
+}
