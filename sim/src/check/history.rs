@@ -289,10 +289,15 @@ impl History {
     /// Checks that each producer's records appear once and in send order.
     fn check_order(&mut self, partition: Partition, log: &[(i64, Bytes)]) {
         let mut last: BTreeMap<u32, u32> = BTreeMap::new();
+        let mut known = BTreeSet::new();
+        // a log that has lost a producer's state accepts any of its retried batches first
+        let lost = self.destroyed.iter().filter(|(_, other, _)| *other == partition);
+        let forgotten: BTreeSet<u32> = lost.map(|(id, ..)| id.producer).collect();
         for (offset, value) in log {
             let Some(id) = RecordId::of(value) else { continue };
+            let is_duplicate = !known.insert(id);
             if let Some(before) = last.insert(id.producer, id.number)
-                && before >= id.number
+                && (is_duplicate || before >= id.number && !forgotten.contains(&id.producer))
             {
                 let what = format!(
                     "{partition}@{offset}: {id:?} is duplicated or out of order, \
