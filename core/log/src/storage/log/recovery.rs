@@ -276,7 +276,8 @@ impl<'a> Opening<'a> {
             // An offset gap between segments does not by itself end the log: compaction leaves
             // gaps, and a segment may have been deleted by hand.
             let hole = expected.is_some_and(|end| end != base);
-            let lost_end = lost_power && expected >= Some(synced) && !self.open.config.compact;
+            // A cleaner fsyncs what it writes, so its gaps lie below the recovery point.
+            let lost_end = lost_power && expected >= Some(synced);
             // An empty last segment after a gap may be left over from an unfinished truncation, so
             // the scan stops before it.
             let is_empty = next.is_none() && segment.size() == 0;

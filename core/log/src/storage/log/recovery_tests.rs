@@ -229,7 +229,13 @@ fn a_hole_costs_what_is_missing() {
 
 #[test]
 fn behind_an_end_that_was_lost_with_the_power_the_rest_is_set_aside() {
+    assert_rest_is_set_aside(false);
+    assert_rest_is_set_aside(true);
+}
+
+fn assert_rest_is_set_aside(compact: bool) {
     let (mut fixture, log) = Fixture::new();
+    Arc::make_mut(&mut fixture.config).compact = compact;
     let bases: Vec<Offset> = log.base_offsets().collect();
     let sizes: Vec<u32> = log.closed.iter().map(Segment::size).collect();
     drop(log);
