@@ -465,7 +465,7 @@ impl<A, W> PartitionMachine<A, W> {
             return Err(PartitionError::InvalidRequiredAcks);
         }
         self.check_leader(LeaderEpoch::NONE)?;
-        if self.lease_expired {
+        if self.lease_expired || matches!(&self.role, Role::Leading(it) if it.has_resigned) {
             return Err(PartitionError::LEADER_UNKNOWN);
         }
         if acks == -1 && self.isr_size() < self.effective_min_isr() {

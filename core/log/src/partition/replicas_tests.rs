@@ -385,5 +385,6 @@ fn a_leader_resigns_if_a_follower_has_more_of_its_own_epoch() {
         assert!(machine.check_follower_not_ahead(IDS[1], &fetch(12, 3), out).is_err());
     });
     assert_eq!(resignation.map(|proposal| proposal.to), Some(Vec::new()));
-    assert!(machine.admit(1).is_err());
+    machine.set_lease_expired(false, &mut out);
+    assert!(machine.admit(1).is_err(), "a renewed lease does not undo the resignation");
 }

@@ -11,7 +11,7 @@ impl<A, W> PartitionMachine<A, W> {
     /// proposes an empty ISR, which the controller takes as its resignation.
     ///
     /// # Errors
-    /// When the follower is ahead. It must not be told to truncate.
+    /// When this or an earlier fetch was ahead. The follower must not be told to truncate.
     pub fn check_follower_not_ahead(
         &mut self,
         follower: BrokerId,
@@ -25,8 +25,11 @@ impl<A, W> PartitionMachine<A, W> {
             && follower != self.local
             && self.leadership.replicas.contains(&follower)
             && self.serves();
-        let Some(leading) = self.role.leading().filter(|_| is_ahead) else { return Ok(()) };
-        self.lease_expired = true;
+        let Some(leading) = self.role.leading() else { return Ok(()) };
+        leading.has_resigned |= is_ahead;
+        if !leading.has_resigned {
+            return Ok(());
+        }
         if !leading.has_pending_isr_change() {
             leading.set_pending_isr_change(Some(Vec::new()));
             let (from, to) = (self.leadership.isr.clone(), Vec::new());

@@ -31,6 +31,8 @@ pub(super) struct Leading {
     began_at: Option<Offset>,
     /// Set while an ISR change is in flight; holds the replicas that it adds.
     proposed: Option<Vec<BrokerId>>,
+    /// Whether this leader has found that its log lacks records. Only a new epoch ends that.
+    pub(super) has_resigned: bool,
     /// The highest log start offset that DeleteRecords has set under this leader.
     deleted_to: Offset,
 }
