@@ -187,7 +187,7 @@ fn balance_says_when_no_broker_can_stand_in_for_a_forgotten_one() {
     let mut cluster = cluster_with_records(&replicated());
     let bootstrap = cluster.node(1).bootstrap();
     cluster.node(3).stop();
-    command_output("cluster unregister --id 3 --force", &bootstrap);
+    command_output("cluster unregister --id 3", &bootstrap);
     wait_for_line("an unregistered broker in 1 partition", || {
         command_output("cluster balance", &bootstrap)
     });

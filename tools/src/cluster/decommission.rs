@@ -285,9 +285,10 @@ pub(super) async fn unregister(
     }
 }
 
-/// Fails if the broker has replicas. With `force`, only warns about those that are offline.
+/// Fails if a partition still depends on the broker, unless `force` is set. Otherwise warns about
+/// the replicas that it leaves missing.
 async fn check_replicas(admin: &Admin, id: i32, force: bool) -> Result<(), Stop> {
-    let (mut hosted, mut offline) = (Vec::new(), Vec::new());
+    let (mut hosted, mut offline, mut is_needed) = (Vec::new(), Vec::new(), false);
     for topic in admin.list_topics().await? {
         let name = topic.name.as_ref().map(|name| name.as_str()).unwrap_or_default();
         for it in topic.partitions.iter().filter(|it| it.replica_nodes.contains(&id.into())) {
@@ -295,10 +296,12 @@ async fn check_replicas(admin: &Admin, id: i32, force: bool) -> Result<(), Stop>
             if it.leader_id.0 < 0 {
                 offline.push(at.clone());
             }
+            is_needed |= it.leader_id.0 < 0 || it.isr_nodes.contains(&id.into());
             hosted.push(at);
         }
     }
-    if let Some(hosted) = some_of(hosted.iter()).filter(|_| !force) {
+    let Some(hosted) = some_of(hosted.iter()) else { return Ok(()) };
+    if is_needed && !force {
         return Err(Stop::error(format!(
             "broker {id} still has replicas of {hosted}: `ottla cluster decommission {id}` moves \
              them and then unregisters it. --force unregisters it and leaves them missing"
@@ -311,6 +314,7 @@ async fn check_replicas(admin: &Admin, id: i32, force: bool) -> Result<(), Stop>
             counted(offline.len(), "offline partition")
         );
     }
+    eprintln!("WARN a replica of {hosted} stays missing until `ottla cluster balance --execute`");
     Ok(())
 }
 

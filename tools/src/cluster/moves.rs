@@ -83,20 +83,34 @@ pub(super) struct Waiter {
     changed: Instant,
     /// When copy progress was last measured.
     measured: Option<Instant>,
+    /// The number of moving partitions at that time, and the most bytes that they have had copied.
+    furthest: (usize, u64),
 }
 
 impl Waiter {
     pub(super) fn new(given: &ParsedArgs) -> Result<Self, Stop> {
         let timeout = Duration::from_secs(given.number::<u32>("timeout")?.unwrap_or(0).into());
-        Ok(Self { timeout, status: String::new(), changed: Instant::now(), measured: None })
+        Ok(Self {
+            timeout,
+            status: String::new(),
+            changed: Instant::now(),
+            measured: None,
+            furthest: (0, 0),
+        })
     }
 
     /// Reports `status`, and sleeps until the next poll.
     pub(super) async fn pause(&mut self, status: String, out: &mut Out) -> Result<(), Stop> {
         if status != self.status {
+            self.changed = Instant::now();
+        }
+        self.report_and_sleep(status, out).await
+    }
+
+    async fn report_and_sleep(&mut self, status: String, out: &mut Out) -> Result<(), Stop> {
+        if status != self.status {
             out.line(&status)?;
             self.status = status;
-            self.changed = Instant::now();
         }
         out.flush()?;
         if self.changed.elapsed() >= self.timeout {
@@ -146,7 +160,12 @@ impl Waiter {
         if let Some(stuck) = state.describe(|it| test(it) && is_stuck(it)) {
             status += &format!("; a broker is down for {stuck}");
         }
-        self.pause(status, out).await
+        // The status is no measure of progress: it also changes while producers grow the leaders.
+        let moving = state.partitions.values().filter(|it| test(it)).count();
+        if moving != self.furthest.0 || copied > self.furthest.1 {
+            (self.furthest, self.changed) = ((moving, copied), Instant::now());
+        }
+        self.report_and_sleep(status, out).await
     }
 
     /// Reads the cluster's state, waiting out errors such as a controller failover.

@@ -11,7 +11,7 @@ use crate::kit::{NO_QUORUM, Stop, counted, is_without_quorum};
 use crate::reassignment::spread::{Placement, Planner};
 
 /// A quorum member that the active controller has not heard from for this long counts as down.
-const SESSION_TIMEOUT_MS: i64 = 2_000;
+pub(super) const SESSION_TIMEOUT_MS: i64 = 2_000;
 
 /// A registered broker.
 #[derive(Clone, Debug, Default)]

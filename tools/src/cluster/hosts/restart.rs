@@ -14,7 +14,7 @@ use super::file::Host;
 use super::remote::{Binary, Remote};
 use super::{Node, POLL_INTERVAL, bootstrap_servers, inspect};
 use crate::cluster::moves::elect_preferred_leaders;
-use crate::cluster::state::{ClusterState, Partition};
+use crate::cluster::state::{ClusterState, Partition, SESSION_TIMEOUT_MS};
 use crate::kit::{Out, ParsedArgs, Stop, block_on, counted};
 
 /// How long an unhealthy cluster gets to recover before the restart is refused.
@@ -47,6 +47,12 @@ pub(super) fn run(
         out.line(format!("{host}: restarting{}", if is_new { " with a new binary" } else { "" }))?;
         out.flush()?;
         remote.stop(host).and_then(|_| remote.start(host)).map_err(failure)?;
+        if !host.is_broker() {
+            // Such a node cannot be asked itself, and its previous process counts as running for a
+            // session timeout.
+            let session = Duration::from_millis(SESSION_TIMEOUT_MS.unsigned_abs());
+            block_on(async { tokio::time::sleep(session).await });
+        }
         state = block_on(wait_until_healthy(hosts, timeout)).map_err(failure)?;
         out.line(format!("{host}: restarted and in sync"))?;
         rows.push(json!({"id": host.id, "host": host.name, "state": "restarted", "error": null}));
