@@ -158,11 +158,29 @@ impl Voter {
         request: &VoteRequest<NodeId>,
         voters: Option<Vec<BrokerId>>,
     ) -> bool {
-        // The candidate's membership may be as outdated as its log, so the settings count too.
-        let configured = self.configured.iter().copied();
-        let voters: BTreeSet<_> = voters.into_iter().flatten().chain(configured).collect();
+        let voters: BTreeSet<_> = match (self.trust(), voters.filter(|it| it.len() > 1)) {
+            // If that membership is outdated, one of its voters has the longer log that says so.
+            (LogTrust::Restored, Some(voters)) => voters.into_iter().collect(),
+            (LogTrust::Restored, None) => self.view.metrics(|it| self.restored_voters(it)),
+            (_, voters) => voters.into_iter().flatten().chain(self.configured.clone()).collect(),
+        };
         voters.len() > 1
             && confirms_candidate(request, &self.probe_others(&voters, &request.vote).await)
+    }
+
+    /// The voters according to a restored log. The settings may still list removed voters or lack
+    /// added ones, so they count only if the log is from before the quorum had several.
+    fn restored_voters(&self, metrics: &Metrics) -> BTreeSet<BrokerId> {
+        let voters = voters_of(metrics);
+        let configured = self.configured.iter().filter(|_| voters.len() < 2);
+        voters.iter().chain(configured).copied().collect()
+    }
+
+    /// The voters according to the leader with `vote`, if it names them.
+    async fn voters_of_leader(&self, vote: &Vote<NodeId>) -> Option<BTreeSet<BrokerId>> {
+        let status = self.view.call::<QuorumStatus>(candidate_of(vote), &Request::Status).await;
+        let voters: BTreeSet<_> = status.ok()?.voters.iter().map(|voter| voter.id).collect();
+        (!voters.is_empty()).then_some(voters)
     }
 
     /// Fails unless this node may accept entries from the leader with `vote`.
@@ -170,13 +188,14 @@ impl Voter {
         let (term, me) = (term_of(vote), self.view.me);
         let voters: BTreeSet<BrokerId> = match self.trust() {
             LogTrust::Complete => return Ok(()),
-            LogTrust::Restored if self.configured.len() < 2 => {
-                self.view.metrics(voters_of).into_iter().collect()
+            _ if term == self.confirmed_term.load(Ordering::Relaxed) => return Ok(()),
+            LogTrust::Restored => {
+                let known = self.voters_of_leader(vote).await;
+                known.unwrap_or_else(|| self.view.metrics(|it| self.restored_voters(it)))
             }
-            LogTrust::Restored | LogTrust::Empty => self.configured.iter().copied().collect(),
+            LogTrust::Empty => self.configured.iter().copied().collect(),
         };
-        let counts = voters.len() > 1 && voters.contains(&me);
-        if !counts || term == self.confirmed_term.load(Ordering::Relaxed) {
+        if voters.len() < 2 || !voters.contains(&me) {
             return Ok(());
         }
         let others = self.probe_others(&voters, vote).await;
@@ -222,9 +241,7 @@ impl Voter {
         }
         let required = match self.trust() {
             LogTrust::Complete => BTreeSet::new(),
-            LogTrust::Restored => {
-                voters_of(metrics).iter().chain(&self.configured).copied().collect()
-            }
+            LogTrust::Restored => self.restored_voters(metrics),
             LogTrust::Empty => return None,
         };
         let sets = metrics.membership_config.membership().get_joint_config().iter();

@@ -231,3 +231,21 @@ fn an_emptied_voter_without_a_voter_list_elects_nobody_before_it_has_caught_up()
         assert!(cluster.same_image().await.topic("kept").is_some());
     });
 }
+
+#[test]
+fn a_moved_voter_does_not_wait_for_a_removed_one_that_the_settings_still_list() {
+    simulate(1, async || {
+        let mut cluster = Cluster::start(1_000).await;
+        cluster.commit("first").await;
+        cluster.same_image().await;
+        let [leader, moved, removed] = cluster.roles();
+        let change = cluster.running(leader).set_role(removed, crate::QuorumRole::NonMember).await;
+        change.expect("a follower is removed");
+        cluster.kill(removed, Survival::Written).await;
+        cluster.commit("second").await;
+        cluster.kill(moved, Survival::Written).await;
+        cluster.disks.insert(moved, cluster.disks[&moved].copy_files());
+        cluster.open(moved).await;
+        cluster.commit("last").await;
+    });
+}
