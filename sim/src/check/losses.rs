@@ -1,15 +1,11 @@
 //! Decides which records a cluster may lose, from the contents of the disks.
 //!
 //! A batch that a fault removes from one disk is at risk until every replica has it again. Its loss
-//! is excused in two cases:
-//!
-//! - No replica's disk has it, and no broker removed a copy. This takes at least as many faults as
-//!   `min.insync.replicas`, and a power loss does not count if the brokers fsync every write.
-//! - A replica was killed and replaced with a backup of that same run, and a leader was elected
-//!   while every replica that has the batch was down. This looks like a mere crash, after which the
-//!   cluster waits for them only for a while.
+//! is excused only if no replica's disk has it and no broker removed a copy. This takes at least as
+//! many faults as `min.insync.replicas`, and a power loss does not count if the brokers fsync every
+//! write.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use ottla_metadata::{CONSUMER_OFFSETS, PartitionImage};
@@ -29,10 +25,8 @@ pub(crate) enum Loss {
     Power,
     /// Unsynced data is lost under the same boot id.
     Tail,
-    /// Files are removed, or replaced with a backup of a stopped broker.
+    /// Files are removed, or replaced with a backup.
     Files,
-    /// Files are replaced with a backup of a running broker, which looks like a crash.
-    LiveBackup,
 }
 
 /// The batches of one disk, for each partition whose records are checked.
@@ -64,8 +58,6 @@ impl Batch {
 struct Risk {
     /// The replicas that had the batch at the last review; `None` if a fault has hit it since.
     holders: Option<Vec<HostId>>,
-    /// Whether a replica lost it in a way that looks like a mere crash.
-    looks_like_crash: bool,
 }
 
 /// The part of a partition's state whose change calls for a review.
@@ -101,14 +93,11 @@ pub(crate) struct Losses {
     faults: usize,
     /// The fewest copies that an acknowledged record was ever promised.
     fewest_copies: usize,
-    /// The live brokers at the previous sample.
-    were_live: BTreeSet<HostId>,
 }
 
 impl Losses {
     pub(crate) fn new(syncs: bool) -> Self {
-        let (partitions, were_live) = Default::default();
-        Self { partitions, syncs, faults: 0, fewest_copies: MIN_ISR, were_live }
+        Self { partitions: BTreeMap::new(), syncs, faults: 0, fewest_copies: MIN_ISR }
     }
 
     /// Records that the operator is about to ask for only `copies` copies of acknowledged records.
@@ -133,7 +122,6 @@ impl Losses {
             for batch in batches.filter(|batch| !batch.is_in(&left)) {
                 let risk = at_risk.batches.entry(batch).or_default();
                 risk.holders = None;
-                risk.looks_like_crash |= loss == Loss::LiveBackup;
                 at_risk.reviewed = None;
                 is_hit = true;
             }
@@ -144,12 +132,7 @@ impl Losses {
     }
 
     /// Reviews the batches at risk in the partitions whose leadership has changed.
-    pub(crate) fn on_sample(&mut self, observer: &Observer, env: &Environment) {
-        self.review(observer, env);
-        self.were_live = observer.live();
-    }
-
-    fn review(&mut self, observer: &Observer, env: &Environment) {
+    pub(crate) fn review(&mut self, observer: &Observer, env: &Environment) {
         let may_lose = self.faults >= self.fewest_copies;
         for (partition, at_risk) in self.partitions.iter_mut().filter(|it| !it.1.batches.is_empty())
         {
@@ -169,10 +152,7 @@ impl Losses {
                 })
             };
             let replicas = image.replicas.iter().filter_map(|id| disk(machine_of(*id)?));
-            // the election happened at some time since the previous sample
-            let live = observer.live().intersection(&self.were_live).copied().collect();
-            let review =
-                Review { replicas: replicas.collect(), leader: leadership.leader, live, may_lose };
+            let review = Review { replicas: replicas.collect(), may_lose };
             let mut excused = Vec::new();
             at_risk.batches.retain(|batch, risk| {
                 let verdict = review.judge(batch, risk);
@@ -200,9 +180,6 @@ fn excuse(partition: &TopicPartition, batches: &[(i64, Bytes)], env: &Environmen
 /// The state of one partition at a review.
 struct Review {
     replicas: BTreeMap<HostId, Batches>,
-    /// The leader, if it is running.
-    leader: Option<HostId>,
-    live: BTreeSet<HostId>,
     /// Whether there were enough faults to destroy every promised copy of a record.
     may_lose: bool,
 }
@@ -234,13 +211,6 @@ impl Review {
         if holders.len() == self.replicas.len() {
             return Verdict::NotExcused;
         }
-        let leader_lacks_it = self.leader.is_some_and(|leader| !holders.contains(&leader));
-        if risk.looks_like_crash
-            && leader_lacks_it
-            && !holders.iter().any(|id| self.live.contains(id))
-        {
-            return Verdict::Excused;
-        }
         risk.holders = Some(holders);
         Verdict::AtRisk
     }
@@ -254,30 +224,21 @@ mod tests {
         Batch { base: 7, bytes: Bytes::from_static(b"batch") }
     }
 
-    /// Three replicas, of which 1 leads and `holders` have the batch.
-    fn review(holders: &[HostId], live: &[HostId]) -> Review {
+    /// Three replicas, of which `holders` have the batch.
+    fn review(holders: &[HostId]) -> Review {
         let batches = |id| holders.contains(&id).then(|| (7, batch().bytes)).into_iter().collect();
-        let replicas = (1..=3).map(|id| (id, batches(id))).collect();
-        Review { replicas, leader: Some(1), live: live.iter().copied().collect(), may_lose: true }
+        Review { replicas: (1..=3).map(|id| (id, batches(id))).collect(), may_lose: true }
     }
 
     #[test]
     fn a_batch_is_excused_only_if_faults_destroyed_every_copy() {
-        assert_eq!(review(&[], &[1]).judge(&batch(), &mut Risk::default()), Verdict::Excused);
-        let too_few_faults = Review { may_lose: false, ..review(&[], &[1]) };
+        assert_eq!(review(&[]).judge(&batch(), &mut Risk::default()), Verdict::Excused);
+        let too_few_faults = Review { may_lose: false, ..review(&[]) };
         assert_eq!(too_few_faults.judge(&batch(), &mut Risk::default()), Verdict::NotExcused);
 
         let mut risk = Risk::default();
-        assert_eq!(review(&[3], &[1]).judge(&batch(), &mut risk), Verdict::AtRisk);
+        assert_eq!(review(&[3]).judge(&batch(), &mut risk), Verdict::AtRisk);
         // replica 3 truncates the last copy
-        assert_eq!(review(&[], &[1, 3]).judge(&batch(), &mut risk), Verdict::NotExcused);
-    }
-
-    #[test]
-    fn a_live_backup_is_excused_only_if_every_better_replica_is_down() {
-        let mut risk = Risk { holders: None, looks_like_crash: true };
-        assert_eq!(review(&[2, 3], &[1, 2]).judge(&batch(), &mut risk), Verdict::AtRisk);
-        assert_eq!(review(&[1], &[]).judge(&batch(), &mut risk), Verdict::AtRisk);
-        assert_eq!(review(&[3], &[1, 2]).judge(&batch(), &mut risk), Verdict::Excused);
+        assert_eq!(review(&[]).judge(&batch(), &mut risk), Verdict::NotExcused);
     }
 }

@@ -83,6 +83,7 @@ impl Observer {
     }
 
     /// The brokers that run and are not fenced.
+    #[cfg(test)]
     pub(crate) fn live(&self) -> BTreeSet<HostId> {
         let running = self.running.keys().copied();
         running.filter(|id| self.image.is_alive(BrokerId((*id).into()))).collect()
@@ -160,6 +161,6 @@ pub(crate) async fn watch(env: &Environment) -> Result<Infallible, String> {
             observer.check_partitions()?;
             observer.check_complete_replicas(&mut env.history.borrow_mut());
         }
-        env.losses.borrow_mut().on_sample(&observer, env);
+        env.losses.borrow_mut().review(&observer, env);
     }
 }

@@ -279,6 +279,11 @@ impl Machine {
         self.set_disk(self.disk.copy_files());
     }
 
+    /// Mounts the stopped broker's volume again, which empties its page cache.
+    pub(crate) fn remount(&mut self) {
+        self.set_disk(self.disk.remount(Survival::Written));
+    }
+
     /// Returns the bytes in use in the broker's memory budget, and the number of waiters.
     pub(crate) fn memory_in_use(&self) -> (u64, usize) {
         let budget = self.broker.as_ref().map(|broker| &broker.node().budget);

@@ -17,16 +17,13 @@ use crate::trace::elapsed_text;
 #[derive(Clone)]
 pub(super) struct Backup {
     files: SimDisk,
-    /// What restoring the backup looks like to the node.
-    loss: Loss,
     /// When the backup was taken.
     taken: String,
 }
 
 impl Backup {
-    fn of(disk: &SimDisk, is_running: bool) -> Self {
-        let loss = if is_running { Loss::LiveBackup } else { Loss::Files };
-        Self { files: disk.backup(), loss, taken: elapsed_text() }
+    fn of(disk: &SimDisk) -> Self {
+        Self { files: disk.backup(), taken: elapsed_text() }
     }
 }
 
@@ -40,7 +37,7 @@ impl<'a> Operator<'a> {
     pub(super) fn back_up_all(&mut self) {
         let observer = self.env.observer.borrow();
         let disks = observer.disks.iter().filter(|(id, _)| observer.running.contains_key(id));
-        self.backups.extend(disks.map(|(id, disk)| (*id, Backup::of(disk, true))));
+        self.backups.extend(disks.map(|(id, disk)| (*id, Backup::of(disk))));
     }
 
     /// Returns an earlier backup of a node, or takes one and lets it age.
@@ -53,7 +50,7 @@ impl<'a> Operator<'a> {
             shut_down(self.env, &mut machine, Shutdown::Clean).await;
         }
         self.env.log(format!("back up node {node}"));
-        let backup = Backup::of(machine.disk(), machine.is_running());
+        let backup = Backup::of(machine.disk());
         start(self.env, &mut machine).await?;
         drop(machine);
         self.backups.insert(node, backup.clone());
@@ -88,11 +85,13 @@ impl<'a> Operator<'a> {
             self.take_down(&mut machines[1..], |_| how).await;
             self.env.log(what);
             let replace = |disk: &SimDisk| disk.replace_dir(Path::new(ROOT), &backup.files);
-            machines[0].change_files(backup.loss, replace)?;
-            // otherwise the files keep their identity, as when a snapshot of the device is restored
+            machines[0].change_files(Loss::Files, replace)?;
             if self.rng.bool() {
                 self.env.log("the files are new copies".to_owned());
                 machines[0].copy_files();
+            } else {
+                // the files keep their identity, as when a snapshot of the device is restored
+                machines[0].remount();
             }
         }
         self.bring_up(&mut machines).await
@@ -116,13 +115,14 @@ impl<'a> Operator<'a> {
         dirs.truncate(self.one_of(&[1, usize::MAX]));
         self.env
             .log(format!("restore {dirs:?} on node {broker} from the backup of {}", backup.taken));
-        machines[0].change_files(backup.loss, |disk| replace_dirs(disk, &dirs, &backup.files))?;
+        machines[0].change_files(Loss::Files, |disk| replace_dirs(disk, &dirs, &backup.files))?;
+        machines[0].remount();
         self.bring_up(&mut machines).await
     }
 
     /// Empties one or all log directories of a broker, or all directories of a node.
     pub(super) async fn wipe_disk(&mut self) -> Done {
-        let empty = Backup::of(&SimDisk::new(self.env.trace.clone()), false);
+        let empty = Backup::of(&SimDisk::new(self.env.trace.clone()));
         if self.rng.u8(..3) == 0 {
             let node = self.one_of(&self.cluster.members());
             return self.replace_all_files(node, &empty, format!("wipe node {node}")).await;
