@@ -388,6 +388,17 @@ impl RaftConsensus {
         (status.leader >= 0).then_some(status)
     }
 
+    /// Whether a leader has removed this node from the voters. A node that was down at the time is
+    /// not told, because the leader no longer replicates to it.
+    pub async fn is_removed_by_leader(&self) -> bool {
+        let view = &self.node.view;
+        let others = self.members().voters().into_iter().filter(|id| *id != view.me);
+        let calls: Vec<_> =
+            others.map(|id| view.call::<QuorumStatus>(id, &Request::Status)).collect();
+        let mut statuses = futures_util::future::join_all(calls).await.into_iter().flatten();
+        statuses.any(|it| it.leader >= 0 && it.voters.iter().all(|voter| voter.id != view.me))
+    }
+
     /// Has the leader give `node` another role.
     ///
     /// # Errors

@@ -255,3 +255,14 @@ fn the_service_keeps_restarting_and_the_package_obeys_the_init_policy() {
         assert!(calls.all(|line| line.contains("daemon-reload")), "{script}");
     }
 }
+
+#[test]
+fn a_voter_that_was_removed_while_it_was_down_returns_as_a_broker() {
+    let mut cluster = cluster_with_records(&replicated());
+    let bootstrap = cluster.node(1).bootstrap();
+    cluster.node(3).stop();
+    assert_says(&bootstrap, "cluster unregister --id 3", "no longer registered");
+    cluster.node(3).start_again();
+    cluster.wait_for_isr(TOPIC, 3);
+    assert_says(&bootstrap, "doctor", "the controller quorum has two voters");
+}
