@@ -265,7 +265,7 @@ async fn quorum(admin: &Admin, section: &mut Section) -> bool {
     match admin.describe_quorum().await {
         Ok(response) => {
             let found = response.topics.first().and_then(|topic| topic.partitions.first());
-            unresponsive_voters(found, section);
+            check_voters(found, section);
         }
         // A Kafka with ZooKeeper has no quorum, and a secured one may not describe it.
         Err(
@@ -280,10 +280,16 @@ async fn quorum(admin: &Admin, section: &mut Section) -> bool {
     true
 }
 
-/// Reports voters that the quorum leader has not heard from. A voter may be a controller-only node,
-/// which none of the broker checks covers.
-fn unresponsive_voters(found: Option<&QuorumState>, section: &mut Section) {
+/// Reports too few voters, and those that the quorum leader has not heard from. A voter may be a
+/// controller-only node, which none of the broker checks covers.
+fn check_voters(found: Option<&QuorumState>, section: &mut Section) {
     let Some(found) = found else { return };
+    if found.current_voters.len() == 2 && !found.observers.is_empty() {
+        let what = "the controller quorum has two voters, so it is lost if either fails";
+        let advice = "give a third node the controller role or, if one was removed, restore it \
+             with `ottla metadata-quorum add-controller`";
+        section.add(Severity::Warning, "cluster", what, advice);
+    }
     let last_fetch = |voter: &ReplicaState| voter.last_fetch_timestamp;
     let newest = found.current_voters.iter().map(last_fetch).max().unwrap_or(0);
     for voter in &found.current_voters {

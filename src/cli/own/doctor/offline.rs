@@ -65,16 +65,22 @@ fn report(cause: &Cause, partitions: &[TopicPartition], section: &mut Section) {
     };
     let brokers = format!("broker{} {}", if ids.len() > 1 { "s" } else { "" }, ids.join(", "));
     let what = format!("is offline: it has no leader and waits for {brokers}{also}");
-    let otherwise = match cause.has_live_replica {
-        true => format!(
-            "accept the loss of records that no other broker has with `ottla leader-election \
-             --election-type unclean --topic {} --partition {}`, then run `ottla cluster \
-             decommission {id}`",
-            first.topic, first.partition
-        ),
-        false => "start a broker with the same node.id and empty log directories".to_owned(),
-    };
-    let advice = format!("start {brokers}. If the data there is gone for good, {otherwise}");
+    let mut advice = format!(
+        "start {brokers}. If the data there is gone for good, start a broker with the same node.id \
+         and empty log directories"
+    );
+    if cause.has_live_replica {
+        let partitions = match also.is_empty() {
+            true => format!("--topic {} --partition {}", first.topic, first.partition),
+            false => "--all-topic-partitions".to_owned(),
+        };
+        advice += &format!(
+            ". Without a replacement, first wait replica.lag.time.max.ms, after which a mere crash \
+             is recovered from anyway. Then accept the loss of records that no other broker has \
+             with `ottla leader-election --election-type unclean {partitions}` and, if enough \
+             brokers remain, run `ottla cluster decommission {id}`"
+        );
+    }
     section.add(Severity::Error, first.to_string(), what, advice);
 }
 
