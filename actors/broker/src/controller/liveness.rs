@@ -27,6 +27,8 @@ impl ControllerActor {
     }
 
     fn check_liveness(&mut self, ctx: &mut Context<Self>) {
+        // The image that fenced this broker may have arrived while it was still starting.
+        self.register_if_fenced(&Arc::clone(&self.last_image), ctx);
         let Some(cluster) = &self.cluster else { return };
         let Some(voter) = cluster.voter.load_full() else { return };
         let led = voter.leader_and_epoch().filter(|(leader, _)| *leader == self.context.broker);
