@@ -114,3 +114,17 @@ fn a_log_directory_from_a_backup_does_not_lead_although_the_metadata_is_current(
     cluster.wait_for_isr(TOPIC, 3);
     assert_has(&cluster, TOPIC, 0..2 * LINES);
 }
+
+#[test]
+fn a_node_that_keeps_only_its_metadata_directory_rejoins_its_cluster() {
+    let kept = tempfile::tempdir().expect("a directory");
+    let apart = options().set("metadata.log.dir", kept.path().join("metadata").display());
+    let apart = apart.set("ottla.missing.logs", "make-anew");
+    let mut cluster = OttlaCluster::start_each(&[apart, options(), options()]);
+    send(&mut cluster, TOPIC, 0, |_| {});
+    cluster.node(1).stop();
+    std::fs::remove_dir_all(cluster.node(1).data_dir()).expect("gone");
+    cluster.node(1).start_again();
+    cluster.wait_for_isr(TOPIC, 3);
+    assert_has(&cluster, TOPIC, 0..LINES);
+}

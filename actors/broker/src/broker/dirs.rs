@@ -91,10 +91,12 @@ pub(super) async fn find_metadata(
     let (settings, disk) = (Arc::clone(settings), Arc::clone(disk));
     let seen = blocking(move || inspect(&*disk, &startup_settings(&settings))).await;
     let seen = seen.map_err(|_| StartError::Interrupted)?.map_err(StartError::LogDir)?;
+    Ok(identifies_cluster(&seen).then_some(seen))
+}
+
+fn identifies_cluster(seen: &Inventory) -> bool {
     let metadata = seen.metadata.as_ref();
-    let identifies_cluster =
-        metadata.is_some_and(|it| it.fault.is_some() || it.image.brokers().next().is_some());
-    Ok(identifies_cluster.then_some(seen))
+    metadata.is_some_and(|it| it.fault.is_some() || it.image.brokers().next().is_some())
 }
 
 /// Opens every log directory. An unusable one is skipped and logged as an error, as long as another
@@ -123,7 +125,10 @@ fn open_blocking(
     let asked = startup_settings(settings);
     let scan = scan.map_or_else(|| inspect(&**disk, &asked), Ok).map_err(StartError::LogDir)?;
     let plan = decide(&asked, &scan).map_err(|refusal| StartError::LogDir(refusal.into()))?;
-    let mut known = plan.cluster_id.clone().or_else(|| settings.ottla_cluster_id.clone());
+    let recorded = || super::cluster_id::read(&**disk, &plan.metadata_dir);
+    let recorded = || recorded().filter(|_| identifies_cluster(&scan));
+    let mut known =
+        plan.cluster_id.clone().or_else(recorded).or_else(|| settings.ottla_cluster_id.clone());
     let provisional = settings.quorum.as_ref().and_then(ProvisionalIds::of);
     let may_change = |ids: &ProvisionalIds| known.as_ref().is_none_or(|id| ids.has(id));
     let is_open = provisional.as_ref().is_some_and(may_change) && is_unused_node(&scan);
@@ -182,6 +187,10 @@ fn open_blocking(
             let (action, path) = ("create directory", plan.metadata_dir.clone());
             StartError::LogDir(StorageError::Io { action, path, source })
         })?;
+        if settings.quorum.is_some() {
+            let written = super::cluster_id::write(&**disk, &plan.metadata_dir, &cluster_id);
+            written.map_err(StartError::LogDir)?;
+        }
     }
     complete_interrupted_moves(&mut dirs, clock.now(), new_id).map_err(StartError::LogDir)?;
     let taken_in = imported(&**disk, BrokerId(settings.node_id), &scan, &plan);

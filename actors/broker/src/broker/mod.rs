@@ -1,5 +1,6 @@
 //! Assembles one broker: starts its parts in order and stops them in reverse order.
 
+mod cluster_id;
 mod dirs;
 mod early;
 mod error;
