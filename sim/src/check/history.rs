@@ -208,6 +208,11 @@ impl History {
         *known = before.max(*known);
     }
 
+    /// The highest offset before which records were asked to be deleted.
+    pub(crate) fn deleted_before(&self, partition: Partition) -> i64 {
+        self.deleted.get(&partition).copied().unwrap_or(0)
+    }
+
     /// Records a successful response to a request to delete the records before an offset.
     pub(crate) fn confirm_deletion(&mut self, partition: Partition, before: i64) {
         let known = self.confirmed_deleted.entry(partition).or_default();

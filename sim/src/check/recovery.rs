@@ -6,6 +6,7 @@ use ottla_metadata::MetadataImage;
 use ottla_wire::base::BrokerId;
 use tokio::time::{Instant, sleep};
 
+use super::history::History;
 use super::observer::{Observer, TopicState, describe, machine_of};
 use crate::clients::partitions;
 use crate::cluster::Cluster;
@@ -50,7 +51,7 @@ pub(crate) fn check(cluster: &Cluster) -> Result<(), String> {
             check_disk(&image, node.broker_id, disk).map_err(on_node)?;
         }
     }
-    check_replicas(&observer)
+    check_replicas(&observer, &cluster.env.history.borrow())
 }
 
 fn check_partitions(image: &MetadataImage) -> Result<(), String> {
@@ -89,7 +90,7 @@ fn check_disk(image: &MetadataImage, broker: BrokerId, disk: &SimDisk) -> Result
 }
 
 /// Checks that no follower has a batch that differs from the leader's, or a different log end.
-fn check_replicas(observer: &Observer) -> Result<(), String> {
+fn check_replicas(observer: &Observer, history: &History) -> Result<(), String> {
     for partition in partitions() {
         let Some(image) = observer.image.partition(&partition.topic, partition.partition) else {
             return Err(format!("{partition} does not exist"));
@@ -99,6 +100,8 @@ fn check_replicas(observer: &Observer) -> Result<(), String> {
             disk.map(|disk| disk.batches(&partition)).unwrap_or_default()
         };
         let leader = batches(image.leader);
+        // as in Kafka, a follower is not reconciled below the leader's log start offset
+        let deleted = history.deleted_before(partition.partition);
         for &id in image.replicas.iter().filter(|id| **id != image.leader) {
             let follower = batches(id);
             let differs =
@@ -106,7 +109,7 @@ fn check_replicas(observer: &Observer) -> Result<(), String> {
             // DeleteRecords may have left either replica without a batch
             let ends = leader.keys().last().zip(follower.keys().last());
             let other_end = ends.filter(|(one, other)| one != other).map(|(_, other)| other);
-            if let Some(base) = follower.iter().find_map(differs).or(other_end) {
+            if let Some(base) = follower.range(deleted..).find_map(differs).or(other_end) {
                 return Err(format!("{partition}: replica {id} differs from the leader at {base}"));
             }
         }
