@@ -388,15 +388,19 @@ impl RaftConsensus {
         (status.leader >= 0).then_some(status)
     }
 
-    /// Whether a leader has removed this node from the voters. A node that was down at the time is
-    /// not told, because the leader no longer replicates to it.
-    pub async fn is_removed_by_leader(&self) -> bool {
+    /// Whether there is a leader that no longer replicates to this node: it has removed the node
+    /// from the voters, or another process has acknowledged entries under its id.
+    pub async fn is_dropped_by_leader(&self) -> bool {
         let view = &self.node.view;
         let others = self.members().voters().into_iter().filter(|id| *id != view.me);
         let calls: Vec<_> =
             others.map(|id| view.call::<QuorumStatus>(id, &Request::Status)).collect();
         let mut statuses = futures_util::future::join_all(calls).await.into_iter().flatten();
-        statuses.any(|it| it.leader >= 0 && it.voters.iter().all(|voter| voter.id != view.me))
+        let own_end = self.node.log.last_log_id().map_or(0, |id| id.index + 1);
+        let is_this_node = |voter: &super::wire::ReplicaProgress| {
+            voter.id == view.me && voter.log_end_offset.unsigned_abs() <= own_end
+        };
+        statuses.any(|it| it.leader >= 0 && !it.voters.iter().any(is_this_node))
     }
 
     /// Has the leader give `node` another role.

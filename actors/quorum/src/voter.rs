@@ -104,13 +104,15 @@ impl Voter {
 
     /// Responds to a request for this node's vote and last log id, which may be a pre-vote.
     pub(super) async fn handle_probe(&self, probe: Probe) -> io::Result<ProbeResponse> {
+        let is_outdone = probe.pre_vote_term.is_some() && self.knows_longer_log(&probe).await;
         // A request from the leader may still be waiting for the disk.
         self.drain().await.map_err(stopped)?;
         let (vote, last_log_id) = (self.log.vote(), self.log.last_log_id());
         let granted = probe.pre_vote_term.map(|term| {
             let log = probe.last_log_id.cmp(&last_log_id);
             let request = PreVoteRequest { candidate: probe.sender, term, log };
-            !self.view.is_leader()
+            !is_outdone
+                && !self.view.is_leader()
                 && self.view.timer.lock().on_pre_vote_request(monotonic_ms(), request)
         });
         self.view.timer_changed.notify_one();
@@ -118,6 +120,19 @@ impl Voter {
             state: VoteResponse { vote, vote_granted: false, last_log_id },
             granted,
         })
+    }
+
+    /// Whether this node would refuse its vote because a third voter has a longer log than the
+    /// sender of `probe`. A pre-vote would then let the sender raise the term for ever, and keep
+    /// that voter from being elected.
+    async fn knows_longer_log(&self, probe: &Probe) -> bool {
+        let voters = match self.trust() {
+            LogTrust::Restored => self.view.metrics(|it| self.restored_voters(it)),
+            LogTrust::Empty if self.cluster_exists() => self.configured.iter().copied().collect(),
+            LogTrust::Empty | LogTrust::Complete => return false,
+        };
+        let others = self.probe_others(&voters, probe.sender).await;
+        others.iter().flatten().any(|other| other.last_log_id > probe.last_log_id)
     }
 
     /// Responds to a candidate. `voters` are those of its membership; the first release sends none.
@@ -165,7 +180,10 @@ impl Voter {
             (_, voters) => voters.into_iter().flatten().chain(self.configured.clone()).collect(),
         };
         voters.len() > 1
-            && confirms_candidate(request, &self.probe_others(&voters, &request.vote).await)
+            && confirms_candidate(
+                request,
+                &self.probe_others(&voters, candidate_of(&request.vote)).await,
+            )
     }
 
     /// The voters according to a restored log. The settings may still list removed voters or lack
@@ -198,7 +216,7 @@ impl Voter {
         if voters.len() < 2 || !voters.contains(&me) {
             return Ok(());
         }
-        let others = self.probe_others(&voters, vote).await;
+        let others = self.probe_others(&voters, candidate_of(vote)).await;
         if confirms_leader(vote, &others, voters.len()) || self.is_observer_of(vote).await {
             self.confirmed_term.store(term, Ordering::Relaxed);
             return Ok(());
@@ -218,12 +236,12 @@ impl Voter {
         status.is_ok_and(|it| it.observers.iter().any(|observer| observer.id == self.view.me))
     }
 
-    /// Probes all `voters` but this node and the owner of `vote`.
-    async fn probe_others(&self, voters: &BTreeSet<BrokerId>, vote: &Vote<NodeId>) -> Vec<Probed> {
-        let (sender, owner) = (self.view.me, candidate_of(vote));
+    /// Probes all `voters` but this node and `candidate`.
+    async fn probe_others(&self, voters: &BTreeSet<BrokerId>, candidate: BrokerId) -> Vec<Probed> {
+        let sender = self.view.me;
         let probe = Request::Probe(Probe { sender, last_log_id: None, pre_vote_term: None });
         let others: Vec<_> =
-            voters.iter().copied().filter(|id| ![sender, owner].contains(id)).collect();
+            voters.iter().copied().filter(|id| ![sender, candidate].contains(id)).collect();
         let calls = others.into_iter().map(|id| self.view.call::<ProbeResponse>(id, &probe));
         let responses = join_all(calls.collect::<Vec<_>>()).await;
         responses.into_iter().map(|response| response.ok().map(|it| it.state)).collect()

@@ -133,7 +133,7 @@ impl Cluster {
             contacts: Arc::clone(&contacts),
         };
         let observer = ObserverHandles {
-            removal_heard_ms: Default::default(),
+            dropped_ms: Default::default(),
             identity: identity.clone(),
             transport: Arc::clone(&transport),
             directory: Arc::clone(&directory),

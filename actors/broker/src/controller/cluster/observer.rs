@@ -33,8 +33,8 @@ pub(super) struct ObserverHandles {
     pub(super) transport: Arc<dyn Transport>,
     pub(super) directory: Arc<Directory>,
     pub(super) status: Arc<NodeStatus>,
-    /// When this node heard that it is no longer a voter, although its log says so; 0 if never.
-    pub(super) removal_heard_ms: AtomicU64,
+    /// When this node heard that the leader no longer replicates to it as a voter; 0 if never.
+    pub(super) dropped_ms: AtomicU64,
 }
 
 pub(super) fn start(handles: ObserverHandles, supervisor: &Supervisor) {
@@ -96,7 +96,7 @@ impl ObserverActor {
         if !self.handles.must_poll(&consensus) {
             self.has_voted.store(true, Ordering::Relaxed);
             let handles = Arc::clone(&self.handles);
-            let check = async move { handles.check_removal(&consensus).await };
+            let check = async move { handles.check_dropped(&consensus).await };
             ctx.spawn(check.into_actor(self).map(|(), _, ctx| {
                 Self::poll_later(ctx, IDLE_INTERVAL, Next::Elsewhere(None));
             }));
@@ -156,17 +156,16 @@ impl ObserverActor {
 
 impl ObserverHandles {
     fn must_poll(&self, consensus: &RaftConsensus) -> bool {
-        let is_outdated =
-            self.removal_heard_ms.load(Ordering::Relaxed) > consensus.lease_renewed_ms();
+        let is_outdated = self.dropped_ms.load(Ordering::Relaxed) > consensus.lease_renewed_ms();
         let is_voter = consensus.members().is_voter() && !is_outdated;
         let is_reached = is_voter && self.directory.is_reachable();
         !is_reached && consensus.leader() != Some(self.identity.node_id)
     }
 
-    /// Finds out whether a voter hears no leader because it was removed while it was down.
-    async fn check_removal(&self, consensus: &RaftConsensus) {
-        if consensus.leader().is_none() && consensus.is_removed_by_leader().await {
-            self.removal_heard_ms.store(monotonic_ms(), Ordering::Relaxed);
+    /// Finds out whether a voter hears no leader because it was removed or replaced meanwhile.
+    async fn check_dropped(&self, consensus: &RaftConsensus) {
+        if consensus.leader().is_none() && consensus.is_dropped_by_leader().await {
+            self.dropped_ms.store(monotonic_ms(), Ordering::Relaxed);
         }
     }
 
