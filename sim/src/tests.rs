@@ -95,3 +95,15 @@ fn a_coordinator_whose_metadata_disk_broke_tells_no_old_offsets() {
     faults.retain(|fault| fault.scope() == fault::Scope::Machine);
     assert_no_violations(40_373, &Options { length: Duration::from_secs(30), faults, machines: 3 });
 }
+
+/// In these runs a broker was fenced while it started, a node kept only its metadata directory, a
+/// replaced voter was no longer reached, and a restored voter kept the others from electing.
+#[test]
+fn runs_that_once_left_a_node_stuck_recover() {
+    let faults = FAULTS.map(|(_, fault)| fault).to_vec();
+    let options = Options { length: Duration::from_secs(21), faults, machines: 3 };
+    for seed in [502, 279, 333, 392] {
+        let outcome = run(seed, &options);
+        assert!(outcome.violations.is_empty(), "{outcome:#?}");
+    }
+}
