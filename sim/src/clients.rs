@@ -235,6 +235,26 @@ impl Clients {
         Ok(())
     }
 
+    /// Keeps asking for the latest offset of each partition, until the run ends.
+    ///
+    /// # Errors
+    /// The client cannot be started.
+    pub(crate) async fn poll_latest_offsets(self) -> Result<(), String> {
+        let admin = Admin::start(self.config("poller")).map_err(text)?;
+        let wanted = partitions().into_iter().map(|it| (it, OffsetSpec::Latest)).collect();
+        while !self.done.get() {
+            for (at, listed) in admin.offsets(&wanted).await.into_iter().flatten() {
+                if let Ok(Some(it)) = listed {
+                    let mut history = self.history.borrow_mut();
+                    history.check_latest(at.partition, it.leader_epoch, it.offset.0);
+                }
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        admin.close().await;
+        Ok(())
+    }
+
     /// Deletes a random number of records from the start of a partition.
     async fn delete_records(&self, admin: &Admin, partition: &TopicPartition) {
         let Ok(Some((start, _))) = admin.offset(partition, OffsetSpec::Earliest).await else {

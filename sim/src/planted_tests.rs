@@ -24,7 +24,6 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::FollowerSkipsProducerState => 14,
         Bug::PowerLossIgnored => 10,
         Bug::ZombieCoordinator => 4,
-        Bug::StaleLatestOffset => 134,
         Bug::TruncateToHighWatermark => 15,
         Bug::KeepsDivergentRecords => 9,
         Bug::RecreatedLogLeads => 5,
@@ -55,13 +54,7 @@ fn options(bug: Bug) -> Options {
         Bug::BootIdTrusted => (3, &[Fault::LoseTail]),
         _ => (3, &[Fault::Kill, Fault::Cut, Fault::Pause]),
     };
-    let seconds = match bug {
-        // this bug shows only if a leader was elected just before the run ends, which is more
-        // likely with short runs
-        Bug::StaleLatestOffset => 10,
-        _ if faults.iter().any(|fault| fault.scope() == Scope::Operator) => 20,
-        _ => 60,
-    };
+    let seconds = if faults.iter().any(|it| it.scope() == Scope::Operator) { 20 } else { 60 };
     Options { length: Duration::from_secs(seconds), faults: faults.to_vec(), machines }
 }
 

@@ -23,6 +23,8 @@ pub(crate) struct RunConfig {
     pub(crate) syncs: bool,
     /// The number of replica fetchers per leader.
     fetchers: u8,
+    /// Whether a client keeps asking for the latest offsets, which makes a run slower.
+    pub(crate) polls_offsets: bool,
 }
 
 /// Whether the schedule has one machine lose power within `NEAR` of a disk failure on another,
@@ -49,7 +51,9 @@ impl RunConfig {
         let is_outage = |event: &Event| matches!(event.fault, Fault::LoseTail | Fault::PowerAll);
         let syncs = (losses > usize::from(machines > 1) || two_replicas_fail(plan))
             && !plan.iter().any(is_outage);
-        Self { pace_ms, retention, checkpoint_ms, syncs, fetchers: [1, 1, 1, 3][rng.usize(..4)] }
+        let fetchers = [1, 1, 1, 3][rng.usize(..4)];
+        let polls_offsets = machines > 1 && rng.u8(..6) == 0;
+        Self { pace_ms, retention, checkpoint_ms, syncs, fetchers, polls_offsets }
     }
 
     /// Returns the broker settings: small segments, so that there are many, and intervals short

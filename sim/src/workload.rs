@@ -60,6 +60,9 @@ async fn inject_under_load(
     }
     tasks.push(actix_rt::spawn(clients.clone().read()));
     tasks.push(actix_rt::spawn(clients.clone().run_admin()));
+    if cluster.env.config.polls_offsets {
+        tasks.push(actix_rt::spawn(clients.clone().poll_latest_offsets()));
+    }
 
     let machines = cluster.members().into_iter();
     let machines = try_join_all(machines.map(|id| inject_machine_faults(cluster, id, begun, plan)));

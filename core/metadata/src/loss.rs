@@ -131,8 +131,7 @@ impl Loss<'_> {
             return None;
         }
         let lost = [self.broker];
-        let can_recover = partition.image.metadata_level() >= MetadataLevel::REPLICA_RECOVERY
-            && !Bug::LaggardLeads.is_planted();
+        let can_recover = partition.image.metadata_level() >= MetadataLevel::REPLICA_RECOVERY;
         let is_last = partition.complete_replicas().any(|id| id == self.broker)
             && !partition.complete_replicas().any(|id| self.yields_to(partition, id));
         if can_recover && (is_last || partition.isr == lost || partition.needs_recovery()) {
@@ -191,9 +190,7 @@ impl Loss<'_> {
             return None;
         }
         let is_live = |id: &BrokerId| *id != self.broker && partition.image.is_alive(*id);
-        let next = if Bug::LaggardLeads.is_planted() {
-            partition.replicas.iter().copied().find(is_live)
-        } else if partition.unclean_election_enabled() {
+        let next = if partition.unclean_election_enabled() {
             partition.best_live_replica(&[self.broker])
         } else {
             best.iter().copied().find(is_live)

@@ -6,7 +6,7 @@
 //! (see `loss.rs`), the ISR is empty, and the replica with the most recent log is elected as soon
 //! as no absent replica can be better.
 
-use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicId, TopicPartition};
 use uuid::Uuid;
 
 use super::decision::Draft;
@@ -262,7 +262,12 @@ impl<'a> PartitionRef<'a> {
     fn recovery_election(&self) -> Option<PartitionChangeRecord> {
         let is_due = self.unclean_election_enabled()
             || self.needs_recovery() && self.blocking_replicas().is_empty();
-        let isr = self.most_recent_available(&[]);
+        let mut isr = self.most_recent_available(&[]);
+        if Bug::LaggardLeads.is_planted() && !isr.is_empty() {
+            let has_records =
+                |id: &BrokerId| self.report_of(*id).is_some_and(|it| it.end > it.start);
+            isr = self.replicas.iter().copied().find(has_records).map_or(isr, |id| vec![id]);
+        }
         let mut record = self.change();
         record.leader = Some(*isr.first().filter(|_| is_due)?);
         self.set_isr(&mut record, &isr, &self.replicas);

@@ -49,6 +49,8 @@ pub(crate) struct History {
     /// The acknowledged record with the highest offset in each partition.
     last_acknowledged: BTreeMap<Partition, (i64, RecordId)>,
     seen: BTreeMap<(Partition, i64), Bytes>,
+    /// The newest leader epoch that named a latest offset of each partition, and that offset.
+    latest: BTreeMap<Partition, (i32, i64)>,
     committed: BTreeMap<Partition, i64>,
     /// The highest log start offset requested for each partition.
     deleted: BTreeMap<Partition, i64>,
@@ -75,6 +77,8 @@ enum Suspicion {
     Incomplete { id: RecordId, partition: Partition, offset: i64 },
     /// A committed offset moved backwards.
     Regressed { partition: Partition },
+    /// A new leader named a lower latest offset than its predecessor.
+    Shrunk { partition: Partition },
 }
 
 /// The maximum on-disk overhead of a record beyond its value, even when alone in its batch.
@@ -137,6 +141,16 @@ impl History {
         }
     }
 
+    /// Checks that the latest offset does not move backwards when the leader changes (KIP-207).
+    pub(crate) fn check_latest(&mut self, partition: Partition, epoch: i32, offset: i64) {
+        let known = self.latest.entry(partition).or_insert((epoch, offset));
+        let before = std::mem::replace(known, (epoch, offset).max(*known));
+        if epoch > before.0 && offset < before.1 {
+            let what = format!("{partition}: the latest offset fell from {} to {offset}", before.1);
+            self.suspect(Suspicion::Shrunk { partition }, &what);
+        }
+    }
+
     fn suspect(&mut self, suspicion: Suspicion, what: &str) {
         self.suspicions.push((suspicion, format!("{}: {what}", elapsed_text())));
     }
@@ -175,6 +189,9 @@ impl History {
                 .any(|id| self.destroyed.contains(&(*id, partition, offset))),
             Suspicion::Incomplete { id, partition, offset } => {
                 self.destroyed.contains(&(id, partition, offset))
+            }
+            Suspicion::Shrunk { partition } => {
+                self.destroyed.iter().any(|(_, other, _)| *other == partition)
             }
             // a consumer whose position is beyond the log end resets it, and commits the new one
             Suspicion::Regressed { partition } => {
