@@ -328,14 +328,14 @@ impl Clients {
             logs.insert(partition.partition, Vec::new());
         }
         let consumer = self.reader("last-reader")?;
-        let is_whole = |logs: &Logs| {
+        let is_whole = |logs: &Logs, ends: &BTreeMap<Partition, i64>| {
             ends.iter().all(|(partition, end)| {
                 let last = logs.get(partition).and_then(|log| log.last());
                 last.map_or(0, |(offset, _)| offset + 1) >= *end
             })
         };
         for _ in 0..10_000 {
-            if is_whole(&logs) {
+            if is_whole(&logs, &ends) {
                 consumer.close().await;
                 for partition in partitions() {
                     // retention may have advanced the log start offset in the meantime
@@ -346,7 +346,15 @@ impl Clients {
                 }
                 return Ok(logs);
             }
-            for record in consumer.poll(Duration::from_secs(1)).await.map_err(text)? {
+            let records = consumer.poll(Duration::from_secs(1)).await.map_err(text)?;
+            // a log may end in the empty batch that follows a lost tail
+            for partition in partitions().into_iter().filter(|_| records.is_empty()) {
+                let Some(&end) = ends.get(&partition.partition) else { continue };
+                if consumer.position(&partition).await.is_ok_and(|it| it.0 >= end) {
+                    ends.remove(&partition.partition);
+                }
+            }
+            for record in records {
                 let value = record.value.unwrap_or_default();
                 logs.entry(record.partition).or_default().push((record.offset.0, value));
             }

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::fault::Scope;
+use crate::run_config::RunConfig;
 
 /// The number of seeds within which each bug must be found.
 const SEEDS: u64 = 2_000;
@@ -22,7 +23,7 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::ReadTruncatesLog => 9,
         Bug::RetainTooLittle => 29,
         Bug::FollowerSkipsProducerState => 14,
-        Bug::PowerLossIgnored => 10,
+        Bug::PowerLossIgnored => 11,
         Bug::ZombieCoordinator => 4,
         Bug::TruncateToHighWatermark => 15,
         Bug::KeepsDivergentRecords => 9,
@@ -66,7 +67,10 @@ fn search(bug: Bug) -> Option<(u64, String)> {
     {
         options.faults = FAULTS.map(|(_, fault)| fault).to_vec();
     }
-    (first_seed(bug)..SEEDS).chain(0..first_seed(bug)).find_map(|seed| {
+    let can_show = |seed: &u64| {
+        bug != Bug::StaleLatestOffset || RunConfig::draw(*seed, &[], options.machines).polls_offsets
+    };
+    (first_seed(bug)..SEEDS).chain(0..first_seed(bug)).filter(can_show).find_map(|seed| {
         let outcome = run_after(move || plant(Some(bug)), seed, &options);
         Some((seed, outcome.violations.into_iter().next()?))
     })
