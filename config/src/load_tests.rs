@@ -346,12 +346,12 @@ fn the_file_that_ottla_ships_holds_the_defaults() {
 
 #[test]
 fn only_what_somebody_may_miss_is_a_warning() {
-    let file = "transaction.state.log.min.isr=1\nprocess.roles=broker,controller\n\
+    let file = "num.io.threads=8\nprocess.roles=broker,controller\n\
                 client.quota.callback.class=Quotas\nlog.cleaner.threads=2\n\
                 ssl.client.auth=none\n";
     let loaded = load(file, &[], &[]).expect("valid");
     let idle: Vec<&str> = loaded.notices.iter().filter_map(Notice::not_needed).collect();
-    assert_eq!(idle, ["transaction.state.log.min.isr", "process.roles"]);
+    assert_eq!(idle, ["num.io.threads", "process.roles"]);
     assert_eq!(loaded.notices.len(), 5, "{:?}", said(&loaded));
 }
 

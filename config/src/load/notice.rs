@@ -5,7 +5,7 @@ use std::fmt;
 use super::providers::is_provider_key;
 use crate::definition::{Scope, Standing};
 use crate::settings::{Settings, definition_of};
-use crate::table::notes::{NO_JAVA, NO_TRANSACTIONS};
+use crate::table::notes::NO_JAVA;
 use crate::table::{self};
 use crate::values::{Layer, Values};
 
@@ -73,10 +73,7 @@ impl Notice {
             Self::Noted { key, said } => {
                 // The operator may miss the key's effect if its notice says "yet" (a missing
                 // feature), or if it names a Java class, which may have enforced a policy.
-                // Transaction keys are the exception, because clients that use transactions get an
-                // error anyway.
                 let missed = said.contains("yet") || *said == NO_JAVA;
-                let missed = missed && *said != NO_TRANSACTIONS;
                 (!missed).then_some(key)
             }
             _ => None,

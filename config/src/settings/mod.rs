@@ -130,6 +130,7 @@ settings! {
         ottla_metrics_partitions: i32 = "ottla.metrics.partitions",
         ottla_missing_logs: String = "ottla.missing.logs",
         ottla_request_memory_bytes: i64 = "ottla.request.memory.bytes",
+        ottla_transactional_id_memory_bytes: i64 = "ottla.transactional.id.memory.bytes",
         ottla_unknown_logs: String = "ottla.unknown.logs",
         producer_id_expiration_check_interval_ms: i32 =
             "producer.id.expiration.check.interval.ms",
@@ -147,6 +148,18 @@ settings! {
         socket_receive_buffer_bytes: i32 = "socket.receive.buffer.bytes",
         socket_request_max_bytes: i32 = "socket.request.max.bytes",
         socket_send_buffer_bytes: i32 = "socket.send.buffer.bytes",
+        transaction_max_timeout_ms: i32 = "transaction.max.timeout.ms",
+        transaction_partition_verification_enable: bool =
+            "transaction.partition.verification.enable",
+        transaction_remove_expired_transaction_cleanup_interval_ms: i32 =
+            "transaction.remove.expired.transaction.cleanup.interval.ms",
+        transaction_state_log_load_buffer_size: i32 = "transaction.state.log.load.buffer.size",
+        transaction_state_log_min_isr: i32 = "transaction.state.log.min.isr",
+        transaction_state_log_num_partitions: i32 = "transaction.state.log.num.partitions",
+        transaction_state_log_replication_factor: i16 =
+            "transaction.state.log.replication.factor",
+        transaction_state_log_segment_bytes: i32 = "transaction.state.log.segment.bytes",
+        transactional_id_expiration_ms: i32 = "transactional.id.expiration.ms",
         unclean_leader_election_enable: bool = "unclean.leader.election.enable",
     }
     derived {

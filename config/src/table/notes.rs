@@ -13,7 +13,6 @@ pub(super) const CLASSIC_GROUPS: &str =
 pub(super) const NO_COMPACTION: &str = "no effect yet; topics are not compacted.";
 pub(super) const ONE_VOTER: &str =
     "no effect; controllers need only their addresses and a listener.";
-pub(crate) const NO_TRANSACTIONS: &str = "no effect yet; transactions are not supported.";
 pub(super) const NO_REPORTERS: &str = "no effect yet; metrics reporters are not supported.";
 pub(super) const OWN_SNAPSHOTS: &str =
     "no effect; Ottla snapshots the metadata log on its own schedule.";

@@ -98,6 +98,14 @@ pub(super) static KEYS: &[Definition] = &[
     .default("268435456")
     .at_least(1_048_576),
     key(
+        "ottla.transactional.id.memory.bytes",
+        Kind::Long,
+        "Memory budget in bytes for the transactional ids of the cluster, divided evenly among \
+         the partitions of the transaction topic. New ids beyond it are rejected.",
+    )
+    .default("2147483648")
+    .at_least(1),
+    key(
         "ottla.unknown.logs",
         Kind::String,
         "What startup does with logs whose topics are not in the metadata. refuse: fail to \
