@@ -21,7 +21,7 @@ const fn api(key: ApiKey, name: &'static str, min: i16, max: i16) -> Api {
 
 /// Every API of the broker, by key. Produce is served from version 3 on, because message formats 0
 /// and 1 are not written.
-pub const TABLE: [Api; 39] = [
+pub const TABLE: [Api; 46] = [
     api(ApiKey::Produce, "Produce", 3, 13),
     api(ApiKey::Fetch, "Fetch", 4, 18),
     api(ApiKey::ListOffsets, "ListOffsets", 1, 10),
@@ -41,6 +41,11 @@ pub const TABLE: [Api; 39] = [
     api(ApiKey::DeleteRecords, "DeleteRecords", 0, 2),
     api(ApiKey::InitProducerId, "InitProducerId", 0, 5),
     api(ApiKey::OffsetForLeaderEpoch, "OffsetForLeaderEpoch", 2, 4),
+    api(ApiKey::AddPartitionsToTxn, "AddPartitionsToTxn", 0, 5),
+    api(ApiKey::AddOffsetsToTxn, "AddOffsetsToTxn", 0, 4),
+    api(ApiKey::EndTxn, "EndTxn", 0, 5),
+    api(ApiKey::WriteTxnMarkers, "WriteTxnMarkers", 1, 1),
+    api(ApiKey::TxnOffsetCommit, "TxnOffsetCommit", 0, 5),
     api(ApiKey::DescribeConfigs, "DescribeConfigs", 1, 4),
     api(ApiKey::AlterConfigs, "AlterConfigs", 0, 2),
     api(ApiKey::AlterReplicaLogDirs, "AlterReplicaLogDirs", 1, 2),
@@ -57,6 +62,8 @@ pub const TABLE: [Api; 39] = [
     api(ApiKey::DescribeCluster, "DescribeCluster", 0, 2),
     api(ApiKey::DescribeProducers, "DescribeProducers", 0, 0),
     api(ApiKey::UnregisterBroker, "UnregisterBroker", 0, 0),
+    api(ApiKey::DescribeTransactions, "DescribeTransactions", 0, 0),
+    api(ApiKey::ListTransactions, "ListTransactions", 0, 2),
     api(ApiKey::ListConfigResources, "ListConfigResources", 0, 1),
     api(ApiKey::DescribeTopicPartitions, "DescribeTopicPartitions", 0, 0),
     api(ApiKey::AddRaftVoter, "AddRaftVoter", 0, 0),

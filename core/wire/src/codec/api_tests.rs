@@ -5,7 +5,7 @@ use kafka_protocol::messages::ApiKey;
 use super::{Api, TABLE};
 
 /// Kafka 4.3's ApiVersions response: key, min version, max version.
-const KAFKA_4_3: [(i16, i16, i16); 39] = [
+const KAFKA_4_3: [(i16, i16, i16); 46] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 11),
@@ -25,6 +25,11 @@ const KAFKA_4_3: [(i16, i16, i16); 39] = [
     (21, 0, 2),
     (22, 0, 5),
     (23, 2, 4),
+    (24, 0, 5),
+    (25, 0, 4),
+    (26, 0, 5),
+    (27, 1, 2),
+    (28, 0, 5),
     (32, 1, 4),
     (33, 0, 2),
     (34, 1, 2),
@@ -41,6 +46,8 @@ const KAFKA_4_3: [(i16, i16, i16); 39] = [
     (60, 0, 2),
     (61, 0, 0),
     (64, 0, 0),
+    (65, 0, 0),
+    (66, 0, 2),
     (74, 0, 1),
     (75, 0, 0),
     (80, 0, 1),
@@ -70,5 +77,5 @@ fn api_versions_answers_without_a_flexible_header() {
     let api = Api::find(ApiKey::ApiVersions).unwrap();
     assert_eq!((api.request_header_version(3), api.response_header_version(3)), (2, 0));
     assert_eq!((api.request_header_version(99), api.response_header_version(99)), (2, 0));
-    assert!(Api::find(ApiKey::EndTxn).is_none());
+    assert!(Api::find(ApiKey::ShareFetch).is_none());
 }
