@@ -12,7 +12,7 @@ use ottla_wire::base::BrokerId;
 use super::ApiError;
 use super::assignment::{new_partition, target_replicas, validate_manual};
 use super::decision::{Decision, DecisionContext, MAX_PARTITIONS_PER_REQUEST};
-use super::names::CONSUMER_OFFSETS;
+use super::names::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use super::placement::Placer;
 use super::record::MetadataRecord;
 
@@ -76,11 +76,16 @@ fn add(
             format!("cannot reduce the partition count of {name} from {existing} to {count}");
         return Err(ApiError::new(ResponseError::InvalidPartitions, text));
     }
-    if *topic.name == *CONSUMER_OFFSETS {
+    let loss = match &*topic.name {
+        CONSUMER_OFFSETS => Some("groups would lose their committed offsets"),
+        TRANSACTION_STATE => Some("producers would lose their transactions"),
+        _ => None,
+    };
+    if let Some(loss) = loss {
         let text = format!(
-            "cannot add partitions to {CONSUMER_OFFSETS}: a group's partition follows from their \
-             count, so groups would lose their committed offsets; to spread the load, reassign \
-             the existing partitions"
+            "cannot add partitions to {}: the coordinator of an id follows from their count, so \
+             {loss}; to spread the load, reassign the existing partitions",
+            topic.name
         );
         return Err(ApiError::new(ResponseError::InvalidPartitions, text));
     }

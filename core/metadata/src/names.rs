@@ -12,7 +12,7 @@ pub(crate) const MAX_TOPIC_NAME: usize = 249;
 /// The topic that holds committed offsets.
 pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 /// The topic that holds the state of transactions.
-pub(crate) const TRANSACTION_STATE: &str = "__transaction_state";
+pub const TRANSACTION_STATE: &str = "__transaction_state";
 /// The topic that holds the state of share groups.
 pub(crate) const SHARE_GROUP_STATE: &str = "__share_group_state";
 /// The name of the metadata log; never a topic.

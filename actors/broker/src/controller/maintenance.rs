@@ -1,18 +1,18 @@
 //! Metadata changes that the controller makes without a request: it raises the metadata level,
-//! adds replicas to the offsets topic, and corrects registrations of the first release.
+//! adds replicas to the internal topics, and corrects registrations of the first release.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::Context;
 use ottla_metadata::{
-    CONSUMER_OFFSETS, MetadataImage, MetadataRecord, grow_internal_topic,
-    mark_controller_only_nodes, upgrade_level,
+    MetadataImage, MetadataRecord, grow_internal_topic, mark_controller_only_nodes, upgrade_level,
 };
 use ottla_runtime::run_interval;
 use ottla_wire::base::BrokerId;
 
-use super::ControllerActor;
 use super::outputs::Waiter;
+use super::{ControllerActor, InternalTopic};
 
 /// How often the active controller checks whether a change is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -20,8 +20,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// What the active controller saw at its previous check, so that it logs each change once.
 #[derive(Default)]
 struct Reported {
-    /// The replication factor of the offsets topic, if it was below the configured one.
-    offsets_replicas: Option<usize>,
+    /// The replication factor of each internal topic, if it was below the configured one.
+    replicas: BTreeMap<&'static str, Option<usize>>,
 }
 
 impl ControllerActor {
@@ -63,8 +63,9 @@ impl ControllerActor {
         // Submitting the records reports a conflict with the image.
         let Ok((image, _)) = self.pipeline.tip().apply(&*records) else { return };
         if let Some(broker) = registered {
-            let replicas = self.context.rules.offsets_replication_factor();
-            records.extend(grow_internal_topic(&image, CONSUMER_OFFSETS, replicas, broker));
+            for topic in self.context.rules.internal_topics() {
+                records.extend(grow_internal_topic(&image, topic.name, topic.replicas, broker));
+            }
         }
         records.extend(self.level_upgrade(&image));
     }
@@ -91,18 +92,20 @@ impl ControllerActor {
     }
 
     fn warn_of_missing_replicas(&self, reported: &mut Reported) {
-        let configured = self.context.rules.offsets_replication_factor();
-        let replicas = self.pipeline.tip().target_replication_factor(CONSUMER_OFFSETS);
-        let replicas = replicas.filter(|replicas| *replicas < configured);
-        if std::mem::replace(&mut reported.offsets_replicas, replicas) != replicas
-            && let Some(replicas) = replicas
-        {
-            tracing::warn!(
-                replicas,
-                configured,
-                "{CONSUMER_OFFSETS} has fewer replicas than offsets.topic.replication.factor; \
-                 brokers are added to it as they start"
-            );
+        for topic in self.context.rules.internal_topics() {
+            let InternalTopic { name, setting, replicas: configured } = topic;
+            let replicas = self.pipeline.tip().target_replication_factor(name);
+            let replicas = replicas.filter(|replicas| *replicas < configured);
+            if reported.replicas.insert(name, replicas).flatten() != replicas
+                && let Some(replicas) = replicas
+            {
+                tracing::warn!(
+                    replicas,
+                    configured,
+                    "{name} has fewer replicas than {setting}; brokers are added to it as they \
+                     start"
+                );
+            }
         }
     }
 }

@@ -8,12 +8,12 @@ use kafka_protocol::error::ResponseError;
 use ottla_config::{Kind, Scope, SettingError, Settings, Update, definition_of, lookup};
 use ottla_metadata::{
     ApiError, CONSUMER_OFFSETS, ConfigResource, ConfigRules, EffectiveConfig, MetadataImage,
-    ResourceType, TopicDefaults,
+    ResourceType, TRANSACTION_STATE, TopicDefaults,
 };
 use ottla_wire::base::{BrokerId, TopicName};
 
 use super::config_entries::topic_entries;
-use super::{AutoTopic, ControllerRules};
+use super::{AutoTopic, ControllerRules, InternalTopic};
 
 /// The controller's rules, backed by this node's settings.
 #[derive(Clone, Debug)]
@@ -121,23 +121,37 @@ impl ControllerRules for SettingsRules {
 
     fn auto_topic(&self, image: &MetadataImage, name: &TopicName) -> AutoTopic {
         let settings = self.dynamic.load_full();
-        if **name != *CONSUMER_OFFSETS {
-            return AutoTopic { partitions: -1, replication_factor: -1, configs: Vec::new() };
-        }
+        let setting = |key: &str, value: &dyn ToString| (key.to_owned(), value.to_string());
+        let mut topic = match &**name {
+            CONSUMER_OFFSETS => AutoTopic {
+                partitions: settings.offsets_topic_num_partitions,
+                replication_factor: settings.offsets_topic_replication_factor,
+                configs: vec![
+                    setting("compression.type", &"producer"),
+                    setting("cleanup.policy", &"compact"),
+                    setting("segment.bytes", &settings.offsets_topic_segment_bytes),
+                ],
+            },
+            TRANSACTION_STATE => AutoTopic {
+                partitions: settings.transaction_state_log_num_partitions,
+                replication_factor: settings.transaction_state_log_replication_factor,
+                configs: vec![
+                    setting("compression.type", &"uncompressed"),
+                    setting("cleanup.policy", &"compact"),
+                    setting("segment.bytes", &settings.transaction_state_log_segment_bytes),
+                    // A partition caps this at its replica count, so it takes effect as it grows.
+                    setting("min.insync.replicas", &settings.transaction_state_log_min_isr),
+                    setting("unclean.leader.election.enable", &false),
+                ],
+            },
+            _ => return AutoTopic { partitions: -1, replication_factor: -1, configs: Vec::new() },
+        };
         // Fenced brokers count: they catch up when they return. Brokers that register later are
         // added then.
         let brokers = image.brokers().filter(|node| node.has_broker_role()).count();
-        let wanted = settings.offsets_topic_replication_factor;
-        let setting = |key: &str, value: &str| (key.to_owned(), value.to_owned());
-        AutoTopic {
-            partitions: settings.offsets_topic_num_partitions,
-            replication_factor: Settings::internal_replication_factor(wanted, brokers),
-            configs: vec![
-                setting("compression.type", "producer"),
-                setting("cleanup.policy", "compact"),
-                setting("segment.bytes", &settings.offsets_topic_segment_bytes.to_string()),
-            ],
-        }
+        topic.replication_factor =
+            Settings::internal_replication_factor(topic.replication_factor, brokers);
+        topic
     }
 
     fn min_insync_replicas(&self) -> i32 {
@@ -148,8 +162,20 @@ impl ControllerRules for SettingsRules {
         self.dynamic.load().ottla_metadata_level_auto_upgrade
     }
 
-    fn offsets_replication_factor(&self) -> usize {
-        usize::try_from(self.settings.offsets_topic_replication_factor).unwrap_or(1)
+    fn internal_topics(&self) -> [InternalTopic; 2] {
+        let count = |factor: i16| usize::try_from(factor).unwrap_or(1);
+        [
+            InternalTopic {
+                name: CONSUMER_OFFSETS,
+                setting: "offsets.topic.replication.factor",
+                replicas: count(self.settings.offsets_topic_replication_factor),
+            },
+            InternalTopic {
+                name: TRANSACTION_STATE,
+                setting: "transaction.state.log.replication.factor",
+                replicas: count(self.settings.transaction_state_log_replication_factor),
+            },
+        ]
     }
 
     fn controller_listener(&self) -> Option<&str> {
