@@ -27,8 +27,11 @@ impl MetadataLevel {
     pub const INITIAL: Self = Self(1);
     /// Adds the partition state for electing a leader by comparing the replicas' logs.
     pub const REPLICA_RECOVERY: Self = Self(2);
+    /// Adds transactions and log compaction. They need no new metadata record, but every replica
+    /// must understand transaction markers and compacted logs.
+    pub const TRANSACTIONS: Self = Self(3);
     /// The highest level that this build reads and writes.
-    pub const LATEST: Self = Self::REPLICA_RECOVERY;
+    pub const LATEST: Self = Self::TRANSACTIONS;
 
     /// The record that finalizes this level.
     pub(super) fn record(self) -> MetadataRecord {
@@ -48,6 +51,12 @@ impl MetadataImage {
     pub fn metadata_level(&self) -> MetadataLevel {
         let level = self.features.get(METADATA_LEVEL_FEATURE);
         level.map_or(MetadataLevel::INITIAL, |level| MetadataLevel(*level))
+    }
+
+    /// Whether transactions and log compaction are enabled.
+    #[must_use]
+    pub fn supports_transactions(&self) -> bool {
+        self.metadata_level() >= MetadataLevel::TRANSACTIONS
     }
 
     /// The nodes that may be unable to read `level`. A fenced node counts, because it may return,

@@ -15,6 +15,10 @@ use super::record::MetadataRecord;
 const KAFKA_METADATA_VERSION: Feature =
     Feature { name: "metadata.version", min: 30, max: 30, finalized: 30 };
 
+/// Kafka's feature for the transaction protocol (KIP-890). It is not stored: it is 2 from
+/// [`MetadataLevel::TRANSACTIONS`] on, and clients of older protocols are served at that level too.
+const TRANSACTION_VERSION: &str = "transaction.version";
+
 /// A feature, with the levels that this build supports and the level in effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Feature {
@@ -31,14 +35,16 @@ pub struct Feature {
 impl MetadataImage {
     /// The features that clients can describe, sorted by name.
     #[must_use]
-    pub fn versioned_features(&self) -> [Feature; 2] {
+    pub fn versioned_features(&self) -> [Feature; 3] {
         let level = Feature {
             name: METADATA_LEVEL_FEATURE,
             min: MetadataLevel::INITIAL.0,
             max: MetadataLevel::LATEST.0,
             finalized: self.metadata_level().0,
         };
-        [KAFKA_METADATA_VERSION, level]
+        let finalized = if self.supports_transactions() { 2 } else { 0 };
+        let transactions = Feature { name: TRANSACTION_VERSION, min: 0, max: 2, finalized };
+        [KAFKA_METADATA_VERSION, level, transactions]
     }
 }
 
@@ -119,6 +125,13 @@ fn check(
     };
     if level == finalized {
         return Ok(None);
+    }
+    if name == TRANSACTION_VERSION {
+        return Err(format!(
+            "it cannot be set, and is {max} once {METADATA_LEVEL_FEATURE} is at least {}; clients \
+             of all transaction versions then work",
+            MetadataLevel::TRANSACTIONS
+        ));
     }
     if level == 0 {
         return Err("this feature cannot be disabled".to_owned());

@@ -40,7 +40,8 @@ pub(crate) fn handle(mut request: Request) {
     }
     let served = served_at(&request.node, &request.listener);
     let keys = advertised(served, &request.session).map(row).collect();
-    let mut response = with_features(&request.node.image.load()).with_api_keys(keys);
+    let image = request.node.image.load_full();
+    let mut response = with_features(&image, request.header.version).with_api_keys(keys);
     // Other nodes check that a name has led them to the node that they meant.
     if request.header.version >= 3 && body.client_software_name.as_str() == "ottla" {
         response.unknown_tagged_fields.insert(IDENTITY_TAG, request.node.identity().encode());
@@ -49,23 +50,25 @@ pub(crate) fn handle(mut request: Request) {
 }
 
 /// A response with the supported and finalized features, which versions below 3 omit.
-fn with_features(image: &MetadataImage) -> ApiVersionsResponse {
+fn with_features(image: &MetadataImage, version: i16) -> ApiVersionsResponse {
     let features = image.versioned_features();
-    let supported = features.map(|feature| {
-        SupportedFeatureKey::default()
-            .with_name(StrBytes::from_static_str(feature.name))
-            .with_min_version(feature.min)
-            .with_max_version(feature.max)
-    });
-    let finalized = features.map(|feature| {
+    // Clients that send a version below 4 fail on a range that starts at 0 (KAFKA-17011).
+    let supported =
+        features.iter().filter(|feature| version >= 4 || feature.min > 0).map(|feature| {
+            SupportedFeatureKey::default()
+                .with_name(StrBytes::from_static_str(feature.name))
+                .with_min_version(feature.min)
+                .with_max_version(feature.max)
+        });
+    let finalized = features.iter().filter(|feature| feature.finalized > 0).map(|feature| {
         FinalizedFeatureKey::default()
             .with_name(StrBytes::from_static_str(feature.name))
             .with_min_version_level(feature.finalized)
             .with_max_version_level(feature.finalized)
     });
     ApiVersionsResponse::default()
-        .with_supported_features(supported.into())
-        .with_finalized_features(finalized.into())
+        .with_supported_features(supported.collect())
+        .with_finalized_features(finalized.collect())
         .with_finalized_features_epoch(image.offset().0)
 }
 
