@@ -59,11 +59,19 @@ pub enum Bug {
     LaggardLeads,
     /// A replica is trusted after a crash because the boot id is unchanged.
     BootIdTrusted,
+    /// A transaction coordinator sends markers before its decision is committed.
+    MarkerBeforeCommit,
+    /// A marker is acknowledged when it is appended, before the high watermark has passed it.
+    MarkerCountedAtAppend,
+    /// The cleaner puts the records of aborted transactions into its key map.
+    AbortedRecordWinsKeyMap,
+    /// The cleaner removes a tombstone before its delete horizon.
+    TombstoneDroppedEarly,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 30] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -90,6 +98,10 @@ impl Bug {
         Self::RecreatedLogLeads,
         Self::LaggardLeads,
         Self::BootIdTrusted,
+        Self::MarkerBeforeCommit,
+        Self::MarkerCountedAtAppend,
+        Self::AbortedRecordWinsKeyMap,
+        Self::TombstoneDroppedEarly,
     ];
 
     /// Whether this bug is enabled on the current thread.
