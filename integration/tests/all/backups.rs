@@ -74,6 +74,30 @@ fn a_backup_put_back_while_all_are_down_takes_nothing_back() {
     assert_has(&cluster, TOPIC, 0..2 * LINES);
 }
 
+/// The cluster places the replica of `late` on a disk that the backup has never heard of.
+#[test]
+fn a_backup_from_before_a_disk_was_replaced_gets_all_replicas_again() {
+    let mut cluster = cluster_with_records(&replicated());
+    let kept = tempfile::tempdir().expect("a directory");
+    let (data, backup) = (cluster.node(3).data_dir(), kept.path().join("backup"));
+    cluster.node(3).stop();
+    copy(&data, &backup);
+    std::fs::remove_dir_all(&data).expect("its data");
+    cluster.node(3).start_again();
+    cluster.wait_for_isr(TOPIC, 3);
+    send(&mut cluster, "late", 0, |_| {});
+    cluster.wait_for_isr("late", 3);
+
+    cluster.node(3).stop();
+    copy(&backup, &data);
+    cluster.node(3).start_again();
+    for topic in [TOPIC, "late"] {
+        cluster.wait_for_isr(topic, 3);
+        assert_has(&cluster, topic, 0..LINES);
+    }
+    assert!(data.join("late-0").exists());
+}
+
 #[test]
 fn the_data_of_a_former_cluster_with_the_same_settings_is_kept_out() {
     let mut cluster = cluster_with_records(&replicated());

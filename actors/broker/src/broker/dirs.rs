@@ -21,6 +21,7 @@ use uuid::Uuid;
 
 use super::StartError;
 use crate::controller::cluster::{FoundCluster, ProvisionalIds};
+use crate::replica::LostDirs;
 use crate::storage::free_space_rules;
 
 /// Added to the highest known producer id when lost metadata is rebuilt, because higher ids may
@@ -37,10 +38,7 @@ pub(super) struct Opened {
     /// The directory of the metadata log.
     pub(super) metadata_dir: PathBuf,
     /// Log directories that are permanently lost.
-    pub(super) lost_dirs: BTreeSet<Uuid>,
-    /// Whether the node starts without metadata and could open all of its configured log
-    /// directories.
-    pub(super) is_fresh_start: bool,
+    pub(super) lost_dirs: Arc<LostDirs>,
     /// State found on disk, such as topics, that is missing from the metadata and must be imported
     /// into it again.
     pub(super) imported: Option<MetadataImport>,
@@ -178,9 +176,9 @@ fn open_blocking(
     if let Some(error) = failed.filter(|_| dirs.is_empty()) {
         return Err(StartError::LogDir(error));
     }
-    let all_there = dirs.len() == settings.log_dirs.len();
+    let has_opened_all = dirs.len() == settings.log_dirs.len();
     let is_new = scan.metadata.as_ref().is_none_or(|it| it.is_joining);
-    let is_fresh_start = settings.quorum.is_some() && is_new && all_there;
+    let is_fresh_start = settings.quorum.is_some() && is_new && has_opened_all;
     if !settings.log_dirs.contains(&plan.metadata_dir) {
         let made = create_dir_durably(&**disk, &plan.metadata_dir);
         made.map_err(|source| {
@@ -196,15 +194,14 @@ fn open_blocking(
     let taken_in = imported(&**disk, BrokerId(settings.node_id), &scan, &plan);
     apply_plan(&**disk, &scan, &plan, &mut dirs).map_err(StartError::LogDir)?;
     let last_image = scan.metadata.map(|metadata| metadata.image).unwrap_or_default();
-    let Plan { metadata_dir, lost_dirs, .. } = plan;
+    let Plan { metadata_dir, lost_dirs: ids, .. } = plan;
     let (cluster_id, last_image) = (cluster_id.into(), last_image.into());
     Ok(Opened {
         cluster_id,
         is_provisional,
         dirs,
         metadata_dir,
-        lost_dirs,
-        is_fresh_start,
+        lost_dirs: Arc::new(LostDirs { ids, has_opened_all, is_fresh_start }),
         imported: taken_in,
         last_image,
     })

@@ -33,7 +33,7 @@ use crate::protocol::{
     ConnectionHandles, ConnectionQuotas, ConnectionRules, Listener, RequestCounts, Server,
     leave_thread,
 };
-use crate::replica::{LostDirs, relocate};
+use crate::replica::relocate;
 use crate::requests;
 use crate::storage::{Storage, StorageOptions};
 
@@ -285,7 +285,7 @@ fn make_node(
         cores,
         disk,
         metadata_dir: opened.metadata_dir,
-        lost_dirs: Arc::new(LostDirs { ids: opened.lost_dirs, all_others: opened.is_fresh_start }),
+        lost_dirs: opened.lost_dirs,
         groups: Default::default(),
         budget: MemoryBudget::new(memory),
         requests,

@@ -65,23 +65,24 @@ fn has_registered_since(registered: &BrokerImage, remembered: Option<&BrokerImag
 pub(super) async fn assess(node: &Node, previous: Arc<MetadataImage>) -> LossReport {
     let image = node.image.load_full();
     let dirs = dir_conditions(node, &image, &previous);
-    let has_lost_dirs = node.lost_dirs.all_others || !node.lost_dirs.ids.is_empty();
-    let others = match has_lost_dirs {
-        true => LogCondition::Lost,
-        false => dirs.values().copied().max().unwrap_or_default(),
-    };
+    let mut has_lost_dirs = node.lost_dirs.is_fresh_start || !node.lost_dirs.ids.is_empty();
     let (mut judged, mut sole_replicas) = (Vec::new(), Vec::new());
     for topic in image.topics() {
         let partitions = topic.partitions.iter().zip(0..);
         for (state, index) in partitions.filter(|(it, _)| it.replicas.contains(&node.broker_id)) {
             let partition = TopicPartition::new(Arc::clone(&topic.name), index);
             let assigned = Some(state.directory_of(node.broker_id)).filter(|id| !id.is_nil());
+            has_lost_dirs |= assigned.is_some_and(|id| node.lost_dirs.contains(id, &node.storage));
             if state.replicas.len() == 1 && assigned.is_some() {
                 sole_replicas.push(partition.clone());
             }
             judged.push(log_condition(node, &dirs, partition, assigned));
         }
     }
+    let others = match has_lost_dirs {
+        true => LogCondition::Lost,
+        false => dirs.values().copied().max().unwrap_or_default(),
+    };
     let judged = join_all(judged).await.into_iter();
     let logs: BTreeMap<_, _> = judged.map(|(log, found)| (log, found.unwrap_or(others))).collect();
     if has_lost_dirs {
@@ -145,7 +146,7 @@ async fn log_condition(
         return (partition, Some(LogCondition::Intact));
     }
     let mut condition = dirs.get(&dir.id()).copied().unwrap_or_default();
-    if condition == LogCondition::Incomplete && node.lost_dirs.all_others {
+    if condition == LogCondition::Incomplete && node.lost_dirs.is_fresh_start {
         // An earlier start on the new disk created this log but did not get to register.
         condition = LogCondition::Lost;
     }
@@ -163,9 +164,7 @@ fn missing_log_condition(node: &Node, assigned: Uuid) -> LogCondition {
     match node.storage.dir(assigned) {
         Some(_) if Bug::RecreatedLogLeads.is_planted() => LogCondition::Intact,
         Some(_) => LogCondition::Lost,
-        None if node.lost_dirs.all_others || node.lost_dirs.ids.contains(&assigned) => {
-            LogCondition::Lost
-        }
+        None if node.lost_dirs.contains(assigned, &node.storage) => LogCondition::Lost,
         // The directory is offline and may still hold the log, which is judged when it is back.
         None => LogCondition::Intact,
     }

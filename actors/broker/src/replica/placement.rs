@@ -9,15 +9,27 @@ use uuid::Uuid;
 use crate::partition::Relocations;
 use crate::storage::{Storage, StorageDir};
 
-/// The log directories that the broker found permanently lost when it started. Their replicas are
-/// placed again.
+/// What the broker's start showed about log directories that are permanently lost. Their replicas
+/// are placed again.
 #[derive(Debug, Default)]
 pub struct LostDirs {
     /// The ids of directories that were replaced.
     pub ids: BTreeSet<Uuid>,
-    /// The broker started without metadata: every directory that the cluster knows for it, and
-    /// that is not present, is lost too.
-    pub all_others: bool,
+    /// Whether every configured directory could be opened, so that no other id is an offline one.
+    pub has_opened_all: bool,
+    /// Whether the broker started without metadata, as after its disks were replaced.
+    pub is_fresh_start: bool,
+}
+
+impl LostDirs {
+    /// Whether the directory `id`, to which the metadata assigns a replica, is permanently lost.
+    ///
+    /// Startup knows only the local metadata. The cluster may know of later directories: those of a
+    /// process that ran after this node's backup was made, or that had taken over its node id.
+    pub(crate) fn contains(&self, id: Uuid, storage: &Storage) -> bool {
+        let is_absent = self.has_opened_all && !id.is_nil() && storage.dir(id).is_none();
+        is_absent || self.ids.contains(&id)
+    }
 }
 
 /// Chooses directories for one batch of replicas. It counts its own choices, because their logs are
@@ -39,12 +51,6 @@ impl<'a> Placement<'a> {
         Self { storage, lost, relocations, logs }
     }
 
-    /// Whether a directory is permanently lost.
-    fn is_lost(&self, id: Uuid) -> bool {
-        let is_lost = self.lost.all_others && !id.is_nil() && self.storage.dir(id).is_none();
-        is_lost || self.lost.ids.contains(&id)
-    }
-
     /// The directory of `partition`: the one requested by AlterReplicaLogDirs, else the one that
     /// held it at startup, else the assigned one, else the one with the fewest logs
     /// (`LogManager.nextLogDirs`). `None` if that directory is offline.
@@ -61,7 +67,7 @@ impl<'a> Placement<'a> {
         let found = self.storage.dir_at_startup(partition).filter(|dir| dir.is_online());
         let dir = match preferred.as_ref().or(found) {
             Some(found) => found,
-            None if !assigned.is_nil() && !self.is_lost(assigned) => {
+            None if !assigned.is_nil() && !self.lost.contains(assigned, self.storage) => {
                 self.storage.dir(assigned).filter(|dir| dir.is_online())?
             }
             None => {
