@@ -98,6 +98,11 @@ impl SimDisk {
         log_dirs.iter().flat_map(|dir| self.subdirs(dir)).filter_map(replica).collect()
     }
 
+    /// Whether the directory `dir` holds a segment.
+    pub(crate) fn holds_log(&self, dir: &Path) -> bool {
+        self.disk.list(dir).unwrap_or_default().iter().any(|file| file.name.ends_with(".log"))
+    }
+
     /// Reads the batches of this machine's replica of `partition` that have a valid checksum.
     pub(crate) fn batches(&self, partition: &TopicPartition) -> Batches {
         let mut batches = Batches::new();

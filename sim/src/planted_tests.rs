@@ -29,6 +29,7 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::KeepsDivergentRecords => 9,
         Bug::RecreatedLogLeads => 5,
         Bug::BootIdTrusted => 1,
+        Bug::StaleLatestOffset => 13,
         _ => 0,
     }
 }

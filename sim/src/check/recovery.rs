@@ -79,11 +79,14 @@ fn check_topics(image: &MetadataImage, observer: &Observer) -> Result<(), String
     })
 }
 
-/// Checks that a broker keeps no replica of a deleted topic, and none that was moved away.
+/// Checks that a broker keeps no replica of a deleted topic, and none that was moved away. A crash
+/// may leave a partition's directory without any log, which the broker cannot tell from a directory
+/// of the operator's and so leaves alone.
 fn check_disk(image: &MetadataImage, broker: BrokerId, disk: &SimDisk) -> Result<(), String> {
     disk.replicas().iter().try_for_each(|(partition, dir)| {
         match image.partition(&partition.topic, partition.partition) {
             Some(it) if it.replicas.contains(&broker) => Ok(()),
+            _ if !disk.holds_log(dir) => Ok(()),
             _ => Err(format!("{} is not assigned to the broker", dir.display())),
         }
     })
