@@ -17,6 +17,9 @@ const PAUSE_MS: u64 = 500;
 /// How long a failover may take after a connection to a broker is lost.
 const FAILOVER_MS: u64 = 1_500;
 
+/// How long it takes running replicas to compare their logs. A longer recovery waits for a broker.
+const RECOVERY_MS: u64 = 500;
+
 /// For how long clients may still take a fenced broker for a leader.
 const RECENTLY_FENCED_MS: u64 = 5_000;
 
@@ -38,6 +41,8 @@ pub struct Liveness {
     /// The term in which this node is the active controller.
     term: Option<Term>,
     ticked_ms: u64,
+    /// When the replicas of leaderless partitions began to compare their logs, if they still do.
+    recovering_since_ms: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -95,7 +100,14 @@ impl Liveness {
     #[must_use]
     pub fn new(node: BrokerId, session_timeout_ms: u64) -> Self {
         let session_ms = session_timeout_ms.max(LEASE_MS);
-        Self { node, session_ms, contacts: BTreeMap::new(), term: None, ticked_ms: 0 }
+        Self {
+            node,
+            session_ms,
+            contacts: BTreeMap::new(),
+            term: None,
+            ticked_ms: 0,
+            recovering_since_ms: None,
+        }
     }
 
     /// The effective session timeout.
@@ -152,6 +164,8 @@ impl Liveness {
 
     /// The metadata has changed. Fencing or registering a broker completes its failover.
     pub fn on_image(&mut self, now_ms: u64, before: &MetadataImage, after: &MetadataImage) {
+        let since_ms = self.recovering_since_ms.unwrap_or(now_ms);
+        self.recovering_since_ms = after.has_recovery().then_some(since_ms);
         for broker in after.brokers() {
             let Some(was) = before.broker(broker.id) else { continue };
             if (was.epoch, was.fenced) != (broker.epoch, broker.fenced) {
@@ -200,12 +214,15 @@ impl Liveness {
         fenced_ms.is_some_and(|at_ms| now_ms < at_ms + RECENTLY_FENCED_MS)
     }
 
-    /// Whether a broker seems to have just died, and `image` does not show that yet.
+    /// Whether new leaders are imminent: a broker seems to have just died and `image` does not show
+    /// that yet, or a replica recovery has just begun.
     #[must_use]
     pub fn is_failover_pending(&self, now_ms: u64, image: &MetadataImage) -> bool {
-        self.contacts.iter().any(|(id, contact)| {
+        let has_died = |(id, contact): (&BrokerId, &Contact)| {
             contact.lost_ms.is_some_and(|at_ms| now_ms < at_ms + FAILOVER_MS) && image.is_alive(*id)
-        })
+        };
+        self.recovering_since_ms.is_some_and(|at_ms| now_ms < at_ms + RECOVERY_MS)
+            || self.contacts.iter().any(has_died)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tests of broker liveness. Node 1 is the active controller, and node 2 is the one that fails.
 
 use super::*;
-use crate::testing::{FIRST, SECOND, fence, three_brokers};
+use crate::testing::{FIRST, SECOND, fence, three_brokers, with_recovery};
 
 const START: u64 = 10_000;
 const FAILING: BrokerId = BrokerId(2);
@@ -80,4 +80,16 @@ fn a_failover_is_pending_until_the_broker_is_fenced() {
     assert!(!machine.is_failover_pending(START, &image));
     assert!(machine.was_recently_fenced(START, FAILING));
     assert!(!machine.was_recently_fenced(START + RECENTLY_FENCED_MS, FAILING));
+}
+
+#[test]
+fn a_failover_is_pending_at_the_start_of_a_replica_recovery() {
+    let (mut machine, healthy) = (machine(), three_brokers());
+    let recovering = with_recovery(&healthy);
+    machine.on_image(START, &healthy, &recovering);
+    machine.on_image(START + 1, &recovering, &recovering);
+    assert!(machine.is_failover_pending(START + 1, &recovering));
+    assert!(!machine.is_failover_pending(START + RECOVERY_MS, &recovering));
+    machine.on_image(START + 2, &recovering, &healthy);
+    assert!(!machine.is_failover_pending(START + 2, &healthy));
 }

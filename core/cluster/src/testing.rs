@@ -1,7 +1,10 @@
 //! Metadata images for tests.
 
-use ottla_metadata::{MetadataImage, MetadataRecord, RegisterBrokerRecord, fence_brokers};
-use ottla_wire::base::BrokerId;
+use ottla_metadata::{
+    MetadataImage, MetadataRecord, PartitionRecord, RegisterBrokerRecord, ReplicaRecovery,
+    TopicRecord, fence_brokers,
+};
+use ottla_wire::base::{BrokerId, LeaderEpoch};
 use uuid::Uuid;
 
 pub(crate) const FIRST: Uuid = Uuid::from_u128(1);
@@ -28,4 +31,26 @@ pub(crate) fn fence(image: &MetadataImage, id: i32) -> MetadataImage {
 /// An image with brokers 1 to 3, all of incarnation [`FIRST`].
 pub(crate) fn three_brokers() -> MetadataImage {
     (1..=3).fold(MetadataImage::default(), |image, id| register(&image, id, FIRST))
+}
+
+/// `image` with a leaderless partition whose replicas compare their logs.
+pub(crate) fn with_recovery(image: &MetadataImage) -> MetadataImage {
+    let topic = TopicRecord { name: "t".into(), topic_id: FIRST };
+    let partition = PartitionRecord {
+        partition_id: 0,
+        topic_id: FIRST,
+        replicas: vec![BrokerId(1)],
+        isr: Vec::new(),
+        elr: Vec::new(),
+        isr_exits: Vec::new(),
+        removing_replicas: Vec::new(),
+        adding_replicas: Vec::new(),
+        leader: BrokerId(-1),
+        leader_recovery_state: 0,
+        leader_epoch: LeaderEpoch(1),
+        partition_epoch: 1,
+        directories: vec![Uuid::nil()],
+        recovery: Some(ReplicaRecovery { awaited: vec![BrokerId(1)], ..Default::default() }),
+    };
+    image.apply(&[MetadataRecord::Topic(topic), MetadataRecord::Partition(partition)]).unwrap().0
 }

@@ -99,6 +99,12 @@ impl MetadataImage {
         self.partition_refs().filter(|it| it.expects_report(broker)).map(request).collect()
     }
 
+    /// Whether any leaderless partition has recovery state.
+    #[must_use]
+    pub fn has_recovery(&self) -> bool {
+        self.recovering().next().is_some()
+    }
+
     /// Whether [`recover_replicas`] would elect a leader without any further report.
     #[must_use]
     pub fn has_due_recovery(&self) -> bool {

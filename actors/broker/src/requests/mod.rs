@@ -126,8 +126,8 @@ impl Request {
         })
     }
 
-    /// Calls `proceed` at once or, if a broker has just died, when that broker's partitions have
-    /// new leaders. The client then gets the new leaders instead of retrying a second later.
+    /// Calls `proceed` at once or, if a broker has just died or restarted, when its partitions
+    /// have new leaders. The client then gets those instead of retrying a second later.
     pub(crate) fn after_failover(self, proceed: fn(Self)) {
         let is_settled = |node: &Node| {
             let cluster = node.controller.cluster();

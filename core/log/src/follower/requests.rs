@@ -36,8 +36,8 @@ impl FollowerMachine {
             listed.extend(self.lagging.difference(&self.waiting));
         }
         let mut wait_ms = self.config.max_wait_ms;
-        if !self.waiting.is_empty() {
-            // A waiting partition can only join the session with the next request.
+        if !self.waiting.is_empty() || !self.lagging.is_empty() {
+            // Only the next request lets a partition join the session, or the ISR.
             wait_ms = wait_ms.min(RETRY_MS as u32);
         }
         let mut topics: Vec<FetchTopic> = Vec::new();

@@ -284,6 +284,13 @@ fn the_throttle_holds_back_only_listed_replicas_outside_the_isr() {
 }
 
 #[test]
+fn a_replica_outside_the_isr_asks_again_soon() {
+    assert_eq!(Rig::new(vec![in_sync(0)]).request().max_wait_ms, 500);
+    let outside = Assignment { in_sync: false, ..in_sync(1) };
+    assert_eq!(Rig::new(vec![in_sync(0), outside]).request().max_wait_ms, 100);
+}
+
+#[test]
 fn a_corrupt_batch_is_fetched_from_another_follower() {
     let mut rig = Rig::new(vec![Assignment { other_followers: vec![OTHER], ..in_sync(0) }]);
     rig.fetch(vec![records(0, 100)]);
