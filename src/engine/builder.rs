@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use ottla_broker::broker::{Broker, StartError, StartOptions};
-use ottla_client::Tcp;
 use ottla_config::Settings;
 use ottla_log::storage::{Disk, RealDisk, ScratchDisk};
 use ottla_runtime::Clock;
@@ -167,7 +166,7 @@ impl EngineBuilder {
             None => Arc::new(RealDisk),
         };
         let broker = Broker::start_with_options(settings, disk, options).await?;
-        Ok(Engine::from_broker(broker, directory, Arc::new(Tcp)))
+        Ok(Engine::from_broker(broker, directory))
     }
 
     fn temporary_directory(&mut self) -> Result<TempDir, StartError> {

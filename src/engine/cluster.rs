@@ -159,10 +159,10 @@ impl EphemeralCluster {
         let pairs = all.chain(own.iter().map(|(key, value)| (*key, value.as_str())));
         let settings = Arc::new(Settings::with(pairs).map_err(StartError::Setting)?);
         let wire: Arc<dyn Transport> = Arc::new(Wire { from: id, net: Arc::clone(&self.net) });
-        let network = Network::Transport(Arc::clone(&wire));
+        let network = Network::Transport(wire);
         let options = StartOptions { clock: Clock::flowing(), network, ..StartOptions::default() };
         let broker = Broker::start_with_options(settings, Arc::new(ScratchDisk), options).await?;
-        let engine = Engine::from_broker(broker, None, wire);
+        let engine = Engine::from_broker(broker, None);
         let client = engine.listeners().first().map(|one| one.bound);
         if let (Some(client), Some((host, port))) = (client, engine.controller_address()) {
             let controller = format!("{host}:{port}");

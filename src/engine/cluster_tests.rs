@@ -9,7 +9,7 @@ use actix::prelude::*;
 use futures_util::future::{LocalBoxFuture, join_all, try_join_all};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use kafka_protocol::error::ResponseError;
-use ottla_client::{ByteStream, ClientConfig, TopicPartition};
+use ottla_client::{ByteStream, ClientConfig, Tcp, TopicPartition, Transport};
 use ottla_coordinator::group::OFFSETS_TOPIC;
 use ottla_log::partition::PartitionError;
 use ottla_wire::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
@@ -360,7 +360,8 @@ fn an_address_that_leads_to_another_cluster_is_not_used() {
         let other = Engine::ephemeral().config("node.id", 2).start().await.unwrap();
         other.topic("t").append(Batch::value("not ours")).await.unwrap();
         let node = Arc::clone(nodes.engine(1).shared.node().unwrap());
-        let router = Router::start(&node, Arc::new(Misdirected(other.listeners()[0].bound.port())));
+        let misdirected = Arc::new(Misdirected(other.listeners()[0].bound.port()));
+        let router = Router::start(&node, node.brokers.connector().through(misdirected));
         let topic = Topic::new(Arc::new(Shared::new(node, Some(router))), "t");
         let partition = topic.timeout(Duration::from_millis(500)).partition(0);
         assert!(partition.delete_records_before(Offset(1)).await.unwrap_err().is_retriable());

@@ -65,7 +65,6 @@ pub use log_dirs::{LogDir, LogSize};
 pub use member::Membership;
 use ottla_broker::broker::{Broker, StartError};
 use ottla_broker::protocol::Listener;
-use ottla_client::{Tcp, Transport};
 use ottla_config::Settings;
 use ottla_log::storage::RealDisk;
 pub use read::{Read, ReadOptions, TimedOffset};
@@ -155,7 +154,7 @@ impl Engine {
     /// Returns why the start failed and what to do about it.
     pub async fn start(settings: Settings) -> Result<Self, StartError> {
         let broker = Broker::start(Arc::new(settings), Arc::new(RealDisk)).await?;
-        Ok(Self::from_broker(broker, None, Arc::new(Tcp)))
+        Ok(Self::from_broker(broker, None))
     }
 
     /// The number of voters in the metadata quorum.
@@ -176,15 +175,10 @@ impl Engine {
         }
     }
 
-    /// Wraps a broker that reaches the other nodes of its cluster, if any, through `transport`.
-    fn from_broker(
-        broker: Broker,
-        directory: Option<TempDir>,
-        transport: Arc<dyn Transport>,
-    ) -> Self {
+    fn from_broker(broker: Broker, directory: Option<TempDir>) -> Self {
         let node = broker.node();
         let is_in_cluster = node.settings.quorum.is_some() && broker.server().is_some();
-        let router = is_in_cluster.then(|| Router::start(node, transport));
+        let router = is_in_cluster.then(|| Router::start(node, node.brokers.connector().clone()));
         let shared = Arc::new(Shared::new(Arc::clone(node), router));
         let discards = directory.as_ref().is_some_and(|directory| {
             let settings = &broker.node().settings;

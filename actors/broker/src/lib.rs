@@ -10,6 +10,7 @@ mod capped_list;
 pub mod changes;
 pub mod controller;
 pub mod group;
+pub mod interbroker;
 mod lifecycle;
 pub mod metrics;
 pub mod node;

@@ -17,6 +17,7 @@ use ottla_wire::base::BrokerId;
 use crate::controller::cluster::NodeIdentity;
 use crate::controller::{ControllerHandle, ProducerIds};
 use crate::group::GroupsHandle;
+use crate::interbroker::BrokerClient;
 use crate::partition::{FetchSessionCache, Partitions};
 use crate::protocol::{Listener, RequestCounts};
 use crate::replica::relocate::RelocationHandles;
@@ -61,6 +62,8 @@ pub struct Node {
     pub groups: GroupsHandle,
     /// The handle to the controller.
     pub controller: ControllerHandle,
+    /// The client for requests to other brokers.
+    pub brokers: BrokerClient,
     /// The memory budget for requests and responses.
     pub budget: Arc<MemoryBudget>,
     /// Request metrics; `None` unless metrics are enabled.

@@ -1,4 +1,4 @@
-//! A `Node` for tests: real cores (actix arbiters), an empty metadata image, no controller.
+//! Brokers for tests: a `Node` without a controller, and the members of a small cluster.
 
 use std::sync::{Arc, OnceLock};
 
@@ -7,8 +7,11 @@ use ottla_config::Settings;
 use ottla_log::storage::RealDisk;
 use ottla_runtime::{Clock, Cores, MemoryBudget, RestartPolicy, Supervisor};
 use ottla_wire::base::BrokerId;
+use tempfile::TempDir;
 
+use crate::broker::Broker;
 use crate::controller::{ControllerHandle, ProducerIds};
+use crate::interbroker::{BrokerClient, Connector};
 use crate::node::Node;
 use crate::partition::{FetchSessionCache, Partitions};
 use crate::storage::{Storage, StorageOptions};
@@ -20,19 +23,23 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
     let settings = Arc::new(settings);
     let supervisor = Supervisor::new(Arc::clone(&cores), RestartPolicy::default());
     let broker_id = BrokerId(settings.node_id);
+    let (image, controller) =
+        (Arc::default(), ControllerHandle::new(supervisor.fatal_error().clone()));
+    let connector = Connector::new(&settings, &image, &controller);
     Arc::new(Node {
         incarnation_id: ottla_runtime::new_id(),
         broker_id,
         cluster_id: "test-cluster".into(),
         dynamic: Arc::new(ArcSwap::new(Arc::clone(&settings))),
         settings,
-        image: Arc::default(),
+        image,
         previous_image: Default::default(),
         storage: Storage::start(&supervisor, Vec::new(), StorageOptions::default()),
         partitions: Partitions::new(broker_id, supervisor.clone()),
         fetch_sessions: Arc::new(FetchSessionCache::new(1_000)),
         producer_ids: ProducerIds::default(),
-        controller: ControllerHandle::new(supervisor.fatal_error().clone()),
+        controller,
+        brokers: BrokerClient::new(connector, supervisor.clone()),
         supervisor,
         cores,
         disk: Arc::new(RealDisk),
@@ -43,4 +50,23 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
         requests: None,
         listeners: OnceLock::new(),
     })
+}
+
+/// Starts a broker of a cluster whose only voter is broker 1, at `controller`.
+pub(crate) async fn start_in_cluster(id: &str, controller: &str, dir: &TempDir) -> Broker {
+    let (roles, listeners) = match id {
+        "1" => ("broker,controller", format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{controller}")),
+        _ => ("broker", "PLAINTEXT://127.0.0.1:0".to_owned()),
+    };
+    let voters = format!("1@{controller}");
+    let pairs = [
+        ("node.id", id),
+        ("process.roles", roles),
+        ("listeners", &listeners),
+        ("controller.listener.names", "CONTROLLER"),
+        ("controller.quorum.voters", &voters),
+        ("log.dirs", dir.path().to_str().unwrap()),
+        ("ottla.cores", "1"),
+    ];
+    Broker::start(Arc::new(Settings::with(pairs).unwrap()), Arc::new(RealDisk)).await.unwrap()
 }

@@ -66,6 +66,7 @@ const MODULES: [Layers; 5] = [
             "partition",
             "protocol",
             "controller",
+            "interbroker",
             "group",
             "replica",
             "node",

@@ -9,13 +9,14 @@ use actix::{Actor, Addr, AsyncContext, Context, Handler, Message};
 use arc_swap::ArcSwapOption;
 use futures_util::future::LocalBoxFuture;
 use kafka_protocol::messages::FetchResponse;
+use ottla_broker::interbroker::Connector;
 use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, tell};
 use ottla_wire::base::{BrokerId, HashMap, Offset};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::appends::AppendDriver;
-use super::connections::{Connections, Connector};
+use super::connections::Connections;
 use super::leaders::Leaders;
 use super::read_queue::{FETCH_VERSION, InFlightFetch, ReadQueue, RemoteRead};
 use crate::engine::EngineError;

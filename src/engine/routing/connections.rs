@@ -5,14 +5,13 @@
 
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::Request;
 use ottla_broker::changes::EMBEDDED;
-use ottla_broker::controller::ControllerHandle;
-use ottla_client::{ClientError, Connection, Transport};
+use ottla_broker::interbroker::{ConnectError, Connector};
+use ottla_client::{ClientError, Connection};
 use ottla_wire::base::{BrokerId, HashMap};
 use tokio::sync::{Mutex, Notify, Semaphore};
 
@@ -30,28 +29,6 @@ const MAX_CALLS: usize = 8;
 /// The maximum number of unused connections kept open per broker.
 const MAX_IDLE: usize = 12;
 
-/// Opens connections to the brokers of this node's cluster.
-#[derive(Clone)]
-pub(super) struct Connector {
-    /// `inter.broker.listener.name`.
-    pub(super) listener: String,
-    pub(super) transport: Arc<dyn Transport>,
-    pub(super) controller: ControllerHandle,
-}
-
-impl Connector {
-    async fn connect(&self, peer: &Peer) -> Result<Connection, ClientError> {
-        let transport = &*self.transport;
-        let opened =
-            Connection::connect(transport, &peer.host, peer.port, EMBEDDED.0, CONNECT_TIMEOUT);
-        let opened = tokio::time::timeout(CONNECT_TIMEOUT, opened).await;
-        let connection = opened.unwrap_or(Err(ClientError::TimedOut))?;
-        // A stale name may lead to another cluster that has a topic or group of the same name.
-        self.controller.verify_broker(&connection, peer.broker)?;
-        Ok(connection)
-    }
-}
-
 /// The connections to all brokers. They are opened on first use.
 pub(super) struct Connections {
     leaders: Leaders,
@@ -61,10 +38,7 @@ pub(super) struct Connections {
 
 /// The connections to one registration of a broker.
 struct Peer {
-    broker: BrokerId,
     broker_epoch: i64,
-    host: String,
-    port: u16,
     produce: Mutex<Option<Rc<Connection>>>,
     idle: RefCell<Vec<Connection>>,
     calls: Semaphore,
@@ -98,27 +72,39 @@ impl Connections {
         wait: Duration,
     ) -> Result<R::Response, EngineError> {
         let peer = self.peer(broker)?;
+        let failed = |error: ClientError| request_error(broker, &error);
         let exchange = async {
             peer.idle.borrow_mut().retain(|connection| !connection.is_closed());
             let idle = peer.idle.borrow_mut().pop();
             let connection = match idle {
                 Some(connection) => connection,
-                None => self.connector.connect(&peer).await?,
+                None => self.connect(broker).await?,
             };
-            connection.version_within::<R>(version, version)?;
-            let response = connection.call(version, request, wait + REQUEST_TIMEOUT).await?;
+            connection.version_within::<R>(version, version).map_err(failed)?;
+            let response =
+                connection.call(version, request, wait + REQUEST_TIMEOUT).await.map_err(failed)?;
             let mut idle = peer.idle.borrow_mut();
             if idle.len() < MAX_IDLE {
                 idle.push(connection);
             }
             Ok(response)
         };
-        let result = tokio::select! {
+        tokio::select! {
             biased;
-            () = peer.fenced.notified() => Err(ClientError::Disconnected),
+            () = peer.fenced.notified() => Err(failed(ClientError::Disconnected)),
             result = exchange => result,
-        };
-        result.map_err(|error| request_error(broker, &error))
+        }
+    }
+
+    async fn connect(&self, broker: BrokerId) -> Result<Connection, EngineError> {
+        let opened = self.connector.open(broker, EMBEDDED.0, CONNECT_TIMEOUT).await;
+        opened.map_err(|error| match error {
+            ConnectError::NoListener(_) => EngineError::Refused {
+                code: ResponseError::ListenerNotFound,
+                message: Some(format!("broker {broker}: {error}")),
+            },
+            other => request_error(broker, &other.into()),
+        })
     }
 
     /// Returns the connection for Produce requests.
@@ -132,8 +118,7 @@ impl Connections {
         if let Some(open) = slot.as_ref().filter(|connection| !connection.is_closed()) {
             return Ok(Rc::clone(open));
         }
-        let opened =
-            self.connector.connect(&peer).await.map_err(|error| request_error(broker, &error))?;
+        let opened = self.connect(broker).await?;
         Ok(Rc::clone(slot.insert(Rc::new(opened))))
     }
 
@@ -167,19 +152,8 @@ impl Connections {
         let image = self.leaders.image();
         let registered = image.broker(broker).filter(|_| image.is_alive(broker));
         let registered = registered.ok_or_else(|| request_error(broker, &ClientError::NotKnown))?;
-        let endpoint = registered.endpoint(&self.connector.listener).ok_or_else(|| {
-            let listener = &self.connector.listener;
-            let message = format!(
-                "broker {broker} has no listener {listener}: set inter.broker.listener.name to a \
-                 listener that all brokers have"
-            );
-            EngineError::Refused { code: ResponseError::ListenerNotFound, message: Some(message) }
-        })?;
         let peer = Rc::new(Peer {
-            broker,
             broker_epoch: registered.epoch,
-            host: endpoint.host.clone(),
-            port: endpoint.port,
             produce: Mutex::default(),
             idle: RefCell::default(),
             calls: Semaphore::new(MAX_CALLS),

@@ -33,12 +33,12 @@ use std::time::Duration;
 use actor::{ActorHandle, Call};
 pub(super) use append_queue::NewAppend;
 pub(super) use appends::PartitionAppends;
-use connections::{Connections, Connector};
+use connections::Connections;
 pub(super) use leaders::Target;
 use leaders::{Leaders, PartitionId};
+use ottla_broker::interbroker::Connector;
 use ottla_broker::node::Node;
 use ottla_broker::partition::Partitions;
-use ottla_client::Transport;
 use ottla_log::partition::PartitionError;
 use ottla_wire::base::{HashMap, Offset, TopicPartition};
 use parking_lot::RwLock;
@@ -74,11 +74,9 @@ pub(super) struct Router {
 }
 
 impl Router {
-    /// Starts the router of a node that reaches the other brokers through `transport`.
-    pub(super) fn start(node: &Node, transport: Arc<dyn Transport>) -> Self {
+    /// Starts the router of a node that reaches the other brokers through `connector`.
+    pub(super) fn start(node: &Node, connector: Connector) -> Self {
         let leaders = Leaders::new(node.broker_id, Arc::clone(&node.image));
-        let listener = node.settings.inter_broker_listener_name.to_string();
-        let connector = Connector { listener, transport, controller: node.controller.clone() };
         Self {
             actor: ActorHandle::start(&node.supervisor, leaders.clone(), connector),
             leaders,

@@ -26,6 +26,7 @@ use ottla_wire::base::{BrokerId, TopicPartition};
 
 use self::startup::Startup;
 use crate::controller::{ControllerHandle, ProducerIds};
+use crate::interbroker::{BrokerClient, Connector};
 use crate::metrics::{Metrics, Phase};
 use crate::node::Node;
 use crate::partition::{FetchSessionCache, Partitions};
@@ -268,19 +269,23 @@ fn make_node(
     options.open_files = files / 2;
     let broker_id = BrokerId(settings.node_id);
     let slots = settings.max_incremental_fetch_session_cache_slots;
+    let (image, controller) =
+        (Arc::default(), ControllerHandle::new(supervisor.fatal_error().clone()));
+    let connector = Connector::new(&settings, &image, &controller);
     Arc::new(Node {
         incarnation_id: ottla_runtime::new_id(),
         broker_id,
         cluster_id: opened.cluster_id,
         dynamic: Arc::new(ArcSwap::new(Arc::clone(&settings))),
         settings,
-        image: Arc::default(),
+        image,
         previous_image: Some(opened.last_image).into(),
         storage: Storage::start(&supervisor, opened.dirs, options),
         partitions: Partitions::new(broker_id, supervisor.clone()),
         fetch_sessions: Arc::new(FetchSessionCache::new(usize::try_from(slots).unwrap_or(0))),
         producer_ids: ProducerIds::default(),
-        controller: ControllerHandle::new(supervisor.fatal_error().clone()),
+        controller,
+        brokers: BrokerClient::new(connector, supervisor.clone()),
         supervisor,
         cores,
         disk,

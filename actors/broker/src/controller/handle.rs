@@ -11,7 +11,6 @@ use kafka_protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
-use ottla_client::{ClientError, Connection};
 use ottla_cluster::lifecycle::Lifecycle;
 use ottla_metadata::{
     ApiError, FeatureUpdates, LossReport, MetadataImport, PartitionAlteration,
@@ -115,22 +114,6 @@ impl ControllerHandle {
     /// This node's cluster; `None` if it is standalone.
     pub(crate) fn cluster(&self) -> Option<&Arc<Cluster>> {
         self.cluster.get()
-    }
-
-    /// Checks that a connection has reached `broker` of this cluster.
-    ///
-    /// # Errors
-    /// Another node responds at that address.
-    pub fn verify_broker(
-        &self,
-        connection: &Connection,
-        broker: BrokerId,
-    ) -> Result<(), ClientError> {
-        let Some(cluster) = self.cluster() else { return Ok(()) };
-        cluster.verify_broker(connection, broker).map_err(|trouble| {
-            tracing::debug!(%broker, trouble, "a connection reached the wrong node");
-            ClientError::Disconnected
-        })
     }
 
     /// Why the controller has not started, if that is known.

@@ -10,13 +10,14 @@ use kafka_protocol::messages::{
     BrokerId as WireId, FetchRequest, ListOffsetsRequest, TopicName as WireName,
 };
 use kafka_protocol::protocol::{Request, StrBytes, VersionRange};
-use ottla_client::{ClientError, Connection};
-use ottla_wire::base::{BrokerId, HashMap, Offset, TopicPartition};
+use ottla_client::ClientError;
+use ottla_wire::base::{BrokerId, Offset, TopicPartition};
 
 use super::lag::written;
+use crate::interbroker::Pool;
 use crate::node::Node;
 
-/// The timeout for connecting and for each request.
+/// The timeout for each request, including connecting.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum record bytes per fetch response; only the batch headers are needed.
 const MAX_BYTES: i32 = 4 << 20;
@@ -32,7 +33,7 @@ pub(super) const EARLIEST: i64 = -2;
 
 /// Connections to the other brokers, reused between scrapes.
 #[derive(Default)]
-pub(super) struct Remote(HashMap<BrokerId, Connection>);
+pub(super) struct Remote(Option<Pool>);
 
 impl Remote {
     /// Returns the [`LATEST`] or [`EARLIEST`] offsets of those partitions whose leaders respond.
@@ -113,29 +114,12 @@ impl Remote {
         versions: VersionRange,
         request: &R,
     ) -> Result<R::Response, ClientError> {
-        let open = self.0.remove(&broker).filter(|connection| !connection.is_closed());
-        let connection = match open {
-            Some(open) => open,
-            None => connect(node, broker).await?,
-        };
-        let version = connection.version_within::<R>(versions.min, versions.max)?;
-        // If the call fails, the connection is not put back into the cache, so the next call opens
-        // a new one.
-        let response = connection.call(version, request, TIMEOUT).await?;
-        self.0.insert(broker, connection);
-        Ok(response)
+        let new = || Pool::new(node.brokers.connector().clone(), "ottla-metrics");
+        self.0
+            .get_or_insert_with(new)
+            .call(broker, versions.min..=versions.max, request, TIMEOUT)
+            .await
     }
-}
-
-async fn connect(node: &Node, broker: BrokerId) -> Result<Connection, ClientError> {
-    let image = node.image.load_full();
-    let listener = &node.settings.inter_broker_listener_name;
-    let endpoint = image.broker(broker).and_then(|broker| broker.endpoint(listener));
-    let endpoint = endpoint.ok_or(ClientError::Disconnected)?;
-    let (host, port) = (endpoint.host.as_str(), endpoint.port);
-    let cluster = node.controller.cluster().ok_or(ClientError::Disconnected)?;
-    let opened = Connection::connect(cluster.transport(), host, port, "ottla-metrics", TIMEOUT);
-    tokio::time::timeout(TIMEOUT, opened).await.unwrap_or(Err(ClientError::TimedOut))
 }
 
 /// Groups the partitions by leader, keeping only leaders that are other, live brokers.

@@ -1,9 +1,13 @@
 //! The replica fetcher actor: runs a `FollowerMachine` against one leader and the local partitions.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix::prelude::*;
 use arc_swap::ArcSwap;
+use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
+use kafka_protocol::protocol::Request;
 use ottla_client::ClientError;
 use ottla_config::Settings;
 use ottla_log::follower::{
@@ -14,8 +18,8 @@ use ottla_metadata::MetadataImage;
 use ottla_runtime::{DeadlineDriver, ExitNotice, Join, now, tell};
 use ottla_wire::base::BrokerId;
 
-use super::peer::{PeerConnection, PeerRequest};
 use crate::controller::ControllerHandle;
+use crate::interbroker::{BrokerConnection, ConnectError, Connector};
 use crate::partition::{Partitions, Replicate};
 use crate::storage::replies::ReplicateReply;
 use crate::throttle::Throttle;
@@ -27,6 +31,35 @@ pub(crate) const FETCHER_CLIENT_ID: &str = "ottla-replica-";
 pub(crate) fn is_rack_aware(settings: &Settings) -> bool {
     let selector = settings.values().text("replica.selector.class");
     selector.is_some_and(|name| name.ends_with("RackAwareReplicaSelector"))
+}
+
+/// A request that replica fetchers send.
+trait FetcherRequest: Request + 'static {
+    /// The usable versions.
+    const USABLE: RangeInclusive<i16>;
+
+    /// How long the broker may delay its response.
+    fn max_wait(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    async fn send(&self, connection: &BrokerConnection) -> Result<Self::Response, ClientError> {
+        connection.call(Self::USABLE, self, self.max_wait()).await
+    }
+}
+
+impl FetcherRequest for FetchRequest {
+    /// Version 15 added the follower's broker epoch.
+    const USABLE: RangeInclusive<i16> = 15..=17;
+
+    fn max_wait(&self) -> Duration {
+        Duration::from_millis(self.max_wait_ms.unsigned_abs().into())
+    }
+}
+
+impl FetcherRequest for ListOffsetsRequest {
+    /// Version 4 added the leader epoch.
+    const USABLE: RangeInclusive<i16> = 4..=7;
 }
 
 /// Identifies a fetcher: its leader, and its index among the `num.replica.fetchers` of that leader.
@@ -74,7 +107,7 @@ pub(super) struct ReplicaFetcher {
     machine: FollowerMachine,
     out: Vec<FollowerOutput>,
     /// The connection to the leader; a request in flight holds it.
-    connection: Option<PeerConnection>,
+    connection: Option<BrokerConnection>,
     deadlines: DeadlineDriver,
     _exit_notice: ExitNotice,
 }
@@ -139,7 +172,7 @@ impl ReplicaFetcher {
                 }
                 FollowerOutput::FetchFromFollower { follower, request } => {
                     let opened = connect(self.handles.clone(), self.id, follower);
-                    let response = async move { opened.await.ok()?.call(&*request).await.ok() };
+                    let response = async move { request.send(&opened.await.ok()?).await.ok() };
                     ctx.spawn(response.into_actor(self).map(|response, fetcher, ctx| {
                         fetcher.machine.on_repair_fetched(now(), response, &mut fetcher.out);
                         fetcher.run(ctx);
@@ -159,7 +192,7 @@ impl ReplicaFetcher {
     }
 
     /// Sends a request to the leader, connecting first if needed.
-    fn call<R: PeerRequest>(
+    fn call<R: FetcherRequest>(
         &mut self,
         request: R,
         ctx: &mut Context<Self>,
@@ -176,7 +209,7 @@ impl ReplicaFetcher {
                     opened
                 }
             };
-            let response = connection.call(&request).await;
+            let response = request.send(&connection).await;
             Ok::<_, FetchFailure>((connection, response))
         };
         ctx.spawn(exchange.into_actor(self).map(move |outcome, fetcher, ctx| {
@@ -247,24 +280,20 @@ fn failure(error: ClientError) -> FetchFailure {
     }
 }
 
-/// Connects to the inter-broker listener of `broker`, and verifies that it has reached that broker.
+/// Connects the fetcher `id` to `broker`.
 async fn connect(
     handles: FetcherHandles,
     id: FetcherId,
     broker: BrokerId,
-) -> Result<PeerConnection, FetchFailure> {
-    let image = handles.image.load_full();
-    let listener = &handles.settings.inter_broker_listener_name;
-    let endpoint = image.broker(broker).and_then(|broker| broker.endpoint(listener));
-    let (endpoint, cluster) =
-        endpoint.zip(handles.controller.cluster()).ok_or_else(|| failure(ClientError::NotKnown))?;
+) -> Result<BrokerConnection, FetchFailure> {
     // A broker keeps one fetch session per follower and client id. With the leader in the id, a
     // fetcher that reaches the wrong broker does not evict the session of the right fetcher.
     let client_id = format!("{FETCHER_CLIENT_ID}{}-{}", id.index, id.leader);
-    let opening =
-        PeerConnection::open(cluster.transport(), &endpoint.host, endpoint.port, &client_id);
-    let peer = opening.await.map_err(failure)?;
-    cluster.verify_broker(&peer.connection, broker).map(|()| peer).map_err(FetchFailure::Connection)
+    let connector = Connector::new(&handles.settings, &handles.image, &handles.controller);
+    connector.connect(broker, &client_id).await.map_err(|error| match error {
+        ConnectError::Client(error) => failure(error),
+        other => FetchFailure::Connection(other.to_string()),
+    })
 }
 
 /// Reports the state of the connection to `leader`, whose loss may be the first sign of death.

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use kafka_protocol::messages::CreateTopicsRequest;
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use kafka_protocol::protocol::StrBytes;
-use ottla_log::storage::{AppendOrigin, RealDisk};
+use ottla_log::storage::AppendOrigin;
 use ottla_runtime::ReplyPort;
 use ottla_runtime::fault::{self, FaultKind, Moment};
 use ottla_wire::base::{Offset, TopicPartition};
@@ -15,25 +15,7 @@ use super::*;
 use crate::broker::Broker;
 use crate::partition::messages::Append;
 use crate::partition::testing::{batch, until};
-
-/// Starts a broker of a cluster whose only voter is broker 1, at `controller`.
-async fn start(id: &str, controller: &str, dir: &TempDir) -> Broker {
-    let (roles, listeners) = match id {
-        "1" => ("broker,controller", format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{controller}")),
-        _ => ("broker", "PLAINTEXT://127.0.0.1:0".to_owned()),
-    };
-    let voters = format!("1@{controller}");
-    let pairs = [
-        ("node.id", id),
-        ("process.roles", roles),
-        ("listeners", &listeners),
-        ("controller.listener.names", "CONTROLLER"),
-        ("controller.quorum.voters", &voters),
-        ("log.dirs", dir.path().to_str().unwrap()),
-        ("ottla.cores", "1"),
-    ];
-    Broker::start(Arc::new(Settings::with(pairs).unwrap()), Arc::new(RealDisk)).await.unwrap()
-}
+use crate::test_kit::start_in_cluster;
 
 /// Creates the last of `topics` with broker 1 as its leader, appends a record to each of them, and
 /// waits until the follower has them all.
@@ -62,8 +44,8 @@ async fn replicate(leader: &Broker, follower: &Broker, topics: &[&'static str]) 
 async fn replication_resumes_after_a_panic_of_the_fetcher_or_the_manager() {
     let dirs = [(); 2].map(|()| TempDir::new().unwrap());
     let controller = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
-    let leader = start("1", &controller, &dirs[0]).await;
-    let follower = start("2", &controller, &dirs[1]).await;
+    let leader = start_in_cluster("1", &controller, &dirs[0]).await;
+    let follower = start_in_cluster("2", &controller, &dirs[1]).await;
     until(async || leader.node().image.load().is_alive(BrokerId(2))).await;
     replicate(&leader, &follower, &["a"]).await;
 

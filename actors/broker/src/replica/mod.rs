@@ -9,7 +9,6 @@ mod assignments;
 mod fetcher;
 mod log_reports;
 mod manager;
-mod peer;
 mod placement;
 mod plan;
 mod reconcile;

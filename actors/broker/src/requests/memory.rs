@@ -23,6 +23,7 @@ use ottla_runtime::{Cores, MemoryBudget, MemoryPermit, Purpose};
 use ottla_wire::codec::{self, RequestSize, WireError};
 
 use super::Request;
+use crate::interbroker;
 use crate::protocol::RequestError;
 use crate::replica::FETCHER_CLIENT_ID;
 
@@ -106,10 +107,13 @@ impl Request {
         }
     }
 
-    /// Moves a replica fetcher's connection to the replication budget. That must happen at the
-    /// handshake: its first Fetch may be too large to be read while the clients' budget is used up.
+    /// Moves another broker's connection to the replication budget, because clients' requests wait
+    /// for what arrives on it. That must happen at the handshake: its first request may be too
+    /// large to be read while the clients' budget is used up.
     fn select_budget(&self) {
-        if self.header.client_id.as_deref().is_some_and(|id| id.starts_with(FETCHER_CLIENT_ID)) {
+        let is_broker =
+            |id: &str| id.starts_with(FETCHER_CLIENT_ID) || id == interbroker::CLIENT_ID;
+        if self.header.client_id.as_deref().is_some_and(is_broker) {
             self.session.set_budget(&self.node.fetch_sessions.replication_memory);
         }
     }

@@ -1,14 +1,14 @@
-//! A replica fetcher's connection to another broker. A request on it times out when its response
-//! stops arriving, not after a fixed time: a large batch may take many seconds on a slow link.
+//! A connection to another broker. A request on it times out when its response stops arriving, not
+//! after a fixed time: a large batch may take many seconds on a slow link.
 
 use std::io;
+use std::ops::RangeInclusive;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
 use kafka_protocol::protocol::Request;
 use ottla_client::{ByteStream, ClientError, Connection, Transport};
 use ottla_runtime::timeout_with_grace;
@@ -16,69 +16,40 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-/// The timeout for resolving the name, connecting and negotiating versions: three round trips.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-
 /// How long a response that is due may make no progress.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The limit for one request, however steadily its response arrives.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// A request that replica fetchers send.
-pub(super) trait PeerRequest: Request + 'static {
-    /// The lowest and the highest usable version.
-    const USABLE: (i16, i16);
-
-    /// How long the broker may delay its response.
-    fn max_wait(&self) -> Duration {
-        Duration::ZERO
-    }
-}
-
-impl PeerRequest for FetchRequest {
-    /// Version 15 added the follower's broker epoch.
-    const USABLE: (i16, i16) = (15, 17);
-
-    fn max_wait(&self) -> Duration {
-        Duration::from_millis(self.max_wait_ms.unsigned_abs().into())
-    }
-}
-
-impl PeerRequest for ListOffsetsRequest {
-    /// Version 4 added the leader epoch.
-    const USABLE: (i16, i16) = (4, 7);
-}
-
 /// An open connection.
-pub(super) struct PeerConnection {
-    pub(super) connection: Connection,
+pub(crate) struct BrokerConnection {
+    connection: Connection,
     last_read: Arc<Mutex<Instant>>,
 }
 
-impl PeerConnection {
-    /// Resolves `host` and connects.
-    pub(super) async fn open(
-        transport: &dyn Transport,
-        host: &str,
-        port: u16,
-        client_id: &str,
-    ) -> Result<Self, ClientError> {
-        let last_read = Arc::new(Mutex::new(Instant::now()));
-        let transport = Observed { inner: transport, last_read: Arc::clone(&last_read) };
-        let opened = Connection::connect(&transport, host, port, client_id, CONNECT_TIMEOUT);
-        let opened = timeout_with_grace(CONNECT_TIMEOUT, opened).await;
-        Ok(Self { connection: opened.ok_or(ClientError::TimedOut)??, last_read })
+impl BrokerConnection {
+    /// Wraps a connection that was opened through `transport`.
+    pub(super) fn new<T>(connection: Connection, transport: &Observed<T>) -> Self {
+        Self { connection, last_read: Arc::clone(&transport.last_read) }
     }
 
-    /// Sends a request and awaits its response. After an error, the connection must be dropped.
-    pub(super) async fn call<R: PeerRequest>(
+    pub(super) fn is_closed(&self) -> bool {
+        self.connection.is_closed()
+    }
+
+    /// Sends a request in the highest of `versions` that the broker supports, and awaits the
+    /// response, which the broker may delay by `max_wait`. After an error, the connection must be
+    /// dropped.
+    pub(crate) async fn call<R: Request>(
         &self,
+        versions: RangeInclusive<i16>,
         request: &R,
+        max_wait: Duration,
     ) -> Result<R::Response, ClientError> {
-        let version = self.connection.version_within::<R>(R::USABLE.0, R::USABLE.1)?;
+        let version = self.connection.version_within::<R>(*versions.start(), *versions.end())?;
         let mut response = pin!(self.connection.call(version, request, REQUEST_TIMEOUT));
-        let mut limit = request.max_wait() + PROGRESS_TIMEOUT;
+        let mut limit = max_wait + PROGRESS_TIMEOUT;
         while !limit.is_zero() {
             if let Some(response) = timeout_with_grace(limit, &mut response).await {
                 return response;
@@ -90,9 +61,15 @@ impl PeerConnection {
 }
 
 /// A transport, or one of its streams, that records when bytes last arrived.
-struct Observed<T> {
+pub(super) struct Observed<T> {
     inner: T,
     last_read: Arc<Mutex<Instant>>,
+}
+
+impl<T> Observed<T> {
+    pub(super) fn new(inner: T) -> Self {
+        Self { inner, last_read: Arc::new(Mutex::new(Instant::now())) }
+    }
 }
 
 impl Transport for Observed<&dyn Transport> {
@@ -142,5 +119,5 @@ impl AsyncWrite for Observed<Box<dyn ByteStream>> {
 }
 
 #[cfg(test)]
-#[path = "peer_tests.rs"]
+#[path = "connection_tests.rs"]
 mod tests;

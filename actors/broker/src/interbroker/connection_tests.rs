@@ -1,7 +1,7 @@
 //! Tests of the progress timeout, against a scripted broker and in paused time.
 
 use kafka_protocol::messages::api_versions_response::ApiVersion;
-use kafka_protocol::messages::{ApiKey, ApiVersionsResponse, FetchResponse};
+use kafka_protocol::messages::{ApiKey, ApiVersionsResponse, FetchRequest, FetchResponse};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 
 use super::*;
@@ -45,9 +45,12 @@ impl Transport for Trickling {
 
 /// Returns the outcome of a fetch and the whole seconds that it took.
 async fn fetch(limit: usize) -> (Result<FetchResponse, ClientError>, u64) {
-    let connection = PeerConnection::open(&Trickling { limit }, "", 0, "test").await.unwrap();
+    let broker = Trickling { limit };
+    let transport = Observed::new(&broker as &dyn Transport);
+    let opened = Connection::connect(&transport, "", 0, "test", PROGRESS_TIMEOUT).await.unwrap();
+    let connection = BrokerConnection::new(opened, &transport);
     let started = Instant::now();
-    let response = connection.call(&FetchRequest::default()).await;
+    let response = connection.call(15..=17, &FetchRequest::default(), Duration::ZERO).await;
     (response, started.elapsed().as_secs())
 }
 

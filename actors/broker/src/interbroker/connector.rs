@@ -1,0 +1,151 @@
+//! Opens connections to other brokers: the one place that knows their addresses and the transport.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use ottla_client::{ClientError, Connection, Transport};
+use ottla_config::Settings;
+use ottla_metadata::MetadataImage;
+use ottla_runtime::timeout_with_grace;
+use ottla_wire::base::BrokerId;
+
+use super::connection::{BrokerConnection, Observed};
+use crate::controller::ControllerHandle;
+
+/// The timeout for resolving the name, connecting and negotiating versions: three round trips.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a broker could not be reached.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConnectError {
+    /// The broker is unknown or does not respond.
+    Client(ClientError),
+    /// The broker has no listener with this name, the value of `inter.broker.listener.name`.
+    NoListener(String),
+    /// Another node responds at the broker's address; holds a description of that node.
+    WrongNode(String),
+}
+
+impl fmt::Display for ConnectError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Client(error) => error.fmt(f),
+            Self::NoListener(name) => write!(
+                f,
+                "the broker has no listener {name}: set inter.broker.listener.name to a listener \
+                 that all brokers have"
+            ),
+            Self::WrongNode(found) => f.write_str(found),
+        }
+    }
+}
+
+impl std::error::Error for ConnectError {}
+
+impl From<ClientError> for ConnectError {
+    fn from(error: ClientError) -> Self {
+        Self::Client(error)
+    }
+}
+
+impl From<ConnectError> for ClientError {
+    fn from(error: ConnectError) -> Self {
+        match error {
+            ConnectError::Client(error) => error,
+            ConnectError::NoListener(_) => Self::NotKnown,
+            ConnectError::WrongNode(_) => Self::Disconnected,
+        }
+    }
+}
+
+/// Opens connections to the brokers of this node's cluster.
+#[derive(Clone)]
+pub struct Connector {
+    settings: Arc<Settings>,
+    image: Arc<ArcSwap<MetadataImage>>,
+    controller: ControllerHandle,
+    /// Replaces the transport of the node's cluster.
+    transport: Option<Arc<dyn Transport>>,
+}
+
+impl Connector {
+    pub(crate) fn new(
+        settings: &Arc<Settings>,
+        image: &Arc<ArcSwap<MetadataImage>>,
+        controller: &ControllerHandle,
+    ) -> Self {
+        Self {
+            settings: Arc::clone(settings),
+            image: Arc::clone(image),
+            controller: controller.clone(),
+            transport: None,
+        }
+    }
+
+    /// A connector that uses `transport` instead of the node's own.
+    #[must_use]
+    pub fn through(&self, transport: Arc<dyn Transport>) -> Self {
+        Self { transport: Some(transport), ..self.clone() }
+    }
+
+    fn transport(&self) -> Result<&dyn Transport, ClientError> {
+        match (&self.transport, self.controller.cluster()) {
+            (Some(transport), _) => Ok(&**transport),
+            (None, Some(cluster)) => Ok(cluster.transport()),
+            (None, None) => Err(ClientError::NotKnown),
+        }
+    }
+
+    /// Connects to the inter-broker listener of `broker`. Its requests have no timeout but the one
+    /// that the caller gives each.
+    ///
+    /// # Errors
+    /// The broker is unknown or unreachable, or another node responds at its address.
+    pub async fn open(
+        &self,
+        broker: BrokerId,
+        client_id: &str,
+        timeout: Duration,
+    ) -> Result<Connection, ConnectError> {
+        self.open_over(self.transport()?, broker, client_id, timeout).await
+    }
+
+    /// Like [`Self::open`], for a connection that watches the progress of its responses.
+    pub(crate) async fn connect(
+        &self,
+        broker: BrokerId,
+        client_id: &str,
+    ) -> Result<BrokerConnection, ConnectError> {
+        let transport = Observed::new(self.transport()?);
+        let connection = self.open_over(&transport, broker, client_id, CONNECT_TIMEOUT).await?;
+        Ok(BrokerConnection::new(connection, &transport))
+    }
+
+    async fn open_over(
+        &self,
+        transport: &dyn Transport,
+        broker: BrokerId,
+        client_id: &str,
+        timeout: Duration,
+    ) -> Result<Connection, ConnectError> {
+        let (image, listener) = (self.image.load_full(), &self.settings.inter_broker_listener_name);
+        let endpoint = image.broker(broker).ok_or(ClientError::NotKnown)?.endpoint(listener);
+        let endpoint = endpoint.ok_or_else(|| ConnectError::NoListener(listener.to_string()))?;
+        let opening =
+            Connection::connect(transport, &endpoint.host, endpoint.port, client_id, timeout);
+        let connection =
+            timeout_with_grace(timeout, opening).await.ok_or(ClientError::TimedOut)??;
+        // A stale name may lead to another node, or to a cluster with topics of the same names.
+        let cluster = self.controller.cluster().ok_or(ClientError::NotKnown)?;
+        cluster.verify_broker(&connection, broker).map_err(ConnectError::WrongNode)?;
+        Ok(connection)
+    }
+
+    /// The epoch of the registration of `broker`; `None` if it is unknown or fenced.
+    pub(super) fn live_epoch(&self, broker: BrokerId) -> Option<i64> {
+        let image = self.image.load();
+        image.broker(broker).filter(|_| image.is_alive(broker)).map(|it| it.epoch)
+    }
+}

@@ -1,0 +1,25 @@
+//! Kafka requests from this broker to the inter-broker listeners of the others.
+//!
+//! | file | provides |
+//! |---|---|
+//! | `connector` | opens every such connection: finds the endpoint, verifies who answers there |
+//! | `connection` | one connection, whose requests time out when their response stops arriving |
+//! | `pool` | reusable connections for one thread, with limits on concurrent and waiting requests |
+//! | `client` | a handle for any thread, backed by an actor that owns a pool |
+//!
+//! Connections to controller listeners are in `controller::cluster`, because a node needs them
+//! before it has any metadata.
+
+mod client;
+mod connection;
+mod connector;
+mod pool;
+
+pub use client::BrokerClient;
+pub(crate) use client::CLIENT_ID;
+pub(crate) use connection::BrokerConnection;
+pub use connector::{ConnectError, Connector};
+pub(crate) use pool::Pool;
+
+#[cfg(test)]
+mod tests;
