@@ -38,9 +38,10 @@
 // This list is the client's public API. Everything else that `ottla-client` exports is only for the
 // broker's own use.
 pub use ottla_client::{
-    Acks, Admin, ByteStream, ClientConfig, ClientError, Compression, Consumer, ConsumerConfig,
-    ConsumerError, ConsumerRecord, Delivery, FetchError, Header, Identity, IsolationLevel,
-    MembershipConfig, NewRecord, Offset, Partitions, Position, ProduceError, Producer,
-    ProducerConfig, RecordMetadata, ResetPolicy, Route, SeekTo, Tcp, TopicPartition, Transport,
-    admin, consumer, messages, producer,
+    Acks, Admin, AppendAtError, ByteStream, ClientConfig, ClientError, Compression, Consumer,
+    ConsumerConfig, ConsumerError, ConsumerRecord, Delivery, FetchError, GroupOffsets, Header,
+    Identity, IsolationLevel, MembershipConfig, NewRecord, Offset, Partitions, Position,
+    ProduceError, Producer, ProducerConfig, RecordMetadata, ResetPolicy, Route, SeekTo, Tcp,
+    TopicPartition, TransactionCause, TransactionConfig, TransactionError, TransactionInput,
+    TransactionalProducer, Transport, admin, consumer, messages, producer,
 };

@@ -45,6 +45,13 @@ pub(crate) enum Lane {
     Group,
 }
 
+/// What a coordinator is found by, with its code in FindCoordinator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum KeyType {
+    Group = 0,
+    Transaction = 1,
+}
+
 /// The connection to one address, if any, and its reconnect backoff state.
 #[derive(Default)]
 struct Slot {
@@ -62,7 +69,7 @@ pub(crate) struct Cluster {
     config: ClientConfig,
     metadata: RefCell<Metadata>,
     slots: RefCell<Slots>,
-    coordinators: RefCell<HashMap<String, BrokerId>>,
+    coordinators: RefCell<HashMap<(KeyType, String), BrokerId>>,
 }
 
 impl Cluster {
@@ -276,17 +283,33 @@ impl Cluster {
 
     /// Finds the coordinator of a group.
     pub(crate) async fn coordinator(&self, group: &str) -> Result<BrokerId, ClientError> {
-        let known = self.coordinators.borrow().get(group).copied();
+        self.find_coordinator(KeyType::Group, group).await
+    }
+
+    /// Finds the coordinator of a transactional id.
+    pub(crate) async fn transaction_coordinator(&self, id: &str) -> Result<BrokerId, ClientError> {
+        self.find_coordinator(KeyType::Transaction, id).await
+    }
+
+    /// Invalidates the cached coordinator of a transactional id.
+    pub(crate) fn forget_transaction_coordinator(&self, id: &str) {
+        self.coordinators.borrow_mut().remove(&(KeyType::Transaction, id.to_owned()));
+    }
+
+    async fn find_coordinator(&self, kind: KeyType, name: &str) -> Result<BrokerId, ClientError> {
+        let entry = (kind, name.to_owned());
+        let known = self.coordinators.borrow().get(&entry).copied();
         if let Some(known) = known.filter(|broker| self.metadata().endpoint(*broker).is_some()) {
             return Ok(known);
         }
         if self.metadata().brokers().next().is_none() {
             self.refresh(Some(&[]), false).await?;
         }
-        let key = StrBytes::from_string(group.to_owned());
+        let key = StrBytes::from_string(name.to_owned());
+        let request = || FindCoordinatorRequest::default().with_key_type(kind as i8);
         let build = |version: i16| match version {
-            0..4 => FindCoordinatorRequest::default().with_key(key.clone()),
-            _ => FindCoordinatorRequest::default().with_coordinator_keys(vec![key.clone()]),
+            0..4 => request().with_key(key.clone()),
+            _ => request().with_coordinator_keys(vec![key.clone()]),
         };
         let response = self.call_any(i16::MAX, build).await?;
         let (code, broker) = match response.coordinators.first() {
@@ -295,7 +318,7 @@ impl Cluster {
         };
         ClientError::check(code)?;
         let broker = BrokerId(broker.0);
-        self.coordinators.borrow_mut().insert(group.to_owned(), broker);
+        self.coordinators.borrow_mut().insert(entry, broker);
         Ok(broker)
     }
 
@@ -311,7 +334,9 @@ impl Cluster {
     pub(crate) fn invalidate(&self, route: &Route) {
         match route {
             Route::Leader(partition) => self.metadata.borrow_mut().forget(&partition.topic),
-            Route::Coordinator(group) => drop(self.coordinators.borrow_mut().remove(group)),
+            Route::Coordinator(group) => {
+                self.coordinators.borrow_mut().remove(&(KeyType::Group, group.clone()));
+            }
             Route::Controller | Route::Any | Route::Broker(_) => {}
         }
     }

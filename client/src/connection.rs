@@ -39,6 +39,9 @@ pub const IDENTITY_TAG: i32 = 1_000;
 /// The tagged field of an ApiVersions response in which a starting Ottla node says what it waits
 /// for.
 pub const STARTUP_TAG: i32 = 1_001;
+/// The tagged field of an ApiVersions response by which an Ottla broker says that it checks the
+/// header of a conditional append. Other brokers would append unconditionally.
+pub const CONDITIONAL_APPEND_TAG: i32 = 1_002;
 /// The only client id to which a starting Ottla node responds.
 pub const STARTUP_PROBE_CLIENT_ID: &str = "ottla-startup-probe";
 
@@ -68,6 +71,8 @@ pub struct Connection {
     versions: Versions,
     /// The tagged fields of the ApiVersions response that Kafka does not define.
     tagged_fields: BTreeMap<i32, Bytes>,
+    /// The cluster's finalized `transaction.version` when the connection was opened.
+    transaction_version: i16,
     correlation: Cell<i32>,
     tasks: [JoinHandle<()>; 2],
 }
@@ -121,6 +126,7 @@ impl Connection {
             pending,
             versions: Versions::new(),
             tagged_fields: BTreeMap::new(),
+            transaction_version: 0,
             correlation: Cell::new(0),
             tasks: [read, write],
         };
@@ -144,6 +150,9 @@ impl Connection {
         };
         ClientError::check(response.error_code)?;
         self.tagged_fields = response.unknown_tagged_fields;
+        let mut features = response.finalized_features.iter();
+        let transactions = features.find(|it| it.name.as_str() == "transaction.version");
+        self.transaction_version = transactions.map_or(0, |it| it.max_version_level);
         let keys = response.api_keys.iter();
         Ok(keys.map(|api| (api.api_key, (api.min_version, api.max_version))).collect())
     }
@@ -152,6 +161,10 @@ impl Connection {
     #[doc(hidden)]
     pub fn tagged_field(&self, tag: i32) -> Option<&[u8]> {
         self.tagged_fields.get(&tag).map(|field| &field[..])
+    }
+
+    pub(crate) fn transaction_version(&self) -> i16 {
+        self.transaction_version
     }
 
     /// Fails all pending and future calls.

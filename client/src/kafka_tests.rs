@@ -142,3 +142,17 @@ async fn a_consumer_does_not_validate_its_position_at_kafka_2_2() {
     assert_eq!(record.offset, Offset(5));
     assert_eq!(broker.received(ApiKey::OffsetForLeaderEpoch), []);
 }
+
+#[actix::test]
+async fn a_conditional_batch_is_not_sent_to_a_broker_that_would_ignore_the_condition() {
+    let broker = MockBroker::new()
+        .serve(4, |_: InitProducerIdRequest| {
+            InitProducerIdResponse::default().with_producer_id(7.into())
+        })
+        .serve(9, |_: ProduceRequest| ProduceResponse::default());
+    let config = ProducerConfig { client: broker.config(), ..ProducerConfig::new("") };
+    let (producer, partition) = (Producer::start(config).unwrap(), TopicPartition::new("t", 0));
+    let appended = producer.append_at(&partition, Offset(0), vec![NewRecord::new("t", "v")]).await;
+    assert_eq!(appended, Err(crate::AppendAtError::Unsupported));
+    assert!(broker.received(ApiKey::Produce).is_empty());
+}

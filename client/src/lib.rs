@@ -29,13 +29,17 @@ mod mock_broker;
 pub use admin::Admin;
 pub use cluster::Route;
 pub use config::ClientConfig;
-pub use connection::{Connection, IDENTITY_TAG, STARTUP_PROBE_CLIENT_ID, STARTUP_TAG};
-pub use consumer::{Consumer, ConsumerConfig, ConsumerError};
+pub use connection::{
+    CONDITIONAL_APPEND_TAG, Connection, IDENTITY_TAG, STARTUP_PROBE_CLIENT_ID, STARTUP_TAG,
+};
+pub use consumer::{Consumer, ConsumerConfig, ConsumerError, TransactionInput};
 pub use error::ClientError;
 pub use kafka_protocol::messages;
 pub use ottla_wire::base::{Offset, TopicPartition};
 pub use ottla_wire::record::{Compression, Header};
-pub use producer::{Acks, Delivery, Producer, ProducerConfig};
+pub use producer::{
+    Acks, AppendAtError, Delivery, Producer, ProducerConfig, TransactionalProducer,
+};
 pub use transport::{ByteStream, Tcp, Transport};
 
 pub use crate::machine::accumulator::{NewRecord, ProduceError, RecordMetadata};
@@ -43,3 +47,6 @@ pub use crate::machine::fetcher::{
     ConsumerRecord, FetchError, IsolationLevel, Position, ResetPolicy, SeekTo,
 };
 pub use crate::machine::membership::{Identity, MembershipConfig, Partitions};
+pub use crate::machine::transactor::{
+    GroupOffsets, TransactionCause, TransactionConfig, TransactionError,
+};

@@ -53,6 +53,10 @@ fn first_version(key: ApiKey) -> Option<i16> {
         | K::DescribeConfigs => 2,
         K::DeleteRecords
         | K::InitProducerId
+        | K::AddPartitionsToTxn
+        | K::AddOffsetsToTxn
+        | K::EndTxn
+        | K::TxnOffsetCommit
         | K::DescribeAcls
         | K::CreateAcls
         | K::DeleteAcls
@@ -130,6 +134,10 @@ mod tests {
             DescribeConfigsRequest,
             DeleteRecordsRequest,
             InitProducerIdRequest,
+            AddPartitionsToTxnRequest,
+            AddOffsetsToTxnRequest,
+            EndTxnRequest,
+            TxnOffsetCommitRequest,
             DescribeAclsRequest,
             CreateAclsRequest,
             DeleteAclsRequest,

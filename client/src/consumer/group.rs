@@ -177,7 +177,8 @@ impl ConsumerActor {
         let offsets = {
             let mut state = self.hold.0.lock();
             state.changing_assignment = true;
-            let commits = group.auto_commit.is_some() && !lost && !state.manual;
+            let commits =
+                group.auto_commit.is_some() && !lost && !state.manual && !state.is_transactional;
             if commits { offsets(state.fetcher.processed()) } else { Offsets::new() }
         };
         let mut listener = group.listener.take();
@@ -336,7 +337,9 @@ impl ConsumerActor {
             // Skip this auto-commit while partitions are being revoked or assigned, or while a
             // subscribed consumer has no group generation: the coordinator would reject a commit
             // outside a generation.
-            if state.changing_assignment || !state.manual && identity.generation < 0 {
+            let is_rebalancing =
+                state.changing_assignment || !state.manual && identity.generation < 0;
+            if is_rebalancing || state.is_transactional {
                 return auto.skip(now());
             }
             state.fetcher.processed()

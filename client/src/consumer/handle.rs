@@ -36,7 +36,7 @@ pub struct Consumer {
     pub(super) actor: Arc<Addr<ConsumerActor>>,
     pub(super) shared: Arc<Shared>,
     lookup_permits: Arc<Semaphore>,
-    max_poll_records: usize,
+    pub(super) max_poll_records: usize,
     isolation: IsolationLevel,
     pub(super) group: Option<String>,
     client: ClientConfig,
@@ -96,7 +96,7 @@ impl Consumer {
     /// # Errors
     /// Fetching from a partition failed. The next poll continues with the other partitions.
     pub async fn poll(&self, limit: Duration) -> Result<Vec<ConsumerRecord>, ConsumerError> {
-        self.read(self.max_poll_records, Some(limit)).await
+        self.read(self.max_poll_records, Some(limit), |_| {}).await
     }
 
     /// Waits for the next record, without a timeout. Cancel safe: dropping the future loses no
@@ -106,16 +106,18 @@ impl Consumer {
     /// As [`poll`](Self::poll).
     pub async fn next(&self) -> Result<ConsumerRecord, ConsumerError> {
         loop {
-            if let Some(record) = self.read(1, None).await?.pop() {
+            if let Some(record) = self.read(1, None, |_| {}).await?.pop() {
                 return Ok(record);
             }
         }
     }
 
-    async fn read(
+    /// Waits for records. `on_taken` sees the state under the lock with which they were taken.
+    pub(super) async fn read(
         &self,
         max_records: usize,
         limit: Option<Duration>,
+        mut on_taken: impl FnMut(&State),
     ) -> Result<Vec<ConsumerRecord>, ConsumerError> {
         let until = limit.and_then(|limit| Instant::now().checked_add(limit));
         let _inside = PollGuard::enter(self);
@@ -126,6 +128,9 @@ impl Consumer {
             let mut result = Ok(Vec::new());
             self.change_if(|state| {
                 result = take(state, max_records);
+                if result.as_ref().is_ok_and(|records| !records.is_empty()) {
+                    on_taken(state);
+                }
                 state.fetcher.has_freed_space()
             });
             match result {
@@ -419,7 +424,9 @@ fn take(state: &mut State, max_records: usize) -> Result<Vec<ConsumerRecord>, Co
     if let Some(error) = state.errors.pop_front() {
         return Err(error);
     }
-    if state.changing_assignment {
+    // Offsets without a generation would be committed even if another member owns the partition.
+    let has_no_generation = state.identity.as_ref().is_some_and(|it| it.generation < 0);
+    if state.changing_assignment || state.is_transactional && !state.manual && has_no_generation {
         return Ok(Vec::new());
     }
     Ok(state.fetcher.take(max_records)?)

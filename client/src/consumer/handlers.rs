@@ -79,7 +79,10 @@ impl Handler<End> for ConsumerActor {
     fn handle(&mut self, End(done): End, ctx: &mut Context<Self>) {
         let (cluster, rebalance) = (Rc::clone(&self.cluster), self.rebalance());
         let (group, shared) = (self.group.take(), Arc::clone(&self.hold.0));
-        let offsets = group::offsets(shared.lock().fetcher.positions());
+        let offsets = match &*shared.lock() {
+            state if state.is_transactional => Offsets::new(),
+            state => group::offsets(state.fetcher.positions()),
+        };
         actix_rt::spawn(async move {
             if let (Some(group), Some(rebalance)) = (group, rebalance) {
                 let goodbye = commit_and_leave(&cluster, group, &rebalance, offsets);

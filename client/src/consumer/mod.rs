@@ -13,6 +13,7 @@ mod lookups;
 pub mod messages;
 mod outputs;
 mod shared;
+mod transactional;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -29,6 +30,7 @@ pub use lookups::TimedOffset;
 use ottla_runtime::{DeadlineDriver, monotonic_ms, now};
 use ottla_wire::base::TopicName;
 use shared::{CloseGuard, Shared};
+pub use transactional::TransactionInput;
 
 use super::cluster::Cluster;
 use crate::machine::fetcher::Outputs;

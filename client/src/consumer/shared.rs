@@ -40,6 +40,8 @@ pub(super) struct State {
     pub(super) changing_assignment: bool,
     /// Whether the application assigns partitions manually.
     pub(super) manual: bool,
+    /// Whether the application commits its offsets in transactions, which rules out auto-commit.
+    pub(super) is_transactional: bool,
     /// Changes for the actor to pick up: a new subscription, its listener, and a rejoin request.
     pub(super) new_subscription: Option<SubscribedTopics>,
     pub(super) listener: Option<Listener>,
@@ -83,6 +85,7 @@ impl Shared {
             awaited: false,
             changing_assignment: false,
             manual: true,
+            is_transactional: false,
             new_subscription: None,
             listener: None,
             rejoin: false,

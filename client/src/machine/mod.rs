@@ -4,6 +4,7 @@
 //! results. `Fetcher` is the fetch side of a consumer: it turns positions into requests, and
 //! responses into records. `Membership` runs the group protocol. [`assignor`] assigns partitions
 //! to group members as Kafka's assignors do. `Metadata` caches the partition leaders.
+//! [`transactor`] runs a producer's transactions.
 #![deny(clippy::indexing_slicing)]
 
 pub mod accumulator;
@@ -14,6 +15,7 @@ mod metadata;
 mod murmur2;
 mod partitioner;
 mod random;
+pub mod transactor;
 
 pub(crate) use accumulator::Accumulator;
 pub(crate) use fetcher::Fetcher;

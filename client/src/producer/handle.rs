@@ -7,19 +7,22 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use actix::Addr;
+use actix::{Addr, Handler, Message};
 use ottla_runtime::{random, start_here, tell};
+use ottla_wire::base::Offset;
 use ottla_wire::record::Header;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::ProducerActor;
+use super::conditional::Rejected;
 use super::messages::{Abort, Flush, Gone, Hurry, Wake};
+use super::transactions::Transactions;
 use crate::cluster::Cluster;
 use crate::machine::accumulator::{
     Accumulator, AccumulatorConfig, NewRecord, ProduceError, RecordMetadata,
 };
-use crate::{ClientConfig, ClientError};
+use crate::{ClientConfig, ClientError, TransactionConfig};
 
 type Outcome = Result<RecordMetadata, ProduceError>;
 
@@ -80,25 +83,39 @@ pub(super) struct Waiter {
     _permit: OwnedSemaphorePermit,
 }
 
-enum ResultSink {
+pub(super) enum ResultSink {
     Future(oneshot::Sender<Outcome>),
     Call(Box<dyn FnOnce(Outcome) + Send>),
+    Conditional(oneshot::Sender<Result<RecordMetadata, Rejected>>),
 }
 
 impl Waiter {
+    pub(super) fn new(sink: ResultSink, permit: OwnedSemaphorePermit) -> Self {
+        Self { sink, _permit: permit }
+    }
+
+    /// Reports that a conditional batch found the log ending at `end`.
+    pub(super) fn mismatch(self, end: Offset) {
+        let ResultSink::Conditional(slot) = self.sink else {
+            unreachable!("only a conditional batch has an expected offset")
+        };
+        drop(slot.send(Err(Rejected::EndsAt(end))));
+    }
+
     pub(super) fn done(self, result: Outcome) {
         match self.sink {
             // Ignore a failed send of the result: the application may have dropped the `Delivery`
             // future.
             ResultSink::Future(slot) => drop(slot.send(result)),
             ResultSink::Call(call) => call(result),
+            ResultSink::Conditional(slot) => drop(slot.send(result.map_err(Rejected::Failed))),
         }
     }
 }
 
 /// An upper bound on the memory of a pending record. The whole record is kept until its partition
 /// is known; once batched, only its encoded form remains.
-fn memory_footprint(record: &NewRecord) -> usize {
+pub(super) fn memory_footprint(record: &NewRecord) -> usize {
     /// The overhead of a oneshot channel: two reference counts, a state and two wakers.
     const CHANNEL: usize = 7 * size_of::<usize>();
     /// The overhead of a separately allocated field: reference counts and allocator metadata.
@@ -172,6 +189,7 @@ pub struct Producer {
     buffer_memory: usize,
     /// How long a send waits for buffer space.
     max_block: Duration,
+    pub(super) is_idempotent: bool,
 }
 
 impl Producer {
@@ -181,6 +199,13 @@ impl Producer {
     /// # Errors
     /// No bootstrap address is valid.
     pub fn start(config: ProducerConfig) -> Result<Self, ClientError> {
+        Self::start_with(config, None)
+    }
+
+    pub(super) fn start_with(
+        config: ProducerConfig,
+        transactions: Option<TransactionConfig>,
+    ) -> Result<Self, ClientError> {
         if config.client.endpoints().next().is_none() {
             return Err(ClientError::NoAddress);
         }
@@ -188,10 +213,13 @@ impl Producer {
         // Idempotence requires acks=all, to know which batches were written.
         batching.idempotent &= config.acks == Acks::All;
         let max_block = Duration::from_millis(batching.max_block_ms);
+        let transactions = transactions.map(|config| Transactions::new(config, &batching));
+        let is_idempotent = batching.idempotent;
         let machine = Accumulator::new(batching, random());
         let inbox = Arc::new(Inbox::open());
         let cluster = Cluster::new(config.client);
-        let actor = ProducerActor::new(machine, cluster, Arc::clone(&inbox), config.acks);
+        let actor =
+            ProducerActor::new(machine, cluster, Arc::clone(&inbox), config.acks, transactions);
         let buffer_memory = config.buffer_memory.min(Semaphore::MAX_PERMITS);
         Ok(Self {
             link: Arc::new(Link(start_here("producer", actor))),
@@ -199,6 +227,7 @@ impl Producer {
             buffer: Arc::new(Semaphore::new(buffer_memory)),
             buffer_memory,
             max_block,
+            is_idempotent,
         })
     }
 
@@ -208,7 +237,7 @@ impl Producer {
     /// # Errors
     /// The buffer stayed full for `max.block.ms`, or the record is larger than the buffer.
     pub async fn send(&self, record: NewRecord) -> Result<Delivery, ProduceError> {
-        let permit = self.reserve(&record).await?;
+        let permit = self.reserve(record.weight(), memory_footprint(&record)).await?;
         let (sender, receiver) = oneshot::channel();
         self.put(record, ResultSink::Future(sender), permit);
         Ok(Delivery(receiver))
@@ -219,7 +248,8 @@ impl Producer {
     /// # Errors
     /// The buffer is full.
     pub fn try_send(&self, record: NewRecord) -> Result<Delivery, ProduceError> {
-        let permit = self.try_reserve(&record)?.ok_or(ProduceError::BufferFull)?;
+        let permit = self.try_reserve(record.weight(), memory_footprint(&record))?;
+        let permit = permit.ok_or(ProduceError::BufferFull)?;
         let (sender, receiver) = oneshot::channel();
         self.put(record, ResultSink::Future(sender), permit);
         Ok(Delivery(receiver))
@@ -235,7 +265,7 @@ impl Producer {
         record: NewRecord,
         call: impl FnOnce(Result<RecordMetadata, ProduceError>) + Send + 'static,
     ) -> Result<(), ProduceError> {
-        let permit = self.reserve(&record).await?;
+        let permit = self.reserve(record.weight(), memory_footprint(&record)).await?;
         self.put(record, ResultSink::Call(Box::new(call)), permit);
         Ok(())
     }
@@ -259,8 +289,16 @@ impl Producer {
         tell(&self.link.0, Gone);
     }
 
+    pub(super) fn tell<M>(&self, message: M)
+    where
+        M: Message<Result = ()> + Send + 'static,
+        ProducerActor: Handler<M>,
+    {
+        tell(&self.link.0, message);
+    }
+
     fn put(&self, record: NewRecord, sink: ResultSink, permit: OwnedSemaphorePermit) {
-        match self.inbox.put(record, Waiter { sink, _permit: permit }) {
+        match self.inbox.put(record, Waiter::new(sink, permit)) {
             Ok(true) => tell(&self.link.0, Wake),
             Ok(false) => {}
             // The producer closed after buffer space was reserved for this record, so fail the
@@ -271,19 +309,20 @@ impl Producer {
 
     /// The bytes of `buffer.memory` to reserve for a record, as semaphore permits. Capped at the
     /// buffer size, so that a record whose payload fits can always be sent, whatever its overhead.
-    fn permits(&self, record: &NewRecord) -> u32 {
-        u32::try_from(memory_footprint(record).min(self.buffer_memory)).unwrap_or(u32::MAX)
+    fn permits(&self, footprint: usize) -> u32 {
+        u32::try_from(footprint.min(self.buffer_memory)).unwrap_or(u32::MAX)
     }
 
     fn try_reserve(
         &self,
-        record: &NewRecord,
+        size: usize,
+        footprint: usize,
     ) -> Result<Option<OwnedSemaphorePermit>, ProduceError> {
-        let (size, limit) = (record.weight(), self.buffer_memory);
+        let limit = self.buffer_memory;
         if size > limit {
             return Err(ProduceError::TooLarge { size, limit });
         }
-        let size = self.permits(record);
+        let size = self.permits(footprint);
         match Arc::clone(&self.buffer).try_acquire_many_owned(size) {
             Ok(permit) => Ok(Some(permit)),
             Err(tokio::sync::TryAcquireError::Closed) => Err(ProduceError::Closed),
@@ -291,13 +330,18 @@ impl Producer {
         }
     }
 
-    async fn reserve(&self, record: &NewRecord) -> Result<OwnedSemaphorePermit, ProduceError> {
-        if let Some(permit) = self.try_reserve(record)? {
+    /// Waits for buffer space for records of `size` bytes that take `footprint` bytes of memory.
+    pub(super) async fn reserve(
+        &self,
+        size: usize,
+        footprint: usize,
+    ) -> Result<OwnedSemaphorePermit, ProduceError> {
+        if let Some(permit) = self.try_reserve(size, footprint)? {
             return Ok(permit);
         }
         // Send lingering batches now, to free buffer space sooner.
         tell(&self.link.0, Hurry);
-        let permit = Arc::clone(&self.buffer).acquire_many_owned(self.permits(record));
+        let permit = Arc::clone(&self.buffer).acquire_many_owned(self.permits(footprint));
         match tokio::time::timeout(self.max_block, permit).await {
             Ok(permit) => permit.map_err(|_| ProduceError::Closed),
             Err(_) => Err(ProduceError::BufferFull),

@@ -63,6 +63,11 @@ impl Handler<Gone> for ProducerActor {
         // No more records will arrive, so send the open batches without waiting for `linger.ms`.
         self.machine.skip_linger();
         self.closing = true;
+        if let Some(transactions) = &mut self.transactions {
+            let limit = self.cluster.config().request_timeout.as_millis();
+            transactions
+                .on_gone(monotonic_ms().saturating_add(u64::try_from(limit).unwrap_or(u64::MAX)));
+        }
         self.drive(outputs, ctx);
     }
 }
@@ -103,7 +108,7 @@ impl Handler<Finished> for ProducerActor {
 }
 
 impl ProducerActor {
-    fn take_inbox(&mut self, outputs: &mut Outputs<super::Waiter>) {
+    pub(super) fn take_inbox(&mut self, outputs: &mut Outputs<super::Waiter>) {
         let tick = now();
         for (record, waiter) in self.inbox.take() {
             let metadata = self.cluster.metadata();

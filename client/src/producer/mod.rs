@@ -1,22 +1,28 @@
 //! The producer actor. It passes records to the accumulator (the state machine that batches them),
 //! sends the resulting requests, and delivers each record's result.
 
+mod conditional;
 mod handle;
 mod handlers;
 pub mod messages;
 mod outputs;
+mod transactional;
+mod transactions;
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use actix::{Actor, ActorContext, Context};
+pub use conditional::AppendAtError;
 pub use handle::{Acks, Delivery, Producer, ProducerConfig};
 use handle::{Inbox, Waiter};
 use ottla_runtime::{DeadlineDriver, monotonic_ms};
 use ottla_wire::base::{HashMap, TopicName};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
+pub use transactional::TransactionalProducer;
+use transactions::Transactions;
 
 use super::cluster::Cluster;
 use crate::machine::Accumulator;
@@ -34,6 +40,8 @@ pub struct ProducerActor {
     cluster: Rc<Cluster>,
     inbox: Arc<Inbox>,
     acks: Acks,
+    /// `None` unless the producer is transactional.
+    transactions: Option<Transactions>,
     /// The callers waiting for a flush, by flush token.
     flushes: HashMap<u64, oneshot::Sender<()>>,
     next_flush: u64,
@@ -78,6 +86,7 @@ impl ProducerActor {
         cluster: Rc<Cluster>,
         inbox: Arc<Inbox>,
         acks: Acks,
+        transactions: Option<Transactions>,
     ) -> Self {
         let metadata = MetadataRefresh {
             topics: BTreeSet::new(),
@@ -91,6 +100,7 @@ impl ProducerActor {
             cluster,
             inbox,
             acks,
+            transactions,
             flushes: HashMap::default(),
             next_flush: 0,
             metadata,
@@ -104,9 +114,17 @@ impl ProducerActor {
     fn drive(&mut self, mut outputs: Outputs<Waiter>, ctx: &mut Context<Self>) {
         while self.tasks.try_join_next().is_some() {}
         let now = ottla_runtime::now();
-        self.machine.poll(now, &self.cluster.metadata(), &mut outputs);
+        if self.transactions.is_some() {
+            self.poll_transaction(now, &mut outputs, ctx);
+        } else {
+            self.machine.poll(now, &self.cluster.metadata(), &mut outputs);
+        }
         self.apply_outputs(outputs, ctx);
-        if self.closing && self.machine.is_idle() {
+        let may_stop = match &self.transactions {
+            Some(transactions) => transactions.may_stop(now.monotonic_ms),
+            None => self.machine.is_idle(),
+        };
+        if self.closing && may_stop {
             // Stop explicitly, because a pending timer would keep the actor alive.
             ctx.stop();
             return;
@@ -114,7 +132,9 @@ impl ProducerActor {
         self.refresh_if_due(ctx);
         let refresh_at = (!self.metadata.topics.is_empty()).then_some(self.metadata.not_before);
         let refresh_at = refresh_at.filter(|_| !self.metadata.in_flight);
-        let next = [self.machine.next_deadline(), refresh_at, Some(self.metadata.stale_at)];
+        let transactions = self.transactions.as_ref().and_then(Transactions::next_deadline);
+        let next =
+            [self.machine.next_deadline(), transactions, refresh_at, Some(self.metadata.stale_at)];
         let next = next.into_iter().flatten().min().filter(|next| *next < u64::MAX);
         self.deadlines.arm(ctx, next, Self::on_deadline);
     }

@@ -5,7 +5,9 @@ use std::rc::Rc;
 
 use actix::{AsyncContext, Context};
 use bytes::Bytes;
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{
     InitProducerIdRequest, InitProducerIdResponse, ProduceRequest, ProduceResponse,
 };
@@ -19,10 +21,20 @@ use crate::cluster::{Cluster, Route};
 use crate::error::ClientError;
 use crate::machine::accumulator::{Output, Outputs, PartitionBatch, PartitionResponse};
 use crate::machine::{Endpoint, LeaderHint};
-use crate::throttle;
+use crate::{CONDITIONAL_APPEND_TAG, throttle};
 
 /// The last Produce version that uses topic names rather than ids.
 const MAX_PRODUCE_VERSION: i16 = 12;
+
+/// The last Produce version that does not select transaction version 2 (KIP-890).
+const MAX_V1_TRANSACTION_VERSION: i16 = 11;
+
+/// The fields of a Produce request that depend on the producer.
+struct ProduceOptions {
+    acks: Acks,
+    transactional_id: Option<StrBytes>,
+    max_version: i16,
+}
 
 impl ProducerActor {
     pub(super) fn apply_outputs(&mut self, outputs: Outputs<Waiter>, ctx: &mut Context<Self>) {
@@ -30,6 +42,7 @@ impl ProducerActor {
             match output {
                 Output::Send { id, node, batches } => self.send(id, node, batches, ctx),
                 Output::Done { waiter, result } => waiter.done(result),
+                Output::Mismatch { waiter, end } => waiter.mismatch(end),
                 Output::NeedMetadata(topic) => self.metadata.topics.extend([topic]),
                 Output::NeedProducerId => self.init_producer_id(ctx),
                 Output::Flushed(token) => {
@@ -50,10 +63,15 @@ impl ProducerActor {
         ctx: &mut Context<Self>,
     ) {
         let (cluster, actor) = (Rc::clone(&self.cluster), ctx.address());
-        let acks = self.acks;
+        let transactor = self.transactions.as_ref().map(|it| &it.machine);
+        let is_v1 = transactor.is_some_and(|it| !it.is_v2());
+        let options = ProduceOptions {
+            acks: self.acks,
+            transactional_id: transactor.map(|it| StrBytes::from_string(it.id().to_owned())),
+            max_version: if is_v1 { MAX_V1_TRANSACTION_VERSION } else { MAX_PRODUCE_VERSION },
+        };
         self.tasks.spawn_local(async move {
-            let request = request(acks, &cluster, batches);
-            let response = produce(&cluster, node, acks, request).await;
+            let response = produce(&cluster, node, options, batches).await;
             tell(&actor, Finished(Completion::Produced { request: id, response }));
         });
     }
@@ -108,9 +126,13 @@ impl ProducerActor {
     }
 }
 
-fn request(acks: Acks, cluster: &Cluster, batches: Vec<PartitionBatch>) -> ProduceRequest {
+fn request(
+    options: ProduceOptions,
+    cluster: &Cluster,
+    batches: Vec<PartitionBatch>,
+) -> ProduceRequest {
     let mut topics: HashMap<TopicName, Vec<PartitionProduceData>> = HashMap::default();
-    for PartitionBatch { partition, records } in batches {
+    for PartitionBatch { partition, records, .. } in batches {
         let data = data(partition.partition, records);
         topics.entry(partition.topic).or_default().push(data);
     }
@@ -121,7 +143,8 @@ fn request(acks: Acks, cluster: &Cluster, batches: Vec<PartitionBatch>) -> Produ
     });
     let timeout = cluster.config().request_timeout.as_millis();
     ProduceRequest::default()
-        .with_acks(acks.code())
+        .with_transactional_id(options.transactional_id.map(Into::into))
+        .with_acks(options.acks.code())
         .with_timeout_ms(i32::try_from(timeout).unwrap_or(i32::MAX))
         .with_topic_data(topics.collect())
 }
@@ -133,20 +156,39 @@ fn data(index: i32, records: Bytes) -> PartitionProduceData {
 async fn produce(
     cluster: &Cluster,
     node: BrokerId,
-    acks: Acks,
-    request: ProduceRequest,
+    options: ProduceOptions,
+    mut batches: Vec<PartitionBatch>,
 ) -> Result<Option<ProduceResponse>, ClientError> {
     let connection = cluster.connection(&Route::Broker(node)).await?;
-    let version = connection.version::<ProduceRequest>(MAX_PRODUCE_VERSION)?;
+    let version = connection.version::<ProduceRequest>(options.max_version)?;
+    let is_checked = connection.tagged_field(CONDITIONAL_APPEND_TAG).is_some();
+    let unchecked = batches.extract_if(.., |batch| batch.is_conditional && !is_checked);
+    let unsupported: Vec<_> = unchecked.map(|batch| unsupported(&batch.partition)).collect();
+    if batches.is_empty() {
+        return Ok(Some(ProduceResponse::default().with_responses(unsupported)));
+    }
+    let (acks, request) = (options.acks, request(options, cluster, batches));
     if acks == Acks::None {
         return connection.send(version, &request).await.map(|()| None);
     }
     let timeout = cluster.config().request_timeout;
-    let response = connection.call(version, &request, timeout).await?;
+    let mut response = connection.call(version, &request, timeout).await?;
+    response.responses.extend(unsupported);
     if version >= throttle::FIRST_PRODUCE_VERSION {
         connection.throttle(response.throttle_time_ms);
     }
     Ok(Some(response))
+}
+
+/// The result of a conditional batch that is withheld from a broker that would ignore its
+/// condition.
+fn unsupported(partition: &TopicPartition) -> TopicProduceResponse {
+    let result = PartitionProduceResponse::default()
+        .with_index(partition.partition)
+        .with_error_code(ResponseError::UnsupportedVersion.code());
+    TopicProduceResponse::default()
+        .with_name(StrBytes::from_string(partition.topic.to_string()).into())
+        .with_partition_responses(vec![result])
 }
 
 async fn init_producer_id(cluster: &Cluster) -> Result<InitProducerIdResponse, ClientError> {
@@ -191,6 +233,7 @@ fn partition_results(cluster: &Cluster, response: &ProduceResponse) -> Vec<Parti
                 base_offset: Offset(data.base_offset),
                 log_append_time: data.log_append_time_ms,
                 new_leader: data.error_code != 0 && cluster.apply_leader_hint(&hint),
+                log_end: data.error_message.as_deref().and_then(super::conditional::log_end_in),
             });
         }
     }

@@ -12,7 +12,7 @@ use kafka_protocol::messages::api_versions_response::{
 };
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
-use ottla_client::IDENTITY_TAG;
+use ottla_client::{CONDITIONAL_APPEND_TAG, IDENTITY_TAG};
 use ottla_metadata::MetadataImage;
 use ottla_wire::codec::api::Api;
 
@@ -45,6 +45,7 @@ pub(crate) fn handle(mut request: Request) {
     // Other nodes check that a name has led them to the node that they meant.
     if request.header.version >= 3 && body.client_software_name.as_str() == "ottla" {
         response.unknown_tagged_fields.insert(IDENTITY_TAG, request.node.identity().encode());
+        response.unknown_tagged_fields.insert(CONDITIONAL_APPEND_TAG, bytes::Bytes::new());
     }
     request.respond(&response);
 }

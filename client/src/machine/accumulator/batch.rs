@@ -27,6 +27,10 @@ pub(super) struct Batch<W> {
     /// with. `builder` is empty once this is set.
     encoded: Option<(Bytes, Option<Sequence>)>,
     waiters: Vec<(W, i64)>,
+    /// The number of records. A conditional batch has one waiter for all of them.
+    count: usize,
+    /// Whether the batch is written only at an expected offset. It is never split.
+    pub(super) is_conditional: bool,
     pub(super) is_open: bool,
     pub(super) sequence: Option<Sequence>,
     /// The batch's position in the order in which its partition's batches were first sent.
@@ -44,6 +48,8 @@ impl<W> Batch<W> {
             builder: BatchBuilder::new(),
             encoded: None,
             waiters: Vec::new(),
+            count: 0,
+            is_conditional: false,
             is_open: true,
             sequence: None,
             send_index: 0,
@@ -63,7 +69,7 @@ impl<W> Batch<W> {
     }
 
     pub(super) fn len(&self) -> usize {
-        self.waiters.len()
+        self.count
     }
 
     pub(super) fn size(&self) -> usize {
@@ -71,15 +77,26 @@ impl<W> Batch<W> {
     }
 
     pub(super) fn append(&mut self, record: &NewRecord, timestamp: i64, waiter: W) {
+        self.push(record, timestamp);
+        self.waiters.push((waiter, timestamp));
+    }
+
+    /// Adds the remaining records of a conditional batch, and closes it.
+    pub(super) fn close_conditional(&mut self, rest: &[NewRecord], now_ms: i64) {
+        rest.iter().for_each(|record| self.push(record, record.timestamp.unwrap_or(now_ms)));
+        (self.is_conditional, self.is_open) = (true, false);
+    }
+
+    fn push(&mut self, record: &NewRecord, timestamp: i64) {
         let headers = record.headers.iter().map(|h| (h.key.as_ref(), h.value.as_deref()));
         let delta = i32::try_from(self.len()).unwrap_or(i32::MAX);
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
         self.builder.push_at(delta, timestamp, key, value, headers);
-        self.waiters.push((waiter, timestamp));
+        self.count += 1;
     }
 
     /// Encodes the batch with its current sequence, reusing the last encoding if possible.
-    pub(super) fn encode(&mut self, config: &AccumulatorConfig) -> Bytes {
+    pub(super) fn encode(&mut self, config: &AccumulatorConfig, is_transactional: bool) -> Bytes {
         if let Some((bytes, sequence)) = &self.encoded {
             if *sequence == self.sequence {
                 return bytes.clone();
@@ -89,6 +106,9 @@ impl<W> Batch<W> {
         let mut builder = std::mem::take(&mut self.builder);
         if let Some(Sequence { id, epoch, base }) = self.sequence {
             builder = builder.producer(id, epoch, base);
+        }
+        if is_transactional {
+            builder = builder.transactional();
         }
         if let Some(level) = config.compression_level {
             builder = builder.compression_level(level);
@@ -100,7 +120,7 @@ impl<W> Batch<W> {
 
     /// Whether the batch can be split in two.
     pub(super) fn can_split(&self) -> bool {
-        self.len() > 1 && self.encoded.is_some()
+        self.len() > 1 && self.encoded.is_some() && !self.is_conditional
     }
 
     /// Splits the batch into two halves, in order.
@@ -116,6 +136,8 @@ impl<W> Batch<W> {
             builder: builder_of(records),
             encoded: None,
             waiters,
+            count: records.len(),
+            is_conditional: false,
             is_open: false,
             sequence: self.sequence.map(|sequence| after(sequence, skipped)),
             send_index: self.send_index,

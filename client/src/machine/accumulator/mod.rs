@@ -103,6 +103,8 @@ pub(crate) struct PartitionBatch {
     pub partition: TopicPartition,
     /// The encoded batch.
     pub records: Bytes,
+    /// Whether the batch must only go to a broker that checks its expected offset.
+    pub is_conditional: bool,
 }
 
 /// An action for the actor to perform.
@@ -125,6 +127,13 @@ pub(crate) enum Output<W> {
         /// The record's location, or the error.
         result: Result<RecordMetadata, ProduceError>,
     },
+    /// A conditional batch was rejected.
+    Mismatch {
+        /// The value that the caller passed in with the batch.
+        waiter: W,
+        /// The partition's log end offset.
+        end: Offset,
+    },
     /// Refresh the metadata of this topic.
     NeedMetadata(TopicName),
     /// Request a producer id.
@@ -141,6 +150,8 @@ struct Unresolved<W> {
     number: u64,
     accepted_ms: u64,
     record: NewRecord,
+    /// If the record begins a conditional batch: the batch's other records.
+    rest: Option<Vec<NewRecord>>,
     waiter: W,
 }
 
@@ -159,6 +170,8 @@ enum ProducerIdState {
     Missing,
     Requested,
     Known(ProducerId, ProducerEpoch),
+    /// Assigned by a transaction coordinator, which alone may bump the epoch.
+    Transactional(ProducerId, ProducerEpoch),
 }
 
 /// Tracks records from acceptance to completion.
@@ -230,17 +243,47 @@ impl<W> Accumulator<W> {
         waiter: W,
         out: &mut Outputs<W>,
     ) {
-        let (size, limit) = (record.weight(), self.config.max_request_size);
+        let (number, accepted_ms) = (self.next_number, now.monotonic_ms);
+        self.accept(
+            now,
+            metadata,
+            Unresolved { number, accepted_ms, record, rest: None, waiter },
+            out,
+        );
+    }
+
+    /// Accepts the records of a conditional batch. The first has the partition and the expected
+    /// offset, and its result stands for all.
+    pub(crate) fn on_conditional(
+        &mut self,
+        now: Tick,
+        metadata: &Metadata,
+        record: NewRecord,
+        rest: Vec<NewRecord>,
+        waiter: W,
+        out: &mut Outputs<W>,
+    ) {
+        let (number, accepted_ms, rest) = (self.next_number, now.monotonic_ms, Some(rest));
+        self.accept(now, metadata, Unresolved { number, accepted_ms, record, rest, waiter }, out);
+    }
+
+    fn accept(
+        &mut self,
+        now: Tick,
+        metadata: &Metadata,
+        waiting: Unresolved<W>,
+        out: &mut Outputs<W>,
+    ) {
+        let rest: usize = waiting.rest.iter().flatten().map(NewRecord::weight).sum();
+        let (size, limit) = (waiting.record.weight() + rest, self.config.max_request_size);
         if size > limit {
             let result = Err(ProduceError::TooLarge { size, limit });
-            out.push(Output::Done { waiter, result });
+            out.push(Output::Done { waiter: waiting.waiter, result });
             return;
         }
-        let number = self.next_number;
         self.next_number += 1;
-        *self.outstanding.entry(number).or_insert(0) += 1;
-        self.append_waiting(now, metadata, &record.topic);
-        let waiting = Unresolved { number, accepted_ms: now.monotonic_ms, record, waiter };
+        *self.outstanding.entry(waiting.number).or_insert(0) += 1;
+        self.append_waiting(now, metadata, &waiting.record.topic);
         if let Some(waiting) = self.append_record(now, metadata, waiting) {
             let topic = TopicName::from(waiting.record.topic.as_str());
             out.push(Output::NeedMetadata(TopicName::clone(&topic)));
@@ -299,6 +342,35 @@ impl<W> Accumulator<W> {
     /// Sets the producer id and epoch that a broker assigned.
     pub(crate) fn on_producer_id(&mut self, id: ProducerId, epoch: ProducerEpoch) {
         self.identity = ProducerIdState::Known(id, epoch);
+    }
+
+    /// Sets the producer id and epoch for transactional batches. If they have changed, the
+    /// sequences restart at 0.
+    pub(crate) fn use_transactional_producer(&mut self, id: ProducerId, epoch: ProducerEpoch) {
+        let identity = ProducerIdState::Transactional(id, epoch);
+        if std::mem::replace(&mut self.identity, identity) != identity {
+            assert!(self.is_idle(), "the epoch changes only between transactions");
+            self.partitions.clear();
+        }
+    }
+
+    /// The partitions that have batches to send.
+    pub(crate) fn busy_partitions(&self) -> impl Iterator<Item = &TopicPartition> {
+        self.busy.iter()
+    }
+
+    /// Fails all records that are not in flight, including those that wait for a retry.
+    pub(crate) fn fail_unsent(&mut self, error: ProduceError, out: &mut Outputs<W>) {
+        for (_, waiting) in std::mem::take(&mut self.unresolved) {
+            self.fail(waiting.records, error, out);
+        }
+        for partition in std::mem::take(&mut self.busy) {
+            let queue = self.partitions.get_mut(&partition);
+            for batch in queue.map(|queue| queue.take_older_than(u64::MAX)).unwrap_or_default() {
+                self.complete_batch(&partition, batch, Err(error), out);
+            }
+        }
+        self.finish_flushes(out);
     }
 
     /// Handles a failed producer id request. A retriable error causes another request; any other
@@ -371,12 +443,18 @@ impl<W> Accumulator<W> {
         let timestamp = *record.timestamp.get_or_insert(now.wall_ms);
         let weight = record.weight();
         let queue = self.partitions.entry(partition.clone()).or_default();
+        if waiting.rest.is_some() {
+            queue.close_open();
+        }
         let joined = queue.open_for(weight, self.config.batch_size);
         let number = waiting.number;
         if !joined {
             queue.push(Batch::open(number, waiting.accepted_ms));
         }
         queue.append(waiting.record, timestamp, waiting.waiter);
+        if let Some(rest) = &waiting.rest {
+            queue.close_conditional(rest, now.wall_ms);
+        }
         let full = queue.close_full(self.config.batch_size);
         if joined {
             // The record joined an existing batch, which `outstanding` already counts under the

@@ -71,6 +71,13 @@ impl<W> Queue<W> {
         }
     }
 
+    /// Completes the conditional batch that was just begun.
+    pub(super) fn close_conditional(&mut self, rest: &[NewRecord], now_ms: i64) {
+        if let Some(last) = self.waiting.back_mut() {
+            last.close_conditional(rest, now_ms);
+        }
+    }
+
     /// Closes the open batch if it is full. Returns whether the last batch is closed.
     pub(super) fn close_full(&mut self, batch_size: usize) -> bool {
         let Some(last) = self.waiting.back_mut() else { return false };
@@ -100,7 +107,9 @@ impl<W> Queue<W> {
         // The batch with sequence 0 is sent alone. A leader that has not seen this producer yet
         // accepts any sequence, so it would write a later batch that arrived first, out of order.
         let first = |sent: &Batch<W>| sent.sequence.is_some_and(|sequence| sequence.base == 0);
-        let alone = |(_, sent): &(u64, Batch<W>)| is_retry(sent) || first(sent);
+        // A conditional batch is sent alone, so that its sequence can be reused if it is rejected.
+        let alone =
+            |(_, sent): &(u64, Batch<W>)| is_retry(sent) || first(sent) || sent.is_conditional;
         // The leader detects a duplicate only among the producer's last `DEDUP_WINDOW` batches. So
         // send no new batch that would push an in-flight batch, which may need a retry, out of that
         // window. The in-flight limit does not ensure this, because a new leader may acknowledge
@@ -147,6 +156,17 @@ impl<W> Queue<W> {
     pub(super) fn take_sent(&mut self, id: u64) -> Option<Batch<W>> {
         let index = self.sent.iter().position(|(request, _)| *request == id)?;
         Some(self.sent.remove(index).1)
+    }
+
+    /// Closes the gap in the sequence that a rejected conditional batch leaves.
+    pub(super) fn release_sequence(&mut self, batch: &Batch<W>) {
+        // An earlier attempt that is still on its way could be written with the same sequence.
+        if batch.attempts == 1 {
+            self.next_send_index = batch.send_index;
+            self.next = batch.sequence;
+        } else {
+            self.needs_epoch_bump = true;
+        }
     }
 
     /// Whether all older batches have completed.

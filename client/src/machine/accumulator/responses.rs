@@ -21,6 +21,8 @@ pub(crate) struct PartitionResponse {
     pub log_append_time: i64,
     /// Whether the response named a new leader, so that the retry needs no backoff.
     pub new_leader: bool,
+    /// The log end offset, if the batch was rejected because it expected another.
+    pub log_end: Option<Offset>,
 }
 
 impl<W> Accumulator<W> {
@@ -87,7 +89,14 @@ impl<W> Accumulator<W> {
         let Some(error) = error else {
             return self.finish(request, partition, Ok(response), out);
         };
+        if let Some(end) = response.log_end {
+            return self.mismatch(request, partition, error, end, out);
+        }
         match error {
+            // The previous transaction is still completing.
+            ResponseError::ConcurrentTransactions => {
+                self.retry_sent(now, request, partition, Some(error), out);
+            }
             // The batch was written by an earlier attempt whose response was lost.
             ResponseError::DuplicateSequenceNumber => {
                 self.finish(request, partition, Err(None), out);
@@ -141,10 +150,38 @@ impl<W> Accumulator<W> {
         error: ResponseError,
         out: &mut Outputs<W>,
     ) {
+        let is_transactional = self.is_transactional();
         let Some(queue) = self.partitions.get_mut(partition) else { return };
         let Some(batch) = queue.take_sent(request) else { return };
-        queue.needs_epoch_bump |= queue.is_oldest(&batch);
+        let is_oldest = queue.is_oldest(&batch);
+        // Only the coordinator can bump a transactional producer's epoch, which ends the
+        // transaction.
+        if is_transactional && (is_oldest || error == ResponseError::InvalidProducerEpoch) {
+            return self.complete_batch(partition, batch, Err(ProduceError::Refused(error)), out);
+        }
+        queue.needs_epoch_bump |= is_oldest;
         self.retry(now, partition, batch, Some(error), out);
+    }
+
+    /// Fails a batch that expected another offset than the log's end.
+    fn mismatch(
+        &mut self,
+        request: u64,
+        partition: &TopicPartition,
+        error: ResponseError,
+        end: Offset,
+        out: &mut Outputs<W>,
+    ) {
+        let Some(queue) = self.partitions.get_mut(partition) else { return };
+        let Some(batch) = queue.take_sent(request) else { return };
+        if !batch.is_conditional {
+            // The application has set the header itself.
+            return self.complete_batch(partition, batch, Err(ProduceError::Refused(error)), out);
+        }
+        queue.release_sequence(&batch);
+        self.untrack(batch.number());
+        let waiters = batch.into_waiters().into_iter();
+        out.extend(waiters.map(|(waiter, _)| Output::Mismatch { waiter, end }));
     }
 
     fn split(

@@ -15,7 +15,6 @@ impl<W> Accumulator<W> {
     /// Expires old records and sends ready batches. Call it after every input and at
     /// [`next_deadline`](Self::next_deadline).
     pub(crate) fn poll(&mut self, now: Tick, metadata: &Metadata, out: &mut Outputs<W>) {
-        self.polled_ms = now.monotonic_ms;
         self.expire(now, out);
         if self.busy.is_empty() {
             return;
@@ -26,10 +25,21 @@ impl<W> Accumulator<W> {
             self.identity = ProducerIdState::Requested;
             out.push(Output::NeedProducerId);
         }
-        if self.identity == ProducerIdState::Requested {
-            return;
+        if self.identity != ProducerIdState::Requested {
+            self.send_ready(now, metadata, &|_| true, out);
         }
-        let mut ready = self.ready(now, metadata, out);
+    }
+
+    /// Sends the ready batches of the partitions that `admits` allows. A transactional producer
+    /// calls [`expire`](Self::expire) and this instead of [`poll`](Self::poll).
+    pub(crate) fn send_ready(
+        &mut self,
+        now: Tick,
+        metadata: &Metadata,
+        admits: &dyn Fn(&TopicPartition) -> bool,
+        out: &mut Outputs<W>,
+    ) {
+        let mut ready = self.ready(now, metadata, admits, out);
         while !ready.is_empty() {
             ready.retain(|node, partitions| self.send_one(*node, partitions, out));
             // A partition may have more than one batch to send.
@@ -59,6 +69,10 @@ impl<W> Accumulator<W> {
         batches.chain(blocked).min()
     }
 
+    pub(super) fn is_transactional(&self) -> bool {
+        matches!(self.identity, ProducerIdState::Transactional(..))
+    }
+
     fn max_in_flight(&self) -> usize {
         match self.identity {
             ProducerIdState::NotNeeded => self.config.max_in_flight,
@@ -72,7 +86,9 @@ impl<W> Accumulator<W> {
         head.created_ms.saturating_add(linger).max(head.retry_at)
     }
 
-    fn expire(&mut self, now: Tick, out: &mut Outputs<W>) {
+    /// Fails the records whose time is up.
+    pub(crate) fn expire(&mut self, now: Tick, out: &mut Outputs<W>) {
+        self.polled_ms = now.monotonic_ms;
         let block = self.config.max_block_ms;
         let mut blocked = Vec::new();
         self.unresolved.retain(|_, waiting| {
@@ -120,10 +136,11 @@ impl<W> Accumulator<W> {
         &self,
         now: Tick,
         metadata: &Metadata,
+        admits: &dyn Fn(&TopicPartition) -> bool,
         out: &mut Outputs<W>,
     ) -> BTreeMap<BrokerId, Vec<TopicPartition>> {
         let mut ready: BTreeMap<BrokerId, Vec<TopicPartition>> = BTreeMap::new();
-        for partition in self.busy.iter().filter(|partition| self.may_send(now, partition)) {
+        for partition in self.busy.iter().filter(|it| self.may_send(now, it) && admits(it)) {
             match metadata.leader(partition) {
                 Some(leader) => ready.entry(leader).or_default().push(partition.clone()),
                 None => out.push(Output::NeedMetadata(partition.topic.clone())),
@@ -146,13 +163,16 @@ impl<W> Accumulator<W> {
         partitions: &[TopicPartition],
         out: &mut Outputs<W>,
     ) -> bool {
+        let is_transactional = self.is_transactional();
         let in_flight = self.in_flight.entry(node).or_insert(0);
         if *in_flight >= self.config.max_in_flight {
             return false;
         }
         let id = self.next_request;
         let identity = match self.identity {
-            ProducerIdState::Known(id, epoch) => Some((id, epoch)),
+            ProducerIdState::Known(id, epoch) | ProducerIdState::Transactional(id, epoch) => {
+                Some((id, epoch))
+            }
             _ => None,
         };
         let (mut size, mut batches) = (0, Vec::new());
@@ -164,8 +184,9 @@ impl<W> Accumulator<W> {
             }
             queue.send(id, identity);
             let Some(batch) = queue.just_sent(id) else { continue };
-            let records = batch.encode(&self.config);
-            batches.push(PartitionBatch { partition: partition.clone(), records });
+            let records = batch.encode(&self.config, is_transactional);
+            let is_conditional = batch.is_conditional;
+            batches.push(PartitionBatch { partition: partition.clone(), records, is_conditional });
             if queue.len() == 0 {
                 self.busy.remove(partition);
             }

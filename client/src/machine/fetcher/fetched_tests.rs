@@ -122,3 +122,29 @@ fn aborted_transactions_are_left_out_where_that_is_asked_for() {
     let mut read = fetched(0, bytes, &[(0, 7)]);
     assert_eq!(offsets(&mut read, &FetcherConfig::default()), [0, 1, 2, 4, 6]);
 }
+
+/// What compaction leaves of a batch of `count` records that are all gone: its header.
+fn emptied(mut batch: Vec<u8>, count: i32) -> Vec<u8> {
+    let mut header = BatchHeader::parse(&batch).unwrap();
+    header.batch_length = i32::try_from(BatchHeader::SIZE - BatchHeader::LOG_OVERHEAD).unwrap();
+    (header.records_count, header.last_offset_delta) = (0, count - 1);
+    header.crc = ottla_wire::record::batch_crc(&header.encode()).unwrap();
+    batch.clear();
+    batch.extend(header.encode());
+    batch
+}
+
+#[test]
+fn gaps_and_empty_batches_of_a_compacted_log_move_the_position() {
+    let bytes = [
+        emptied(transaction(10, 7, None), 3),
+        emptied(transaction(20, 7, Some(ABORT)), 1),
+        batch(30, &["kept"], Compression::None),
+        emptied(batch(40, &["gone"], Compression::None), 5),
+    ];
+    for isolation in [IsolationLevel::ReadUncommitted, IsolationLevel::ReadCommitted] {
+        let mut read = fetched(0, bytes.concat(), &[]);
+        assert_eq!(offsets(&mut read, &FetcherConfig { isolation, ..Default::default() }), [30]);
+        assert_eq!(read.next, Offset(45));
+    }
+}

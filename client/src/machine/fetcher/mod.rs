@@ -212,6 +212,14 @@ impl Fetcher {
         true
     }
 
+    /// Restarts all partitions at the group's committed offsets.
+    pub(crate) fn seek_to_committed(&mut self) {
+        let version = self.new_version();
+        self.partitions.values_mut().for_each(|state| state.reset(Phase::Committed, version));
+        self.fetched.clear();
+        self.errors.clear();
+    }
+
     /// Discards the data and errors buffered for a partition's previous position.
     fn discard_buffered(&mut self, partition: &TopicPartition) {
         self.fetched.retain(|fetched| fetched.partition != *partition);

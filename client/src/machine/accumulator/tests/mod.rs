@@ -90,6 +90,7 @@ impl Bench {
             base_offset: Offset(offset),
             log_append_time: -1,
             new_leader: false,
+            log_end: None,
         };
         self.machine.on_response(self.now, request, &[response], &mut self.out);
         self.poll()
@@ -400,4 +401,67 @@ fn without_an_answer_to_wait_for_a_record_is_done_when_sent() {
     assert_eq!(sent(&bench.after(5)), [(0, 1, -1)]);
     bench.machine.on_sent(0, &mut bench.out);
     assert_eq!(results(&bench.poll()), [(1, -1)]);
+}
+
+impl Bench {
+    fn conditional(&mut self, count: usize, waiter: u32) -> Outputs<u32> {
+        let (now, rest) = (self.now, vec![record("rest"); count - 1]);
+        self.machine.on_conditional(now, &self.metadata, record("c"), rest, waiter, &mut self.out);
+        self.poll()
+    }
+
+    fn mismatch(&mut self, request: u64, end: i64) -> Outputs<u32> {
+        let response = PartitionResponse {
+            partition: TopicPartition::new("t", 0),
+            code: ResponseError::InvalidRecord.code(),
+            base_offset: Offset::NONE,
+            log_append_time: -1,
+            new_leader: false,
+            log_end: Some(Offset(end)),
+        };
+        self.machine.on_response(self.now, request, &[response], &mut self.out);
+        self.poll()
+    }
+}
+
+#[test]
+fn a_rejected_conditional_batch_leaves_no_gap_in_the_sequence() {
+    let mut bench = Bench::known();
+    assert_eq!(sent(&bench.conditional(3, 1)), [(1, 3, 1)]);
+    assert_eq!(sent(&bench.record("behind", 2)), []);
+    let outputs = bench.mismatch(1, 40);
+    assert_eq!(outputs[0], Output::Mismatch { waiter: 1, end: Offset(40) });
+    assert_eq!(sent(&outputs), [(2, 1, 1)]);
+}
+
+#[test]
+fn the_sequence_of_a_conditional_batch_that_may_still_arrive_is_not_reused() {
+    let mut bench = Bench::known();
+    bench.conditional(1, 1);
+    bench.lost(1);
+    assert_eq!(sent(&bench.after(1_000)), [(2, 1, 1)]);
+    bench.mismatch(2, 40);
+    // A new epoch starts at sequence 0.
+    assert_eq!(sent(&bench.record("next", 2)), [(3, 1, 0)]);
+}
+
+#[test]
+fn a_conditional_batch_is_never_split() {
+    let mut bench = Bench::known();
+    bench.conditional(4, 1);
+    let outputs = bench.respond(1, ResponseError::MessageTooLarge.code(), -1);
+    let result = Err(ProduceError::Refused(ResponseError::MessageTooLarge));
+    assert_eq!(outputs, [Output::Done { waiter: 1, result }]);
+}
+
+#[test]
+fn a_transactional_producer_never_bumps_its_own_epoch() {
+    let mut bench = Bench::new(AccumulatorConfig { linger_ms: 0, ..Default::default() });
+    bench.machine.use_transactional_producer(ProducerId(7), ProducerEpoch(3));
+    assert_eq!(sent(&bench.record("a", 1)), [(0, 1, 0)]);
+    let outputs = bench.respond(0, ResponseError::InvalidProducerEpoch.code(), -1);
+    let result = Err(ProduceError::Refused(ResponseError::InvalidProducerEpoch));
+    assert_eq!(outputs, [Output::Done { waiter: 1, result }]);
+    bench.machine.use_transactional_producer(ProducerId(7), ProducerEpoch(4));
+    assert_eq!(sent(&bench.record("b", 2)), [(1, 1, 0)]);
 }

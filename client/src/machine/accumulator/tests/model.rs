@@ -105,6 +105,7 @@ impl World {
                     let known = (result.partition, result.offset.0);
                     assert!(self.results.insert(waiter, known).is_none(), "two results");
                 }
+                Output::Mismatch { .. } => panic!("no batch is conditional"),
                 Output::NeedMetadata(_) | Output::NeedProducerId | Output::Flushed(_) => {}
             }
         }
@@ -136,6 +137,7 @@ impl World {
                 base_offset: Offset(offset),
                 log_append_time: -1,
                 new_leader: self.random.below(2) == 0,
+                log_end: None,
             }
         });
         responses.collect()

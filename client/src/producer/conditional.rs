@@ -1,0 +1,139 @@
+//! Conditional append: a batch that is written only if its partition ends at an expected offset.
+
+use std::fmt;
+
+use actix::{Context, Handler, Message};
+use kafka_protocol::error::ResponseError;
+use ottla_wire::base::{Offset, TopicPartition};
+use ottla_wire::record::Header;
+use tokio::sync::oneshot;
+
+use super::handle::{ResultSink, Waiter, memory_footprint};
+use super::{Producer, ProducerActor};
+use crate::machine::accumulator::{NewRecord, Outputs, ProduceError, RecordMetadata};
+
+const EXPECTED_OFFSET_HEADER: &str = "ottla.expected.offset";
+
+/// Why [`Producer::append_at`] failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AppendAtError {
+    /// The partition does not end at the expected offset. Nothing was written.
+    Mismatch {
+        /// The offset that the caller expected.
+        expected: Offset,
+        /// The partition's log end offset, which includes records that are not committed yet.
+        end: Offset,
+    },
+    /// The partition's leader has no conditional append. Nothing was sent to it.
+    Unsupported,
+    /// The producer is not idempotent, so a retry could conflict with its own first attempt.
+    NotIdempotent,
+    /// There are no records to append.
+    Empty,
+    /// The batch failed for another reason. After a timeout it may have been written.
+    Failed(ProduceError),
+}
+
+impl fmt::Display for AppendAtError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Mismatch { expected, end } => {
+                write!(f, "the partition ends at offset {end}, not at {expected}")
+            }
+            Self::Unsupported => f.write_str("the broker does not support conditional append"),
+            Self::NotIdempotent => {
+                f.write_str("conditional append needs acks=all and enable.idempotence")
+            }
+            Self::Empty => f.write_str("there are no records to append"),
+            Self::Failed(error) => error.fmt(f),
+        }
+    }
+}
+
+impl std::error::Error for AppendAtError {}
+
+impl From<ProduceError> for AppendAtError {
+    fn from(error: ProduceError) -> Self {
+        match error {
+            ProduceError::Refused(ResponseError::UnsupportedVersion) => Self::Unsupported,
+            error => Self::Failed(error),
+        }
+    }
+}
+
+/// Reads the log end offset from the error message of a rejected conditional append.
+pub(super) fn log_end_in(message: &str) -> Option<Offset> {
+    message.rsplit_once("but it ends at offset ")?.1.parse().ok().map(Offset)
+}
+
+/// Sent by a `Producer` handle: send these records as one batch. The reply goes to the waiter.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct AppendAt {
+    first: NewRecord,
+    rest: Vec<NewRecord>,
+    waiter: Waiter,
+}
+
+impl Producer {
+    /// Appends records to a partition only if it ends at `expected`, so that the first one gets
+    /// that offset. They form one batch, which is written whole or not at all. Their own topic and
+    /// partition are ignored. Returns the location of the first.
+    ///
+    /// This is an Ottla extension. Of several writers that expect the same offset, one succeeds.
+    ///
+    /// # Errors
+    /// The partition ends elsewhere, its leader is not an Ottla broker with this feature, or the
+    /// batch fails as in [`send`](Self::send).
+    pub async fn append_at(
+        &self,
+        partition: &TopicPartition,
+        expected: Offset,
+        mut records: Vec<NewRecord>,
+    ) -> Result<RecordMetadata, AppendAtError> {
+        if !self.is_idempotent {
+            return Err(AppendAtError::NotIdempotent);
+        }
+        let first = records.first_mut().ok_or(AppendAtError::Empty)?;
+        first.topic = partition.topic.to_string();
+        first.partition = Some(partition.partition);
+        let value = Some(expected.0.to_string().into());
+        first.headers.push(Header { key: EXPECTED_OFFSET_HEADER.into(), value });
+        let weight = records.iter().map(NewRecord::weight).sum();
+        let permit = self.reserve(weight, records.iter().map(memory_footprint).sum()).await?;
+        let (reply, result) = oneshot::channel();
+        let waiter = Waiter::new(ResultSink::Conditional(reply), permit);
+        self.tell(AppendAt { first: records.remove(0), rest: records, waiter });
+        match result.await.unwrap_or(Err(Rejected::Failed(ProduceError::Closed))) {
+            Ok(written) => Ok(written),
+            Err(Rejected::EndsAt(end)) => Err(AppendAtError::Mismatch { expected, end }),
+            Err(Rejected::Failed(error)) => Err(error.into()),
+        }
+    }
+}
+
+/// The actor's reply to a conditional batch that failed.
+pub(super) enum Rejected {
+    EndsAt(Offset),
+    Failed(ProduceError),
+}
+
+impl Handler<AppendAt> for ProducerActor {
+    type Result = ();
+
+    fn handle(&mut self, AppendAt { first, rest, waiter }: AppendAt, ctx: &mut Context<Self>) {
+        let mut outputs = Outputs::new();
+        self.take_inbox(&mut outputs);
+        let now = ottla_runtime::now();
+        self.machine.on_conditional(
+            now,
+            &self.cluster.metadata(),
+            first,
+            rest,
+            waiter,
+            &mut outputs,
+        );
+        self.drive(outputs, ctx);
+    }
+}
