@@ -6,7 +6,7 @@ use super::{Compression, RecordError};
 use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
 /// Attribute bits 0 to 2: the codec.
-const COMPRESSION_MASK: i16 = 0x07;
+pub(super) const COMPRESSION_MASK: i16 = 0x07;
 /// Attribute bit 3: timestamps were set by the broker.
 pub(super) const LOG_APPEND_TIME: i16 = 0x08;
 /// Attribute bit 4: part of a transaction.
@@ -14,7 +14,7 @@ pub(super) const TRANSACTIONAL: i16 = 0x10;
 /// Attribute bit 5: control records.
 pub(super) const CONTROL: i16 = 0x20;
 /// Attribute bit 6: the base timestamp is the delete horizon (KIP-534).
-const DELETE_HORIZON: i16 = 0x40;
+pub(super) const DELETE_HORIZON: i16 = 0x40;
 
 /// The source of a batch's timestamps (`message.timestamp.type`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
