@@ -1,8 +1,7 @@
 //! Keys about logs, topics, and the records in them.
 
 use super::notes::{
-    GROWING_FILES, NO_COMPACTION, NO_JAVA, NOTHING_TO_SWEEP, ONE_BROKER, ONE_LZ4_LEVEL,
-    ONE_THREAD_A_CORE,
+    GROWING_FILES, NO_JAVA, NOTHING_TO_SWEEP, ONE_BROKER, ONE_LZ4_LEVEL, ONE_THREAD_A_CORE,
 };
 use super::topic::CLEANUP_POLICY;
 use crate::definition::{Definition, Kind, MayBeEmpty, Rule, key};
@@ -372,8 +371,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         )
         .default("1000"),
     ),
-    noted!(
-        NO_COMPACTION,
+    &[
         key(
             "log.cleaner.backoff.ms",
             Kind::Long,
@@ -385,7 +383,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.cleaner.dedupe.buffer.size",
             Kind::Long,
-            "Memory that all cleaner threads share for finding duplicate keys.",
+            "Memory limit that all cleaner threads share; three quarters are for the key maps.",
         )
         .default("134217728")
         .cluster_wide(),
@@ -401,7 +399,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.cleaner.io.buffer.load.factor",
             Kind::Double,
-            "Maximum load factor of the cleaner's key table.",
+            "Maximum load factor of the cleaner's key map.",
         )
         .default("0.9")
         .cluster_wide(),
@@ -444,11 +442,11 @@ pub(super) static KEYS: &[&[Definition]] = &[
         .default("0")
         .at_least(0)
         .cluster_wide(),
-        key("log.cleaner.threads", Kind::Int, "Log cleaner threads.")
+        key("log.cleaner.threads", Kind::Int, "How many logs are compacted at a time.")
             .default("1")
             .at_least(0)
             .cluster_wide(),
-    ),
+    ],
     noted!(
         ONE_BROKER,
         key(

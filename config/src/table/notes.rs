@@ -10,7 +10,6 @@ pub(super) const ONE_BROKER: &str = "no effect yet; Ottla's brokers do not use i
 pub(super) const NO_TLS: &str = "no effect yet; TLS listeners are not supported.";
 pub(super) const CLASSIC_GROUPS: &str =
     "no effect yet; groups use the classic protocol (KIP-848 is not supported).";
-pub(super) const NO_COMPACTION: &str = "no effect yet; topics are not compacted.";
 pub(super) const ONE_VOTER: &str =
     "no effect; controllers need only their addresses and a listener.";
 pub(super) const NO_REPORTERS: &str = "no effect yet; metrics reporters are not supported.";

@@ -1,13 +1,12 @@
 //! Topic keys, and the broker keys that they fall back on.
 
-use super::notes::{GROWING_FILES, NO_COMPACTION, NO_TIERED_STORAGE, ONE_LZ4_LEVEL};
+use super::notes::{GROWING_FILES, NO_TIERED_STORAGE, ONE_LZ4_LEVEL};
 use crate::definition::{Definition, Kind, MayBeEmpty, Rule, Scope, hours, key, minutes, same};
 
 /// The description of `cleanup.policy` and of its broker-wide default.
 pub(super) const CLEANUP_POLICY: &str = "Cleanup policy for old segments: delete, compact, both, \
-     or empty for none. Topics are not compacted yet: with compact, every record is kept; with \
-     compact,delete, old segments are deleted whatever their keys, even the latest record of a \
-     key.";
+     or empty for none. With compact, the latest record of each key is kept; with compact,delete, \
+     retention also deletes old segments, even the latest record of a key.";
 
 pub(super) static KEYS: &[Definition] = &[
     key("cleanup.policy", Kind::List, CLEANUP_POLICY)
@@ -48,13 +47,12 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "delete.retention.ms",
         Kind::Long,
-        "How long a tombstone is kept when the topic is compacted.",
+        "How long a tombstone is kept after the compaction that first sees it.",
     )
     .default("86400000")
     .at_least(0)
     .scope(Scope::Topic)
-    .synonyms(&[same("log.cleaner.delete.retention.ms")])
-    .noted(NO_COMPACTION),
+    .synonyms(&[same("log.cleaner.delete.retention.ms")]),
     key(
         "file.delete.delay.ms",
         Kind::Long,
@@ -117,13 +115,12 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "max.compaction.lag.ms",
         Kind::Long,
-        "How long a record may stay uncompacted before the log must be compacted.",
+        "Age of a record at which its segment is rolled and compacted, whatever the dirty ratio.",
     )
     .default("9223372036854775807")
     .at_least(1)
     .scope(Scope::Topic)
-    .synonyms(&[same("log.cleaner.max.compaction.lag.ms")])
-    .noted(NO_COMPACTION),
+    .synonyms(&[same("log.cleaner.max.compaction.lag.ms")]),
     key("max.message.bytes", Kind::Int, "Size limit for a record batch, after compression.")
         .default("1048588")
         .at_least(0)
@@ -164,8 +161,7 @@ pub(super) static KEYS: &[Definition] = &[
     .default("0.5")
     .rule(Rule::Fraction(0.0, 1.0))
     .scope(Scope::Topic)
-    .synonyms(&[same("log.cleaner.min.cleanable.ratio")])
-    .noted(NO_COMPACTION),
+    .synonyms(&[same("log.cleaner.min.cleanable.ratio")]),
     key(
         "min.compaction.lag.ms",
         Kind::Long,
@@ -174,8 +170,7 @@ pub(super) static KEYS: &[Definition] = &[
     .default("0")
     .at_least(0)
     .scope(Scope::Topic)
-    .synonyms(&[same("log.cleaner.min.compaction.lag.ms")])
-    .noted(NO_COMPACTION),
+    .synonyms(&[same("log.cleaner.min.compaction.lag.ms")]),
     key("min.insync.replicas", Kind::Int, "Minimum ISR size required for a write with acks=all.")
         .default("1")
         .at_least(1)

@@ -128,6 +128,6 @@ mod tests {
             assert!(rest.contains(&key) && !idle.contains(&key), "{key}");
         }
         let policies = rest.lines().filter(|line| line.contains("cleanup.policy`"));
-        assert_eq!(policies.filter(|line| line.contains("not compacted yet")).count(), 2);
+        assert_eq!(policies.filter(|line| line.contains("even the latest record")).count(), 2);
     }
 }

@@ -16,6 +16,10 @@ use ottla_wire::record::{Compression, TargetCompression, TimestampType, Validati
 use super::traffic::Traffic;
 use crate::storage::{HighWatermark, LogSpec, StorageDir};
 
+/// The largest segment of an internal topic. The active segment is never compacted, so its size
+/// bounds the obsolete records that a coordinator must read when it takes over.
+const MAX_INTERNAL_SEGMENT_BYTES: u32 = 16 << 20;
+
 /// A partition as the metadata describes it.
 #[derive(Clone, Debug)]
 pub struct PartitionSpec {
@@ -57,11 +61,17 @@ impl TopicSpec {
             internal: is_internal_topic(name),
             unclean_election: topic.unclean_leader_election_enable,
         };
+        let mut log = log_config(topic);
+        if rules.internal {
+            // Retention would delete a coordinator's live state, whatever settings the topic has.
+            (log.compact, log.delete) = (true, false);
+            log.segment_bytes = log.segment_bytes.min(MAX_INTERNAL_SEGMENT_BYTES);
+        }
         let records = PartitionLogRules {
             validation: Arc::new(validation_rules(topic)),
             producer_expiration_ms: i64::from(settings.producer_id_expiration_ms),
         };
-        Self { topic_id, rules, log: Arc::new(log_config(topic)), records }
+        Self { topic_id, rules, log: Arc::new(log), records }
     }
 
     /// Builds the spec of one of the topic's partitions.
@@ -107,7 +117,11 @@ fn log_config(topic: &TopicConfig) -> LogConfig {
     let size = |value: i32| u32::try_from(value).unwrap_or(0);
     LogConfig {
         segment_bytes: size(topic.segment_bytes),
-        segment_ms: topic.segment_ms,
+        // Only closed segments are compacted, so the lag also limits the active segment's age.
+        segment_ms: match topic.cleanup_policy.compact {
+            true => topic.segment_ms.min(topic.max_compaction_lag_ms),
+            false => topic.segment_ms,
+        },
         segment_jitter_ms: topic.segment_jitter_ms,
         segment_index_bytes: size(topic.segment_index_bytes),
         index_interval_bytes: size(topic.index_interval_bytes),
@@ -118,6 +132,10 @@ fn log_config(topic: &TopicConfig) -> LogConfig {
         flush_ms: positive(topic.flush_ms),
         delete: topic.cleanup_policy.delete,
         compact: topic.cleanup_policy.compact,
+        delete_retention_ms: topic.delete_retention_ms,
+        min_compaction_lag_ms: topic.min_compaction_lag_ms,
+        max_compaction_lag_ms: topic.max_compaction_lag_ms,
+        min_cleanable_dirty_ratio: topic.min_cleanable_dirty_ratio,
     }
 }
 

@@ -1,7 +1,7 @@
 //! The topic-level settings that apply to a log, under Kafka's names.
 
 /// Settings of one log; each field is the topic configuration of that name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct LogConfig {
     /// `segment.bytes`: the size at which a new segment is rolled.
     pub segment_bytes: u32,
@@ -27,6 +27,14 @@ pub struct LogConfig {
     pub delete: bool,
     /// Whether `cleanup.policy` includes `compact`.
     pub compact: bool,
+    /// `delete.retention.ms`: how long a tombstone stays after the cleaner has first seen it.
+    pub delete_retention_ms: i64,
+    /// `min.compaction.lag.ms`: the age below which records are not compacted.
+    pub min_compaction_lag_ms: i64,
+    /// `max.compaction.lag.ms`: the age at which records are compacted whatever the dirty ratio.
+    pub max_compaction_lag_ms: i64,
+    /// `min.cleanable.dirty.ratio`: the dirty share of the log above which it is compacted.
+    pub min_cleanable_dirty_ratio: f64,
 }
 
 impl Default for LogConfig {
@@ -44,6 +52,10 @@ impl Default for LogConfig {
             flush_ms: u64::MAX,
             delete: true,
             compact: false,
+            delete_retention_ms: 86_400_000,
+            min_compaction_lag_ms: 0,
+            max_compaction_lag_ms: i64::MAX,
+            min_cleanable_dirty_ratio: 0.5,
         }
     }
 }
