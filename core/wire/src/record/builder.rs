@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::condition::is_condition;
 use super::header::{CONTROL, LOG_APPEND_TIME, TRANSACTIONAL};
 use super::{
     BatchHeader, BuiltBatch, Compression, NO_TIMESTAMP, TimestampType, compress, crc, varint,
@@ -20,6 +21,7 @@ pub struct BatchBuilder {
     expected: usize,
     oldest_timestamp: i64,
     keyless: bool,
+    conditional: bool,
     /// Whether the records have consecutive offsets.
     contiguous: bool,
     count: i32,
@@ -48,6 +50,7 @@ impl BatchBuilder {
             expected: 0,
             oldest_timestamp: i64::MAX,
             keyless: false,
+            conditional: false,
             contiguous: true,
             count: 0,
             last_offset_delta: -1,
@@ -156,6 +159,7 @@ impl BatchBuilder {
         put_nullable(out, value);
         varint::put_signed(out, length(headers.len()));
         for (key, value) in headers {
+            self.conditional |= is_condition(key);
             put_nullable(out, Some(key));
             put_nullable(out, value);
         }
@@ -257,6 +261,7 @@ impl BatchBuilder {
             payload: Bytes::from(self.buffer).slice(BatchHeader::SIZE..),
             oldest_timestamp: self.oldest_timestamp,
             keyless: self.keyless,
+            conditional: self.conditional,
             contiguous: self.contiguous,
         }
     }

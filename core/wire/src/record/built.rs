@@ -20,6 +20,8 @@ pub struct BuiltBatch {
     pub(super) oldest_timestamp: i64,
     /// Whether any record has no key.
     pub(super) keyless: bool,
+    /// Whether any record has the header of a conditional append.
+    pub(super) conditional: bool,
     /// Whether the offset deltas are 0, 1, 2 and so on.
     pub(super) contiguous: bool,
 }
@@ -83,6 +85,16 @@ impl Records {
             Self::Untrusted(bytes) => bytes.len(),
             Self::Built(batch) => batch.size(),
             Self::Checked(checked) => checked.as_ref().as_ref().map_or(0, Validated::size),
+        }
+    }
+
+    /// The batch's header, which may not be validated yet; `None` if it is malformed.
+    #[must_use]
+    pub fn header(&self) -> Option<BatchHeader> {
+        match self {
+            Self::Untrusted(bytes) => BatchHeader::parse(bytes).ok(),
+            Self::Built(batch) => Some(batch.header),
+            Self::Checked(checked) => checked.as_ref().as_ref().ok().map(|valid| valid.header),
         }
     }
 

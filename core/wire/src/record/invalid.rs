@@ -4,7 +4,7 @@ use std::fmt;
 
 use kafka_protocol::error::ResponseError;
 
-use super::RecordError;
+use super::{EXPECTED_OFFSET_HEADER, RecordError};
 use crate::base::{Offset, TopicPartition};
 
 /// An error in one record of a batch, returned in `record_errors` from Produce version 8 (KIP-467).
@@ -42,6 +42,16 @@ pub enum InvalidRecord {
         /// The value size in bytes.
         value: usize,
     },
+    /// The value of the conditional append header is not an offset.
+    MalformedCondition {
+        /// The record's index in the batch, from 0.
+        index: i32,
+    },
+    /// The record's expected offset contradicts an earlier one in the batch.
+    ConflictingCondition {
+        /// The record's index in the batch, from 0.
+        index: i32,
+    },
 }
 
 impl InvalidRecord {
@@ -51,7 +61,9 @@ impl InvalidRecord {
         match self {
             Self::NoKey { index }
             | Self::Timestamp { index, .. }
-            | Self::TimestampType { index, .. } => *index,
+            | Self::TimestampType { index, .. }
+            | Self::MalformedCondition { index }
+            | Self::ConflictingCondition { index } => *index,
         }
     }
 
@@ -68,11 +80,19 @@ impl InvalidRecord {
             Self::TimestampType { .. } => {
                 "only the broker may use the timestamp type LogAppendTime".to_owned()
             }
+            Self::MalformedCondition { .. } => {
+                format!("the header {EXPECTED_OFFSET_HEADER} must be an offset in decimal digits")
+            }
+            Self::ConflictingCondition { .. } => {
+                format!(
+                    "the header {EXPECTED_OFFSET_HEADER} contradicts an earlier one in the batch"
+                )
+            }
         }
     }
 
     fn is_timestamp(&self) -> bool {
-        !matches!(self, Self::NoKey { .. })
+        matches!(self, Self::Timestamp { .. } | Self::TimestampType { .. })
     }
 }
 

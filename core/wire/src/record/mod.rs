@@ -25,12 +25,14 @@
 mod builder;
 mod built;
 mod compression;
+mod condition;
 mod crc;
 mod error;
 mod filter;
 mod header;
 mod invalid;
 mod iter;
+mod marker;
 mod raw;
 mod records;
 mod validate;
@@ -40,12 +42,14 @@ pub use builder::BatchBuilder;
 pub use built::{BuiltBatch, Records};
 pub(crate) use compression::compress;
 pub use compression::{Compression, decompress};
+pub use condition::{Condition, EXPECTED_OFFSET_HEADER};
 pub use crc::{batch_crc, crc32c, verify_crc};
 pub use error::RecordError;
 pub use filter::{RecordView, RecordViews, UnpackedBatch, write_empty_batch};
 pub use header::{BatchHeader, TimestampType};
 pub use invalid::{FaultyRecords, InvalidRecord, InvalidRecords};
 pub use iter::{Batch, BatchIter};
+pub use marker::Marker;
 pub use records::{Header, Record, RecordIter};
 pub use validate::{
     TargetCompression, Validated, ValidationRules, validate, validate_built, validate_internal,

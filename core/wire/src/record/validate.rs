@@ -2,11 +2,14 @@
 //!
 //! The records of a valid batch are not copied: the checksum is verified once, the records are
 //! parsed in place, and only the header may change. The batch is rebuilt if the topic requires
-//! another codec or the offset deltas are not 0, 1, 2 and so on.
+//! another codec, if the offset deltas are not 0, 1, 2 and so on, or to remove the header of a
+//! conditional append. Stored, that header would fail every program that copies records with their
+//! headers to another partition.
 
 use bytes::Bytes;
 
 use super::compression::check_java_readable;
+use super::condition::{self, Condition, is_condition};
 use super::crc::{batch_crc, crc_of_parts};
 use super::header::LOG_APPEND_TIME;
 use super::raw::{RawRecord, walk};
@@ -72,6 +75,8 @@ pub struct Validated {
     pub payload: Bytes,
     /// The broker's append time, or -1 if the records keep the producer's timestamps.
     pub log_append_time: i64,
+    /// The condition that the records' headers put on the append.
+    pub condition: Option<Condition>,
 }
 
 impl Validated {
@@ -154,12 +159,14 @@ pub fn validate_built(
 
 /// Whether the full validation is certain to pass and to leave the records unchanged.
 fn passes_fast_path(batch: &BuiltBatch, rules: &ValidationRules, now: i64) -> bool {
-    let BuiltBatch { header, payload: _, oldest_timestamp, keyless, contiguous } = batch;
+    let BuiltBatch { header, payload: _, oldest_timestamp, keyless, conditional, contiguous } =
+        batch;
     let as_wanted = match rules.compression {
         TargetCompression::Producer => true,
         TargetCompression::Codec(codec, _) => header.compression().is_ok_and(|own| own == codec),
     };
     let plain = *contiguous
+        && !conditional
         && header.records_count > 0
         && !header.is_control()
         && !header.has_producer_id()
@@ -193,14 +200,14 @@ fn check(
         }
     };
     let walked = RecordScan::new(&batch, rules, now).run(section, batch.header.records_count)?;
-    let (contiguous, max_timestamp) = (walked.contiguous, walked.max_timestamp);
+    let RecordScan { contiguous, max_timestamp, condition, .. } = walked;
     let (target, level) = match rules.compression {
         TargetCompression::Producer => (source, None),
         TargetCompression::Codec(codec, level) => (codec, level),
     };
     // Like LogValidator, never compress control records that arrived uncompressed.
     let plain_control = source == Compression::None && batch.header.is_control();
-    if contiguous && (source == target || plain_control) {
+    if contiguous && condition.is_none() && (source == target || plain_control) {
         let (header, size) = (batch.header, batch.bytes.len());
         let payload = records.slice(BatchHeader::SIZE..size);
         return Ok(in_place(payload, header, rules, max_timestamp, now));
@@ -213,7 +220,7 @@ fn check(
     let header = BatchHeader::parse(&bytes).map_err(InvalidRecords::Corrupt)?;
     let payload = bytes.slice(BatchHeader::SIZE..);
     let max_timestamp = header.max_timestamp;
-    Ok(in_place(payload, header, rules, max_timestamp, now))
+    Ok(Validated { condition, ..in_place(payload, header, rules, max_timestamp, now) })
 }
 
 /// Returns the single batch that `records` must contain. As in Kafka, a trailing partial batch is
@@ -304,6 +311,7 @@ struct RecordScan<'r> {
     index: i32,
     contiguous: bool,
     max_timestamp: i64,
+    condition: Option<Condition>,
     faulty: FaultyRecords,
 }
 
@@ -327,6 +335,7 @@ impl<'r> RecordScan<'r> {
             // Scanning the records would not show that gap, so check the header.
             contiguous: header.last_offset_delta == header.records_count - 1,
             max_timestamp: NO_TIMESTAMP,
+            condition: None,
             faulty: FaultyRecords::of_batch(batch.bytes.len()),
         }
     }
@@ -344,7 +353,11 @@ impl<'r> RecordScan<'r> {
         let claimed = self.base_timestamp.saturating_add(record.timestamp_delta);
         let timestamp = self.append_time.unwrap_or(claimed);
         self.max_timestamp = self.max_timestamp.max(timestamp);
-        if self.rules.compacted && record.key.is_none() {
+        if record.headers.len() > 0
+            && let Err(fault) = condition::collect(&mut self.condition, index, record.headers)
+        {
+            self.faulty.push(fault);
+        } else if self.rules.compacted && record.key.is_none() {
             self.faulty.push(InvalidRecord::NoKey { index });
         } else if self.rules.timestamp_type == TimestampType::CreateTime
             && timestamp != NO_TIMESTAMP
@@ -393,10 +406,10 @@ fn in_place(
     if wanted != header {
         wanted.crc = crc_of_parts(&wanted.encode(), &payload);
     }
-    Validated { header: wanted, payload, log_append_time }
+    Validated { header: wanted, payload, log_append_time, condition: None }
 }
 
-/// Rebuilds the batch with the target codec and consecutive offsets.
+/// Rebuilds the batch with the target codec, consecutive offsets and no conditional append header.
 fn rebuild(
     header: &BatchHeader,
     section: &[u8],
@@ -416,10 +429,12 @@ fn rebuild(
     if let Some(level) = level {
         builder = builder.compression_level(level);
     }
-    let mut index = 0;
+    let (mut index, mut headers) = (0, Vec::new());
     walk(section, header.records_count, |record| {
         let timestamp = header.base_timestamp.saturating_add(record.timestamp_delta);
-        builder.push_at(index, timestamp, record.key, record.value, record.headers);
+        headers.clear();
+        headers.extend(record.headers.filter(|(key, _)| !is_condition(key)));
+        builder.push_at(index, timestamp, record.key, record.value, headers.iter().copied());
         index += 1;
     })
     .map_err(InvalidRecords::Unreadable)?;
