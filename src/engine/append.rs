@@ -209,7 +209,10 @@ async fn send(topic: &Topic, partition: Option<i32>, batch: Batch) -> Result<Sen
     let (acks, origin) = (acks.code(), AppendOrigin::Client);
     match queue {
         Some(queue) => queue.append(NewAppend { records, acks, timeout_ms, waiter: reply }),
-        None => shared.deliver(&partition, Append { records, acks, timeout_ms, origin, reply }),
+        None => shared.deliver(
+            &partition,
+            Append { records, acks, timeout_ms, origin, conditions: Default::default(), reply },
+        ),
     }
     drop(turn);
     Ok((index, bytes, receiver))

@@ -321,7 +321,12 @@ impl Partition {
         let clock = self.topic.shared().clock();
         let deadline_ms = clock.monotonic_ms().saturating_add(wait_ms);
         let (wait, woken) = FetchWait::new(u64::from(missing));
-        let watcher = FetchWatcher { wait: Arc::clone(&wait), index: 0, deadline_ms };
+        let watcher = FetchWatcher {
+            wait: Arc::clone(&wait),
+            index: 0,
+            deadline_ms,
+            isolation: Isolation::ReadUncommitted,
+        };
         self.deliver(Watch { seen: outcome.limit, watcher })?;
         let watching = WatchGuard(self, wait);
         // Whether woken or timed out, read what is available now.

@@ -37,7 +37,7 @@ fn request() -> Bytes {
 
 fn serve(log: &mut PartitionLog, body: &Bytes) {
     let single = decode_single(body, VERSION).expect("it is for one partition");
-    let context = AppendContext { leader_epoch: LeaderEpoch(0), origin: AppendOrigin::Client };
+    let context = AppendContext::new(LeaderEpoch(0), AppendOrigin::Client);
     let info = log.append_as_leader(Tick::at(1_000), single.records, context).expect("appended");
     let produced = SingleProduced {
         partition: single.partition,

@@ -22,6 +22,7 @@ fn info(offset: usize) -> AppendInfo {
         bytes: 1,
         duplicate: false,
         rolled: false,
+        transactions: Default::default(),
     }
 }
 

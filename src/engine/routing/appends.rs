@@ -111,7 +111,14 @@ impl PartitionAppends {
         let reply = ReplyPort::new(move |reply| {
             appends.on_input(|queue, out| queue.on_local_reply(Instant::now(), id, reply, out));
         });
-        let append = Append { records, acks, timeout_ms, origin: AppendOrigin::Client, reply };
+        let append = Append {
+            records,
+            acks,
+            timeout_ms,
+            origin: AppendOrigin::Client,
+            conditions: Default::default(),
+            reply,
+        };
         self.partitions.send_or(&self.partition, append, PartitionError::LEADER_UNKNOWN);
     }
 }

@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
 };
 use ottla_broker::storage::replies::{AppendRejected, AppendReply, WriteStatus};
 use ottla_client::Connection;
-use ottla_log::storage::AppendInfo;
+use ottla_log::storage::{AppendInfo, OffsetMismatch};
 use ottla_wire::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use ottla_wire::record::{BatchHeader, Records, batch_crc, verify_crc};
 
@@ -122,6 +122,7 @@ fn reply(mut response: ProduceResponse, last_offset_delta: i32) -> AppendReply {
         });
         return Err(AppendRejected {
             code,
+            offset_mismatch: result.error_message.as_deref().and_then(OffsetMismatch::parse),
             message: result.error_message.map(|text| text.to_string()),
             record_errors: invalid.collect(),
             leader: None,
@@ -140,6 +141,7 @@ fn reply(mut response: ProduceResponse, last_offset_delta: i32) -> AppendReply {
         bytes: 0,
         duplicate: false,
         rolled: false,
+        transactions: Default::default(),
     })
 }
 
@@ -155,6 +157,7 @@ pub(super) fn rejection(error: EngineError) -> AppendRejected {
         leader: None,
         log_start: Offset::NONE,
         write: WriteStatus::Unknown,
+        offset_mismatch: None,
     }
 }
 

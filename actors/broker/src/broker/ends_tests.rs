@@ -91,7 +91,14 @@ async fn append(node: &Node, topic: &str) -> Result<(), ResponseError> {
     let records = batch.build(Offset(0), LeaderEpoch::NONE, Compression::None).into();
     let (reply, answer) = ReplyPort::oneshot();
     let origin = AppendOrigin::Client;
-    let message = Append { records, acks: -1, timeout_ms: 1_000, origin, reply };
+    let message = Append {
+        records,
+        acks: -1,
+        timeout_ms: 1_000,
+        origin,
+        conditions: Default::default(),
+        reply,
+    };
     node.partitions.send(&TopicPartition::new(topic, 0), message);
     in_time("an append", answer).await.map(|_| ()).map_err(|refused| refused.code)
 }

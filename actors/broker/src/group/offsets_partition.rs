@@ -49,7 +49,14 @@ impl OffsetsLog for OffsetsPartition {
             reply.send(done.map_err(|refused| refused.code));
         });
         let origin = AppendOrigin::Coordinator;
-        let append = Append { records: batch.into(), acks: -1, timeout_ms, origin, reply };
+        let append = Append {
+            records: batch.into(),
+            acks: -1,
+            timeout_ms,
+            origin,
+            conditions: Default::default(),
+            reply,
+        };
         self.partitions.send(&self.partition, append);
     }
 

@@ -264,7 +264,8 @@ impl Handler<LogFollowed> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: LogFollowed, ctx: &mut Context<Self>) {
-        let LogFollowed { epoch, committed, result, reply } = msg;
+        let LogFollowed { epoch, committed, unstable, result, reply } = msg;
+        self.machine.set_unstable_offsets(unstable);
         // The write has happened, but this broker may have become the leader in the meantime.
         let result = result.and_then(|position| {
             self.machine.check_following(epoch)?;

@@ -4,71 +4,19 @@
 use std::sync::Arc;
 
 use actix::{ActorContext, AsyncContext, Context, Handler};
-use ottla_log::partition::{AppendEffect, PartitionError, PendingAck, ReadPlan};
-use ottla_log::storage::{AppendContext, AppendOrigin, FoundOffset, OffsetQuery};
+use ottla_log::partition::{PartitionError, PendingAck, ReadPlan};
+use ottla_log::storage::{FoundOffset, OffsetQuery};
 use ottla_runtime::{ExitReason, ReplyPort, monotonic_ms, tell};
 use ottla_wire::base::{LeaderEpoch, Offset};
 
 use super::messages::{
-    Append, DeleteRecords, DescribeProducers, EpochEnd, ListOffset, Read, RecordsDeleted,
-    SpecChanged, Stop, TrimLog, Unwatch, Watch, WhenOpen,
+    DeleteRecords, DescribeProducers, EpochEnd, ListOffset, Read, RecordsDeleted, SpecChanged,
+    Stop, TrimLog, Unwatch, Watch, WhenOpen,
 };
 use super::{ParkedAck, PartitionActor, Relocated};
-use crate::storage::events::{
-    Attached, AttachedLog, LogAppended, LogLost, LogStartMoved, NotOpenYet,
-};
+use crate::storage::events::{Attached, AttachedLog, LogLost, LogStartMoved, NotOpenYet};
 use crate::storage::replies::{ReadOutcome, ReadReply};
-use crate::storage::{
-    AckPort, AppendLog, FindEpochEnd, FindOffset, ListProducers, MoveLogStart, ReadLog, Reconfigure,
-};
-
-impl Handler<Append> for PartitionActor {
-    type Result = ();
-
-    fn handle(&mut self, msg: Append, _: &mut Context<Self>) {
-        let allowed = match msg.origin {
-            AppendOrigin::Client => self.machine.admit_client(),
-            AppendOrigin::Admin | AppendOrigin::Coordinator => Ok(()),
-        };
-        let admitted = allowed
-            .and_then(|()| self.machine.admit(msg.acks))
-            .and_then(|epoch| self.log().map(|_| epoch));
-        let leader_epoch = match admitted {
-            Ok(epoch) => epoch,
-            Err(refusal) => return msg.reply.send(Err(refusal.into())),
-        };
-        let deadline_ms = monotonic_ms().saturating_add(u64::from(msg.timeout_ms));
-        let ack = AckPort { acks: msg.acks, deadline_ms, leader_epoch, reply: msg.reply };
-        let context = AppendContext { leader_epoch, origin: msg.origin };
-        let records = msg.records;
-        self.tell_log(move |log| AppendLog { log, records, context, ack });
-    }
-}
-
-impl Handler<LogAppended> for PartitionActor {
-    type Result = ();
-
-    fn handle(&mut self, msg: LogAppended, ctx: &mut Context<Self>) {
-        let LogAppended { result, ack } = msg;
-        let info = match result {
-            Ok(info) => info,
-            Err(refused) => return ack.reply.send(Err(refused)),
-        };
-        self.cell.traffic.appended(&info);
-        let effect =
-            AppendEffect { log_end: info.log_end, log_start: info.log_start, bytes: info.bytes };
-        let parked = if ack.acks == -1 {
-            let required = info.last_offset.plus(1);
-            let port = ParkedAck::Append { reply: ack.reply, info, leader_epoch: ack.leader_epoch };
-            Some(PendingAck { required, deadline_ms: ack.deadline_ms, port })
-        } else {
-            ack.reply.send(Ok(info));
-            None
-        };
-        self.machine.on_appended(effect, parked, &mut self.out);
-        self.run(ctx);
-    }
-}
+use crate::storage::{FindEpochEnd, FindOffset, ListProducers, MoveLogStart, ReadLog, Reconfigure};
 
 impl Handler<Read> for PartitionActor {
     type Result = ();
@@ -121,7 +69,7 @@ impl Handler<Watch> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: Watch, ctx: &mut Context<Self>) {
-        self.machine.on_watch(msg.watcher.into_poll(msg.seen), &mut self.out);
+        self.watch(msg.watcher, msg.seen);
         self.run(ctx);
     }
 }
@@ -272,7 +220,11 @@ impl Handler<SpecChanged> for PartitionActor {
                 "inconsistent metadata: the leader is outside the ISR, or the ISR has a non-replica"
             );
         }
+        let epoch = self.machine.leader_epoch();
         self.machine.on_leadership(spec.leadership.clone(), &mut self.out);
+        if epoch != self.machine.leader_epoch() || !self.machine.serves() {
+            self.reset_verifications();
+        }
         self.begin_epoch(false);
         self.run(ctx);
     }
@@ -310,13 +262,14 @@ impl Handler<Attached> for PartitionActor {
             return;
         }
         match msg.log {
-            Some(AttachedLog { id: log, bounds }) => {
+            Some(AttachedLog { id: log, bounds, unstable }) => {
                 self.log = Some(log);
                 // If the log only moved to another directory, the state machine's offsets are still
                 // right and need no reset.
                 let is_moved = self.relocation.is_some();
                 self.finish_relocation(Relocated::Done);
                 if !is_moved {
+                    self.machine.set_unstable_offsets(unstable);
                     self.machine.on_attached(bounds, &mut self.out);
                 }
                 self.begin_epoch(false);

@@ -4,11 +4,12 @@
 use std::sync::Arc;
 
 use actix::Message;
+use kafka_protocol::error::ResponseError;
 use ottla_log::partition::{Isolation, LogBounds, PartitionError, ReadRequest};
 use ottla_log::storage::AppendOrigin;
-use ottla_runtime::ReplyPort;
-use ottla_wire::base::{LeaderEpoch, Offset};
-use ottla_wire::record::Records;
+use ottla_runtime::{ReplyPort, now};
+use ottla_wire::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition};
+use ottla_wire::record::{Marker, Records};
 
 use super::wait::{FetchWait, FetchWatcher};
 pub(crate) use crate::storage::replies::{
@@ -16,7 +17,7 @@ pub(crate) use crate::storage::replies::{
     ReadReply,
 };
 
-/// Sent by a request handler or the group coordinator to the partition actor: append records.
+/// Sent by a request handler or a coordinator to the partition actor: append records.
 /// Replies when as many replicas as `acks` requires have them. The append happens even if the
 /// sender has gone away.
 #[derive(Message)]
@@ -30,8 +31,54 @@ pub struct Append {
     pub timeout_ms: u32,
     /// The source of the append.
     pub origin: AppendOrigin,
+    /// What must hold for the records to be appended.
+    pub conditions: AppendConditions,
     /// The reply port.
     pub reply: ReplyPort<AppendReply>,
+}
+
+impl Append {
+    /// The append of a transaction marker, which replies once the marker is committed.
+    /// `bumps_epoch` means transaction version 2.
+    #[must_use]
+    pub fn marker(
+        marker: Marker,
+        bumps_epoch: bool,
+        timeout_ms: u32,
+        reply: ReplyPort<AppendReply>,
+    ) -> Self {
+        let (records, origin) = (marker.to_batch(now().wall_ms).into(), AppendOrigin::Coordinator);
+        let conditions = AppendConditions { bumps_epoch, ..AppendConditions::default() };
+        Self { records, acks: -1, timeout_ms, origin, conditions, reply }
+    }
+}
+
+/// The conditions of an [`Append`]. If one fails, nothing is written.
+#[derive(Clone, Default)]
+pub struct AppendConditions {
+    /// The leader epoch that the partition must have, so that a coordinator never writes on behalf
+    /// of an earlier leadership.
+    pub leader_epoch: Option<LeaderEpoch>,
+    /// The offset at which the log must end.
+    pub expected_offset: Option<Offset>,
+    /// The way to the coordinator of a client's transactional batch, which is rejected without it.
+    pub verifier: Option<Arc<dyn TransactionVerifier>>,
+    /// Whether the batch or marker is of transaction version 2, in which each transaction has a
+    /// producer epoch of its own (KIP-890).
+    pub bumps_epoch: bool,
+}
+
+/// Asks a transaction coordinator whether a partition is part of a producer's transaction, or adds
+/// it. A trait, because the coordinator's module imports this one.
+pub trait TransactionVerifier: Send + Sync {
+    /// Replies within a bounded time. Called on the partition's core, so it must not block.
+    fn verify(
+        &self,
+        partition: &TopicPartition,
+        producer_id: ProducerId,
+        producer_epoch: ProducerEpoch,
+        reply: ReplyPort<Result<(), ResponseError>>,
+    );
 }
 
 /// Sent by a request handler to the partition actor: read records. Replies immediately, with or

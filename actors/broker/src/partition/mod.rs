@@ -8,6 +8,7 @@
 //! deadline passes, or its client disconnects. It then removes the watchers that it registered with
 //! its partitions.
 
+mod appends;
 mod extent;
 mod follower_sessions;
 mod following;
@@ -36,8 +37,10 @@ pub(crate) use following::{
     FindReadReplicas, FollowerAbsent, FollowerRead, FollowerWatch, IsrProposalCompleted,
     IsrProposals, LeaseExpired, PendingIsrChange, Replicate, ShrinkIsr,
 };
-use messages::{OpenReply, Stop};
-use ottla_log::partition::{DEFAULT_MAX_WAITERS, Output, PartitionError, PartitionMachine};
+use messages::{Append, OpenReply, Stop};
+use ottla_log::partition::{
+    DEFAULT_MAX_WAITERS, Output, PartitionError, PartitionMachine, Verifications,
+};
 use ottla_log::storage::AppendInfo;
 use ottla_runtime::{DeadlineDriver, ExitNotice, ExitReason, ReplyPort, now, tell};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
@@ -75,6 +78,7 @@ pub struct PartitionActor {
     core: usize,
     machine: PartitionMachine<ParkedAck, Watcher>,
     out: Vec<Output<ParkedAck, Watcher>>,
+    verifications: Verifications<Append>,
     high_watermark: Arc<HighWatermark>,
     storage: Option<Arc<Addr<StorageActor>>>,
     log: Option<LogId>,
@@ -113,6 +117,7 @@ impl PartitionActor {
             core,
             machine,
             out: Vec::new(),
+            verifications: Verifications::default(),
             storage: None,
             log: None,
             relocation: None,

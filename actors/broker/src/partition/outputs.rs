@@ -1,9 +1,10 @@
 //! Applies the state machine's outputs.
 
 use actix::Context;
-use ottla_log::partition::{Output, PartitionError, WakeReason};
+use ottla_log::partition::{Isolation, Output, PartitionError, WakeReason};
+use ottla_wire::base::Offset;
 
-use super::wait::Watcher;
+use super::wait::{FetchWatcher, Watcher};
 use super::{ParkedAck, PartitionActor, deadline};
 use crate::storage::replies::{AppendRejected, WriteStatus};
 
@@ -22,7 +23,21 @@ impl PartitionActor {
         let bounds = self.machine.bounds();
         self.high_watermark.set(bounds.high_watermark);
         self.cell.traffic.set_bounds(bounds);
+        let (stable, open) = (self.machine.last_stable_offset(), self.machine.first_open_offset());
+        self.cell.traffic.set_transactions(stable, open);
         self.driver.arm(ctx, self.machine.next_deadline(), deadline);
+    }
+
+    /// Parks a fetch's watcher until its isolation level lets it read beyond `seen`.
+    pub(super) fn watch(&mut self, watcher: FetchWatcher, seen: Offset) {
+        match watcher.isolation {
+            Isolation::ReadCommitted => {
+                self.machine.on_watch_stable(watcher.into_poll(seen), &mut self.out);
+            }
+            Isolation::ReadUncommitted | Isolation::LogEnd => {
+                self.machine.on_watch(watcher.into_poll(seen), &mut self.out);
+            }
+        }
     }
 
     fn apply_output(&mut self, output: Output<ParkedAck, Watcher>) {
@@ -44,7 +59,7 @@ impl PartitionActor {
             Output::Wake { watcher: Watcher::Fetch(watcher), reason } => match reason {
                 WakeReason::Data { bytes, from } => {
                     if watcher.add_bytes(bytes) {
-                        self.machine.on_watch(watcher.into_poll(from), &mut self.out);
+                        self.watch(watcher, from);
                     }
                 }
                 WakeReason::Changed => watcher.wake_now(),

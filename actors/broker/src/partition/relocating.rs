@@ -98,6 +98,7 @@ impl Handler<ReadForFutureReplica> for PartitionActor {
             high_watermark: bounds.high_watermark,
             last_stable_offset: bounds.high_watermark,
             log_start: bounds.log_start,
+            lists_aborted: false,
             lookup: true,
         };
         self.read_log(end, last_epoch, max_bytes, plan, reply);

@@ -70,7 +70,17 @@ impl Rig {
         let (reply, response) = ReplyPort::oneshot();
         let origin = AppendOrigin::Client;
         let records = records.into();
-        self.partitions.send(to, Append { records, acks, timeout_ms: 1000, origin, reply });
+        self.partitions.send(
+            to,
+            Append {
+                records,
+                acks,
+                timeout_ms: 1000,
+                origin,
+                conditions: Default::default(),
+                reply,
+            },
+        );
         response
     }
 

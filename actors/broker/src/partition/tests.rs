@@ -84,7 +84,12 @@ fn a_long_poll_is_woken_by_enough_bytes_and_not_before() {
         let size = batch(1).len() as u64;
         let (wait, mut woken) = FetchWait::new(2 * size);
         let deadline_ms = monotonic_ms() + 10_000;
-        let watcher = FetchWatcher { wait: Arc::clone(&wait), index: 7, deadline_ms };
+        let watcher = FetchWatcher {
+            wait: Arc::clone(&wait),
+            index: 7,
+            deadline_ms,
+            isolation: Default::default(),
+        };
         rig.partitions.send(&a0(), Watch { seen: Offset(0), watcher });
         rig.append(&a0(), 1, batch(1)).await.expect("appended");
         // The append is acknowledged before the partition checks its watchers. This read is queued
@@ -108,7 +113,12 @@ fn a_watcher_that_has_missed_something_is_woken_at_once() {
         rig.append(&a0(), 1, batch(1)).await.expect("appended");
         for partition in [a0(), TopicPartition::new("b", 0)] {
             let (wait, woken) = FetchWait::new(1 << 20);
-            let watcher = FetchWatcher { wait, index: 0, deadline_ms: monotonic_ms() + 10_000 };
+            let watcher = FetchWatcher {
+                wait,
+                index: 0,
+                deadline_ms: monotonic_ms() + 10_000,
+                isolation: Default::default(),
+            };
             rig.partitions.send(&partition, Watch { seen: Offset(0), watcher });
             woken.await.expect("woken");
         }

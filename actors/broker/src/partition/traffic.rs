@@ -7,6 +7,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_log::partition::LogBounds;
 use ottla_log::storage::AppendInfo;
 use ottla_metadata::MetadataImage;
+use ottla_runtime::now;
 use ottla_wire::base::{HashMap, Offset, TopicName, TopicPartition};
 use parking_lot::Mutex;
 
@@ -25,6 +26,11 @@ pub(crate) struct Traffic {
     fetches: RequestCounters,
     log_start: AtomicI64,
     high_watermark: AtomicI64,
+    last_stable_offset: AtomicI64,
+    /// One more than the first offset of the oldest open transaction; 0 if none is open.
+    oldest_open: AtomicI64,
+    /// The wall-clock time at which `oldest_open` last changed.
+    oldest_open_ms: AtomicI64,
 }
 
 /// The requests of one kind that addressed a partition. Any core may count them.
@@ -70,6 +76,22 @@ impl Traffic {
     pub(super) fn set_bounds(&self, bounds: LogBounds) {
         self.log_start.store(bounds.log_start.0, Ordering::Relaxed);
         self.high_watermark.store(bounds.high_watermark.0, Ordering::Relaxed);
+    }
+
+    /// Records the last stable offset and the first offset of the oldest open transaction. Its age
+    /// is measured here, because record timestamps may be event times from long ago.
+    pub(super) fn set_transactions(&self, last_stable_offset: Offset, first_open: Option<Offset>) {
+        self.last_stable_offset.store(last_stable_offset.0, Ordering::Relaxed);
+        let oldest_open = first_open.map_or(0, |offset| offset.plus(1).0);
+        if self.oldest_open.load(Ordering::Relaxed) != oldest_open {
+            self.oldest_open_ms.store(now().wall_ms, Ordering::Relaxed);
+            self.oldest_open.store(oldest_open, Ordering::Release);
+        }
+    }
+
+    fn oldest_open_transaction_ms(&self) -> Option<i64> {
+        let is_open = self.oldest_open.load(Ordering::Acquire) > 0;
+        is_open.then(|| self.oldest_open_ms.load(Ordering::Relaxed))
     }
 
     fn totals(&self) -> Totals {
@@ -126,6 +148,11 @@ pub(crate) struct PartitionView {
     pub(crate) partition: TopicPartition,
     pub(crate) log_start: Offset,
     pub(crate) high_watermark: Offset,
+    #[expect(dead_code, reason = "read by the metrics page")]
+    pub(crate) last_stable_offset: Offset,
+    /// The wall-clock time since which the oldest open transaction has been the oldest.
+    #[expect(dead_code, reason = "read by the metrics page")]
+    pub(crate) oldest_open_transaction_ms: Option<i64>,
     /// The minimum ISR size for writes with acks=all.
     pub(crate) min_isr: usize,
     /// Whether the partition has failed permanently.
@@ -177,11 +204,21 @@ impl Partitions {
                 partition: partition.clone(),
                 log_start: offset(&traffic.log_start),
                 high_watermark: offset(&traffic.high_watermark),
+                last_stable_offset: offset(&traffic.last_stable_offset),
+                oldest_open_transaction_ms: traffic.oldest_open_transaction_ms(),
                 min_isr: cell.spec.load().rules.min_insync_replicas,
                 offline: cell.offline.load(Ordering::Relaxed),
             });
         }
         (views, totals)
+    }
+
+    /// Returns a partition's last stable offset, if its log is open.
+    #[must_use]
+    pub fn last_stable_offset(&self, partition: &TopicPartition) -> Option<Offset> {
+        let cell = self.cells.get(partition)?;
+        cell.high_watermark.get()?;
+        Some(Offset(cell.traffic.last_stable_offset.load(Ordering::Relaxed)))
     }
 
     /// Counts a Produce request that got this error code for the partition.

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use ottla_log::partition::{LongPoll, RequestId};
+use ottla_log::partition::{Isolation, LongPoll, RequestId};
 use ottla_runtime::serial;
 use ottla_wire::base::Offset;
 use parking_lot::Mutex;
@@ -95,6 +95,8 @@ pub struct FetchWatcher {
     pub index: u32,
     /// The deadline, in monotonic milliseconds.
     pub deadline_ms: u64,
+    /// The request's isolation level, which determines the offset that it waits for.
+    pub isolation: Isolation,
 }
 
 impl FetchWatcher {

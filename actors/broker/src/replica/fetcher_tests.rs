@@ -33,7 +33,14 @@ async fn replicate(leader: &Broker, follower: &Broker, topics: &[&'static str]) 
         let partition = TopicPartition::new(*topic, 0);
         let (reply, appended) = ReplyPort::oneshot();
         let (records, origin) = (batch(1).into(), AppendOrigin::Client);
-        let append = Append { records, acks: 1, timeout_ms: 0, origin, reply };
+        let append = Append {
+            records,
+            acks: 1,
+            timeout_ms: 0,
+            origin,
+            conditions: Default::default(),
+            reply,
+        };
         leader.node().partitions.send(&partition, append);
         let end: Offset = appended.await.unwrap().log_end;
         until(async || follower.node().partitions.high_watermark(&partition) == Some(end)).await;

@@ -107,7 +107,8 @@ fn handle_single(request: Request, single: SingleProduce) {
     }
     let timeout_ms = u32::try_from(timeout_ms).unwrap_or(0);
     let records = records.into();
-    let append = Append { records, acks, timeout_ms, origin, reply };
+    let append =
+        Append { records, acks, timeout_ms, origin, conditions: Default::default(), reply };
     if needs_offload(&append) {
         session.hold_next();
         return append_checked(node, vec![(target, append)]);
@@ -231,7 +232,14 @@ impl AppendOptions {
                 reply.send(Err(no_zstd()));
                 return None;
             }
-            let append = Append { records: batch.records.into(), acks, timeout_ms, origin, reply };
+            let append = Append {
+                records: batch.records.into(),
+                acks,
+                timeout_ms,
+                origin,
+                conditions: Default::default(),
+                reply,
+            };
             Some((batch.target, append))
         });
         appends.collect()

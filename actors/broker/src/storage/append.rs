@@ -179,6 +179,9 @@ impl Slot {
 
     fn respond(&mut self, outcome: AppendOutcome, ack: AckPort, written: &mut Written) {
         written.failed |= matches!(outcome, Err(AppendError::Storage(_)));
+        if outcome.as_ref().is_ok_and(|info| info.transactions.completed.is_some()) {
+            self.log.forget_replicated(self.high_watermark.get());
+        }
         let result = outcome.map_err(|error| rejection(error, self));
         written.flush |= self.respond_in_order(LogAppended { result, ack });
     }
@@ -226,7 +229,16 @@ fn rejection(error: AppendError, slot: &Slot) -> AppendRejected {
         AppendError::Sequence(SequenceError::InvalidProducerEpoch { .. }) => {
             ResponseError::InvalidProducerEpoch
         }
-        AppendError::NoTransaction => ResponseError::InvalidTxnState,
+        AppendError::Sequence(SequenceError::CoordinatorFenced { .. }) => {
+            ResponseError::TransactionCoordinatorFenced
+        }
+        // Kafka has no such limit; producers retry on this code.
+        AppendError::Sequence(SequenceError::TooManyTransactions) => {
+            ResponseError::NotEnoughReplicas
+        }
+        AppendError::Sequence(SequenceError::OpenTransaction { .. })
+        | AppendError::NoTransaction => ResponseError::InvalidTxnState,
+        AppendError::OffsetMismatch { .. } => ResponseError::InvalidRecord,
         AppendError::LargerThanSegment { .. } => ResponseError::RecordListTooLarge,
         AppendError::Storage(_) => ResponseError::KafkaStorageError,
     };
@@ -247,9 +259,21 @@ fn rejection(error: AppendError, slot: &Slot) -> AppendRejected {
         AppendError::Storage(error) if error.trouble() == Some(ErrorClass::Full) => {
             (Some(DISK_FULL_MESSAGE.to_owned()), Vec::new())
         }
+        // Some clients show a message only if it is attached to a record.
+        AppendError::OffsetMismatch { mismatch, record } => {
+            let at_fault = record.map(|index| (index, Some(mismatch.to_string())));
+            (Some(mismatch.to_string()), at_fault.into_iter().collect())
+        }
+        AppendError::Sequence(
+            SequenceError::TooManyTransactions | SequenceError::OpenTransaction { .. },
+        ) => (Some(error.to_string()), Vec::new()),
         _ => (None, Vec::new()),
     };
     let log_start = slot.log.log().log_start_offset();
     let write = WriteStatus::NotWritten;
-    AppendRejected { code, message, record_errors, leader: None, log_start, write }
+    let offset_mismatch = match error {
+        AppendError::OffsetMismatch { mismatch, .. } => Some(mismatch),
+        _ => None,
+    };
+    AppendRejected { code, message, record_errors, leader: None, log_start, write, offset_mismatch }
 }

@@ -77,12 +77,20 @@ impl StorageActor {
             },
             read => (msg, read),
         };
-        let ReadLog { log, plan, reply, short, .. } = msg;
+        let ReadLog { log, start, plan, reply, short, .. } = msg;
         match read {
             Ok(LogRead::Records(slice)) => {
+                let aborted = match self.slots.get_mut(log).filter(|_| plan.lists_aborted) {
+                    Some(slot) => slot.log.aborted_in(start, &slice),
+                    None => Ok(Vec::new()),
+                };
+                let aborted = match aborted {
+                    Ok(aborted) => aborted,
+                    Err(error) => return reply.send(Err(self.read_failed(log, error))),
+                };
                 let records = (!slice.is_empty()).then_some(slice);
                 let more = records.is_some() && (short || older);
-                reply.send(Ok(ReadOutcome { records, more, ..ReadOutcome::of(&plan) }));
+                reply.send(Ok(ReadOutcome { records, aborted, more, ..ReadOutcome::of(&plan) }));
             }
             Ok(LogRead::Diverging { epoch, end_offset }) => {
                 let diverging = Some((epoch, end_offset));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use actix::{Actor, Addr, Context, Handler, Message};
-use ottla_log::partition::LogBounds;
+use ottla_log::partition::{LogBounds, UnstableOffsets};
 use ottla_runtime::{ReplyPort, tell};
 use ottla_wire::base::{LeaderEpoch, Offset};
 
@@ -56,6 +56,7 @@ pub(crate) struct Attached {
 pub(crate) struct AttachedLog {
     pub(crate) id: LogId,
     pub(crate) bounds: LogBounds,
+    pub(crate) unstable: UnstableOffsets,
 }
 
 /// Sent by the storage actor to the partition actor: opening the log failed transiently.
@@ -98,6 +99,7 @@ pub(crate) enum LogLost {
 pub(crate) struct LogFollowed {
     pub(crate) epoch: LeaderEpoch,
     pub(crate) committed: Offset,
+    pub(crate) unstable: UnstableOffsets,
     pub(crate) result: ReplicateReply,
     pub(crate) reply: ReplyPort<ReplicateReply>,
 }

@@ -226,11 +226,14 @@ fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError>
         log_dir.clear_stale_checkpoints(&spec.partition)?;
         open.state.end = Offset::ZERO;
     }
-    let log = if !exists && open.state.log_start == Offset::ZERO {
+    let mut log = if !exists && open.state.log_start == Offset::ZERO {
         PartitionLog::create(&open, spec.rules.clone())?
     } else {
         PartitionLog::open(&open, spec.rules.clone())?.0
     };
+    if let Some(high_watermark) = log_dir.checkpoint(Checkpoint::HighWatermark, &spec.partition) {
+        log.load_unreplicated(open.now, high_watermark)?;
+    }
     if found != Some(spec.topic_id) && !spec.topic_id.is_nil() {
         write_partition_metadata(&*open.env.disk, &path, spec.topic_id)?;
     }

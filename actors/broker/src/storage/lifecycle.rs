@@ -103,9 +103,10 @@ impl StorageActor {
             return attach.partition.notify(LogLost::Reattach);
         }
         match log {
-            Ok(log) if !self.closed => {
+            Ok(mut log) if !self.closed => {
                 let bounds =
                     log.bounds(self.dir.log_dir().checkpoint(Checkpoint::HighWatermark, &name));
+                let unstable = log.unstable_offsets(Some(bounds.high_watermark));
                 let topic_id = attach.spec.topic_id;
                 let partition = Arc::clone(&attach.partition);
                 let mut slot =
@@ -117,7 +118,7 @@ impl StorageActor {
                 if let Some(slot) = self.slots.get_mut(id) {
                     self.sweep.touched(id, slot);
                 }
-                self.send_attached(&*attach.partition, Some(AttachedLog { id, bounds }));
+                self.send_attached(&*attach.partition, Some(AttachedLog { id, bounds, unstable }));
             }
             Ok(_) => self.send_attached(&*attach.partition, None),
             Err(error) if error.may_pass() => {
@@ -255,7 +256,8 @@ impl StorageActor {
             let same = slot.topic_id == msg.spec.topic_id;
             slot.partition = Arc::clone(&msg.partition);
             slot.high_watermark = Arc::clone(&msg.high_watermark);
-            return self.send_attached(&*msg.partition, same.then_some(AttachedLog { id, bounds }));
+            let log = AttachedLog { id, bounds, unstable: slot.log.unstable_offsets(None) };
+            return self.send_attached(&*msg.partition, same.then_some(log));
         }
         if let Some(later) = self.opening.get_mut(name) {
             *later = Some(msg);

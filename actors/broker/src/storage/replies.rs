@@ -3,8 +3,8 @@
 
 use kafka_protocol::error::ResponseError;
 use ottla_log::follower::FollowerPosition;
-use ottla_log::partition::{PartitionError, ReadPlan};
-use ottla_log::storage::{AppendInfo, FoundOffset, LogSlice};
+use ottla_log::partition::{AbortedTxn, PartitionError, ReadPlan};
+use ottla_log::storage::{AppendInfo, FoundOffset, LogSlice, OffsetMismatch};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Retriable};
 
 /// The answer to `Append`.
@@ -25,6 +25,8 @@ pub struct AppendRejected {
     pub log_start: Offset,
     /// Whether the records reached the log before the rejection.
     pub write: WriteStatus,
+    /// The failed condition of a conditional append.
+    pub offset_mismatch: Option<OffsetMismatch>,
 }
 
 /// Whether the records of a rejected append are in this broker's log. The embedded engine uses it
@@ -53,6 +55,7 @@ impl From<PartitionError> for AppendRejected {
             leader: refusal.current_leader(),
             log_start: Offset::NONE,
             write: WriteStatus::NotWritten,
+            offset_mismatch: None,
         }
     }
 }
@@ -79,6 +82,9 @@ pub struct ReadOutcome {
     pub limit: Offset,
     /// The records, if any.
     pub records: Option<LogSlice>,
+    /// For `read_committed`, the aborted transactions that overlap the records, ascending by the
+    /// offset of their markers.
+    pub aborted: Vec<AbortedTxn>,
     /// Whether more records may be available right away, so that a fetch should not wait for new
     /// ones.
     pub more: bool,
@@ -95,6 +101,7 @@ impl ReadOutcome {
             log_start: plan.log_start,
             limit: plan.limit,
             records: None,
+            aborted: Vec::new(),
             more: false,
             diverging: None,
         }

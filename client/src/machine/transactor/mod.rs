@@ -12,9 +12,9 @@
 //! a transaction only dooms that transaction; whether the producer was fenced shows when it aborts.
 //!
 //! In transaction version 2 (KIP-890), writes add their partitions themselves and each transaction
-//! has its own epoch. Before that, a request of one transaction that arrives late can take effect in
-//! the next (KAFKA-17754). So the epoch is bumped (KIP-360) after a transaction in which a request
-//! was repeated or abandoned.
+//! has its own epoch. Before that, a request of one transaction that arrives late can take effect
+//! in the next (KAFKA-17754). So the epoch is bumped (KIP-360) after a transaction in which a
+//! request was repeated or abandoned.
 
 mod config;
 mod error;

@@ -14,6 +14,7 @@ use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, Tick};
 use super::error::PartitionError;
 use super::purgatory::{Purgatory, RequestId};
 use super::role::Role;
+use super::transactions::{TransactionChange, UnstableOffsets};
 
 /// An action for the partition's actor to perform.
 #[derive(Debug, PartialEq, Eq)]
@@ -247,6 +248,8 @@ pub struct ReadPlan {
     pub last_stable_offset: Offset,
     /// The log start offset for the response.
     pub log_start: Offset,
+    /// Whether the reader needs the aborted transactions among the records.
+    pub lists_aborted: bool,
     /// Whether the log must be consulted, for records or to check for a diverging epoch; if false,
     /// the response is empty.
     pub lookup: bool,
@@ -273,6 +276,9 @@ pub struct PartitionMachine<A, W> {
     pub(super) purgatory: Purgatory<A, W>,
     /// Follower fetches that wait for the log end offset to advance, not the high watermark.
     followers: Purgatory<A, W>,
+    /// `read_committed` fetches, which wait for the last stable offset to advance.
+    pub(super) stable: Purgatory<A, W>,
+    unstable: UnstableOffsets,
     /// DeleteRecords replies that wait for the ISR.
     pub(super) deletions: Vec<PendingAck<A>>,
 }
@@ -296,6 +302,8 @@ impl<A, W> PartitionMachine<A, W> {
             bounds: LogBounds::default(),
             purgatory: Purgatory::new(max_waiters),
             followers: Purgatory::new(max_waiters),
+            stable: Purgatory::new(max_waiters),
+            unstable: UnstableOffsets::default(),
             deletions: Vec::new(),
         }
     }
@@ -321,7 +329,8 @@ impl<A, W> PartitionMachine<A, W> {
     /// When [`Self::on_tick`] next has something to do.
     #[must_use]
     pub fn next_deadline(&self) -> Option<u64> {
-        let deadlines = [self.purgatory.next_deadline(), self.followers.next_deadline()];
+        let deadlines =
+            [&self.purgatory, &self.followers, &self.stable].map(Purgatory::next_deadline);
         let deletions = self.deletions.iter().map(|ack| ack.deadline_ms);
         deadlines.into_iter().flatten().chain(deletions).min()
     }
@@ -330,16 +339,39 @@ impl<A, W> PartitionMachine<A, W> {
     #[must_use]
     pub fn parked(&self) -> (usize, usize) {
         let (acks, watchers) = self.purgatory.len();
-        (acks, watchers + self.followers.len().1)
+        (acks, watchers + self.followers.len().1 + self.stable.len().1)
     }
 
     pub(super) fn is_leader(&self) -> bool {
         matches!(self.role, Role::Leading(_))
     }
 
-    fn last_stable_offset(&self) -> Offset {
-        // Transactions are not supported yet, so this equals the high watermark.
-        self.bounds.high_watermark
+    /// The offset below which every transaction has a committed marker.
+    #[must_use]
+    pub fn last_stable_offset(&self) -> Offset {
+        // Retention and DeleteRecords may remove the start of an open transaction.
+        self.unstable.last_stable_offset(self.bounds.high_watermark).max(self.bounds.log_start)
+    }
+
+    /// The first offset of the oldest transaction without a marker.
+    #[must_use]
+    pub fn first_open_offset(&self) -> Option<Offset> {
+        self.unstable.first_open()
+    }
+
+    /// Takes over the log's view of its transactions. Call it before [`Self::on_attached`] and
+    /// [`Self::on_replicated`].
+    pub fn set_unstable_offsets(&mut self, unstable: UnstableOffsets) {
+        self.unstable = unstable;
+    }
+
+    /// Applies what an append up to `log_end` did to transactions. Call it before
+    /// [`Self::on_appended`]. An append that was already known when the log was attached is
+    /// ignored.
+    pub fn on_transaction_change(&mut self, log_end: Offset, change: TransactionChange) {
+        if log_end > self.bounds.log_end {
+            self.unstable.apply(change);
+        }
     }
 
     /// Handles the log being opened.
@@ -416,6 +448,7 @@ impl<A, W> PartitionMachine<A, W> {
         // Wake the long polls that wait below the new log start offset: their offset is now out of
         // range.
         wake(&mut self.purgatory, log_start, WakeReason::Changed, out);
+        wake(&mut self.stable, log_start, WakeReason::Changed, out);
         // Followers must learn the new log start offset.
         wake(&mut self.followers, Offset(i64::MAX), WakeReason::Changed, out);
     }
@@ -546,6 +579,7 @@ impl<A, W> PartitionMachine<A, W> {
             high_watermark: self.bounds.high_watermark,
             last_stable_offset: self.last_stable_offset(),
             log_start: self.bounds.log_start,
+            lists_aborted: request.isolation == Isolation::ReadCommitted,
             lookup: from < limit || request.last_fetched_epoch.0 >= 0,
         })
     }
@@ -567,6 +601,14 @@ impl<A, W> PartitionMachine<A, W> {
         watch(&mut self.purgatory, has_more, poll, out);
     }
 
+    /// Like [`Self::on_watch`], for a `read_committed` fetch: waits for the last stable offset to
+    /// advance.
+    pub fn on_watch_stable(&mut self, poll: LongPoll<W>, out: &mut Vec<Output<A, W>>) {
+        let is_open = self.serves() || self.is_readable_follower();
+        let has_more = !is_open || poll.seen < self.last_stable_offset();
+        watch(&mut self.stable, has_more, poll, out);
+    }
+
     /// Like [`Self::on_watch`], for a follower: waits for the log end offset to advance, not the
     /// high watermark.
     pub fn on_watch_end(&mut self, poll: LongPoll<W>, out: &mut Vec<Output<A, W>>) {
@@ -577,7 +619,8 @@ impl<A, W> PartitionMachine<A, W> {
     /// Removes and returns the long-poll watcher of a finished fetch request, if it is still
     /// waiting.
     pub fn on_request_finished(&mut self, request: RequestId) -> Option<W> {
-        self.purgatory.take_watcher(request).or_else(|| self.followers.take_watcher(request))
+        let parked = [&mut self.purgatory, &mut self.stable, &mut self.followers];
+        parked.into_iter().find_map(|parked| parked.take_watcher(request))
     }
 
     /// Returns the offset up to which DeleteRecords may delete; -1 means the high watermark.
@@ -615,7 +658,7 @@ impl<A, W> PartitionMachine<A, W> {
     /// Expires the waiting acks=all replies and long polls whose deadline has passed.
     pub fn on_tick(&mut self, now: Tick, out: &mut Vec<Output<A, W>>) {
         let (mut acks, mut watchers) = (Vec::new(), Vec::new());
-        for parked in [&mut self.purgatory, &mut self.followers] {
+        for parked in [&mut self.purgatory, &mut self.followers, &mut self.stable] {
             parked.expire(now.monotonic_ms, &mut acks, &mut watchers);
         }
         let late = |port| Output::Acked { port, result: Err(PartitionError::TimedOut) };
@@ -672,7 +715,7 @@ impl<A, W> PartitionMachine<A, W> {
         if committed <= self.bounds.high_watermark {
             return;
         }
-        self.bounds.high_watermark = committed;
+        let before = std::mem::replace(&mut self.bounds.high_watermark, committed);
         self.bounds.check();
         // The number of newly committed bytes, for the long polls woken below. Bytes written before
         // the log was opened are not tracked, so report at least 1.
@@ -682,6 +725,12 @@ impl<A, W> PartitionMachine<A, W> {
         }
         let reason = WakeReason::Data { bytes, from: committed };
         wake(&mut self.purgatory, committed, reason, out);
+        // With transactions, the newly committed bytes are not those that became stable.
+        let was_stable = self.unstable.last_stable_offset(before) == before;
+        self.unstable.forget_replicated(committed);
+        let stable = self.last_stable_offset();
+        let reason = if was_stable && stable == committed { reason } else { WakeReason::Changed };
+        wake(&mut self.stable, stable, reason, out);
     }
 
     pub(super) fn release_all(&mut self, error: PartitionError, out: &mut Vec<Output<A, W>>) {
@@ -692,6 +741,7 @@ impl<A, W> PartitionMachine<A, W> {
         }
         wake(&mut self.purgatory, end, WakeReason::Changed, out);
         wake(&mut self.followers, end, WakeReason::Changed, out);
+        wake(&mut self.stable, end, WakeReason::Changed, out);
     }
 }
 

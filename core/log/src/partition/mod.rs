@@ -1,7 +1,9 @@
 //! The logic of one partition: admission of appends, visibility of reads, and delayed requests.
 //!
 //! * [`PartitionMachine`]: leadership, high watermark, delayed produce responses and long polls.
-//! * [`ProducerStates`]: idempotent producers, with Kafka's snapshot file.
+//! * [`ProducerStates`]: idempotent and transactional producers, with Kafka's snapshot file.
+//! * [`UnstableOffsets`]: the transactions that hold back the last stable offset.
+//! * [`Verifications`]: transactional writes that wait for their coordinator's confirmation.
 //! * [`LeaderEpochCache`]: the start offset of each leader epoch.
 //! * [`FetchSessions`]: incremental fetch sessions (KIP-227).
 //! * [`FollowerSession`]: the fetch session of a follower broker.
@@ -31,6 +33,8 @@ mod replicas;
 mod resignation;
 mod role;
 mod session_cache;
+mod transactions;
+mod verification;
 
 #[cfg(test)]
 pub(crate) use epochs::EpochEntry;
@@ -44,10 +48,12 @@ pub use machine::{
 };
 pub(crate) use producer_snapshot::encode_snapshot;
 pub use producer_snapshot::{SnapshotError, decode_snapshot};
-pub use producers::{BatchMetadata, ProducerState, ProducerStates, SequenceError};
+pub use producers::{BatchMetadata, LastRecord, ProducerState, ProducerStates, SequenceError};
 pub(crate) use producers::{ProducerBatch, ProducerUndo, SequenceVerdict};
 pub use purgatory::{DEFAULT_MAX_WAITERS, RequestId};
 pub use replicas::ReplicaProgress;
 pub use session_cache::{
     FetchConclusion, FetchContext, FetchSessions, SessionError, SessionKind, SessionRequest,
 };
+pub use transactions::{AbortedTxn, CompletedTxn, TransactionChange, UnstableOffsets};
+pub use verification::{Ticket, Verification, Verifications, Write, is_transient_verdict};

@@ -1,14 +1,21 @@
-//! A partition's state for idempotent producers (KIP-98, KIP-360).
+//! A partition's state for idempotent and transactional producers (KIP-98, KIP-360).
 //!
 //! Like Kafka's `ProducerStateManager`, it keeps the epoch and the last five batches of each
 //! producer id. A retried batch gets its original offset, a sequence gap is rejected, and a
-//! producer fenced by a newer epoch cannot write. [`ProducerStates::apply`] is the only way the
-//! state changes, on the live path and in recovery.
+//! producer fenced by a newer epoch cannot write. The live path and recovery change the state
+//! through the same two functions: [`ProducerStates::apply`] and [`ProducerStates::apply_marker`].
+//!
+//! A producer with an open transaction neither expires nor is evicted, because its records would
+//! then count as committed. The number of open transactions is limited instead.
 
+use std::collections::BTreeSet;
 use std::collections::hash_map::Entry as MapEntry;
 use std::fmt;
 
 use ottla_wire::base::{Bug, HashMap, Offset, ProducerEpoch, ProducerId};
+use ottla_wire::record::Marker;
+
+use super::transactions::{CompletedTxn, marker_ends};
 
 /// The number of batches retained per producer (`ProducerStateEntry.NUM_BATCHES_TO_RETAIN`).
 pub(crate) const BATCHES_TO_RETAIN: usize = 5;
@@ -33,7 +40,7 @@ pub(crate) struct ProducerBatch {
     pub max_timestamp: i64,
     /// Whether the batch is part of a transaction.
     pub transactional: bool,
-    /// Whether the batch is a transaction marker.
+    /// Whether the batch holds control records, such as a transaction marker.
     pub control: bool,
 }
 
@@ -76,6 +83,15 @@ impl BatchMetadata {
     pub(crate) fn first_offset(&self) -> Offset {
         self.last_offset.plus(-i64::from(self.offset_delta))
     }
+}
+
+/// What compaction must keep of an active producer, so that its state can be rebuilt from the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LastRecord {
+    /// The last offset of the producer's last batch; `None` if its epoch has only a marker.
+    pub last_data_offset: Option<Offset>,
+    /// The producer's epoch.
+    pub epoch: ProducerEpoch,
 }
 
 /// The state of one producer.
@@ -184,6 +200,7 @@ impl ProducerState {
         if let Some(last) = self.last_batch() {
             self.last_timestamp = last.timestamp;
         }
+        self.current_txn_first_offset.take_if(|first| *first >= from);
     }
 
     /// Returns the retained batch of this epoch that `batch` duplicates, if any.
@@ -200,33 +217,32 @@ impl ProducerState {
 
     fn apply(&mut self, batch: &ProducerBatch) {
         self.set_epoch(batch.producer_epoch);
-        if batch.control {
-            self.current_txn_first_offset = None;
-        } else {
-            self.push(BatchMetadata {
-                last_sequence: batch.last_sequence(),
-                offset_delta: batch.offset_delta,
-                last_offset: batch.last_offset(),
-                timestamp: batch.max_timestamp,
-            });
-            if batch.transactional && self.current_txn_first_offset.is_none() {
-                self.current_txn_first_offset = Some(batch.base_offset);
-            }
-        }
+        self.push(BatchMetadata {
+            last_sequence: batch.last_sequence(),
+            offset_delta: batch.offset_delta,
+            last_offset: batch.last_offset(),
+            timestamp: batch.max_timestamp,
+        });
         self.last_timestamp = batch.max_timestamp;
+    }
+
+    /// Opens a transaction if `batch` is the first of one, and returns its first offset.
+    fn begin_transaction(&mut self, batch: &ProducerBatch) -> Option<Offset> {
+        let begins = batch.transactional && self.current_txn_first_offset.is_none();
+        begins.then(|| *self.current_txn_first_offset.insert(batch.base_offset))
+    }
+
+    fn fenced(&self, producer_id: ProducerId, incoming: ProducerEpoch) -> SequenceError {
+        SequenceError::InvalidProducerEpoch { producer_id, current: self.epoch, incoming }
     }
 
     /// Validates the batch's epoch and sequence, like Kafka's `ProducerAppendInfo`.
     fn check(&self, known_before: bool, batch: &ProducerBatch) -> Result<(), SequenceError> {
         if batch.producer_epoch < self.epoch {
-            return Err(SequenceError::InvalidProducerEpoch {
-                producer_id: batch.producer_id,
-                current: self.epoch,
-                incoming: batch.producer_epoch,
-            });
+            return Err(self.fenced(batch.producer_id, batch.producer_epoch));
         }
-        if batch.control {
-            return Ok(());
+        if self.current_txn_first_offset.is_some() && !batch.transactional {
+            return Err(SequenceError::OpenTransaction { producer_id: batch.producer_id });
         }
         let out_of_order = Err(SequenceError::OutOfOrder {
             producer_id: batch.producer_id,
@@ -255,7 +271,7 @@ pub(crate) enum SequenceVerdict {
     Duplicate(BatchMetadata),
 }
 
-/// Why an idempotent producer's batch is rejected.
+/// Why the producer state does not allow a batch or a marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SequenceError {
     /// The batch's sequence does not follow the producer's last batch.
@@ -276,6 +292,20 @@ pub enum SequenceError {
         /// The rejected batch's epoch.
         incoming: ProducerEpoch,
     },
+    /// The batch is not transactional, but its producer has an open transaction.
+    OpenTransaction {
+        /// The producer id.
+        producer_id: ProducerId,
+    },
+    /// The marker is from a coordinator that has been replaced.
+    CoordinatorFenced {
+        /// The coordinator epoch of the producer's last marker.
+        current: i32,
+        /// The rejected marker's coordinator epoch.
+        incoming: i32,
+    },
+    /// The partition has its maximum number of open transactions.
+    TooManyTransactions,
 }
 
 impl fmt::Display for SequenceError {
@@ -288,8 +318,20 @@ impl fmt::Display for SequenceError {
             ),
             Self::InvalidProducerEpoch { producer_id, current, incoming } => write!(
                 f,
-                "epoch {incoming} of producer {producer_id} is below the last seen, {current}"
+                "epoch {incoming} of producer {producer_id} is fenced: it has reached {current}"
             ),
+            Self::OpenTransaction { producer_id } => {
+                write!(
+                    f,
+                    "producer {producer_id} has an open transaction, but the batch is in none"
+                )
+            }
+            Self::CoordinatorFenced { current, incoming } => {
+                write!(f, "coordinator epoch {incoming} is below the last seen, {current}")
+            }
+            Self::TooManyTransactions => {
+                f.write_str("the partition has too many open transactions")
+            }
         }
     }
 }
@@ -304,6 +346,8 @@ pub(crate) struct ProducerUndo(Vec<(ProducerId, Option<ProducerState>)>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerStates {
     producers: HashMap<ProducerId, ProducerState>,
+    /// The first offsets of the open transactions.
+    open: BTreeSet<Offset>,
     expiration_ms: i64,
     max_producers: usize,
 }
@@ -319,7 +363,8 @@ impl ProducerStates {
     /// Like [`Self::new`], but keeps at most `max_producers`.
     #[must_use]
     pub(crate) fn bounded(expiration_ms: i64, max_producers: usize) -> Self {
-        Self { producers: HashMap::default(), expiration_ms, max_producers: max_producers.max(1) }
+        let (producers, open) = (HashMap::default(), BTreeSet::new());
+        Self { producers, open, expiration_ms, max_producers: max_producers.max(1) }
     }
 
     /// The number of known producers.
@@ -346,6 +391,88 @@ impl ProducerStates {
     /// All known producers, in no particular order.
     pub fn iter(&self) -> impl Iterator<Item = (ProducerId, &ProducerState)> {
         self.producers.iter().map(|(id, state)| (*id, state))
+    }
+
+    /// The first offset of the oldest open transaction.
+    pub(crate) fn first_open_offset(&self) -> Option<Offset> {
+        self.open.first().copied()
+    }
+
+    /// Whether any known producer has had a marker. Visits every producer.
+    pub(crate) fn has_markers(&self) -> bool {
+        self.producers.values().any(|state| state.coordinator_epoch >= 0)
+    }
+
+    /// Validates a transactional batch, apart from the sequence of a known producer. An unknown
+    /// producer must start at `first_sequence`, if that is given.
+    pub(crate) fn check_transactional(
+        &self,
+        batch: &ProducerBatch,
+        first_sequence: Option<i32>,
+    ) -> Result<(), SequenceError> {
+        let (producer_id, incoming) = (batch.producer_id, batch.base_sequence);
+        match (self.producers.get(&producer_id), first_sequence) {
+            (Some(known), _) if batch.producer_epoch < known.epoch => {
+                Err(known.fenced(producer_id, batch.producer_epoch))
+            }
+            (Some(known), _) if known.current_txn_first_offset.is_some() => Ok(()),
+            (None, Some(first)) if incoming != first => {
+                let last_sequence = first.saturating_sub(1);
+                Err(SequenceError::OutOfOrder { producer_id, last_sequence, incoming })
+            }
+            _ if self.open.len() >= self.max_producers / 2 => {
+                Err(SequenceError::TooManyTransactions)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Validates a marker; `bumps_epoch` means transaction version 2. A repeated marker is valid,
+    /// because a coordinator resends its markers after a failover.
+    pub(crate) fn check_marker(
+        &self,
+        marker: &Marker,
+        bumps_epoch: bool,
+    ) -> Result<(), SequenceError> {
+        let Some(known) = self.producers.get(&marker.producer_id) else { return Ok(()) };
+        let is_strict = bumps_epoch && known.current_txn_first_offset.is_some();
+        if !marker_ends(known.epoch, marker.producer_epoch, is_strict) {
+            return Err(known.fenced(marker.producer_id, marker.producer_epoch));
+        }
+        let (current, incoming) = (known.coordinator_epoch, marker.coordinator_epoch);
+        if incoming < current {
+            return Err(SequenceError::CoordinatorFenced { current, incoming });
+        }
+        Ok(())
+    }
+
+    /// Records a marker that is in the log, in the control batch `batch`. Returns the transaction
+    /// that it ends, if one was open.
+    pub(crate) fn apply_marker(
+        &mut self,
+        batch: &ProducerBatch,
+        marker: &Marker,
+    ) -> Option<CompletedTxn> {
+        if marker.producer_id.0 < 0 {
+            return None;
+        }
+        let state = self.state_of(marker.producer_id);
+        state.set_epoch(state.epoch.max(marker.producer_epoch));
+        state.coordinator_epoch = marker.coordinator_epoch;
+        state.last_timestamp = batch.max_timestamp;
+        let first_offset = state.current_txn_first_offset.take()?;
+        self.open.remove(&first_offset);
+        Some(CompletedTxn { first_offset, last_offset: batch.base_offset })
+    }
+
+    /// The state of a producer, which is added without any batch if it is unknown.
+    fn state_of(&mut self, id: ProducerId) -> &mut ProducerState {
+        if let MapEntry::Vacant(free) = self.producers.entry(id) {
+            free.insert(ProducerState::empty());
+            self.evict_oldest();
+        }
+        // Eviction removes producers without a batch first, so this one may need adding again.
+        self.producers.entry(id).or_insert_with(ProducerState::empty)
     }
 
     /// Validates the batches of one client append against the producer state, without changing it.
@@ -378,8 +505,8 @@ impl ProducerStates {
         Ok(SequenceVerdict::Fresh)
     }
 
-    /// Records a batch that is in the log. Called after each append, and for each batch in
-    /// recovery.
+    /// Records a batch of data that is in the log. Called after each append, and for each batch in
+    /// recovery. Control batches are ignored; see [`Self::apply_marker`].
     pub(crate) fn apply(&mut self, batch: &ProducerBatch) {
         self.apply_with_undo(batch, None);
     }
@@ -391,7 +518,7 @@ impl ProducerStates {
 
     fn apply_with_undo(&mut self, batch: &ProducerBatch, before: Option<&mut ProducerUndo>) {
         let id = batch.producer_id;
-        if id.0 < 0 {
+        if id.0 < 0 || batch.control {
             return;
         }
         match self.producers.entry(id) {
@@ -405,6 +532,7 @@ impl ProducerStates {
                 if batch.producer_epoch >= known.get().epoch {
                     known.get_mut().apply(batch);
                 }
+                self.open.extend(known.get_mut().begin_transaction(batch));
             }
             MapEntry::Vacant(free) => {
                 if let Some(before) = before {
@@ -412,6 +540,7 @@ impl ProducerStates {
                 }
                 let mut state = ProducerState::empty();
                 state.apply(batch);
+                self.open.extend(state.begin_transaction(batch));
                 free.insert(state);
                 self.evict_oldest();
             }
@@ -439,6 +568,7 @@ impl ProducerStates {
                 state.truncate_from(from);
             }
         }
+        self.open.retain(|first| *first < from);
     }
 
     /// Records that a batch was rejected with a transient error. If it was the first batch of its
@@ -448,12 +578,7 @@ impl ProducerStates {
         if batch.producer_id.0 < 0 || batch.base_sequence != 0 {
             return;
         }
-        if let MapEntry::Vacant(free) = self.producers.entry(batch.producer_id) {
-            free.insert(ProducerState::empty());
-            self.evict_oldest();
-        }
-        // Eviction removes producers without a batch first, so this one may need adding again.
-        let state = self.producers.entry(batch.producer_id).or_insert_with(ProducerState::empty);
+        let state = self.state_of(batch.producer_id);
         if batch.producer_epoch > state.epoch {
             state.set_epoch(batch.producer_epoch);
             state.last_timestamp = batch.max_timestamp;
@@ -465,6 +590,10 @@ impl ProducerStates {
     pub(crate) fn restore(&mut self, id: ProducerId, state: ProducerState, now_ms: i64) {
         if id.0 >= 0 && !self.expired(&state, now_ms) && !Bug::ProducerStateLost.is_planted() {
             let known = self.producers.entry(id).or_insert_with(ProducerState::empty);
+            if let Some(first) = known.current_txn_first_offset {
+                self.open.remove(&first);
+            }
+            self.open.extend(state.current_txn_first_offset);
             known.merge_newer(state);
             self.evict_oldest();
         }
@@ -483,27 +612,25 @@ impl ProducerStates {
         self.expiration_ms = expiration_ms;
     }
 
-    /// Clears the state, so that it can be rebuilt from a snapshot and the log.
-    pub(crate) fn clear(&mut self) {
-        self.producers.clear();
-    }
-
     fn expired(&self, state: &ProducerState, now_ms: i64) -> bool {
         is_expired(state, now_ms, self.expiration_ms)
     }
 
-    /// When over the limit, evicts the least recently active eighth of the producers. Ranks by
-    /// offset, not by time, so that recovery evicts the same ones.
+    /// When over the limit, evicts the least recently active eighth of the producers, but none with
+    /// an open transaction. Ranks by offset, not by time, so that recovery evicts the same ones.
     fn evict_oldest(&mut self) {
         if self.producers.len() <= self.max_producers {
             return;
         }
         let last = |state: &ProducerState| state.last_batch().map_or(-1, |b| b.last_offset.0);
-        let mut ages: Vec<i64> = self.producers.values().map(last).collect();
-        let pivot = self.max_producers / 8;
+        let is_idle = |state: &ProducerState| state.current_txn_first_offset.is_none();
+        let mut ages: Vec<i64> =
+            self.producers.values().filter(|it| is_idle(it)).map(last).collect();
+        let Some(newest) = ages.len().checked_sub(1) else { return };
+        let pivot = newest.min(self.max_producers / 8);
         let (_, oldest_kept, _) = ages.select_nth_unstable(pivot);
         let oldest_kept = *oldest_kept;
-        self.producers.retain(|_, state| last(state) > oldest_kept);
+        self.producers.retain(|_, state| !is_idle(state) || last(state) > oldest_kept);
     }
 }
 

@@ -57,6 +57,8 @@ impl<A, W> PartitionMachine<A, W> {
             // check how much is readable now.
             wake(&mut self.purgatory, self.bounds.high_watermark, WakeReason::Changed, out);
         }
+        let stable = self.last_stable_offset();
+        wake(&mut self.stable, stable, WakeReason::Changed, out);
     }
 
     /// Records whether the broker's metadata lease has expired, that is, whether its metadata may

@@ -20,6 +20,7 @@
 //!     00000000000000000000.log              record batches, back to back
 //!     00000000000000000000.index            offset -> position, sparse
 //!     00000000000000000000.timeindex        timestamp -> offset, sparse
+//!     00000000000000000000.txnindex         aborted transactions; only in a log with markers
 //!     00000000000000000042.snapshot         producer state (opaque here)
 //!     00000000000000000042.log.aside        records that recovery or a truncation removed but kept
 //!     leader-epoch-checkpoint               the start offset of each leader epoch
@@ -73,6 +74,7 @@ pub use error::{Problem, StorageError};
 pub use error_class::ErrorClass;
 pub use free_space::{DiskSpace, FreeSpaceConfig};
 pub use health::DirHealth;
+pub use index::AbortedIndex;
 pub use layer::{DiskCall, DiskLayer, FileCall};
 pub use log::{
     AppendActivity, Appended, ColdRange, ColdRead, DeleteJob, FlushJob, Log, LogEnv, LogState,
@@ -82,7 +84,7 @@ pub use log::{
 pub use metadata::{JoiningMark, MetadataFault, MetadataScan, drop_corrupt_prefix};
 pub use partition_log::{
     AppendContext, AppendError, AppendInfo, AppendOrigin, AppendOutcome, FoundOffset, LogRead,
-    OffsetQuery, PartitionLog, PartitionLogRules, Replicated,
+    OffsetMismatch, OffsetQuery, PartitionLog, PartitionLogRules, Replicated,
 };
 pub use real_disk::RealDisk;
 pub use scratch_disk::ScratchDisk;

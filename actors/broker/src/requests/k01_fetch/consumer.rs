@@ -71,6 +71,9 @@ pub(super) async fn serve(
             }
             response.records =
                 response.records.take().and_then(|slice| budget.take(slice, requested.max_bytes));
+            if let (None, Some(aborted)) = (&response.records, &mut response.aborted) {
+                aborted.clear();
+            }
             record_metrics(&node, target, &response, false);
             response
         })
@@ -148,7 +151,7 @@ pub(super) fn partition_response(
             last_stable_offset: outcome.last_stable_offset,
             log_start: outcome.log_start,
             diverging: outcome.diverging,
-            aborted: read_committed,
+            aborted: read_committed.then_some(outcome.aborted),
             records: outcome.records,
             ..PartitionResponse::default()
         },
@@ -157,7 +160,7 @@ pub(super) fn partition_response(
             high_watermark: Offset::NONE,
             last_stable_offset: Offset::NONE,
             log_start: Offset::NONE,
-            aborted: true,
+            aborted: Some(Vec::new()),
             leader: leader_of(refusal, version),
             ..PartitionResponse::default()
         },

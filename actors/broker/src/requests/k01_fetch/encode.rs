@@ -1,7 +1,7 @@
 //! Encodes a fetch response as segments: encoded fields interleaved with ranges of log files.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use ottla_log::partition::TopicRef;
+use ottla_log::partition::{AbortedTxn, TopicRef};
 use ottla_log::storage::LogSlice;
 use ottla_wire::base::fields::put_varint;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
@@ -30,8 +30,8 @@ pub(super) struct PartitionResponse {
     pub(super) leader: Option<(BrokerId, LeaderEpoch)>,
     /// The preferred read replica, which is closer to the consumer.
     pub(super) preferred: Option<BrokerId>,
-    /// Whether the list of aborted transactions is empty rather than null.
-    pub(super) aborted: bool,
+    /// The aborted transactions among the records; null unless the fetch is `read_committed`.
+    pub(super) aborted: Option<Vec<AbortedTxn>>,
     pub(super) records: Option<LogSlice>,
 }
 
@@ -118,10 +118,16 @@ impl PartitionResponse {
         if out.version >= 5 {
             out.bytes.put_i64(self.log_start.0);
         }
-        if self.aborted {
-            out.array(0)
-        } else {
-            out.null_array()
+        match &self.aborted {
+            Some(aborted) => {
+                out.array(aborted.len());
+                for txn in aborted {
+                    out.bytes.put_i64(txn.producer_id.0);
+                    out.bytes.put_i64(txn.first_offset.0);
+                    out.no_tags();
+                }
+            }
+            None => out.null_array(),
         }
         if out.version >= 11 {
             out.bytes.put_i32(self.preferred.map_or(-1, |id| id.0));

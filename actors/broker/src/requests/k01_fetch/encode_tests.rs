@@ -31,12 +31,18 @@ fn sample_response(topic: TopicRef, file: &tempfile::NamedTempFile) -> FetchResp
         log_start: Offset(5),
         ..PartitionResponse::default()
     };
+    let aborted = AbortedTxn {
+        producer_id: ottla_wire::base::ProducerId(8),
+        first_offset: Offset(3),
+        last_offset: Offset(4),
+        last_stable_offset: Offset(5),
+    };
     FetchResponseData {
         error: 0,
         session_id: 9,
         partitions: vec![
             PartitionResponse { records: Some(slice), ..partition(0) },
-            PartitionResponse { aborted: true, ..partition(1) },
+            PartitionResponse { aborted: Some(vec![aborted]), ..partition(1) },
             PartitionResponse {
                 error: 6,
                 leader: Some((BrokerId(3), LeaderEpoch(4))),
@@ -70,7 +76,9 @@ fn every_version_decodes() {
         assert_eq!(first.records.as_deref(), Some(&content[2..302]));
         assert_eq!(first.aborted_transactions, None);
         assert_eq!(second.records.as_deref(), Some(&[][..]));
-        assert_eq!(second.aborted_transactions, Some(Vec::new()));
+        let aborted = second.aborted_transactions.iter().flatten();
+        let aborted: Vec<_> = aborted.map(|txn| (txn.producer_id.0, txn.first_offset)).collect();
+        assert_eq!(aborted, [(8, 3)]);
         assert_eq!((third.error_code, third.high_watermark), (6, 7));
         if version >= 12 {
             assert_eq!(

@@ -90,7 +90,8 @@ impl<'a> FetchRead<'a> {
         for (index, (target, found)) in (0u32..).zip(self.targets.iter().zip(&self.found)) {
             let Ok(outcome) = found else { continue };
             let (seen, wait) = (outcome.limit, Arc::clone(&wait));
-            let watcher = FetchWatcher { wait, index, deadline_ms };
+            let watcher =
+                FetchWatcher { wait, index, deadline_ms, isolation: self.limits.isolation };
             targets::deliver(self.node, target, Watch { seen, watcher });
         }
         // Wait for enough data, a disconnect or the timeout. In each case, the partitions that

@@ -7,12 +7,17 @@
 //!
 //! Lookups read into an anonymous mapping. No file is mapped, because a read error on a mapped page
 //! would kill the process.
+//!
+//! The index of aborted transactions is not sparse and is described in its own module.
 
 mod file;
 mod lookup;
 mod offset;
 mod time;
+mod transaction;
 
 pub(crate) use file::{IndexFile, LogLocation};
 pub(crate) use offset::OffsetEntry;
 pub(crate) use time::TimeEntry;
+pub use transaction::AbortedIndex;
+pub(crate) use transaction::{TxnIndex, TxnSummary};

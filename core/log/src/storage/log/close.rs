@@ -4,7 +4,7 @@ use ottla_wire::base::{Offset, Tick};
 use ottla_wire::record::BatchHeader;
 
 use super::Log;
-use crate::storage::segment::BatchVisitor;
+use crate::storage::segment::{BatchVisitor, read_marker};
 use crate::storage::{FlushJob, LogSlice, Problem, StorageError};
 
 impl Log {
@@ -31,13 +31,23 @@ impl Log {
         from: Offset,
         visitor: &mut dyn BatchVisitor,
     ) -> Result<(), StorageError> {
+        self.visit_until(from, self.next_offset, visitor)
+    }
+
+    /// Like [`Self::visit`], but stops before the batch that contains `upto`.
+    pub(crate) fn visit_until(
+        &mut self,
+        from: Offset,
+        upto: Offset,
+        visitor: &mut dyn BatchVisitor,
+    ) -> Result<(), StorageError> {
         let mut next = from.max(self.first_base_offset());
         visitor.begin(next);
         let held = self.open_files.len();
-        while next < self.next_offset {
+        while next < upto {
             // A log may have more segments than this process may open files.
             self.close_opened_since(held);
-            let slice = match self.read_any(next, u32::MAX, self.next_offset, true) {
+            let slice = match self.read_any(next, u32::MAX, upto, true) {
                 Ok(slice) if slice.is_empty() => break,
                 Ok(slice) => slice,
                 Err(StorageError::Damaged { next: behind, .. }) => {
@@ -92,7 +102,13 @@ impl Log {
             if behind > end {
                 return Err(corrupt(Problem::Truncated));
             }
+            let marker = read_marker(&*slice.file, position, &parsed);
+            let marker = marker.map_err(|error| StorageError::io("read", &path(), error))?;
+            let marker = marker.map_err(corrupt)?;
             visitor.visit(&parsed);
+            if let Some(marker) = marker {
+                visitor.marker(&parsed, marker);
+            }
             position = behind;
             next = parsed.next_offset();
         }

@@ -15,6 +15,7 @@
 //! whole segment and builds new indexes next to the old ones. Later reads skip the corrupt range,
 //! and a fetch inside that range gets `CORRUPT_MESSAGE`.
 
+mod aborted;
 mod append;
 mod close;
 mod cold;

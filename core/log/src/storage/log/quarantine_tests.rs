@@ -96,8 +96,7 @@ impl Replica {
                 batch.push(1_000, None, Some(b"some value"), &[]);
             }
             let batch = batch.build(Offset(0), LeaderEpoch::NONE, Compression::None);
-            let context =
-                AppendContext { leader_epoch: LeaderEpoch(epoch), origin: AppendOrigin::Client };
+            let context = AppendContext::new(LeaderEpoch(epoch), AppendOrigin::Client);
             self.log.append_as_leader(now(), batch, context).expect("appended");
         }
     }

@@ -11,6 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ottla_wire::base::{Bug, HashSet, Offset, Tick, TopicPartition};
+use ottla_wire::record::{BatchHeader, Marker};
 
 use super::progress::RecoveryProgress;
 use super::quarantine::KeptFile;
@@ -455,10 +456,14 @@ impl BatchVisitor for Begin<'_> {
         self.inner.begin(from);
     }
 
-    fn visit(&mut self, header: &ottla_wire::record::BatchHeader) {
+    fn visit(&mut self, header: &BatchHeader) {
         if !std::mem::replace(self.begun, true) {
             self.inner.begin(header.base_offset);
         }
         self.inner.visit(header);
+    }
+
+    fn marker(&mut self, header: &BatchHeader, marker: Marker) {
+        self.inner.marker(header, marker);
     }
 }

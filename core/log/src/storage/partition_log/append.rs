@@ -5,11 +5,11 @@ use std::io::IoSlice;
 
 use ottla_wire::base::{LeaderEpoch, Offset, Tick};
 use ottla_wire::record::{
-    InvalidRecords, Records, Validated, validate, validate_built, validate_internal,
+    Batch, InvalidRecords, Marker, Records, Validated, validate, validate_built, validate_internal,
 };
 
 use super::{BatchMeta, PartitionLog, StorageError};
-use crate::partition::{ProducerBatch, SequenceError, SequenceVerdict};
+use crate::partition::{ProducerBatch, SequenceError, SequenceVerdict, TransactionChange};
 
 /// The origin of the append.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,7 +19,8 @@ pub enum AppendOrigin {
     Client,
     /// A client that may also write to internal topics: all checks apply.
     Admin,
-    /// This broker's own coordinator: sequence checks and client limits do not apply.
+    /// This broker's own coordinator: sequence checks and client limits do not apply, and it may
+    /// write markers and unverified transactional batches.
     Coordinator,
 }
 
@@ -38,6 +39,61 @@ pub struct AppendContext {
     pub leader_epoch: LeaderEpoch,
     /// The origin of the append.
     pub origin: AppendOrigin,
+    /// Append only if the log ends at this offset.
+    pub expected_offset: Option<Offset>,
+    /// Whether the coordinator has confirmed that a client's batch belongs to an open transaction.
+    pub is_verified: bool,
+    /// The sequence at which a transactional producer must start if the log does not know it.
+    pub first_sequence: Option<i32>,
+    /// Whether a marker is of transaction version 2, and so has the epoch after its transaction's.
+    pub bumps_epoch: bool,
+}
+
+impl AppendContext {
+    /// The context of an unconditional append outside a transaction.
+    #[must_use]
+    pub fn new(leader_epoch: LeaderEpoch, origin: AppendOrigin) -> Self {
+        Self {
+            leader_epoch,
+            origin,
+            expected_offset: None,
+            is_verified: false,
+            first_sequence: None,
+            bumps_epoch: false,
+        }
+    }
+}
+
+/// The failed condition of a conditional append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OffsetMismatch {
+    /// The log end offset that the append required.
+    pub expected: Offset,
+    /// The real log end offset.
+    pub log_end: Offset,
+}
+
+impl OffsetMismatch {
+    /// The words before each offset in the error message, which clients parse.
+    const EXPECTED: &str = "conditional append expected the log to end at offset ";
+    const LOG_END: &str = ", but it ends at offset ";
+
+    /// Reads the error back from the message of a Produce response.
+    #[must_use]
+    pub fn parse(message: &str) -> Option<Self> {
+        let (expected, rest) = message.split_once(Self::EXPECTED)?.1.split_once(Self::LOG_END)?;
+        let log_end = rest.split(|it: char| !it.is_ascii_digit()).next()?;
+        Some(Self {
+            expected: Offset(expected.parse().ok()?),
+            log_end: Offset(log_end.parse().ok()?),
+        })
+    }
+}
+
+impl fmt::Display for OffsetMismatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}{}{}", Self::EXPECTED, self.expected, Self::LOG_END, self.log_end)
+    }
 }
 
 /// The result of an append.
@@ -59,6 +115,8 @@ pub struct AppendInfo {
     pub duplicate: bool,
     /// Whether a new segment was rolled, so that the older ones should be flushed.
     pub rolled: bool,
+    /// The log's transactions after the append.
+    pub transactions: TransactionChange,
 }
 
 /// Why an append was rejected.
@@ -66,7 +124,7 @@ pub struct AppendInfo {
 pub enum AppendError {
     /// The records failed validation.
     Invalid(InvalidRecords),
-    /// The producer's sequence or epoch is wrong.
+    /// The producer's sequence, epoch or transaction does not allow the records.
     Sequence(SequenceError),
     /// The records are larger than a segment.
     LargerThanSegment {
@@ -77,6 +135,13 @@ pub enum AppendError {
     },
     /// The records are part of a transaction, and no transaction is open.
     NoTransaction,
+    /// The log does not end at the expected offset.
+    OffsetMismatch {
+        /// The expected and the real log end offset.
+        mismatch: OffsetMismatch,
+        /// The index of the record whose header set the condition, if one did.
+        record: Option<i32>,
+    },
     /// The log could not be written.
     Storage(StorageError),
 }
@@ -90,6 +155,7 @@ impl fmt::Display for AppendError {
                 write!(f, "records of {size} bytes exceed the segment size of {limit}")
             }
             Self::NoTransaction => f.write_str("no transaction is open"),
+            Self::OffsetMismatch { mismatch, .. } => mismatch.fmt(f),
             Self::Storage(error) => error.fmt(f),
         }
     }
@@ -101,14 +167,6 @@ impl From<StorageError> for AppendError {
     fn from(error: StorageError) -> Self {
         Self::Storage(error)
     }
-}
-
-/// A batch that has passed all checks.
-pub(super) enum Examined {
-    /// A new batch, to be written.
-    Fresh(Validated, ProducerBatch),
-    /// A duplicate of a batch already in the log.
-    Duplicate(AppendInfo),
 }
 
 impl PartitionLog {
@@ -124,21 +182,35 @@ impl PartitionLog {
         context: AppendContext,
     ) -> Result<AppendInfo, AppendError> {
         self.log.health().check()?;
-        match self.examine(now, records.into(), context)? {
-            Examined::Fresh(mut checked, producer) => {
-                self.write(now, &mut checked, producer, context.leader_epoch)
-            }
-            Examined::Duplicate(info) => Ok(info),
-        }
+        let checked = self.validate(now, records.into(), context)?;
+        self.append_alone(now, checked, context)
     }
 
-    /// Runs all checks before the log is changed.
-    pub(super) fn examine(
+    /// Checks a validated batch against the log's state, and writes it in a write of its own.
+    pub(super) fn append_alone(
         &mut self,
+        now: Tick,
+        mut checked: Validated,
+        context: AppendContext,
+    ) -> Result<AppendInfo, AppendError> {
+        let marker = marker_of(&checked);
+        if let Some(marker) = &marker {
+            self.producers
+                .check_marker(marker, context.bumps_epoch)
+                .map_err(AppendError::Sequence)?;
+        } else if let Some(duplicate) = self.examine(&checked, context)? {
+            return Ok(duplicate);
+        }
+        self.write(now, &mut checked, marker, context.leader_epoch)
+    }
+
+    /// Runs the checks that do not depend on the log's contents.
+    pub(super) fn validate(
+        &self,
         now: Tick,
         records: Records,
         context: AppendContext,
-    ) -> Result<Examined, AppendError> {
+    ) -> Result<Validated, AppendError> {
         let rules = &self.rules.validation;
         let from_client = context.origin.is_client();
         let checked = match (records, from_client) {
@@ -156,24 +228,61 @@ impl PartitionLog {
         if from_client && u32::try_from(size).is_ok_and(|size| size > limit) {
             return Err(AppendError::LargerThanSegment { size, limit });
         }
+        Ok(checked)
+    }
+
+    /// Checks a batch of data against the producer state and the log end offset. Returns the
+    /// original result if it is a duplicate.
+    pub(super) fn examine(
+        &mut self,
+        checked: &Validated,
+        context: AppendContext,
+    ) -> Result<Option<AppendInfo>, AppendError> {
         let producer = ProducerBatch::from(&checked.header);
+        let from_client = context.origin.is_client();
         if from_client {
-            if producer.transactional {
+            if producer.transactional && !context.is_verified {
                 return Err(AppendError::NoTransaction);
             }
             let batches = std::slice::from_ref(&producer);
             let verdict = self.producers.check(batches).map_err(AppendError::Sequence)?;
             if let SequenceVerdict::Duplicate(seen) = verdict {
-                let info = self.duplicate(seen.first_offset(), seen.last_offset, seen.timestamp);
-                return Ok(Examined::Duplicate(info));
-            }
-            // Check free space last, because a duplicate needs none.
-            if let Err(error) = self.log.health().check_free_space() {
-                self.producers.on_rejected(&producer);
-                return Err(error.into());
+                let (first, last) = (seen.first_offset(), seen.last_offset);
+                return Ok(Some(self.duplicate(first, last, seen.timestamp)));
             }
         }
-        Ok(Examined::Fresh(checked, producer))
+        // A duplicate needs no free space and has met its condition, so these checks come last.
+        let admitted = self.check_new(checked, &producer, context);
+        if admitted.is_err() && from_client {
+            self.producers.on_rejected(&producer);
+        }
+        admitted.map(|()| None)
+    }
+
+    fn check_new(
+        &self,
+        checked: &Validated,
+        producer: &ProducerBatch,
+        context: AppendContext,
+    ) -> Result<(), AppendError> {
+        if producer.transactional {
+            let allowed = self.producers.check_transactional(producer, context.first_sequence);
+            allowed.map_err(AppendError::Sequence)?;
+        }
+        let log_end = self.log.log_end_offset();
+        let check = |expected, record| match expected == log_end {
+            true => Ok(()),
+            false => {
+                let mismatch = OffsetMismatch { expected, log_end };
+                Err(AppendError::OffsetMismatch { mismatch, record })
+            }
+        };
+        context.expected_offset.map_or(Ok(()), |expected| check(expected, None))?;
+        checked.condition.map_or(Ok(()), |it| check(it.log_end, Some(it.index)))?;
+        if context.origin.is_client() {
+            self.log.health().check_free_space()?;
+        }
+        Ok(())
     }
 
     fn duplicate(&self, first: Offset, last: Offset, timestamp: i64) -> AppendInfo {
@@ -187,16 +296,18 @@ impl PartitionLog {
             bytes: 0,
             duplicate: true,
             rolled: false,
+            transactions: self.open_transactions(),
         }
     }
 
-    pub(super) fn write(
+    fn write(
         &mut self,
         now: Tick,
         checked: &mut Validated,
-        mut producer: ProducerBatch,
+        marker: Option<Marker>,
         epoch: LeaderEpoch,
     ) -> Result<AppendInfo, AppendError> {
+        let mut producer = ProducerBatch::from(&checked.header);
         let meta = assign_offsets(checked, &mut producer, self.log.log_end_offset(), epoch);
         self.changed = true;
         let header = checked.header.encode();
@@ -204,7 +315,15 @@ impl PartitionLog {
         let written = self.log.append_parts(now, &parts, &[meta]);
         let written = written.inspect_err(|_| self.producers.on_rejected(&producer))?;
         self.appended(written, epoch, written.first_offset)?;
-        self.producers.apply(&producer);
+        let transactions = if let Some(marker) = marker {
+            let mut aborted = Vec::new();
+            let change = self.apply_marker(&producer, &marker, &mut aborted);
+            self.index_aborted(&aborted)?;
+            change
+        } else {
+            self.producers.apply(&producer);
+            self.open_transactions()
+        };
         Ok(AppendInfo {
             first_offset: written.first_offset,
             last_offset: written.last_offset,
@@ -214,8 +333,14 @@ impl PartitionLog {
             bytes: u64::from(meta.size),
             duplicate: false,
             rolled: written.rolled.is_some(),
+            transactions,
         })
     }
+}
+
+fn marker_of(checked: &Validated) -> Option<Marker> {
+    let bytes = checked.header.is_control().then(|| checked.to_bytes())?;
+    Marker::parse(&Batch { header: checked.header, position: 0, bytes: &bytes })
 }
 
 /// Assigns a batch its leader epoch and its offsets, starting at `first`.

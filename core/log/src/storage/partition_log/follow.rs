@@ -6,7 +6,7 @@ use std::io::IoSlice;
 use ottla_metadata::{EpochStart, LogExtent, is_internal_topic};
 use ottla_wire::base::{Bug, LeaderEpoch, Offset, Tick};
 use ottla_wire::record::{
-    Batch, BatchBuilder, BatchIter, Compression, NO_TIMESTAMP, RecordError, verify_crc,
+    Batch, BatchBuilder, BatchIter, Compression, Marker, NO_TIMESTAMP, RecordError, verify_crc,
 };
 
 use super::gather::{NextBatch, PendingWrite};
@@ -31,7 +31,7 @@ pub struct Replicated {
 struct Run {
     from: usize,
     metas: Vec<BatchMeta>,
-    producers: Vec<ProducerBatch>,
+    producers: Vec<(ProducerBatch, Option<Marker>)>,
     bytes: usize,
     epoch: LeaderEpoch,
 }
@@ -119,7 +119,14 @@ impl PartitionLog {
         let written = self.log.append_parts(now, &[IoSlice::new(batches)], &metas)?;
         self.appended(written, epoch, first.base_offset)?;
         if !Bug::FollowerSkipsProducerState.is_planted() {
-            producers.iter().for_each(|batch| self.producers.apply(batch));
+            let mut aborted = Vec::new();
+            for (batch, marker) in &producers {
+                match marker {
+                    Some(marker) => _ = self.apply_marker(batch, marker, &mut aborted),
+                    None => self.producers.apply(batch),
+                }
+            }
+            self.index_aborted(&aborted)?;
         }
         done.bytes += bytes as u64;
         done.rolled |= written.rolled.is_some();
@@ -166,6 +173,7 @@ impl PartitionLog {
             bytes: u64::from(size),
             duplicate: false,
             rolled: written.rolled.is_some(),
+            transactions: self.open_transactions(),
         }))
     }
 
@@ -256,7 +264,7 @@ impl Run {
             last_offset: batch.header.last_offset(),
             max_timestamp: batch.header.max_timestamp,
         });
-        self.producers.push(ProducerBatch::from(&batch.header));
+        self.producers.push((ProducerBatch::from(&batch.header), Marker::parse(batch)));
     }
 }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ottla_wire::base::{LeaderEpoch, Offset, Tick};
 use ottla_wire::record::{BatchHeader, Records, Validated};
 
-use super::append::{Examined, assign_offsets};
+use super::append::assign_offsets;
 use super::{AppendContext, AppendError, AppendInfo, BatchMeta, PartitionLog, StorageError};
 use crate::partition::{ProducerBatch, ProducerUndo};
 
@@ -79,41 +79,44 @@ impl PartitionLog {
         let (appends, mut staged) = (appends.into_iter(), Staged::new());
         staged.batches.reserve(appends.size_hint().0);
         for (records, context) in appends {
-            let epoch = context.leader_epoch;
-            if self.log.health().is_rejecting() {
-                // The directory is rejecting records, so this append may be refused. Write the
-                // staged batches first, because a refusal updates the producer's state, which must
-                // reflect their result.
-                self.write_staged(now, &mut staged, outcomes);
-            }
-            let examined = match self.log.health().check() {
-                Ok(()) => self.examine(now, records, context),
-                Err(error) => Err(error.into()),
-            };
-            let outcome = match examined {
+            let valid = self.log.health().check().map_err(AppendError::from);
+            let outcome = match valid.and_then(|()| self.validate(now, records, context)) {
+                Ok(checked) => self.gather(now, checked, context, &mut staged, outcomes),
                 Err(rejected) => Err(rejected),
-                Ok(Examined::Duplicate(info)) => {
-                    let log_end = staged.end().unwrap_or(info.log_end);
-                    Ok(AppendInfo { log_end, ..info })
-                }
-                Ok(Examined::Fresh(mut checked, producer)) => {
-                    let mut joins = self.joins(now, &staged, &checked, epoch);
-                    if !joins {
-                        self.write_staged(now, &mut staged, outcomes);
-                        joins = self.joins(now, &staged, &checked, epoch);
-                    }
-                    if joins {
-                        Ok(self.stage(&mut staged, checked, producer, epoch, outcomes.len()))
-                    } else {
-                        // The batch cannot be staged even on its own, because it will be the first
-                        // batch of a segment. Such a batch is written alone.
-                        self.write(now, &mut checked, producer, epoch)
-                    }
-                }
             };
             outcomes.push(outcome);
         }
         self.write_staged(now, &mut staged, outcomes);
+    }
+
+    /// Stages a batch, or writes it alone. If the staged batches have to be written first, it is
+    /// examined only afterwards, so that it cannot follow a batch whose write has failed.
+    fn gather(
+        &mut self,
+        now: Tick,
+        checked: Validated,
+        context: AppendContext,
+        staged: &mut Staged,
+        outcomes: &mut [AppendOutcome],
+    ) -> AppendOutcome {
+        let epoch = context.leader_epoch;
+        // A marker cannot be rolled back, a condition needs the real log end offset, and a
+        // rejection for lack of space changes the producer's state.
+        let is_alone = checked.header.is_control()
+            || checked.condition.is_some()
+            || context.expected_offset.is_some()
+            || self.log.health().is_rejecting();
+        if is_alone || !self.joins(now, staged, &checked, epoch) {
+            self.write_staged(now, staged, outcomes);
+            // The first batch of a segment cannot be staged either.
+            if is_alone || !self.joins(now, staged, &checked, epoch) {
+                return self.append_alone(now, checked, context);
+            }
+        }
+        Ok(match self.examine(&checked, context)? {
+            Some(info) => AppendInfo { log_end: staged.end().unwrap_or(info.log_end), ..info },
+            None => self.stage(staged, checked, epoch, outcomes.len()),
+        })
     }
 
     /// Whether a batch can share a segment and a write with the staged ones.
@@ -146,7 +149,6 @@ impl PartitionLog {
         &mut self,
         staged: &mut Staged,
         mut checked: Validated,
-        mut producer: ProducerBatch,
         epoch: LeaderEpoch,
         from: usize,
     ) -> AppendInfo {
@@ -154,6 +156,7 @@ impl PartitionLog {
         if staged.batches.is_empty() {
             (staged.epoch, staged.from) = (epoch, from);
         }
+        let mut producer = ProducerBatch::from(&checked.header);
         let meta = assign_offsets(&mut checked, &mut producer, first, epoch);
         let log_append_time = checked.log_append_time;
         staged.push(checked, meta);
@@ -168,6 +171,7 @@ impl PartitionLog {
             bytes: u64::from(meta.size),
             duplicate: false,
             rolled: false,
+            transactions: self.open_transactions(),
         }
     }
 

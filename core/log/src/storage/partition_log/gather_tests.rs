@@ -81,7 +81,7 @@ fn appends(steps: &[Step]) -> Vec<(Records, AppendContext)> {
             }
             Step::Garbage => Bytes::from_static(&[1; 80]).into(),
         };
-        out.push((records, AppendContext { leader_epoch, origin: AppendOrigin::Client }));
+        out.push((records, AppendContext::new(leader_epoch, AppendOrigin::Client)));
     }
     out
 }

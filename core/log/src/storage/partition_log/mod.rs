@@ -1,7 +1,7 @@
 //! A partition's log with its producer state and leader epoch cache: Kafka's `UnifiedLog`.
 //!
 //! ```text
-//! append: validate -> sequence check -> assign offsets -> Log -> (rolled? snapshot) -> apply
+//! append: validate -> producer check -> assign offsets -> Log -> (rolled? snapshot) -> apply
 //! open:   Log::open, visiting each scanned batch -> newest snapshot -> replay missing batches
 //! ```
 //!
@@ -13,11 +13,13 @@ mod follow;
 mod gather;
 mod open;
 mod queries;
+mod replay;
+mod transactions;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-pub use append::{AppendContext, AppendError, AppendInfo, AppendOrigin};
+pub use append::{AppendContext, AppendError, AppendInfo, AppendOrigin, OffsetMismatch};
 pub use follow::Replicated;
 pub use gather::AppendOutcome;
 use ottla_wire::base::{LeaderEpoch, Offset, Tick};
@@ -28,7 +30,9 @@ use super::{
     Appended, BatchMeta, EpochStart, FlushJob, Log, LogConfig, Recovery, Retired, ScanDecision,
     ScanResult, StorageError, TruncationReason,
 };
-use crate::partition::{LeaderEpochCache, LogBounds, ProducerStates, encode_snapshot};
+use crate::partition::{
+    LeaderEpochCache, LogBounds, ProducerStates, UnstableOffsets, encode_snapshot,
+};
 
 /// The settings that apply to a partition's log.
 #[derive(Clone, Debug)]
@@ -45,6 +49,13 @@ pub struct PartitionLog {
     log: Log,
     rules: PartitionLogRules,
     producers: ProducerStates,
+    /// The completed transactions whose markers may be above the high watermark. Its oldest open
+    /// transaction is only updated by markers; `producers` has the current one.
+    unstable: UnstableOffsets,
+    /// The offset at which the last replay of the producer state started.
+    replayed_from: Offset,
+    /// No abort marker is above this offset, so reads that start above it need no index.
+    last_abort: Option<Offset>,
     epochs: LeaderEpochCache,
     /// Offsets of the producer snapshots on disk.
     snapshots: BTreeSet<Offset>,
@@ -286,7 +297,12 @@ impl PartitionLog {
         if self.epochs.truncate_from_end(end) {
             self.write_epochs()?;
         }
-        self.rebuild_producers(now)
+        // Without its producer state the log would serve aborted records and accept duplicates.
+        let rebuilt = self.replay_from_snapshot(now).and_then(|replay| self.adopt(replay));
+        rebuilt.map_err(|error| match error {
+            StorageError::Io { .. } => self.log.health().fail(error),
+            other => other,
+        })
     }
 
     /// Closes the log cleanly, writing the producer snapshot and the indexes. Returns the flush
@@ -320,6 +336,9 @@ impl PartitionLog {
     /// segment but the first gets a snapshot, even if there are no producers.
     fn snapshot_at(&mut self, offset: Offset) -> Result<(), StorageError> {
         if offset > self.newest_snapshot() {
+            if self.producers.has_markers() && offset > self.log.first_base_offset() {
+                self.log.create_txn_index(offset.plus(-1))?;
+            }
             self.log.write_snapshot(offset, &encode_snapshot(&self.producers))?;
             self.log.snapshot_unsynced(offset);
             self.snapshots.insert(offset);

@@ -3,11 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ottla_wire::base::{Bug, Offset, Tick};
-use ottla_wire::record::BatchHeader;
+use ottla_wire::base::{Bug, Offset};
+use ottla_wire::record::{BatchHeader, Marker};
 
+use super::replay::Replay;
+use super::transactions::IndexCheck;
 use super::{PartitionLog, PartitionLogRules, Recovery, StorageError, Synced};
-use crate::partition::{LeaderEpochCache, ProducerBatch, ProducerStates, decode_snapshot};
+use crate::partition::{
+    LeaderEpochCache, ProducerBatch, ProducerStates, UnstableOffsets, decode_snapshot,
+};
 use crate::storage::names::{self, FileKind};
 use crate::storage::{BatchVisitor, DirEntry, Log, OpenLog, read_leader_epochs};
 
@@ -42,6 +46,9 @@ impl PartitionLog {
             log: Log::create(open.env.clone(), open.dir, partition, config, open.now)?,
             producers: ProducerStates::new(rules.producer_expiration_ms),
             rules,
+            unstable: UnstableOffsets::default(),
+            replayed_from: Offset::ZERO,
+            last_abort: None,
             epochs: LeaderEpochCache::default(),
             snapshots: BTreeSet::new(),
             synced: Synced::default(),
@@ -69,14 +76,12 @@ impl PartitionLog {
         let mut rebuild = Rebuild {
             open,
             snapshots: &on_disk,
-            producers: ProducerStates::new(rules.producer_expiration_ms),
+            replay: Replay::new(Offset::ZERO, ProducerStates::new(rules.producer_expiration_ms)),
             epochs,
             scanned_from: None,
-            covered: false,
-            applied_from: Offset::ZERO,
         };
         let (mut log, recovery) = Log::open_listed(open, &files, &mut rebuild)?;
-        let Rebuild { producers, mut epochs, scanned_from, covered, .. } = rebuild;
+        let Rebuild { replay, mut epochs, scanned_from, .. } = rebuild;
         if !believed {
             let mut found = LeaderEpochCache::default();
             match log.visit(log.log_start_offset(), &mut Epochs(&mut found)) {
@@ -95,8 +100,11 @@ impl PartitionLog {
         let snapshots = on_disk;
         let mut this = Self {
             log,
+            producers: ProducerStates::new(rules.producer_expiration_ms),
             rules,
-            producers,
+            unstable: UnstableOffsets::default(),
+            replayed_from: Offset::ZERO,
+            last_abort: None,
             epochs,
             snapshots,
             synced: Synced::default(),
@@ -110,16 +118,8 @@ impl PartitionLog {
         } else if scanned_from.is_some() && has_epochs(&files) {
             this.log.leader_epochs_unsynced();
         }
-        match scanned_from {
-            // The recovery scan started at a producer snapshot or at the start of the log, so the
-            // producer state is already complete.
-            Some(from) if covered || from <= this.log.first_base_offset() => {}
-            Some(_) => this.rebuild_producers(open.now)?,
-            // Nothing was scanned, and a cleanly closed log without any snapshot predates
-            // idempotent producers (KIP-98), so there is no producer state to rebuild.
-            None if open.state.clean && this.snapshots.is_empty() => {}
-            None => this.rebuild_producers(open.now)?,
-        }
+        let scan = scanned_from.map(|from| ScanReplay { from, replay });
+        this.load_producers(open, scan, &files, &recovery)?;
         if scanned_from.is_some() {
             this.take_snapshot()?;
         }
@@ -142,34 +142,39 @@ impl PartitionLog {
         Ok((this, recovery))
     }
 
-    /// Loads the newest valid snapshot and replays the log after it.
-    pub(super) fn rebuild_producers(&mut self, now: Tick) -> Result<(), StorageError> {
-        self.producers.clear();
-        // Records before the log start offset still contribute producer state while they exist.
-        let mut from = self.log.first_base_offset();
-        while let Some(newest) = self.snapshots.last().copied() {
-            let content = self.log.read_snapshot(newest)?.unwrap_or_default();
-            match decode_snapshot(&content) {
-                Ok(entries) => {
-                    for (id, state) in entries {
-                        self.producers.restore(id, state, now.wall_ms);
-                    }
-                    from = from.max(newest);
-                    break;
-                }
-                Err(error) => {
-                    let partition = self.log.partition();
-                    tracing::warn!(%partition, offset = %newest, %error, "deleting bad snapshot");
-                    self.log.delete_snapshot(newest)?;
-                    self.snapshots.remove(&newest);
-                }
+    /// Completes the producer state and checks the transaction indexes.
+    fn load_producers(
+        &mut self,
+        open: &OpenLog<'_>,
+        scan: Option<ScanReplay>,
+        files: &[DirEntry],
+        recovery: &Recovery,
+    ) -> Result<(), StorageError> {
+        let indexed = files.iter().filter_map(|file| match names::classify(&file.name) {
+            FileKind::TxnIndex(base) => Some(base),
+            _ => None,
+        });
+        let indexed: BTreeSet<Offset> = indexed.collect();
+        let first = self.log.first_base_offset();
+        let replay = match scan {
+            // The recovery scan started at a producer snapshot or at the start of the log, so the
+            // producer state is already complete.
+            Some(ScanReplay { from, replay }) if from <= replay.from.max(first) => replay,
+            // Nothing was scanned, and a cleanly closed log without any snapshot predates
+            // idempotent producers (KIP-98), so there is no producer state to rebuild.
+            None if open.state.clean && self.snapshots.is_empty() && indexed.is_empty() => {
+                return Ok(());
             }
-        }
-        if from >= self.log.log_end_offset() {
-            return Ok(());
-        }
-        let mut replay = Replay { producers: &mut self.producers, from };
-        self.log.visit(from, &mut replay)
+            Some(_) | None => self.replay_from_snapshot(open.now)?,
+        };
+        let check = IndexCheck {
+            has_markers: !indexed.is_empty() || replay.producers.has_markers(),
+            lost_indexes: recovery.rebuilt_indexes > 0,
+            replayed_from: replay.from,
+            indexed,
+        };
+        self.check_txn_indexes(open.now, &check)?;
+        self.adopt(replay)
     }
 
     /// Deletes snapshots beyond the log end offset and, except for the newest, those that match no
@@ -247,35 +252,37 @@ struct Rebuild<'a> {
     open: &'a OpenLog<'a>,
     /// The snapshots on disk.
     snapshots: &'a BTreeSet<Offset>,
-    producers: ProducerStates,
+    replay: Replay,
     epochs: LeaderEpochCache,
     scanned_from: Option<Offset>,
-    /// Whether the loaded producer snapshot reaches the offset at which the scan started, so that
-    /// no batch is missing from the producer state.
-    covered: bool,
-    applied_from: Offset,
+}
+
+/// The replay of the batches that the recovery scan read from offset `from` on.
+struct ScanReplay {
+    from: Offset,
+    replay: Replay,
 }
 
 impl BatchVisitor for Rebuild<'_> {
     fn begin(&mut self, from: Offset) {
-        self.producers.clear();
         // Drop the checkpointed leader epochs from the scan's start offset on. They are rebuilt
         // from the scanned batches, which are more reliable.
         self.epochs.truncate_from_end(from);
         let (at, entries) = self.newest_snapshot(from).unwrap_or_default();
-        self.covered = at >= from;
         self.scanned_from = Some(from);
-        self.applied_from = at;
+        (self.replay.from, self.replay.next) = (at, at);
         for (id, state) in entries {
-            self.producers.restore(id, state, self.open.now.wall_ms);
+            self.replay.producers.restore(id, state, self.open.now.wall_ms);
         }
     }
 
     fn visit(&mut self, header: &BatchHeader) {
         Epochs(&mut self.epochs).visit(header);
-        if header.base_offset >= self.applied_from {
-            self.producers.apply(&ProducerBatch::from(header));
-        }
+        self.replay.visit(header);
+    }
+
+    fn marker(&mut self, header: &BatchHeader, marker: Marker) {
+        self.replay.marker(header, marker);
     }
 }
 
@@ -290,21 +297,5 @@ impl Rebuild<'_> {
             let content = env.disk.read_small(&path, MAX_SNAPSHOT).ok()??;
             Some((*offset, decode_snapshot(&content).ok()?))
         })
-    }
-}
-
-/// A visitor that replays the batches after a snapshot.
-struct Replay<'a> {
-    producers: &'a mut ProducerStates,
-    from: Offset,
-}
-
-impl BatchVisitor for Replay<'_> {
-    fn begin(&mut self, _from: Offset) {}
-
-    fn visit(&mut self, header: &BatchHeader) {
-        if header.base_offset >= self.from {
-            self.producers.apply(&ProducerBatch::from(header));
-        }
     }
 }

@@ -71,7 +71,7 @@ pub(super) fn append(
     records: Bytes,
 ) -> Result<AppendInfo, AppendError> {
     let leader_epoch = LeaderEpoch(epoch);
-    let context = AppendContext { leader_epoch, origin: AppendOrigin::Client };
+    let context = AppendContext::new(leader_epoch, AppendOrigin::Client);
     log.append_as_leader(Tick::at(1000), records, context)
 }
 
@@ -108,7 +108,7 @@ fn a_duplicate_is_answered_with_its_offsets_and_not_written() {
 #[test]
 fn a_coordinator_may_leave_gaps() {
     let (_, mut log) = fresh();
-    let context = AppendContext { leader_epoch: LeaderEpoch(0), origin: AppendOrigin::Coordinator };
+    let context = AppendContext::new(LeaderEpoch(0), AppendOrigin::Coordinator);
     for sequence in [0, 9] {
         log.append_as_leader(Tick::at(1), batch(7, 0, sequence, 1), context).expect("appended");
     }

@@ -77,7 +77,7 @@ fn append(log: &mut PartitionLog, epoch: i32, batches: std::ops::Range<i32>) {
         }
         let batch: Bytes = builder.build(Offset(0), LeaderEpoch::NONE, Compression::None);
         let leader_epoch = LeaderEpoch(epoch);
-        let context = AppendContext { leader_epoch, origin: AppendOrigin::Client };
+        let context = AppendContext::new(leader_epoch, AppendOrigin::Client);
         log.append_as_leader(Tick::at(1000), batch, context).expect("appended");
     }
 }

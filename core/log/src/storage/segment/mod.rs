@@ -1,4 +1,4 @@
-//! One segment: a file of batches and its two indexes.
+//! One segment: a file of batches and its indexes.
 //!
 //! ```text
 //! 0        8        12       16   17       21
@@ -26,14 +26,14 @@ use std::sync::Arc;
 
 use ottla_wire::base::Offset;
 pub use recover::BatchVisitor;
-pub(crate) use recover::Scan;
+pub(crate) use recover::{Scan, read_marker};
 pub(crate) use rescan::ScanState;
 pub(crate) use scanner::{Corruption, Part, ScanStart, SegmentScanner};
 pub(crate) use truncate::unused_quarantine_path;
 pub(crate) use walk::{Step, Walk};
 
 use self::recent::Recent;
-use super::index::{IndexFile, LogLocation, OffsetEntry, TimeEntry};
+use super::index::{IndexFile, LogLocation, OffsetEntry, TimeEntry, TxnIndex};
 use super::log::reserve::{Excess, Reserved};
 use super::unsynced::Unsynced;
 use super::{DiskFile, OpenMode, Problem, StorageError, names};
@@ -71,6 +71,7 @@ pub(crate) struct Segment {
     file: Option<Arc<dyn DiskFile>>,
     offset_index: IndexFile<OffsetEntry>,
     time_index: IndexFile<TimeEntry>,
+    txn_index: TxnIndex,
     /// The largest timestamp and its batch; `None` until read from the time index.
     largest: Option<TimestampOffset>,
     /// The largest timestamp of the first batch, from which `segment.ms` is measured.
@@ -99,6 +100,7 @@ impl Segment {
             file: None,
             offset_index: IndexFile::new(),
             time_index: IndexFile::new(),
+            txn_index: TxnIndex::default(),
             largest: Some(TimestampOffset { timestamp: -1, offset: base_offset }),
             first_timestamp: None,
             created_ms,
@@ -132,6 +134,11 @@ impl Segment {
     /// The file's preallocation state.
     pub(crate) fn reserved(&mut self) -> &mut Reserved {
         &mut self.reserved
+    }
+
+    /// The index of aborted transactions.
+    pub(crate) fn txn_index(&mut self) -> &mut TxnIndex {
+        &mut self.txn_index
     }
 
     /// The segment's size in bytes.
@@ -274,6 +281,7 @@ impl Segment {
     /// rolled or its log is closed (`LogSegment.onBecomeInactiveSegment`). If this or the roll
     /// fails, the segment remains writable.
     pub(crate) fn seal(&mut self, location: LogLocation<'_>) -> Result<(), StorageError> {
+        self.txn_index.write_tail(location, self.base_offset)?;
         if self.is_untouched() {
             return Ok(());
         }
@@ -360,6 +368,7 @@ impl Segment {
         }
         self.offset_index.prepare_sync(location, self.base_offset)?;
         self.time_index.prepare_sync(location, self.base_offset)?;
+        self.txn_index.write_tail(location, self.base_offset)?;
         if self.file.is_none() {
             // The segment's own file is closed, so close its index files too. After a crash there
             // can be more unsynced segments than the process has file descriptors.
@@ -399,6 +408,7 @@ impl Segment {
         }
         files.extend(self.offset_index.take_unsynced(location, base));
         files.extend(self.time_index.take_unsynced(location, base));
+        files.extend(self.txn_index.take_unsynced(location, base));
     }
 
     /// Returns the file if the segment is sealed and has preallocated space to release.

@@ -4,8 +4,10 @@
 //! torn tail is truncated; any other corruption stays in the file and is recorded. The indexes are
 //! rebuilt as appends would have built them.
 
+use std::sync::Arc;
+
 use ottla_wire::base::Offset;
-use ottla_wire::record::BatchHeader;
+use ottla_wire::record::{Batch, BatchHeader, Marker, verify_crc};
 
 use super::super::log::reserve::MIN_PREALLOCATE_SIZE;
 use super::scanner::ScanStart;
@@ -15,7 +17,7 @@ use super::{
 };
 use crate::storage::error::Problem;
 use crate::storage::index::{LogLocation, OffsetEntry};
-use crate::storage::{StorageError, names};
+use crate::storage::{DiskFile, StorageError, names};
 
 /// Receives the headers of the batches that recovery reads, in order and without gaps.
 pub trait BatchVisitor {
@@ -24,6 +26,27 @@ pub trait BatchVisitor {
     fn begin(&mut self, from: Offset);
     /// Receives the next batch's header.
     fn visit(&mut self, header: &BatchHeader);
+    /// Receives the transaction marker of the batch that was just visited.
+    fn marker(&mut self, _header: &BatchHeader, _marker: Marker) {}
+}
+
+/// Reads the transaction marker of the batch at `position`, if it is one. A checksum mismatch is
+/// the inner error.
+pub(crate) fn read_marker(
+    file: &dyn DiskFile,
+    position: u64,
+    header: &BatchHeader,
+) -> std::io::Result<Result<Option<Marker>, Problem>> {
+    /// Far above the 78 bytes of a marker; the size in an unverified header may be corrupt.
+    const MAX_BYTES: usize = 4096;
+    let size = header.size_in_bytes();
+    if !header.is_control() || !header.has_producer_id() || size > MAX_BYTES {
+        return Ok(Ok(None));
+    }
+    let mut bytes = vec![0; size];
+    file.read_at(&mut bytes, position)?;
+    let batch = Batch { header: *header, position: 0, bytes: &bytes };
+    Ok(verify_crc(&bytes).map(|()| Marker::parse(&batch)).map_err(|_| Problem::Checksum))
 }
 
 /// A no-op visitor.
@@ -165,7 +188,8 @@ impl Segment {
     ) -> Result<Scanned, StorageError> {
         let path = scan.location.path(self.base_offset, names::LOG);
         let file = self.file(scan.location)?;
-        let mut scanner = SegmentScanner::new(file, self.base_offset, start, self.size, scan.limit);
+        let mut scanner =
+            SegmentScanner::new(Arc::clone(&file), self.base_offset, start, self.size, scan.limit);
         let mut largest = self.largest(scan.location)?;
         self.bytes_since_index = 0;
         let (mut batches, mut torn) = (0, None);
@@ -175,6 +199,12 @@ impl Segment {
             match part {
                 Part::Batch(batch) => {
                     scan.visitor.visit(&batch.header);
+                    let marker = read_marker(&*file, batch.position.into(), &batch.header);
+                    if let Ok(Some(marker)) =
+                        marker.map_err(|e| StorageError::io("read", &path, e))?
+                    {
+                        scan.visitor.marker(&batch.header, marker);
+                    }
                     let meta = meta_of(&batch.header);
                     self.index_recovered(batch.position, &meta, &mut largest, scan.interval);
                     batches += 1;

@@ -1,0 +1,114 @@
+//! Rebuilds the state of producers and transactions from a snapshot and the batches after it.
+
+use ottla_wire::base::{Offset, Tick};
+use ottla_wire::record::{BatchHeader, Marker};
+
+use super::transactions::end_transaction;
+use super::{PartitionLog, StorageError};
+use crate::partition::{
+    AbortedTxn, ProducerBatch, ProducerStates, TransactionChange, UnstableOffsets, decode_snapshot,
+};
+use crate::storage::BatchVisitor;
+
+/// A visitor that applies the batches from `from` on, each once.
+pub(super) struct Replay {
+    /// The offset at which `producers` started.
+    pub(super) from: Offset,
+    /// The offset up to which batches have been applied.
+    pub(super) next: Offset,
+    pub(super) producers: ProducerStates,
+    pub(super) unstable: UnstableOffsets,
+    pub(super) aborted: Vec<AbortedTxn>,
+}
+
+impl Replay {
+    /// Starts with the state of the producers before offset `from`.
+    pub(super) fn new(from: Offset, producers: ProducerStates) -> Self {
+        Self {
+            from,
+            next: from,
+            producers,
+            unstable: UnstableOffsets::default(),
+            aborted: Vec::new(),
+        }
+    }
+}
+
+impl BatchVisitor for Replay {
+    fn begin(&mut self, _from: Offset) {}
+
+    fn visit(&mut self, header: &BatchHeader) {
+        if header.base_offset >= self.next && !header.is_control() {
+            self.producers.apply(&ProducerBatch::from(header));
+            self.next = header.next_offset();
+        }
+    }
+
+    fn marker(&mut self, header: &BatchHeader, marker: Marker) {
+        if header.base_offset >= self.next {
+            let batch = ProducerBatch::from(header);
+            let change = end_transaction(&mut self.producers, &batch, &marker, &mut self.aborted);
+            self.unstable.apply(change);
+            self.next = header.next_offset();
+        }
+    }
+}
+
+impl PartitionLog {
+    /// Loads the newest valid snapshot, deleting invalid ones, and replays the log after it.
+    pub(super) fn replay_from_snapshot(&mut self, now: Tick) -> Result<Replay, StorageError> {
+        let mut replay = self.start_replay(now, self.log.log_end_offset())?;
+        while let Some(bad) = self.snapshots.last().copied().filter(|it| *it > replay.from) {
+            let partition = self.log.partition();
+            tracing::warn!(%partition, offset = %bad, "deleting bad snapshot");
+            self.log.delete_snapshot(bad)?;
+            self.snapshots.remove(&bad);
+        }
+        self.log.visit(replay.from, &mut replay)?;
+        Ok(replay)
+    }
+
+    /// Starts a replay at the newest valid snapshot at or before `upto`, or at the first segment.
+    /// Records before the log start offset still contribute producer state while they exist.
+    pub(super) fn start_replay(&self, now: Tick, upto: Offset) -> Result<Replay, StorageError> {
+        let first = self.log.first_base_offset();
+        for offset in self.snapshots.range(..=upto).rev() {
+            if let Some(producers) = self.read_snapshot(now.wall_ms, *offset)? {
+                return Ok(Replay::new(first.max(*offset), producers));
+            }
+        }
+        Ok(Replay::new(first, ProducerStates::new(self.rules.producer_expiration_ms)))
+    }
+
+    /// The producers in the snapshot at `offset` that have not expired by `now_ms`; `None` if the
+    /// snapshot is missing or invalid.
+    pub(super) fn read_snapshot(
+        &self,
+        now_ms: i64,
+        offset: Offset,
+    ) -> Result<Option<ProducerStates>, StorageError> {
+        let content = self.log.read_snapshot(offset)?.unwrap_or_default();
+        let Ok(entries) = decode_snapshot(&content) else { return Ok(None) };
+        let mut producers = ProducerStates::new(self.rules.producer_expiration_ms);
+        entries.into_iter().for_each(|(id, state)| producers.restore(id, state, now_ms));
+        Ok(Some(producers))
+    }
+
+    /// Takes over the result of a replay to the log end offset, and brings the transaction indexes
+    /// in line with it.
+    pub(super) fn adopt(&mut self, replay: Replay) -> Result<(), StorageError> {
+        let Replay { from, producers, mut unstable, aborted, .. } = replay;
+        unstable.apply(TransactionChange {
+            first_open: producers.first_open_offset(),
+            completed: None,
+        });
+        self.producers = producers;
+        self.unstable.replace_from(from, unstable);
+        self.replayed_from = from;
+        self.last_abort = self.last_abort.max(aborted.last().map(|txn| txn.last_offset));
+        if self.last_abort >= Some(from) {
+            self.changed |= self.log.replace_aborted(from, &aborted)?;
+        }
+        Ok(())
+    }
+}
