@@ -17,6 +17,7 @@ mod quotas;
 mod records;
 mod replicas;
 mod topics;
+mod transactions;
 
 use std::cell::RefCell;
 use std::fmt;
@@ -41,6 +42,10 @@ pub use quotas::{QuotaMatch, Quotas, ScramUser};
 pub use replicas::ReplicaRecords;
 use tokio::sync::{Semaphore, oneshot};
 pub use topics::{NewPartitions, NewTopic};
+pub use transactions::{
+    AbortMarker, AbortedTransaction, ProducerDescription, StableBatches, TransactionDescription,
+    TransactionFilter, TransactionListing,
+};
 
 use super::cluster::{Cluster, Route};
 use super::{ClientConfig, ClientError};

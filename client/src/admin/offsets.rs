@@ -9,7 +9,7 @@ use ottla_wire::base::{Offset, TopicPartition};
 
 use super::calls::{Fanned, LeaderCall, by_leader, group_by_topic};
 use super::{Admin, text};
-use crate::ClientError;
+use crate::{ClientError, IsolationLevel};
 
 /// Selects the offset to look up in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +57,8 @@ impl OffsetSpec {
 
 /// The latest ListOffsets version. It has the same schema as version 10.
 const LATEST: i16 = 11;
+/// The first ListOffsets version with an isolation level.
+const WITH_ISOLATION: i16 = 2;
 
 /// The result of an offset lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,11 +100,27 @@ impl Admin {
         &self,
         wanted: &BTreeMap<TopicPartition, OffsetSpec>,
     ) -> Result<Listed, ClientError> {
+        self.offsets_with(wanted, IsolationLevel::ReadUncommitted).await
+    }
+
+    /// Like [`offsets`](Self::offsets), as a consumer with this isolation level sees them. With
+    /// `read_committed`, the latest offset is the last stable offset.
+    ///
+    /// # Errors
+    /// The client is closed.
+    pub async fn offsets_with(
+        &self,
+        wanted: &BTreeMap<TopicPartition, OffsetSpec>,
+        isolation: IsolationLevel,
+    ) -> Result<Listed, ClientError> {
+        let is_committed = isolation == IsolationLevel::ReadCommitted;
         let specs = wanted.clone();
         let since = wanted.values().map(|spec| spec.min_version()).max().unwrap_or(1);
         let call = LeaderCall {
-            versions: (since, LATEST),
-            build: move |partitions: &[TopicPartition]| request(partitions, &specs),
+            versions: (if is_committed { since.max(WITH_ISOLATION) } else { since }, LATEST),
+            build: move |partitions: &[TopicPartition]| {
+                request(partitions, &specs).with_isolation_level(is_committed.into())
+            },
             read: |response: ListOffsetsResponse| read(&response),
         };
         let partitions: Vec<TopicPartition> = wanted.keys().cloned().collect();
