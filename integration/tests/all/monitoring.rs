@@ -18,8 +18,8 @@ const SCRAPE_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(crate) struct Done {
     pub(crate) code: i32,
-    out: String,
-    err: String,
+    pub(crate) out: String,
+    pub(crate) err: String,
 }
 
 pub(crate) fn run(words: &str, bootstrap: &str, input: &str) -> Done {
@@ -49,8 +49,12 @@ pub(crate) struct Observed {
 impl Observed {
     /// Starts `count` voters with `min.insync.replicas=2`.
     pub(crate) fn start(count: u8) -> Self {
-        let options = monitored().set("min.insync.replicas", 2);
-        let nodes = OttlaCluster::start(count.into(), &options);
+        Self::start_with(count, &monitored().set("min.insync.replicas", 2))
+    }
+
+    /// Starts `count` voters with these options, which must include those of [`monitored`].
+    pub(crate) fn start_with(count: u8, options: &OttlaOptions) -> Self {
+        let nodes = OttlaCluster::start(count.into(), options);
         let mut cluster = Self { nodes, count: count.into() };
         cluster.wait_for_metric("kafka_brokers", count.into());
         cluster
@@ -73,7 +77,7 @@ impl Observed {
         cluster
     }
 
-    fn run(&mut self, words: &str) -> Done {
+    pub(crate) fn run(&mut self, words: &str) -> Done {
         run(words, &self.nodes.node(1).bootstrap(), "")
     }
 
@@ -88,7 +92,7 @@ impl Observed {
         (1..=self.count).map(|id| Page::scrape(self.nodes.node(id))).collect()
     }
 
-    fn metric(&mut self, prefix: &str) -> Option<f64> {
+    pub(crate) fn metric(&mut self, prefix: &str) -> Option<f64> {
         sum(self.scrape().iter().flatten(), prefix)
     }
 
@@ -296,17 +300,16 @@ fn consume_joins_no_group_and_follows_new_partitions() {
 }
 
 #[test]
-fn topic_settings_take_durations_and_warn_that_nothing_is_compacted() {
+fn topic_settings_take_durations_and_compaction_is_no_problem() {
     let broker = OttlaOptions::default().start();
     let run = |words: &str| run(words, &broker.bootstrap(), "");
-    let unsupported = "log compaction is not supported yet";
-    assert!(run("topics create c --config cleanup.policy=compact").err.contains(unsupported));
+    assert_eq!(run("topics create c --config cleanup.policy=compact").err, "");
     assert_eq!(run("topics create d --config retention.ms=2h").err, "");
     let report = run("doctor").out;
-    assert_eq!(report.matches("c: has cleanup.policy=compact").count(), 1, "{report}");
+    assert!(!report.contains("compact"), "{report}");
     let altered =
         run("configs alter d --add-config retention.ms=7d,cleanup.policy=[delete,compact]");
-    assert!(altered.code == 0 && altered.err.contains(unsupported), "{altered:?}");
+    assert!(altered.code == 0 && altered.err.is_empty(), "{altered:?}");
     assert!(run("topics describe d").out.contains("retention.ms=604800000"));
 }
 

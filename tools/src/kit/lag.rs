@@ -4,10 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
-use ottla_client::admin::{GroupDescription, OffsetSpec};
-use ottla_client::{Admin, ClientError};
-use ottla_coordinator::group::{Lag, LagOffsets};
-use ottla_wire::base::{Offset, TopicName, TopicPartition};
+use ottla_client::admin::{GroupDescription, OffsetSpec, StableBatches};
+use ottla_client::{Admin, ClientError, IsolationLevel};
+use ottla_coordinator::group::{Aborted, Lag, LagOffsets, Scan};
+use ottla_wire::base::{Offset, ProducerId, TopicName, TopicPartition};
+
+/// A fetch size that suffices for a marker or an empty batch.
+const MARKER_BYTES: i32 = 128;
+/// The fetch size per partition while searching for a readable record.
+const SCAN_BYTES: i32 = 1 << 20;
+/// The maximum number of fetch rounds in that search. A group behind more aborted data than these
+/// cover is shown with the difference of the offsets.
+const SCAN_ROUNDS: usize = 64;
+
+/// An offset for each partition.
+type Offsets = BTreeMap<TopicPartition, Offset>;
 
 /// A group's position at one moment.
 #[derive(Clone, Debug, Default)]
@@ -31,6 +42,8 @@ pub struct LagSample {
     pub groups: BTreeMap<String, GroupSample>,
     /// The high watermarks that the leaders reported.
     pub ends: BTreeMap<TopicPartition, Offset>,
+    /// The last stable offsets of the partitions that groups consume.
+    pub stable_ends: BTreeMap<TopicPartition, Offset>,
 }
 
 /// What to measure.
@@ -72,29 +85,160 @@ impl LagQuery<'_> {
                 partitions.entry(TopicName::clone(&name)).or_default().push(at);
             }
         }
+        let consumed_and_led = led.iter().filter(|at| wanted.contains(&at.topic));
         let ends = offsets(admin, led.iter(), OffsetSpec::Latest).await?;
-        let covered: Vec<Vec<&TopicPartition>> = consumed
-            .iter()
-            .map(|topics| topics.iter().filter_map(|it| partitions.get(it)).flatten().collect())
-            .collect();
-        let uncommitted = samples.iter().zip(&covered).flat_map(|(sample, covered)| {
-            covered.iter().copied().filter(|at| !sample.committed.contains_key(at))
+        let stable_ends = stable_offsets(admin, consumed_and_led).await?;
+        let covered = consumed.iter().zip(&samples).map(|(topics, sample)| {
+            let covered = topics.iter().filter_map(|it| partitions.get(it)).flatten();
+            let position = |at: &TopicPartition| GroupPosition {
+                partition: at.clone(),
+                committed: sample.committed.get(at).copied(),
+            };
+            covered.map(position).collect::<Vec<_>>()
         });
-        let uncommitted = uncommitted.filter(|at| ends.get(at).is_some_and(|end| end.0 > 0));
-        let starts = offsets(admin, uncommitted, OffsetSpec::Earliest).await?;
+        let covered: Vec<_> = covered.collect();
+        let logs = Logs::read(admin, covered.iter().flatten(), stable_ends, &ends).await?;
         let mut groups = BTreeMap::new();
         for ((group, mut sample), covered) in self.groups.iter().zip(samples).zip(covered) {
-            let lag = |at: &&TopicPartition| {
-                let [committed, start, end] =
-                    [&sample.committed, &starts, &ends].map(|offsets| offsets.get(*at).copied());
-                Lag::of(LagOffsets { committed, start, end })
-            };
             let is_unknown = covered.is_empty() || sample.error.is_some();
-            sample.lag = if is_unknown { Lag::UNKNOWN } else { covered.iter().map(lag).sum() };
+            let lag = covered.iter().map(|position| logs.lag(position)).sum();
+            sample.lag = if is_unknown { Lag::UNKNOWN } else { lag };
             groups.insert(group.id.clone(), sample);
         }
-        Ok(LagSample { groups, ends })
+        Ok(LagSample { groups, ends, stable_ends: logs.stable_ends })
     }
+}
+
+/// A group's committed offset in one partition.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct GroupPosition {
+    pub(crate) partition: TopicPartition,
+    pub(crate) committed: Option<Offset>,
+}
+
+/// What the logs hold after the positions of groups.
+pub(crate) struct Logs {
+    starts: Offsets,
+    stable_ends: Offsets,
+    /// The searches for a readable record after the positions that needed one.
+    scans: BTreeMap<GroupPosition, Scan>,
+}
+
+impl Logs {
+    /// Fetches what the lag at `positions` depends on. `ends` are the high watermarks, fetched
+    /// before the last stable offsets, so that only an open transaction makes them higher.
+    ///
+    /// # Errors
+    /// The client is closed.
+    pub(crate) async fn read(
+        admin: &Admin,
+        positions: impl Iterator<Item = &GroupPosition>,
+        stable_ends: Offsets,
+        ends: &Offsets,
+    ) -> Result<Self, ClientError> {
+        let mut logs = Self { starts: Offsets::new(), stable_ends, scans: BTreeMap::new() };
+        let is_behind = |logs: &Self, position: &GroupPosition| {
+            let lag = logs.lag(position);
+            lag.records > 0 || lag.uncommitted > 0
+        };
+        let mut behind: Vec<_> = positions.filter(|it| is_behind(&logs, it)).collect();
+        let partitions = behind.iter().map(|position| &position.partition);
+        logs.starts = offsets(admin, partitions, OffsetSpec::Earliest).await?;
+        behind.retain(|position| logs.lag(position).records > 0);
+        let unreadable = logs.unreadable_tails(admin, &behind, ends).await?;
+        for position in behind.into_iter().filter(|it| unreadable.contains(&it.partition)) {
+            let from = position.committed.max(logs.starts.get(&position.partition).copied());
+            logs.scans.extend(from.map(|from| (position.clone(), Scan::at(from))));
+        }
+        logs.scan(admin).await?;
+        Ok(logs)
+    }
+
+    /// Returns the lag at one of the positions that were read.
+    pub(crate) fn lag(&self, position: &GroupPosition) -> Lag {
+        let GroupPosition { partition, committed } = position;
+        let scanned = self.scans.get(position).map(|scan| scan.next);
+        let start = scanned.or_else(|| self.starts.get(partition).copied());
+        let end = self.stable_ends.get(partition).copied();
+        Lag::of(LagOffsets { committed: *committed, start, end })
+    }
+
+    /// Returns the partitions whose last stable offset may not follow a readable record. The others
+    /// need no scan, so a topic without transactions costs only this one small fetch.
+    async fn unreadable_tails(
+        &self,
+        admin: &Admin,
+        behind: &[&GroupPosition],
+        ends: &Offsets,
+    ) -> Result<BTreeSet<TopicPartition>, ClientError> {
+        let tail = |position: &&GroupPosition| {
+            let end = self.stable_ends.get(&position.partition)?;
+            Some((position.partition.clone(), Offset(end.0 - 1)))
+        };
+        let tails: Offsets = behind.iter().filter_map(tail).collect();
+        if tails.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        let read = admin.read_stable(&tails, MARKER_BYTES).await?;
+        let is_unreadable = |at: &TopicPartition, tail: Offset| {
+            let Some(Ok(read)) = read.get(at) else { return false };
+            let mut scan = Scan::at(tail);
+            advance(&mut scan, read);
+            // A batch that was too large to be returned holds records. These can be aborted only if
+            // their marker follows, beyond the last stable offset.
+            let may_be_aborted = ends.get(at).is_some_and(|end| *end > tail.plus(1));
+            scan.next > tail || scan.found.is_none() && may_be_aborted
+        };
+        let unreadable = tails.iter().filter(|(at, tail)| is_unreadable(at, **tail));
+        Ok(unreadable.map(|(at, _)| at.clone()).collect())
+    }
+
+    /// Advances the scans until each has found a readable record or reached the end.
+    async fn scan(&mut self, admin: &Admin) -> Result<(), ClientError> {
+        let mut failed = BTreeSet::new();
+        for _ in 0..SCAN_ROUNDS {
+            let is_open = |at: &TopicPartition, scan: &Scan| {
+                self.stable_ends.get(at).is_some_and(|end| scan.is_open(*end))
+            };
+            // A request names a partition once. The scans of a partition are in the order of their
+            // offsets, and the one that is furthest ahead is the most likely to find nothing.
+            let open = self.scans.iter().map(|(position, scan)| (&position.partition, scan));
+            let open = open.filter(|(at, scan)| is_open(at, scan) && !failed.contains(*at));
+            let from: Offsets = open.map(|(at, scan)| (at.clone(), scan.next)).collect();
+            if from.is_empty() {
+                break;
+            }
+            let read = admin.read_stable(&from, SCAN_BYTES).await?;
+            let mut readable = Offsets::new();
+            for (GroupPosition { partition, .. }, scan) in &mut self.scans {
+                match read.get(partition) {
+                    Some(Ok(read)) if from.get(partition) == Some(&scan.next) => {
+                        advance(scan, read)
+                    }
+                    Some(Err(_)) => drop(failed.insert(partition.clone())),
+                    _ => {}
+                }
+                let is_before_end =
+                    self.stable_ends.get(partition).is_some_and(|it| scan.next < *it);
+                if scan.found.is_some() && is_before_end {
+                    readable.insert(partition.clone(), scan.next);
+                }
+            }
+            // A record that one group has yet to read lies ahead of all groups further back.
+            self.scans.retain(|position, scan| {
+                readable.get(&position.partition).is_none_or(|record| scan.next > *record)
+            });
+        }
+        Ok(())
+    }
+}
+
+fn advance(scan: &mut Scan, read: &StableBatches) {
+    let aborted = read.aborted.iter().map(|it| Aborted {
+        first_offset: it.first_offset,
+        producer_id: ProducerId(it.producer_id),
+    });
+    scan.advance_over(&read.batches, &aborted.collect::<Vec<_>>());
 }
 
 async fn position(admin: &Admin, group: &GroupDescription) -> GroupSample {
@@ -113,11 +257,29 @@ fn consumed(group: &GroupDescription, sample: &GroupSample) -> BTreeSet<TopicNam
 }
 
 /// Looks up an offset of each partition, and omits those whose leader does not report it.
-async fn offsets(
+pub(crate) async fn offsets(
     admin: &Admin,
     partitions: impl Iterator<Item = &TopicPartition>,
     which: OffsetSpec,
-) -> Result<BTreeMap<TopicPartition, Offset>, ClientError> {
-    let found = admin.offsets(&partitions.map(|at| (at.clone(), which)).collect()).await?;
+) -> Result<Offsets, ClientError> {
+    offsets_with(admin, partitions, which, IsolationLevel::ReadUncommitted).await
+}
+
+/// Like [`offsets`], for the last stable offsets.
+pub(crate) async fn stable_offsets(
+    admin: &Admin,
+    partitions: impl Iterator<Item = &TopicPartition>,
+) -> Result<Offsets, ClientError> {
+    offsets_with(admin, partitions, OffsetSpec::Latest, IsolationLevel::ReadCommitted).await
+}
+
+async fn offsets_with(
+    admin: &Admin,
+    partitions: impl Iterator<Item = &TopicPartition>,
+    which: OffsetSpec,
+    isolation: IsolationLevel,
+) -> Result<Offsets, ClientError> {
+    let wanted = partitions.map(|at| (at.clone(), which)).collect();
+    let found = admin.offsets_with(&wanted, isolation).await?;
     Ok(found.into_iter().filter_map(|(at, found)| Some((at, found.ok()??.offset))).collect())
 }

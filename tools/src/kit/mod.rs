@@ -79,7 +79,7 @@ mod formats;
 pub mod java;
 mod joptsimple;
 mod json_file;
-mod lag;
+pub(crate) mod lag;
 mod lookup;
 mod native;
 mod out;
@@ -120,7 +120,6 @@ pub use stale::is_quorum_lost;
 pub(crate) use stale::warn_if_stale;
 pub use stop::Stop;
 pub use tool::Tool;
-pub use topic_settings::{NOT_COMPACTED, asks_for_compaction, is_ottla};
 
 #[cfg(test)]
 mod tests;

@@ -44,7 +44,7 @@ use std::sync::Arc;
 pub use append::AppendFailure;
 pub use calls::{Call, Caller, Output, Outputs, Request, Response, Waiter};
 pub use coordinator::{GroupCoordinator, GroupSettings};
-pub use lag::{Lag, LagOffsets};
+pub use lag::{Aborted, Lag, LagOffsets, Scan};
 pub use load::{LoadedPart, Unreadable};
 pub use member_memory::MemberMemory;
 pub use records::{

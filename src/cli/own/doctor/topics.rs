@@ -9,8 +9,8 @@ use kafka_protocol::messages::metadata_response::{
 use ottla_client::admin::{ConfigEntry, ConfigSource, Reassignment, ResourceKind};
 use ottla_client::{Admin, ClientError};
 use ottla_log::storage::check::Severity;
-use ottla_metadata::is_internal_topic;
-use ottla_tools::kit::{NOT_COMPACTED, asks_for_compaction, counted, is_ottla};
+use ottla_metadata::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use ottla_tools::kit::counted;
 
 use super::min_isr::Replication;
 use super::offline::{self, start_or_decommission};
@@ -40,18 +40,13 @@ pub(super) async fn check(
     topic_states(&listed, &moving, &live, &mut section);
     let names: Vec<String> = listed.iter().map(|topic| name_of(topic).to_owned()).collect();
     let of_topics = admin.describe_configs(ResourceKind::Topic, &names, false).await?;
-    let ignores_compaction = is_ottla(admin).await;
     for (topic, settings) in listed.iter().zip(&of_topics) {
         let Ok(settings) = settings else { continue };
         min_isr(topic, &moving, settings, &mut section);
-        let is_compacted = value_of(settings, "cleanup.policy").is_some_and(asks_for_compaction);
-        if ignores_compaction && is_compacted && !is_internal_topic(name_of(topic)) {
-            let what = format!("has cleanup.policy=compact, but {NOT_COMPACTED}");
-            let advice = "watch its size with `ottla log-dirs`, or use cleanup.policy=delete";
-            section.add(Severity::Warning, name_of(topic), what, advice);
-        }
     }
-    offsets_topic(&listed, settings, live.len(), &mut section);
+    for internal in INTERNAL_TOPICS {
+        internal_topic(internal, &listed, settings, live.len(), &mut section);
+    }
     // Also count brokers that are down but host replicas, because new topics can be assigned
     // replicas on them too.
     let mut brokers = live;
@@ -135,7 +130,10 @@ fn min_isr(
         let adding = adding(moving, name, partition.partition_index).len();
         Replication { replicas: partition.replica_nodes.len().saturating_sub(adding), min_isr }
     };
-    if let Some(lowest) = topic.partitions.iter().map(replication).min_by_key(|it| it.replicas) {
+    // The broker itself gives the transaction log a minimum that a small cluster cannot reach.
+    if let Some(lowest) = topic.partitions.iter().map(replication).min_by_key(|it| it.replicas)
+        && name != TRANSACTION_STATE
+    {
         lowest.note_if_capped(name, section);
     }
     let rejecting = topic.partitions.iter().filter(|partition| {
@@ -170,29 +168,51 @@ fn new_topics(settings: &[ConfigEntry], brokers: usize, section: &mut Section) {
     }
 }
 
-/// Reports if the offsets topic has fewer replicas than configured, as after a single broker has
+/// A topic that the brokers create for a coordinator.
+#[derive(Clone, Copy)]
+struct InternalTopic {
+    name: &'static str,
+    /// What findings call it.
+    label: &'static str,
+    /// The setting for its replication factor.
+    key: &'static str,
+}
+
+const INTERNAL_TOPICS: [InternalTopic; 2] = [
+    InternalTopic {
+        name: CONSUMER_OFFSETS,
+        label: "offsets topic",
+        key: "offsets.topic.replication.factor",
+    },
+    InternalTopic {
+        name: TRANSACTION_STATE,
+        label: "transaction log",
+        key: "transaction.state.log.replication.factor",
+    },
+];
+
+/// Reports if an internal topic has fewer replicas than configured, as after a single broker has
 /// grown into a cluster.
-fn offsets_topic(
+fn internal_topic(
+    InternalTopic { name, label, key }: InternalTopic,
     topics: &[MetadataResponseTopic],
     settings: &[ConfigEntry],
     brokers: usize,
     section: &mut Section,
 ) {
-    const TOPIC: &str = "__consumer_offsets";
-    const KEY: &str = "offsets.topic.replication.factor";
-    let Some(entry) = settings.iter().find(|entry| entry.name == KEY) else { return };
+    let Some(entry) = settings.iter().find(|entry| entry.name == key) else { return };
     let configured = entry.value.as_ref().and_then(|text| text.parse().ok()).unwrap_or(1);
     // The default asks for three replicas, which is no fault of a cluster with fewer brokers.
     let is_default = entry.source == ConfigSource::DEFAULT;
     let wanted = if is_default { brokers.min(configured) } else { configured };
-    let partitions = topics.iter().filter(|it| name_of(it) == TOPIC).flat_map(|it| &it.partitions);
+    let partitions = topics.iter().filter(|it| name_of(it) == name).flat_map(|it| &it.partitions);
     if let Some(has) = partitions.map(|it| it.replica_nodes.len()).min().filter(|n| *n < wanted) {
-        let what = format!("the offsets topic has {} instead of {wanted}", counted(has, "replica"));
+        let what = format!("the {label} has {} instead of {wanted}", counted(has, "replica"));
         let advice = match has < brokers {
             true => "the controller adds them, as does `ottla cluster balance --execute`".into(),
-            false => format!("start more brokers, and the controller adds them; or lower {KEY}"),
+            false => format!("start more brokers, and the controller adds them; or lower {key}"),
         };
-        section.add(Severity::Warning, TOPIC, what, advice);
+        section.add(Severity::Warning, name, what, advice);
     }
 }
 
@@ -301,7 +321,7 @@ mod tests {
             let mut section = Section::new("topics");
             let entry = entry("offsets.topic.replication.factor", wanted);
             let settings = [ConfigEntry { source, ..entry }];
-            offsets_topic(&topics, &settings, brokers, &mut section);
+            internal_topic(INTERNAL_TOPICS[0], &topics, &settings, brokers, &mut section);
             section.findings.len()
         };
         assert_eq!(found_from(ConfigSource::STATIC_BROKER, "3", 1), 1);

@@ -23,6 +23,8 @@ pub(crate) struct Sample {
     pub(crate) at: Instant,
     /// The latest offset of each partition that has a leader.
     pub(crate) ends: BTreeMap<TopicPartition, Offset>,
+    /// The last stable offset of each of those that a group consumes.
+    pub(crate) stable_ends: BTreeMap<TopicPartition, Offset>,
     pub(crate) health: Health,
     pub(crate) groups: BTreeMap<String, GroupSample>,
 }
@@ -62,7 +64,7 @@ impl Sample {
     pub(crate) fn has_caught_up_with(&self, id: &str, earlier: &Self) -> bool {
         let committed = self.groups.get(id).into_iter().flat_map(|group| &group.committed);
         let lag = committed.map(|(at, offset)| {
-            let end = earlier.ends.get(at).copied();
+            let end = earlier.stable_ends.get(at).copied();
             Lag::of(LagOffsets { committed: Some(*offset), start: None, end })
         });
         lag.sum::<Lag>().value() == Some(0)
@@ -87,8 +89,8 @@ pub(crate) async fn take(admin: &Admin) -> Result<Sample, ClientError> {
     let groups = if can_list { groups(admin).await? } else { Vec::new() };
     let at = Instant::now();
     let query = LagQuery { groups: &groups, topics: &topics, down: &health.down, all_ends: true };
-    let LagSample { groups, ends } = query.measure(admin).await?;
-    Ok(Sample { at, ends, health, groups })
+    let LagSample { groups, ends, stable_ends } = query.measure(admin).await?;
+    Ok(Sample { at, ends, stable_ends, health, groups })
 }
 
 fn health(
@@ -165,5 +167,5 @@ pub(crate) fn example(at: Instant, ends: &[(i32, i64)], committed: &[(i32, i64)]
     let (state, lag) = ("Stable".to_owned(), lag.sum());
     let group = GroupSample { state, committed, lag, ..GroupSample::default() };
     let groups = BTreeMap::from([("g".to_owned(), group)]);
-    Sample { at, ends, health: Health::default(), groups }
+    Sample { at, stable_ends: ends.clone(), ends, health: Health::default(), groups }
 }

@@ -70,7 +70,6 @@ impl ConfigsCommand<'_> {
         };
         let entry = |(key, value): (&str, &str)| (key.into(), self.given.setting_value(key, value));
         let add: Added = requested.iter().map(entry).collect();
-        let policy = add.get("cleanup.policy").cloned();
         let delete = deleted(self.given);
         let kind = self.entities.kind();
         let settings: Vec<&str> = add.keys().chain(&delete).map(String::as_str).collect();
@@ -94,7 +93,6 @@ impl ConfigsCommand<'_> {
                 let done = admin.alter_configs(resource, self.name(), &changes).await;
                 let done = done.map_err(|error| self.failed(&error))?;
                 done.map_err(|refusal| self.error(&with_origin(&refusal.to_string(), &requested)))?;
-                self.given.warn_of_compaction(admin, policy.as_deref()).await;
             }
             None => quotas::alter(self, admin, &add, &delete).await?,
         }

@@ -4,17 +4,19 @@ use std::collections::BTreeMap;
 
 use ottla_client::admin::{CommittedOffset, GroupDescription, GroupMember, OffsetSpec};
 use ottla_client::{Admin, ClientError};
-use ottla_wire::base::TopicPartition;
+use ottla_wire::base::{Offset, TopicPartition};
 use serde_json::{Value, json};
 
 use super::print::{self, OffsetRow};
-use super::{ActionError, error, selected_groups, topics};
+use super::{ActionError, LagColumn, error, selected_groups, topics};
+use crate::kit::lag::{GroupPosition, Logs, stable_offsets};
 use crate::kit::{Out, ParsedArgs, exception};
 
 /// Prints the view selected by `--offsets` (the default), `--members` or `--state`.
 pub(super) async fn describe(
     given: &ParsedArgs,
     admin: &Admin,
+    lag: LagColumn,
     out: &mut Out,
 ) -> Result<(), ActionError> {
     let output = given.output()?;
@@ -53,7 +55,11 @@ pub(super) async fn describe(
     }
     let mut tables = Vec::new();
     for group in &groups {
-        tables.push((group, rows(admin, group).await?));
+        let mut rows = rows(admin, group).await?;
+        if lag == LagColumn::ToLastStableOffset {
+            measure_lag(admin, &mut rows).await.map_err(|error| ActionError::of(&error))?;
+        }
+        tables.push((group, rows));
     }
     if output != Default::default() {
         output
@@ -117,6 +123,23 @@ async fn rows(admin: &Admin, group: &GroupDescription) -> Result<Vec<OffsetRow>,
     Ok(arranged(group, &committed, &ends))
 }
 
+/// Replaces the lag in `rows` with the lag to the last stable offset.
+async fn measure_lag(admin: &Admin, rows: &mut [OffsetRow]) -> Result<(), ClientError> {
+    let ends = rows.iter().filter_map(|row| Some((row.partition.clone(), Offset(row.end?))));
+    let ends: BTreeMap<_, _> = ends.collect();
+    let position = |row: &OffsetRow| GroupPosition {
+        partition: row.partition.clone(),
+        committed: row.offset.map(Offset),
+    };
+    let positions: Vec<_> = rows.iter().map(position).collect();
+    let stable_ends = stable_offsets(admin, ends.keys()).await?;
+    let logs = Logs::read(admin, positions.iter(), stable_ends, &ends).await?;
+    for (row, position) in rows.iter_mut().zip(&positions) {
+        row.lag = row.lag.and(logs.lag(position).value());
+    }
+    Ok(())
+}
+
 /// Returns the latest offset of each partition that has a leader.
 async fn ends(
     admin: &Admin,
@@ -151,11 +174,13 @@ fn arranged(
 ) -> Vec<OffsetRow> {
     let row = |partition: &TopicPartition, member: Option<&GroupMember>| {
         let found = committed.get(partition);
+        let (offset, end) = (found.map(|found| found.offset.0), ends.get(partition).copied());
         OffsetRow {
             partition: partition.clone(),
             leader_epoch: found.and_then(|found| found.leader_epoch),
-            offset: found.map(|found| found.offset.0),
-            end: ends.get(partition).copied(),
+            offset,
+            end,
+            lag: print::lag_between(offset, end),
             member: member.map(|m| (m.id.clone(), m.host.clone(), m.client_id.clone())),
         }
     };
@@ -185,7 +210,7 @@ fn offsets_json(group: &GroupDescription, rows: &[OffsetRow]) -> Value {
             "leaderEpoch": row.leader_epoch,
             "currentOffset": row.offset,
             "logEndOffset": row.end,
-            "lag": row.lag(),
+            "lag": row.lag,
             "consumerId": member.map(|(id, ..)| id),
             "host": member.map(|(_, host, _)| host),
             "clientId": member.map(|(.., client)| client),
@@ -228,7 +253,6 @@ fn state_json(group: &GroupDescription) -> Value {
 #[cfg(test)]
 mod tests {
     use ottla_client::admin::Node;
-    use ottla_wire::base::Offset;
 
     use super::*;
 
@@ -271,7 +295,7 @@ mod tests {
         let shown: Vec<_> = rows
             .iter()
             .map(|row| {
-                (row.partition.to_string(), row.member.as_ref().map(|m| m.0.as_str()), row.lag())
+                (row.partition.to_string(), row.member.as_ref().map(|m| m.0.as_str()), row.lag)
             })
             .collect();
         assert_eq!(

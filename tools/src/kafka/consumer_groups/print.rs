@@ -45,16 +45,17 @@ pub(super) struct OffsetRow {
     pub(super) leader_epoch: Option<i32>,
     pub(super) offset: Option<i64>,
     pub(super) end: Option<i64>,
+    pub(super) lag: Option<i64>,
     /// The assigned member: its id, host and client id.
     pub(super) member: Option<(String, String, String)>,
 }
 
-impl OffsetRow {
-    /// Returns the consumer lag, in records.
-    pub(super) fn lag(&self) -> Option<i64> {
-        self.end.zip(self.offset.filter(|offset| *offset != -1)).map(|(end, offset)| end - offset)
-    }
+/// Returns the lag as Kafka's tool defines it.
+pub(super) fn lag_between(committed: Option<i64>, end: Option<i64>) -> Option<i64> {
+    end.zip(committed.filter(|offset| *offset != -1)).map(|(end, offset)| end - offset)
+}
 
+impl OffsetRow {
     fn cells(&self, group: &str, verbose: bool) -> Vec<String> {
         let (id, host, client) = match &self.member {
             Some((id, host, client)) => (id.as_str(), host.as_str(), client.as_str()),
@@ -68,7 +69,7 @@ impl OffsetRow {
         if verbose {
             cells.push(or_nothing(self.leader_epoch));
         }
-        cells.extend([or_nothing(self.offset), or_nothing(self.end), or_nothing(self.lag())]);
+        cells.extend([or_nothing(self.offset), or_nothing(self.end), or_nothing(self.lag)]);
         cells.extend([id, host, client].map(str::to_owned));
         cells
     }
@@ -306,18 +307,14 @@ mod tests {
 
     #[test]
     fn lag_needs_both_ends() {
-        let row = |offset, end| OffsetRow {
-            partition: TopicPartition::new("t", 0),
-            leader_epoch: None,
-            offset,
-            end,
-            member: None,
-        };
-        assert_eq!(row(Some(3), Some(10)).lag(), Some(7));
-        assert_eq!(row(None, Some(10)).lag(), None);
-        assert_eq!(row(Some(3), None).lag(), None);
-        assert_eq!(row(Some(-1), Some(10)).lag(), None);
-        let cells = row(None, Some(10)).cells("g", true);
+        assert_eq!(lag_between(Some(3), Some(10)), Some(7));
+        assert_eq!(lag_between(None, Some(10)), None);
+        assert_eq!(lag_between(Some(3), None), None);
+        assert_eq!(lag_between(Some(-1), Some(10)), None);
+        let (partition, end) = (TopicPartition::new("t", 0), Some(10));
+        let row =
+            OffsetRow { partition, leader_epoch: None, offset: None, end, lag: None, member: None };
+        let cells = row.cells("g", true);
         assert_eq!(cells, ["g", "t", "0", "-", "-", "10", "-", "-", "-", "-"]);
     }
 }

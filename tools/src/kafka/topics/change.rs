@@ -28,11 +28,10 @@ pub(super) async fn create(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> 
     if given.number::<i32>("partitions")?.is_some_and(|partitions| partitions < 1) {
         return Err(Stop::error("the partition count must be greater than 0"));
     }
-    let (name, policy) = (topic.name.clone(), topic.configs.get("cleanup.policy").cloned());
+    let name = topic.name.clone();
     let results = admin.create_topics(&[topic], false).await?;
     match first_refusal(results) {
         None => {
-            given.warn_of_compaction(admin, policy.as_deref()).await;
             let sentence = format!("Created topic {name}{}.", given.context_suffix());
             given.report(&json!({"created": [name]}), &sentence, out)
         }
