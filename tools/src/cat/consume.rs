@@ -184,7 +184,7 @@ impl<'a> Reading<'a> {
 
     async fn run(&mut self, consumer: &Consumer, out: &mut Out) -> Result<(), Stop> {
         self.seek_to_start(consumer).await?;
-        while !self.at_ends(consumer)? {
+        while !self.at_ends(consumer).await? {
             let records = self.poll(consumer).await?;
             if self.take_all(&records, consumer, out)? {
                 return Ok(());
@@ -313,7 +313,7 @@ impl<'a> Reading<'a> {
     }
 
     /// Reports the partitions that have reached their end. Returns whether consumption is finished.
-    pub(super) fn at_ends(&mut self, consumer: &Consumer) -> Result<bool, Stop> {
+    pub(super) async fn at_ends(&mut self, consumer: &Consumer) -> Result<bool, Stop> {
         let partitions: Vec<TopicPartition> = self.ends.keys().cloned().collect();
         for partition in partitions {
             let lag = consumer.lag(&partition);
@@ -336,7 +336,10 @@ impl<'a> Reading<'a> {
                 continue;
             }
             end.end_reported = true;
-            let at = if passed { next } else { end.known.max(next) };
+            let at = match passed {
+                true => consumer.position(&partition).await.map_or(next, |offset| offset.0),
+                false => end.known.max(next),
+            };
             end.stopped = self.options.exit_at_end;
             let last = self.options.exit_at_end && self.ends.values().all(|end| end.stopped);
             self.notice(&format!(

@@ -84,7 +84,7 @@ pub(super) async fn join(
             let records = reading.poll(&consumer).await?;
             report(options, &consumer, &reading, &changes);
             reading.sync_assignment(&consumer).await?;
-            if reading.take_all(&records, &consumer, out)? || reading.at_ends(&consumer)? {
+            if reading.take_all(&records, &consumer, out)? || reading.at_ends(&consumer).await? {
                 return Ok(());
             }
         }

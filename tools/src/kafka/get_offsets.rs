@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::Admin;
 use ottla_client::admin::OffsetSpec;
+use ottla_client::{Admin, IsolationLevel};
 use ottla_wire::base::TopicPartition;
 use serde_json::json;
 
@@ -45,6 +45,14 @@ fn spec() -> Spec {
         )
         .default("latest")
         .flag("exclude-internal-topics", "Skip internal topics.")
+        .value(
+            "isolation-level",
+            Kind::Text,
+            "level",
+            "read_committed makes latest the last stable offset, before any open transaction.",
+        )
+        .default("read_uncommitted")
+        .ottla_only()
         .command_config()
         .output()
 }
@@ -69,6 +77,12 @@ async fn list(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         return Err(Stop::error("--topic-partitions excludes --topic and --partitions"));
     }
     let time = time(given.value("time")?.unwrap_or("latest"))?;
+    let level = given.value("isolation-level")?.unwrap_or_default();
+    let isolation = IsolationLevel::from_name(level).ok_or_else(|| {
+        Stop::error(format!(
+            "--isolation-level must be read_committed or read_uncommitted, not '{level}'"
+        ))
+    })?;
     let rules = match by_pattern {
         Some(patterns) => Rule::read_all(patterns)?,
         None => vec![Rule::of(given.value("topic")?, given.value("partitions")?)?],
@@ -81,7 +95,7 @@ async fn list(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     if partitions.is_empty() {
         return Err(Stop::error("no partition matches"));
     }
-    let offsets = offsets(&admin, partitions, time, out).await?;
+    let offsets = offsets(&admin, partitions, time, isolation, out).await?;
     let rows = offsets.iter().map(
         |(at, offset)| json!({"topic": &*at.topic, "partition": at.partition, "offset": offset}),
     );
@@ -126,11 +140,12 @@ async fn offsets(
     admin: &Admin,
     partitions: Vec<TopicPartition>,
     time: OffsetSpec,
+    isolation: IsolationLevel,
     out: &mut Out,
 ) -> Result<Vec<(TopicPartition, i64)>, Stop> {
     let mut offsets = Vec::new();
     let wanted = partitions.into_iter().map(|at| (at, time)).collect::<BTreeMap<_, _>>();
-    for (at, found) in admin.offsets(&wanted).await? {
+    for (at, found) in admin.offsets_with(&wanted, isolation).await? {
         match found {
             Ok(Some(found)) => offsets.push((at, found.offset.0)),
             Ok(None) => {}

@@ -1,4 +1,7 @@
 //! `kafka-replica-verification`: checks that all replicas of a partition hold the same records.
+//!
+//! Each replica of a compacted topic is cleaned at its own pace, so there only the batches that all
+//! replicas hold in the same stage of cleaning are compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -6,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use ottla_client::Admin;
-use ottla_client::admin::{OffsetSpec, ReplicaRecords};
+use ottla_client::admin::{OffsetSpec, ReplicaRecords, ResourceKind};
+use ottla_metadata::is_internal_topic;
 use ottla_wire::base::{BrokerId, Offset, TopicPartition};
-use ottla_wire::record::{BatchIter, verify_crc};
+use ottla_wire::record::{Batch, BatchIter, verify_crc};
 use serde_json::json;
 
 use super::topics::filter::Filter;
@@ -70,6 +74,7 @@ fn spec() -> Spec {
 /// The verification progress of a partition.
 struct Progress {
     replicas: Vec<BrokerId>,
+    is_compacted: bool,
     next: Offset,
     /// The high watermark.
     end: Offset,
@@ -128,7 +133,7 @@ async fn verify(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
             }
             if copies.len() == progress.replicas.len() {
                 let before = progress.next;
-                differences += compare(at, &copies, &mut progress.next, out)?;
+                differences += compare(at, &copies, progress, out)?;
                 records += usize::try_from(progress.next.0 - before.0).unwrap_or(0);
                 moved = if progress.next > before { Instant::now() } else { moved };
             }
@@ -187,6 +192,7 @@ async fn choose(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<Part
         let pattern = pattern.unwrap_or(".*");
         return Err(Stop::error(format!("no topic with two live replicas matches '{pattern}'")));
     }
+    let compacted = compacted_topics(admin, replicas.keys()).await?;
     let each = |spec| replicas.keys().map(|at| (at.clone(), spec)).collect();
     let mut starts = admin.offsets(&each(from)).await?;
     let mut ends = admin.offsets(&each(OffsetSpec::Latest)).await?;
@@ -196,9 +202,29 @@ async fn choose(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<Part
             found.map_err(|error| Stop::error(format!("{at} cannot be compared: {error}")))
         });
         let end = end?.unwrap_or_default();
-        Ok((at, Progress { replicas, next: start?.unwrap_or(end), end, last_error: None }))
+        let is_compacted = compacted.contains(&*at.topic);
+        Ok((
+            at,
+            Progress { replicas, is_compacted, next: start?.unwrap_or(end), end, last_error: None },
+        ))
     };
     replicas.into_iter().map(begin).collect()
+}
+
+/// Returns the topics of `partitions` whose `cleanup.policy` includes compaction.
+async fn compacted_topics(
+    admin: &Admin,
+    partitions: impl Iterator<Item = &TopicPartition>,
+) -> Result<BTreeSet<String>, Stop> {
+    let mut names: Vec<String> = partitions.map(|at| at.topic.to_string()).collect();
+    names.dedup();
+    let configs = admin.describe_configs(ResourceKind::Topic, &names, false).await?;
+    let compacted = names.into_iter().zip(configs).filter(|(name, config)| {
+        let mut policy = config.iter().flatten().filter(|entry| entry.name == "cleanup.policy");
+        is_internal_topic(name)
+            || policy.any(|entry| entry.value.as_ref().is_some_and(|it| it.contains("compact")))
+    });
+    Ok(compacted.map(|(name, _)| name).collect())
 }
 
 /// Fetches the next records from every replica, and records any errors.
@@ -237,18 +263,27 @@ async fn read(
 fn compare(
     at: &TopicPartition,
     copies: &ReplicaData,
-    next: &mut Offset,
+    progress: &mut Progress,
     out: &mut Findings<'_>,
 ) -> Result<usize, Stop> {
-    let mut logs: Vec<_> =
-        copies.iter().map(|(id, it)| (id, BatchIter::new(&it.batches))).collect();
+    let Progress { next, is_compacted, .. } = progress;
+    let whole = |batches| BatchIter::new(batches).map_while(Result::ok).peekable();
+    let mut logs: Vec<_> = copies.iter().map(|(id, it)| (*id, whole(&it.batches[..]))).collect();
     let mut differences = 0;
     loop {
-        let batches = logs.iter_mut().map(|(id, log)| Some((*id, log.next()?.ok()?)));
+        let batches = logs.iter_mut().map(|(id, log)| {
+            while log.next_if(|batch| batch.header.next_offset() <= *next).is_some() {}
+            Some((*id, *log.peek()?))
+        });
         let batches: Vec<_> = batches.collect::<Option<_>>().unwrap_or_default();
         let Some((one, first)) = batches.first() else { return Ok(differences) };
         let (offset, sum) = (first.header.last_offset(), first.header.crc);
+        // The batch that ends first is missing from the replicas whose next batch ends later.
+        let end = batches.iter().map(|(_, batch)| batch.header.next_offset()).min();
         for (other, batch) in &batches {
+            if *is_compacted && is_cleaned_differently(first, batch) {
+                continue;
+            }
             let (its_offset, its_sum) = (batch.header.last_offset(), batch.header.crc);
             if its_offset != offset {
                 let of = |id, offset| format!("replica {id}'s offset {offset}");
@@ -267,8 +302,19 @@ fn compare(
             out.print(&format!("partition {at} has unmatched checksum at offset {offset}; {how}"))?;
             differences += 1;
         }
-        *next = first.header.next_offset();
+        *next = end.unwrap_or(*next);
     }
+}
+
+/// Whether two intact batches differ in a way that cleaning explains.
+fn is_cleaned_differently(one: &Batch<'_>, other: &Batch<'_>) -> bool {
+    let stage = |batch: &Batch<'_>| (batch.header.records_count, batch.header.delete_horizon_ms());
+    let (a, b) = (&one.header, &other.header);
+    // Cleaning keeps the offset range of a batch, so ranges are equal or disjoint.
+    let is_disjoint = a.last_offset() < b.base_offset || b.last_offset() < a.base_offset;
+    let is_same_range = a.base_offset == b.base_offset && a.last_offset() == b.last_offset();
+    (is_disjoint || is_same_range && stage(one) != stage(other))
+        && [one, other].iter().all(|batch| verify_crc(batch.bytes).is_ok())
 }
 
 /// Prints the partition with the most committed records not yet verified on all replicas.

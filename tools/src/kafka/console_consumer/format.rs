@@ -10,12 +10,14 @@ use serde_json::{Value, json};
 
 use super::coordinator::Coordinator;
 use super::deserialize::Deserializer;
+use crate::kafka::dump_log::format_transaction;
 
 /// The Java packages of Kafka's formatters, in current and older releases.
-const PACKAGES: [&str; 3] = [
+const PACKAGES: [&str; 4] = [
     "org.apache.kafka.tools.consumer.",
     "kafka.tools.",
     "kafka.coordinator.group.GroupMetadataManager$",
+    "kafka.coordinator.transaction.TransactionLog$",
 ];
 
 /// Kafka's deserializer class that returns the bytes unchanged.
@@ -42,6 +44,8 @@ pub(super) enum Formatter {
     Nothing,
     /// `OffsetsMessageFormatter` and `GroupMetadataMessageFormatter`.
     Coordinator(Coordinator),
+    /// `TransactionLogMessageFormatter`.
+    Transactions,
     /// Ottla's own format: one JSON object per line.
     Json,
 }
@@ -56,6 +60,7 @@ impl Formatter {
             "NoOpMessageFormatter" => Some(Self::Nothing),
             "OffsetsMessageFormatter" => Some(Self::Coordinator(Coordinator::Offsets)),
             "GroupMetadataMessageFormatter" => Some(Self::Coordinator(Coordinator::Groups)),
+            "TransactionLogMessageFormatter" => Some(Self::Transactions),
             _ => None,
         }
     }
@@ -79,6 +84,14 @@ impl Formatter {
             }
             Self::Nothing => Ok(()),
             Self::Coordinator(coordinator) => coordinator.write(record, out),
+            Self::Transactions => {
+                let Some(key) = &record.key else { return Ok(()) };
+                let text = format_transaction(key, record.value.as_deref()).ok_or_else(|| {
+                    FormatError(format!("record at offset {}: malformed", record.offset))
+                })?;
+                put(out, text);
+                Ok(())
+            }
             Self::Json => {
                 put(out, json(record));
                 out.push(b'\n');

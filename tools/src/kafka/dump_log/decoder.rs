@@ -118,6 +118,28 @@ fn coordinator(kinds: &[RecordKind], offset: i64, record: &Record) -> Result<Par
     }))
 }
 
+/// Formats a record of `__transaction_state` as the console consumer prints it. Returns an empty
+/// text for an unknown record type, and `None` if the record is malformed.
+pub(in crate::kafka) fn format_transaction(mut key: &[u8], value: Option<&[u8]>) -> Option<String> {
+    let id = take_version(&mut key).ok()?;
+    let Some(kind) = TRANSACTIONS.iter().find(|kind| kind.id == id) else {
+        return Some(String::new());
+    };
+    let numbered = |name: &'static str, number: i16, data: String| {
+        json::object([(name, number.to_string()), ("data", data)])
+    };
+    let key = numbered("type", id, to_json(&kind.key, 0, &mut key).ok()?);
+    let value = match value {
+        None => "null".to_owned(),
+        Some(mut value) => {
+            let version = take_version(&mut value).ok()?;
+            let known = Some(version).filter(|it| (0..=kind.value.newest).contains(it))?;
+            numbered("version", known, to_json(&kind.value, known, &mut value).ok()?)
+        }
+    };
+    Some(json::object([("key", key), ("value", value)]))
+}
+
 enum Fault {
     Unknown(i16),
     Version(i16),

@@ -17,6 +17,7 @@ mod state;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+pub(super) use decoder::format_transaction;
 use decoder::{Class, Decoder};
 use error::DumpError;
 use printer::Printer;
