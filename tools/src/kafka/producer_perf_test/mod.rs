@@ -6,17 +6,19 @@
 mod options;
 mod payload;
 mod random;
+mod sender;
 mod stats;
 
 use std::sync::Arc;
 
 use options::Run;
-use ottla_client::{NewRecord, ProduceError, Producer};
+use ottla_client::{NewRecord, ProduceError};
 use parking_lot::Mutex;
+use sender::Sender;
 use stats::Stats;
 use tokio::sync::Notify;
 
-use crate::clients::producing::{DeliveryError, Throttle, now_ms, start};
+use crate::clients::producing::{DeliveryError, Throttle, now_ms};
 use crate::kit::{Out, ParsedArgs, Spec, Stop, Tool, block_on, interrupted};
 
 /// The definition of `ottla producer-perf-test`, also run as `kafka-producer-perf-test`.
@@ -38,25 +40,17 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     }
     std::io::Write::flush(out)?;
     block_on(async {
-        let producer = start(&run.producer)?;
+        let sender = Sender::start(&run).await?;
         let (metrics, client) = (run.metrics, run.producer.client.client_id.clone());
         let counted = Arc::new(Counted::new(&run));
         let (sent, all_sent) = tokio::sync::oneshot::channel();
-        let (sender, counts) = (producer.clone(), Arc::clone(&counted));
+        let counts = Arc::clone(&counted);
         std::thread::spawn(move || {
-            send_all(run, &sender, &counts);
-            // Tell the main thread that all records were handed to the producer. This fails only if
-            // the process is already exiting.
-            _ = sent.send(());
+            // This fails only if the process is already exiting.
+            _ = sent.send(send_all(run, sender, &counts));
         });
-        let whole = async {
-            // An error means that the sending thread died. Flush and report the records that it did
-            // send.
-            _ = all_sent.await;
-            producer.flush().await;
-        };
         tokio::select! {
-            () = whole => {}
+            outcome = all_sent => outcome.map_err(|_| Stop::error("the sending thread died"))??,
             stop = counted.print(out) => return stop,
             () = interrupted() => return Err(Stop::Exit(INTERRUPTED)),
         }
@@ -64,13 +58,11 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     })
 }
 
-/// Generates and sends the records, throttled to the requested throughput.
-fn send_all(mut run: Run, producer: &Producer, counted: &Arc<Counted>) {
+/// Generates and sends the records, throttled to the requested throughput, and waits for their
+/// results.
+fn send_all(mut run: Run, mut sender: Sender, counted: &Arc<Counted>) -> Result<(), Stop> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
-    let runtime = match runtime {
-        Ok(runtime) => runtime,
-        Err(error) => return eprintln!("ERROR cannot start the timer: {error}"),
-    };
+    let runtime = runtime.map_err(|error| Stop::error(format!("cannot start a timer: {error}")))?;
     let mut throttle = Throttle::new(run.throughput, now_ms());
     runtime.block_on(async {
         for number in 0..run.records {
@@ -87,17 +79,13 @@ fn send_all(mut run: Run, producer: &Producer, counted: &Arc<Counted>) {
                 None => counts.count(begun, size, steady),
                 Some(error) => counts.fail(&DeliveryError::new(&error)),
             };
-            let on_done = done.clone();
-            if let Err(error) =
-                producer.send_with(record, move |result| on_done(result.err())).await
-            {
-                done(Some(error));
-            }
+            sender.send(record, begun, done).await?;
             if let Some(rest) = throttle.delay(number, begun) {
                 tokio::time::sleep(rest).await;
             }
         }
-    });
+        sender.finish().await
+    })
 }
 
 /// The statistics, and the report lines not yet printed.

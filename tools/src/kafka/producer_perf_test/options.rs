@@ -1,11 +1,13 @@
 //! The options of `producer-perf-test`.
 
-use ottla_client::ProducerConfig;
+use std::time::Duration;
+
+use ottla_client::{ProducerConfig, TransactionConfig};
 
 use super::payload::{self, Payload};
 use super::random::SplittableRandom;
 use crate::clients::producing::configure;
-use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, absolute};
+use crate::kit::{Kind, Out, ParsedArgs, Properties, Spec, Stop, absolute};
 
 /// Deprecated option names and their replacements.
 const RENAMED: [(&str, &str); 2] =
@@ -13,6 +15,9 @@ const RENAMED: [(&str, &str); 2] =
 
 /// The default payload delimiter, as written on the command line.
 const NEW_LINE: &str = "\\n";
+
+/// How long a transaction lasts without `--transaction-duration-ms`.
+const TRANSACTION_MS: i64 = 3_000;
 
 pub(super) fn spec() -> Spec {
     let spec = Spec::argparse4j()
@@ -43,6 +48,13 @@ pub(super) fn spec() -> Spec {
         .value("reporting-interval", Kind::Long, "ms", "How often to print statistics.")
         .default("5000")
         .flag("print-metrics", "Print the producer's metrics at the end.")
+        .value("transactional-id", Kind::Text, "id", "Produce in transactions, with this id.")
+        .value(
+            "transaction-duration-ms",
+            Kind::Long,
+            "ms",
+            "Produce in transactions, and commit each after this long (default: 3000).",
+        )
         .output()
         .command_config()
         .command_property(PROPERTY)
@@ -81,6 +93,8 @@ pub(super) struct Run {
     pub(super) payload: Payload,
     pub(super) metrics: bool,
     pub(super) producer: ProducerConfig,
+    pub(super) transactions: Option<TransactionConfig>,
+    pub(super) transaction_ms: i64,
 }
 
 impl Run {
@@ -91,6 +105,8 @@ impl Run {
         check(given, records, warm_up)?;
         let payload = payload(given, out)?;
         given.renamed(&RENAMED, out)?;
+        let properties = properties(given)?;
+        let transactions = transactions(given, &properties)?;
         Ok(Self {
             topic: given.value("topic")?.unwrap_or_default().to_owned(),
             records: records.unsigned_abs(),
@@ -99,7 +115,9 @@ impl Run {
             interval_ms: number("reporting-interval")?,
             payload,
             metrics: given.has("print-metrics"),
-            producer: producer(given)?,
+            producer: configure(given.client_with(&properties)?, &properties)?,
+            transactions,
+            transaction_ms: given.number("transaction-duration-ms")?.unwrap_or(TRANSACTION_MS),
         })
     }
 }
@@ -122,6 +140,8 @@ fn check(given: &ParsedArgs, records: i64, warm_up: i64) -> Result<(), Stop> {
         "--record-size must be at least 1"
     } else if !sources.iter().any(|name| given.has(name)) {
         "--bootstrap-server is missing"
+    } else if small("transaction-duration-ms")? {
+        "--transaction-duration-ms must be at least 1"
     } else if small("reporting-interval")? {
         "--reporting-interval must be at least 1"
     } else {
@@ -146,7 +166,7 @@ fn payload(given: &ParsedArgs, out: &mut Out) -> Result<Payload, Stop> {
     })
 }
 
-fn producer(given: &ParsedArgs) -> Result<ProducerConfig, Stop> {
+fn properties(given: &ParsedArgs) -> Result<Properties, Stop> {
     let mut properties = given.properties()?;
     let words = given.values("producer-props").into_iter().chain(given.values("command-property"));
     for word in words {
@@ -158,5 +178,24 @@ fn producer(given: &ParsedArgs) -> Result<ProducerConfig, Stop> {
     if properties.get("client.id").is_none() {
         properties.set("client.id", "perf-producer-client");
     }
-    configure(given.client_with(&properties)?, &properties)
+    Ok(properties)
+}
+
+/// Returns the transaction settings, if an option or a property asks for transactions.
+fn transactions(
+    given: &ParsedArgs,
+    properties: &Properties,
+) -> Result<Option<TransactionConfig>, Stop> {
+    let id = match given.value("transactional-id")?.or(properties.get("transactional.id")) {
+        Some(id) => id.to_owned(),
+        None if given.has("transaction-duration-ms") => {
+            format!("performance-producer-{}", uuid::Uuid::new_v4().simple())
+        }
+        None => return Ok(None),
+    };
+    let mut config = TransactionConfig::new(id);
+    if let Some(ms) = properties.number("transaction.timeout.ms")? {
+        config.timeout = Duration::from_millis(ms);
+    }
+    Ok(Some(config))
 }
