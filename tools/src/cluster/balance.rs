@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ottla_client::Admin;
 use ottla_client::admin::ResourceKind;
-use ottla_metadata::is_internal_topic;
+use ottla_metadata::{TRANSACTION_STATE, is_internal_topic};
 use ottla_wire::base::TopicPartition;
 
 use super::load::{Amounts, Load, megabytes};
@@ -226,6 +226,8 @@ async fn replication_factors(
     let settings = settings.into_iter().flatten().flatten().collect::<Vec<_>>();
     let of = |name: &str| settings.iter().find(|it| it.name == name)?.value.as_deref();
     let offsets = of("offsets.topic.replication.factor").and_then(|text| text.parse().ok());
+    let transactions =
+        of("transaction.state.log.replication.factor").and_then(|text| text.parse().ok());
     let others = given.number::<usize>("replication-factor")?;
     let brokers = planner.brokers.len();
     if let Some(count) = others.filter(|count| *count > brokers) {
@@ -233,6 +235,7 @@ async fn replication_factors(
         return Err(Stop::error(format!("--replication-factor {count}: the cluster has {there}")));
     }
     let wanted = |at: &TopicPartition| match is_internal_topic(&at.topic) {
+        true if &*at.topic == TRANSACTION_STATE => transactions.max(others),
         true => offsets.max(others),
         false => others,
     };
