@@ -27,7 +27,7 @@ const HEADINGS: [(&str, &[&str]); 6] = [
         &["topics", "consume", "produce", "trim", "configs", "get-offsets", "cat"],
     ),
     ("Groups", &["groups", "consumer-groups"]),
-    ("Diagnostics", &["top", "doctor", "log-dirs", "dump-log"]),
+    ("Diagnostics", &["top", "doctor", "transactions", "log-dirs", "dump-log"]),
     (
         "Benchmarks and simulation",
         &["bench", "sim", "producer-perf-test", "consumer-perf-test", "e2e-latency"],

@@ -12,7 +12,7 @@ const USAGE_ERROR: u8 = 2;
 
 /// Kafka's tools that Ottla lacks, each with the reason. Suggesting a command with a similar name
 /// would mislead.
-const ABSENT: [(&str, &str); 8] = [
+const ABSENT: [(&str, &str); 7] = [
     ("acls", "ACLs are not supported yet"),
     ("client-metrics", "use `ottla configs --entity-type client-metrics`"),
     ("delegation-tokens", "delegation tokens are not supported yet"),
@@ -20,7 +20,6 @@ const ABSENT: [(&str, &str); 8] = [
     ("share-groups", "share groups are not supported yet"),
     ("storage", "no format step is needed: `ottla start` initializes empty log directories"),
     ("streams-groups", "streams groups are not supported yet"),
-    ("transactions", "transactions are not supported yet"),
 ];
 
 /// Prints the error and a pointer to the help. With no arguments at all, prints the help itself.

@@ -5,7 +5,7 @@ use ottla_tools::kafka::{
     broker_api_versions, configs, console_consumer, console_producer, consumer_groups,
     consumer_perf_test, delete_records, dump_log, e2e_latency, features, get_offsets,
     leader_election, log_dirs, metadata_quorum, producer_perf_test, reassign_partitions,
-    replica_verification, topics, verifiable_consumer, verifiable_producer,
+    replica_verification, topics, transactions, verifiable_consumer, verifiable_producer,
 };
 use ottla_tools::kit::Tool;
 use ottla_tools::short::{consume, groups, produce, trim};
@@ -36,6 +36,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     server_start::TOOL,
     server_stop::TOOL,
     topics::TOOL,
+    transactions::TOOL,
     verifiable_consumer::TOOL,
     verifiable_producer::TOOL,
 ];

@@ -18,5 +18,6 @@ pub mod producer_perf_test;
 pub mod reassign_partitions;
 pub mod replica_verification;
 pub mod topics;
+pub mod transactions;
 pub mod verifiable_consumer;
 pub mod verifiable_producer;

@@ -3,24 +3,36 @@
 use super::native::is_native;
 use super::parsed_args::ParsedArgs;
 use super::spec::{Kind, Opt, Spec};
+use super::tool::KAFKA;
 use super::{Stop, address, usage};
 
 /// Parses `words`. `program` is the program name followed by the subcommands so far.
 pub(super) fn parse(program: &str, words: &[String], spec: Spec) -> Result<ParsedArgs, Stop> {
     let mut given = ParsedArgs::new(program, words, spec);
     let mut rest = words.iter();
-    while let Some(word) = rest.next() {
-        let is_option = word.starts_with('-') && word.len() > 1;
-        if is_option {
+    let default = given.spec.default_command.filter(|_| is_native(program));
+    loop {
+        let unparsed = rest.clone();
+        let Some(word) = rest.next() else {
+            if let Some(name) = default {
+                subcommand(&mut given, name, unparsed)?;
+            }
+            break;
+        };
+        if word.starts_with('-') && word.len() > 1 {
+            if let Some(name) = default
+                && is_option_of(&given.spec, name, word)
+            {
+                subcommand(&mut given, name, unparsed)?;
+                break;
+            }
             option(&mut given, word, &mut rest)?;
             continue;
         }
-        let known = given.spec.commands.iter().find(|(name, ..)| name == word).cloned();
+        let known = given.spec.commands.iter().map(|(name, ..)| *name).find(|name| name == word);
         match known {
-            Some((name, _, spec)) => {
-                let words = inner_words(&mut given, &spec, rest)?;
-                let inner = parse(&format!("{program} {name}"), &words, spec)?;
-                given.command = Some((name, Box::new(inner)));
+            Some(name) => {
+                subcommand(&mut given, name, rest)?;
                 break;
             }
             None if given.spec.commands.is_empty() => given.positional.push(word.clone()),
@@ -36,6 +48,34 @@ pub(super) fn parse(program: &str, words: &[String], spec: Spec) -> Result<Parse
     Ok(given)
 }
 
+/// Parses `rest` as the arguments of the subcommand `name`.
+fn subcommand<'a>(
+    given: &mut ParsedArgs,
+    name: &'static str,
+    rest: impl Iterator<Item = &'a String> + Clone,
+) -> Result<(), Stop> {
+    let Some(spec) = spec_of(&given.spec, name).cloned() else { return Ok(()) };
+    let words = inner_words(given, &spec, rest)?;
+    let inner = parse(&format!("{} {name}", given.program), &words, spec)?;
+    given.command = Some((name, Box::new(inner)));
+    Ok(())
+}
+
+fn spec_of<'a>(spec: &'a Spec, command: &str) -> Option<&'a Spec> {
+    spec.commands.iter().find(|(name, ..)| *name == command).map(|(.., spec)| spec)
+}
+
+/// Whether `word` is an option of the subcommand `command`, and not of its parent.
+fn is_option_of(parent: &Spec, command: &str, word: &str) -> bool {
+    !declares(parent, word) && spec_of(parent, command).is_some_and(|spec| declares(spec, word))
+}
+
+/// Whether `word` is one of the options of `spec`, unabbreviated.
+fn declares(spec: &Spec, word: &str) -> bool {
+    let name = word.split_once('=').map_or(word, |(name, _)| name);
+    spec.options.iter().any(|option| option.dashed().iter().any(|full| full == name))
+}
+
 /// Returns the arguments that belong to a subcommand. For `ottla NAME`, options of the parent
 /// command are accepted after the subcommand too, and are recorded in `given`. Under a Kafka script
 /// name they are not, because scripts rely on their being rejected.
@@ -46,11 +86,7 @@ fn inner_words<'a>(
 ) -> Result<Vec<String>, Stop> {
     let mut words = Vec::new();
     while let Some(word) = rest.next() {
-        let name = word.split_once('=').map_or(word.as_str(), |(name, _)| name);
-        let has = |spec: &Spec| {
-            spec.options.iter().any(|option| option.dashed().iter().any(|full| full == name))
-        };
-        match is_native(&given.program) && has(&given.spec) && !has(inner) {
+        match is_native(&given.program) && declares(&given.spec, word) && !declares(inner, word) {
             true => option(given, word, &mut rest)?,
             false => words.push(word.clone()),
         }
@@ -79,6 +115,9 @@ fn option<'a>(
     let Some((at, option)) = found else { return Err(given.unknown(word)) };
     if option.name() == "help" {
         return Err(usage::help(&given.spec, &given.program, true));
+    }
+    if option.name() == "version" && option.kind == Kind::Flag {
+        return Err(Stop::printed(&format!("{KAFKA}\n"), 0));
     }
     let rival = given.found.iter().filter_map(|(other, _)| given.spec.options.get(*other));
     let rival = rival.filter(|other| other.group.is_some() && other.group == option.group);

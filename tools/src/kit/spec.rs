@@ -159,6 +159,8 @@ pub struct Spec {
     pub positional_address: bool,
     /// The subcommands (argparse4j): name, description and spec.
     pub commands: Vec<(&'static str, &'static str, Spec)>,
+    /// For `ottla NAME` only: the subcommand that runs if none is named.
+    pub default_command: Option<&'static str>,
 }
 
 impl Spec {
@@ -180,6 +182,7 @@ impl Spec {
             address_is_enough: false,
             positional_address: false,
             commands: Vec::new(),
+            default_command: None,
         }
     }
 
@@ -408,6 +411,12 @@ impl Spec {
     /// Adds a subcommand (argparse4j).
     pub(crate) fn command(mut self, name: &'static str, about: &'static str, spec: Self) -> Self {
         self.commands.push((name, about, Self { about, ..spec }));
+        self
+    }
+
+    /// Makes the last subcommand the one that `ottla NAME` runs if none is named.
+    pub(crate) fn by_default(mut self) -> Self {
+        self.default_command = self.commands.last().map(|(name, ..)| *name);
         self
     }
 

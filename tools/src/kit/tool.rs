@@ -9,7 +9,7 @@ use super::spec::{Kind, Spec, Style};
 use super::{Out, Output, Stop, address, argparse, exception, joptsimple, usage, zookeeper};
 
 /// The Kafka release whose tools these commands imitate, printed by `--version`.
-const KAFKA: &str = "4.3.0";
+pub(super) const KAFKA: &str = "4.3.0";
 
 /// A Kafka-compatible command.
 pub struct Tool {

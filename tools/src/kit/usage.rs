@@ -44,7 +44,11 @@ fn page(spec: &Spec, program: &str) -> String {
 /// only with `all`.
 fn native_page(spec: &Spec, program: &str, all: bool) -> String {
     let word = spec.positional.map_or(String::new(), |(_, word)| format!(" {word}"));
-    let what = if spec.commands.is_empty() { "" } else { " COMMAND" };
+    let what = match spec.default_command {
+        Some(_) => " [COMMAND]",
+        None if spec.commands.is_empty() => "",
+        None => " COMMAND",
+    };
     let mut text = format!("{}.\n\nUsage: {program}{what}{word} [OPTIONS]\n", spec.about);
     text.push_str(&commands(spec));
     let rare = !all && !spec.short_help.is_empty();

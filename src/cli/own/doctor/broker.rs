@@ -230,6 +230,7 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
     let brokers = found.brokers.iter().map(|broker| broker.broker_id.0).collect();
     sections.push(super::topics::check(admin, brokers, &first_settings.unwrap_or_default()).await?);
     if has_quorum {
+        sections.extend(super::transactions::check(admin).await);
         sections.push(super::groups::check(admin).await?);
     }
     Ok(())

@@ -13,6 +13,7 @@ mod report;
 mod settings;
 mod start;
 mod topics;
+mod transactions;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

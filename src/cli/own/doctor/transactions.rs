@@ -1,0 +1,42 @@
+//! Checks a cluster for transactions that block `read_committed` consumers.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use ottla_client::Admin;
+use ottla_log::storage::check::Severity;
+use ottla_tools::kafka::transactions::{Scope, Standing, Survey};
+
+use super::report::Section;
+
+/// A transaction that is within its timeout gets a note once it is this old.
+const LONG_RUNNING_MS: i64 = 5 * 60_000;
+
+/// Reports hanging and overdue transactions. Returns `None` if no transaction is open.
+pub(super) async fn check(admin: &Admin) -> Option<Section> {
+    let mut section = Section::new("transactions");
+    let open = match Survey::take(admin, &Scope::default()).await {
+        Ok(survey) => survey.open,
+        Err(stop) => {
+            section.summary = "cannot be searched".to_owned();
+            section.add(Severity::Warning, "cluster", stop.message().unwrap_or_default(), "");
+            return Some(section);
+        }
+    };
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now_ms = i64::try_from(now.as_millis()).unwrap_or(i64::MAX);
+    section.summary = format!("{} open", open.len());
+    for open in &open {
+        let severity = if open.is_stuck(now_ms) {
+            Severity::Error
+        } else if matches!(open.standing, Standing::Unknown(_)) {
+            Severity::Warning
+        } else if open.start_time_ms().is_some_and(|at| now_ms - at > LONG_RUNNING_MS) {
+            Severity::Note
+        } else {
+            continue;
+        };
+        let what = format!("read_committed consumers wait for the {}", open.summary(now_ms));
+        section.add(severity, open.partition.to_string(), what, open.advice());
+    }
+    (!open.is_empty()).then_some(section)
+}
