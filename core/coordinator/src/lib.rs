@@ -3,3 +3,4 @@
 //! Internal to Ottla: this crate has no stable API.
 
 pub mod group;
+pub mod runtime;

@@ -1,0 +1,301 @@
+//! Runs one coordinator from the start of its load until it must be loaded again.
+
+use std::collections::VecDeque;
+
+use kafka_protocol::error::ResponseError;
+use ottla_wire::base::{Offset, Tick, TopicPartition};
+use ottla_wire::record::Compression;
+
+use super::batches::{InFlight, Queued, Round};
+use super::load::Loading;
+use super::{Append, AppendResult, Chunk, Content, Coordinator, Outbox, Waiter};
+
+/// The pause before a rejected batch of applied records is sent again.
+const RETRY_BACKOFF_MS: u64 = 100;
+
+/// How a runtime writes its log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RuntimeSettings {
+    /// The maximum bytes of records in flight, unless a single record is larger.
+    pub append_max_bytes: usize,
+    /// The codec of the batches.
+    pub compression: Compression,
+    /// How long a rejected batch of applied records is retried.
+    pub commit_timeout_ms: u32,
+}
+
+impl Default for RuntimeSettings {
+    fn default() -> Self {
+        Self { append_max_bytes: 900_000, compression: Compression::None, commit_timeout_ms: 5_000 }
+    }
+}
+
+/// An action for the coordinator's actor.
+pub enum Output<C: Coordinator> {
+    /// Send a response.
+    Reply(Waiter, C::Response),
+    /// Start one of the coordinator's own actions.
+    Effect(C::Effect),
+    /// Read the log from this offset, or from the next that exists, up to the log end offset, and
+    /// report to [`Runtime::on_read`].
+    Read(Offset),
+    /// The coordinator has started serving.
+    Loaded,
+    /// Append a batch and report to [`Runtime::on_appended`].
+    Append(Append),
+    /// The state may differ from the log: replace the runtime and its coordinator, and reject the
+    /// calls that have no response yet. This is the last output, and no read or append is in
+    /// flight.
+    Reload,
+}
+
+/// A coordinator together with its load and its writes.
+pub struct Runtime<C: Coordinator> {
+    machine: C,
+    partition: TopicPartition,
+    settings: RuntimeSettings,
+    loading: Option<Loading<C>>,
+    outbox: Outbox<C>,
+    /// The batches of the current round, in log order.
+    in_flight: VecDeque<InFlight<C>>,
+    last_append: u64,
+    /// The offset after the last record that the state reflects.
+    log_end: Offset,
+    /// When the first batch in flight, which was rejected, is sent again.
+    retry_at: Option<u64>,
+    /// When that batch is given up.
+    retry_until: Option<u64>,
+    /// Whether the state may differ from the log.
+    pub(super) is_stale: bool,
+}
+
+impl<C: Coordinator> Runtime<C> {
+    /// Starts loading `machine`, which must be empty, from the log of `partition`.
+    pub fn start(
+        machine: C,
+        partition: TopicPartition,
+        settings: RuntimeSettings,
+        out: &mut Vec<Output<C>>,
+    ) -> Self {
+        out.push(Output::Read(Offset::ZERO));
+        Self {
+            machine,
+            loading: Some(Loading::new(partition.clone())),
+            partition,
+            settings,
+            outbox: Outbox::new(),
+            in_flight: VecDeque::new(),
+            last_append: 0,
+            log_end: Offset::NONE,
+            retry_at: None,
+            retry_until: None,
+            is_stale: false,
+        }
+    }
+
+    /// The coordinator, once it is loaded. Its state may include uncommitted records, so this is
+    /// for monitoring only.
+    pub fn loaded(&self) -> Option<&C> {
+        self.loading.is_none().then_some(&self.machine)
+    }
+
+    #[cfg(test)]
+    pub(super) fn machine_mut(&mut self) -> &mut C {
+        &mut self.machine
+    }
+
+    /// Handles the result of an [`Output::Read`]. `NotCoordinator` means that the broker is giving
+    /// up the partition, and is passed on to the calls that wait. Any failed read is retried.
+    pub fn on_read(
+        &mut self,
+        now: Tick,
+        read: Result<Chunk, ResponseError>,
+        out: &mut Vec<Output<C>>,
+    ) {
+        let mut loading = self.loading.take().expect("only a loading coordinator reads");
+        let Some(log_end) = loading.on_read(now, read, &mut self.machine, out) else {
+            self.loading = Some(loading);
+            return;
+        };
+        self.log_end = log_end;
+        self.machine.on_loaded(now, &mut self.outbox);
+        for image in loading.images {
+            self.machine.on_image(now, image, &mut self.outbox);
+        }
+        for (waiter, request) in loading.calls {
+            self.machine.on_request(now, request, waiter, &mut self.outbox);
+        }
+        out.push(Output::Loaded);
+        self.advance(now, out);
+    }
+
+    /// Handles a request.
+    pub fn on_request(
+        &mut self,
+        now: Tick,
+        request: C::Request,
+        waiter: Waiter,
+        out: &mut Vec<Output<C>>,
+    ) {
+        if let Some(loading) = &mut self.loading {
+            return loading.defer(now, request, waiter, out);
+        }
+        if self.is_stale || self.outbox.is_full() {
+            let response = C::error_response(&request, ResponseError::CoordinatorNotAvailable);
+            return out.push(Output::Reply(waiter, response));
+        }
+        self.machine.on_request(now, request, waiter, &mut self.outbox);
+        self.advance(now, out);
+    }
+
+    /// Handles the result of an [`Output::Effect`] of this runtime.
+    pub fn on_event(&mut self, now: Tick, event: C::Event, out: &mut Vec<Output<C>>) {
+        assert!(self.loading.is_none(), "a loading coordinator has started no effects");
+        self.machine.on_event(now, event, &mut self.outbox);
+        self.advance(now, out);
+    }
+
+    /// Handles a change of the cluster metadata.
+    pub fn on_image(&mut self, now: Tick, image: C::Image, out: &mut Vec<Output<C>>) {
+        if let Some(loading) = &mut self.loading {
+            return loading.defer_image(image);
+        }
+        self.machine.on_image(now, image, &mut self.outbox);
+        self.advance(now, out);
+    }
+
+    /// When [`Self::on_time`] is due next, in monotonic milliseconds.
+    pub fn next_deadline(&self) -> Option<u64> {
+        match &self.loading {
+            Some(loading) => loading.next_deadline(),
+            None => self.machine.next_deadline().into_iter().chain(self.retry_at).min(),
+        }
+    }
+
+    /// Fires the timers that are due.
+    pub fn on_time(&mut self, now: Tick, out: &mut Vec<Output<C>>) {
+        if let Some(loading) = &mut self.loading {
+            return loading.on_time(now, out);
+        }
+        if self.retry_at.take_if(|at| *at <= now.monotonic_ms).is_some() {
+            let rejected = self.in_flight.front().expect("a batch waits for its retry");
+            out.push(Output::Append(rejected.append.clone()));
+        }
+        self.machine.on_time(now, &mut self.outbox);
+        self.advance(now, out);
+    }
+
+    /// Handles the result of an [`Output::Append`]. Results may arrive in any order.
+    pub fn on_appended(
+        &mut self,
+        now: Tick,
+        id: u64,
+        result: AppendResult,
+        out: &mut Vec<Output<C>>,
+    ) {
+        let batch = self.in_flight.iter_mut().find(|batch| batch.append.id == id);
+        batch.expect("a completed append was in flight").result = Some(result);
+        self.advance(now, out);
+    }
+
+    /// Completes batches in log order, starts the next round when all are complete, and hands over
+    /// the outputs that are ready.
+    fn advance(&mut self, now: Tick, out: &mut Vec<Output<C>>) {
+        loop {
+            if self.in_flight.is_empty() && !self.is_stale {
+                self.start_round(now);
+            }
+            let Some(result) = self.in_flight.front_mut().and_then(|it| it.result.take()) else {
+                break;
+            };
+            if self.schedule_retry(now, result) {
+                break;
+            }
+            let batch = self.in_flight.pop_front().expect("the batch has a result");
+            self.complete(now, batch, result);
+        }
+        out.append(&mut self.outbox.ready);
+        if self.is_stale && self.in_flight.is_empty() {
+            out.push(Output::Reload);
+        }
+    }
+
+    fn start_round(&mut self, now: Tick) {
+        let mut round = Round::new(&mut self.outbox.queue, &self.settings);
+        while let Some(batch) = round.next_batch(now, self.last_append + 1) {
+            self.last_append += 1;
+            if batch.result.is_none() {
+                self.outbox.ready.push(Output::Append(batch.append.clone()));
+            }
+            self.in_flight.push_back(batch);
+        }
+    }
+
+    /// Applied records cannot be taken back, and a reload is expensive, so their batch is sent
+    /// again for a while if it is rejected.
+    fn schedule_retry(&mut self, now: Tick, result: AppendResult) -> bool {
+        let has_applied = self.in_flight.front().is_some_and(|batch| batch.applied.is_some());
+        if has_applied && !self.is_stale && matches!(result, AppendResult::Rejected(_)) {
+            let timeout = u64::from(self.settings.commit_timeout_ms);
+            let until = *self.retry_until.get_or_insert(now.monotonic_ms.saturating_add(timeout));
+            if now.monotonic_ms < until {
+                self.retry_at = Some(now.monotonic_ms.saturating_add(RETRY_BACKOFF_MS));
+                return true;
+            }
+        }
+        self.retry_until = None;
+        false
+    }
+
+    fn complete(&mut self, now: Tick, batch: InFlight<C>, result: AppendResult) {
+        self.check_result(&batch, result);
+        if let Some(last) = batch.applied.filter(|_| !self.is_stale) {
+            self.outbox.on_committed(last);
+        }
+        for mut operation in batch.operations {
+            match result {
+                AppendResult::Committed(base) => operation.replay(base, &mut self.machine),
+                AppendResult::Rejected(error) | AppendResult::Unknown(error) => {
+                    operation.fail(error);
+                }
+            }
+            if operation.is_split() {
+                // A split write is alone in its round, so the front of the queue keeps the order.
+                self.outbox.queue.push_front(Queued::Operation(operation));
+            } else {
+                let outcome = operation.outcome();
+                self.machine.on_written(now, operation.then, outcome, &mut self.outbox);
+            }
+        }
+    }
+
+    /// Decides whether the state still matches the log after this result.
+    fn check_result(&mut self, batch: &InFlight<C>, result: AppendResult) {
+        let (partition, was_stale) = (&self.partition, self.is_stale);
+        let is_plain = batch.append.content == Content::Plain;
+        match result {
+            AppendResult::Committed(base) => {
+                // For example, a write of the previous instance was still on its way during the
+                // load.
+                if base != self.log_end && !std::mem::replace(&mut self.is_stale, true) {
+                    tracing::warn!(
+                        %partition, expected = %self.log_end, found = %base,
+                        "the log has records that its coordinator has not seen, reloading"
+                    );
+                }
+                self.log_end = base.plus(batch.count);
+            }
+            AppendResult::Rejected(error) if batch.applied.is_none() => match is_plain {
+                true => tracing::warn!(%partition, %error, "coordinator write rejected"),
+                // Fenced producers cause this in normal operation.
+                false => tracing::debug!(%partition, %error, "transactional write rejected"),
+            },
+            AppendResult::Rejected(error) | AppendResult::Unknown(error) => {
+                self.is_stale = true;
+                if !was_stale {
+                    tracing::warn!(%partition, %error, "coordinator write failed, reloading");
+                }
+            }
+        }
+    }
+}
