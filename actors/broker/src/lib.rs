@@ -9,6 +9,7 @@ pub mod broker;
 mod capped_list;
 pub mod changes;
 pub mod controller;
+pub mod coordinator;
 pub mod group;
 pub mod interbroker;
 mod lifecycle;

@@ -81,12 +81,16 @@ impl Node {
         request: Request,
         done: impl FnOnce(Response) + Send + 'static,
     ) {
-        // A broker that is out of touch with the controller may have been fenced, and another
-        // broker may have become the group's coordinator and stored newer state.
-        if self.controller.cluster().is_some_and(|cluster| !cluster.has_lease()) {
+        if !self.may_coordinate() {
             return done(request.error_response(ResponseError::NotCoordinator));
         }
         self.groups.call(&self.image.load(), group, caller, request, done);
+    }
+
+    /// Whether this broker's coordinators may answer. One that is out of touch with the controller
+    /// may have been fenced, and another broker may have stored newer state.
+    pub fn may_coordinate(&self) -> bool {
+        self.controller.cluster().is_none_or(|cluster| cluster.has_lease())
     }
 
     /// How this process identifies itself to other nodes.

@@ -67,6 +67,7 @@ const MODULES: [Layers; 5] = [
             "protocol",
             "controller",
             "interbroker",
+            "coordinator",
             "group",
             "replica",
             "node",

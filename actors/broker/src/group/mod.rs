@@ -1,128 +1,169 @@
-//! Consumer groups: one coordinator actor for each partition of `__consumer_offsets`.
+//! Consumer groups: one coordinator for each partition of `__consumer_offsets` that this broker
+//! leads.
 //!
-//! There is one actor per partition, not per group, because the partition is the log: every
-//! decision of a coordinator becomes a record there, one log gives one order, and loading it
-//! restores all of its groups at once. A single group has no log to recover from, and thousands of
-//! groups would be thousands of actors.
-//!
-//! [`GroupsHandle`] finds the coordinator of a group; `GroupCoordinatorActor` carries out what
-//! `ottla_coordinator::group` decides.
+//! [`GroupsHandle`] finds the coordinator of a group. The decisions are those of
+//! `ottla_coordinator::group`, and the actor is that of [`coordinator`](crate::coordinator).
 
-mod handle;
-mod handlers;
-mod load;
-mod log;
-pub mod messages;
-mod offsets_partition;
-mod outputs;
+mod service;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
 
-use actix::{Actor, Addr, AsyncContext, Context};
-use arc_swap::ArcSwap;
-pub(crate) use handle::{CoordinatorHost, merge_listings};
-pub use handle::{GroupsHandle, ListResult};
-use load::Loading;
-pub(crate) use log::{LogBatch, OffsetsLog};
-use messages::ResponsePort;
-use ottla_config::{Layer, Settings};
-use ottla_coordinator::group::{GroupCoordinator, GroupSettings, MemberMemory, Waiter};
-use ottla_metadata::MetadataImage;
-use ottla_runtime::{DeadlineDriver, ExitNotice};
-use ottla_wire::base::HashMap;
-use ottla_wire::record::Compression;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::list_groups_response::ListedGroup;
+use ottla_coordinator::group::{
+    Call, Caller, GroupCoordinator, GroupView, Request, Response, TopicChange,
+};
+use ottla_metadata::{ImageDelta, MetadataImage};
+use ottla_runtime::Join;
+use ottla_wire::record::Marker;
+use service::GroupService;
 
-/// The coordinator of one partition of `__consumer_offsets`.
-///
-/// Runs on the core of that partition, owned by [`GroupsHandle`] through the supervisor. The
-/// mailbox holds 16,384 messages; further calls are rejected. Blocks only for reads of at most
-/// 4 MiB while loading. After a panic it restarts and reloads its log; waiting clients are told to
-/// rediscover their coordinator.
-pub(crate) struct GroupCoordinatorActor {
-    partition: i32,
-    machine: GroupCoordinator,
-    log: Arc<dyn OffsetsLog>,
-    /// The cluster metadata; `None` while topics may be missing from it because they are yet to be
-    /// imported (`ottla.unknown.logs=take-in`).
-    image: Option<Arc<ArcSwap<MetadataImage>>>,
-    compression: Compression,
-    commit_timeout_ms: u32,
-    /// The reply ports of pending calls, by the waiter id that the state machine uses.
-    waiters: HashMap<Waiter, ResponsePort>,
-    last_waiter: u64,
-    deadlines: DeadlineDriver,
-    loading: Loading,
-    own_addr: Option<Arc<Addr<Self>>>,
-    exit_notice: ExitNotice,
+use crate::coordinator::{CoordinatorHost, Coordinators, Service};
+
+/// The maximum number of groups and offsets that a scan visits at once.
+const SCAN_PAGE_SIZE: usize = 1_000;
+
+/// The result of listing groups.
+pub type ListResult = Result<Vec<ListedGroup>, ResponseError>;
+
+/// The group coordinators of this broker.
+#[derive(Clone)]
+pub struct GroupsHandle(Coordinators<GroupService>);
+
+impl Default for GroupsHandle {
+    fn default() -> Self {
+        Self(Coordinators::new(GroupService::default()))
+    }
 }
 
-impl GroupCoordinatorActor {
-    /// Creates a coordinator over `log`. The memory that its group members use is counted in
-    /// `held`. The coordinator loads the log as soon as the actor starts.
-    pub(crate) fn new(
-        partition: i32,
-        log: Arc<dyn OffsetsLog>,
-        settings: &Settings,
-        image: &Arc<ArcSwap<MetadataImage>>,
-        held: MemberMemory,
-        exit_notice: ExitNotice,
-    ) -> Self {
-        let codec = u8::try_from(settings.offsets_topic_compression_codec).unwrap_or(0);
-        Self {
-            partition,
-            machine: GroupCoordinator::new(group_settings(settings)).with_member_memory(held),
-            log,
-            image: (settings.ottla_unknown_logs != "take-in").then(|| Arc::clone(image)),
-            compression: Compression::from_id(codec).unwrap_or(Compression::None),
-            commit_timeout_ms: u32::try_from(settings.offsets_commit_timeout_ms).unwrap_or(0),
-            waiters: HashMap::default(),
-            last_waiter: 0,
-            deadlines: DeadlineDriver::with_grace(),
-            loading: Loading::default(),
-            own_addr: None,
-            exit_notice,
+impl GroupsHandle {
+    /// Applies a new metadata image, after this broker's partitions have been updated: coordinators
+    /// follow the leadership of the offsets topic, and learn of deleted topics.
+    pub(crate) fn on_image(
+        &self,
+        host: &CoordinatorHost,
+        image: &MetadataImage,
+        delta: Option<&ImageDelta>,
+    ) {
+        self.0.on_image(host, image, delta);
+        let deleted = delta.map_or(&[][..], |delta| &delta.deleted_topics);
+        if !deleted.is_empty() {
+            let names = deleted.iter().map(|topic| Arc::clone(&topic.name));
+            self.0.publish(TopicChange::Deleted(names.collect()));
         }
     }
 
-    /// Returns this actor's address, for replies that come back as messages.
-    fn own_addr(&mut self, ctx: &Context<Self>) -> Arc<Addr<Self>> {
-        Arc::clone(self.own_addr.get_or_insert_with(|| Arc::new(ctx.address())))
+    /// Tells every coordinator that it may have missed deletions of topics.
+    pub(crate) fn reconcile_offsets(&self, host: &CoordinatorHost) {
+        if let Some(change) = self.0.service().image_after_load(host) {
+            self.0.publish(change);
+        }
+    }
+
+    /// Returns the offsets topic partitions that are coordinated here.
+    pub(crate) fn indexes(&self) -> Vec<i32> {
+        self.0.indexes()
+    }
+
+    /// Sends a call to the coordinator of `group`; `done` receives the response, which may be an
+    /// error.
+    pub(crate) fn call(
+        &self,
+        image: &MetadataImage,
+        group: &str,
+        caller: Caller,
+        request: Request,
+        done: impl FnOnce(Response) + Send + 'static,
+    ) {
+        self.0.call(image, group, Call { caller, request }, done);
+    }
+
+    /// Sends a call to one coordinator.
+    pub(crate) fn call_index(
+        &self,
+        index: i32,
+        caller: Caller,
+        request: Request,
+        done: impl FnOnce(Response) + Send + 'static,
+    ) {
+        self.0.call_index(index, Call { caller, request }, done);
+    }
+
+    /// Writes a transaction marker to partition `index` of the offsets topic, in order with the
+    /// commits. `done` is called once it is committed and has taken effect, or with an error code
+    /// of WriteTxnMarkers. With `bumps_epoch`, the marker's epoch is one above its transaction's.
+    pub fn write_marker(
+        &self,
+        index: i32,
+        marker: Marker,
+        bumps_epoch: bool,
+        done: impl FnOnce(Result<(), ResponseError>) + Send + 'static,
+    ) {
+        use ResponseError as E;
+        let call = Call::internal(Request::Marker { marker, bumps_epoch });
+        self.0.call_index(index, call, move |response| {
+            let Response::Marker(result) = response else {
+                return done(Err(E::UnknownServerError));
+            };
+            done(result.map_err(|error| match error {
+                // The sender knows nothing of group coordinators, and retries on this error.
+                E::NotCoordinator | E::CoordinatorNotAvailable | E::CoordinatorLoadInProgress => {
+                    E::NotLeaderOrFollower
+                }
+                other => other,
+            }));
+        });
+    }
+
+    /// Lists the groups of every coordinator, filtered by `states` and `types` if those are not
+    /// empty. Fails if a coordinator is still loading, since the list would be incomplete; a
+    /// coordinator whose partition this broker no longer leads is skipped.
+    pub fn list(
+        &self,
+        caller: Caller,
+        states: Vec<String>,
+        types: Vec<String>,
+        done: impl FnOnce(ListResult) + Send + 'static,
+    ) {
+        let indexes = self.indexes();
+        let ports = Join::ports(indexes.len(), move |responses| done(merge_listings(responses)));
+        for (index, port) in indexes.into_iter().zip(ports) {
+            let what = Request::List { states: states.clone(), types: types.clone() };
+            self.call_index(index, caller.clone(), what, |response| port.send(Some(response)));
+        }
+    }
+
+    /// Returns every group that is coordinated here, fetched in pages.
+    pub(crate) async fn scan_groups(&self) -> Vec<GroupView> {
+        let mut found = Vec::new();
+        for index in self.indexes() {
+            let mut after = None;
+            loop {
+                let scan = move |groups: &GroupCoordinator| {
+                    groups.scan_groups(after.as_ref(), SCAN_PAGE_SIZE)
+                };
+                let page = self.0.inspect(index, scan).await.unwrap_or_default();
+                let Some(last) = page.last() else { break };
+                after = Some(Arc::clone(&last.id));
+                found.extend(page);
+            }
+        }
+        found
     }
 }
 
-impl Actor for GroupCoordinatorActor {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Context<Self>) {
-        self.load(ctx);
+/// Merges the ListGroups responses of all coordinators, skipping those whose partition this broker
+/// no longer leads.
+pub(crate) fn merge_listings(responses: Vec<Option<Response>>) -> ListResult {
+    let mut groups = Vec::new();
+    for response in responses {
+        match response {
+            Some(Response::List(Err(ResponseError::NotCoordinator))) => {}
+            Some(Response::List(listed)) => groups.extend(listed?),
+            _ => {}
+        }
     }
-}
-
-/// Returns how long a new group waits for more members. The delay helps when many members start
-/// together, as in a cluster; on a single broker it only adds latency, so there it is 0 unless set
-/// explicitly.
-fn initial_delay_ms(settings: &Settings) -> i32 {
-    let quorum = settings.quorum.as_ref();
-    let is_alone = quorum.is_none_or(|quorum| quorum.votes() && quorum.voters.len() == 1);
-    match settings.layer("group.initial.rebalance.delay.ms") {
-        Layer::Default if is_alone => 0,
-        _ => settings.group_initial_rebalance_delay_ms,
-    }
-}
-
-fn group_settings(settings: &Settings) -> GroupSettings {
-    let size = |value: i32| usize::try_from(value).unwrap_or(0);
-    GroupSettings {
-        min_session_timeout_ms: settings.group_min_session_timeout_ms,
-        max_session_timeout_ms: settings.group_max_session_timeout_ms,
-        max_size: size(settings.group_max_size),
-        initial_rebalance_delay_ms: initial_delay_ms(settings),
-        offset_metadata_max_bytes: size(settings.offset_metadata_max_bytes),
-        offsets_retention_ms: i64::from(settings.offsets_retention_minutes) * 60_000,
-        retention_check_interval_ms: u64::try_from(settings.offsets_retention_check_interval_ms)
-            .unwrap_or(u64::MAX),
-        ..GroupSettings::default()
-    }
+    Ok(groups)
 }

@@ -11,7 +11,7 @@ use ottla_wire::base::{LeaderEpoch, Offset};
 
 use super::messages::{
     DeleteRecords, DescribeProducers, EpochEnd, ListOffset, Read, RecordsDeleted, SpecChanged,
-    Stop, TrimLog, Unwatch, Watch, WhenOpen,
+    Stop, Unwatch, Watch, WhenOpen,
 };
 use super::{ParkedAck, PartitionActor, Relocated};
 use crate::storage::events::{Attached, AttachedLog, LogLost, LogStartMoved, NotOpenYet};
@@ -151,20 +151,6 @@ impl Handler<RecordsDeleted> for PartitionActor {
         let ack = PendingAck { required: log_start, deadline_ms, port };
         self.machine.on_records_deleted(epoch, ack, &mut self.out);
         self.run(ctx);
-    }
-}
-
-impl Handler<TrimLog> for PartitionActor {
-    type Result = ();
-
-    fn handle(&mut self, msg: TrimLog, _: &mut Context<Self>) {
-        let planned = self.machine.plan_trim(msg.before).and_then(|to| self.log().map(|_| to));
-        match planned {
-            Ok(to) => {
-                self.tell_log(move |log| MoveLogStart { log, to, synced: true, reply: msg.reply });
-            }
-            Err(refusal) => msg.reply.send(Err(refusal)),
-        }
     }
 }
 

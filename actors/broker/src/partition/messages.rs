@@ -150,17 +150,6 @@ pub(super) struct RecordsDeleted {
     pub reply: ReplyPort<DeleteRecordsReply>,
 }
 
-/// Sent by the group coordinator to the partition actor: fsync the whole log, advance its start
-/// offset, then reply. For internal topics, which reject [`DeleteRecords`].
-#[derive(Message)]
-#[rtype(result = "()")]
-pub(crate) struct TrimLog {
-    /// Delete the records before this offset.
-    pub before: Offset,
-    /// The reply port; receives the new log start offset.
-    pub reply: ReplyPort<DeleteRecordsReply>,
-}
-
 /// Sent by a request handler to the partition actor: OffsetForLeaderEpoch. Replies immediately.
 #[derive(Message)]
 #[rtype(result = "()")]

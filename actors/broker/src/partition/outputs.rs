@@ -1,5 +1,7 @@
 //! Applies the state machine's outputs.
 
+use std::sync::atomic::Ordering;
+
 use actix::Context;
 use ottla_log::partition::{Isolation, Output, PartitionError, WakeReason};
 use ottla_wire::base::Offset;
@@ -25,6 +27,8 @@ impl PartitionActor {
         self.cell.traffic.set_bounds(bounds);
         let (stable, open) = (self.machine.last_stable_offset(), self.machine.first_open_offset());
         self.cell.traffic.set_transactions(stable, open);
+        let writable = self.machine.admit(1).map_or(-1, |epoch| epoch.0);
+        self.cell.writable_epoch.store(writable, Ordering::Release);
         self.driver.arm(ctx, self.machine.next_deadline(), deadline);
     }
 

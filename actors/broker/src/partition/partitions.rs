@@ -11,11 +11,11 @@ use ottla_log::partition::PartitionError;
 use ottla_runtime::{
     Child, LastResort, OfferError, Registry, ReplyFuture, ReplyPort, Route, Supervisor, offer, tell,
 };
-use ottla_wire::base::{BrokerId, Offset, SeededState, TopicName, TopicPartition};
+use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, SeededState, TopicName, TopicPartition};
 
 use super::messages::{
     Append, DeleteRecords, DescribeProducers, EpochEnd, ListOffset, OpenReply, Read, SpecChanged,
-    Stop, TrimLog, Unwatch, Watch, WhenOpen,
+    Stop, Unwatch, Watch, WhenOpen,
 };
 use super::relocations::Relocations;
 use super::traffic::RemovedTotals;
@@ -86,7 +86,6 @@ refusable!(
     Replicate,
     ListOffset,
     DeleteRecords,
-    TrimLog,
     EpochEnd,
     DescribeProducers
 );
@@ -249,6 +248,17 @@ impl Partitions {
     #[must_use]
     pub fn spec(&self, partition: &TopicPartition) -> Option<Arc<PartitionSpec>> {
         self.cells.get(partition).map(|cell| cell.spec.load_full())
+    }
+
+    /// Whether this broker leads a partition in `epoch`, and has done nothing that lets another
+    /// broker take over before the metadata here shows it.
+    #[must_use]
+    pub(crate) fn leads(&self, partition: &TopicPartition, epoch: LeaderEpoch) -> bool {
+        self.cells.get(partition).is_some_and(|cell| {
+            cell.writable_epoch.load(Ordering::Acquire) == epoch.0
+                && !cell.offline.load(Ordering::Acquire)
+                && !(cell.dir.load().is_resigning() && cell.spec.load().leadership.isr.len() > 1)
+        })
     }
 
     /// Returns a partition's high watermark, if known.

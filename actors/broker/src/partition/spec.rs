@@ -2,7 +2,7 @@
 //! survive actor restarts.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, AtomicI32};
 
 use arc_swap::ArcSwap;
 use ottla_config::{CompressionType, Settings, TopicConfig};
@@ -174,6 +174,8 @@ pub(super) struct PartitionCell {
     /// The high watermark, while the actor knows it.
     pub(super) high_watermark: Arc<HighWatermark>,
     pub(super) traffic: Arc<Traffic>,
+    /// The leader epoch in which the actor accepts appends; -1 while it accepts none.
+    pub(super) writable_epoch: AtomicI32,
 }
 
 impl PartitionCell {
@@ -181,6 +183,6 @@ impl PartitionCell {
         let (spec, offline) = (ArcSwap::from_pointee(spec), AtomicBool::new(false));
         let dir = ArcSwap::new(dir);
         let (high_watermark, traffic) = (HighWatermark::unknown(), Arc::default());
-        Self { spec, dir, offline, high_watermark, traffic }
+        Self { spec, dir, offline, high_watermark, traffic, writable_epoch: AtomicI32::new(-1) }
     }
 }

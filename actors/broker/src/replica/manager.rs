@@ -20,7 +20,8 @@ use super::plan::{Hosted, Plan, Planner};
 use super::reconcile::reconcile_logs;
 use super::relocate::{self, RelocationHandles};
 use crate::controller::{ApplyImage, ControllerHandle, ImageApplied, settings_under};
-use crate::group::{CoordinatorHost, GroupsHandle};
+use crate::coordinator::CoordinatorHost;
+use crate::group::GroupsHandle;
 use crate::partition::Partitions;
 use crate::storage::Storage;
 
@@ -141,7 +142,7 @@ impl ReplicaManager {
             let directories = execute(&handles, plan, updates).await;
             if reconciles {
                 reconcile_logs(&handles, &image).await;
-                handles.groups.reconcile_offsets();
+                handles.groups.reconcile_offsets(&handles.coordinator_host());
             }
             relocate::resume(&handles.relocation(), &image);
             handles.groups.on_image(&handles.coordinator_host(), &image, delta.as_ref());

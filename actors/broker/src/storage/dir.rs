@@ -44,6 +44,7 @@ pub(crate) struct StorageDir {
     dirty: Arc<Dirty>,
     offloaded: OffloadedLogs,
     offline_notified: AtomicBool,
+    resigning: AtomicBool,
     watch: Mutex<Option<OfflineWatch>>,
 }
 
@@ -62,6 +63,7 @@ impl StorageDir {
             dirty: Dirty::new(dirty),
             offloaded: OffloadedLogs::default(),
             offline_notified: AtomicBool::new(false),
+            resigning: AtomicBool::new(false),
             watch: Mutex::default(),
         })
     }
@@ -70,6 +72,16 @@ impl StorageDir {
     #[must_use]
     pub(crate) fn log_dir(&self) -> &Arc<LogDir> {
         &self.log_dir
+    }
+
+    /// Whether the broker has asked to give up its leaderships in this directory, and has yet to
+    /// learn the outcome.
+    pub(crate) fn is_resigning(&self) -> bool {
+        self.resigning.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_resigning(&self, resigning: bool) {
+        self.resigning.store(resigning, Ordering::Release);
     }
 
     /// The `directory.id`.

@@ -8,11 +8,9 @@ use kafka_protocol::messages::describe_groups_response::{DescribedGroup, Describ
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::protocol::StrBytes;
 
-use super::append::Completion;
-use super::calls::reply;
 use super::coordinator::wire_string;
-use super::offsets::tombstone;
 use super::state::{Group, Member};
+use super::writes::Completion;
 use super::{
     Caller, GroupCoordinator, GroupId, GroupRecord, GroupState, Outputs, Request, Response, Waiter,
 };
@@ -64,7 +62,7 @@ impl GroupCoordinator {
                 }
             }
         };
-        reply(out, waiter, Response::Describe(response));
+        out.reply(waiter, Response::Describe(response));
     }
 
     /// Handles ListGroups: returns this coordinator's groups that match the filters.
@@ -87,10 +85,10 @@ impl GroupCoordinator {
                 .with_group_state(wire_string(group.state.name()))
                 .with_group_type(wire_string(CLASSIC))
         });
-        reply(out, waiter, Response::List(Ok(listed.collect())));
+        out.reply(waiter, Response::List(Ok(listed.collect())));
     }
 
-    /// Handles DeleteGroups for one group, including all its offsets.
+    /// Handles DeleteGroups for one group, including its offsets in open transactions.
     pub(super) fn delete(&mut self, id: &GroupId, waiter: Waiter, out: &mut Outputs) {
         let refusal = match self.groups.get(id).map(|group| group.state) {
             None | Some(GroupState::Dead) => Some(ResponseError::GroupIdNotFound),
@@ -98,16 +96,14 @@ impl GroupCoordinator {
             Some(_) => Some(ResponseError::NonEmptyGroup),
         };
         if let Some(error) = refusal {
-            return reply(out, waiter, Response::Delete(Err(error)));
+            return out.reply(waiter, Response::Delete(Err(error)));
         }
-        let mut records: Vec<GroupRecord> = Vec::new();
-        for (topic, partitions) in self.offsets.of_group(id).into_iter().flatten() {
-            records.extend(partitions.keys().map(|partition| tombstone(id, topic, *partition)));
-        }
+        let keys = self.offset_keys(id).into_iter();
+        let mut records: Vec<_> = keys.map(|key| GroupRecord::Offset(key, None)).collect();
         tracing::debug!(group = %id, offsets = records.len(), "deleting group");
         records.push(GroupRecord::Group(Arc::clone(id), None));
-        self.append(id, records, Completion::Reply(waiter, Response::Delete(Ok(()))));
-        self.appends.seal(id);
+        self.append(id, records, Completion::Reply(waiter, Response::Delete(Ok(()))), out);
+        self.writes.seal(id);
     }
 }
 

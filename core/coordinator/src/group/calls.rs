@@ -1,4 +1,4 @@
-//! The inputs and outputs of a group coordinator: requests, responses and actions.
+//! The inputs and outputs of a group coordinator: requests and responses.
 
 use std::sync::Arc;
 
@@ -12,20 +12,12 @@ use kafka_protocol::messages::{
     LeaveGroupResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest,
     OffsetDeleteResponse, SyncGroupRequest, SyncGroupResponse,
 };
-use ottla_wire::base::{Offset, TopicId, TopicName};
+use ottla_wire::base::{TopicId, TopicName};
+use ottla_wire::record::Marker;
 use uuid::Uuid;
 
-use super::{EncodedRecord, GroupId};
-
-/// Identifies a request that waits for its response from the coordinator. The sender of the request
-/// chooses the number; 0 means that no response is wanted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Waiter(pub u64);
-
-impl Waiter {
-    /// No waiter: the response is discarded.
-    pub(crate) const NONE: Self = Self(0);
-}
+use super::GroupId;
+use crate::runtime::Transaction;
 
 /// The client that sent a request.
 #[derive(Clone, Debug)]
@@ -36,11 +28,11 @@ pub struct Caller {
     pub client_host: Arc<str>,
     /// The request version, on which some responses depend.
     pub version: i16,
-    /// A random UUID, used to generate a member id if one is needed.
+    /// A random UUID, used to generate a member id or a guard if one is needed.
     pub fresh_id: Uuid,
 }
 
-/// One request to a coordinator; each but `List` concerns one group.
+/// One request to a coordinator; each but `List` and `Marker` concerns one group.
 #[derive(Clone, Debug)]
 pub enum Request {
     /// JoinGroup.
@@ -54,11 +46,29 @@ pub enum Request {
     Leave(LeaveGroupRequest),
     /// OffsetCommit, for existing partitions only.
     Commit(OffsetCommitRequest),
+    /// TxnOffsetCommit, in the form of an OffsetCommit for existing partitions only. The response
+    /// is [`Response::Commit`] or [`Response::Unverified`].
+    TxnCommit {
+        /// The member and its offsets.
+        request: OffsetCommitRequest,
+        /// The transaction that the offsets belong to.
+        transaction: Transaction,
+        /// The guard under which the transaction coordinator has confirmed the transaction.
+        guard: Option<Uuid>,
+    },
+    /// WriteTxnMarkers for this coordinator's partition.
+    Marker {
+        /// The marker.
+        marker: Marker,
+        /// Whether the marker's epoch is one above that of its transaction (KIP-890).
+        bumps_epoch: bool,
+    },
     /// OffsetFetch for one group; with `stable`, it runs after all queued writes.
     Fetch {
         /// The group and its topics; none means all.
         group: OffsetFetchRequestGroup,
-        /// Whether to wait for pending writes (`require.stable`).
+        /// Whether to wait for pending writes, and to withhold offsets that an open transaction may
+        /// replace (`require_stable`).
         stable: bool,
     },
     /// DescribeGroups of one group.
@@ -89,14 +99,14 @@ impl Request {
             Self::Sync(request) => Some(&request.group_id.0),
             Self::Heartbeat(request) => Some(&request.group_id.0),
             Self::Leave(request) => Some(&request.group_id.0),
-            Self::Commit(request) => Some(&request.group_id.0),
+            Self::Commit(request) | Self::TxnCommit { request, .. } => Some(&request.group_id.0),
             Self::Fetch { group, .. } => Some(&group.group_id.0),
             Self::DeleteOffsets(request) => Some(&request.group_id.0),
             Self::Describe(group)
             | Self::Delete(group)
             | Self::PurgeTopics(group, _)
             | Self::PurgeTopicIds(group, _) => Some(group),
-            Self::List { .. } => None,
+            Self::List { .. } | Self::Marker { .. } => None,
         }
     }
 
@@ -113,6 +123,8 @@ impl Request {
             | Self::Heartbeat(_)
             | Self::Leave(_)
             | Self::Commit(_)
+            | Self::TxnCommit { .. }
+            | Self::Marker { .. }
             | Self::Describe(_)
             | Self::List { .. } => false,
         }
@@ -131,7 +143,10 @@ impl Request {
                 Response::Heartbeat(HeartbeatResponse::default().with_error_code(code))
             }
             Self::Leave(_) => Response::Leave(LeaveGroupResponse::default().with_error_code(code)),
-            Self::Commit(request) => Response::Commit(super::offsets::commit_error(request, error)),
+            Self::Marker { .. } => Response::Marker(Err(error)),
+            Self::Commit(request) | Self::TxnCommit { request, .. } => {
+                Response::Commit(super::offsets::commit_error(request, error))
+            }
             Self::Fetch { group, .. } => Response::Fetch(
                 OffsetFetchResponseGroup::default()
                     .with_group_id(group.group_id.clone())
@@ -152,15 +167,13 @@ impl Request {
     }
 }
 
-/// A request together with its caller and its waiter.
+/// A request together with its caller.
 #[derive(Clone, Debug)]
 pub struct Call {
     /// The client that sent the request.
     pub caller: Caller,
     /// The request.
     pub request: Request,
-    /// The waiter that receives the response.
-    pub waiter: Waiter,
 }
 
 /// A coordinator's response; the variant matches the request.
@@ -176,6 +189,11 @@ pub enum Response {
     Leave(LeaveGroupResponse),
     /// The OffsetCommit response.
     Commit(OffsetCommitResponse),
+    /// Nothing was written: confirm the transaction with its coordinator, then repeat the request
+    /// with this guard.
+    Unverified(Uuid),
+    /// The result of a marker: the coordinator's error, or the partition's.
+    Marker(Result<(), ResponseError>),
     /// The OffsetFetch response for one group.
     Fetch(OffsetFetchResponseGroup),
     /// The DescribeGroups response for one group.
@@ -190,38 +208,26 @@ pub enum Response {
     Done,
 }
 
-/// An action for the code that drives the coordinator to perform, since the coordinator does no
-/// I/O.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Output {
-    /// Send a response to a waiter.
-    Reply(Waiter, Response),
-    /// Append these records as one batch with `acks=all`, and report the result.
-    Append(Vec<EncodedRecord>),
-    /// Every record that is still the latest for its key is at or above this offset, so the log
-    /// start offset may advance to it.
-    TrimLog(Offset),
-}
-
-/// The actions to perform, in order.
-pub type Outputs = Vec<Output>;
-
-/// Sends a response to the waiter, if there is one.
-pub(super) fn reply(out: &mut Outputs, waiter: Waiter, response: Response) {
-    if waiter != Waiter::NONE {
-        out.push(Output::Reply(waiter, response));
-    }
+/// News of the topics, whose offsets are removed when they are deleted.
+#[derive(Clone)]
+pub enum TopicChange {
+    /// These topics were deleted.
+    Deleted(Arc<[TopicName]>),
+    /// Deletions may have been missed. The function tells whether a topic exists in the newest
+    /// metadata, which is never older than what a commit was validated against.
+    Unknown(Arc<dyn Fn(TopicId) -> bool + Send + Sync>),
 }
 
 impl Call {
-    /// A call the coordinator makes itself.
-    pub(super) fn internal(request: Request) -> Self {
+    /// A call that comes from the broker, not from a client.
+    #[must_use]
+    pub fn internal(request: Request) -> Self {
         let caller = Caller {
             client_id: Arc::from(""),
             client_host: Arc::from(""),
             version: 0,
             fresh_id: Uuid::nil(),
         };
-        Self { caller, request, waiter: Waiter::NONE }
+        Self { caller, request }
     }
 }

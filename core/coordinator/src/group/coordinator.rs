@@ -1,24 +1,27 @@
-//! The coordinator's state machine: calls, append results and time in, [`super::Output`]s out.
+//! The group coordinator's state, and its inputs from the runtime.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
-use ottla_wire::base::{Tick, TimerWheel, TopicName};
+use ottla_wire::base::{Tick, TimerWheel};
+use ottla_wire::record::Marker;
 
-use super::append::Appends;
-use super::calls::reply;
-use super::deferred::Deferred;
 use super::foreign::ForeignRecords;
 use super::offsets::Offsets;
 use super::pending_members::PendingMembers;
-use super::rewrite::Rewrite;
+use super::pending_offsets::PendingOffsets;
 use super::state::Group;
+use super::transactions::Guards;
+use super::writes::Writes;
 use super::{
     Call, CommittedOffset, GroupId, GroupRecord, MemberId, MemberMemory, OffsetKey, Outputs,
-    Request,
+    PendingWrite, RecordError, Request, Response, TopicChange,
 };
+use crate::runtime::{Coordinator, EncodedRecord, Origin, PartialWrite, Waiter};
 
 /// The coordinator's settings, named after Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,17 +40,6 @@ pub struct GroupSettings {
     pub offsets_retention_ms: i64,
     /// `offsets.retention.check.interval.ms`
     pub retention_check_interval_ms: u64,
-    /// The maximum bytes of records that requests contribute to one append to the offsets log. An
-    /// append can still be larger, if a single record is, or if it also carries records copied by a
-    /// log rewrite (the coordinator's compaction): client size limits do not apply to the broker's
-    /// own writes.
-    pub append_max_bytes: usize,
-    /// The offsets log is only compacted, by appending its live records again, once it holds more
-    /// than this many records.
-    pub rewrite_min_records: i64,
-    /// The offsets log is only compacted once it holds more than this many records per live record
-    /// (the latest record for a key).
-    pub rewrite_ratio: i64,
 }
 
 impl Default for GroupSettings {
@@ -61,9 +53,6 @@ impl Default for GroupSettings {
             offset_metadata_max_bytes: 4_096,
             offsets_retention_ms: 10_080 * 60_000,
             retention_check_interval_ms: 600_000,
-            append_max_bytes: 900_000,
-            rewrite_min_records: 10_000,
-            rewrite_ratio: 4,
         }
     }
 }
@@ -82,8 +71,6 @@ pub(super) enum Timer {
     Sync(GroupId, i32),
     /// Look for expired offsets.
     Expiry,
-    /// The time that calls may wait for the log to load expired.
-    Loading,
 }
 
 /// The coordinator of the groups of one partition of `__consumer_offsets`.
@@ -93,9 +80,9 @@ pub struct GroupCoordinator {
     pub(super) groups: BTreeMap<GroupId, Group>,
     pub(super) offsets: Offsets,
     pub(super) timers: TimerWheel<Timer>,
-    pub(super) appends: Appends,
-    pub(super) rewrite: Rewrite,
-    pub(super) deferred: Deferred,
+    pub(super) pending_offsets: PendingOffsets,
+    pub(super) guards: Guards,
+    pub(super) writes: Writes,
     pub(super) foreign: ForeignRecords,
     pub(super) pending_members: PendingMembers,
     /// The memory accounting for members, shared by all coordinators of the broker.
@@ -103,7 +90,6 @@ pub struct GroupCoordinator {
     /// Committed offsets of deleted topics whose tombstones could not be written; retried at the
     /// next check for expired offsets.
     pub(super) purge_retries: Vec<(OffsetKey, CommittedOffset)>,
-    loaded: bool,
 }
 
 impl GroupCoordinator {
@@ -115,14 +101,13 @@ impl GroupCoordinator {
             groups: BTreeMap::new(),
             offsets: Offsets::default(),
             timers: TimerWheel::new(),
-            appends: Appends::default(),
-            rewrite: Rewrite::default(),
-            deferred: Deferred::default(),
+            pending_offsets: PendingOffsets::default(),
+            guards: Guards::default(),
+            writes: Writes::default(),
             foreign: ForeignRecords::default(),
             pending_members: PendingMembers::default(),
             held: MemberMemory::default(),
             purge_retries: Vec::new(),
-            loaded: false,
         }
     }
 
@@ -131,58 +116,6 @@ impl GroupCoordinator {
     pub fn with_member_memory(mut self, held: MemberMemory) -> Self {
         self.held = held;
         self
-    }
-
-    /// Applies a log record. This is the only place where persistent state changes.
-    pub(crate) fn apply(&mut self, record: GroupRecord) {
-        self.foreign.replaced_by(&record);
-        match record {
-            GroupRecord::Offset(key, Some(offset)) => {
-                let group = &key.group;
-                // Offsets without a group belong to a simple consumer, modelled as an empty group.
-                if !self.groups.contains_key(group) {
-                    self.groups.insert(Arc::clone(group), Group::new(Arc::clone(group)));
-                }
-                self.offsets.put(key, offset);
-            }
-            GroupRecord::Offset(key, None) => self.offsets.remove(&key),
-            GroupRecord::Group(id, Some(metadata)) => match self.groups.get_mut(&id) {
-                Some(group) => group.store(metadata),
-                None => {
-                    let group = Group::load(Arc::clone(&id), Some(metadata));
-                    self.groups.insert(id, group);
-                }
-            },
-            GroupRecord::Group(id, None) => {
-                if let Some(group) = self.groups.remove(&id) {
-                    self.cancel_timers(&group);
-                }
-                // A log rewrite (compaction by appending the live records again) may put the
-                // group's offsets and its tombstone out of order. If offsets remain, keep an empty
-                // group for them.
-                if self.offsets.of_group(&id).is_some() {
-                    self.groups.insert(Arc::clone(&id), Group::new(id));
-                }
-            }
-            GroupRecord::Unknown(record) => self.foreign.put(record),
-        }
-    }
-
-    /// Finishes loading; `log` is the offset range of the log. Member sessions start now.
-    pub fn on_loaded(&mut self, now: Tick, log: std::ops::Range<i64>, out: &mut Outputs) {
-        let ids: Vec<GroupId> = self.groups.keys().cloned().collect();
-        for id in &ids {
-            if let Some(group) = self.groups.get_mut(id) {
-                *group = Group::load(Arc::clone(id), group.stored().cloned());
-            }
-            self.start_sessions(now, id, out);
-        }
-        self.loaded = true;
-        let next = now.monotonic_ms.saturating_add(self.settings.retention_check_interval_ms);
-        self.timers.insert(next, Timer::Expiry);
-        self.rewrite.set_log(log);
-        self.run_deferred(now, out);
-        self.maybe_append(now, out);
     }
 
     fn start_sessions(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
@@ -198,50 +131,157 @@ impl GroupCoordinator {
         }
     }
 
-    /// Whether the log has been loaded.
-    #[must_use]
-    pub(crate) fn is_loaded(&self) -> bool {
-        self.loaded
-    }
-
-    /// Handles a call.
-    pub fn on_call(&mut self, now: Tick, call: Call, out: &mut Outputs) {
-        self.admit(now, call, out);
-        self.maybe_append(now, out);
-    }
-
-    /// Runs a call, or parks it until its group's pending records are written.
-    pub(super) fn admit(&mut self, now: Tick, call: Call, out: &mut Outputs) {
-        if !self.loaded {
-            return self.defer_call(now, call, out);
-        }
-        match self.appends.gate(call) {
-            Ok(call) => self.run(now, call, out),
-            Err(None) => {}
-            Err(Some(call)) => reject(out, &call, ResponseError::CoordinatorNotAvailable),
-        }
-    }
-
-    fn run(&mut self, now: Tick, call: Call, out: &mut Outputs) {
-        let Call { caller, request, waiter } = call;
+    pub(super) fn run(&mut self, now: Tick, call: Call, waiter: Waiter, out: &mut Outputs) {
+        let Call { caller, request } = call;
         match request {
             Request::Join(request) => self.join(now, &caller, request, waiter, out),
             Request::Sync(request) => self.sync(now, &caller, request, waiter, out),
             Request::Heartbeat(request) => self.heartbeat(now, &request, waiter, out),
             Request::Leave(request) => self.leave(now, &request, waiter, out),
-            Request::Commit(request) => self.commit(now, &caller, &request, waiter, out),
-            Request::Fetch { group, .. } => self.fetch(&group, waiter, out),
+            Request::Commit(request) => self.commit(now, &caller, &request, None, waiter, out),
+            Request::TxnCommit { request, transaction, guard } => {
+                match self.guards.admit(transaction, guard, caller.fresh_id) {
+                    Ok(()) => self.commit(now, &caller, &request, Some(transaction), waiter, out),
+                    Err(guard) => out.reply(waiter, Response::Unverified(guard)),
+                }
+            }
+            Request::Marker { marker, bumps_epoch } => {
+                self.guards.on_marker(&marker, bumps_epoch);
+                out.write_marker(marker, bumps_epoch, PendingWrite::marker(waiter));
+            }
+            Request::Fetch { group, stable } => self.fetch(&group, stable, waiter, out),
             Request::Describe(group) => self.describe(&caller, &group, waiter, out),
             Request::List { states, types } => self.list(&states, &types, waiter, out),
             Request::Delete(group) => self.delete(&group, waiter, out),
             Request::DeleteOffsets(request) => self.delete_offsets(&request, waiter, out),
-            Request::PurgeTopics(group, topics) => self.purge_topics(&group, &topics),
-            Request::PurgeTopicIds(group, topic_ids) => self.purge_topic_ids(&group, &topic_ids),
+            Request::PurgeTopics(group, topics) => self.purge_topics(&group, &topics, out),
+            Request::PurgeTopicIds(group, topic_ids) => {
+                self.purge_topic_ids(&group, &topic_ids, out)
+            }
         }
     }
 
+    fn cancel_timers(&mut self, group: &Group) {
+        let members = group.members.values().filter_map(|member| member.timer);
+        let pending = group.pending_join.values().flatten().copied();
+        for timer in members.chain(pending).chain(group.join_timer).chain(group.sync_timer) {
+            self.timers.cancel(timer);
+        }
+    }
+}
+
+impl Coordinator for GroupCoordinator {
+    type Request = Call;
+    type Response = Response;
+    type Record = GroupRecord;
+    type RecordError = RecordError;
+    type Completion = PendingWrite;
+    type Effect = Infallible;
+    type Event = Infallible;
+    type Image = TopicChange;
+
+    fn error_response(call: &Call, error: ResponseError) -> Response {
+        call.request.error_response(error)
+    }
+
+    fn encode(record: &GroupRecord) -> Result<EncodedRecord, RecordError> {
+        record.encode()
+    }
+
+    fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<GroupRecord, RecordError> {
+        match GroupRecord::decode(key, value) {
+            // The record was written by a newer Kafka version.
+            Err(RecordError::UnknownVersion(_)) => Ok(GroupRecord::unknown(key, value)),
+            other => other,
+        }
+    }
+
+    fn replay(&mut self, origin: Origin, record: GroupRecord) {
+        self.foreign.replaced_by(&record);
+        match record {
+            GroupRecord::Offset(key, Some(offset)) => {
+                let group = &key.group;
+                // Offsets without a group belong to a simple consumer, modelled as an empty group.
+                if !self.groups.contains_key(group) {
+                    self.groups.insert(Arc::clone(group), Group::new(Arc::clone(group)));
+                }
+                match origin.transaction {
+                    Some(producer) => {
+                        self.pending_offsets.put(producer, origin.offset, key, offset)
+                    }
+                    None => {
+                        self.pending_offsets.supersede(&key, origin.offset);
+                        self.offsets.put(key, offset);
+                    }
+                }
+            }
+            GroupRecord::Offset(key, None) => {
+                self.pending_offsets.remove(&key);
+                self.offsets.remove(&key);
+            }
+            GroupRecord::Group(id, Some(metadata)) => match self.groups.get_mut(&id) {
+                Some(group) => group.store(metadata),
+                None => {
+                    let group = Group::load(Arc::clone(&id), Some(metadata));
+                    self.groups.insert(id, group);
+                }
+            },
+            GroupRecord::Group(id, None) => {
+                if let Some(group) = self.groups.remove(&id) {
+                    self.cancel_timers(&group);
+                }
+                // Compaction during a load can remove the tombstone of an offset that was already
+                // read (KAFKA-19862). Keep an empty group for such offsets, so that they expire.
+                if self.offsets.of_group(&id).is_some() || self.has_pending_offsets(&id) {
+                    self.groups.insert(Arc::clone(&id), Group::new(id));
+                }
+            }
+            GroupRecord::Unknown(record) => self.foreign.put(record),
+        }
+    }
+
+    fn replay_marker(&mut self, marker: &Marker) {
+        for (key, offset) in self.pending_offsets.end(marker.producer_id, marker.commit) {
+            self.offsets.put(key, offset);
+        }
+    }
+
+    /// Restores each group from its stored generation. Member sessions start now.
+    fn on_loaded(&mut self, now: Tick, out: &mut Outputs) {
+        let ids: Vec<GroupId> = self.groups.keys().cloned().collect();
+        for id in &ids {
+            if let Some(group) = self.groups.get_mut(id) {
+                *group = Group::load(Arc::clone(id), group.stored().cloned());
+            }
+            self.start_sessions(now, id, out);
+        }
+        let next = now.monotonic_ms.saturating_add(self.settings.retention_check_interval_ms);
+        self.timers.insert(next, Timer::Expiry);
+    }
+
+    fn on_request(&mut self, now: Tick, call: Call, waiter: Waiter, out: &mut Outputs) {
+        self.admit(now, call, waiter, out);
+    }
+
+    fn on_image(&mut self, now: Tick, change: TopicChange, out: &mut Outputs) {
+        match change {
+            TopicChange::Deleted(topics) => self.purge_in_all_groups(now, &topics, out),
+            TopicChange::Unknown(exists) => self.reconcile_topics(now, &*exists, out),
+        }
+    }
+
+    fn on_written(
+        &mut self,
+        now: Tick,
+        write: PendingWrite,
+        outcome: Result<(), PartialWrite>,
+        out: &mut Outputs,
+    ) {
+        self.finish_write(now, write, outcome, out);
+    }
+
     /// Fires every due timer, except those that the handler of an earlier timer cancels.
-    pub fn on_time(&mut self, now: Tick, out: &mut Outputs) {
+    fn on_time(&mut self, now: Tick, out: &mut Outputs) {
         // Bound the loop: timers armed by these handlers fire on the next call.
         for _ in 0..self.timers.len() {
             let Some(timer) = self.timers.next_due(now.monotonic_ms) else { break };
@@ -256,52 +296,14 @@ impl GroupCoordinator {
                     self.initial_delay_expired(now, &group, delay_ms, remaining_ms, out);
                 }
                 Timer::Sync(group, generation) => self.sync_expired(now, &group, generation, out),
-                Timer::Expiry => self.expire_offsets(now),
-                Timer::Loading => self.load_wait_expired(out),
+                Timer::Expiry => self.expire_offsets(now, out),
             }
         }
-        self.maybe_append(now, out);
     }
 
-    /// When [`Self::on_time`] is due next.
-    #[must_use]
-    pub fn next_deadline(&self) -> Option<u64> {
+    fn next_deadline(&self) -> Option<u64> {
         self.timers.next_deadline()
     }
-
-    /// Removes the offsets committed for deleted topics.
-    pub fn on_topics_deleted(&mut self, now: Tick, topics: &Arc<[TopicName]>, out: &mut Outputs) {
-        if self.loaded {
-            self.purge_in_all_groups(now, topics, out);
-        } else {
-            self.defer_purge(topics);
-        }
-        self.maybe_append(now, out);
-    }
-
-    pub(super) fn purge_in_all_groups(
-        &mut self,
-        now: Tick,
-        topics: &Arc<[TopicName]>,
-        out: &mut Outputs,
-    ) {
-        for group in self.offsets.groups_with(topics) {
-            let request = Request::PurgeTopics(group, Arc::clone(topics));
-            self.admit(now, Call::internal(request), out);
-        }
-    }
-
-    fn cancel_timers(&mut self, group: &Group) {
-        let members = group.members.values().filter_map(|member| member.timer);
-        let pending = group.pending_join.values().flatten().copied();
-        for timer in members.chain(pending).chain(group.join_timer).chain(group.sync_timer) {
-            self.timers.cancel(timer);
-        }
-    }
-}
-
-pub(super) fn reject(out: &mut Outputs, call: &Call, error: ResponseError) {
-    reply(out, call.waiter, call.request.error_response(error));
 }
 
 /// Copies a string for use in a response.

@@ -5,37 +5,37 @@ use std::sync::Arc;
 
 use ottla_wire::base::{Tick, TopicId, TopicName};
 
-use super::append::Completion;
 use super::coordinator::Timer;
 use super::offsets::tombstone;
 use super::state::Group;
+use super::writes::Completion;
 use super::{
     Call, CommittedOffset, GroupCoordinator, GroupId, GroupRecord, GroupState, OffsetKey, Outputs,
-    Request,
+    Request, Waiter,
 };
 
 impl GroupCoordinator {
     /// Removes expired offsets, and groups that are empty and have none left.
-    pub(super) fn expire_offsets(&mut self, now: Tick) {
+    pub(super) fn expire_offsets(&mut self, now: Tick, out: &mut Outputs) {
         let next = now.monotonic_ms.saturating_add(self.settings.retention_check_interval_ms);
         self.timers.insert(next, Timer::Expiry);
-        self.retry_purges();
+        self.retry_purges(out);
         let ids: Vec<GroupId> = self.groups.keys().cloned().collect();
         for id in ids {
             // Skip a group with pending writes, since its offsets may be about to change; the next
             // expiry check covers it.
-            if !self.appends.is_busy(&id) {
-                self.expire_group(now, &id);
+            if !self.writes.is_busy(&id) {
+                self.expire_group(now, &id, out);
             }
         }
     }
 
-    pub(super) fn expire_group(&mut self, now: Tick, id: &GroupId) {
+    pub(super) fn expire_group(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
         let Some(group) = self.groups.get(id) else { return };
         let (mut records, all) = self.expired(now, group);
         let unused = group.is(GroupState::Empty) && group.pending_join.is_empty();
         // A group of an unsupported type may have members that are unknown here.
-        let delete = all && unused && !self.foreign.has(id);
+        let delete = all && unused && !self.foreign.has(id) && !self.has_pending_offsets(id);
         if delete {
             records.push(GroupRecord::Group(Arc::clone(id), None));
         }
@@ -44,9 +44,9 @@ impl GroupCoordinator {
         }
         tracing::info!(group = %id, offsets = records.len() - usize::from(delete), delete,
             "removing expired offsets");
-        self.append(id, records, Completion::Nothing);
+        self.append(id, records, Completion::Nothing, out);
         if delete {
-            self.appends.seal(id);
+            self.writes.seal(id);
         }
     }
 
@@ -60,7 +60,11 @@ impl GroupCoordinator {
         for (topic, partitions) in topics {
             let subscribed = group.is_subscribed_to(topic);
             for (partition, offset) in partitions {
-                if !subscribed && rule.is_expired(offset, now.wall_ms, retention) {
+                // A tombstone would also remove the offset of an open transaction.
+                if !subscribed
+                    && rule.is_expired(offset, now.wall_ms, retention)
+                    && !self.pending_offsets.contains(&group.id, topic, *partition)
+                {
                     records.push(tombstone(&group.id, topic, *partition));
                 } else {
                     all = false;
@@ -70,89 +74,98 @@ impl GroupCoordinator {
         (records, all)
     }
 
+    /// Removes the offsets of deleted topics, in each group after its pending writes.
+    pub(super) fn purge_in_all_groups(
+        &mut self,
+        now: Tick,
+        topics: &Arc<[TopicName]>,
+        out: &mut Outputs,
+    ) {
+        let mut groups = self.offsets.groups_with(topics);
+        let pending = self.pending_offsets.keys().filter(|key| topics.contains(&key.topic));
+        groups.extend(pending.map(|key| Arc::clone(&key.group)));
+        for group in groups {
+            let request = Request::PurgeTopics(group, Arc::clone(topics));
+            self.admit(now, Call::internal(request), Waiter::NONE, out);
+        }
+    }
+
     /// Removes the group's offsets for deleted topics, regardless of the group state.
-    pub(super) fn purge_topics(&mut self, id: &GroupId, topics: &[TopicName]) {
-        let Some(offsets) = self.offsets.of_group(id) else { return };
-        let gone = topics.iter().filter_map(|topic| offsets.get_key_value(topic));
-        let keys = gone.flat_map(|(topic, all)| {
-            all.keys().map(|partition| OffsetKey {
-                group: Arc::clone(id),
-                topic: Arc::clone(topic),
-                partition: *partition,
-            })
-        });
-        self.purge_offsets(id, keys.collect());
+    pub(super) fn purge_topics(&mut self, id: &GroupId, topics: &[TopicName], out: &mut Outputs) {
+        let topics: BTreeSet<&TopicName> = topics.iter().collect();
+        let keys = self.offset_keys(id).into_iter().filter(|key| topics.contains(&key.topic));
+        self.purge_offsets(id, keys.collect(), out);
     }
 
     /// Removes the offsets of topics that were deleted without this coordinator being told: while
-    /// another broker was the coordinator, or within a metadata snapshot. `exists` must reflect the
-    /// current metadata. Offsets without a topic id stay, and so do all while the log is loading.
-    pub fn reconcile_topics(
+    /// another broker was the coordinator, or within a metadata snapshot. Offsets without a topic
+    /// id stay.
+    pub(super) fn reconcile_topics(
         &mut self,
         now: Tick,
-        exists: impl Fn(TopicId) -> bool,
+        exists: &dyn Fn(TopicId) -> bool,
         out: &mut Outputs,
     ) {
-        if !self.is_loaded() {
-            return;
-        }
+        let pending = self
+            .pending_offsets
+            .keys()
+            .flat_map(|key| self.pending_offsets.values(key).map(|offset| (key.clone(), offset)));
         let mut stale: BTreeMap<GroupId, BTreeSet<TopicId>> = BTreeMap::new();
-        for (key, offset) in self.offsets.after(None) {
+        for (key, offset) in self.offsets.iter().chain(pending) {
             if !offset.topic_id.is_nil() && !exists(offset.topic_id) {
                 stale.entry(key.group).or_default().insert(offset.topic_id);
             }
         }
         for (group, topic_ids) in stale {
             let request = Request::PurgeTopicIds(group, topic_ids.into_iter().collect());
-            self.admit(now, Call::internal(request), out);
+            self.admit(now, Call::internal(request), Waiter::NONE, out);
         }
-        self.maybe_append(now, out);
     }
 
-    /// Removes the group's offsets for these topic ids, but not those that it has committed since
-    /// for new topics of the same names.
-    pub(super) fn purge_topic_ids(&mut self, id: &GroupId, topic_ids: &[TopicId]) {
-        let Some(offsets) = self.offsets.of_group(id) else { return };
-        let keys = offsets.iter().flat_map(|(topic, all)| {
-            let stale = all.iter().filter(|(_, offset)| topic_ids.contains(&offset.topic_id));
-            stale.map(|(partition, _)| OffsetKey {
-                group: Arc::clone(id),
-                topic: Arc::clone(topic),
-                partition: *partition,
-            })
-        });
-        self.purge_offsets(id, keys.collect());
+    /// Removes the group's offsets for these topic ids, but not those that it has committed since,
+    /// or is committing in a transaction, for new topics of the same names.
+    pub(super) fn purge_topic_ids(&mut self, id: &GroupId, stale: &[TopicId], out: &mut Outputs) {
+        let keys = self
+            .offset_keys(id)
+            .into_iter()
+            .filter(|key| self.candidates(key).all(|offset| stale.contains(&offset.topic_id)));
+        self.purge_offsets(id, keys.collect(), out);
     }
 
-    fn purge_offsets(&mut self, id: &GroupId, keys: Vec<OffsetKey>) {
+    /// The key's committed offset and the pending ones that may replace it, in log order.
+    fn candidates(&self, key: &OffsetKey) -> impl Iterator<Item = &CommittedOffset> {
+        self.offsets.get(key).into_iter().chain(self.pending_offsets.values(key))
+    }
+
+    fn purge_offsets(&mut self, id: &GroupId, keys: Vec<OffsetKey>, out: &mut Outputs) {
         let records: Vec<_> = keys.iter().map(|k| GroupRecord::Offset(k.clone(), None)).collect();
         if !records.is_empty() {
-            self.append(id, records, Completion::OffsetsPurged(keys));
+            self.append(id, records, Completion::OffsetsPurged(keys), out);
         }
     }
 
     /// Schedules a retry for offsets of deleted topics whose removal failed.
     pub(super) fn schedule_purge_retry(&mut self, keys: Vec<OffsetKey>) {
-        let left = keys.into_iter().filter_map(|key| {
-            let offset = self.offsets.get(&key)?.clone();
-            Some((key, offset))
-        });
-        self.purge_retries.extend(left);
+        for key in keys {
+            if let Some(offset) = self.candidates(&key).last().cloned() {
+                self.purge_retries.push((key, offset));
+            }
+        }
     }
 
     /// Retries the failed removals of deleted topics' offsets, except for offsets committed again
     /// since: the topic may have been recreated under the same name.
-    fn retry_purges(&mut self) {
+    fn retry_purges(&mut self, out: &mut Outputs) {
         let mut groups: BTreeMap<GroupId, Vec<OffsetKey>> = BTreeMap::new();
         for (key, offset) in std::mem::take(&mut self.purge_retries) {
-            if self.appends.is_busy(&key.group) {
+            if self.writes.is_busy(&key.group) {
                 self.purge_retries.push((key, offset));
-            } else if self.offsets.get(&key) == Some(&offset) {
+            } else if self.candidates(&key).last() == Some(&offset) {
                 groups.entry(Arc::clone(&key.group)).or_default().push(key);
             }
         }
         for (id, keys) in groups {
-            self.purge_offsets(&id, keys);
+            self.purge_offsets(&id, keys, out);
         }
     }
 }

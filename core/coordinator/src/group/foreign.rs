@@ -1,34 +1,26 @@
 //! Records of group types that this coordinator does not support: KIP-848 consumer groups, share
 //! and streams groups, and future types. A directory written by Kafka may contain them and Kafka
-//! may need them again, so they are preserved unchanged.
+//! may need them again, so they stay in the log until a classic group takes their group id.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_wire::base::fields::{FieldError, Reader};
 
 use super::{EncodedRecord, GroupId, GroupRecord};
 
-/// A record's sort key: its group, if the key names one, and the raw key.
-pub(super) type ForeignKey = (Option<GroupId>, Bytes);
-
-/// The latest value, by key, of each record in the offsets log that this coordinator does not
-/// support, such as those of KIP-848 groups.
+/// The keys of the unsupported records that have a value in the offsets log, by group.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct ForeignRecords(BTreeMap<ForeignKey, Bytes>);
+pub(super) struct ForeignRecords(BTreeSet<(GroupId, Bytes)>);
 
 impl ForeignRecords {
-    pub(super) fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    /// Stores a record; a tombstone removes its key.
+    /// Notes a record; a tombstone removes its key.
     pub(super) fn put(&mut self, record: EncodedRecord) {
-        let key = (record.group(), record.key);
+        let Some(group) = group_of(&record.key) else { return };
         match record.value {
-            Some(value) => self.0.insert(key, value),
-            None => self.0.remove(&key),
+            Some(_) => self.0.insert((group, record.key)),
+            None => self.0.remove(&(group, record.key)),
         };
     }
 
@@ -53,21 +45,14 @@ impl ForeignRecords {
     }
 
     fn of_group(&self, group: &GroupId) -> impl Iterator<Item = &Bytes> {
-        let from = (Some(Arc::clone(group)), Bytes::new());
-        let all = self.0.range((Bound::Included(&from), Bound::Unbounded));
-        let wanted = from.0.clone();
-        all.map(|(key, _)| key).take_while(move |key| key.0 == wanted).map(|(_, key)| key)
+        let all = self.0.range((Arc::clone(group), Bytes::new())..);
+        all.take_while(move |(of, _)| of == group).map(|(_, key)| key)
     }
+}
 
-    /// Iterates over the records after the key `after`, in key order.
-    pub(super) fn after(
-        &self,
-        after: Option<&ForeignKey>,
-    ) -> impl Iterator<Item = (&ForeignKey, EncodedRecord)> {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let all = self.0.range((from, Bound::Unbounded));
-        all.map(|(key, value)| {
-            (key, EncodedRecord { key: key.1.clone(), value: Some(value.clone()) })
-        })
-    }
+/// The group id in a key: in every key type it directly follows the version.
+fn group_of(key: &[u8]) -> Option<GroupId> {
+    let mut reader = Reader::<FieldError>::classic(key);
+    reader.i16().ok()?;
+    reader.text().ok()?.map(Arc::from)
 }

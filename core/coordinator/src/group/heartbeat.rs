@@ -6,7 +6,6 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 use ottla_wire::base::Tick;
 
-use super::calls::reply;
 use super::coordinator::Timer;
 use super::membership::reject_join;
 use super::rebalance::millis;
@@ -26,7 +25,7 @@ impl GroupCoordinator {
             Err(error) => error.code(),
         };
         let response = HeartbeatResponse::default().with_error_code(code);
-        reply(out, waiter, Response::Heartbeat(response));
+        out.reply(waiter, Response::Heartbeat(response));
     }
 
     fn try_heartbeat(
@@ -122,7 +121,7 @@ impl GroupCoordinator {
         if let Some(waiter) = removed.awaiting_sync {
             let code = ResponseError::UnknownMemberId.code();
             let response = kafka_protocol::messages::SyncGroupResponse::default();
-            reply(out, waiter, Response::Sync(response.with_error_code(code)));
+            out.reply(waiter, Response::Sync(response.with_error_code(code)));
         }
     }
 }

@@ -8,7 +8,7 @@ use kafka_protocol::messages::leave_group_response::MemberResponse;
 use kafka_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
 use ottla_wire::base::Tick;
 
-use super::calls::reply;
+use super::writes::reply_with_last;
 use super::{GroupCoordinator, GroupId, GroupState, Outputs, Response, Waiter};
 
 impl GroupCoordinator {
@@ -23,7 +23,7 @@ impl GroupCoordinator {
         if request.group_id.is_empty() {
             let code = ResponseError::InvalidGroupId.code();
             let response = LeaveGroupResponse::default().with_error_code(code);
-            return reply(out, waiter, Response::Leave(response));
+            return out.reply(waiter, Response::Leave(response));
         }
         let id: GroupId = Arc::from(request.group_id.as_str());
         let mut left = 0;
@@ -38,16 +38,16 @@ impl GroupCoordinator {
                     .with_error_code(result.map_or_else(|error| error.code(), |()| 0)),
             );
         }
-        let queued = self.appends.queued();
+        let queued = out.queued();
         if left > 0 {
             self.after_leaving(now, &id, out);
         }
         let response = Response::Leave(LeaveGroupResponse::default().with_members(responses));
-        match self.appends.queued() > queued {
+        match out.queued() > queued {
             // A write was queued, which means that the last member left: respond once the empty
             // group is stored.
-            true => self.reply_with_last(waiter, response),
-            false => reply(out, waiter, response),
+            true => reply_with_last(out, waiter, response),
+            false => out.reply(waiter, response),
         }
     }
 

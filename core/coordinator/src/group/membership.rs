@@ -9,15 +9,15 @@ use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse, SyncGroupRes
 use kafka_protocol::protocol::StrBytes;
 use ottla_wire::base::{HashSet, Tick};
 
-use super::append::{Completion, MAX_RECORD_BYTES};
-use super::calls::reply;
 use super::coordinator::wire_string;
 use super::member_memory::{LARGE_MEMBER_BYTES, Reservation};
 use super::state::{Group, Member, Protocol, Timeouts};
+use super::writes::Completion;
 use super::{
     AppendFailure, Caller, GroupCoordinator, GroupId, GroupMetadata, GroupRecord, GroupState,
     MemberId, MemberMemory, Outputs, Response, Waiter,
 };
+use crate::runtime::MAX_RECORD_BYTES;
 
 /// The join timeout for a member that does not know its id yet. It cannot send heartbeats, and must
 /// not stay forever if it is dead (Kafka: `classicGroupNewMemberJoinTimeoutMs`).
@@ -99,10 +99,10 @@ impl GroupCoordinator {
         } else {
             self.join_existing(now, joining, out);
         }
-        if is_new && !self.appends.is_busy(&group) {
+        if is_new && !self.writes.is_busy(&group) {
             // As in Kafka, the group exists from here on, even if the member never rejoins.
             let record = GroupRecord::Group(Arc::clone(&group), Some(GroupMetadata::empty(now)));
-            self.append(&group, vec![record], Completion::Nothing);
+            self.append(&group, vec![record], Completion::Nothing, out);
             if self.groups.get(&group).is_some_and(|group| !group.has_members_or_pending()) {
                 self.track_rejected_join(now, &group, out);
             }
@@ -163,7 +163,7 @@ impl GroupCoordinator {
         }
         if let Err(error) = group.check_member(&joining.member, joining.instance.as_deref()) {
             let response = join_error(&joining.member, error);
-            return reply(out, joining.waiter, Response::Join(response));
+            return out.reply(joining.waiter, Response::Join(response));
         }
         let Some(member) = group.members.get(&joining.member) else { return };
         let unchanged = member.protocols == joining.protocols;
@@ -173,12 +173,12 @@ impl GroupCoordinator {
             // The member may have missed the response to its last join.
             GroupState::CompletingRebalance if unchanged => {
                 let response = group.join_response(&joining.member, leads);
-                reply(out, joining.waiter, Response::Join(response));
+                out.reply(joining.waiter, Response::Join(response));
             }
             // Only followers get the current state: a rejoining leader triggers a rebalance.
             GroupState::Stable if unchanged && !leads => {
                 let response = group.join_response(&joining.member, false);
-                reply(out, joining.waiter, Response::Join(response));
+                out.reply(joining.waiter, Response::Join(response));
             }
             GroupState::CompletingRebalance | GroupState::Stable => {
                 self.update_member(now, joining, out);
@@ -257,7 +257,7 @@ impl GroupCoordinator {
                     version: joining.caller.version,
                 };
                 let record = GroupRecord::Group(Arc::clone(&id), Some(stored));
-                self.append(&id, vec![record], Completion::Replaced(change));
+                self.append(&id, vec![record], Completion::Replaced(change), out);
             }
             GroupState::Stable => self.rebalance_or_complete(now, &id, out),
             // The leader may already have used the old id in its assignment.
@@ -290,7 +290,7 @@ impl GroupCoordinator {
                 response.leader = wire_string(change.old_leader.as_deref().unwrap_or_default());
             }
             let waiter = group.take_join(&change.new_id).unwrap_or(Waiter::NONE);
-            return reply(out, waiter, Response::Join(response));
+            return out.reply(waiter, Response::Join(response));
         };
         let Some(waiter) = group.take_join(&change.new_id) else { return };
         group.update(&change.new_id, change.old_protocols, change.old_timeouts, None);
@@ -299,7 +299,7 @@ impl GroupCoordinator {
         if let Some(timer) = renamed.and_then(|member| member.timer) {
             self.timers.cancel(timer);
         }
-        reply(out, waiter, Response::Join(response));
+        out.reply(waiter, Response::Join(response));
         self.restart_session(now, id, &change.old_id);
     }
 
@@ -440,12 +440,12 @@ impl Group {
         let mut old = self.remove(old_id)?;
         if let Some(waiter) = old.awaiting_join.take() {
             let response = join_error(old_id, ResponseError::FencedInstanceId);
-            reply(out, waiter, Response::Join(response));
+            out.reply(waiter, Response::Join(response));
         }
         if let Some(waiter) = old.awaiting_sync.take() {
             let code = ResponseError::FencedInstanceId.code();
             let response = SyncGroupResponse::default().with_error_code(code);
-            reply(out, waiter, Response::Sync(response));
+            out.reply(waiter, Response::Sync(response));
         }
         let mut new = old.clone();
         new.id = Arc::clone(new_id);
@@ -511,5 +511,5 @@ pub(super) fn join_error(member: &str, error: ResponseError) -> JoinGroupRespons
 }
 
 pub(super) fn reject_join(out: &mut Outputs, waiter: Waiter, member: &str, error: ResponseError) {
-    reply(out, waiter, Response::Join(join_error(member, error)));
+    out.reply(waiter, Response::Join(join_error(member, error)));
 }

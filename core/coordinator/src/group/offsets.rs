@@ -1,7 +1,6 @@
 //! Committed offsets: commit, fetch, delete.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
@@ -21,14 +20,14 @@ use kafka_protocol::messages::{
 };
 use ottla_wire::base::{Bug, HashSet, Tick, TopicId, TopicName};
 
-use super::append::Completion;
-use super::calls::reply;
 use super::coordinator::wire_string;
 use super::state::Group;
+use super::writes::Completion;
 use super::{
     Caller, CommittedOffset, GroupCoordinator, GroupId, GroupRecord, GroupState, OffsetKey,
     Outputs, Response, Waiter,
 };
+use crate::runtime::Transaction;
 
 /// The first version that returns GROUP_ID_NOT_FOUND for an unknown group.
 const KNOWS_GROUP_ID_NOT_FOUND: i16 = 9;
@@ -48,16 +47,11 @@ pub(super) type GroupOffsets = BTreeMap<TopicName, BTreeMap<i32, CommittedOffset
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Offsets {
     by_group: BTreeMap<GroupId, GroupOffsets>,
-    count: usize,
 }
 
 impl Offsets {
     pub(super) fn of_group(&self, group: &str) -> Option<&GroupOffsets> {
         self.by_group.get(group)
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.count
     }
 
     pub(super) fn get(&self, key: &OffsetKey) -> Option<&CommittedOffset> {
@@ -66,13 +60,13 @@ impl Offsets {
 
     pub(super) fn put(&mut self, key: OffsetKey, offset: CommittedOffset) {
         let partitions = self.by_group.entry(key.group).or_default().entry(key.topic).or_default();
-        self.count += usize::from(partitions.insert(key.partition, offset).is_none());
+        partitions.insert(key.partition, offset);
     }
 
     pub(super) fn remove(&mut self, key: &OffsetKey) {
         let Some(topics) = self.by_group.get_mut(&key.group) else { return };
         let Some(partitions) = topics.get_mut(&key.topic) else { return };
-        self.count -= usize::from(partitions.remove(&key.partition).is_some());
+        partitions.remove(&key.partition);
         if partitions.is_empty() {
             topics.remove(&key.topic);
         }
@@ -81,7 +75,7 @@ impl Offsets {
         }
     }
 
-    pub(super) fn groups_with(&self, topics: &[TopicName]) -> Vec<GroupId> {
+    pub(super) fn groups_with(&self, topics: &[TopicName]) -> BTreeSet<GroupId> {
         let concerned = self
             .by_group
             .iter()
@@ -89,42 +83,47 @@ impl Offsets {
         concerned.map(|(group, _)| Arc::clone(group)).collect()
     }
 
-    /// Iterates over the offsets after the key `after`, in key order.
-    pub(super) fn after(
-        &self,
-        after: Option<&OffsetKey>,
-    ) -> impl Iterator<Item = (OffsetKey, &CommittedOffset)> {
-        let from = after.map_or(Bound::Unbounded, |key| Bound::Included(&key.group));
-        let groups = self.by_group.range::<GroupId, _>((from, Bound::Unbounded));
-        let all = groups.flat_map(|(group, topics)| {
+    /// Iterates over all offsets, in key order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (OffsetKey, &CommittedOffset)> {
+        self.by_group.iter().flat_map(|(group, topics)| {
             topics.iter().flat_map(move |(topic, partitions)| {
-                partitions.iter().map(move |(partition, offset)| {
-                    let (group, topic) = (Arc::clone(group), Arc::clone(topic));
-                    (OffsetKey { group, topic, partition: *partition }, offset)
-                })
+                partitions.iter().map(move |(index, offset)| (key(group, topic, *index), offset))
             })
-        });
-        let after = after.cloned();
-        all.skip_while(move |(key, _)| after.as_ref().is_some_and(|after| key <= after))
+        })
     }
 }
 
 impl GroupCoordinator {
-    /// Handles OffsetCommit.
+    /// The keys of a group's offsets, committed or pending.
+    pub(super) fn offset_keys(&self, id: &GroupId) -> BTreeSet<OffsetKey> {
+        let topics = self.offsets.of_group(id).into_iter().flatten();
+        let committed = topics.flat_map(|(topic, all)| all.keys().map(|at| key(id, topic, *at)));
+        committed.chain(self.pending_offsets.of_group(id).cloned()).collect()
+    }
+
+    /// Whether an open transaction has offsets of this group.
+    pub(super) fn has_pending_offsets(&self, id: &GroupId) -> bool {
+        self.pending_offsets.of_group(id).next().is_some()
+    }
+
+    /// Handles OffsetCommit, or TxnOffsetCommit of a verified transaction.
     pub(super) fn commit(
         &mut self,
         now: Tick,
         caller: &Caller,
         request: &OffsetCommitRequest,
+        transaction: Option<Transaction>,
         waiter: Waiter,
         out: &mut Outputs,
     ) {
-        if let Err(error) = self.check_commit(caller, request) {
-            return reply(out, waiter, Response::Commit(commit_error(request, error)));
+        if let Err(error) = self.check_commit(caller, request, transaction.is_some()) {
+            return out.reply(waiter, Response::Commit(commit_error(request, error)));
         }
         let id: GroupId = Arc::from(request.group_id.as_str());
-        // A commit counts as a heartbeat.
-        self.restart_session(now, &id, &request.member_id);
+        // A commit counts as a heartbeat, unless a producer sends it on the member's behalf.
+        if transaction.is_none() {
+            self.restart_session(now, &id, &request.member_id);
+        }
         let mut records = Vec::new();
         let mut response = OffsetCommitResponse::default();
         let retention = request.retention_time_ms;
@@ -161,15 +160,17 @@ impl GroupCoordinator {
         }
         if records.iter().map(GroupRecord::size).sum::<usize>() > MAX_COMMIT_BYTES {
             let refusal = commit_error(request, ResponseError::InvalidCommitOffsetSize);
-            return reply(out, waiter, Response::Commit(refusal));
+            return out.reply(waiter, Response::Commit(refusal));
         }
         if Bug::PartialOffsetCommit.is_planted() {
             records.truncate(1);
         }
         let response = Response::Commit(response);
         match records.is_empty() {
-            true => reply(out, waiter, response),
-            false => self.append(&id, records, Completion::Reply(waiter, response)),
+            true => out.reply(waiter, response),
+            false => {
+                self.append_in(transaction, &id, records, Completion::Reply(waiter, response), out)
+            }
         }
     }
 
@@ -177,13 +178,15 @@ impl GroupCoordinator {
         &self,
         caller: &Caller,
         request: &OffsetCommitRequest,
+        in_transaction: bool,
     ) -> Result<(), ResponseError> {
         let generation = request.generation_id_or_member_epoch;
-        if request.group_id.len() > 32_000 {
+        if request.group_id.len() > 32_000 || in_transaction && request.group_id.is_empty() {
             return Err(ResponseError::InvalidGroupId);
         }
         let Some(group) = self.groups.get(request.group_id.as_str()) else {
-            return match (generation < 0, caller.version >= KNOWS_GROUP_ID_NOT_FOUND) {
+            let knows_code = !in_transaction && caller.version >= KNOWS_GROUP_ID_NOT_FOUND;
+            return match (generation < 0, knows_code) {
                 // A negative generation comes from an admin client or a manually assigned consumer;
                 // its commit creates a group without members.
                 (true, _) => Ok(()),
@@ -196,14 +199,17 @@ impl GroupCoordinator {
         }
         let instance = request.group_instance_id.as_deref();
         if generation < 0 && request.member_id.is_empty() && instance.is_none() {
-            return Err(ResponseError::UnknownMemberId);
+            // Producers from before KIP-447 do not name the member.
+            return if in_transaction { Ok(()) } else { Err(ResponseError::UnknownMemberId) };
         }
         group.check_member(&request.member_id, instance)?;
         if generation != group.generation {
             return Err(ResponseError::IllegalGeneration);
         }
         match group.state {
-            GroupState::CompletingRebalance => Err(ResponseError::RebalanceInProgress),
+            GroupState::CompletingRebalance if !in_transaction => {
+                Err(ResponseError::RebalanceInProgress)
+            }
             _ => Ok(()),
         }
     }
@@ -212,17 +218,26 @@ impl GroupCoordinator {
     pub(super) fn fetch(
         &self,
         request: &OffsetFetchRequestGroup,
+        stable: bool,
         waiter: Waiter,
         out: &mut Outputs,
     ) {
         let offsets = self.offsets.of_group(&request.group_id);
+        let entry = |topic: &str, index: i32, offset: Option<&CommittedOffset>| match stable
+            && self.pending_offsets.contains(&request.group_id, topic, index)
+        {
+            true => {
+                fetched(index, None).with_error_code(ResponseError::UnstableOffsetCommit.code())
+            }
+            false => fetched(index, offset),
+        };
         let topics = match &request.topics {
             None => offsets
                 .into_iter()
                 .flatten()
                 .map(|(name, of_topic)| {
                     let partitions =
-                        of_topic.iter().map(|(index, offset)| fetched(*index, Some(offset)));
+                        of_topic.iter().map(|(index, offset)| entry(name, *index, Some(offset)));
                     OffsetFetchResponseTopics::default()
                         .with_name(wire_string(name).into())
                         .with_partitions(partitions.collect())
@@ -234,7 +249,11 @@ impl GroupCoordinator {
                     let of_topic = offsets.and_then(|offsets| offsets.get(topic.name.as_str()));
                     let partitions = topic.partition_indexes.iter().map(|index| {
                         let offset = of_topic.and_then(|of_topic| of_topic.get(index));
-                        fetched(*index, offset.filter(|offset| offset.is_of(topic.topic_id)))
+                        entry(
+                            &topic.name,
+                            *index,
+                            offset.filter(|offset| offset.is_of(topic.topic_id)),
+                        )
                     });
                     OffsetFetchResponseTopics::default()
                         .with_name(topic.name.clone())
@@ -245,7 +264,7 @@ impl GroupCoordinator {
         let response = OffsetFetchResponseGroup::default()
             .with_group_id(request.group_id.clone())
             .with_topics(topics);
-        reply(out, waiter, Response::Fetch(response));
+        out.reply(waiter, Response::Fetch(response));
     }
 
     /// Handles OffsetDelete.
@@ -259,11 +278,10 @@ impl GroupCoordinator {
             Ok(group) => group,
             Err(error) => {
                 let response = OffsetDeleteResponse::default().with_error_code(error.code());
-                return reply(out, waiter, Response::DeleteOffsets(response));
+                return out.reply(waiter, Response::DeleteOffsets(response));
             }
         };
         let id = Arc::clone(&group.id);
-        let offsets = self.offsets.of_group(&id);
         let mut records = Vec::new();
         // Write one tombstone per offset, however often the request names it: each tombstone
         // repeats the group id, so duplicates would turn a small request into a large write.
@@ -272,8 +290,7 @@ impl GroupCoordinator {
         for topic in &request.topics {
             let subscribed = group.is_subscribed_to(&topic.name);
             let code = if subscribed { ResponseError::GroupSubscribedToTopic.code() } else { 0 };
-            let stored = offsets.and_then(|offsets| offsets.get_key_value(topic.name.as_str()));
-            let stored = stored.filter(|_| !subscribed);
+            let name = TopicName::from(topic.name.as_str());
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in &topic.partitions {
                 let index = partition.partition_index;
@@ -282,10 +299,11 @@ impl GroupCoordinator {
                         .with_partition_index(index)
                         .with_error_code(code),
                 );
-                if let Some((name, _)) = stored.filter(|(_, all)| all.contains_key(&index))
-                    && deleted.insert((name, index))
+                if !subscribed
+                    && self.has_offset(&key(&id, &name, index))
+                    && deleted.insert((topic.name.as_str(), index))
                 {
-                    records.push(tombstone(&id, name, index));
+                    records.push(tombstone(&id, &name, index));
                 }
             }
             topics.push(
@@ -296,8 +314,8 @@ impl GroupCoordinator {
         }
         let response = Response::DeleteOffsets(OffsetDeleteResponse::default().with_topics(topics));
         match records.is_empty() {
-            true => reply(out, waiter, response),
-            false => self.append(&id, records, Completion::Reply(waiter, response)),
+            true => out.reply(waiter, response),
+            false => self.append(&id, records, Completion::Reply(waiter, response), out),
         }
     }
 
@@ -308,15 +326,21 @@ impl GroupCoordinator {
         mut response: OffsetDeleteResponse,
         error: ResponseError,
     ) -> OffsetDeleteResponse {
-        let offsets = self.offsets.of_group(group);
         for topic in &mut response.topics {
-            let Some(left) = offsets.and_then(|all| all.get(topic.name.as_str())) else { continue };
+            let name = TopicName::from(topic.name.as_str());
             let partitions = topic.partitions.iter_mut().filter(|p| p.error_code == 0);
-            for partition in partitions.filter(|p| left.contains_key(&p.partition_index)) {
+            for partition in
+                partitions.filter(|p| self.has_offset(&key(group, &name, p.partition_index)))
+            {
                 partition.error_code = error.code();
             }
         }
         response
+    }
+
+    /// Whether the key has an offset, committed or pending.
+    fn has_offset(&self, key: &OffsetKey) -> bool {
+        self.offsets.get(key).is_some() || self.pending_offsets.has(key)
     }
 
     fn check_delete_offsets(&self, request: &OffsetDeleteRequest) -> Result<&Group, ResponseError> {
@@ -371,8 +395,11 @@ fn fetched(index: i32, offset: Option<&CommittedOffset>) -> OffsetFetchResponseP
 
 /// Returns the tombstone for one offset.
 pub(super) fn tombstone(group: &GroupId, topic: &TopicName, partition: i32) -> GroupRecord {
-    let (group, topic) = (Arc::clone(group), Arc::clone(topic));
-    GroupRecord::Offset(OffsetKey { group, topic, partition }, None)
+    GroupRecord::Offset(key(group, topic, partition), None)
+}
+
+fn key(group: &GroupId, topic: &TopicName, partition: i32) -> OffsetKey {
+    OffsetKey { group: Arc::clone(group), topic: Arc::clone(topic), partition }
 }
 
 /// Builds a response that rejects every partition of a commit.

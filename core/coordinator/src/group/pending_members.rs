@@ -98,7 +98,7 @@ impl GroupCoordinator {
             GroupState::PreparingRebalance => self.maybe_complete_join(now, id, out),
             // The group may have been created only for the evicted member or rejected join: delete
             // it if it is unused.
-            GroupState::Empty if !self.appends.is_busy(id) => self.expire_group(now, id),
+            GroupState::Empty if !self.writes.is_busy(id) => self.expire_group(now, id, out),
             _ => {}
         }
     }

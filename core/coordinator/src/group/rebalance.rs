@@ -5,9 +5,8 @@ use std::sync::Arc;
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{Tick, TimerId};
 
-use super::append::Completion;
-use super::calls::reply;
 use super::coordinator::Timer;
+use super::writes::Completion;
 use super::{GroupCoordinator, GroupId, GroupRecord, GroupState, MemberId, Outputs, Response};
 
 impl GroupCoordinator {
@@ -119,7 +118,7 @@ impl GroupCoordinator {
             tracing::info!(group = %id, generation = group.generation, after, "group is now empty");
             let stored = group.to_stored(&group.assignments());
             let record = GroupRecord::Group(Arc::clone(id), Some(stored));
-            return self.append(id, vec![record], Completion::Nothing);
+            return self.append(id, vec![record], Completion::Nothing, out);
         }
         let (generation, size) = (group.generation, group.members.len());
         tracing::debug!(group = %id, generation, size, "new generation started");
@@ -134,7 +133,7 @@ impl GroupCoordinator {
             let Some(group) = self.groups.get_mut(id) else { return };
             if let Some(waiter) = group.take_join(&member) {
                 let response = group.join_response(&member, group.is_leader(&member));
-                reply(out, waiter, Response::Join(response));
+                out.reply(waiter, Response::Join(response));
             }
             group.pending_sync.insert(Arc::clone(&member));
             if let Some(state) = group.members.get_mut(&member) {

@@ -22,12 +22,9 @@ pub struct GroupView {
 
 impl GroupCoordinator {
     /// Returns the groups after `after` in id order, until `limit` groups and offsets are
-    /// collected. Empty if there are no more groups or the log is not loaded yet.
+    /// collected. Empty if there are no more groups.
     #[must_use]
     pub fn scan_groups(&self, after: Option<&GroupId>, limit: usize) -> Vec<GroupView> {
-        if !self.is_loaded() {
-            return Vec::new();
-        }
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut seen = 0;
         let groups = self.groups.range::<GroupId, _>((from, Bound::Unbounded));

@@ -7,11 +7,10 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use ottla_wire::base::{HashMap, Tick};
 
-use super::append::Completion;
-use super::calls::reply;
 use super::coordinator::{Timer, wire_string};
 use super::rebalance::millis;
 use super::state::Group;
+use super::writes::Completion;
 use super::{
     AppendFailure, Caller, GroupCoordinator, GroupId, GroupRecord, GroupState, MemberId, Outputs,
     Response, Waiter,
@@ -51,7 +50,7 @@ impl GroupCoordinator {
                 self.synced(&id, &request.member_id);
                 let Some(group) = self.groups.get(&id) else { return };
                 let response = group.assignment_of(&request.member_id);
-                reply(out, waiter, Response::Sync(response));
+                out.reply(waiter, Response::Sync(response));
             }
             GroupState::PreparingRebalance => {
                 reject_sync(out, waiter, ResponseError::RebalanceInProgress);
@@ -123,7 +122,7 @@ impl GroupCoordinator {
         assignments.retain(|member, _| group.members.contains_key(member));
         let record = GroupRecord::Group(Arc::clone(id), Some(group.to_stored(&assignments)));
         let assigned = PendingAssignment { generation: group.generation, assignments };
-        self.append(id, vec![record], Completion::Assign(assigned));
+        self.append(id, vec![record], Completion::Assign(assigned), out);
     }
 
     /// Handles the result of writing an assignment to the offsets log. The group may have started
@@ -190,7 +189,7 @@ impl GroupCoordinator {
             let Some(group) = self.groups.get(id) else { return };
             match error {
                 Some(error) => reject_sync(out, waiter, error),
-                None => reply(out, waiter, Response::Sync(group.assignment_of(&member))),
+                None => out.reply(waiter, Response::Sync(group.assignment_of(&member))),
             }
             // The member's session timeout did not apply while it waited for its SyncGroup
             // response, so restart it now.
@@ -266,5 +265,5 @@ impl Group {
 
 fn reject_sync(out: &mut Outputs, waiter: Waiter, error: ResponseError) {
     let response = SyncGroupResponse::default().with_error_code(error.code());
-    reply(out, waiter, Response::Sync(response));
+    out.reply(waiter, Response::Sync(response));
 }

@@ -636,16 +636,6 @@ impl<A, W> PartitionMachine<A, W> {
         if !self.rules.deletes {
             return Err(PartitionError::PolicyViolation);
         }
-        self.plan_trim(offset)
-    }
-
-    /// Returns the offset up to which a coordinator that keeps its state in this partition may
-    /// delete records; an `offset` of -1 means the high watermark.
-    ///
-    /// # Errors
-    /// As [`Self::check_leader`]; when the offset is above the high watermark.
-    pub fn plan_trim(&self, offset: Offset) -> Result<Offset, PartitionError> {
-        self.check_leader(LeaderEpoch::NONE)?;
         let high_watermark = self.bounds.high_watermark;
         let target = if offset == Offset::NONE { high_watermark } else { offset };
         if target.0 < 0 || target > high_watermark {

@@ -1,7 +1,9 @@
 //! Tests of coordinator actors over real partitions.
 
+mod leadership;
 mod log;
 mod serving;
+mod transactions;
 mod versions;
 
 use std::path::Path;
@@ -21,6 +23,7 @@ use ottla_runtime::{ReplyPort, new_id};
 use ottla_wire::base::TopicPartition;
 
 use super::GroupsHandle;
+use crate::coordinator::CoordinatorHost;
 use crate::partition::PartitionSpec;
 use crate::partition::testing::{Rig, spec, until};
 
@@ -39,6 +42,7 @@ pub(super) fn text(text: &str) -> StrBytes {
 pub(super) struct Coordinated {
     pub(super) rig: Rig,
     pub(super) groups: GroupsHandle,
+    pub(super) host: CoordinatorHost,
 }
 
 impl Coordinated {
@@ -58,15 +62,15 @@ impl Coordinated {
         let mut settings = Settings::default();
         settings.group_initial_rebalance_delay_ms = 0;
         settings.group_min_session_timeout_ms = 100;
-        let host = super::CoordinatorHost {
+        let host = CoordinatorHost {
             broker_id: crate::partition::testing::BROKER,
             settings: Arc::new(settings),
             image: Arc::default(),
             partitions: Arc::clone(&rig.partitions),
             supervisor: rig.supervisor.clone(),
         };
-        groups.lead(&host, 0);
-        Self { rig, groups }
+        groups.0.follow_leadership(&host, 1);
+        Self { rig, groups, host }
     }
 
     pub(super) async fn call(&self, version: i16, request: Request) -> Response {

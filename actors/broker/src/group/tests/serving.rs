@@ -4,20 +4,20 @@ use actix::{Context, Handler, Message};
 use bytes::Bytes;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{HeartbeatRequest, SyncGroupRequest};
-use ottla_log::partition::Isolation;
+use ottla_coordinator::group::TopicChange;
 use ottla_runtime::tell;
 use ottla_wire::base::TopicName;
 
 use super::*;
-use crate::group::GroupCoordinatorActor;
-use crate::partition::messages::ListOffset;
+use crate::coordinator::CoordinatorActor;
+use crate::group::GroupService;
 
 /// Sent by a test to the group coordinator: panic now.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct PanicNow;
 
-impl Handler<PanicNow> for GroupCoordinatorActor {
+impl Handler<PanicNow> for CoordinatorActor<GroupService> {
     type Result = ();
 
     fn handle(&mut self, _: PanicNow, _: &mut Context<Self>) {
@@ -81,10 +81,10 @@ fn a_coordinator_that_panics_is_rebuilt_from_its_log() {
         for at in 1..=20 {
             assert_eq!(coordinated.commit("simple", at).await, 0);
         }
-        let died = coordinated.groups.routes.get(&0).expect("a route");
+        let died = coordinated.groups.0.routes.get(&0).expect("a route");
         tell(&died.addr, PanicNow);
         until(async || {
-            let route = coordinated.groups.routes.get(&0).expect("a route");
+            let route = coordinated.groups.0.routes.get(&0).expect("a route");
             route.generation > died.generation
         })
         .await;
@@ -106,7 +106,7 @@ fn who_waits_when_the_coordinator_dies_is_told_to_look_for_another() {
             // The join is parked until the first member rejoins.
             let rebalance = ResponseError::RebalanceInProgress.code();
             until(async || heartbeat(&coordinated, &first).await == rebalance).await;
-            let route = coordinated.groups.routes.get(&0).expect("a route");
+            let route = coordinated.groups.0.routes.get(&0).expect("a route");
             tell(&route.addr, PanicNow);
         })
         .await;
@@ -140,42 +140,10 @@ fn offsets_of_deleted_topics_go() {
         let coordinated = Coordinated::on(path).await;
         coordinated.loaded().await;
         assert_eq!(coordinated.commit("simple", 7).await, 0);
-        coordinated.groups.topics_deleted(vec![TopicName::from("t")]);
+        coordinated.groups.0.publish(TopicChange::Deleted([TopicName::from("t")].into()));
         until(async || coordinated.committed("simple").await.is_none()).await;
         assert!(coordinated.rig.close().await);
     });
-}
-
-#[test]
-fn a_long_log_is_rewritten_and_its_start_moves_up() {
-    run(async |path| {
-        let coordinated = Coordinated::on(path).await;
-        coordinated.loaded().await;
-        for round in 0..13 {
-            let commits = (0..1_000).map(|at| coordinated.commit("simple", round * 1_000 + at));
-            let codes = futures_util::future::join_all(commits).await;
-            assert!(codes.iter().all(|code| *code == 0));
-        }
-        until(async || log_start(&coordinated).await > 0).await;
-        coordinated.rig.crash().await;
-
-        let coordinated = Coordinated::on(path).await;
-        coordinated.loaded().await;
-        assert_eq!(coordinated.committed("simple").await, Some(12_999));
-        assert!(coordinated.rig.close().await);
-    });
-}
-
-async fn log_start(coordinated: &Coordinated) -> i64 {
-    let (reply, response) = ReplyPort::oneshot();
-    let request = ListOffset {
-        timestamp: -2,
-        isolation: Isolation::LogEnd,
-        current_leader_epoch: ottla_wire::base::LeaderEpoch::NONE,
-        reply,
-    };
-    coordinated.rig.partitions.send(&Coordinated::partition(), request);
-    response.await.ok().flatten().map_or(0, |found| found.offset.0)
 }
 
 #[test]
@@ -183,8 +151,8 @@ fn a_coordinator_that_resigns_answers_nobody() {
     run(async |path| {
         let coordinated = Coordinated::on(path).await;
         coordinated.loaded().await;
-        coordinated.groups.resign(0);
-        assert!(coordinated.groups.is_empty());
+        coordinated.groups.0.follow_leadership(&coordinated.host, 0);
+        assert!(coordinated.groups.indexes().is_empty());
         let code = ResponseError::NotCoordinator.code();
         assert_eq!(coordinated.commit("simple", 1).await, code);
         assert!(coordinated.rig.close().await);

@@ -21,10 +21,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_wire::base::fields::{FieldError, Reader};
+use ottla_wire::base::fields::FieldError;
 use ottla_wire::base::{TopicId, TopicName};
 
 use super::{GroupId, MemberId};
+use crate::runtime::{EncodedRecord, RECORD_FRAMING};
 
 /// One record of `__consumer_offsets`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -137,33 +138,6 @@ impl MemberMetadata {
         32 + texts.sum::<usize>() + self.subscription.len() + self.assignment.len()
     }
 }
-
-/// An encoded record, ready to be added to a batch.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EncodedRecord {
-    /// The key.
-    pub key: Bytes,
-    /// The value; `None` is a tombstone.
-    pub value: Option<Bytes>,
-}
-
-impl EncodedRecord {
-    /// An upper bound of the record's size in a batch, including framing.
-    #[must_use]
-    pub(crate) fn size(&self) -> usize {
-        self.key.len() + self.value.as_ref().map_or(0, Bytes::len) + RECORD_FRAMING
-    }
-
-    /// The group id in the key: in every key type it directly follows the version.
-    pub(super) fn group(&self) -> Option<GroupId> {
-        let mut reader = Reader::<FieldError>::classic(&self.key);
-        reader.i16().ok()?;
-        reader.text().ok()?.map(Arc::from)
-    }
-}
-
-/// The maximum overhead of a record besides its key and value: six varints and the attributes.
-const RECORD_FRAMING: usize = 32;
 
 /// Why a record of `__consumer_offsets` cannot be read or written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

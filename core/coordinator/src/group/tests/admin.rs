@@ -83,7 +83,8 @@ fn only_empty_groups_are_deleted() {
     assert_eq!(harness.responses[&waiter], Response::Delete(Ok(())));
     assert_eq!(harness.state(), GroupState::Dead);
     assert_eq!(harness.fetch_all(false).unwrap(), []);
-    let tombstones = harness.log.iter().rev().take_while(|record| record.value.is_none());
+    let tombstones =
+        harness.records().into_iter().rev().take_while(|record| record.value.is_none());
     assert_eq!(tombstones.count(), 2, "one for the offset, one for the group");
 }
 

@@ -19,7 +19,7 @@ fn offsets_of_a_simple_consumer_expire_from_their_commit() {
 #[test]
 fn offsets_of_a_group_expire_from_when_it_was_left() {
     let mut harness = Harness::new();
-    harness.machine.settings.max_session_timeout_ms = i32::MAX;
+    harness.machine_mut().settings.max_session_timeout_ms = i32::MAX;
     let mut long = joining("");
     long.session_timeout_ms = i32::MAX;
     harness.version = 3;
@@ -57,7 +57,7 @@ fn a_group_whose_member_never_came_back_goes() {
     assert_eq!(harness.state(), GroupState::Empty);
     harness.advance(600_000);
     assert_eq!(harness.state(), GroupState::Dead);
-    assert!(harness.log.last().unwrap().value.is_none());
+    assert!(harness.records().last().unwrap().value.is_none());
 }
 
 #[test]
@@ -67,10 +67,8 @@ fn offsets_of_deleted_topics_go_after_what_is_under_way() {
     harness.commit("", -1, "u", 1);
     harness.hold = true;
     harness.commit("", -1, "t", 2);
-    let topics: Arc<[ottla_wire::base::TopicName]> = Arc::from([Arc::from("t")]);
-    let mut out = Outputs::new();
-    harness.machine.on_topics_deleted(harness.now, &topics, &mut out);
-    assert!(out.is_empty());
+    harness.delete_topic("t");
+    assert_eq!(harness.in_flight.len(), 1);
     harness.hold = false;
     harness.finish_append(Ok(()));
     assert_eq!(harness.fetch_all(true).unwrap(), [("u".to_owned(), 0, 1)]);
@@ -87,9 +85,7 @@ fn offsets_of_a_missed_deletion_go_but_not_those_of_the_new_topic() {
         harness.call("client", crate::group::Request::Commit(request));
     }
     let mut harness = harness.reloaded();
-    let mut out = Outputs::new();
-    harness.machine.reconcile_topics(harness.now, |topic_id| topic_id == id(2), &mut out);
-    harness.run(out);
+    harness.image(TopicChange::Unknown(Arc::new(move |topic_id| topic_id == id(2))));
     let left = [("t".to_owned(), 1, 5), ("v".to_owned(), 0, 5)];
     assert_eq!(harness.reloaded().fetch_all(true).unwrap(), left);
 }

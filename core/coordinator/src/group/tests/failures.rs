@@ -1,7 +1,5 @@
 //! Tests of failed appends, and of a coordinator that is still loading.
 
-use ottla_wire::base::TopicName;
-
 use super::*;
 
 #[test]
@@ -57,7 +55,7 @@ fn a_deletion_that_fails_leaves_the_group() {
 /// A coordinator that has not loaded its log yet.
 fn loading() -> Harness {
     let mut harness = Harness::new();
-    harness.machine = GroupCoordinator::new(harness.machine.settings);
+    harness.restart_loading();
     harness
 }
 
@@ -67,7 +65,7 @@ fn calls_wait_for_the_log_to_be_read() {
     let join = harness.join(joining(""));
     let first = harness.commit("", -1, "t", 1);
     let second = harness.commit("", -1, "t", 2);
-    harness.advance(2_999);
+    harness.advance(2_899);
     assert!(harness.responses.is_empty());
     harness.read_log();
     let code = ResponseError::MemberIdRequired.code();
@@ -105,11 +103,8 @@ fn a_topic_deleted_while_the_log_is_read_is_forgotten() {
     let mut harness = Harness::new();
     harness.commit("", -1, "gone", 1);
     harness.commit("", -1, "kept", 2);
-    harness.machine = GroupCoordinator::new(harness.machine.settings);
-    let gone: Arc<[TopicName]> = [TopicName::from("gone")].into();
-    let mut out = Outputs::new();
-    harness.machine.on_topics_deleted(harness.now, &gone, &mut out);
-    harness.run(out);
+    harness.restart_loading();
+    harness.delete_topic("gone");
     harness.read_log();
     assert_eq!(harness.fetch_all(false).unwrap(), [("kept".to_owned(), 0, 2)]);
 }
@@ -124,4 +119,16 @@ fn the_queue_is_bounded() {
         rejected += usize::from(harness.commit_code(waiter).is_some());
     }
     assert!((90..=100).contains(&rejected), "{rejected}");
+}
+
+#[test]
+fn a_commit_that_timed_out_but_is_in_the_log_is_not_forgotten() {
+    let mut harness = Harness::new();
+    let member = harness.stable_one();
+    harness.hold = true;
+    let waiter = harness.commit(&member, 1, "t", 1);
+    harness.time_out_append(true);
+    assert_eq!(harness.commit_code(waiter), Some(ResponseError::CoordinatorNotAvailable.code()));
+    assert_eq!(harness.fetch_all(false), harness.reloaded().fetch_all(false));
+    assert_eq!(harness.heartbeat(&member, 1), 0);
 }

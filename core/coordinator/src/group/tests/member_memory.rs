@@ -15,9 +15,9 @@ fn pending_members_are_bounded() {
         assert!(response.member_id.len() < 300, "{}", response.member_id.len());
         first.get_or_insert(response.member_id);
     }
-    let pending = harness.machine.groups.values().map(|group| group.pending_join.len());
+    let pending = harness.machine().groups.values().map(|group| group.pending_join.len());
     assert_eq!(pending.sum::<usize>(), 10_000);
-    assert_eq!(harness.machine.groups.len(), 10_000, "empty groups are removed too");
+    assert_eq!(harness.machine().groups.len(), 10_000, "empty groups are removed too");
     // The first pending member was evicted, so its assigned id is no longer known.
     let id = first.unwrap();
     let late = harness.join(joining(&id).with_group_id(text("g0").into()));
@@ -34,7 +34,7 @@ fn refused_joins_leave_groups_as_in_kafka_but_not_without_end() {
         let code = ResponseError::InconsistentGroupProtocol.code();
         assert_eq!(harness.joined(waiter).unwrap().error_code, code);
     }
-    assert_eq!(harness.machine.groups.len(), 10_000);
+    assert_eq!(harness.machine().groups.len(), 10_000);
 }
 
 #[test]

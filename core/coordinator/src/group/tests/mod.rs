@@ -1,6 +1,7 @@
 //! Tests of the group protocol, in virtual time.
 
 mod admin;
+mod compaction;
 mod expiry;
 mod failures;
 mod joining;
@@ -12,11 +13,12 @@ mod pauses;
 mod records;
 mod recovery;
 mod responses;
-mod rewrite;
 mod statics;
 mod syncing;
+mod transactions;
 
 use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -33,26 +35,32 @@ use kafka_protocol::messages::{
     OffsetCommitRequest, SyncGroupRequest, SyncGroupResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use ottla_wire::base::{Offset, Tick};
 use uuid::Uuid;
 
 use super::*;
+use crate::runtime::RuntimeSettings;
+use crate::runtime::testing::Driver;
 
 pub(super) const GROUP: &str = "g";
 
-/// A test harness: a coordinator with its log, its clock and all its responses.
+/// A group coordinator with its log, its clock and all its responses.
 pub(super) struct Harness {
-    pub(super) machine: GroupCoordinator,
-    pub(super) now: Tick,
-    pub(super) log: Vec<EncodedRecord>,
-    pub(super) start: i64,
-    pub(super) in_flight: Option<Vec<EncodedRecord>>,
-    pub(super) hold: bool,
-    pub(super) responses: BTreeMap<Waiter, Response>,
-    /// The waiters in the order in which they got responses.
-    pub(super) order: Vec<Waiter>,
-    waiters: u64,
+    driver: Driver<GroupCoordinator>,
     pub(super) version: i16,
+}
+
+impl Deref for Harness {
+    type Target = Driver<GroupCoordinator>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.driver
+    }
+}
+
+impl DerefMut for Harness {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.driver
+    }
 }
 
 pub(super) fn text(text: &str) -> StrBytes {
@@ -74,115 +82,48 @@ pub(super) fn subscription(topics: &[&str]) -> Bytes {
 
 impl Harness {
     pub(super) fn new() -> Self {
-        let settings = GroupSettings { rewrite_min_records: i64::MAX, ..GroupSettings::default() };
-        Self::with(settings)
+        Self::with_batches_of(RuntimeSettings::default().append_max_bytes)
     }
 
     pub(super) fn with(settings: GroupSettings) -> Self {
-        let mut harness = Self {
-            machine: GroupCoordinator::new(settings),
-            now: Tick::at(1_000_000),
-            log: Vec::new(),
-            start: 0,
-            in_flight: None,
-            hold: false,
-            responses: BTreeMap::new(),
-            order: Vec::new(),
-            waiters: 0,
-            version: 9,
-        };
-        let mut out = Outputs::new();
-        harness.machine.on_loaded(harness.now, 0..0, &mut out);
-        harness.run(out);
-        harness
+        Self { driver: Driver::new(move || GroupCoordinator::new(settings)), version: 9 }
+    }
+
+    pub(super) fn with_batches_of(append_max_bytes: usize) -> Self {
+        let settings = RuntimeSettings { append_max_bytes, ..RuntimeSettings::default() };
+        let driver = Driver::with(settings, || GroupCoordinator::new(GroupSettings::default()));
+        Self { driver, version: 9 }
     }
 
     /// Creates a new coordinator that has loaded this one's log.
     pub(super) fn reloaded(&self) -> Self {
-        let mut harness = Self::with(self.machine.settings);
-        harness.machine = GroupCoordinator::new(self.machine.settings);
-        harness.now = self.now;
-        harness.log = self.log.clone();
-        harness.start = self.start;
-        harness.read_log();
-        harness
+        Self { driver: self.driver.reloaded(), version: 9 }
     }
 
-    /// Loads the whole log into the coordinator.
+    /// Replaces the coordinator with one that cannot load until [`Self::read_log`].
+    pub(super) fn restart_loading(&mut self) {
+        self.read_error = Some(ResponseError::NotLeaderOrFollower);
+        self.reload();
+    }
+
+    /// Lets the next read of the log succeed.
     pub(super) fn read_log(&mut self) {
-        for record in &self.log[usize::try_from(self.start).unwrap()..] {
-            let record = GroupRecord::decode(&record.key, record.value.as_ref()).unwrap();
-            self.machine.apply(record);
-        }
-        let mut out = Outputs::new();
-        let end = i64::try_from(self.log.len()).unwrap();
-        self.machine.on_loaded(self.now, self.start..end, &mut out);
-        self.run(out);
+        self.read_error = None;
+        self.advance(100);
     }
 
-    pub(super) fn run(&mut self, out: Outputs) {
-        for output in out {
-            match output {
-                Output::Reply(waiter, response) => {
-                    assert!(self.responses.insert(waiter, response).is_none(), "responded twice");
-                    self.order.push(waiter);
-                }
-                Output::Append(records) => {
-                    assert!(self.in_flight.is_none(), "two appends in flight");
-                    assert!(!records.is_empty());
-                    self.in_flight = Some(records);
-                }
-                Output::TrimLog(offset) => self.start = offset.0,
-            }
-        }
-        if !self.hold {
-            self.finish_append(Ok(()));
-        }
-    }
-
-    pub(super) fn finish_append(&mut self, result: Result<(), ResponseError>) {
-        let Some(records) = self.in_flight.take() else { return };
-        let base = i64::try_from(self.log.len()).unwrap();
-        let count = i64::try_from(records.len()).unwrap();
-        let result = match result {
-            Ok(()) => {
-                self.log.extend(records);
-                Ok((Offset(base), count))
-            }
-            Err(error) => Err(AppendFailure(error)),
-        };
-        let mut out = Outputs::new();
-        self.machine.on_appended(self.now, result, &mut out);
-        self.run(out);
+    pub(super) fn delete_topic(&mut self, topic: &str) {
+        self.image(TopicChange::Deleted(Arc::from([Arc::from(topic)])));
     }
 
     pub(super) fn call(&mut self, client: &str, request: Request) -> Waiter {
-        self.waiters += 1;
-        let waiter = Waiter(self.waiters);
         let caller = Caller {
             client_id: Arc::from(client),
             client_host: Arc::from("/127.0.0.1"),
             version: self.version,
-            fresh_id: Uuid::from_u128(u128::from(self.waiters)),
+            fresh_id: Uuid::from_u128(u128::from(self.waiters + 1)),
         };
-        let mut out = Outputs::new();
-        self.machine.on_call(self.now, Call { caller, request, waiter }, &mut out);
-        self.run(out);
-        waiter
-    }
-
-    pub(super) fn advance(&mut self, ms: u64) {
-        let until = self.now.plus_ms(ms);
-        while let Some(next) = self.machine.next_deadline() {
-            if next > until.monotonic_ms {
-                break;
-            }
-            self.now = self.now.plus_ms(next.saturating_sub(self.now.monotonic_ms));
-            let mut out = Outputs::new();
-            self.machine.on_time(self.now, &mut out);
-            self.run(out);
-        }
-        self.now = until;
+        self.driver.call(Call { caller, request })
     }
 
     pub(super) fn joined(&self, waiter: Waiter) -> Option<JoinGroupResponse> {
@@ -316,7 +257,7 @@ impl Harness {
     }
 
     pub(super) fn state(&self) -> GroupState {
-        self.machine.groups.get(GROUP).map_or(GroupState::Dead, |group| group.state)
+        self.machine().groups.get(GROUP).map_or(GroupState::Dead, |group| group.state)
     }
 }
 

@@ -183,12 +183,12 @@ fn an_offset_of_an_older_topic_of_the_same_name_is_not_found() {
 fn an_offset_that_is_named_often_gets_one_tombstone() {
     let mut harness = Harness::new();
     harness.commit("", -1, "t", 1);
-    let before = harness.log.len();
+    let before = harness.records().len();
     let topic = OffsetDeleteRequestTopic::default()
         .with_name(text("t").into())
         .with_partitions(vec![OffsetDeleteRequestPartition::default(); 50]);
     let request = OffsetDeleteRequest::default().with_group_id(text(GROUP).into());
     harness.call("c", Request::DeleteOffsets(request.with_topics(vec![topic; 2])));
-    assert_eq!(harness.log.len(), before + 1);
+    assert_eq!(harness.records().len(), before + 1);
     assert_eq!(harness.fetch_all(false).unwrap(), []);
 }

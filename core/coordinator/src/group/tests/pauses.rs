@@ -9,10 +9,7 @@ fn members_that_wait_for_each_other_stay() {
     let honest: Vec<(String, Waiter)> = (0..3).map(|_| harness.enter()).collect();
     assert_eq!(harness.state(), GroupState::PreparingRebalance);
     // Both the dead member's session timeout and the rebalance timeout have expired.
-    harness.now = harness.now.plus_ms(70_000);
-    let mut out = Outputs::new();
-    harness.machine.on_time(harness.now, &mut out);
-    harness.run(out);
+    harness.jump(70_000);
     let generation = 2;
     for (member, waiter) in &honest {
         let response = harness.joined(*waiter).expect("joined");
@@ -20,5 +17,5 @@ fn members_that_wait_for_each_other_stay() {
         assert_eq!(harness.heartbeat(member, generation), 0);
     }
     assert_eq!(harness.heartbeat(&dead, 1), ResponseError::UnknownMemberId.code());
-    assert_eq!(harness.machine.groups[GROUP].members.len(), 3);
+    assert_eq!(harness.machine().groups[GROUP].members.len(), 3);
 }

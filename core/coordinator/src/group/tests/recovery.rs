@@ -14,6 +14,9 @@ enum Step {
     Heartbeat { member: usize },
     Leave { member: usize },
     Commit { member: Option<usize>, topic: u8 },
+    TxnCommit { producer: i64, topic: u8, at: i64 },
+    End { producer: i64, commit: bool },
+    TimeOut { written: bool },
     Delete,
     DeleteTopic { topic: u8 },
     Append { fails: bool },
@@ -30,22 +33,26 @@ fn step() -> impl Strategy<Value = Step> {
         1 => (0usize..4).prop_map(|member| Step::Leave { member }),
         4 => (prop::option::of(0usize..4), 0u8..3)
             .prop_map(|(member, topic)| Step::Commit { member, topic }),
+        4 => (0i64..3, 0u8..3, 10i64..99)
+            .prop_map(|(producer, topic, at)| Step::TxnCommit { producer, topic, at }),
+        3 => (0i64..3, any::<bool>()).prop_map(|(producer, commit)| Step::End { producer, commit }),
+        1 => any::<bool>().prop_map(|written| Step::TimeOut { written }),
         1 => Just(Step::Delete),
         1 => (0u8..3).prop_map(|topic| Step::DeleteTopic { topic }),
-        8 => prop::bool::weighted(0.15).prop_map(|fails| Step::Append { fails }),
+        12 => prop::bool::weighted(0.15).prop_map(|fails| Step::Append { fails }),
         4 => prop_oneof![0u64..5_000, 5_000u64..70_000, Just(700_000), Just(604_800_000)]
             .prop_map(|ms| Step::Pass { ms }),
     ]
 }
 
 fn member(harness: &Harness, index: usize) -> String {
-    let group = harness.machine.groups.get(GROUP);
+    let group = harness.machine().groups.get(GROUP);
     let ids = group.into_iter().flat_map(|g| g.members.keys().chain(g.pending_join.keys()));
     ids.cycle().nth(index).map_or_else(|| "nobody".to_owned(), |id| id.to_string())
 }
 
 fn generation(harness: &Harness) -> i32 {
-    harness.machine.groups.get(GROUP).map_or(0, |group| group.generation)
+    harness.machine().groups.get(GROUP).map_or(0, |group| group.generation)
 }
 
 fn act(harness: &mut Harness, step: Step) {
@@ -104,13 +111,14 @@ fn act(harness: &mut Harness, step: Step) {
         Step::Delete => {
             harness.call("c", Request::Delete(Arc::from(GROUP)));
         }
-        Step::DeleteTopic { topic } => {
-            let topics: Arc<[ottla_wire::base::TopicName]> =
-                Arc::from([Arc::from(format!("t{topic}"))]);
-            let mut out = Outputs::new();
-            harness.machine.on_topics_deleted(harness.now, &topics, &mut out);
-            harness.run(out);
+        Step::DeleteTopic { topic } => harness.delete_topic(&format!("t{topic}")),
+        Step::TxnCommit { producer, topic, at } => {
+            harness.commit_in(producer, committing(GROUP, "", -1, &format!("t{topic}"), at));
         }
+        Step::End { producer, commit } => {
+            harness.end(producer, commit);
+        }
+        Step::TimeOut { written } => harness.time_out_append(written),
         Step::Append { fails: true } => harness.finish_append(Err(ResponseError::RequestTimedOut)),
         Step::Append { fails: false } => harness.finish_append(Ok(())),
         Step::Pass { ms } => harness.advance(ms),
@@ -119,24 +127,29 @@ fn act(harness: &mut Harness, step: Step) {
 
 /// The coordinator's persistent state.
 fn stored(harness: &Harness) -> (BTreeMap<GroupId, GroupMetadata>, super::super::offsets::Offsets) {
-    let groups = harness.machine.groups.iter();
+    let groups = harness.machine().groups.iter();
     let groups = groups.filter_map(|(id, group)| Some((Arc::clone(id), group.stored()?.clone())));
-    (groups.collect(), harness.machine.offsets.clone())
+    (groups.collect(), harness.machine().offsets.clone())
 }
 
 fn check(harness: &Harness) -> Result<(), TestCaseError> {
+    // A batch that timed out may be in the log while the rest of its round delays the reload.
+    if harness.is_stale() {
+        return Ok(());
+    }
     let again = harness.reloaded();
+    prop_assert_eq!(&harness.machine().pending_offsets, &again.machine().pending_offsets);
     prop_assert_eq!(stored(harness), stored(&again));
-    let Some(group) = harness.machine.groups.get(GROUP) else { return Ok(()) };
+    let Some(group) = harness.machine().groups.get(GROUP) else { return Ok(()) };
     prop_assert_eq!(
         group.joined,
         group.members.values().filter(|m| m.awaiting_join.is_some()).count()
     );
     prop_assert!(group.leader.as_ref().is_none_or(|leader| group.members.contains_key(leader)));
     prop_assert!(!group.is(GroupState::Empty) || group.members.is_empty());
-    if group.is(GroupState::Stable) && harness.in_flight.is_none() {
+    if group.is(GroupState::Stable) && harness.in_flight.is_empty() {
         // The log has the full state of a stable group: its members and their assignments.
-        let found = &again.machine.groups[GROUP];
+        let found = &again.machine().groups[GROUP];
         prop_assert_eq!(found.state, GroupState::Stable);
         prop_assert_eq!(found.generation, group.generation);
         prop_assert_eq!(&found.leader, &group.leader);
@@ -151,14 +164,8 @@ proptest! {
     #[test]
     fn recovered_state_is_live_state(
         steps in prop::collection::vec(step(), 1..120),
-        rewrites in any::<bool>(),
     ) {
-        let mut harness = Harness::with(GroupSettings {
-            rewrite_min_records: if rewrites { 8 } else { i64::MAX },
-            rewrite_ratio: 2,
-            append_max_bytes: 700,
-            ..GroupSettings::default()
-        });
+        let mut harness = Harness::with_batches_of(700);
         harness.hold = true;
         for step in steps {
             act(&mut harness, step);
@@ -172,5 +179,20 @@ proptest! {
             (1..=harness.waiters).filter(|n| !harness.responses.contains_key(&Waiter(*n)));
         prop_assert_eq!(unanswered.collect::<Vec<_>>(), Vec::<u64>::new());
         check(&harness)?;
+    }
+
+    #[test]
+    fn compaction_changes_nothing(steps in prop::collection::vec(step(), 1..120)) {
+        let mut harness = Harness::new();
+        for step in steps {
+            act(&mut harness, step);
+        }
+        let mut compacted = harness.compacted();
+        prop_assert_eq!(stored(&harness), stored(&compacted));
+        for producer in 0..3 {
+            harness.end(producer, true);
+            compacted.end(producer, true);
+        }
+        prop_assert_eq!(stored(&harness), stored(&compacted));
     }
 }

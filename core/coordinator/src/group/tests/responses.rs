@@ -95,7 +95,7 @@ impl Acknowledged {
     fn check(&self, found: &GroupCoordinator) {
         let found: BTreeMap<(String, i32), i64> = found
             .offsets
-            .after(None)
+            .iter()
             .map(|(key, offset)| ((key.group.to_string(), key.partition), offset.offset))
             .collect();
         let known = |key: &&(String, i32)| !self.unknown.contains(*key);
@@ -134,14 +134,8 @@ proptest! {
     #[test]
     fn stored_means_that_all_of_it_is_stored(
         steps in prop::collection::vec(step(), 1..80),
-        rewrites in any::<bool>(),
     ) {
-        let mut harness = Harness::with(GroupSettings {
-            rewrite_min_records: if rewrites { 30 } else { i64::MAX },
-            rewrite_ratio: 1,
-            append_max_bytes: 900,
-            ..GroupSettings::default()
-        });
+        let mut harness = Harness::with_batches_of(900);
         harness.hold = true;
         let (mut told, mut asked) = (Acknowledged::default(), BTreeMap::new());
         for (at, step) in (1..).zip(steps) {
@@ -157,20 +151,19 @@ proptest! {
             let (step, at) = &asked[&waiter];
             told.record_response(step, *at, &harness.responses[&waiter]);
         }
-        told.check(&harness.machine);
-        told.check(&harness.reloaded().machine);
+        told.check(harness.machine());
+        told.check(harness.reloaded().machine());
     }
 }
 
 #[test]
 fn a_commit_larger_than_a_batch_is_answered_partition_by_partition() {
-    let settings = GroupSettings { append_max_bytes: 1_000, ..GroupSettings::default() };
-    let mut harness = Harness::with(settings);
+    let mut harness = Harness::with_batches_of(1_000);
     harness.hold = true;
     let waiter = harness.call("c", Request::Commit(many(GROUP, 0..100, 7, 20)));
     let behind = harness.commit("", -1, "u", 1);
     harness.finish_append(Ok(()));
-    let stored = harness.log.len();
+    let stored = harness.records().len();
     assert!((1..100).contains(&stored), "{stored}");
     assert!(harness.responses.is_empty(), "no response before the outcome is known");
     harness.finish_append(Err(ResponseError::NotEnoughReplicas));
@@ -180,7 +173,7 @@ fn a_commit_larger_than_a_batch_is_answered_partition_by_partition() {
     assert_eq!(codes, [vec![0; stored], vec![rejected; 100 - stored]].concat());
     harness.finish_append(Ok(()));
     assert_eq!(harness.commit_code(behind), Some(0));
-    assert_eq!(harness.log.len(), stored + 1, "the rest of the commit was not written");
+    assert_eq!(harness.records().len(), stored + 1, "the rest of the commit was not written");
 }
 
 #[test]
@@ -189,7 +182,7 @@ fn a_hundred_thousand_partitions_are_committed_at_once() {
     let waiter = harness.call("c", Request::Commit(many(GROUP, 0..100_000, 7, 0)));
     let Response::Commit(response) = &harness.responses[&waiter] else { panic!() };
     assert!(response.topics[0].partitions.iter().all(|partition| partition.error_code == 0));
-    assert_eq!(harness.machine.offsets.len(), 100_000);
+    assert_eq!(harness.machine().offsets.iter().count(), 100_000);
 }
 
 #[test]
@@ -225,19 +218,16 @@ fn offsets_of_a_deleted_topic_go_at_the_next_try() {
     harness.commit("", -1, "gone", 1);
     harness.call("c", Request::Commit(committing("other", "", -1, "gone", 1)));
     harness.hold = true;
-    let gone: Arc<[ottla_wire::base::TopicName]> = Arc::from([Arc::from("gone")]);
-    let mut out = Outputs::new();
-    harness.machine.on_topics_deleted(harness.now, &gone, &mut out);
-    harness.run(out);
-    while harness.in_flight.is_some() {
+    harness.delete_topic("gone");
+    while !harness.in_flight.is_empty() {
         harness.finish_append(Err(ResponseError::NotEnoughReplicas));
     }
     harness.hold = false;
     // The topic was recreated under the same name, and one group commits for it.
     harness.advance(1);
     harness.commit("", -1, "gone", 2);
-    assert_eq!(harness.machine.offsets.len(), 2);
+    assert_eq!(harness.machine().offsets.iter().count(), 2);
     harness.advance(600_000);
     assert_eq!(harness.fetch_all(false).unwrap(), [("gone".to_owned(), 0, 2)]);
-    assert_eq!(harness.machine.offsets.len(), 1);
+    assert_eq!(harness.machine().offsets.iter().count(), 1);
 }

@@ -30,7 +30,7 @@ fn a_static_member_gets_in_without_an_id() {
 fn a_restarted_follower_gets_its_assignment_back_without_a_rebalance() {
     let mut harness = Harness::new();
     let (x, y) = stable(&mut harness);
-    let records = harness.log.len();
+    let records = harness.records().len();
     let waiter = harness.join(joining_as("y", ""));
     let response = harness.joined(waiter).unwrap();
     assert_eq!((response.error_code, response.generation_id), (0, 1));
@@ -38,7 +38,7 @@ fn a_restarted_follower_gets_its_assignment_back_without_a_rebalance() {
     assert_eq!(response.leader, text(&x));
     let new = response.member_id.to_string();
     assert_ne!(new, y);
-    assert_eq!(harness.log.len(), records + 1, "the new id is stored");
+    assert_eq!(harness.records().len(), records + 1, "the new id is stored");
     let synced = harness.sync(&new, 1, &[]);
     assert_eq!(harness.synced(synced).unwrap().assignment, Bytes::from("Y"));
     assert_eq!(harness.heartbeat(&new, 1), 0);
@@ -105,7 +105,7 @@ fn an_append_that_fails_gives_the_old_id_its_place_back() {
 #[test]
 fn a_static_member_stays_through_a_rebalance_it_misses_until_its_session_ends() {
     let mut harness = Harness::new();
-    harness.machine.settings.max_session_timeout_ms = 1_000_000;
+    harness.machine_mut().settings.max_session_timeout_ms = 1_000_000;
     let long = |instance: &str| joining_as(instance, "").with_session_timeout_ms(500_000);
     let (wx, wy) = (harness.join(long("x")), harness.join(long("y")));
     harness.advance(6_000);

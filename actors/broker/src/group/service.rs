@@ -1,0 +1,80 @@
+//! Builds group coordinators from the broker's settings.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use ottla_config::{Layer, Settings};
+use ottla_coordinator::group::{
+    GroupCoordinator, GroupSettings, MemberMemory, OFFSETS_TOPIC, TopicChange,
+};
+use ottla_wire::base::LeaderEpoch;
+use ottla_wire::record::Compression;
+
+use crate::coordinator::{CoordinatorHost, Instance, LogSettings, Service};
+
+/// What the group coordinators of a broker share.
+#[derive(Clone, Default)]
+pub(super) struct GroupService {
+    /// The memory used by the members of all groups.
+    member_memory: MemberMemory,
+}
+
+impl Service for GroupService {
+    type Machine = GroupCoordinator;
+    const TOPIC: &'static str = OFFSETS_TOPIC;
+    const NAME: &'static str = "groups";
+
+    fn log_settings(&self, host: &CoordinatorHost) -> LogSettings {
+        let settings = &host.settings;
+        let codec = u8::try_from(settings.offsets_topic_compression_codec).unwrap_or(0);
+        LogSettings {
+            load_buffer_bytes: settings.offsets_load_buffer_size,
+            commit_timeout_ms: u32::try_from(settings.offsets_commit_timeout_ms).unwrap_or(0),
+            compression: Compression::from_id(codec).unwrap_or(Compression::None),
+        }
+    }
+
+    fn machine(&self, host: &CoordinatorHost, _: i32, _: LeaderEpoch) -> GroupCoordinator {
+        GroupCoordinator::new(group_settings(&host.settings))
+            .with_member_memory(self.member_memory.clone())
+    }
+
+    fn execute(&self, effect: Infallible, _: &Instance<Self>) {
+        match effect {}
+    }
+
+    /// `None` while topics may be missing from the metadata because they are yet to be imported.
+    fn image_after_load(&self, host: &CoordinatorHost) -> Option<TopicChange> {
+        if host.settings.ottla_unknown_logs == "take-in" {
+            return None;
+        }
+        let image = Arc::clone(&host.image);
+        Some(TopicChange::Unknown(Arc::new(move |id| image.load().topic_by_id(id).is_some())))
+    }
+}
+
+/// Returns how long a new group waits for more members. The delay helps when many members start
+/// together, as in a cluster; on a single broker it only adds latency, so there it is 0 unless set
+/// explicitly.
+fn initial_delay_ms(settings: &Settings) -> i32 {
+    let quorum = settings.quorum.as_ref();
+    let is_alone = quorum.is_none_or(|quorum| quorum.votes() && quorum.voters.len() == 1);
+    match settings.layer("group.initial.rebalance.delay.ms") {
+        Layer::Default if is_alone => 0,
+        _ => settings.group_initial_rebalance_delay_ms,
+    }
+}
+
+fn group_settings(settings: &Settings) -> GroupSettings {
+    let size = |value: i32| usize::try_from(value).unwrap_or(0);
+    GroupSettings {
+        min_session_timeout_ms: settings.group_min_session_timeout_ms,
+        max_session_timeout_ms: settings.group_max_session_timeout_ms,
+        max_size: size(settings.group_max_size),
+        initial_rebalance_delay_ms: initial_delay_ms(settings),
+        offset_metadata_max_bytes: size(settings.offset_metadata_max_bytes),
+        offsets_retention_ms: i64::from(settings.offsets_retention_minutes) * 60_000,
+        retention_check_interval_ms: u64::try_from(settings.offsets_retention_check_interval_ms)
+            .unwrap_or(u64::MAX),
+    }
+}

@@ -1,0 +1,84 @@
+//! Tests that a coordinator answers only for a leadership that it can vouch for.
+
+use ottla_wire::base::{BrokerId, LeaderEpoch};
+
+use super::*;
+use crate::partition::testing::BROKER;
+
+const NOT_COORDINATOR: i16 = 16;
+
+impl Coordinated {
+    /// Changes the partition's leadership, without telling the coordinators.
+    fn set_leadership(&self, epoch: i32, isr: &[BrokerId]) {
+        let spec = self.rig.partitions.spec(&Self::partition()).expect("hosted");
+        let mut spec = PartitionSpec::clone(&spec);
+        spec.leadership.epoch = LeaderEpoch(epoch);
+        spec.leadership.replicas = vec![BROKER, BrokerId(2)];
+        spec.leadership.isr = isr.to_vec();
+        self.rig.partitions.update(spec);
+    }
+
+    async fn fetch_error(&self) -> i16 {
+        let group = OffsetFetchRequestGroup::default().with_group_id(text(GROUP).into());
+        match self.call(9, Request::Fetch { group, stable: false }).await {
+            Response::Fetch(response) => response.error_code,
+            other => panic!("not a fetch: {other:?}"),
+        }
+    }
+}
+
+#[test]
+fn a_coordinator_ends_with_its_leader_epoch() {
+    run(async |path| {
+        let coordinated = Coordinated::on(path).await;
+        assert_eq!(coordinated.commit(GROUP, 1).await, 0);
+        // Another broker may have led in between.
+        coordinated.set_leadership(2, &[BROKER]);
+        assert_eq!(coordinated.commit(GROUP, 2).await, NOT_COORDINATOR);
+        assert_eq!(coordinated.fetch_error().await, NOT_COORDINATOR);
+        coordinated.groups.0.follow_leadership(&coordinated.host, 1);
+        assert_eq!(coordinated.committed(GROUP).await, Some(1));
+        assert_eq!(coordinated.commit(GROUP, 3).await, 0);
+        assert!(coordinated.rig.close().await);
+    });
+}
+
+#[test]
+fn a_coordinator_is_silent_while_its_broker_may_have_resigned() {
+    run(async |path| {
+        let coordinated = Coordinated::on(path).await;
+        assert_eq!(coordinated.commit(GROUP, 1).await, 0);
+        let dir = &coordinated.rig.storage.dirs()[0];
+        dir.set_resigning(true);
+        assert_eq!(coordinated.fetch_error().await, 0, "nobody else can take over");
+        coordinated.set_leadership(0, &[BROKER, BrokerId(2)]);
+        assert_eq!(coordinated.fetch_error().await, NOT_COORDINATOR);
+        coordinated.groups.0.follow_leadership(&coordinated.host, 0);
+        coordinated.groups.0.follow_leadership(&coordinated.host, 1);
+        assert_eq!(coordinated.fetch_error().await, NOT_COORDINATOR, "nor after a load");
+        dir.set_resigning(false);
+        assert_eq!(coordinated.committed(GROUP).await, Some(1));
+        assert!(coordinated.rig.close().await);
+    });
+}
+
+#[test]
+fn a_commit_that_timed_out_is_served_once_it_is_committed() {
+    run(async |path| {
+        let mut coordinated = Coordinated::on(path).await;
+        assert_eq!(coordinated.commit(GROUP, 1).await, 0);
+        Arc::make_mut(&mut coordinated.host.settings).offsets_commit_timeout_ms = 20;
+        // The follower never fetches, so nothing more is committed while it is in the ISR.
+        coordinated.set_leadership(1, &[BROKER, BrokerId(2)]);
+        coordinated.groups.0.follow_leadership(&coordinated.host, 1);
+        let code = ResponseError::CoordinatorNotAvailable.code();
+        assert_eq!(coordinated.commit(GROUP, 2).await, code);
+        let shrink = async { coordinated.set_leadership(1, &[BROKER]) };
+        let served = async {
+            until(async || coordinated.fetch_error().await == 0).await;
+            coordinated.committed(GROUP).await
+        };
+        assert_eq!(futures_util::future::join(served, shrink).await.0, Some(2));
+        assert!(coordinated.rig.close().await);
+    });
+}

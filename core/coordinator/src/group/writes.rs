@@ -1,0 +1,209 @@
+//! What happens when a group's records are committed, and the calls that wait for that.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use ottla_wire::base::{HashMap, HashSet, Tick};
+
+use super::sync::PendingAssignment;
+use super::{
+    Call, GroupCoordinator, GroupId, GroupRecord, OffsetKey, Outputs, Response, membership,
+};
+use crate::runtime::{MAX_WAITING, PartialWrite, Transaction, Waiter, Write};
+
+/// The action to run once a write has been committed, or has failed.
+#[derive(Clone, Debug)]
+pub(super) enum Completion {
+    /// No action: there is no waiter.
+    Nothing,
+    /// Send this response, with errors for any records that were not written.
+    Reply(Waiter, Response),
+    /// Send the members of a generation their assignments.
+    Assign(PendingAssignment),
+    /// Complete the replacement of a static member's id.
+    Replaced(membership::Replacement),
+    /// The records were tombstones for these offsets of deleted topics: schedule a retry if the
+    /// write failed.
+    OffsetsPurged(Vec<OffsetKey>),
+}
+
+/// A write of the group coordinator whose outcome is not known yet.
+#[derive(Debug)]
+pub struct PendingWrite {
+    /// `None` for a marker, which may concern any group.
+    group: Option<GroupId>,
+    then: Completion,
+}
+
+impl PendingWrite {
+    pub(super) fn marker(waiter: Waiter) -> Self {
+        Self { group: None, then: Completion::Reply(waiter, Response::Marker(Ok(()))) }
+    }
+}
+
+/// The groups that have uncommitted writes, and the calls that must wait for those.
+#[derive(Debug, Default)]
+pub(super) struct Writes {
+    /// The number of uncommitted writes per group.
+    busy: HashMap<GroupId, usize>,
+    deleting: HashSet<GroupId>,
+    parked: HashMap<GroupId, VecDeque<(Waiter, Call)>>,
+    parked_count: usize,
+}
+
+impl Writes {
+    /// Returns the call's group if the call must wait for that group's writes.
+    fn blocking<'a>(&self, call: &'a Call) -> Option<&'a str> {
+        call.request.group().filter(|group| {
+            self.parked.contains_key(*group)
+                || self.deleting.contains(*group)
+                || call.request.waits_for_pending_writes() && self.is_busy(group)
+        })
+    }
+
+    /// Whether the group has uncommitted records.
+    pub(super) fn is_busy(&self, group: &str) -> bool {
+        self.busy.contains_key(group)
+    }
+
+    /// Parks all further calls for this group until its pending records are written.
+    pub(super) fn seal(&mut self, group: &GroupId) {
+        self.deleting.insert(Arc::clone(group));
+    }
+
+    fn finished(&mut self, group: &GroupId) -> Option<VecDeque<(Waiter, Call)>> {
+        let left = self.busy.get_mut(group)?;
+        *left -= 1;
+        if *left > 0 {
+            return None;
+        }
+        self.busy.remove(group);
+        self.deleting.remove(group);
+        let calls = self.parked.remove(group)?;
+        self.parked_count -= calls.len();
+        assert_eq!(self.parked.is_empty(), self.parked_count == 0, "parked calls are miscounted");
+        Some(calls)
+    }
+}
+
+impl GroupCoordinator {
+    /// Runs a call, or parks it until its group's pending records are written.
+    pub(super) fn admit(&mut self, now: Tick, call: Call, waiter: Waiter, out: &mut Outputs) {
+        let Some(group) = self.writes.blocking(&call).map(GroupId::from) else {
+            return self.run(now, call, waiter, out);
+        };
+        // Calls that the coordinator makes itself have no waiter and bypass the limit: they are
+        // few, and nothing would retry them.
+        if self.writes.parked_count >= MAX_WAITING && waiter != Waiter::NONE {
+            let error = ResponseError::CoordinatorNotAvailable;
+            return out.reply(waiter, call.request.error_response(error));
+        }
+        self.writes.parked_count += 1;
+        self.writes.parked.entry(group).or_default().push_back((waiter, call));
+    }
+
+    /// Queues records of a group; `then` runs once the outcome of all of them is known.
+    pub(super) fn append(
+        &mut self,
+        group: &GroupId,
+        mut records: Vec<GroupRecord>,
+        then: Completion,
+        out: &mut Outputs,
+    ) {
+        if records.iter().any(|record| matches!(record, GroupRecord::Group(..))) {
+            // A group has a single type, so before writing a classic group's record, delete the
+            // records that an unsupported group type (such as KIP-848) left under the same id.
+            let foreign = self.foreign.tombstones(group);
+            records.splice(0..0, foreign);
+        }
+        self.append_in(None, group, records, then, out);
+    }
+
+    /// Like [`Self::append`], for offsets that may be part of a transaction.
+    pub(super) fn append_in(
+        &mut self,
+        transaction: Option<Transaction>,
+        group: &GroupId,
+        records: Vec<GroupRecord>,
+        then: Completion,
+        out: &mut Outputs,
+    ) {
+        *self.writes.busy.entry(Arc::clone(group)).or_default() += 1;
+        let then = PendingWrite { group: Some(Arc::clone(group)), then };
+        out.write(Write { records, transaction, then });
+    }
+
+    pub(super) fn finish_write(
+        &mut self,
+        now: Tick,
+        write: PendingWrite,
+        outcome: Result<(), PartialWrite>,
+        out: &mut Outputs,
+    ) {
+        let result = outcome.map_err(|partial| partial.cause);
+        let PendingWrite { group, then } = write;
+        let Some(group) = group else {
+            let Completion::Reply(waiter, _) = then else { return };
+            return out.reply(waiter, Response::Marker(result.map_err(|cause| cause.0)));
+        };
+        match then {
+            Completion::Nothing => {}
+            Completion::Reply(waiter, response) => {
+                let response = match outcome {
+                    Ok(()) => response,
+                    Err(partial) => self.with_write_errors(&group, response, partial),
+                };
+                out.reply(waiter, response);
+            }
+            Completion::Assign(assigned) => {
+                self.assignment_stored(now, &group, assigned, result, out);
+            }
+            Completion::Replaced(change) => {
+                self.static_member_stored(now, &group, change, result, out);
+            }
+            Completion::OffsetsPurged(keys) if outcome.is_err() => self.schedule_purge_retry(keys),
+            Completion::OffsetsPurged(_) => {}
+        }
+        for (waiter, call) in self.writes.finished(&group).into_iter().flatten() {
+            self.admit(now, call, waiter, out);
+        }
+    }
+
+    /// Adds errors to the prepared response for the records that were not written.
+    fn with_write_errors(
+        &self,
+        group: &GroupId,
+        response: Response,
+        partial: PartialWrite,
+    ) -> Response {
+        let error = partial.cause.code();
+        match response {
+            Response::Commit(mut commit) => {
+                let partitions = commit.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+                // Each partition without an earlier error has one record, in the order of the
+                // response, so all but the first `partial.stored` of them were not written.
+                let written = partitions.filter(|partition| partition.error_code == 0);
+                for partition in written.skip(partial.stored) {
+                    partition.error_code = error.code();
+                }
+                Response::Commit(commit)
+            }
+            Response::DeleteOffsets(answer) => {
+                Response::DeleteOffsets(self.mark_undeleted(group, answer, error))
+            }
+            Response::Delete(_) => Response::Delete(Err(error)),
+            Response::Leave(answer) => Response::Leave(answer.with_error_code(error.code())),
+            other => other,
+        }
+    }
+}
+
+/// Sends `response` to `waiter` when the most recently queued write completes. That write must have
+/// no completion yet.
+pub(super) fn reply_with_last(out: &mut Outputs, waiter: Waiter, response: Response) {
+    let Some(PendingWrite { then: then @ Completion::Nothing, .. }) = out.last_completion() else {
+        panic!("no write without a completion was just queued");
+    };
+    *then = Completion::Reply(waiter, response);
+}
