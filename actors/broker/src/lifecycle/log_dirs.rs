@@ -141,9 +141,17 @@ impl LogDirHandles {
                  its partitions until it can write again"
             );
         }
-        if is_writable && !(full.is_empty() && low.is_empty()) {
-            // If this attempt fails, the next check makes up for it.
-            self.controller.try_request(BrokerRequest::ResignInDirs { full, low }).await;
+        // A resignation may take effect although this broker cannot apply the metadata that says
+        // so. Its coordinators stay silent, and it repeats the request, until it knows the outcome.
+        let dirs = self.storage.dirs();
+        dirs.iter().filter(|dir| full.contains(&dir.id())).for_each(|dir| dir.set_resigning(true));
+        let full: Vec<_> =
+            dirs.iter().filter(|dir| dir.is_resigning()).map(|dir| dir.id()).collect();
+        if is_writable
+            && !(full.is_empty() && low.is_empty())
+            && self.controller.try_request(BrokerRequest::ResignInDirs { full, low }).await
+        {
+            dirs.iter().for_each(|dir| dir.set_resigning(false));
         }
     }
 
