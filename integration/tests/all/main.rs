@@ -36,6 +36,7 @@ mod membership;
 mod monitoring;
 mod native_client;
 mod native_consumer;
+mod native_transactions;
 mod offsets_topic;
 mod operations;
 mod own_words;
