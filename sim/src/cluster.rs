@@ -15,6 +15,7 @@ use ottla_runtime::random;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{Instant, sleep};
 
+use crate::Options;
 use crate::clients::Clients;
 use crate::environment::Environment;
 use crate::machine::Machine;
@@ -52,17 +53,16 @@ fn bootstrap_servers(brokers: impl IntoIterator<Item = HostId>) -> String {
 
 impl Cluster {
     /// Enters the simulated world of `seed` and sets up its machines, without starting them.
-    pub(crate) fn new(seed: u64, brokers: u8, plan: &[Event]) -> Self {
-        let env = Rc::new(Environment::new(seed, brokers, plan));
+    pub(crate) fn new(seed: u64, options: &Options, plan: &[Event]) -> Self {
+        let env = Rc::new(Environment::new(seed, options, plan));
         let members: BTreeSet<_> = (1..=env.topology.size()).collect();
         let ids = members.iter().copied().chain([SPARE]);
         let machines = ids.map(|id| (id, Mutex::new(Machine::new(id, id, &env)))).collect();
         let clients = Clients {
             net: env.net.at(CLIENTS),
-            bootstrap: bootstrap_servers(1..=brokers),
-            history: Rc::clone(&env.history),
+            bootstrap: bootstrap_servers(1..=options.machines),
+            env: Rc::clone(&env),
             done: Rc::default(),
-            pace_ms: env.config.pace_ms,
             is_fault_free: plan.is_empty(),
         };
         Self { env, clients, quorum_change: Mutex::default(), machines, members: members.into() }

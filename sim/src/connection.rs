@@ -165,7 +165,7 @@ impl Handle {
 
     pub(crate) fn is_closed(&self) -> bool {
         let conn = self.0.lock();
-        conn.broken || Arc::strong_count(&self.0) == 1
+        conn.broken || conn.directions.iter().all(|direction| direction.reader_closed)
     }
 }
 
@@ -286,6 +286,11 @@ impl AsyncWrite for End {
 }
 
 impl End {
+    /// Returns a handle for injecting faults into this end's connection.
+    pub(crate) fn handle(&self) -> Handle {
+        Handle(Arc::clone(&self.connection))
+    }
+
     /// Shuts down the writing side.
     fn end(&self) {
         let mut conn = self.connection.lock();

@@ -21,7 +21,8 @@ fn with_cluster(
     test: impl AsyncFnOnce(&Cluster) -> Result<(), String> + Send + 'static,
 ) {
     let result = on_simulation_thread(1, async move || {
-        let cluster = Cluster::new(1, 3, &[Event { at: Duration::ZERO, fault, machine }]);
+        let options = Options { machines: 3, ..tests::options(&[], &[Workload::Records]) };
+        let cluster = Cluster::new(1, &options, &[Event { at: Duration::ZERO, fault, machine }]);
         cluster.start().await?;
         let result = test(&cluster).await;
         cluster.kill().await;
@@ -33,7 +34,7 @@ fn with_cluster(
 #[test]
 fn three_nodes_serve_and_fail_over_at_300_ms_of_round_trip() {
     with_cluster(Fault::DistantLink, ALL_MACHINES, async |cluster| {
-        cluster.clients.create_topic().await?;
+        cluster.clients.create_topics().await?;
         cluster.clients.write_to_all().await?;
         // each node fails once, so the quorum leader is among them
         for (id, how) in [(1, Shutdown::Kill), (2, Shutdown::Power), (3, Shutdown::Kill)] {
@@ -89,7 +90,7 @@ fn a_broker_joins_a_cluster_with_large_metadata_over_10_mbit() {
 #[test]
 fn writes_resume_at_once_after_every_replica_has_lost_its_tail() {
     with_cluster(Fault::PowerAll, ALL_MACHINES, async |cluster| {
-        cluster.clients.create_topic().await?;
+        cluster.clients.create_topics().await?;
         for _ in 0..5 {
             cluster.clients.write_to_all().await?;
         }
@@ -103,7 +104,7 @@ fn writes_resume_at_once_after_every_replica_has_lost_its_tail() {
         assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
         let disk = machines[0].disk();
         let has_gap = |it: &TopicPartition| disk.batches(it) != disk.recoverable_batches(it);
-        assert!(clients::partitions().iter().any(has_gap), "no offsets were skipped");
+        assert!(topics::partitions().iter().any(has_gap), "no offsets were skipped");
         Ok(())
     });
 }

@@ -142,6 +142,13 @@ impl SimDisk {
         dirs.filter_map(|(_, dir)| end_of(dir)).max()
     }
 
+    /// Returns the base offset of the active segment of this machine's replica of `partition`.
+    pub(crate) fn active_base(&self, partition: &TopicPartition) -> Option<i64> {
+        let dirs = self.replicas().into_iter().filter(|(other, _)| other == partition);
+        let files = dirs.flat_map(|(_, dir)| self.disk.list(&dir).unwrap_or_default());
+        files.filter_map(|file| file.name.strip_suffix(".log")?.parse().ok()).max()
+    }
+
     /// Removes a directory durably.
     pub(crate) fn remove_dir(&self, dir: &Path) -> io::Result<()> {
         self.disk.remove_dir_all(dir)?;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use ottla_runtime::SimulatedWorld;
 use tokio::time::Instant;
 
-use crate::START_TIME;
 use crate::check::history::History;
+use crate::check::ledger::Ledger;
 use crate::check::losses::Losses;
 use crate::check::observer::Observer;
 use crate::connection::Delay;
@@ -18,6 +18,7 @@ use crate::plan::Event;
 use crate::run_config::RunConfig;
 use crate::topology::Topology;
 use crate::trace::{Trace, elapsed_text};
+use crate::{Options, START_TIME};
 
 /// How long a fault may have effects: a slow disk lasts up to 30 seconds, and a silent connection
 /// until a request on it times out.
@@ -32,6 +33,7 @@ pub(crate) struct Environment {
     pub(crate) config: RunConfig,
     pub(crate) topology: Topology,
     pub(crate) history: Rc<RefCell<History>>,
+    pub(crate) ledger: RefCell<Ledger>,
     pub(crate) observer: RefCell<Observer>,
     pub(crate) losses: RefCell<Losses>,
     /// The steps of the faults and of the operator so far.
@@ -42,11 +44,11 @@ pub(crate) struct Environment {
 
 impl Environment {
     /// Enters the simulated world of `seed` on this thread.
-    pub(crate) fn new(seed: u64, brokers: u8, plan: &[Event]) -> Self {
+    pub(crate) fn new(seed: u64, options: &Options, plan: &[Event]) -> Self {
         let trace = Trace::default();
         let world = Rc::new(SimulatedWorld::enter(seed, START_TIME));
-        let config = RunConfig::draw(seed, plan, brokers);
-        let topology = Topology::new(seed, brokers, plan);
+        let config = RunConfig::draw(seed, plan, options);
+        let topology = Topology::new(seed, options.machines, plan);
         let net = Network::new(Delay { min: 50, max: 2_000 }, trace.clone());
         net.links.set_quality(topology.links);
         Self {
@@ -55,6 +57,7 @@ impl Environment {
             net,
             trace,
             history: Rc::new(RefCell::new(History::new(config.retention))),
+            ledger: RefCell::new(Ledger::new(config.guaranteed_tombstone_ms())),
             observer: RefCell::default(),
             losses: RefCell::new(Losses::new(config.syncs)),
             config,

@@ -11,13 +11,14 @@
 //! |---|---|
 //! | `fault`, `plan` | the kinds of fault, and their schedule |
 //! | `run_config`, `topology` | the settings of a seed, and the roles and addresses of its nodes |
-//! | `workload` | the phases of a run |
+//! | `workload`, `topics` | the features that a run exercises, and their topics |
+//! | `phases` | the phases of a run |
 //! | `environment` | the state that all parts of a run share |
 //! | `machine` | a machine running a broker, and the faults that hit it |
 //! | `cluster` | all machines, and who controls each at the moment |
 //! | `operator` | procedures that span the cluster: outages, admin requests and work on disks |
 //! | `disk`, `net`, `connection`, `links`, `names` | the simulated disk and network |
-//! | `clients` | producers, standalone consumers and group members |
+//! | `clients` | the producers, consumers and admin clients of each workload |
 //! | `check` | the invariants |
 //! | `minimize` | reduces a failing fault schedule |
 
@@ -34,8 +35,10 @@ mod minimize;
 mod names;
 mod net;
 mod operator;
+mod phases;
 mod plan;
 mod run_config;
+mod topics;
 mod topology;
 mod trace;
 mod workload;
@@ -47,6 +50,7 @@ pub use fault::{FAULTS, Fault};
 pub use minimize::minimize;
 use ottla_wire::base::Tick;
 pub use plan::Event;
+pub use workload::{WORKLOADS, Workload};
 
 /// The start time of every run: 1 January 2026.
 pub const START_TIME: Tick = Tick { monotonic_ms: 1_000_000, wall_ms: 1_767_225_600_000 };
@@ -60,6 +64,8 @@ pub struct Options {
     pub faults: Vec<Fault>,
     /// The number of brokers at the start. Some faults add further nodes.
     pub machines: u8,
+    /// The workloads to run.
+    pub workloads: Vec<Workload>,
 }
 
 /// The result of one run.
@@ -74,6 +80,10 @@ pub struct Outcome {
     pub steps: u64,
     /// The number of records acknowledged to producers.
     pub records: usize,
+    /// The number of transactions whose commit was acknowledged.
+    pub transactions: usize,
+    /// The number of acknowledged records that compaction removed.
+    pub compacted: usize,
     /// The injected faults, in order.
     pub plan: Vec<Event>,
     /// What the faults and the operator did, step by step, each with its simulated time.
@@ -117,6 +127,8 @@ fn run_plan(
         trace: 0,
         steps: 0,
         records: 0,
+        transactions: 0,
+        compacted: 0,
         plan: known,
         actions: Vec::new(),
         violations: vec![why],
@@ -145,18 +157,21 @@ fn on_simulation_thread<T: Send + 'static>(
 }
 
 async fn simulate(seed: u64, options: &Options, plan: &[Event]) -> Outcome {
-    let cluster = Cluster::new(seed, options.machines, plan);
+    let cluster = Cluster::new(seed, options, plan);
     let env = &cluster.env;
-    let logs = workload::run(&cluster, options.length, plan).await;
+    let logs = phases::run(&cluster, options.length, plan).await;
     let logs = logs.map_err(|error| env.add_violation(error)).ok();
     cluster.kill().await;
     let history = env.history.take();
-    let records = history.acknowledged();
+    let ledger = env.ledger.borrow();
+    let records = history.acknowledged() + ledger.acknowledged();
+    let (transactions, compacted) = (ledger.transactions.committed(), ledger.compacted());
     let mut violations = env.net.violations();
     violations.extend(history.check(logs.as_ref()));
+    violations.extend(ledger.check());
     let (trace, steps) = env.trace.sum();
     let (plan, actions) = (plan.to_vec(), env.actions.take());
-    Outcome { seed, trace, steps, records, plan, actions, violations }
+    Outcome { seed, trace, steps, records, transactions, compacted, plan, actions, violations }
 }
 
 #[cfg(test)]

@@ -197,6 +197,42 @@ impl Transport for Socket {
     }
 }
 
+/// The connections of a client process that can crash.
+pub(crate) struct ClientProcess {
+    socket: Socket,
+    /// `None` after the crash.
+    connections: Mutex<Option<Vec<Handle>>>,
+}
+
+impl ClientProcess {
+    pub(crate) fn new(socket: Socket) -> Self {
+        Self { socket, connections: Mutex::new(Some(Vec::new())) }
+    }
+
+    /// Resets all connections, and refuses new ones.
+    pub(crate) fn crash(&self) {
+        self.connections.lock().take().iter().flatten().for_each(Handle::reset);
+    }
+}
+
+impl Transport for ClientProcess {
+    fn connect<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> LocalBoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
+        Box::pin(async move {
+            let crashed = || io::Error::from(io::ErrorKind::NetworkDown);
+            if self.connections.lock().is_none() {
+                return Err(crashed());
+            }
+            let end = self.socket.net.connect(self.socket.host_id, host, port).await?;
+            self.connections.lock().as_mut().ok_or_else(crashed)?.push(end.handle());
+            Ok(Box::new(end) as Box<dyn ByteStream>)
+        })
+    }
+}
+
 impl VirtualNetwork for Socket {
     fn serve(&self, server: &Arc<Server>, listener: &Arc<Listener>) {
         let at = (self.host_id, listener.bound.port());

@@ -1,7 +1,7 @@
 //! Checks that the simulator finds bugs deliberately injected into the broker.
 //!
-//! `OTTLA_SIM_PLANTED=all` searches with all faults enabled, as a user would. Otherwise each bug is
-//! searched for only with the faults that trigger it, which is faster.
+//! `OTTLA_SIM_PLANTED=all` searches with all faults and workloads, as a user would. Otherwise each
+//! bug is searched for only with those that trigger it, which is faster.
 
 use ottla_wire::base::{Bug, plant};
 use parking_lot::Mutex;
@@ -54,10 +54,18 @@ fn options(bug: Bug) -> Options {
         Bug::ReplacedReassignmentDropsReplicas => (3, &[Fault::Reassign]),
         Bug::RecreatedLogLeads => (3, &[Fault::WipePartition]),
         Bug::BootIdTrusted => (3, &[Fault::LoseTail]),
+        Bug::AbortedRecordWinsKeyMap | Bug::TombstoneDroppedEarly => (1, &[]),
+        Bug::MarkerBeforeCommit | Bug::MarkerCountedAtAppend => (3, &[Fault::Cut]),
         _ => (3, &[Fault::Kill, Fault::Cut, Fault::Pause]),
     };
     let seconds = if faults.iter().any(|it| it.scope() == Scope::Operator) { 20 } else { 60 };
-    Options { length: Duration::from_secs(seconds), faults: faults.to_vec(), machines }
+    let workloads = match bug {
+        Bug::MarkerBeforeCommit | Bug::MarkerCountedAtAppend => vec![Workload::Transactions],
+        Bug::AbortedRecordWinsKeyMap => vec![Workload::Compaction, Workload::Transactions],
+        Bug::TombstoneDroppedEarly => vec![Workload::Compaction],
+        _ => vec![Workload::Records],
+    };
+    Options { length: Duration::from_secs(seconds), faults: faults.to_vec(), machines, workloads }
 }
 
 fn search(bug: Bug) -> Option<(u64, String)> {
@@ -67,9 +75,15 @@ fn search(bug: Bug) -> Option<(u64, String)> {
         && bug != Bug::CancelledTimer
     {
         options.faults = FAULTS.map(|(_, fault)| fault).to_vec();
+        options.workloads = WORKLOADS.map(|(_, workload)| workload).to_vec();
     }
     let can_show = |seed: &u64| {
-        bug != Bug::StaleLatestOffset || RunConfig::draw(*seed, &[], options.machines).polls_offsets
+        let config = RunConfig::draw(*seed, &[], &options);
+        match bug {
+            Bug::StaleLatestOffset => config.polls_offsets,
+            Bug::MarkerBeforeCommit | Bug::MarkerCountedAtAppend => config.inspects_commits,
+            _ => true,
+        }
     };
     (first_seed(bug)..SEEDS).chain(0..first_seed(bug)).filter(can_show).find_map(|seed| {
         let outcome = run_after(move || plant(Some(bug)), seed, &options);
@@ -101,14 +115,23 @@ fn has_operator(options: &Options) -> bool {
     options.faults.iter().any(|fault| fault.scope() == Scope::Operator)
 }
 
+fn is_plain(options: &Options) -> bool {
+    options.workloads == [Workload::Records]
+}
+
+#[test]
+fn bugs_of_compaction_and_transactions_are_found() {
+    assert_found(|options| !is_plain(options));
+}
+
 #[test]
 fn bugs_of_a_single_broker_are_found() {
-    assert_found(|options| options.machines == 1);
+    assert_found(|options| options.machines == 1 && is_plain(options));
 }
 
 #[test]
 fn bugs_of_a_cluster_are_found_by_machine_faults() {
-    assert_found(|options| options.machines > 1 && !has_operator(options));
+    assert_found(|options| options.machines > 1 && !has_operator(options) && is_plain(options));
 }
 
 #[test]

@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
+use crate::Options;
 use crate::fault::Fault;
 use crate::plan::Event;
+use crate::topics::{OFFSETS_PARTITIONS, TRANSACTIONAL_IDS};
+use crate::workload::Workload;
 
-/// The number of partitions of `__consumer_offsets`.
-pub(crate) const OFFSETS_PARTITIONS: i32 = 2;
 /// The `min.insync.replicas` with which a cluster is formed.
 pub(crate) const MIN_ISR: usize = 2;
+/// A retention time that outlasts every run, whatever the clock skew.
+const ONE_YEAR_MS: u64 = 365 * 24 * 60 * 60 * 1_000;
 
 /// The settings of a run, derived from its seed.
 #[derive(Clone, Debug)]
@@ -25,6 +28,19 @@ pub(crate) struct RunConfig {
     fetchers: u8,
     /// Whether a client keeps asking for the latest offsets, which makes a run slower.
     pub(crate) polls_offsets: bool,
+    /// Whether the disks are read around each commit, which makes a run slower.
+    pub(crate) inspects_commits: bool,
+    workloads: Vec<Workload>,
+    /// How long tombstones and markers are retained, unless that outlasts the run.
+    tombstone_ms: Option<u64>,
+    /// Whether the cleaner's key map holds only a part of the keys.
+    has_small_key_map: bool,
+    /// Whether the cleaner leaves recent records alone.
+    has_compaction_lag: bool,
+    /// Whether an idle transactional id expires within seconds.
+    expires_ids: bool,
+    /// Whether a fault skews a wall clock.
+    has_clock_skew: bool,
 }
 
 /// Whether the schedule has one machine lose power within `NEAR` of a disk failure on another,
@@ -42,7 +58,8 @@ fn two_replicas_fail(plan: &[Event]) -> bool {
 impl RunConfig {
     /// Derives the settings. Enables fsync if the machine faults could otherwise lose every
     /// replica of an acknowledged record, unless an outage is planned for that very purpose.
-    pub(crate) fn draw(seed: u64, plan: &[Event], machines: u8) -> Self {
+    pub(crate) fn draw(seed: u64, plan: &[Event], options: &Options) -> Self {
+        let machines = options.machines;
         let mut rng = fastrand::Rng::with_seed(seed ^ 0x7368_6170);
         let pace_ms = [200, 600, 2_000][rng.usize(..3)];
         let retention = (rng.u8(..4) == 0).then(|| rng.u64(20_000..60_000));
@@ -53,7 +70,74 @@ impl RunConfig {
             && !plan.iter().any(is_outage);
         let fetchers = [1, 1, 1, 3][rng.usize(..4)];
         let polls_offsets = machines > 1 && rng.u8(..6) == 0;
-        Self { pace_ms, retention, checkpoint_ms, syncs, fetchers, polls_offsets }
+        let has = |fault| plan.iter().any(|event| event.fault == fault);
+        let has_clock_skew = has(Fault::Clock);
+        // As in Kafka, a replica that returns with files older than `delete.retention.ms` may have
+        // missed tombstones and markers for good.
+        let has_old_files = [Fault::RestoreNode, Fault::RestoreLogs, Fault::DuplicateId].map(has);
+        let tombstone_ms = [2_000, 5_000][rng.usize(..2)];
+        Self {
+            pace_ms,
+            retention,
+            checkpoint_ms,
+            syncs,
+            fetchers,
+            polls_offsets,
+            inspects_commits: rng.u8(..4) == 0 && machines > 1,
+            workloads: options.workloads.clone(),
+            tombstone_ms: (!has_old_files.contains(&true)).then_some(tombstone_ms),
+            has_small_key_map: rng.u8(..3) == 0,
+            // the lag would last until a clock that is behind reaches the records' timestamps
+            has_compaction_lag: rng.u8(..4) == 0 && !has_clock_skew,
+            expires_ids: rng.u8(..4) == 0,
+            has_clock_skew,
+        }
+    }
+
+    pub(crate) fn runs(&self, workload: Workload) -> bool {
+        self.workloads.contains(&workload)
+    }
+
+    /// How long a tombstone must stay after it was sent. A skewed clock voids the guarantee.
+    pub(crate) fn guaranteed_tombstone_ms(&self) -> u64 {
+        self.tombstone_ms.map_or(ONE_YEAR_MS, |ms| if self.has_clock_skew { 0 } else { ms })
+    }
+
+    /// Whether tombstones must be gone soon after the run.
+    pub(crate) fn removes_tombstones(&self) -> bool {
+        self.tombstone_ms.is_some() && !self.has_clock_skew
+    }
+
+    /// Returns the settings with which the cleaner runs many times, also on the internal topics.
+    fn cleaner_settings(&self) -> Vec<(&'static str, String)> {
+        let tombstone_ms = self.tombstone_ms.unwrap_or(ONE_YEAR_MS);
+        let mut settings = vec![
+            ("log.roll.ms", "3000".to_owned()),
+            ("log.cleaner.backoff.ms", "700".to_owned()),
+            ("log.cleaner.min.cleanable.ratio", "0".to_owned()),
+            ("log.cleaner.delete.retention.ms", tombstone_ms.to_string()),
+        ];
+        if self.has_small_key_map {
+            settings.push(("log.cleaner.dedupe.buffer.size", "192".to_owned()));
+        }
+        if self.has_compaction_lag {
+            settings.push(("log.cleaner.min.compaction.lag.ms", "1500".to_owned()));
+        }
+        settings
+    }
+
+    fn transaction_settings(&self, machines: u8) -> Vec<(&'static str, String)> {
+        let mut settings = vec![
+            ("transaction.state.log.num.partitions", TRANSACTIONAL_IDS.to_string()),
+            ("transaction.state.log.replication.factor", machines.min(3).to_string()),
+        ];
+        if self.expires_ids {
+            settings.extend([
+                ("transactional.id.expiration.ms", "6000".to_owned()),
+                ("transaction.remove.expired.transaction.cleanup.interval.ms", "1000".to_owned()),
+            ]);
+        }
+        settings
     }
 
     /// Returns the broker settings: small segments, so that there are many, and intervals short
@@ -78,6 +162,12 @@ impl RunConfig {
                 ("min.insync.replicas", MIN_ISR.to_string()),
                 ("num.replica.fetchers", self.fetchers.to_string()),
             ]);
+        }
+        if self.runs(Workload::Compaction) {
+            settings.extend(self.cleaner_settings());
+        }
+        if self.runs(Workload::Transactions) {
+            settings.extend(self.transaction_settings(machines));
         }
         if let Some(bytes) = self.retention {
             settings.push(("log.retention.bytes", bytes.to_string()));

@@ -2,8 +2,13 @@
 
 use super::*;
 
-fn options(faults: &[Fault]) -> Options {
-    Options { length: Duration::from_secs(60), faults: faults.to_vec(), machines: 1 }
+const ALL: &[Workload] = &[Workload::Records, Workload::Compaction, Workload::Transactions];
+const RECORDS: &[Workload] = &[Workload::Records];
+
+/// One minute of a single broker.
+pub(crate) fn options(faults: &[Fault], workloads: &[Workload]) -> Options {
+    let (faults, workloads) = (faults.to_vec(), workloads.to_vec());
+    Options { length: Duration::from_secs(60), faults, machines: 1, workloads }
 }
 
 fn assert_no_violations(seed: u64, options: &Options) -> Outcome {
@@ -15,13 +20,14 @@ fn assert_no_violations(seed: u64, options: &Options) -> Outcome {
 
 #[test]
 fn a_calm_minute_breaks_nothing() {
-    assert_no_violations(1, &options(&[]));
+    let outcome = assert_no_violations(1, &options(&[], ALL));
+    assert!(outcome.transactions > 20 && outcome.compacted > 100, "{outcome:#?}");
 }
 
 /// The hash of a run's events must not depend on earlier runs in the same process.
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    let options = options(&FAULTS.map(|(_, fault)| fault));
+    let options = options(&FAULTS.map(|(_, fault)| fault), ALL);
     let run = |seed| (seed, assert_no_violations(seed, &options).trace);
     let mut first = [7, 8, 23].map(run);
     first.reverse();
@@ -31,14 +37,14 @@ fn the_same_seed_gives_the_same_run() {
 
 #[test]
 fn a_cluster_forms_in_the_same_way_each_time() {
-    let options = Options { length: Duration::from_secs(1), faults: Vec::new(), machines: 3 };
+    let options = Options { length: Duration::from_secs(1), machines: 3, ..options(&[], RECORDS) };
     let traces = [(); 8].map(|()| run(19_450, &options).trace);
     assert_eq!(traces, [traces[0]; 8]);
 }
 
 #[test]
 fn three_brokers_hold_whatever_happens_to_them() {
-    let all = options(&FAULTS.map(|(_, fault)| fault));
+    let all = options(&FAULTS.map(|(_, fault)| fault), ALL);
     for seed in 1..4 {
         assert_no_violations(seed, &Options { machines: 3, ..all.clone() });
     }
@@ -46,14 +52,14 @@ fn three_brokers_hold_whatever_happens_to_them() {
 
 /// Checks a three-broker cluster under repeated injections of this one fault.
 fn assert_cluster_survives(fault: Fault) {
-    let outcome = assert_no_violations(1, &Options { machines: 3, ..options(&[fault]) });
+    let outcome = assert_no_violations(1, &Options { machines: 3, ..options(&[fault], ALL) });
     assert!(outcome.plan.len() > 2, "{:?}", outcome.plan);
 }
 
 /// Runs one seed of three brokers for 20 seconds with the given faults.
 fn assert_short_run_holds(seed: u64, faults: &[Fault]) -> Outcome {
     let length = Duration::from_secs(20);
-    let outcome = run(seed, &Options { length, faults: faults.to_vec(), machines: 3 });
+    let outcome = run(seed, &Options { length, machines: 3, ..options(faults, ALL) });
     assert!(outcome.violations.is_empty() && outcome.records > 0, "{outcome:#?}");
     outcome
 }
@@ -93,15 +99,19 @@ fn full_disks_lose_nothing() {
 fn a_coordinator_whose_metadata_disk_broke_tells_no_old_offsets() {
     let mut faults = FAULTS.map(|(_, fault)| fault).to_vec();
     faults.retain(|fault| fault.scope() == fault::Scope::Machine);
-    assert_no_violations(40_373, &Options { length: Duration::from_secs(30), faults, machines: 3 });
+    assert_no_violations(
+        40_373,
+        &Options { length: Duration::from_secs(30), machines: 3, ..options(&faults, RECORDS) },
+    );
 }
 
 /// In these runs a broker was fenced while it started, a node kept only its metadata directory, a
 /// replaced voter was no longer reached, and a restored voter kept the others from electing.
 #[test]
 fn runs_that_once_left_a_node_stuck_recover() {
-    let faults = FAULTS.map(|(_, fault)| fault).to_vec();
-    let options = Options { length: Duration::from_secs(21), faults, machines: 3 };
+    let faults = FAULTS.map(|(_, fault)| fault);
+    let options =
+        Options { length: Duration::from_secs(21), machines: 3, ..options(&faults, RECORDS) };
     for seed in [502, 279, 333, 392] {
         let outcome = run(seed, &options);
         assert!(outcome.violations.is_empty(), "{outcome:#?}");

@@ -10,7 +10,12 @@ use crate::START_TIME;
 
 /// Formats the simulated time since the start of the run.
 pub(crate) fn elapsed_text() -> String {
-    let since = monotonic_ms().saturating_sub(START_TIME.monotonic_ms);
+    time_text(monotonic_ms())
+}
+
+/// Formats a monotonic time as the time since the start of the run.
+pub(crate) fn time_text(at_ms: u64) -> String {
+    let since = at_ms.saturating_sub(START_TIME.monotonic_ms);
     format!("{:.3} s", since as f64 / 1000.0)
 }
 

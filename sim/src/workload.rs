@@ -1,153 +1,39 @@
-//! The phases of a run: form the cluster, inject faults under client load, heal, and verify.
+//! The workloads, each of which exercises one feature, and their names on the command line.
 
-use std::time::Duration;
+use std::fmt;
+use std::str::FromStr;
 
-use futures_util::future::{try_join, try_join_all};
-use ottla_runtime::random;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+/// A set of clients and the invariants of their results.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Workload {
+    /// Idempotent producers, a consumer group and record deletion on a plain topic.
+    Records,
+    /// Keyed records and tombstones on a compacted topic, with a cleaner that runs often.
+    Compaction,
+    /// Transactions across partitions and group offsets, and across the compacted topic if that
+    /// workload runs too.
+    Transactions,
+}
 
-use crate::check::history::Logs;
-use crate::check::{observer, recovery};
-use crate::cluster::Cluster;
-use crate::fault::{Fault, Scope};
-use crate::links::LinkQuality;
-use crate::net::HostId;
-use crate::operator::Operator;
-use crate::plan::Event;
+/// All workloads, with their names.
+pub const WORKLOADS: [(&str, Workload); 3] = [
+    ("records", Workload::Records),
+    ("compaction", Workload::Compaction),
+    ("transactions", Workload::Transactions),
+];
 
-/// The timeout for faults to end after their time, and for the clients to finish.
-const TIMEOUT: Duration = Duration::from_secs(600);
-/// The timeout for reading the logs, which may first have to wait for the cluster to recover.
-const READ_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// Runs the workload with the faults of `plan`, and returns the final logs.
-///
-/// # Errors
-/// A violation that ends the run.
-pub(crate) async fn run(
-    cluster: &Cluster,
-    length: Duration,
-    plan: &[Event],
-) -> Result<Logs, String> {
-    let begun = Instant::now();
-    cluster.start().await?;
-    let phases = async {
-        inject_under_load(cluster, begun, length, plan).await?;
-        verify(cluster).await
-    };
-    tokio::select! {
-        biased;
-        Err(error) = cluster.supervise() => Err(error),
-        Err(error) = observer::watch(&cluster.env) => Err(error),
-        logs = phases => logs,
+impl fmt::Display for Workload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(WORKLOADS.iter().find(|(_, it)| it == self).map_or("?", |(name, _)| *name))
     }
 }
 
-async fn inject_under_load(
-    cluster: &Cluster,
-    begun: Instant,
-    length: Duration,
-    plan: &[Event],
-) -> Result<(), String> {
-    let clients = &cluster.clients;
-    clients.create_topic().await?;
-    let mut tasks = Vec::new();
-    for producer in 1..=3 {
-        tasks.push(actix_rt::spawn(clients.clone().produce(producer)));
-    }
-    for member in 1..=2 {
-        tasks.push(actix_rt::spawn(clients.clone().consume_in_group(member)));
-    }
-    tasks.push(actix_rt::spawn(clients.clone().read()));
-    tasks.push(actix_rt::spawn(clients.clone().run_admin()));
-    if cluster.env.config.polls_offsets {
-        tasks.push(actix_rt::spawn(clients.clone().poll_latest_offsets()));
-    }
+impl FromStr for Workload {
+    type Err = String;
 
-    let machines = cluster.members().into_iter();
-    let machines = try_join_all(machines.map(|id| inject_machine_faults(cluster, id, begun, plan)));
-    let faults = try_join(machines, Operator::new(cluster).run(begun, plan));
-    let ended = timeout(length * 2 + TIMEOUT, faults).await;
-    ended.map_err(|_| "timed out waiting for a fault to end")??;
-    sleep_until(begun + length).await;
-
-    cluster.env.net.links.set_quality(LinkQuality::default());
-    clients.done.set(true);
-    for task in tasks {
-        let ended = timeout(TIMEOUT, task).await;
-        ended
-            .map_err(|_| "timed out waiting for a client to finish")?
-            .map_err(|_| "a client panicked")??;
+    fn from_str(name: &str) -> Result<Self, String> {
+        let found = WORKLOADS.iter().find(|(known, _)| *known == name).map(|(_, it)| *it);
+        let known = WORKLOADS.map(|(name, _)| name).join(", ");
+        found.ok_or_else(|| format!("unknown workload {name:?}; expected one of: {known}"))
     }
-    Ok(())
-}
-
-async fn inject_machine_faults(
-    cluster: &Cluster,
-    id: HostId,
-    begun: Instant,
-    plan: &[Event],
-) -> Result<(), String> {
-    // With machine faults alone, a run has one `NewDisks` and fixed voters, which any quorum of
-    // three survives. Otherwise the fault waits for its turn, like a procedure of the operator.
-    let takes_turns = cluster.env.topology.voters.len() < 3
-        || plan.iter().any(|event| event.fault.scope() != Scope::Machine);
-    for event in plan.iter().filter(|it| it.machine == id && it.fault.scope() == Scope::Machine) {
-        sleep_until(begun + event.at).await;
-        let turn = match event.fault == Fault::NewDisks && takes_turns {
-            true => Some(cluster.quorum_change.lock().await),
-            false => None,
-        };
-        let mut machine = cluster.hold(id).await;
-        if machine.is_running() && (turn.is_none() || cluster.can_lose_metadata(id).await?) {
-            machine.inject(event.fault).await?;
-        }
-    }
-    Ok(())
-}
-
-/// Reads the logs, and checks that the cluster recovers and that a restart changes nothing.
-async fn verify(cluster: &Cluster) -> Result<Logs, String> {
-    let env = &cluster.env;
-    let logs = read_logs(cluster, "after the faults").await?;
-    if env.is_undisturbed() {
-        env.history.borrow_mut().check_deletions(&logs);
-    }
-    // let closed connections finish their cleanup
-    sleep(Duration::from_secs(1)).await;
-    if env.topology.is_cluster() {
-        if let Err(problem) = recovery::wait(cluster).await {
-            // go on to report lost records too
-            env.add_violation(problem);
-            return Ok(logs);
-        }
-    } else {
-        let in_use = cluster.hold(1).await.memory_in_use();
-        if in_use != (0, 0) {
-            return Err(format!(
-                "memory budget leaked without clients: (bytes, waiters) = {in_use:?}"
-            ));
-        }
-    }
-    // written records must survive both a clean restart and a kill
-    let mut machines = cluster.hold_all(&cluster.members()).await;
-    let restarts = machines.iter_mut().map(|machine| {
-        let graceful = random().is_multiple_of(2);
-        machine.inject(if graceful { Fault::Restart } else { Fault::Kill })
-    });
-    try_join_all(restarts).await?;
-    drop(machines);
-    let again = read_logs(cluster, "after the final restart").await?;
-    env.history.borrow_mut().compare(&logs, &again);
-    cluster.clients.write_to_all().await?;
-    Ok(logs)
-}
-
-async fn read_logs(cluster: &Cluster, when: &str) -> Result<Logs, String> {
-    let logs = timeout(READ_TIMEOUT, cluster.clients.read_all()).await;
-    logs.unwrap_or_else(|_| Err("timed out".to_owned())).map_err(|error| {
-        let cause = recovery::check(cluster).err().filter(|_| cluster.env.topology.is_cluster());
-        let cause = cause.map(|cause| format!("; {cause}"));
-        format!("cannot read the logs {when}: {error}{}", cause.unwrap_or_default())
-    })
 }

@@ -1,4 +1,4 @@
-//! The history of client operations, and the invariants checked against it.
+//! The history of the `records` workload, and the invariants checked against it.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};

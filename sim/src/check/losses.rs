@@ -4,19 +4,24 @@
 //! is excused only if no replica's disk has it and no broker removed a copy. This takes at least as
 //! many faults as `min.insync.replicas`, and a power loss does not count if the brokers fsync every
 //! write.
+//!
+//! Each replica of a compacted partition cleans its log by itself, so a replica counts as having a
+//! batch that its cleaner has rewritten or removed.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ottla_metadata::{CONSUMER_OFFSETS, PartitionImage};
+use ottla_metadata::{CONSUMER_OFFSETS, PartitionImage, TRANSACTION_STATE};
+use ottla_runtime::monotonic_ms;
 use ottla_wire::base::{BrokerId, LeaderEpoch, TopicPartition};
+use ottla_wire::record::BatchHeader;
 
 use super::observer::{Observer, machine_of};
-use crate::clients::{TOPIC, partitions};
 use crate::disk::{Batches, SimDisk};
 use crate::environment::Environment;
 use crate::net::HostId;
-use crate::run_config::{MIN_ISR, OFFSETS_PARTITIONS};
+use crate::run_config::{MIN_ISR, RunConfig};
+use crate::topics::{self, TOPIC, is_compacted};
 
 /// How a fault destroys data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,23 +38,69 @@ pub(crate) enum Loss {
 pub(crate) struct Contents(Vec<(TopicPartition, Batches)>);
 
 impl Contents {
-    pub(crate) fn of(disk: &SimDisk) -> Self {
-        let offsets = (0..OFFSETS_PARTITIONS).map(|at| TopicPartition::new(CONSUMER_OFFSETS, at));
-        let all = partitions().into_iter().chain(offsets);
+    pub(crate) fn of(disk: &SimDisk, config: &RunConfig) -> Self {
+        let all = topics::all_partitions(config).into_iter();
         Self(all.map(|partition| (partition.clone(), disk.batches(&partition))).collect())
     }
 }
 
 /// A batch with its base offset.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Batch {
     base: i64,
     bytes: Bytes,
+    /// In a compacted partition, the end of the preceding batch; otherwise `None`.
+    gap_start: Option<i64>,
 }
 
 impl Batch {
+    fn all(partition: &TopicPartition, batches: Batches) -> impl Iterator<Item = Self> + use<> {
+        let (is_compacted, mut end) = (is_compacted(partition), 0);
+        batches.into_iter().map(move |(base, bytes)| {
+            let gap_start = is_compacted.then_some(end);
+            end = header(&bytes).next_offset().0;
+            Self { base, bytes, gap_start }
+        })
+    }
+
     fn is_in(&self, batches: &Batches) -> bool {
         batches.get(&self.base) == Some(&self.bytes)
+            || self.gap_start.is_some() && self.is_cleaned_in(batches)
+    }
+
+    /// Whether `batches` has what a cleaner leaves of this batch: a part of it, or a gap.
+    fn is_cleaned_in(&self, batches: &Batches) -> bool {
+        let previous = batches.range(..self.base).next_back();
+        let is_covered = previous.is_some_and(|(_, it)| header(it).next_offset().0 > self.base);
+        let Some((&base, next)) = batches.range(self.base..).next() else { return false };
+        let next = header(next);
+        // recovery marks the offsets of a lost tail with an empty batch that has no producer
+        let follows_loss = next.records_count == 0 && !next.has_producer_id();
+        let is_same = next.partition_leader_epoch == header(&self.bytes).partition_leader_epoch;
+        !is_covered && !follows_loss && (base > self.base || is_same)
+    }
+}
+
+fn header(batch: &[u8]) -> BatchHeader {
+    BatchHeader::parse(batch).expect("the batch has a valid checksum")
+}
+
+/// For the compacted replicas that the last fault of a disk cut short, the first missing offset.
+/// Unlike in other logs, a gap does not show where that is.
+#[derive(Debug, Default)]
+struct Cuts(BTreeMap<(HostId, TopicPartition), i64>);
+
+impl Cuts {
+    /// Returns the batches that a stopped node has when it has recovered.
+    fn recoverable(&self, id: HostId, partition: &TopicPartition, observer: &Observer) -> Batches {
+        let Some(disk) = observer.disks.get(&id) else { return Batches::new() };
+        if !is_compacted(partition) {
+            return disk.recoverable_batches(partition);
+        }
+        let mut batches = disk.batches(partition);
+        let cut = self.0.get(&(id, partition.clone())).filter(|_| observer.damaged.contains(&id));
+        batches.retain(|base, _| cut.is_none_or(|cut| base < cut));
+        batches
     }
 }
 
@@ -87,6 +138,7 @@ struct AtRisk {
 #[derive(Debug)]
 pub(crate) struct Losses {
     partitions: BTreeMap<TopicPartition, AtRisk>,
+    cuts: Cuts,
     /// Whether the brokers fsync every write.
     syncs: bool,
     /// The number of faults that may have destroyed a copy of an acknowledged record.
@@ -97,7 +149,8 @@ pub(crate) struct Losses {
 
 impl Losses {
     pub(crate) fn new(syncs: bool) -> Self {
-        Self { partitions: BTreeMap::new(), syncs, faults: 0, fewest_copies: MIN_ISR }
+        let (partitions, cuts) = Default::default();
+        Self { partitions, cuts, syncs, faults: 0, fewest_copies: MIN_ISR }
     }
 
     /// Records that the operator is about to ask for only `copies` copies of acknowledged records.
@@ -105,20 +158,29 @@ impl Losses {
         self.fewest_copies = self.fewest_copies.min(copies);
     }
 
-    /// Records that a fault turned a disk with the contents `before` into `after`, which the
-    /// observer already knows.
+    /// Records that a fault hit the disk of `node`, which had the contents `before`. The observer
+    /// already knows the new disk.
     pub(crate) fn on_fault(
         &mut self,
         loss: Loss,
+        node: HostId,
         before: Contents,
-        after: &SimDisk,
         env: &Environment,
     ) {
-        let mut is_hit = false;
+        let (observer, mut is_hit) = (env.observer.borrow(), false);
         for (partition, batches) in before.0 {
-            let left = after.recoverable_batches(&partition);
+            let replica = (node, partition.clone());
+            self.cuts.0.remove(&replica);
+            let mut left = self.cuts.recoverable(node, &partition, &observer);
+            if loss != Loss::Files
+                && is_compacted(&partition)
+                && let Some(&cut) = batches.keys().find(|base| !left.contains_key(base))
+            {
+                left.retain(|base, _| *base < cut);
+                self.cuts.0.insert(replica, cut);
+            }
+            let batches = Batch::all(&partition, batches);
             let at_risk = self.partitions.entry(partition).or_default();
-            let batches = batches.into_iter().map(|(base, bytes)| Batch { base, bytes });
             for batch in batches.filter(|batch| !batch.is_in(&left)) {
                 let risk = at_risk.batches.entry(batch).or_default();
                 risk.holders = None;
@@ -128,7 +190,7 @@ impl Losses {
         }
         let is_harmless = self.syncs && matches!(loss, Loss::Power | Loss::Tail);
         self.faults += usize::from(is_hit && !is_harmless);
-        self.review(&env.observer.borrow(), env);
+        self.review(&observer, env);
     }
 
     /// Reviews the batches at risk in the partitions whose leadership has changed.
@@ -148,7 +210,7 @@ impl Losses {
                 let disk = observer.disks.get(&id)?;
                 Some(match observer.running.contains_key(&id) {
                     true => (id, disk.batches(partition)),
-                    false => (id, disk.recoverable_batches(partition)),
+                    false => (id, self.cuts.recoverable(id, partition, observer)),
                 })
             };
             let replicas = image.replicas.iter().filter_map(|id| disk(machine_of(*id)?));
@@ -157,7 +219,7 @@ impl Losses {
             at_risk.batches.retain(|batch, risk| {
                 let verdict = review.judge(batch, risk);
                 if verdict == Verdict::Excused {
-                    excused.push((batch.base, batch.bytes.clone()));
+                    excused.push(batch.clone());
                 }
                 verdict == Verdict::AtRisk
             });
@@ -167,13 +229,26 @@ impl Losses {
     }
 }
 
-fn excuse(partition: &TopicPartition, batches: &[(i64, Bytes)], env: &Environment) {
-    let Some(((first, _), (last, _))) = batches.first().zip(batches.last()) else { return };
+fn excuse(partition: &TopicPartition, batches: &[Batch], env: &Environment) {
+    let Some((first, last)) = batches.first().zip(batches.last()) else { return };
+    let (first, last) = (first.base, last.base);
     env.log(format!("{partition}: the loss of the batches at {first} to {last} is excused"));
-    let mut history = env.history.borrow_mut();
-    match &*partition.topic == TOPIC {
-        true => batches.iter().for_each(|(_, batch)| history.excuse(partition.partition, batch)),
-        false => history.excuse_commits(),
+    let (mut history, mut ledger) = (env.history.borrow_mut(), env.ledger.borrow_mut());
+    for batch in batches {
+        let header = header(&batch.bytes);
+        match &*partition.topic {
+            TOPIC => history.excuse(partition.partition, &batch.bytes),
+            TRANSACTION_STATE => ledger.transactions.excuse_decisions(),
+            CONSUMER_OFFSETS if header.is_transactional() => ledger.transactions.excuse_offsets(),
+            CONSUMER_OFFSETS => history.excuse_commits(),
+            _ => {
+                let offsets = batch.gap_start.unwrap_or(batch.base)..header.next_offset().0;
+                ledger.excuse(partition, offsets, monotonic_ms());
+            }
+        }
+        if header.is_control() {
+            ledger.transactions.excuse_decisions();
+        }
     }
 }
 
@@ -218,16 +293,34 @@ impl Review {
 
 #[cfg(test)]
 mod tests {
+    use ottla_wire::record::{BatchBuilder, Compression};
+
     use super::*;
 
     fn batch() -> Batch {
-        Batch { base: 7, bytes: Bytes::from_static(b"batch") }
+        Batch { base: 7, bytes: Bytes::from_static(b"batch"), gap_start: None }
     }
 
     /// Three replicas, of which `holders` have the batch.
     fn review(holders: &[HostId]) -> Review {
         let batches = |id| holders.contains(&id).then(|| (7, batch().bytes)).into_iter().collect();
         Review { replicas: (1..=3).map(|id| (id, batches(id))).collect(), may_lose: true }
+    }
+
+    #[test]
+    fn a_cleaned_batch_is_not_lost_but_a_replaced_one_is() {
+        let stored = |base: i64, epoch: i32| {
+            let mut builder = BatchBuilder::new();
+            builder.push(0, Some(b"key"), None, &[]);
+            let mut bytes = builder.finish(Compression::None).to_bytes().to_vec();
+            bytes[..8].copy_from_slice(&base.to_be_bytes());
+            bytes[12..16].copy_from_slice(&epoch.to_be_bytes());
+            (base, Bytes::from(bytes))
+        };
+        let batch = Batch { base: 7, bytes: stored(7, 1).1, gap_start: Some(5) };
+        assert!(batch.is_in(&[stored(4, 1), stored(9, 2)].into()));
+        assert!(!batch.is_in(&[stored(4, 1)].into()));
+        assert!(!batch.is_in(&[stored(7, 2), stored(9, 2)].into()));
     }
 
     #[test]

@@ -2,14 +2,22 @@
 //!
 //! | module | checks |
 //! |---|---|
-//! | `history` | the results that clients received, against the final logs |
+//! | `history` | the results that the clients of the plain topic received, against its final logs |
+//! | `ledger` | the keyed and transactional writes, against all that was read |
+//! | `compaction` | which records the cleaner may remove, and that it does |
+//! | `transactions` | the outcome of each transaction, and its group offsets |
+//! | `replica` | the contents of each replica, read from its disk |
 //! | `losses` | which records a destructive fault excuses |
 //! | `observer` | the metadata, while the run goes on |
 //! | `recovery` | the state of the cluster once all faults have ended |
 //! | `wire` | the requests and responses on a connection |
 
+pub(crate) mod compaction;
 pub(crate) mod history;
+pub(crate) mod ledger;
 pub(crate) mod losses;
 pub(crate) mod observer;
 pub(crate) mod recovery;
+pub(crate) mod replica;
+pub(crate) mod transactions;
 pub(crate) mod wire;

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use ottla_broker::node::Node;
 use ottla_metadata::{MetadataImage, PartitionImage};
-use ottla_wire::base::{BrokerId, TopicPartition};
+use ottla_wire::base::{BrokerId, LeaderEpoch, TopicPartition};
 
 use super::history::History;
-use crate::clients::TOPIC;
 use crate::disk::SimDisk;
 use crate::environment::Environment;
 use crate::net::HostId;
+use crate::topics::TOPIC;
 
 /// How often the metadata of the nodes is sampled.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
@@ -32,6 +32,14 @@ pub(crate) enum TopicState {
     Deleted,
     /// The last request may or may not take effect.
     Unknown,
+}
+
+/// An offset that the logs of all members of a partition's ISR and ELR have reached.
+#[derive(Clone, Debug)]
+pub(crate) struct ReplicatedEnd {
+    pub(crate) partition: TopicPartition,
+    epoch: LeaderEpoch,
+    offset: i64,
 }
 
 /// The state of the cluster, as far as the checks need it.
@@ -113,6 +121,26 @@ impl Observer {
                 }
             }
         }
+    }
+
+    /// Returns the lowest log end offset in the ISR and ELR, unless a fault has just hit a member.
+    pub(crate) fn replicated_end(&mut self, partition: &TopicPartition) -> Option<ReplicatedEnd> {
+        self.refresh();
+        let topic = self.image.topic(&partition.topic)?;
+        let image = self.image.partition(&partition.topic, partition.partition)?;
+        let complete = image.isr.iter().chain(self.image.elr(topic.id, partition.partition));
+        let ends = complete.map(|id| {
+            let id = machine_of(*id).filter(|id| !self.damaged.contains(id))?;
+            self.disks.get(&id)?.log_end(partition)
+        });
+        let offset = ends.min().flatten()?;
+        Some(ReplicatedEnd { partition: partition.clone(), epoch: image.leader_epoch, offset })
+    }
+
+    /// Whether it is certain that no record appended since `before` has been committed.
+    pub(crate) fn is_still_at(&mut self, before: &ReplicatedEnd) -> bool {
+        let now = self.replicated_end(&before.partition);
+        now.is_some_and(|now| now.epoch == before.epoch && now.offset == before.offset)
     }
 
     /// Checks that each leader is in its ISR, and each ISR member and replica can host the data.

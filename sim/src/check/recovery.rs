@@ -8,9 +8,9 @@ use tokio::time::{Instant, sleep};
 
 use super::history::History;
 use super::observer::{Observer, TopicState, describe, machine_of};
-use crate::clients::partitions;
 use crate::cluster::Cluster;
 use crate::disk::SimDisk;
+use crate::topics::partitions;
 
 /// How long a cluster may take to recover. This covers a slow disk and then a request timeout.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);

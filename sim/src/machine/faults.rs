@@ -10,9 +10,9 @@ use ottla_runtime::random;
 
 use super::{MAX_START_ATTEMPTS, Machine, Shutdown};
 use crate::check::losses::Loss;
-use crate::clients::TOPIC;
 use crate::disk::{ROOT, SimDisk};
 use crate::fault::Fault;
+use crate::topics::TOPIC;
 
 /// The base duration of a temporary fault, such as a slow or full disk.
 const FAULT_DURATION: Duration = Duration::from_secs(3);

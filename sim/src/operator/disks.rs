@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 use super::outages::{shut_down, start};
 use super::{Done, Operator};
 use crate::check::losses::Loss;
-use crate::clients::TOPIC;
 use crate::cluster::Held;
 use crate::disk::{ROOT, SimDisk};
 use crate::machine::Shutdown;
 use crate::net::HostId;
+use crate::topics::{all_partitions, user_partitions};
 use crate::trace::elapsed_text;
+use crate::workload::Workload;
 
 /// A copy of all files of a node.
 #[derive(Clone)]
@@ -136,12 +137,16 @@ impl<'a> Operator<'a> {
         self.bring_up(&mut machines).await
     }
 
-    /// Removes the directory of one replica of the topic under test.
+    /// Removes the directory of one replica that clients write to.
     pub(super) async fn wipe_partition(&mut self) -> Done {
         let broker = self.any_broker();
         let mut machines = self.outage_ending_with(broker).await;
         let replicas = self.shuffled(machines[0].disk().replicas());
-        if let Some((_, dir)) = replicas.iter().find(|(partition, _)| &*partition.topic == TOPIC) {
+        let targets = match self.env.config.runs(Workload::Transactions) {
+            true => all_partitions(&self.env.config),
+            false => user_partitions(&self.env.config),
+        };
+        if let Some((_, dir)) = replicas.iter().find(|(partition, _)| targets.contains(partition)) {
             self.env.log(format!("remove {} on node {broker}", dir.display()));
             machines[0].change_files(Loss::Files, |disk| disk.remove_dir(dir))?;
         }

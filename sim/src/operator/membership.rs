@@ -9,10 +9,10 @@ use super::outages::{shut_down, start};
 use super::{Done, Operator};
 use crate::check::losses::{Contents, Loss};
 use crate::check::observer::machine_of;
-use crate::clients::partitions;
 use crate::disk::SimDisk;
 use crate::machine::{Machine, Shutdown};
 use crate::net::HostId;
+use crate::topics::user_partitions;
 use crate::topology::{DUPLICATE, SPARE};
 
 /// How often the operator tries a command that must succeed, or checks a drain.
@@ -87,7 +87,7 @@ impl Operator<'_> {
         let mut target = self.members_from(SPARE);
         target.retain(|id| self.env.topology.is_broker(*id));
         target.truncate(3);
-        let partition = self.one_of(&partitions());
+        let partition = self.one_of(&user_partitions(&self.env.config));
         self.reassign(&partition, Some(&target)).await
     }
 
@@ -227,12 +227,8 @@ impl Operator<'_> {
         let previous = self.env.observer.borrow_mut().disks.insert(node, disk.clone());
         if let Some(previous) = previous {
             self.env.observer.borrow_mut().damaged.insert(node);
-            self.env.losses.borrow_mut().on_fault(
-                Loss::Files,
-                Contents::of(&previous),
-                disk,
-                self.env,
-            );
+            let before = Contents::of(&previous, &self.env.config);
+            self.env.losses.borrow_mut().on_fault(Loss::Files, node, before, self.env);
         }
     }
 }

@@ -4,18 +4,19 @@ use std::collections::BTreeMap;
 
 use futures_util::future::try_join;
 use ottla_client::Admin;
-use ottla_metadata::CONSUMER_OFFSETS;
+use ottla_metadata::{CONSUMER_OFFSETS, TRANSACTION_STATE};
 use ottla_wire::base::TopicPartition;
 
 use super::outages::{shut_down, start};
 use super::{Done, Operator};
-use crate::clients::{TOPIC, partitions};
 use crate::machine::Shutdown;
 use crate::net::HostId;
+use crate::topics::{all_partitions, user_partitions};
+use crate::workload::Workload;
 
 impl Operator<'_> {
     pub(super) async fn run_reassignments(&mut self) -> Done {
-        let partition = self.one_of(&partitions());
+        let partition = self.one_of(&user_partitions(&self.env.config));
         match self.shuffled(self.cluster.brokers())[..] {
             [source, running, stopped, ..] if self.rng.bool() => {
                 self.reassign_to_stopped_broker(&partition, [source, running, stopped]).await?;
@@ -28,8 +29,11 @@ impl Operator<'_> {
 
     /// Gives partitions new targets in quick succession, and cancels some.
     async fn reassign_repeatedly(&mut self) -> Done {
-        let mut all = partitions();
+        let mut all = user_partitions(&self.env.config);
         all.push(TopicPartition::new(CONSUMER_OFFSETS, 0));
+        if self.env.config.runs(Workload::Transactions) {
+            all.extend([CONSUMER_OFFSETS, TRANSACTION_STATE].map(|it| TopicPartition::new(it, 1)));
+        }
         for partition in self.shuffled(all).iter().take(2) {
             for round in 0..self.rng.u8(1..4) {
                 let count = self.rng.usize(2..4);
@@ -94,7 +98,8 @@ impl Operator<'_> {
             Some(target) => format!("reassign {partition} to {target:?}"),
             None => format!("cancel the reassignment of {partition}"),
         };
-        if let Some(target) = target.filter(|_| is_checked(partition)) {
+        let is_checked = all_partitions(&self.env.config).contains(partition);
+        if let Some(target) = target.filter(|_| is_checked) {
             self.env.losses.borrow_mut().lower_guarantee(target.len());
         }
         let target = target.map(|target| target.iter().copied().map(i32::from).collect());
@@ -105,9 +110,4 @@ impl Operator<'_> {
         };
         self.command(what, call).await.map(drop)
     }
-}
-
-/// Whether clients write to the partition.
-fn is_checked(partition: &TopicPartition) -> bool {
-    [TOPIC, CONSUMER_OFFSETS].contains(&&*partition.topic)
 }

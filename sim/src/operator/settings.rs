@@ -4,8 +4,8 @@ use ottla_client::admin::{ConfigChange, ResourceKind};
 
 use super::outages::shut_down;
 use super::{Done, Operator};
-use crate::clients::TOPIC;
 use crate::machine::Shutdown;
+use crate::topics::TOPIC;
 
 const MIN_ISR: &str = "min.insync.replicas";
 

@@ -14,10 +14,10 @@ use tokio::time::{Instant, timeout};
 use super::outages::{shut_down, start};
 use super::{Done, Operator};
 use crate::check::observer::TopicState;
-use crate::clients::partitions;
 use crate::cluster::Held;
 use crate::names::address;
 use crate::net::HostId;
+use crate::topics::partitions;
 use crate::topology::CLIENT_PORT;
 
 /// How long a request may take. In a healthy cluster, a longer wait means that the broker's

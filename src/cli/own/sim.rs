@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
-use ottla_sim::{FAULTS, Fault, Options, Outcome};
+use ottla_sim::{FAULTS, Fault, Options, Outcome, WORKLOADS, Workload};
 use serde_json::{Value, json};
 
 use crate::cli::failure::Failure;
@@ -43,6 +43,9 @@ pub(crate) struct Arguments {
     /// late-names, slow-link and distant-link
     #[arg(long, value_name = "LIST", default_value = "all")]
     faults: Faults,
+    /// The workloads to run: all, or a comma-separated list of records, compaction and transactions
+    #[arg(long, value_name = "LIST", default_value = "all")]
+    workloads: Workloads,
     /// Write the brokers' logs at this level and above to stderr, with simulated timestamps
     #[arg(long, value_name = "LEVEL")]
     log: Option<String>,
@@ -98,6 +101,22 @@ impl FromStr for Faults {
     }
 }
 
+#[derive(Clone, Debug)]
+struct Workloads(Vec<Workload>);
+
+impl FromStr for Workloads {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "all" => Ok(Self(WORKLOADS.iter().map(|(_, workload)| *workload).collect())),
+            list => {
+                list.split(',').map(|name| name.trim().parse()).collect::<Result<_, _>>().map(Self)
+            }
+        }
+    }
+}
+
 /// Runs the simulation. The exit code is 1 if an invariant is violated.
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     if let Some(level) = &arguments.log {
@@ -113,8 +132,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         }
     };
     let length = Duration::try_from_secs_f64(arguments.minutes * 60.0).unwrap_or_default();
-    let faults = arguments.faults.0.clone();
-    let options = Options { length, faults, machines: arguments.brokers };
+    let (faults, workloads) = (arguments.faults.0.clone(), arguments.workloads.0.clone());
+    let options = Options { length, faults, machines: arguments.brokers, workloads };
     let begun = Instant::now();
     let (held, mut broken) = all(&seeds, &options, arguments);
     let took = begun.elapsed();
@@ -236,6 +255,8 @@ fn document(run: &Outcome, arguments: &Arguments) -> Value {
         "trace": format!("{:016x}", run.trace),
         "steps": run.steps,
         "records": run.records,
+        "transactions": run.transactions,
+        "compacted": run.compacted,
         "faults": run.plan.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "actions": run.actions,
         "violations": run.violations,
@@ -252,6 +273,11 @@ fn command(seed: u64, arguments: &Arguments) -> String {
         let names: Vec<_> = faults.iter().map(Fault::to_string).collect();
         let list = if names.is_empty() { "none".to_owned() } else { names.join(",") };
         text += &format!(" --faults {list}");
+    }
+    let Workloads(workloads) = &arguments.workloads;
+    if *workloads != WORKLOADS.map(|(_, workload)| workload) {
+        let names: Vec<_> = workloads.iter().map(Workload::to_string).collect();
+        text += &format!(" --workloads {}", names.join(","));
     }
     if *brokers > 1 {
         text += &format!(" --brokers {brokers}");

@@ -25,6 +25,7 @@ fn what_makes_no_sense_is_refused_in_words() {
     let refused = [
         ("--seeds 9..1", "expected a range such as"),
         ("--faults kill,fire", "unknown fault \"fire\""),
+        ("--workloads records,joins", "unknown workload \"joins\""),
         ("--minutes 0", "above 0"),
         ("--minutes nan", "above 0"),
     ];

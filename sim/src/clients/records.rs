@@ -1,71 +1,25 @@
-//! Well-behaved simulated clients that produce, consume and commit, and record every result in a
-//! `History`, which checks the invariants.
+//! The clients of the `records` workload: idempotent producers, a standalone consumer and an admin
+//! client. They record every result in the `History`.
 
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use ottla_client::admin::{NewTopic, OffsetSpec};
-use ottla_client::consumer::{OffsetAndMetadata, Offsets};
+use ottla_client::admin::OffsetSpec;
 use ottla_client::{
-    Admin, ClientConfig, Consumer, ConsumerConfig, ConsumerRecord, MembershipConfig, NewRecord,
-    Offset, Producer, ProducerConfig, ResetPolicy, TopicPartition,
+    Admin, Consumer, ConsumerConfig, ConsumerRecord, NewRecord, Offset, Producer, ProducerConfig,
+    ResetPolicy, TopicPartition,
 };
 use ottla_runtime::random;
 use tokio::time::Instant;
 
-use crate::check::history::{History, Logs, Partition, RecordId};
-use crate::net::Socket;
-
-/// The topic under test.
-pub(crate) const TOPIC: &str = "t";
-pub(crate) const PARTITIONS: i32 = 3;
-const GROUP: &str = "g";
-
-/// The state shared by all clients of a run.
-#[derive(Clone)]
-pub(crate) struct Clients {
-    pub(crate) net: Socket,
-    /// The bootstrap servers.
-    pub(crate) bootstrap: String,
-    pub(crate) history: Rc<RefCell<History>>,
-    /// Set when the clients should finish.
-    pub(crate) done: Rc<Cell<bool>>,
-    /// The maximum pause between a producer's sends.
-    pub(crate) pace_ms: u64,
-    /// Whether the run has no faults, in which case nothing may be rejected.
-    pub(crate) is_fault_free: bool,
-}
-
-fn text(error: impl std::fmt::Display) -> String {
-    error.to_string()
-}
+use super::groups::GROUP;
+use super::{Clients, text};
+use crate::check::history::{Logs, Partition, RecordId};
+use crate::topics::{PARTITIONS, TOPIC, partitions};
 
 impl Clients {
-    /// Returns the configuration of a client with the id `name`.
-    pub(crate) fn config(&self, name: &str) -> ClientConfig {
-        let transport = Arc::new(self.net.clone());
-        let client_id = name.to_owned();
-        let request_timeout = Duration::from_secs(5);
-        ClientConfig { transport, client_id, request_timeout, ..ClientConfig::new(&self.bootstrap) }
-    }
-
-    /// Creates the topic under test.
-    ///
-    /// # Errors
-    /// The topic cannot be created.
-    pub(crate) async fn create_topic(&self) -> Result<(), String> {
-        let admin = Admin::start(self.config("admin")).map_err(text)?;
-        let made = admin.create_topics(&[NewTopic::new(TOPIC, PARTITIONS)], false).await;
-        match made.map_err(text)?.pop() {
-            Some((_, Ok(()))) => Ok(()),
-            other => Err(format!("cannot create the topic: {other:?}")),
-        }
-    }
-
     /// Produces records until the run ends, then waits for their delivery results.
     ///
     /// # Errors
@@ -86,7 +40,7 @@ impl Clients {
                 record.partition = Some(partition);
                 // nothing to record: a record that `send` rejects never reached a broker
                 let Ok(delivery) = client.send(record).await else { continue };
-                let history = Rc::clone(&self.history);
+                let history = Rc::clone(&self.env.history);
                 waiting.push(actix_rt::spawn(async move {
                     if let Ok(stored) = delivery.await {
                         let offset = Some(stored.offset.0).filter(|offset| *offset >= 0);
@@ -94,7 +48,7 @@ impl Clients {
                     }
                 }));
             }
-            tokio::time::sleep(Duration::from_millis(random() % self.pace_ms)).await;
+            tokio::time::sleep(Duration::from_millis(random() % self.env.config.pace_ms)).await;
             waiting.retain(|delivery| !delivery.is_finished());
         }
         client.flush().await;
@@ -105,8 +59,8 @@ impl Clients {
         Ok(())
     }
 
-    fn observe(&self, records: &[ConsumerRecord]) {
-        let mut history = self.history.borrow_mut();
+    pub(super) fn observe(&self, records: &[ConsumerRecord]) {
+        let mut history = self.env.history.borrow_mut();
         for record in records {
             let value = record.value.clone().unwrap_or_default();
             history.observe(record.partition, record.offset.0, value);
@@ -140,77 +94,6 @@ impl Clients {
         Ok(consumer)
     }
 
-    /// Consumes as a group member and commits the consumed offsets until the run ends.
-    ///
-    /// # Errors
-    /// The consumer cannot be started.
-    pub(crate) async fn consume_in_group(self, member: u32) -> Result<(), String> {
-        let mut config = ConsumerConfig::new(&self.bootstrap);
-        config.client = self.config(&format!("member-{member}"));
-        config.fetching.reset = ResetPolicy::Earliest;
-        config.group = Some(MembershipConfig::new(GROUP));
-        config.auto_commit = None;
-        let consumer = Consumer::start(config).map_err(text)?;
-        consumer.subscribe(&[TOPIC]).map_err(text)?;
-        let begun = Instant::now();
-        while !self.done.get() {
-            let Ok(records) = consumer.poll(Duration::from_millis(500)).await else {
-                // seek, so that records that failed to be read are fetched again
-                for partition in consumer.assignment() {
-                    if let Ok(at) = consumer.position(&partition).await {
-                        consumer.seek(&partition, at).map_err(text)?;
-                    }
-                }
-                continue;
-            };
-            self.observe(&records);
-            let mut offsets = Offsets::new();
-            for record in &records {
-                let partition = TopicPartition::new(record.topic.clone(), record.partition);
-                let next = Offset(record.offset.0 + 1);
-                offsets.insert(partition, OffsetAndMetadata::at(next));
-            }
-            if offsets.is_empty() {
-                continue;
-            }
-            let stored = consumer.commit_offsets(offsets.clone()).await;
-            let mut history = self.history.borrow_mut();
-            match stored {
-                Ok(()) => {
-                    for (partition, committed) in offsets {
-                        history.commit(partition.partition, committed.offset.0);
-                    }
-                }
-                // without faults a commit must not fail, except in the first seconds, when joining
-                // members cause rebalances
-                Err(error) if self.is_fault_free && begun.elapsed() > Duration::from_secs(10) => {
-                    history.add_violation(format!(
-                        "offset commit failed in a run without faults: {error}"
-                    ));
-                }
-                Err(_) => {}
-            }
-        }
-        consumer.close().await;
-        Ok(())
-    }
-
-    /// Checks the group's fetched offsets against the commits acknowledged before the fetch.
-    fn check_committed(
-        &self,
-        now: &BTreeMap<TopicPartition, Offset>,
-        before: &BTreeMap<Partition, i64>,
-    ) {
-        for (partition, stored) in before {
-            let known = now.get(&TopicPartition::new(TOPIC, *partition));
-            self.history.borrow_mut().check_committed(
-                *partition,
-                known.map_or(0, |at| at.0),
-                *stored,
-            );
-        }
-    }
-
     /// Periodically checks the group's committed offsets and deletes records from the start of a
     /// partition, until the run ends.
     ///
@@ -220,7 +103,7 @@ impl Clients {
         let admin = Admin::start(self.config("deleter")).map_err(text)?;
         while !self.done.get() {
             tokio::time::sleep(Duration::from_millis(random() % 5_000)).await;
-            let before = self.history.borrow().committed();
+            let before = self.env.history.borrow().committed();
             if let Ok(now) = admin.group_offsets(GROUP).await {
                 self.check_committed(&now, &before);
             }
@@ -245,7 +128,7 @@ impl Clients {
         while !self.done.get() {
             for (at, listed) in admin.offsets(&wanted).await.into_iter().flatten() {
                 if let Ok(Some(it)) = listed {
-                    let mut history = self.history.borrow_mut();
+                    let mut history = self.env.history.borrow_mut();
                     history.check_latest(at.partition, it.leader_epoch, it.offset.0);
                 }
             }
@@ -274,9 +157,9 @@ impl Clients {
         before: Offset,
     ) {
         // record the deletion first: it may be applied even if the response is lost
-        self.history.borrow_mut().delete(partition.partition, before.0);
+        self.env.history.borrow_mut().delete(partition.partition, before.0);
         let Ok(start) = admin.delete_records(partition, before).await else { return };
-        let mut history = self.history.borrow_mut();
+        let mut history = self.env.history.borrow_mut();
         history.confirm_deletion(partition.partition, before.0);
         if start < before {
             history.add_violation(format!(
@@ -312,7 +195,7 @@ impl Clients {
     pub(crate) async fn read_all(&self) -> Result<Logs, String> {
         let admin = Admin::start(self.config("admin")).map_err(text)?;
         let committed = admin.group_offsets(GROUP).await.map_err(text)?;
-        let before = self.history.borrow().committed();
+        let before = self.env.history.borrow().committed();
         self.check_committed(&committed, &before);
         let mut ends = BTreeMap::new();
         let mut logs = Logs::new();
@@ -361,9 +244,4 @@ impl Clients {
         }
         Err(format!("cannot read the logs up to their end offsets {ends:?}"))
     }
-}
-
-/// Returns the partitions of the topic under test.
-pub(crate) fn partitions() -> Vec<TopicPartition> {
-    (0..PARTITIONS).map(|at| TopicPartition::new(TOPIC, at)).collect()
 }

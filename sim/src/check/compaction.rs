@@ -1,0 +1,103 @@
+//! Which records compaction may remove, and that the cleaner catches up after the faults.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::ledger::{Content, Judged, WriteId};
+use super::replica::Replica;
+use crate::environment::Environment;
+use crate::topics::{all_partitions, is_compacted};
+
+/// How long the cleaner may take to catch up. This covers the retry of a pass that failed.
+const TIMEOUT: Duration = Duration::from_secs(90);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The writes of one partition that are not known to be aborted, by key.
+pub(super) struct Keys<'a> {
+    writes: BTreeMap<i32, Vec<Judged<'a>>>,
+    /// How long a tombstone must stay after it was sent.
+    tombstone_ms: u64,
+}
+
+impl<'a> Keys<'a> {
+    pub(super) fn new(all: &[Judged<'a>], tombstone_ms: u64) -> Self {
+        let mut writes: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for it in all.iter().filter(|it| !it.is_aborted) {
+            if let Some(key) = it.write.content.key() {
+                writes.entry(key).or_default().push(*it);
+            }
+        }
+        Self { writes, tombstone_ms }
+    }
+
+    /// Whether the cleaner may have removed a write by the time `at`: it is an expired tombstone,
+    /// or another write for its key may be committed at a higher offset.
+    pub(super) fn may_be_removed(&self, it: &Judged<'_>, at: u64) -> bool {
+        let Some(key) = it.write.content.key() else { return false };
+        let is_tombstone = matches!(it.write.content, Content::Tombstone(_));
+        let overwrites = |other: &Judged<'_>| {
+            other.write.id != it.write.id
+                && other.write.sent_at <= at
+                && other.offset.zip(it.offset).is_none_or(|(other, own)| other > own)
+        };
+        is_tombstone && at >= it.write.sent_at + self.tombstone_ms
+            || self.writes.get(&key).is_some_and(|all| all.iter().any(overwrites))
+    }
+
+    /// Describes the deleted keys that have a value in a replica with the offsets `found`.
+    pub(super) fn resurrected(
+        &self,
+        found: &BTreeMap<WriteId, i64>,
+    ) -> impl Iterator<Item = String> {
+        self.writes.values().filter_map(|all| {
+            let kept = all.iter().filter_map(|it| Some((*found.get(&it.write.id)?, it.write)));
+            let (offset, last) = kept.max_by_key(|(offset, _)| *offset)?;
+            // after a loss, a later write may have a lower offset
+            let deletion = all.iter().find(|it| {
+                it.is_required
+                    && it.offset > Some(offset)
+                    && it.write.sent_at >= last.sent_at
+                    && matches!(it.write.content, Content::Tombstone(_))
+            })?;
+            let is_value = matches!(last.content, Content::Value(_));
+            is_value.then(|| format!("{last}, which was deleted by {}", deletion.write))
+        })
+    }
+}
+
+/// Waits until every replica of every compacted partition has cleaned its closed segments.
+///
+/// # Errors
+/// The record that is still there when the time is up.
+pub(crate) async fn wait_for_cleaner(env: &Environment) -> Result<(), String> {
+    let deadline = Instant::now() + TIMEOUT;
+    let mut dirty: Vec<_> = all_partitions(&env.config).into_iter().filter(is_compacted).collect();
+    while let Some(partition) = dirty.last() {
+        let replicas = Replica::all(env, partition);
+        match replicas.iter().try_for_each(|it| check_clean(it, env.config.removes_tombstones())) {
+            Ok(()) => drop(dirty.pop()),
+            Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+            Err(why) => return Err(format!("the cleaner does not catch up: {partition}: {why}")),
+        }
+    }
+    Ok(())
+}
+
+fn check_clean(replica: &Replica, removes_tombstones: bool) -> Result<(), String> {
+    let (node, mut keys) = (replica.node, BTreeSet::new());
+    if let Some(offset) = replica.aborted.iter().find(|offset| **offset < replica.active_base) {
+        return Err(format!("replica {node} keeps the aborted record at {offset}"));
+    }
+    for record in replica.committed.iter().rev().filter(|it| it.offset < replica.active_base) {
+        let offset = record.offset;
+        if !keys.insert(record.key.as_deref()) {
+            return Err(format!("replica {node} keeps the overwritten record at {offset}"));
+        }
+        if removes_tombstones && record.value.is_none() {
+            return Err(format!("replica {node} keeps the tombstone at {offset}"));
+        }
+    }
+    Ok(())
+}

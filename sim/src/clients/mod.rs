@@ -1,0 +1,114 @@
+//! The simulated clients, which record every result for the checks.
+//!
+//! | module | clients |
+//! |---|---|
+//! | `records`, `groups` | those of the plain topic |
+//! | `keys` | the producers of the compacted topic |
+//! | `transactions` | the transactional applications |
+//! | `committed` | the `read_committed` consumers of the compacted topic and the output topic |
+
+mod committed;
+mod groups;
+mod keys;
+mod records;
+mod transactions;
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_rt::spawn;
+use actix_rt::task::JoinHandle;
+use ottla_client::{Admin, ClientConfig};
+use ottla_runtime::random;
+
+use crate::environment::Environment;
+use crate::net::Socket;
+use crate::topics::{TRANSACTIONAL_IDS, ledger_partitions, new_topics};
+use crate::workload::Workload;
+
+/// The state shared by all clients of a run.
+#[derive(Clone)]
+pub(crate) struct Clients {
+    pub(crate) net: Socket,
+    /// The bootstrap servers.
+    pub(crate) bootstrap: String,
+    pub(crate) env: Rc<Environment>,
+    /// Set when the clients should finish.
+    pub(crate) done: Rc<Cell<bool>>,
+    /// Whether the run has no faults, in which case nothing may be rejected.
+    pub(crate) is_fault_free: bool,
+}
+
+fn text(error: impl std::fmt::Display) -> String {
+    error.to_string()
+}
+
+/// Returns true once in `times` calls, on average.
+fn one_in(times: u64) -> bool {
+    random().is_multiple_of(times)
+}
+
+/// Picks one of `items`, which must not be empty.
+fn one_of<T: Clone>(items: &[T]) -> T {
+    items[usize::try_from(random() % items.len() as u64).unwrap_or(0)].clone()
+}
+
+/// Waits for a random time below `max_ms`.
+async fn pause(max_ms: u64) {
+    tokio::time::sleep(Duration::from_millis(random() % max_ms)).await;
+}
+
+impl Clients {
+    /// Returns the configuration of a client with the id `name`.
+    pub(crate) fn config(&self, name: &str) -> ClientConfig {
+        let transport = Arc::new(self.net.clone());
+        let client_id = name.to_owned();
+        let request_timeout = Duration::from_secs(5);
+        ClientConfig { transport, client_id, request_timeout, ..ClientConfig::new(&self.bootstrap) }
+    }
+
+    /// Creates the topics of the run's workloads.
+    ///
+    /// # Errors
+    /// A topic cannot be created.
+    pub(crate) async fn create_topics(&self) -> Result<(), String> {
+        let admin = Admin::start(self.config("admin")).map_err(text)?;
+        let results = admin.create_topics(&new_topics(&self.env.config), false).await;
+        results.map_err(text)?.into_iter().try_for_each(|(name, result)| {
+            result.map_err(|refusal| format!("cannot create the topic {name}: {refusal}"))
+        })
+    }
+
+    /// Starts the clients of the run's workloads. They run until `done` is set.
+    pub(crate) fn spawn_all(&self) -> Vec<JoinHandle<Result<(), String>>> {
+        let (config, mut tasks) = (&self.env.config, Vec::new());
+        if config.runs(Workload::Records) {
+            tasks.extend((1..=3).map(|producer| spawn(self.clone().produce(producer))));
+            tasks.extend((1..=2).map(|member| spawn(self.clone().consume_in_group(member))));
+            tasks.extend([spawn(self.clone().read()), spawn(self.clone().run_admin())]);
+            if config.polls_offsets {
+                tasks.push(spawn(self.clone().poll_latest_offsets()));
+            }
+        }
+        if config.runs(Workload::Compaction) {
+            tasks.extend((0..2).map(|_| spawn(self.clone().produce_keys())));
+        }
+        if config.runs(Workload::Transactions) {
+            tasks.extend((0..TRANSACTIONAL_IDS).map(|id| spawn(self.clone().run_transactions(id))));
+        }
+        if !ledger_partitions(config).is_empty() {
+            tasks.push(spawn(self.clone().read_committed()));
+        }
+        tasks
+    }
+
+    /// Reports `what` as a violation if the run has no faults.
+    fn forbid_without_faults(&self, what: String) {
+        tracing::debug!("{what}");
+        if self.is_fault_free {
+            self.env.add_violation(format!("in a run without faults, {what}"));
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! The phases of a run: form the cluster, inject faults under client load, heal, and verify.
+
+use std::time::Duration;
+
+use futures_util::future::{try_join, try_join_all};
+use ottla_runtime::random;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+use crate::check::history::Logs;
+use crate::check::{compaction, observer, recovery, replica};
+use crate::cluster::Cluster;
+use crate::fault::{Fault, Scope};
+use crate::links::LinkQuality;
+use crate::net::HostId;
+use crate::operator::Operator;
+use crate::plan::Event;
+use crate::workload::Workload;
+
+/// The timeout for faults to end after their time, and for the clients to finish.
+const TIMEOUT: Duration = Duration::from_secs(600);
+/// The timeout for reading the logs, which may first have to wait for the cluster to recover.
+const READ_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Runs the workloads with the faults of `plan`, and returns the final logs of the plain topic.
+///
+/// # Errors
+/// A violation that ends the run.
+pub(crate) async fn run(
+    cluster: &Cluster,
+    length: Duration,
+    plan: &[Event],
+) -> Result<Logs, String> {
+    let begun = Instant::now();
+    cluster.start().await?;
+    let phases = async {
+        inject_under_load(cluster, begun, length, plan).await?;
+        verify(cluster).await
+    };
+    tokio::select! {
+        biased;
+        Err(error) = cluster.supervise() => Err(error),
+        Err(error) = observer::watch(&cluster.env) => Err(error),
+        logs = phases => logs,
+    }
+}
+
+async fn inject_under_load(
+    cluster: &Cluster,
+    begun: Instant,
+    length: Duration,
+    plan: &[Event],
+) -> Result<(), String> {
+    let clients = &cluster.clients;
+    clients.create_topics().await?;
+    let tasks = clients.spawn_all();
+
+    let machines = cluster.members().into_iter();
+    let machines = try_join_all(machines.map(|id| inject_machine_faults(cluster, id, begun, plan)));
+    let faults = try_join(machines, Operator::new(cluster).run(begun, plan));
+    let ended = timeout(length * 2 + TIMEOUT, faults).await;
+    ended.map_err(|_| "timed out waiting for a fault to end")??;
+    sleep_until(begun + length).await;
+
+    cluster.env.net.links.set_quality(LinkQuality::default());
+    clients.done.set(true);
+    for task in tasks {
+        let ended = timeout(TIMEOUT, task).await;
+        ended
+            .map_err(|_| "timed out waiting for a client to finish")?
+            .map_err(|_| "a client panicked")??;
+    }
+    Ok(())
+}
+
+async fn inject_machine_faults(
+    cluster: &Cluster,
+    id: HostId,
+    begun: Instant,
+    plan: &[Event],
+) -> Result<(), String> {
+    // With machine faults alone, a run has one `NewDisks` and fixed voters, which any quorum of
+    // three survives. Otherwise the fault waits for its turn, like a procedure of the operator.
+    let takes_turns = cluster.env.topology.voters.len() < 3
+        || plan.iter().any(|event| event.fault.scope() != Scope::Machine);
+    for event in plan.iter().filter(|it| it.machine == id && it.fault.scope() == Scope::Machine) {
+        sleep_until(begun + event.at).await;
+        let turn = match event.fault == Fault::NewDisks && takes_turns {
+            true => Some(cluster.quorum_change.lock().await),
+            false => None,
+        };
+        let mut machine = cluster.hold(id).await;
+        if machine.is_running() && (turn.is_none() || cluster.can_lose_metadata(id).await?) {
+            machine.inject(event.fault).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Reads the logs, and checks that the cluster recovers and that a restart changes nothing.
+async fn verify(cluster: &Cluster) -> Result<Logs, String> {
+    let env = &cluster.env;
+    let logs = read_logs(cluster, "after the faults").await?;
+    if env.is_undisturbed() {
+        env.history.borrow_mut().check_deletions(&logs);
+    }
+    // let closed connections finish their cleanup
+    sleep(Duration::from_secs(1)).await;
+    if env.topology.is_cluster() {
+        if let Err(problem) = recovery::wait(cluster).await {
+            // go on to report lost records too
+            env.add_violation(problem);
+            return Ok(logs);
+        }
+    } else {
+        let in_use = cluster.hold(1).await.memory_in_use();
+        if in_use != (0, 0) {
+            return Err(format!(
+                "memory budget leaked without clients: (bytes, waiters) = {in_use:?}"
+            ));
+        }
+    }
+    verify_ledger(cluster).await?;
+    // written records must survive both a clean restart and a kill
+    let mut machines = cluster.hold_all(&cluster.members()).await;
+    let restarts = machines.iter_mut().map(|machine| {
+        let graceful = random().is_multiple_of(2);
+        machine.inject(if graceful { Fault::Restart } else { Fault::Kill })
+    });
+    try_join_all(restarts).await?;
+    drop(machines);
+    let again = read_logs(cluster, "after the final restart").await?;
+    env.history.borrow_mut().compare(&logs, &again);
+    cluster.clients.read_all_committed("after the final restart").await?;
+    cluster.clients.write_to_all().await?;
+    if env.config.runs(Workload::Transactions) {
+        cluster.clients.commit_with_each_id().await?;
+    }
+    Ok(logs)
+}
+
+/// Waits for all transactions to end and for the cleaner to catch up. Then enters what a consumer
+/// and each replica have in the ledger.
+async fn verify_ledger(cluster: &Cluster) -> Result<(), String> {
+    let env = &cluster.env;
+    if env.config.runs(Workload::Transactions) {
+        cluster.clients.wait_until_stable().await?;
+    }
+    cluster.clients.read_all_committed("after the faults").await?;
+    if env.config.runs(Workload::Compaction)
+        && let Err(problem) = compaction::wait_for_cleaner(env).await
+    {
+        env.add_violation(problem);
+    }
+    replica::scan_all(env);
+    Ok(())
+}
+
+async fn read_logs(cluster: &Cluster, when: &str) -> Result<Logs, String> {
+    let logs = timeout(READ_TIMEOUT, cluster.clients.read_all()).await;
+    logs.unwrap_or_else(|_| Err("timed out".to_owned())).map_err(|error| {
+        let cause = recovery::check(cluster).err().filter(|_| cluster.env.topology.is_cluster());
+        let cause = cause.map(|cause| format!("; {cause}"));
+        format!("cannot read the logs {when}: {error}{}", cause.unwrap_or_default())
+    })
+}
