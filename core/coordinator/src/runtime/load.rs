@@ -26,8 +26,8 @@ const LOAD_WAIT_MS: u64 = 3_000;
 /// The longest pause between reads that make no progress. The first is 1 ms, and each doubles.
 const MAX_BACKOFF_MS: u64 = 100;
 
-/// How many failed reads may report an unknown partition before that is logged as an error. The
-/// partition's log may still be being created.
+/// How many reads may find an unknown partition or uncommitted records before that is logged. The
+/// log may still be being created, and followers need a moment to find a new leader.
 const QUIET_READS: u32 = 50;
 
 /// The number of skipped records and batches that are logged individually; the rest are counted.
@@ -60,6 +60,8 @@ pub(super) struct Loading<C: Coordinator> {
     /// Whether the last attempt to read the log failed.
     unreadable: bool,
     failed_reads: u32,
+    /// How often the high watermark was found below the log end offset.
+    uncommitted_reads: u32,
     error_logged: bool,
     skipped: u64,
 }
@@ -77,6 +79,7 @@ impl<C: Coordinator> Loading<C> {
             timed_out: false,
             unreadable: false,
             failed_reads: 0,
+            uncommitted_reads: 0,
             error_logged: false,
             skipped: 0,
         }
@@ -151,7 +154,7 @@ impl<C: Coordinator> Loading<C> {
         self.unreadable = false;
         if chunk.bytes.is_empty() {
             if chunk.high_watermark < chunk.log_end {
-                self.read_later(now);
+                self.wait_for_commit(now, &chunk);
                 return None;
             }
             let (partition, skipped) = (&self.partition, self.skipped);
@@ -170,6 +173,18 @@ impl<C: Coordinator> Loading<C> {
             self.on_failed_read(now, ResponseError::CorruptMessage);
         }
         None
+    }
+
+    fn wait_for_commit(&mut self, now: Tick, chunk: &Chunk) {
+        self.read_later(now);
+        self.uncommitted_reads = self.uncommitted_reads.saturating_add(1);
+        if self.uncommitted_reads == QUIET_READS {
+            let (partition, high_watermark) = (&self.partition, chunk.high_watermark);
+            tracing::warn!(
+                %partition, %high_watermark, log_end_offset = %chunk.log_end,
+                "the coordinator cannot serve until min.insync.replicas replicas have its whole log"
+            );
+        }
     }
 
     fn read_later(&mut self, now: Tick) {
