@@ -1,0 +1,67 @@
+//! AddPartitionsToTxn: starts a transaction, extends it, or verifies that it has a partition.
+
+use kafka_protocol::error::ResponseError;
+use ottla_wire::base::{ProducerId, Tick};
+
+use super::coordinator::Step;
+use super::records::batch_bytes;
+use super::{
+    AddMode, AddPartitions, Response, Transaction, TransactionCoordinator, TransactionState,
+};
+use crate::runtime::Outbox;
+
+impl TransactionCoordinator {
+    pub(super) fn add(
+        &mut self,
+        now: Tick,
+        add: &AddPartitions,
+        out: &mut Outbox<Self>,
+    ) -> Result<Step, ResponseError> {
+        let id = &add.transactional_id;
+        let known = self.transaction(id).ok_or(ResponseError::InvalidProducerIdMapping)?;
+        known.check_producer(add.producer)?;
+        let is_ongoing = known.state == TransactionState::Ongoing;
+        let positions = add.partitions.iter().enumerate();
+        let missing: Vec<usize> = positions
+            .filter_map(|(at, partition)| (!is_ongoing || !known.contains(partition)).then_some(at))
+            .collect();
+        let version = match add.mode {
+            AddMode::Add(version) if !missing.is_empty() => version,
+            _ => return Ok(Step::Respond(Response::Added { missing })),
+        };
+        if known.state.is_completing() {
+            return Ok(Step::Park);
+        }
+        let mut partitions = add.partitions.clone();
+        if is_ongoing {
+            partitions.extend_from_slice(&known.partitions);
+        }
+        partitions.sort();
+        partitions.dedup();
+        // A record that the log rejects would make the coordinator reload, for all of its ids.
+        if batch_bytes(id, &partitions) > self.settings.max_batch_bytes {
+            tracing::warn!(
+                transactional_id = ?id,
+                partitions = partitions.len(),
+                "a transaction has too many partitions for one record: raise max.message.bytes \
+                 of __transaction_state"
+            );
+            return Err(ResponseError::InvalidRequest);
+        }
+        let transaction = Transaction {
+            next_id: ProducerId::NONE,
+            is_renewed: false,
+            state: TransactionState::Ongoing,
+            version,
+            partitions: partitions.into(),
+            updated_ms: now.wall_ms,
+            started_ms: if is_ongoing { known.started_ms } else { now.wall_ms },
+            ..*known
+        };
+        self.store(now, id, transaction, out)?;
+        if !is_ongoing {
+            self.start_timeout(now, id);
+        }
+        Ok(Step::Respond(Response::Added { missing: Vec::new() }))
+    }
+}

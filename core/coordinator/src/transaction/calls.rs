@@ -1,0 +1,190 @@
+//! The inputs and outputs of the transaction coordinator.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use ottla_wire::base::{ProducerId, TopicPartition};
+
+use super::{Producer, Transaction, TransactionState, TransactionVersion, TransactionalId};
+
+/// InitProducerId with a transactional id.
+#[derive(Clone, Debug)]
+pub struct InitProducer {
+    /// The transactional id.
+    pub transactional_id: TransactionalId,
+    /// How long the producer's transactions may stay open.
+    pub timeout_ms: i32,
+    /// The caller's id and epoch if it continues after an error (KIP-360); `None` for a new
+    /// instance, which fences all others.
+    pub current: Option<Producer>,
+}
+
+/// What to do with partitions that are not part of the transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AddMode {
+    /// Report them.
+    Verify,
+    /// Add them, starting a transaction if none is open.
+    Add(TransactionVersion),
+}
+
+/// AddPartitionsToTxn for one transaction.
+#[derive(Clone, Debug)]
+pub struct AddPartitions {
+    /// The transactional id.
+    pub transactional_id: TransactionalId,
+    /// The producer that wants to write.
+    pub producer: Producer,
+    /// The partitions, which must exist.
+    pub partitions: Vec<TopicPartition>,
+    /// Whether to add or only to verify them.
+    pub mode: AddMode,
+}
+
+/// EndTxn.
+#[derive(Clone, Debug)]
+pub struct EndTransaction {
+    /// The transactional id.
+    pub transactional_id: TransactionalId,
+    /// The producer of the transaction.
+    pub producer: Producer,
+    /// Whether to commit or to abort.
+    pub commit: bool,
+    /// Whether the epoch is bumped.
+    pub version: TransactionVersion,
+}
+
+/// The conditions of ListTransactions; `None` accepts everything.
+#[derive(Clone, Debug, Default)]
+pub struct ListFilter {
+    /// The accepted states.
+    pub states: Option<Vec<TransactionState>>,
+    /// The accepted producer ids.
+    pub producer_ids: Option<BTreeSet<ProducerId>>,
+    /// Accepts transactions that started more than this many milliseconds ago.
+    pub older_than_ms: Option<i64>,
+}
+
+/// A request to the coordinator.
+#[derive(Clone, Debug)]
+pub enum Request {
+    /// Gets [`Response::Producer`].
+    Init(InitProducer),
+    /// Gets [`Response::Added`].
+    Add(AddPartitions),
+    /// Gets [`Response::Producer`], once the decision is committed.
+    End(EndTransaction),
+    /// Gets [`Response::Described`].
+    Describe(TransactionalId),
+    /// Gets [`Response::Listed`].
+    List {
+        /// Which ids to list.
+        filter: Arc<ListFilter>,
+        /// [`ListPage::resume_after`] of the previous page.
+        after: Option<TransactionalId>,
+    },
+}
+
+impl Request {
+    /// The id that the request is about; `None` if it is about all.
+    #[must_use]
+    pub fn transactional_id(&self) -> Option<&TransactionalId> {
+        match self {
+            Self::Init(InitProducer { transactional_id: id, .. })
+            | Self::Add(AddPartitions { transactional_id: id, .. })
+            | Self::End(EndTransaction { transactional_id: id, .. })
+            | Self::Describe(id) => Some(id),
+            Self::List { .. } => None,
+        }
+    }
+}
+
+/// A request, with a producer id if an earlier attempt asked for one.
+#[derive(Clone, Debug)]
+pub struct Call {
+    /// The request.
+    pub request: Request,
+    /// A producer id that has never been used.
+    pub fresh_id: Option<ProducerId>,
+}
+
+impl From<Request> for Call {
+    fn from(request: Request) -> Self {
+        Self { request, fresh_id: None }
+    }
+}
+
+/// The coordinator's response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Response {
+    /// The request failed.
+    Failed(ResponseError),
+    /// Nothing has changed: repeat the request with [`Call::fresh_id`].
+    NeedsProducerId,
+    /// The id and epoch for the producer's next transaction.
+    Producer(Producer),
+    /// The partitions are part of the transaction, with these exceptions.
+    Added {
+        /// The positions in the request of partitions that failed verification, ascending.
+        missing: Vec<usize>,
+    },
+    /// The state of one id.
+    Described(Transaction),
+    /// Some of the coordinator's ids.
+    Listed(ListPage),
+}
+
+/// One part of a listing. Listing in parts keeps each call short however many ids there are.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ListPage {
+    /// The ids that passed the filter, sorted.
+    pub listings: Vec<Listing>,
+    /// Where the next page starts; `None` after the last.
+    pub resume_after: Option<TransactionalId>,
+}
+
+/// One transactional id in a listing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listing {
+    /// The transactional id.
+    pub transactional_id: TransactionalId,
+    /// Its producer id.
+    pub producer_id: ProducerId,
+    /// The state of its latest transaction.
+    pub state: TransactionState,
+}
+
+/// The order to write the markers of a committed decision. It must be answered with exactly one
+/// [`MarkersDone`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Markers {
+    /// The transactional id.
+    pub transactional_id: TransactionalId,
+    /// The producer id and epoch of the markers.
+    pub producer: Producer,
+    /// Whether they are commit or abort markers.
+    pub commit: bool,
+    /// With `V2`, the producer's next transaction has the epoch of these markers.
+    pub version: TransactionVersion,
+    /// The partitions that need a marker; may be empty.
+    pub partitions: Arc<[TopicPartition]>,
+}
+
+/// The end of the work on one [`Markers`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MarkersDone {
+    /// The transactional id.
+    pub transactional_id: TransactionalId,
+    /// How the work ended.
+    pub outcome: MarkerOutcome,
+}
+
+/// How the work on the markers of a transaction ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MarkerOutcome {
+    /// The marker is committed in every partition that still exists.
+    Written,
+    /// The sender has stopped, and some markers may be missing.
+    Dropped,
+}

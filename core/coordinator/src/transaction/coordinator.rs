@@ -1,0 +1,286 @@
+//! The transaction coordinator's state, and its connection to the coordinator runtime.
+
+use std::collections::{BTreeMap, btree_map};
+use std::convert::Infallible;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kafka_protocol::error::ResponseError;
+use ottla_wire::base::{Tick, TimerId, TimerWheel};
+
+use super::parking::Parked;
+use super::stats::{TransactionStats, adjust};
+use super::{
+    Call, MarkerOutcome, Markers, MarkersDone, RecordError, Request, Response, Transaction,
+    TransactionRecord, TransactionalId,
+};
+use crate::runtime::{Coordinator, EncodedRecord, Origin, Outbox, Sequence, Waiter};
+
+/// The memory that one id takes apart from its name, including its share of the map.
+const ENTRY_BYTES: usize = 224;
+
+/// The most timers that one call handles.
+const TIMERS_PER_CALL: usize = 1_000;
+
+/// How long timers pause while the log is behind with its writes.
+const PAUSE_MS: u64 = 10;
+
+/// The delay before markers go to a sender that has dropped them, which is restarting.
+const RESEND_DELAY_MS: u64 = 100;
+
+/// The settings of one transaction coordinator.
+#[derive(Clone, Debug)]
+pub struct TransactionSettings {
+    /// `transaction.max.timeout.ms`.
+    pub max_timeout_ms: i32,
+    /// `transactional.id.expiration.ms`.
+    pub id_expiration_ms: u64,
+    /// `transaction.remove.expired.transaction.cleanup.interval.ms`.
+    pub expiration_check_interval_ms: u64,
+    /// This coordinator's share of `ottla.transactional.id.memory.bytes`.
+    pub id_memory_bytes: usize,
+    /// The topic's `max.message.bytes`, which limits the partitions of a transaction.
+    pub max_batch_bytes: usize,
+}
+
+/// One transactional id.
+#[derive(Debug)]
+pub(super) struct Entry {
+    pub(super) transaction: Transaction,
+    /// The id's latest record. Responses about the id wait for it, and for no later record.
+    sequence: Sequence,
+    /// The monotonic time of that record; `None` if it was loaded.
+    pub(super) written_at: Option<u64>,
+}
+
+/// The volatile state of a transaction that is ongoing or completing.
+#[derive(Debug, Default)]
+pub(super) struct OpenTransaction {
+    /// While ongoing, the timeout; while completing, the end of the wait of parked requests.
+    pub(super) timer: Option<TimerId>,
+    /// The monotonic time until which requests wait for the completion.
+    pub(super) parks_until: u64,
+    pub(super) parked: Vec<Parked>,
+}
+
+#[derive(Debug)]
+pub(super) enum Timer {
+    Timeout(TransactionalId),
+    Unpark(TransactionalId),
+    Resend(TransactionalId),
+    /// Continues the search for expired ids after this one, or starts it.
+    Expiry(Option<TransactionalId>),
+}
+
+/// How a request ends, unless it fails.
+pub(super) enum Step {
+    Respond(Response),
+    /// The request is handled again when the id's transaction has completed.
+    Park,
+}
+
+/// The transactional ids of one partition of `__transaction_state`.
+#[derive(Debug)]
+pub struct TransactionCoordinator {
+    pub(super) settings: TransactionSettings,
+    pub(super) stats: Arc<TransactionStats>,
+    /// A tree, so that scans can resume and growth never rehashes a million ids at once.
+    pub(super) entries: BTreeMap<TransactionalId, Entry>,
+    pub(super) open: BTreeMap<TransactionalId, OpenTransaction>,
+    pub(super) timers: TimerWheel<Timer>,
+    pub(super) loaded_at: Tick,
+    /// The number of parked requests.
+    pub(super) parked: usize,
+    /// The estimated memory of `entries`.
+    id_bytes: usize,
+    paused_until: u64,
+}
+
+impl TransactionCoordinator {
+    /// Creates a coordinator without ids, which counts in `stats`.
+    #[must_use]
+    pub fn new(settings: TransactionSettings, stats: Arc<TransactionStats>) -> Self {
+        Self {
+            settings,
+            stats,
+            entries: BTreeMap::new(),
+            open: BTreeMap::new(),
+            timers: TimerWheel::new(),
+            loaded_at: Tick::default(),
+            parked: 0,
+            id_bytes: 0,
+            paused_until: 0,
+        }
+    }
+
+    pub(super) fn transaction(&self, id: &str) -> Option<&Transaction> {
+        self.entries.get(id).map(|entry| &entry.transaction)
+    }
+
+    /// Whether the memory budget allows one more id.
+    pub(super) fn has_memory_for(&self, id: &str) -> bool {
+        self.id_bytes + ENTRY_BYTES + id.len() <= self.settings.id_memory_bytes
+    }
+
+    /// Changes the state of `id` and writes it to the log.
+    pub(super) fn store(
+        &mut self,
+        now: Tick,
+        id: &TransactionalId,
+        transaction: Transaction,
+        out: &mut Outbox<Self>,
+    ) -> Result<(), ResponseError> {
+        let record =
+            TransactionRecord { transactional_id: Arc::clone(id), transaction: Some(transaction) };
+        let sequence = out.apply(self, record)?;
+        let entry = self.entries.get_mut(id).expect("the record has been applied");
+        entry.sequence = sequence;
+        entry.written_at = Some(now.monotonic_ms);
+        Ok(())
+    }
+
+    /// Replaces the timer of the open transaction of `id`.
+    pub(super) fn set_timer(&mut self, id: &str, timer: Option<TimerId>) {
+        let open = self.open.get_mut(id).expect("the transaction is open");
+        if let Some(replaced) = std::mem::replace(&mut open.timer, timer) {
+            self.timers.cancel(replaced);
+        }
+    }
+
+    /// Sends a response about `id` once the state that it reveals is committed.
+    pub(super) fn respond(
+        &self,
+        id: Option<&TransactionalId>,
+        waiter: Waiter,
+        response: Response,
+        out: &mut Outbox<Self>,
+    ) {
+        match id.and_then(|id| self.entries.get(id)) {
+            Some(entry) => out.reply_after(entry.sequence, waiter, response),
+            None => out.reply(waiter, response),
+        }
+    }
+}
+
+impl Coordinator for TransactionCoordinator {
+    type Request = Call;
+    type Response = Response;
+    type Record = TransactionRecord;
+    type RecordError = RecordError;
+    type Completion = Infallible;
+    type Effect = Markers;
+    type Event = MarkersDone;
+    type Image = Infallible;
+
+    fn error_response(_: &Call, error: ResponseError) -> Response {
+        Response::Failed(error)
+    }
+
+    fn encode(record: &TransactionRecord) -> Result<EncodedRecord, RecordError> {
+        record.encode()
+    }
+
+    fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<TransactionRecord, RecordError> {
+        TransactionRecord::decode(key, value.map(|value| &**value))
+    }
+
+    fn replay(&mut self, _: Origin, record: TransactionRecord) {
+        let TransactionRecord { transactional_id: id, transaction } = record;
+        let (ids, open) = (self.entries.len(), self.open.len());
+        if transaction.as_ref().is_some_and(|it| it.state.is_open()) {
+            self.open.entry(Arc::clone(&id)).or_default();
+        } else if let Some(closed) = self.open.remove(&id) {
+            assert!(closed.parked.is_empty(), "parked requests of {id} would get no response");
+            if let Some(timer) = closed.timer {
+                self.timers.cancel(timer);
+            }
+        }
+        let bytes = ENTRY_BYTES + id.len();
+        if let Some(transaction) = transaction {
+            let entry = Entry { transaction, sequence: Sequence::default(), written_at: None };
+            if self.entries.insert(id, entry).is_none() {
+                self.id_bytes += bytes;
+            }
+        } else if self.entries.remove(&id).is_some() {
+            self.id_bytes -= bytes;
+        }
+        adjust(&self.stats.ids, ids, self.entries.len());
+        adjust(&self.stats.open, open, self.open.len());
+    }
+
+    fn on_loaded(&mut self, now: Tick, out: &mut Outbox<Self>) {
+        self.loaded_at = now;
+        for id in self.open.keys().cloned().collect::<Vec<_>>() {
+            if self.transaction(&id).is_some_and(|it| it.state.is_completing()) {
+                self.start_completing(now, &id, out);
+            } else {
+                self.start_timeout(now, &id);
+            }
+        }
+        self.schedule_first_expiry(now);
+    }
+
+    fn on_request(&mut self, now: Tick, call: Call, waiter: Waiter, out: &mut Outbox<Self>) {
+        let step = match &call.request {
+            Request::Init(init) => self.init(now, init, call.fresh_id, out),
+            Request::Add(add) => self.add(now, add, out),
+            Request::End(end) => self.end(now, end, call.fresh_id, out),
+            Request::Describe(id) => self.describe(id).map(Step::Respond),
+            Request::List { filter, after } => {
+                Ok(Step::Respond(self.list(now, filter, after.as_deref())))
+            }
+        };
+        let response = match step {
+            Ok(Step::Park) => return self.park(now, Parked { call, waiter }, out),
+            Ok(Step::Respond(response)) => response,
+            Err(error) => Response::Failed(error),
+        };
+        self.respond(call.request.transactional_id(), waiter, response, out);
+    }
+
+    fn on_event(&mut self, now: Tick, done: MarkersDone, out: &mut Outbox<Self>) {
+        let id = done.transactional_id;
+        match done.outcome {
+            MarkerOutcome::Written => self.complete(now, &id, out),
+            MarkerOutcome::Dropped => {
+                self.timers.insert(now.monotonic_ms + RESEND_DELAY_MS, Timer::Resend(id));
+            }
+        }
+    }
+
+    fn on_time(&mut self, now: Tick, out: &mut Outbox<Self>) {
+        for _ in 0..TIMERS_PER_CALL {
+            if out.is_full() {
+                self.paused_until = now.monotonic_ms + PAUSE_MS;
+                return;
+            }
+            match self.timers.next_due(now.monotonic_ms) {
+                Some(Timer::Timeout(id)) => self.time_out(now, &id, out),
+                Some(Timer::Unpark(id)) => self.reject_parked(&id, out),
+                Some(Timer::Resend(id)) => self.send_markers(&id, out),
+                Some(Timer::Expiry(after)) => self.expire_ids(now, after.as_deref(), out),
+                None => return,
+            }
+        }
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        self.timers.next_deadline().map(|deadline| deadline.max(self.paused_until))
+    }
+}
+
+impl Drop for TransactionCoordinator {
+    fn drop(&mut self) {
+        adjust(&self.stats.ids, self.entries.len(), 0);
+        adjust(&self.stats.open, self.open.len(), 0);
+    }
+}
+
+/// The entries of `map` whose ids sort after `after`, or all.
+pub(super) fn entries_after<'a, T>(
+    map: &'a BTreeMap<TransactionalId, T>,
+    after: Option<&str>,
+) -> btree_map::Range<'a, TransactionalId, T> {
+    map.range::<str, _>((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
+}

@@ -1,0 +1,44 @@
+//! Transactions: producer ids and epochs, the partitions of each transaction, and its outcome.
+//!
+//! A [`TransactionCoordinator`] is the state machine for one partition of `__transaction_state`.
+//! Each record holds the whole state of one transactional id:
+//!
+//! ```text
+//! Empty ──add──► Ongoing ──end, timeout, new instance──► PrepareCommit ──markers──► CompleteCommit
+//!   ▲              ▲                                     PrepareAbort               CompleteAbort
+//!   │              └──────────────────────── add ────────────────────────────────────────┤
+//!   └─────────────────────────────────────── init ───────────────────────────────────────┘
+//! ```
+//!
+//! A transaction ends in three steps: the decision is committed to the log, a marker is committed
+//! in each of its partitions, and the completion is written. The runtime holds responses and
+//! markers until the records before them are committed. A coordinator that loads a decision without
+//! a completion sends the markers again.
+
+mod add;
+mod calls;
+mod coordinator;
+mod end;
+mod expiry;
+mod init;
+mod parking;
+mod queries;
+mod records;
+mod state;
+mod stats;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+pub use calls::{
+    AddMode, AddPartitions, Call, EndTransaction, InitProducer, ListFilter, ListPage, Listing,
+    MarkerOutcome, Markers, MarkersDone, Request, Response,
+};
+pub use coordinator::{TransactionCoordinator, TransactionSettings};
+pub use records::{RecordError, TransactionRecord, by_topic};
+pub use state::{Producer, Transaction, TransactionState, TransactionVersion};
+pub use stats::{TransactionCounts, TransactionStats};
+
+/// The name of a transactional producer (`transactional.id`).
+pub type TransactionalId = Arc<str>;

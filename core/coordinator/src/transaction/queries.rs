@@ -1,0 +1,67 @@
+//! DescribeTransactions and ListTransactions.
+
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use ottla_wire::base::Tick;
+
+use super::coordinator::entries_after;
+use super::{
+    ListFilter, ListPage, Listing, Response, Transaction, TransactionCoordinator, TransactionalId,
+};
+
+/// A page ends when the ids that it has visited add up to this many bytes.
+const PAGE_BYTES: usize = 64 << 10;
+
+/// What an id counts towards a page apart from its length.
+const LISTING_BYTES: usize = 32;
+
+impl TransactionCoordinator {
+    pub(super) fn describe(&self, id: &str) -> Result<Response, ResponseError> {
+        let known = self.transaction(id).ok_or(ResponseError::TransactionalIdNotFound)?;
+        Ok(Response::Described(known.clone()))
+    }
+
+    pub(super) fn list(&self, now: Tick, filter: &ListFilter, after: Option<&str>) -> Response {
+        // Open transactions are few, however many ids there are.
+        if filter.states.as_ref().is_some_and(|states| states.iter().all(|it| it.is_open())) {
+            let open = entries_after(&self.open, after);
+            filter.page(now, open.filter_map(|(id, _)| Some((id, self.transaction(id)?))))
+        } else {
+            let all = entries_after(&self.entries, after);
+            filter.page(now, all.map(|(id, entry)| (id, &entry.transaction)))
+        }
+    }
+}
+
+impl ListFilter {
+    fn page<'a>(
+        &self,
+        now: Tick,
+        candidates: impl Iterator<Item = (&'a TransactionalId, &'a Transaction)>,
+    ) -> Response {
+        let mut page = ListPage::default();
+        let mut bytes = 0;
+        for (id, known) in candidates {
+            if self.accepts(now, known) {
+                page.listings.push(Listing {
+                    transactional_id: Arc::clone(id),
+                    producer_id: known.producer.id,
+                    state: known.state,
+                });
+            }
+            bytes += LISTING_BYTES + id.len();
+            if bytes >= PAGE_BYTES {
+                page.resume_after = Some(Arc::clone(id));
+                break;
+            }
+        }
+        Response::Listed(page)
+    }
+
+    fn accepts(&self, now: Tick, known: &Transaction) -> bool {
+        self.states.as_ref().is_none_or(|states| states.contains(&known.state))
+            && self.producer_ids.as_ref().is_none_or(|ids| ids.contains(&known.producer.id))
+            && self.older_than_ms.is_none_or(|ms| now.wall_ms.saturating_sub(known.started_ms) > ms)
+    }
+}
