@@ -21,6 +21,7 @@ pub mod replica;
 pub mod requests;
 pub mod storage;
 mod throttle;
+pub mod transaction;
 
 #[cfg(test)]
 mod test_kit;

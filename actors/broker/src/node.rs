@@ -9,13 +9,14 @@ use arc_swap::ArcSwap;
 use kafka_protocol::error::ResponseError;
 use ottla_config::Settings;
 use ottla_coordinator::group::{Caller, Request, Response};
+use ottla_coordinator::transaction::{EndTransaction, InitProducer, Producer};
 use ottla_log::storage::Disk;
-use ottla_metadata::MetadataImage;
+use ottla_metadata::{ApiError, MetadataImage};
 use ottla_runtime::{Cores, MemoryBudget, Supervisor};
 use ottla_wire::base::BrokerId;
 
+use crate::controller::ControllerHandle;
 use crate::controller::cluster::NodeIdentity;
-use crate::controller::{ControllerHandle, ProducerIds};
 use crate::group::GroupsHandle;
 use crate::interbroker::BrokerClient;
 use crate::partition::{FetchSessionCache, Partitions};
@@ -23,6 +24,7 @@ use crate::protocol::{Listener, RequestCounts};
 use crate::replica::relocate::RelocationHandles;
 use crate::replica::{LostDirs, ReplicaHandles};
 use crate::storage::Storage;
+use crate::transaction::TransactionsHandle;
 
 /// One broker, as seen by its request handlers and actors.
 pub struct Node {
@@ -56,10 +58,10 @@ pub struct Node {
     pub partitions: Arc<Partitions>,
     /// Incremental fetch sessions.
     pub fetch_sessions: Arc<FetchSessionCache>,
-    /// Ids for idempotent producers.
-    pub producer_ids: ProducerIds,
     /// The group coordinators.
     pub groups: GroupsHandle,
+    /// The transaction coordinators, and producer ids.
+    pub transactions: TransactionsHandle,
     /// The handle to the controller.
     pub controller: ControllerHandle,
     /// The client for requests to other brokers.
@@ -93,6 +95,34 @@ impl Node {
         self.controller.cluster().is_none_or(|cluster| cluster.has_lease())
     }
 
+    /// Returns the broker that coordinates the transactional id, creating the transaction topic if
+    /// necessary.
+    ///
+    /// # Errors
+    /// There is no coordinator yet, which is retriable, or the topic cannot be created.
+    pub async fn transaction_coordinator(&self, id: &str) -> Result<BrokerId, ApiError> {
+        self.transactions.find_coordinator(id).await
+    }
+
+    /// InitProducerId at a coordinator of this broker.
+    ///
+    /// # Errors
+    /// The error code of that request.
+    pub async fn init_transactional_producer(
+        &self,
+        init: InitProducer,
+    ) -> Result<Producer, ResponseError> {
+        self.transactions.init(init).await
+    }
+
+    /// EndTxn at a coordinator of this broker; returns the producer of the next transaction.
+    ///
+    /// # Errors
+    /// The error code of that request.
+    pub async fn end_transaction(&self, end: EndTransaction) -> Result<Producer, ResponseError> {
+        self.transactions.end(end).await
+    }
+
     /// How this process identifies itself to other nodes.
     pub(crate) fn identity(&self) -> NodeIdentity {
         NodeIdentity {
@@ -114,6 +144,7 @@ impl Node {
             controller: self.controller.clone(),
             partitions: Arc::clone(&self.partitions),
             groups: self.groups.clone(),
+            transactions: self.transactions.clone(),
             fetchers: Arc::default(),
             storage: Arc::clone(&self.storage),
             lost_dirs: Arc::clone(&self.lost_dirs),

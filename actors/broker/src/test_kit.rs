@@ -10,11 +10,13 @@ use ottla_wire::base::BrokerId;
 use tempfile::TempDir;
 
 use crate::broker::Broker;
-use crate::controller::{ControllerHandle, ProducerIds};
+use crate::controller::ControllerHandle;
+use crate::group::GroupsHandle;
 use crate::interbroker::{BrokerClient, Connector};
 use crate::node::Node;
 use crate::partition::{FetchSessionCache, Partitions};
 use crate::storage::{Storage, StorageOptions};
+use crate::transaction::{TransactionHost, TransactionsHandle};
 
 /// Creates a node with `cores` cores that use `clock`. Must be called inside an actix system.
 pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) -> Arc<Node> {
@@ -26,26 +28,40 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
     let (image, controller) =
         (Arc::default(), ControllerHandle::new(supervisor.fatal_error().clone()));
     let connector = Connector::new(&settings, &image, &controller);
+    let dynamic = Arc::new(ArcSwap::new(Arc::clone(&settings)));
+    let partitions = Partitions::new(broker_id, supervisor.clone());
+    let (groups, brokers) =
+        (GroupsHandle::default(), BrokerClient::new(connector, supervisor.clone()));
+    let transactions = TransactionsHandle::new(TransactionHost {
+        broker_id,
+        dynamic: Arc::clone(&dynamic),
+        image: Arc::clone(&image),
+        supervisor: supervisor.clone(),
+        controller: controller.clone(),
+        partitions: Arc::clone(&partitions),
+        groups: groups.clone(),
+        brokers: brokers.clone(),
+    });
     Arc::new(Node {
         incarnation_id: ottla_runtime::new_id(),
         broker_id,
         cluster_id: "test-cluster".into(),
-        dynamic: Arc::new(ArcSwap::new(Arc::clone(&settings))),
+        dynamic,
         settings,
         image,
         previous_image: Default::default(),
         storage: Storage::start(&supervisor, Vec::new(), StorageOptions::default()),
-        partitions: Partitions::new(broker_id, supervisor.clone()),
+        partitions,
         fetch_sessions: Arc::new(FetchSessionCache::new(1_000)),
-        producer_ids: ProducerIds::default(),
         controller,
-        brokers: BrokerClient::new(connector, supervisor.clone()),
+        brokers,
         supervisor,
         cores,
         disk: Arc::new(RealDisk),
         metadata_dir: Default::default(),
         lost_dirs: Arc::default(),
-        groups: Default::default(),
+        groups,
+        transactions,
         budget: MemoryBudget::new(memory),
         requests: None,
         listeners: OnceLock::new(),

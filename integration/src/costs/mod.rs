@@ -10,6 +10,7 @@ mod groups;
 mod neighbour;
 mod shapes;
 mod topics;
+mod transactions;
 
 use std::time::Duration;
 use std::{fmt, io};

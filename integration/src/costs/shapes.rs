@@ -8,7 +8,7 @@ use kafka_protocol::messages::{ApiKey, RequestHeader, TopicName};
 use kafka_protocol::protocol::{Encodable, Request, StrBytes};
 use ottla_wire::base::TopicId;
 
-use super::{groups, topics};
+use super::{groups, topics, transactions};
 use crate::raw::RawClient;
 
 /// The kind of elements in a request.
@@ -151,6 +151,7 @@ pub(super) static SHAPES: &[Shape] = &[
     names(ApiKey::DeleteTopics, topics::delete_topics),
     partitions(ApiKey::DeleteRecords, topics::delete_records),
     partitions(ApiKey::OffsetForLeaderEpoch, topics::epoch_ends),
+    partitions(ApiKey::AddPartitionsToTxn, transactions::add_partitions),
     names(ApiKey::DescribeConfigs, topics::describe_brokers),
     up_to(400.0, names(ApiKey::DescribeConfigs, topics::describe_groups)),
     names(ApiKey::AlterConfigs, topics::alter_configs),
@@ -160,6 +161,8 @@ pub(super) static SHAPES: &[Shape] = &[
     names(ApiKey::IncrementalAlterConfigs, topics::change_configs),
     partitions(ApiKey::OffsetDelete, groups::offset_delete),
     partitions(ApiKey::DescribeProducers, topics::producers),
+    names(ApiKey::DescribeTransactions, transactions::describe),
+    names(ApiKey::ListTransactions, transactions::list),
     since(1, names(ApiKey::ListConfigResources, topics::config_resources)),
     names(ApiKey::DescribeTopicPartitions, topics::describe_topics),
 ];

@@ -69,6 +69,7 @@ const MODULES: [Layers; 5] = [
             "interbroker",
             "coordinator",
             "group",
+            "transaction",
             "replica",
             "node",
             "lifecycle",

@@ -55,5 +55,6 @@ mod settings;
 mod start;
 mod start_errors;
 mod tidy;
+mod transaction_coordinator;
 mod transactions;
 mod upgrade;

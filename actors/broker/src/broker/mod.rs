@@ -25,7 +25,8 @@ use ottla_runtime::{Clock, Cores, MemoryBudget, RestartPolicy, SideThread, Super
 use ottla_wire::base::{BrokerId, TopicPartition};
 
 use self::startup::Startup;
-use crate::controller::{ControllerHandle, ProducerIds};
+use crate::controller::ControllerHandle;
+use crate::group::GroupsHandle;
 use crate::interbroker::{BrokerClient, Connector};
 use crate::metrics::{Metrics, Phase};
 use crate::node::Node;
@@ -37,6 +38,7 @@ use crate::protocol::{
 use crate::replica::relocate;
 use crate::requests;
 use crate::storage::{Storage, StorageOptions};
+use crate::transaction::{TransactionHost, TransactionsHandle};
 
 /// How long in-flight requests may take to finish at shutdown.
 const DRAIN_MS: u64 = 1_500;
@@ -272,26 +274,40 @@ fn make_node(
     let (image, controller) =
         (Arc::default(), ControllerHandle::new(supervisor.fatal_error().clone()));
     let connector = Connector::new(&settings, &image, &controller);
+    let dynamic = Arc::new(ArcSwap::new(Arc::clone(&settings)));
+    let partitions = Partitions::new(broker_id, supervisor.clone());
+    let (groups, brokers) =
+        (GroupsHandle::default(), BrokerClient::new(connector, supervisor.clone()));
+    let transactions = TransactionsHandle::new(TransactionHost {
+        broker_id,
+        dynamic: Arc::clone(&dynamic),
+        image: Arc::clone(&image),
+        supervisor: supervisor.clone(),
+        controller: controller.clone(),
+        partitions: Arc::clone(&partitions),
+        groups: groups.clone(),
+        brokers: brokers.clone(),
+    });
     Arc::new(Node {
         incarnation_id: ottla_runtime::new_id(),
         broker_id,
         cluster_id: opened.cluster_id,
-        dynamic: Arc::new(ArcSwap::new(Arc::clone(&settings))),
+        dynamic,
         settings,
         image,
         previous_image: Some(opened.last_image).into(),
         storage: Storage::start(&supervisor, opened.dirs, options),
-        partitions: Partitions::new(broker_id, supervisor.clone()),
+        partitions,
         fetch_sessions: Arc::new(FetchSessionCache::new(usize::try_from(slots).unwrap_or(0))),
-        producer_ids: ProducerIds::default(),
         controller,
-        brokers: BrokerClient::new(connector, supervisor.clone()),
+        brokers,
         supervisor,
         cores,
         disk,
         metadata_dir: opened.metadata_dir,
         lost_dirs: opened.lost_dirs,
-        groups: Default::default(),
+        groups,
+        transactions,
         budget: MemoryBudget::new(memory),
         requests,
         listeners: OnceLock::new(),

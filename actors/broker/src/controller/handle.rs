@@ -252,6 +252,22 @@ impl ControllerHandle {
         self.ask(|reply| Command::AutoCreate(topics, reply)).await
     }
 
+    /// Creates a coordinator's topic, and logs a failure. One that may pass is reported as
+    /// `CoordinatorNotAvailable`.
+    pub(crate) async fn create_internal_topic(&self, topic: &str) -> Result<(), ApiError> {
+        let refusal = match self.auto_create(vec![Arc::from(topic)]).await {
+            Ok(outcomes) => outcomes.into_iter().find_map(|(_, outcome)| outcome.err()),
+            Err(error) => Some(ApiError::new(error.code(), error.to_string())),
+        };
+        let Some(mut refusal) = refusal else { return Ok(()) };
+        tracing::warn!(code = ?refusal.code, reason = %refusal, "cannot create {topic}");
+        // Too few brokers for the replication factor is temporary too: more may still register.
+        if refusal.code.is_retriable() || refusal.code == ResponseError::InvalidReplicationFactor {
+            refusal.code = ResponseError::CoordinatorNotAvailable;
+        }
+        Err(refusal)
+    }
+
     /// Deletes topics by name or id.
     pub async fn delete_topics(
         &self,

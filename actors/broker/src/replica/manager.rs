@@ -24,6 +24,7 @@ use crate::coordinator::CoordinatorHost;
 use crate::group::GroupsHandle;
 use crate::partition::Partitions;
 use crate::storage::Storage;
+use crate::transaction::TransactionsHandle;
 
 /// The parts of a broker that the replica manager uses, or hands to the actors that it starts.
 #[derive(Clone)]
@@ -39,6 +40,7 @@ pub(crate) struct ReplicaHandles {
     pub(crate) controller: ControllerHandle,
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) groups: GroupsHandle,
+    pub(crate) transactions: TransactionsHandle,
     pub(crate) fetchers: Arc<Fetchers>,
     pub(crate) storage: Arc<Storage>,
     pub(crate) lost_dirs: Arc<LostDirs>,
@@ -145,7 +147,9 @@ impl ReplicaManager {
                 handles.groups.reconcile_offsets(&handles.coordinator_host());
             }
             relocate::resume(&handles.relocation(), &image);
-            handles.groups.on_image(&handles.coordinator_host(), &image, delta.as_ref());
+            let host = handles.coordinator_host();
+            handles.groups.on_image(&host, &image, delta.as_ref());
+            handles.transactions.on_image(&host, &image, delta.as_ref());
             done.send(Some(ImageApplied { directories }));
         };
         ctx.wait(applied.into_actor(self));

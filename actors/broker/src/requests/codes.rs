@@ -1,15 +1,17 @@
 //! Locates the error codes in each response type, for metrics.
 
 use kafka_protocol::messages::{
-    AddRaftVoterResponse, AlterConfigsResponse, AlterPartitionReassignmentsResponse,
-    AlterReplicaLogDirsResponse, ApiVersionsResponse, ConsumerGroupHeartbeatResponse,
-    CreatePartitionsResponse, CreateTopicsResponse, DeleteGroupsResponse, DeleteRecordsResponse,
-    DeleteTopicsResponse, DescribeClusterResponse, DescribeConfigsResponse, DescribeGroupsResponse,
+    AddOffsetsToTxnResponse, AddPartitionsToTxnResponse, AddRaftVoterResponse,
+    AlterConfigsResponse, AlterPartitionReassignmentsResponse, AlterReplicaLogDirsResponse,
+    ApiVersionsResponse, ConsumerGroupHeartbeatResponse, CreatePartitionsResponse,
+    CreateTopicsResponse, DeleteGroupsResponse, DeleteRecordsResponse, DeleteTopicsResponse,
+    DescribeClusterResponse, DescribeConfigsResponse, DescribeGroupsResponse,
     DescribeLogDirsResponse, DescribeProducersResponse, DescribeQuorumResponse,
-    DescribeTopicPartitionsResponse, ElectLeadersResponse, EnvelopeResponse,
-    FindCoordinatorResponse, HeartbeatResponse, IncrementalAlterConfigsResponse,
-    InitProducerIdResponse, JoinGroupResponse, LeaveGroupResponse, ListConfigResourcesResponse,
-    ListGroupsResponse, ListOffsetsResponse, ListPartitionReassignmentsResponse, MetadataResponse,
+    DescribeTopicPartitionsResponse, DescribeTransactionsResponse, ElectLeadersResponse,
+    EndTxnResponse, EnvelopeResponse, FindCoordinatorResponse, HeartbeatResponse,
+    IncrementalAlterConfigsResponse, InitProducerIdResponse, JoinGroupResponse, LeaveGroupResponse,
+    ListConfigResourcesResponse, ListGroupsResponse, ListOffsetsResponse,
+    ListPartitionReassignmentsResponse, ListTransactionsResponse, MetadataResponse,
     OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse, OffsetForLeaderEpochResponse,
     ProduceResponse, RemoveRaftVoterResponse, SyncGroupResponse, UnregisterBrokerResponse,
     UpdateFeaturesResponse,
@@ -53,6 +55,10 @@ macro_rules! codes {
 }
 
 codes! {
+    AddOffsetsToTxnResponse: [error_code];
+    AddPartitionsToTxnResponse: [error_code]
+        [results_by_topic_v3_and_below results_by_partition partition_error_code]
+        [results_by_transaction topic_results results_by_partition partition_error_code];
     AddRaftVoterResponse: [error_code];
     AlterConfigsResponse: [responses error_code];
     AlterPartitionReassignmentsResponse: [error_code] [responses partitions error_code];
@@ -71,7 +77,9 @@ codes! {
     DescribeProducersResponse: [topics partitions error_code];
     DescribeQuorumResponse: [error_code] [topics partitions error_code];
     DescribeTopicPartitionsResponse: [topics error_code] [topics partitions error_code];
+    DescribeTransactionsResponse: [transaction_states error_code];
     ElectLeadersResponse: [error_code] [replica_election_results partition_result error_code];
+    EndTxnResponse: [error_code];
     FindCoordinatorResponse: [error_code] [coordinators error_code];
     HeartbeatResponse: [error_code];
     IncrementalAlterConfigsResponse: [responses error_code];
@@ -82,6 +90,7 @@ codes! {
     ListGroupsResponse: [error_code];
     ListOffsetsResponse: [topics partitions error_code];
     ListPartitionReassignmentsResponse: [error_code];
+    ListTransactionsResponse: [error_code];
     MetadataResponse: [error_code] [topics error_code] [topics partitions error_code];
     OffsetCommitResponse: [topics partitions error_code];
     OffsetDeleteResponse: [error_code] [topics partitions error_code];

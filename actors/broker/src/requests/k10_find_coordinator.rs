@@ -1,4 +1,4 @@
-//! FindCoordinator (key 10), versions 0–6: which broker coordinates a group.
+//! FindCoordinator (key 10), versions 0–6: which broker coordinates a group or a transaction.
 //!
 //! | version | added |
 //! |---|---|
@@ -7,7 +7,7 @@
 //! | 4 | several keys (KIP-699) |
 //! | 6 | share groups (KIP-932) |
 //!
-//! The first request creates `__consumer_offsets` and gets its response once the topic exists.
+//! The first request creates the coordinator's topic and gets its response once the topic exists.
 //!
 //! A coordinator that will be ready soon is reported as "not available", which clients retry. One
 //! that will never exist gets a non-retriable error with the reason.
@@ -18,10 +18,10 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
-use ottla_coordinator::group::{OFFSETS_TOPIC, partition_for};
-use ottla_metadata::{ApiError, BrokerEndpoint, MetadataImage};
+use ottla_metadata::{ApiError, BrokerEndpoint, CONSUMER_OFFSETS, TRANSACTION_STATE};
 
-use super::{Request, advertise, no_transactions};
+use super::{Request, advertise};
+use crate::transaction::{LEVEL_TOO_LOW, coordinator_of};
 
 /// The first version whose request has several keys.
 const BATCHED: i16 = 4;
@@ -35,33 +35,9 @@ const SHARE: i16 = 6;
 /// The node id in an error response.
 const NO_NODE: i32 = -1;
 
-/// Looks up the coordinators, creating the offsets topic first if necessary.
+/// Looks up the coordinators, creating their topic first if necessary.
 pub(crate) fn handle(request: Request) {
     request.after_failover(look_up);
-}
-
-fn look_up(mut request: Request) {
-    let Ok(body) = request.decode::<FindCoordinatorRequest>() else { return };
-    let exists = request.node.image.load().topic(OFFSETS_TOPIC).is_some();
-    if exists || body.key_type != GROUP {
-        return find_and_respond(request, &body);
-    }
-    actix::spawn(async move {
-        let created = request.node.controller.auto_create(vec![Arc::from(OFFSETS_TOPIC)]).await;
-        let refusal = match created {
-            Ok(outcomes) => outcomes.into_iter().find_map(|(_, outcome)| outcome.err()),
-            Err(error) => Some(ApiError::new(error.code(), error.to_string())),
-        };
-        let Some(refusal) = refusal else { return find_and_respond(request, &body) };
-        tracing::warn!(code = ?refusal.code, reason = %refusal, "cannot create the offsets topic");
-        // Too few brokers for the replication factor is temporary too: more may still register.
-        // Respond with the retriable "coordinator not available".
-        if refusal.code.is_retriable() || refusal.code == ResponseError::InvalidReplicationFactor {
-            find_and_respond(request, &body);
-        } else {
-            reject(request, &body, refusal);
-        }
-    });
 }
 
 /// The key type of groups; 1 is transactions, 2 is share partitions.
@@ -69,26 +45,17 @@ const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE_PARTITION: i8 = 2;
 
-fn find_and_respond(request: Request, body: &FindCoordinatorRequest) {
-    let version = request.header.version;
+fn look_up(mut request: Request) {
+    let Ok(body) = request.decode::<FindCoordinatorRequest>() else { return };
+    let image = request.node.image.load_full();
     let refusal = match body.key_type {
-        GROUP => {
-            let image = request.node.image.load_full();
-            let (node, peer) = (Arc::clone(&request.node), request.peer);
-            let listener = Arc::clone(&request.listener);
-            return respond(request, body, "", |key| {
-                let (leader, endpoint) = find(&image, &listener.name, key)?;
-                let broker = ottla_wire::base::BrokerId(leader);
-                let host = advertise::host(&node, peer, broker, &endpoint).to_owned();
-                Ok((leader, BrokerEndpoint { host, ..endpoint }))
-            });
+        GROUP => return create_and_find(request, body, CONSUMER_OFFSETS),
+        TRANSACTION if request.node.transactions.is_enabled(&image) => {
+            return create_and_find(request, body, TRANSACTION_STATE);
         }
-        TRANSACTION => {
-            let code = no_transactions::reject(&request);
-            ApiError::new(code, no_transactions::REASON)
-        }
-        SHARE_PARTITION if version >= SHARE => {
-            return respond(request, body, NO_SHARE_GROUPS, |key| match is_share_key(key) {
+        TRANSACTION => ApiError::new(ResponseError::CoordinatorNotAvailable, LEVEL_TOO_LOW),
+        SHARE_PARTITION if request.header.version >= SHARE => {
+            return respond(request, &body, NO_SHARE_GROUPS, |key| match is_share_key(key) {
                 true => Err(ResponseError::UnsupportedVersion),
                 false => Err(ResponseError::InvalidRequest),
             });
@@ -96,7 +63,33 @@ fn find_and_respond(request: Request, body: &FindCoordinatorRequest) {
         SHARE_PARTITION => ApiError::new(ResponseError::InvalidRequest, ""),
         _ => ApiError::new(ResponseError::InvalidRequest, INVALID_REQUEST),
     };
-    reject(request, body, refusal);
+    reject(request, &body, refusal);
+}
+
+fn create_and_find(request: Request, body: FindCoordinatorRequest, topic: &'static str) {
+    if request.node.image.load().topic(topic).is_some() {
+        return find_and_respond(request, &body, topic);
+    }
+    actix::spawn(async move {
+        match request.node.controller.create_internal_topic(topic).await {
+            Err(refusal) if !refusal.code.is_retriable() => reject(request, &body, refusal),
+            _ => find_and_respond(request, &body, topic),
+        }
+    });
+}
+
+fn find_and_respond(request: Request, body: &FindCoordinatorRequest, topic: &str) {
+    let image = request.node.image.load_full();
+    let (node, peer) = (Arc::clone(&request.node), request.peer);
+    let listener = Arc::clone(&request.listener);
+    respond(request, body, "", |key| {
+        let unavailable = ResponseError::CoordinatorNotAvailable;
+        let leader = coordinator_of(&image, topic, key).ok_or(unavailable)?;
+        let endpoint = image.broker(leader).and_then(|it| it.endpoint(&listener.name));
+        let endpoint = endpoint.ok_or(unavailable)?;
+        let host = advertise::host(&node, peer, leader, endpoint).to_owned();
+        Ok((leader.0, BrokerEndpoint { host, ..endpoint.clone() }))
+    });
 }
 
 /// Responds with the same error for every key.
@@ -129,17 +122,6 @@ fn respond(
 /// A coordinator's broker id and endpoint, or an error.
 type Found = Result<(i32, BrokerEndpoint), ResponseError>;
 
-fn find(image: &MetadataImage, listener: &str, key: &str) -> Found {
-    let unavailable = ResponseError::CoordinatorNotAvailable;
-    let topic = image.topic(OFFSETS_TOPIC).ok_or(unavailable)?;
-    let count = i32::try_from(topic.partitions.len()).unwrap_or(0);
-    let partition = image.partition(OFFSETS_TOPIC, partition_for(key, count));
-    let leader = partition.filter(|partition| partition.has_leader()).ok_or(unavailable)?.leader;
-    let broker = image.broker(leader).filter(|broker| broker.is_active()).ok_or(unavailable)?;
-    let endpoint = broker.endpoint(listener).ok_or(unavailable)?;
-    Ok((leader.0, endpoint.clone()))
-}
-
 /// Whether `key` has the form `group:topicId:partition` of Kafka's `SharePartitionKey`.
 fn is_share_key(key: &str) -> bool {
     let mut parts = key.rsplitn(3, ':');
@@ -167,8 +149,8 @@ fn single(found: Coordinator, version: i16, message: &str) -> FindCoordinatorRes
     let message = match ResponseError::try_from_code(found.error_code) {
         None => "NONE",
         Some(ResponseError::InvalidRequest) => INVALID_REQUEST,
-        Some(ResponseError::CoordinatorNotAvailable) => {
-            "group coordinator not available; try again"
+        Some(ResponseError::CoordinatorNotAvailable) if message.is_empty() => {
+            "coordinator not available; try again"
         }
         Some(_) => message,
     };

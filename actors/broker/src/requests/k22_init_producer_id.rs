@@ -1,4 +1,5 @@
-//! InitProducerId (key 22), versions 0–5: an id for an idempotent producer (KIP-98).
+//! InitProducerId (key 22), versions 0–5: an id for an idempotent or transactional producer
+//! (KIP-98).
 //!
 //! | version | added |
 //! |---|---|
@@ -9,49 +10,53 @@
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
-use ottla_wire::base::ProducerId;
+use ottla_coordinator::transaction::{InitProducer, Producer};
 
-use super::{Request, no_transactions};
+use super::{Request, transaction_errors};
 
-/// Responds with a new producer id.
+/// The first version with `PRODUCER_FENCED`.
+const FENCED: i16 = 4;
+
+/// Responds with a producer id and an epoch.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<InitProducerIdRequest>() else { return };
     actix_rt::spawn(serve(request, body));
 }
 
 async fn serve(request: Request, body: InitProducerIdRequest) {
-    let result = match check(&request, &body) {
-        Ok(()) => {
-            let ids = &request.node.producer_ids;
-            ids.next(&request.node.controller).await.map_err(|error| match error.code() {
-                // Kafka's clients retry on this error.
-                code if code.is_retriable() => ResponseError::CoordinatorNotAvailable,
-                code => code,
-            })
+    let current = Producer::new(body.producer_id.0, body.producer_epoch);
+    let transactions = &request.node.transactions;
+    let result = match &body.transactional_id {
+        _ if (body.producer_id.0 == -1) != (body.producer_epoch == -1) => {
+            Err(ResponseError::InvalidRequest)
         }
-        Err(code) => Err(code),
-    };
-    request.respond(&match result {
         // Without transactions the producer's current epoch is irrelevant: it gets a new id.
-        Ok(id) => response(id, 0, 0),
-        Err(code) => response(ProducerId::NONE, -1, code.code()),
-    });
-}
-
-fn check(request: &Request, body: &InitProducerIdRequest) -> Result<(), ResponseError> {
-    if (body.producer_id.0 == -1) != (body.producer_epoch == -1) {
-        return Err(ResponseError::InvalidRequest);
+        None => transactions.new_producer_id().await.map(|id| Producer::new(id.0, 0)),
+        Some(id) => {
+            let init = InitProducer {
+                transactional_id: id.as_str().into(),
+                timeout_ms: body.transaction_timeout_ms,
+                current: (current != Producer::NONE).then_some(current),
+            };
+            transactions.init(init).await
+        }
+    };
+    match result {
+        Err(ResponseError::InvalidTransactionTimeout) => request.warn_once(format_args!(
+            "transaction.timeout.ms is {}, but must be from 1 to transaction.max.timeout.ms ({})",
+            body.transaction_timeout_ms, request.node.settings.transaction_max_timeout_ms
+        )),
+        Err(ResponseError::PolicyViolation) => request.warn_once(format_args!(
+            "no memory for another transactional id: reuse ids, lower \
+             transactional.id.expiration.ms, or raise ottla.transactional.id.memory.bytes"
+        )),
+        _ => {}
     }
-    match &body.transactional_id {
-        None => Ok(()),
-        Some(id) if id.is_empty() => Err(ResponseError::InvalidRequest),
-        Some(_) => Err(no_transactions::reject(request)),
-    }
-}
-
-fn response(id: ProducerId, epoch: i16, code: i16) -> InitProducerIdResponse {
-    InitProducerIdResponse::default()
+    let producer = result.unwrap_or(Producer::NONE);
+    let code = result.err().map_or(0, |error| transaction_errors::code(&request, FENCED, error));
+    let response = InitProducerIdResponse::default()
         .with_error_code(code)
-        .with_producer_id(id.0.into())
-        .with_producer_epoch(epoch)
+        .with_producer_id(producer.id.0.into())
+        .with_producer_epoch(producer.epoch.0);
+    request.respond(&response);
 }

@@ -1,0 +1,63 @@
+//! DescribeTransactions (key 65), version 0: the state of transactional ids (KIP-664).
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::describe_transactions_response::{TopicData, TransactionState};
+use kafka_protocol::messages::{
+    DescribeTransactionsRequest, DescribeTransactionsResponse, TransactionalId,
+};
+use kafka_protocol::protocol::StrBytes;
+use ottla_coordinator::transaction::{self, Response, by_topic};
+use ottla_runtime::ReplyPort;
+use ottla_wire::base::HashSet;
+
+use super::Request;
+use crate::node::Node;
+use crate::transaction::{error_of, wire_topic};
+
+/// Responds once the coordinator of every id has replied.
+pub(crate) fn handle(mut request: Request) {
+    let Ok(body) = request.decode::<DescribeTransactionsRequest>() else { return };
+    // Drop repeated ids: each repetition would list all partitions of the transaction again.
+    let (mut ids, mut seen) = (body.transactional_ids, HashSet::default());
+    ids.retain(|id| seen.insert(id.clone()));
+    actix_rt::spawn(serve(request, ids));
+}
+
+async fn serve(request: Request, ids: Vec<TransactionalId>) {
+    let send = |node: &Node, id: &TransactionalId, reply: ReplyPort<Option<Response>>| {
+        let call = transaction::Request::Describe(id.as_str().into()).into();
+        node.transactions.call(call, |response| reply.send(Some(response)));
+    };
+    let Some((request, replies)) = request.fan_out(&ids, reply_memory, send).await else { return };
+    let states = ids.into_iter().zip(replies).map(|(id, reply)| {
+        describe(reply.unwrap_or(Response::Failed(ResponseError::NotCoordinator)))
+            .with_transactional_id(id)
+    });
+    let response = DescribeTransactionsResponse::default();
+    request.respond(&response.with_transaction_states(states.collect()));
+}
+
+/// The memory for a transaction's partitions: once as structs, and once more encoded.
+fn reply_memory(reply: &Option<Response>) -> usize {
+    let Some(Response::Described(transaction)) = reply else { return 0 };
+    let topics = by_topic(&transaction.partitions);
+    topics.map(|(name, run)| size_of::<TopicData>() + 2 * (name.len() + 4 * run.len())).sum()
+}
+
+fn describe(reply: Response) -> TransactionState {
+    let Response::Described(transaction) = reply else {
+        return TransactionState::default().with_error_code(error_of(&reply).code());
+    };
+    let topics = by_topic(&transaction.partitions).map(|(name, run)| {
+        TopicData::default()
+            .with_topic(wire_topic(name))
+            .with_partitions(run.iter().map(|it| it.partition).collect())
+    });
+    TransactionState::default()
+        .with_transaction_state(StrBytes::from_static_str(transaction.state.name()))
+        .with_transaction_timeout_ms(transaction.timeout_ms)
+        .with_transaction_start_time_ms(transaction.started_ms)
+        .with_producer_id(transaction.producer.id.0.into())
+        .with_producer_epoch(transaction.producer.epoch.0)
+        .with_topics(topics.collect())
+}

@@ -1,0 +1,101 @@
+//! ListTransactions (key 66), versions 0–2: the transactional ids of this broker's coordinators
+//! (KIP-664).
+//!
+//! | version | added |
+//! |---|---|
+//! | 1 | a filter on the duration (KIP-994) |
+//! | 2 | a regular expression for the id (KIP-1152) |
+
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::list_transactions_response::TransactionState as Listed;
+use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
+use kafka_protocol::protocol::StrBytes;
+use ottla_coordinator::transaction::{ListFilter, Listing, TransactionState};
+use ottla_wire::base::ProducerId;
+use regex_lite::{Regex, RegexBuilder};
+
+use super::Request;
+use crate::transaction::{requested_coordinators, wire_id};
+
+/// The limit on a compiled pattern, which bounds the time to match each byte of an id.
+const PATTERN_BYTES: usize = 32 << 10;
+
+/// Valid names in a filter that no transaction here ever has as its state.
+const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
+
+/// Lists the ids of every coordinator on this broker.
+pub(crate) fn handle(mut request: Request) {
+    let Ok(body) = request.decode::<ListTransactionsRequest>() else { return };
+    let pattern = body.transactional_id_pattern.as_deref().filter(|it| !it.is_empty());
+    match pattern.map(compile).transpose() {
+        Ok(pattern) => drop(actix_rt::spawn(serve(request, body, pattern))),
+        Err(_) => reject(request, ResponseError::InvalidRegularExpression),
+    }
+}
+
+/// Compiles a pattern that must match the whole id.
+fn compile(pattern: &str) -> Result<Regex, regex_lite::Error> {
+    let build = |text: &str| RegexBuilder::new(text).size_limit(PATTERN_BYTES).build();
+    // Alone first, because the group around it would make `a)(b` valid.
+    build(pattern)?;
+    build(&format!("^(?:{pattern})$"))
+}
+
+fn filter(body: &ListTransactionsRequest) -> ListFilter {
+    let is_named =
+        |state: &TransactionState| body.state_filters.iter().any(|it| it == state.name());
+    let states = TransactionState::ALL.into_iter().filter(is_named);
+    let producer_ids = body.producer_id_filters.iter().map(|id| ProducerId(id.0));
+    ListFilter {
+        states: (!body.state_filters.is_empty()).then(|| states.collect()),
+        producer_ids: (!body.producer_id_filters.is_empty()).then(|| producer_ids.collect()),
+        older_than_ms: (body.duration_filter >= 0).then_some(body.duration_filter),
+    }
+}
+
+async fn serve(mut request: Request, body: ListTransactionsRequest, pattern: Option<Regex>) {
+    let (node, filter) = (Arc::clone(&request.node), Arc::new(filter(&body)));
+    let requested = requested_coordinators(&body);
+    let skips_moved = requested.is_none();
+    // `None` once memory is short: the rest is then only measured.
+    let mut kept = Some(Vec::new());
+    for index in requested.unwrap_or_else(|| node.transactions.indexes()) {
+        let keep = |mut page: Vec<Listing>| {
+            page.retain(|it| pattern.as_ref().is_none_or(|p| p.is_match(&it.transactional_id)));
+            // The list may have twice the capacity that it needs, and is encoded too.
+            let bytes =
+                page.iter().map(|it| 3 * size_of::<Listed>() + 2 * it.transactional_id.len());
+            if !request.memory.add(&node.budget, bytes.sum()) {
+                kept = None;
+            }
+            if let Some(kept) = &mut kept {
+                kept.extend(page.iter().map(listed));
+            }
+        };
+        match node.transactions.list(index, &filter, keep).await {
+            Err(ResponseError::NotCoordinator) if skips_moved => {}
+            Err(error) => return reject(request, error),
+            Ok(()) => {}
+        }
+    }
+    let Some(kept) = kept else { return request.restart_with_memory() };
+    let mut unknown = body.state_filters;
+    unknown.retain(|name| {
+        TransactionState::from_name(name).is_none() && !TRANSIENT_STATES.contains(&name.as_str())
+    });
+    let response = ListTransactionsResponse::default().with_unknown_state_filters(unknown);
+    request.respond(&response.with_transaction_states(kept));
+}
+
+fn listed(listing: &Listing) -> Listed {
+    Listed::default()
+        .with_transactional_id(wire_id(&listing.transactional_id))
+        .with_producer_id(listing.producer_id.0.into())
+        .with_transaction_state(StrBytes::from_static_str(listing.state.name()))
+}
+
+fn reject(request: Request, error: ResponseError) {
+    request.respond(&ListTransactionsResponse::default().with_error_code(error.code()));
+}

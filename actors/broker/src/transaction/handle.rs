@@ -1,0 +1,235 @@
+//! Finds the coordinator of a transactional id, and calls those of this broker.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Once};
+use std::time::Duration;
+
+use kafka_protocol::error::ResponseError;
+use ottla_coordinator::runtime::partition_for;
+use ottla_coordinator::transaction::{
+    Call, EndTransaction, InitProducer, ListFilter, Listing, Producer, Request, Response,
+};
+use ottla_metadata::{ApiError, ImageDelta, MetadataImage, TRANSACTION_STATE};
+use ottla_runtime::ReplyPort;
+use ottla_wire::base::{BrokerId, ProducerId};
+
+use super::service::TransactionService;
+use super::writes::RemoteAdds;
+use super::{TransactionHost, markers, sweeper};
+use crate::controller::ProducerIds;
+use crate::coordinator::{CoordinatorHost, Coordinators};
+
+/// Why transactional requests are rejected during an upgrade.
+pub(crate) const LEVEL_TOO_LOW: &str = "transactions need ottla.metadata.level 3: upgrade every \
+     node, then check the level with `ottla features describe`";
+
+/// The transaction metrics of one broker.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TransactionsView {
+    /// The transactions committed since the process started.
+    pub committed: u64,
+    /// The transactions aborted since the process started, for any reason.
+    pub aborted: u64,
+    /// Those of them that timed out.
+    pub timed_out: u64,
+    /// The transactional ids that this broker coordinates.
+    pub ids: u64,
+    /// Those of them whose transaction is ongoing or waits for markers.
+    pub open: u64,
+    /// The markers that are not committed yet.
+    pub pending_markers: u64,
+    /// How long the oldest of them has been pending.
+    pub oldest_pending_marker: Duration,
+}
+
+/// The transaction coordinators of this broker, and the way to those of others.
+#[derive(Clone)]
+pub struct TransactionsHandle(pub(super) Arc<Shared>);
+
+pub(super) struct Shared {
+    pub(super) host: Arc<TransactionHost>,
+    pub(super) remote_adds: RemoteAdds,
+    coordinators: Coordinators<TransactionService>,
+    producer_ids: ProducerIds,
+    actors_started: Once,
+    has_logged_level: AtomicBool,
+}
+
+/// The running broker that leads the partition of the internal `topic` to which `key` belongs.
+pub(crate) fn coordinator_of(image: &MetadataImage, topic: &str, key: &str) -> Option<BrokerId> {
+    let count = i32::try_from(image.topic(topic)?.partitions.len()).ok()?;
+    let partition = image.partition(topic, partition_for(key, count))?;
+    let leader = image.broker(partition.leader).filter(|_| partition.has_leader())?;
+    leader.is_active().then_some(leader.id)
+}
+
+impl TransactionsHandle {
+    pub(crate) fn new(host: TransactionHost) -> Self {
+        Self(Arc::new(Shared {
+            coordinators: Coordinators::new(TransactionService::new(Arc::clone(&host.dynamic))),
+            host: Arc::new(host),
+            remote_adds: RemoteAdds::default(),
+            producer_ids: ProducerIds::default(),
+            actors_started: Once::new(),
+            has_logged_level: AtomicBool::new(false),
+        }))
+    }
+
+    /// Starts and stops coordinators to match `image`, after the partitions have been updated.
+    /// Without a delta, everything may have changed.
+    pub(crate) fn on_image(
+        &self,
+        host: &CoordinatorHost,
+        image: &MetadataImage,
+        delta: Option<&ImageDelta>,
+    ) {
+        let Shared { coordinators, actors_started, .. } = &*self.0;
+        if !image.supports_transactions() {
+            return;
+        }
+        if image.topic(TRANSACTION_STATE).is_some() {
+            actors_started.call_once(|| {
+                markers::start(&self.0.host, &coordinators.service().sender);
+                sweeper::start(self);
+            });
+        }
+        // The topic may be older than the level, if it came with a directory of Kafka.
+        coordinators.on_image(host, image, delta.filter(|delta| !delta.features_changed));
+    }
+
+    /// Reads the metrics, without waiting for any actor.
+    #[must_use]
+    pub fn view(&self) -> TransactionsView {
+        let service = self.0.coordinators.service();
+        let counts = service.stats.read();
+        TransactionsView {
+            committed: counts.committed,
+            aborted: counts.aborted,
+            timed_out: counts.timed_out,
+            ids: counts.ids,
+            open: counts.open,
+            pending_markers: service.backlog.markers(),
+            oldest_pending_marker: service.backlog.oldest(),
+        }
+    }
+
+    /// Whether the metadata level allows transactions. Logs the reason once if it does not.
+    pub(crate) fn is_enabled(&self, image: &MetadataImage) -> bool {
+        let is_enabled = image.supports_transactions();
+        if !is_enabled && !self.0.has_logged_level.swap(true, Ordering::Relaxed) {
+            tracing::warn!(level = %image.metadata_level(), "{LEVEL_TOO_LOW}");
+        }
+        is_enabled
+    }
+
+    /// Returns the coordinator of `id`, creating the transaction topic if necessary.
+    pub(crate) async fn find_coordinator(&self, id: &str) -> Result<BrokerId, ApiError> {
+        let host = &self.0.host;
+        let unavailable = |why| ApiError::new(ResponseError::CoordinatorNotAvailable, why);
+        if !self.is_enabled(&host.image.load()) {
+            return Err(unavailable(LEVEL_TOO_LOW));
+        }
+        if host.image.load().topic(TRANSACTION_STATE).is_none() {
+            host.controller.create_internal_topic(TRANSACTION_STATE).await?;
+        }
+        coordinator_of(&host.image.load(), TRANSACTION_STATE, id)
+            .ok_or_else(|| unavailable("the transaction coordinator is not available"))
+    }
+
+    /// Returns a producer id that has never been used.
+    pub(crate) async fn new_producer_id(&self) -> Result<ProducerId, ResponseError> {
+        let Shared { producer_ids, host, .. } = &*self.0;
+        producer_ids.next(&host.controller).await.map_err(|error| match error.code() {
+            // Kafka's clients retry on this error.
+            code if code.is_retriable() => ResponseError::CoordinatorNotAvailable,
+            code => code,
+        })
+    }
+
+    /// InitProducerId at a coordinator of this broker.
+    pub(crate) async fn init(&self, init: InitProducer) -> Result<Producer, ResponseError> {
+        self.next_producer(Request::Init(init)).await
+    }
+
+    /// EndTxn at a coordinator of this broker.
+    pub(crate) async fn end(&self, end: EndTransaction) -> Result<Producer, ResponseError> {
+        self.next_producer(Request::End(end)).await
+    }
+
+    async fn next_producer(&self, request: Request) -> Result<Producer, ResponseError> {
+        let mut response = self.ask(request.clone().into()).await;
+        if response == Response::NeedsProducerId {
+            let fresh_id = Some(self.new_producer_id().await?);
+            response = self.ask(Call { request, fresh_id }).await;
+        }
+        match response {
+            Response::Producer(producer) => Ok(producer),
+            other => Err(error_of(&other)),
+        }
+    }
+
+    /// Sends a call about one id to its coordinator, which must be on this broker.
+    pub(crate) fn call(&self, call: Call, done: impl FnOnce(Response) + Send + 'static) {
+        let image = self.0.host.image.load();
+        let id = call.request.transactional_id().filter(|id| !id.is_empty()).cloned();
+        let Some(id) = id else { return done(Response::Failed(ResponseError::InvalidRequest)) };
+        match self.check_serving(&image) {
+            Ok(()) => self.0.coordinators.call(&image, &id, call, done),
+            Err(error) => done(Response::Failed(error)),
+        }
+    }
+
+    pub(super) async fn ask(&self, call: Call) -> Response {
+        let (reply, response) = ReplyPort::oneshot();
+        self.call(call, |response| reply.send(Some(response)));
+        response.await.unwrap_or(Response::Failed(ResponseError::NotCoordinator))
+    }
+
+    fn check_serving(&self, image: &MetadataImage) -> Result<(), ResponseError> {
+        if !self.is_enabled(image) {
+            Err(ResponseError::CoordinatorNotAvailable)
+        } else if !self.0.host.has_lease() {
+            Err(ResponseError::NotCoordinator)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The partitions of the transaction topic that are coordinated here.
+    pub(crate) fn indexes(&self) -> Vec<i32> {
+        self.0.coordinators.indexes()
+    }
+
+    /// Passes the ids of one coordinator of this broker to `each`, a page at a time.
+    pub(crate) async fn list(
+        &self,
+        index: i32,
+        filter: &Arc<ListFilter>,
+        mut each: impl FnMut(Vec<Listing>),
+    ) -> Result<(), ResponseError> {
+        let mut after = None;
+        loop {
+            self.check_serving(&self.0.host.image.load())?;
+            let (reply, response) = ReplyPort::oneshot();
+            let call = Request::List { filter: Arc::clone(filter), after }.into();
+            self.0.coordinators.call_index(index, call, |response| reply.send(Some(response)));
+            let page = match response.await.ok_or(ResponseError::NotCoordinator)? {
+                Response::Listed(page) => page,
+                other => return Err(error_of(&other)),
+            };
+            each(page.listings);
+            after = page.resume_after;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// The error in a response that is not of the kind that its request calls for.
+pub(crate) fn error_of(response: &Response) -> ResponseError {
+    match response {
+        Response::Failed(error) => *error,
+        _ => ResponseError::UnknownServerError,
+    }
+}

@@ -1,0 +1,136 @@
+//! The sweeper's requests to transaction coordinators, on this broker or on others.
+//!
+//! Each returns `None` if a coordinator gave no valid answer; the sweeper tries again later.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kafka_protocol::messages::{
+    DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest,
+};
+use kafka_protocol::protocol::StrBytes;
+use ottla_coordinator::transaction::{
+    InitProducer, ListFilter, Listing, Producer, Request, Response, TransactionState,
+    TransactionalId,
+};
+use ottla_metadata::TRANSACTION_STATE;
+use ottla_wire::base::{BrokerId, ProducerId, TopicPartition};
+
+use super::{TransactionsHandle, coordinator_of, wire_id};
+
+/// The tagged field of ListTransactions that names the partitions of the transaction topic to list,
+/// as 32-bit numbers. Without it, a coordinator that is moving between brokers is silently missed.
+const COORDINATORS_TAG: i32 = 10_000;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The partitions of the transaction topic that a request must cover, if it names any.
+pub(crate) fn requested_coordinators(request: &ListTransactionsRequest) -> Option<Vec<i32>> {
+    let (numbers, _) = request.unknown_tagged_fields.get(&COORDINATORS_TAG)?.as_chunks();
+    let mut indexes: Vec<i32> = numbers.iter().copied().map(i32::from_be_bytes).collect();
+    indexes.sort_unstable();
+    indexes.dedup();
+    Some(indexes)
+}
+
+/// What the coordinator of an id says about it.
+pub(super) struct Description {
+    pub(super) producer: Producer,
+    pub(super) timeout_ms: i32,
+    /// Whether a marker is still to be sent to the partition in question.
+    pub(super) owes_marker: bool,
+}
+
+impl TransactionsHandle {
+    /// Returns the ids that pass `filter` at all coordinators of the cluster, by producer id.
+    pub(super) async fn list_everywhere(
+        &self,
+        filter: ListFilter,
+    ) -> Option<BTreeMap<ProducerId, TransactionalId>> {
+        let (host, filter) = (&self.0.host, Arc::new(filter));
+        let mut by_leader: BTreeMap<BrokerId, Vec<i32>> = BTreeMap::new();
+        for (state, index) in host.image.load().topic(TRANSACTION_STATE)?.partitions.iter().zip(0..)
+        {
+            by_leader.entry(state.has_leader().then_some(state.leader)?).or_default().push(index);
+        }
+        let mut found = BTreeMap::new();
+        for index in by_leader.remove(&host.broker_id).unwrap_or_default() {
+            let keep = |page: Vec<Listing>| {
+                found.extend(page.into_iter().map(|it| (it.producer_id, it.transactional_id)));
+            };
+            self.list(index, &filter, keep).await.ok()?;
+        }
+        for (broker, indexes) in by_leader {
+            let request = list_request(&filter, &indexes);
+            let response = host.brokers.call(broker, 0..=0, request, REQUEST_TIMEOUT).await;
+            for it in response.ok().filter(|it| it.error_code == 0)?.transaction_states {
+                found.insert(ProducerId(it.producer_id.0), it.transactional_id.as_str().into());
+            }
+        }
+        Some(found)
+    }
+
+    pub(super) async fn describe_anywhere(
+        &self,
+        id: &TransactionalId,
+        partition: &TopicPartition,
+    ) -> Option<Description> {
+        let host = &self.0.host;
+        let broker = coordinator_of(&host.image.load(), TRANSACTION_STATE, id)?;
+        if broker == host.broker_id {
+            let response = self.ask(Request::Describe(Arc::clone(id)).into()).await;
+            let Response::Described(it) = response else { return None };
+            let owes_marker = it.state.is_open() && it.partitions.contains(partition);
+            return Some(Description {
+                producer: it.producer,
+                timeout_ms: it.timeout_ms,
+                owes_marker,
+            });
+        }
+        let request =
+            DescribeTransactionsRequest::default().with_transactional_ids(vec![wire_id(id)]);
+        let mut response = host.brokers.call(broker, 0..=0, request, REQUEST_TIMEOUT).await.ok()?;
+        let it = response.transaction_states.pop().filter(|it| it.error_code == 0)?;
+        let has_partition = it.topics.iter().any(|topic| {
+            topic.topic.as_str() == &*partition.topic
+                && topic.partitions.contains(&partition.partition)
+        });
+        let is_open = TransactionState::from_name(&it.transaction_state)?.is_open();
+        Some(Description {
+            producer: Producer::new(it.producer_id.0, it.producer_epoch),
+            timeout_ms: it.transaction_timeout_ms,
+            owes_marker: is_open && has_partition,
+        })
+    }
+
+    /// Bumps the epoch of a producer as if it had asked for that, so that it can recover.
+    pub(super) async fn bump_anywhere(&self, id: &TransactionalId, it: &Description) -> Option<()> {
+        let host = &self.0.host;
+        let broker = coordinator_of(&host.image.load(), TRANSACTION_STATE, id)?;
+        let Description { producer, timeout_ms, .. } = *it;
+        if broker == host.broker_id {
+            let transactional_id = Arc::clone(id);
+            let init = InitProducer { transactional_id, timeout_ms, current: Some(producer) };
+            return self.init(init).await.ok().map(drop);
+        }
+        let request = InitProducerIdRequest::default()
+            .with_transactional_id(Some(wire_id(id)))
+            .with_transaction_timeout_ms(timeout_ms)
+            .with_producer_id(producer.id.0.into())
+            .with_producer_epoch(producer.epoch.0);
+        let response = host.brokers.call(broker, 4..=4, request, REQUEST_TIMEOUT).await.ok()?;
+        (response.error_code == 0).then_some(())
+    }
+}
+
+fn list_request(filter: &ListFilter, indexes: &[i32]) -> ListTransactionsRequest {
+    let states = filter.states.iter().flatten().map(|it| StrBytes::from_static_str(it.name()));
+    let producer_ids = filter.producer_ids.iter().flatten().map(|id| id.0.into());
+    let indexes: Bytes = indexes.iter().flat_map(|index| index.to_be_bytes()).collect();
+    ListTransactionsRequest::default()
+        .with_state_filters(states.collect())
+        .with_producer_id_filters(producer_ids.collect())
+        .with_unknown_tagged_field(COORDINATORS_TAG, indexes)
+}

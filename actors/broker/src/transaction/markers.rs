@@ -1,0 +1,318 @@
+//! `MarkerSender`: delivers transaction markers to the leaders of their partitions.
+//!
+//! A marker is retried until it is committed, its topic is deleted, or its coordinator is replaced.
+//! The markers in here are bounded by the coordinators' state: each id has one order at most.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Actor, Addr, AsyncContext, Context, Handler, Message};
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic,
+};
+use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use ottla_metadata::{CONSUMER_OFFSETS, MetadataImage};
+use ottla_runtime::{
+    Child, DeadlineDriver, ExitNotice, LastResort, ReplyPort, Route, monotonic_ms, tell,
+};
+use ottla_wire::base::{BrokerId, HashMap, TimerWheel, TopicPartition};
+use ottla_wire::record::Marker;
+
+use super::backlog::Order;
+use super::{TransactionHost, wire_topic};
+use crate::partition::messages::{Append, AppendReply};
+
+/// The tagged field of a marker in a request that says that it has a bumped epoch. Version 2 of the
+/// request has a field for this (KIP-1228), but `kafka-protocol` lacks that version.
+pub(crate) const TRANSACTION_VERSION_TAG: i32 = 10_000;
+
+/// The most requests in flight to one broker. Markers that arrive meanwhile share the next one.
+const REQUESTS_PER_BROKER: usize = 4;
+
+/// The most markers in one request.
+const MARKERS_PER_REQUEST: usize = 1_000;
+
+/// How long one attempt waits for the commit of its markers.
+const ATTEMPT_TIMEOUT_MS: u32 = 30_000;
+
+const FIRST_BACKOFF_MS: u64 = 5;
+const MAX_BACKOFF_MS: u64 = 250;
+
+/// How long a partition must be missing from a recent image to count as deleted. The previous
+/// coordinator may have known of a new topic a moment before this broker does.
+const DELETED_AFTER_MS: u64 = 1_000;
+
+/// The shortest time between two warnings, and the age of a marker that causes one.
+const WARNING_INTERVAL_MS: u64 = 30_000;
+
+/// The address of the sender, replaced at each restart.
+pub(super) type SenderAddr = Arc<ArcSwapOption<Addr<MarkerSender>>>;
+
+/// Starts the sender, which publishes its address in `addr`.
+pub(super) fn start(host: &Arc<TransactionHost>, addr: &SenderAddr) {
+    let (own, addr) = (Arc::clone(host), Arc::clone(addr));
+    let core = host.supervisor.cores().count() - 1;
+    let child = Child::new("marker sender", core, LastResort::KeepTrying, move |ctx, notice| {
+        MarkerSender {
+            host: Arc::clone(&own),
+            addr: Arc::new(ctx.address()),
+            destinations: BTreeMap::new(),
+            retries: TimerWheel::new(),
+            deadlines: DeadlineDriver::new(),
+            next_warning_ms: 0,
+            _exit_notice: notice,
+        }
+    });
+    let publish = move |route: Route<MarkerSender>| addr.store(Some(route.addr));
+    host.supervisor.start(child.publish(publish));
+}
+
+/// Writes a marker to a partition of this broker, and calls `done` when it is committed.
+pub(crate) fn write_local(
+    host: &TransactionHost,
+    partition: &TopicPartition,
+    marker: Marker,
+    bumps_epoch: bool,
+    done: impl FnOnce(Result<(), ResponseError>) + Send + 'static,
+) {
+    if *partition.topic == *CONSUMER_OFFSETS {
+        return host.groups.write_marker(partition.partition, marker, bumps_epoch, done);
+    }
+    let reply = ReplyPort::new(|reply: AppendReply| done(reply.map(drop).map_err(|it| it.code)));
+    host.partitions.send(partition, Append::marker(marker, bumps_epoch, ATTEMPT_TIMEOUT_MS, reply));
+}
+
+/// Sent by a transaction coordinator to the marker sender, with `tell`, once a decision is
+/// committed. The coordinator is notified when the order is dropped.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct SendMarkers(pub(super) Arc<Order>);
+
+/// Sent to the marker sender, with `tell`, when an attempt has ended. No reply.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct MarkersAttempted {
+    /// The broker that the request went to; `None` for a local partition.
+    broker: Option<BrokerId>,
+    failed: Vec<Delivery>,
+}
+
+/// The marker for one partition.
+struct Delivery {
+    order: Arc<Order>,
+    partition: TopicPartition,
+    since_ms: u64,
+    backoff_ms: u64,
+    /// Since when the partition has been missing from the image.
+    missing_since_ms: Option<u64>,
+    /// Why the last attempt failed.
+    error: Option<ResponseError>,
+}
+
+impl Delivery {
+    /// Takes the result of an attempt, and returns the delivery if it needs another.
+    fn settle(self, result: Result<(), ResponseError>) -> Option<Self> {
+        match result {
+            // With a newer epoch in the partition, this marker must have been written before.
+            Ok(()) | Err(ResponseError::InvalidProducerEpoch) => {
+                self.order.count_written();
+                None
+            }
+            Err(error) => Some(Self { error: Some(error), ..self }),
+        }
+    }
+}
+
+#[derive(Default)]
+struct Destination {
+    queue: VecDeque<Delivery>,
+    in_flight: usize,
+}
+
+/// Sends the markers of all transaction coordinators of this broker.
+///
+/// Runs on the last core, owned by the supervisor; never blocks. After a restart the coordinators
+/// send their orders again.
+pub(super) struct MarkerSender {
+    host: Arc<TransactionHost>,
+    addr: Arc<Addr<Self>>,
+    destinations: BTreeMap<BrokerId, Destination>,
+    retries: TimerWheel<Delivery>,
+    deadlines: DeadlineDriver,
+    next_warning_ms: u64,
+    _exit_notice: ExitNotice,
+}
+
+impl Actor for MarkerSender {
+    type Context = Context<Self>;
+}
+
+impl Handler<SendMarkers> for MarkerSender {
+    type Result = ();
+
+    fn handle(&mut self, SendMarkers(order): SendMarkers, ctx: &mut Context<Self>) {
+        let (image, now) = (self.host.image.load_full(), monotonic_ms());
+        for partition in order.markers.partitions.iter() {
+            let delivery = Delivery {
+                order: Arc::clone(&order),
+                partition: partition.clone(),
+                since_ms: now,
+                backoff_ms: FIRST_BACKOFF_MS,
+                missing_since_ms: None,
+                error: None,
+            };
+            self.route(now, &image, delivery);
+        }
+        self.flush(ctx);
+    }
+}
+
+impl Handler<MarkersAttempted> for MarkerSender {
+    type Result = ();
+
+    fn handle(&mut self, attempted: MarkersAttempted, ctx: &mut Context<Self>) {
+        if let Some(broker) = attempted.broker {
+            self.destinations.get_mut(&broker).expect("a request was in flight").in_flight -= 1;
+        }
+        let now = monotonic_ms();
+        for delivery in attempted.failed {
+            self.retry_later(now, delivery);
+        }
+        self.flush(ctx);
+    }
+}
+
+impl MarkerSender {
+    /// Starts an attempt at the partition's current leader.
+    fn route(&mut self, now: u64, image: &MetadataImage, mut delivery: Delivery) {
+        if !delivery.order.is_current() {
+            return;
+        }
+        let partition = image.partition(&delivery.partition.topic, delivery.partition.partition);
+        delivery.missing_since_ms = (partition.is_none() && self.host.has_lease())
+            .then(|| delivery.missing_since_ms.unwrap_or(now));
+        if delivery.missing_since_ms.is_some_and(|since| now - since >= DELETED_AFTER_MS) {
+            return delivery.order.count_written();
+        }
+        match partition.filter(|it| it.has_leader()).map(|it| it.leader) {
+            Some(leader) if leader == self.host.broker_id => self.send_local(delivery),
+            Some(leader) => self.destinations.entry(leader).or_default().queue.push_back(delivery),
+            None => {
+                delivery.error = Some(ResponseError::LeaderNotAvailable);
+                self.retry_later(now, delivery);
+            }
+        }
+    }
+
+    fn send_local(&self, delivery: Delivery) {
+        let (addr, partition) = (Arc::clone(&self.addr), delivery.partition.clone());
+        let (marker, bumps_epoch) = (delivery.order.marker(), delivery.order.bumps_epoch());
+        write_local(&self.host, &partition, marker, bumps_epoch, move |result| {
+            if let Some(failed) = delivery.settle(result) {
+                tell(&addr, MarkersAttempted { broker: None, failed: vec![failed] });
+            }
+        });
+    }
+
+    fn retry_later(&mut self, now: u64, mut delivery: Delivery) {
+        if now - delivery.since_ms >= WARNING_INTERVAL_MS && now >= self.next_warning_ms {
+            self.next_warning_ms = now + WARNING_INTERVAL_MS;
+            tracing::warn!(
+                transactional_id = ?delivery.order.markers.transactional_id,
+                partition = %delivery.partition,
+                error = ?delivery.error,
+                waited_ms = now - delivery.since_ms,
+                "cannot write a transaction marker; retrying until the partition accepts it"
+            );
+        }
+        let due = now + delivery.backoff_ms;
+        delivery.backoff_ms = MAX_BACKOFF_MS.min(2 * delivery.backoff_ms);
+        self.retries.insert(due, delivery);
+    }
+
+    fn retry_due(&mut self, ctx: &mut Context<Self>) {
+        self.deadlines.fired();
+        let (image, now) = (self.host.image.load_full(), monotonic_ms());
+        while let Some(delivery) = self.retries.next_due(now) {
+            self.route(now, &image, delivery);
+        }
+        self.flush(ctx);
+    }
+
+    /// Sends what is queued for other brokers, and arms the timer for retries.
+    fn flush(&mut self, ctx: &mut Context<Self>) {
+        for (&broker, Destination { queue, in_flight }) in &mut self.destinations {
+            while *in_flight < REQUESTS_PER_BROKER && !queue.is_empty() {
+                let next = queue.drain(..queue.len().min(MARKERS_PER_REQUEST));
+                let batch: Vec<_> = next.filter(|it| it.order.is_current()).collect();
+                if batch.is_empty() {
+                    continue;
+                }
+                *in_flight += 1;
+                let addr = Arc::clone(&self.addr);
+                let timeout = Duration::from_millis(ATTEMPT_TIMEOUT_MS.into());
+                self.host.brokers.send(broker, 1..=1, request(&batch), timeout, move |response| {
+                    let failed = settle_all(batch, &response.unwrap_or_default());
+                    tell(&addr, MarkersAttempted { broker: Some(broker), failed });
+                });
+            }
+        }
+        self.deadlines.arm(ctx, self.retries.next_deadline(), Self::retry_due);
+    }
+}
+
+fn request(batch: &[Delivery]) -> WriteTxnMarkersRequest {
+    // A response identifies a marker by its producer id, so each transaction must appear once.
+    let mut markers = BTreeMap::new();
+    for Delivery { order, partition, .. } in batch {
+        let entry = markers.entry(order.markers.producer.id).or_insert_with(|| writable(order));
+        match entry.topics.last_mut().filter(|topic| topic.name.as_str() == &*partition.topic) {
+            Some(topic) => topic.partition_indexes.push(partition.partition),
+            None => entry.topics.push(
+                WritableTxnMarkerTopic::default()
+                    .with_name(wire_topic(&partition.topic))
+                    .with_partition_indexes(vec![partition.partition]),
+            ),
+        }
+    }
+    WriteTxnMarkersRequest::default().with_markers(markers.into_values().collect())
+}
+
+fn writable(order: &Order) -> WritableTxnMarker {
+    let marker = order.marker();
+    let mut writable = WritableTxnMarker::default()
+        .with_producer_id(marker.producer_id.0.into())
+        .with_producer_epoch(marker.producer_epoch.0)
+        .with_transaction_result(marker.commit)
+        .with_coordinator_epoch(marker.coordinator_epoch);
+    if order.bumps_epoch() {
+        writable.unknown_tagged_fields.insert(TRANSACTION_VERSION_TAG, Bytes::from_static(&[2]));
+    }
+    writable
+}
+
+/// Returns the deliveries that `response` does not confirm.
+fn settle_all(batch: Vec<Delivery>, response: &WriteTxnMarkersResponse) -> Vec<Delivery> {
+    let mut codes = HashMap::default();
+    for marker in &response.markers {
+        for topic in &marker.topics {
+            for it in &topic.partitions {
+                let key = (marker.producer_id.0, topic.name.as_str(), it.partition_index);
+                codes.insert(key, it.error_code);
+            }
+        }
+    }
+    let settle = |delivery: Delivery| {
+        let TopicPartition { topic, partition } = &delivery.partition;
+        let code = codes.get(&(delivery.order.markers.producer.id.0, &**topic, *partition));
+        let error = code.map_or(Some(ResponseError::NetworkException), |code| {
+            ResponseError::try_from_code(*code)
+        });
+        delivery.settle(error.map_or(Ok(()), Err))
+    };
+    batch.into_iter().filter_map(settle).collect()
+}

@@ -1,0 +1,177 @@
+//! `TransactionSweeper`: aborts hanging transactions in the partitions that this broker leads.
+//!
+//! A transaction hangs if a partition has its records and no coordinator owes the partition a
+//! marker. That takes a loss of acknowledged writes, such as a power failure of the only replica,
+//! or a directory taken over from Kafka. It would stop `read_committed` consumers for ever.
+//!
+//! A coordinator records a partition before the first write, and forgets it only after the marker.
+//! So a transaction hangs if it is open both before and after its coordinator has disowned it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Actor, ActorFutureExt, AsyncContext, Context, WrapFuture};
+use ottla_coordinator::transaction::{ListFilter, Producer, TransactionState, TransactionalId};
+use ottla_runtime::{Child, ExitNotice, LastResort, ReplyPort, run_later};
+use ottla_wire::base::{Offset, TopicPartition};
+use ottla_wire::record::Marker;
+
+use super::markers::write_local;
+use super::{TransactionHost, TransactionsHandle};
+use crate::controller::CONTROL_CORE;
+use crate::partition::messages::DescribeProducers;
+
+/// The pause between two sweeps. Only transactions that were open during all of it are checked: it
+/// is longer than the lease of a replaced coordinator, which knows nothing of newer transactions.
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// The most producers that one request to the coordinators asks about.
+const PRODUCERS_PER_LOOKUP: usize = 1_000;
+
+pub(super) fn start(transactions: &TransactionsHandle) {
+    let own = transactions.clone();
+    let factory = move |_: &mut _, notice| TransactionSweeper {
+        transactions: own.clone(),
+        unstable: BTreeMap::new(),
+        _exit_notice: notice,
+    };
+    let child = Child::new("transaction sweeper", CONTROL_CORE, LastResort::KeepTrying, factory);
+    transactions.0.host.supervisor.start(child);
+}
+
+/// Looks for hanging transactions at an interval.
+///
+/// Runs on the control core, owned by the supervisor; never blocks, and receives no messages. A
+/// restart delays the next sweep.
+struct TransactionSweeper {
+    transactions: TransactionsHandle,
+    /// The high watermarks of the led partitions that had an open transaction at the last sweep.
+    unstable: BTreeMap<TopicPartition, Offset>,
+    _exit_notice: ExitNotice,
+}
+
+impl Actor for TransactionSweeper {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        self.sweep(ctx);
+    }
+}
+
+impl TransactionSweeper {
+    fn sweep(&mut self, ctx: &mut Context<Self>) {
+        let host = &self.transactions.0.host;
+        let image = host.image.load();
+        let before = std::mem::take(&mut self.unstable);
+        let mut stalled = Vec::new();
+        for partition in host.partitions.list() {
+            let stable = host.partitions.last_stable_offset(&partition);
+            let offsets = stable.zip(host.partitions.high_watermark(&partition));
+            let Some((stable, end)) = offsets.filter(|(stable, end)| stable < end) else {
+                continue;
+            };
+            let state = image.partition(&partition.topic, partition.partition);
+            if state.is_some_and(|state| state.leader == host.broker_id) {
+                if let Some(old_end) = before.get(&partition).filter(|old_end| stable < **old_end) {
+                    stalled.push((partition.clone(), *old_end));
+                }
+                self.unstable.insert(partition, end);
+            }
+        }
+        let checked = check(self.transactions.clone(), stalled).into_actor(self);
+        ctx.spawn(checked.map(|(), _, ctx| {
+            run_later(ctx, INTERVAL, Self::sweep);
+        }));
+    }
+}
+
+/// A transaction that is open in a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Open {
+    partition: TopicPartition,
+    producer: Producer,
+    first_offset: Offset,
+    /// The coordinator epoch of the producer's last marker in the partition, or -1.
+    coordinator_epoch: i32,
+}
+
+/// Checks the transactions that start below the given offset in each partition.
+async fn check(transactions: TransactionsHandle, stalled: Vec<(TopicPartition, Offset)>) {
+    let mut suspects = Vec::new();
+    for (partition, below) in stalled {
+        let open = open_transactions(&transactions.0.host, &partition).await;
+        suspects.extend(open.into_iter().filter(|it| it.first_offset < below));
+    }
+    for suspects in suspects.chunks(PRODUCERS_PER_LOOKUP) {
+        let producer_ids: BTreeSet<_> = suspects.iter().map(|it| it.producer.id).collect();
+        let count = producer_ids.len();
+        let all = ListFilter { producer_ids: Some(producer_ids), ..ListFilter::default() };
+        // Most suspects are merely long, and open transactions are much cheaper to list.
+        let states = TransactionState::ALL.into_iter().filter(|it| it.is_open()).collect();
+        let open = ListFilter { states: Some(states), ..all.clone() };
+        let mut ids = transactions.list_everywhere(open).await;
+        if ids.as_ref().is_some_and(|ids| ids.len() < count) {
+            ids = transactions.list_everywhere(all).await;
+        }
+        let Some(ids) = ids else { return };
+        for suspect in suspects {
+            abort_if_hanging(&transactions, suspect, ids.get(&suspect.producer.id)).await;
+        }
+    }
+}
+
+async fn open_transactions(host: &TransactionHost, partition: &TopicPartition) -> Vec<Open> {
+    let (reply, producers) = ReplyPort::oneshot();
+    host.partitions.send(partition, DescribeProducers { reply });
+    let producers = producers.await.unwrap_or_default().into_iter();
+    let open = producers.filter(|it| it.current_txn_start != Offset::NONE).map(|it| Open {
+        partition: partition.clone(),
+        producer: Producer { id: it.producer_id, epoch: it.producer_epoch },
+        first_offset: it.current_txn_start,
+        coordinator_epoch: it.coordinator_epoch,
+    });
+    open.collect()
+}
+
+/// `id` is the transactional id of the suspect's producer, if any coordinator has one. Returns
+/// `None` if nothing was aborted.
+async fn abort_if_hanging(
+    transactions: &TransactionsHandle,
+    suspect: &Open,
+    id: Option<&TransactionalId>,
+) -> Option<()> {
+    let (host, Open { partition, producer, .. }) = (Arc::clone(&transactions.0.host), suspect);
+    let known = match id {
+        Some(id) => Some(transactions.describe_anywhere(id, partition).await?),
+        None => None,
+    };
+    if known.as_ref().is_some_and(|it| it.owes_marker)
+        || !open_transactions(&host, partition).await.contains(suspect)
+    {
+        return None;
+    }
+    // A producer that still has this epoch could add records to the hanging transaction, and then
+    // commit without them.
+    if let Some((id, known)) = id.zip(known).filter(|(_, known)| known.producer == *producer) {
+        transactions.bump_anywhere(id, &known).await?;
+    }
+    let marker = Marker {
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
+        coordinator_epoch: suspect.coordinator_epoch.max(0),
+        commit: false,
+    };
+    let (reply, written) = ReplyPort::oneshot();
+    write_local(&host, partition, marker, false, |result| reply.send(result.ok()));
+    written.await?;
+    tracing::warn!(
+        %partition,
+        transactional_id = ?id,
+        producer_id = %producer.id,
+        producer_epoch = %producer.epoch,
+        first_offset = %suspect.first_offset,
+        "aborted a hanging transaction, for which no coordinator would send a marker"
+    );
+    Some(())
+}

@@ -1,0 +1,332 @@
+//! The transaction coordinator, request by request: error codes, failovers and hanging
+//! transactions.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use kafka_protocol::error::ResponseError as E;
+use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, DescribeTransactionsRequest, EndTxnRequest,
+    FindCoordinatorRequest, InitProducerIdRequest, ListOffsetsRequest, ListTransactionsRequest,
+    ProduceRequest,
+};
+use kafka_protocol::protocol::StrBytes;
+use ottla_integration::raw::{self, RawClient};
+use ottla_integration::wait::wait_for;
+use ottla_integration::{OttlaCluster, OttlaOptions, OttlaProcess};
+use ottla_wire::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use ottla_wire::record::{BatchBuilder, Compression};
+
+use crate::cluster_faults::{command_output, wait_for_line};
+
+const STATE: &str = "__transaction_state";
+const LIMIT: Duration = Duration::from_secs(60);
+
+fn options() -> OttlaOptions {
+    OttlaOptions::default()
+        .set("transaction.state.log.num.partitions", 3)
+        .set("offsets.topic.num.partitions", 1)
+}
+
+fn text<T: From<StrBytes>>(text: &str) -> T {
+    StrBytes::from_string(text.to_owned()).into()
+}
+
+fn connect(port: u16) -> RawClient {
+    RawClient::connect(port).expect("a connection")
+}
+
+fn is_retriable(code: i16) -> bool {
+    E::try_from_code(code).is_some_and(|error| error.is_retriable())
+}
+
+/// A transactional producer that sends each request to the current coordinator.
+#[derive(Clone)]
+struct Producer {
+    /// The port of a broker that stays up.
+    bootstrap: u16,
+    name: String,
+    id: i64,
+    epoch: i16,
+}
+
+impl Producer {
+    fn init(bootstrap: u16, name: &str) -> Self {
+        let unknown = Self { bootstrap, name: name.to_owned(), id: -1, epoch: -1 };
+        wait_for("a producer id", LIMIT, || {
+            let response = unknown.coordinator().call(5, &unknown.init_request()).ok()?;
+            let (id, epoch) = (response.producer_id.0, response.producer_epoch);
+            (response.error_code == 0).then(|| Self { id, epoch, ..unknown.clone() })
+        })
+    }
+
+    fn init_request(&self) -> InitProducerIdRequest {
+        InitProducerIdRequest::default()
+            .with_transactional_id(Some(text(&self.name)))
+            .with_transaction_timeout_ms(600_000)
+            .with_producer_id(self.id.into())
+            .with_producer_epoch(self.epoch)
+    }
+
+    /// The coordinator's node id, and a connection to it.
+    fn find_coordinator(&self) -> (u64, RawClient) {
+        let request = FindCoordinatorRequest::default().with_key(text(&self.name)).with_key_type(1);
+        wait_for("a coordinator", LIMIT, || {
+            let found = connect(self.bootstrap).call(3, &request).ok()?;
+            let client = RawClient::connect(u16::try_from(found.port).ok()?).ok()?;
+            Some((u64::try_from(found.node_id.0).ok()?, client))
+        })
+    }
+
+    fn coordinator(&self) -> RawClient {
+        self.find_coordinator().1
+    }
+
+    /// Adds partition 0 of each topic, and returns the error codes.
+    fn add(&self, version: i16, topics: &[&str]) -> Vec<i16> {
+        let topics = topics.iter().map(|topic| {
+            AddPartitionsToTxnTopic::default().with_name(text(topic)).with_partitions(vec![0])
+        });
+        let request = AddPartitionsToTxnRequest::default()
+            .with_v3_and_below_transactional_id(text(&self.name))
+            .with_v3_and_below_producer_id(self.id.into())
+            .with_v3_and_below_producer_epoch(self.epoch)
+            .with_v3_and_below_topics(topics.collect());
+        let response = self.coordinator().call(version, &request).expect("a response");
+        let topics = response.results_by_topic_v3_and_below.iter();
+        topics.map(|topic| topic.results_by_partition[0].partition_error_code).collect()
+    }
+
+    fn add_offsets(&self, version: i16) -> i16 {
+        let request = AddOffsetsToTxnRequest::default()
+            .with_transactional_id(text(&self.name))
+            .with_producer_id(self.id.into())
+            .with_producer_epoch(self.epoch)
+            .with_group_id(text("g"));
+        self.coordinator().call(version, &request).expect("a response").error_code
+    }
+
+    /// Writes the epoch's first record to partition 0 of `topic`, and returns the error code.
+    fn write(&self, version: i16, port: u16, topic: &str) -> i16 {
+        let builder =
+            BatchBuilder::new().producer(ProducerId(self.id), ProducerEpoch(self.epoch), 0);
+        let mut builder = builder.transactional();
+        builder.push(raw::now_ms(), None, Some(b"v"), &[]);
+        let batch = builder.build(Offset::ZERO, LeaderEpoch::NONE, Compression::None);
+        let data = vec![PartitionProduceData::default().with_records(Some(batch))];
+        let topic = TopicProduceData::default().with_name(text(topic)).with_partition_data(data);
+        let request = ProduceRequest::default()
+            .with_transactional_id(Some(text(&self.name)))
+            .with_acks(-1)
+            .with_timeout_ms(30_000)
+            .with_topic_data(vec![topic]);
+        wait_for("a final result", LIMIT, || {
+            let response = connect(port).call(version, &request).expect("a response");
+            Some(response.responses[0].partition_responses[0].error_code)
+                .filter(|code| !is_retriable(*code))
+        })
+    }
+
+    /// Commits, adopts the next epoch, and returns the error code.
+    fn commit(&mut self, version: i16) -> i16 {
+        let request = EndTxnRequest::default()
+            .with_transactional_id(text(&self.name))
+            .with_producer_id(self.id.into())
+            .with_producer_epoch(self.epoch)
+            .with_committed(true);
+        let response = wait_for("a final result", LIMIT, || {
+            self.coordinator()
+                .call(version, &request)
+                .ok()
+                .filter(|it| !is_retriable(it.error_code))
+        });
+        if version >= 5 && response.error_code == 0 {
+            (self.id, self.epoch) = (response.producer_id.0, response.producer_epoch);
+        }
+        response.error_code
+    }
+
+    #[track_caller]
+    fn wait_for_state(&self, state: &str) {
+        let ids = vec![text(&self.name)];
+        let request = DescribeTransactionsRequest::default().with_transactional_ids(ids);
+        wait_for(state, LIMIT, || {
+            let response = self.coordinator().call(0, &request).ok()?;
+            (response.transaction_states[0].transaction_state.as_str() == state).then_some(())
+        });
+    }
+}
+
+/// The last stable offset of partition 0 of `topic`, or -1.
+fn stable_offset(port: u16, topic: &str) -> i64 {
+    let latest = vec![ListOffsetsPartition::default().with_timestamp(-1)];
+    let topic = ListOffsetsTopic::default().with_name(text(topic)).with_partitions(latest);
+    let request = ListOffsetsRequest::default()
+        .with_replica_id((-1).into())
+        .with_isolation_level(1)
+        .with_topics(vec![topic]);
+    connect(port).call(5, &request).expect("a response").topics[0].partitions[0].offset
+}
+
+#[track_caller]
+fn wait_for_stable_offset(port: u16, topic: &str, offset: i64) {
+    wait_for("the marker", LIMIT, || (stable_offset(port, topic) == offset).then_some(()));
+}
+
+fn create_on(node: u64, topic: &str, bootstrap: &str) {
+    let create = format!("topics --create --topic {topic} --replica-assignment {node}");
+    let output = command_output(&create, bootstrap);
+    assert!(output.contains("Created"), "{output}");
+}
+
+fn broker_with_topic(options: OttlaOptions) -> OttlaProcess {
+    let broker = options.start();
+    assert_eq!(connect(broker.port()).create_topic("t", 1).expect("a response"), 0);
+    broker
+}
+
+#[test]
+fn a_fenced_producer_gets_the_code_of_its_request_version() {
+    let broker = broker_with_topic(options());
+    let mut old = Producer::init(broker.port(), "tx");
+    assert_eq!((old.add(3, &["t"]), old.add_offsets(3)), (vec![0], 0));
+    assert_eq!(old.write(9, broker.port(), "t"), 0);
+    let new = Producer::init(broker.port(), "tx");
+    assert_eq!((new.id, new.epoch), (old.id, old.epoch + 2));
+    assert_eq!(stable_offset(broker.port(), "t"), 2);
+    for (version, error) in [(1, E::InvalidProducerEpoch), (2, E::ProducerFenced)] {
+        assert_eq!(old.add(version, &["t"]), [error.code()]);
+        assert_eq!([old.add_offsets(version), old.commit(version)], [error.code(); 2]);
+        let renewed = old.coordinator().call(version + 2, &old.init_request()).expect("a response");
+        assert_eq!(renewed.error_code, error.code());
+    }
+    assert_eq!(old.write(12, broker.port(), "t"), E::InvalidProducerEpoch.code());
+}
+
+#[test]
+fn bad_requests_start_no_transaction_and_leave_the_topic_alone() {
+    let broker = broker_with_topic(options());
+    let mut producer = Producer::init(broker.port(), "tx");
+    let errors = [E::OperationNotAttempted, E::UnknownTopicOrPartition, E::InvalidTopicException];
+    assert_eq!(producer.add(3, &["t", "none", STATE]), errors.map(|it| it.code()));
+    assert_eq!(producer.write(10, broker.port(), "t"), E::InvalidTxnState.code());
+    assert_eq!(producer.write(11, broker.port(), "t"), E::TransactionAbortable.code());
+    assert_eq!(producer.commit(5), E::InvalidTxnState.code());
+    let mut client = connect(broker.port());
+    let long = producer.init_request().with_transaction_timeout_ms(900_001);
+    let code = client.call(5, &long).expect("a response").error_code;
+    assert_eq!(code, E::InvalidTransactionTimeout.code());
+    producer.wait_for_state("Empty");
+
+    client.send_batch(STATE, 0, 1, raw::batch(None, &[Bytes::new()])).expect("sent");
+    assert_eq!(client.produced().expect("a response").error, E::InvalidTopicException.code());
+    let grow = format!("topics --alter --topic {STATE} --partitions 9");
+    let refused = command_output(&grow, &broker.bootstrap());
+    assert!(refused.contains("would lose their transactions"), "{refused}");
+}
+
+#[test]
+fn listings_are_filtered() {
+    let broker = broker_with_topic(options());
+    let [first, _, _] = ["a-1", "a-2", "ba-1"].map(|name| Producer::init(broker.port(), name));
+    assert_eq!(first.add(3, &["t"]), [0]);
+    let list = |request| connect(broker.port()).call(2, &request).expect("a response");
+    let all = ListTransactionsRequest::default;
+    let matching = |pattern| list(all().with_transactional_id_pattern(Some(text(pattern))));
+    assert_eq!(list(all()).transaction_states.len(), 3);
+    assert_eq!(matching("a-.").transaction_states.len(), 2);
+    assert_eq!(matching("a)(b").error_code, E::InvalidRegularExpression.code());
+    let by_state = list(all().with_state_filters(["Ongoing", "Dead", "Late"].map(text).into()));
+    let by_id = list(all().with_producer_id_filters(vec![first.id.into()]));
+    assert_eq!(by_state.unknown_state_filters, [text::<StrBytes>("Late")]);
+    assert_eq!(
+        (by_id.transaction_states.len(), &by_id.transaction_states),
+        (1, &by_state.transaction_states)
+    );
+}
+
+#[test]
+fn transactions_wait_for_the_metadata_level() {
+    let broker = options().set("ottla.metadata.level.auto.upgrade", false).start();
+    let request = FindCoordinatorRequest::default().with_key(text("tx")).with_key_type(1);
+    let found = connect(broker.port()).call(3, &request).expect("a response");
+    assert_eq!(found.error_code, E::CoordinatorNotAvailable.code());
+    wait_for_line("transactions need ottla.metadata.level 3", || broker.log());
+    command_output("features upgrade --feature ottla.metadata.level=3", &broker.bootstrap());
+    assert_eq!(Producer::init(broker.port(), "tx").epoch, 0);
+}
+
+#[test]
+fn a_transaction_survives_a_crash_and_the_deletion_of_one_of_its_topics() {
+    let mut broker = broker_with_topic(options());
+    create_on(1, "gone", &broker.bootstrap());
+    let mut producer = Producer::init(broker.port(), "tx");
+    assert_eq!(["t", "gone"].map(|topic| producer.write(12, broker.port(), topic)), [0, 0]);
+    broker.crash();
+    producer.bootstrap = broker.port();
+    command_output("topics --delete --topic gone", &broker.bootstrap());
+    assert_eq!(stable_offset(broker.port(), "t"), 0);
+    assert_eq!(producer.commit(5), 0);
+    producer.wait_for_state("CompleteCommit");
+    assert_eq!(stable_offset(broker.port(), "t"), 2);
+}
+
+#[test]
+fn a_new_coordinator_sends_the_markers_of_a_topic_that_grew_from_one_replica() {
+    let options = options();
+    let mut cluster = OttlaCluster::start_single(&options);
+    let mut producer = Producer::init(cluster.node(1).port(), "tx");
+    cluster.join(&options, true);
+    cluster.join(&options, true);
+    cluster.wait_for_isr(STATE, 3);
+    let bootstrap = cluster.node(2).bootstrap();
+    let quorum = "metadata-quorum describe --replication";
+    wait_for_line("2", || {
+        command_output(quorum, &bootstrap).matches("Follower").count().to_string()
+    });
+    producer.bootstrap = cluster.node(2).port();
+    for (node, topic) in [(2, "up"), (3, "down")] {
+        create_on(node, topic, &bootstrap);
+        assert_eq!(producer.write(12, cluster.node(node).port(), topic), 0);
+    }
+
+    cluster.node(3).stop();
+    assert_eq!(producer.commit(5), 0);
+    wait_for_stable_offset(producer.bootstrap, "up", 2);
+    producer.wait_for_state("PrepareCommit");
+    assert_eq!(producer.find_coordinator().0, 1);
+    cluster.node(1).kill();
+    cluster.start_again(&[1, 3]);
+    producer.wait_for_state("CompleteCommit");
+    wait_for_stable_offset(cluster.node(3).port(), "down", 2);
+    assert_eq!(producer.write(12, cluster.node(3).port(), "down"), 0);
+}
+
+/// Without verification, a write outside a transaction leaves what a lost marker would.
+#[test]
+fn hanging_transactions_are_aborted_and_long_ones_are_not() {
+    let options = options().set("transaction.partition.verification.enable", false);
+    let mut cluster = OttlaCluster::start(3, &options);
+    let (port, bootstrap) = (cluster.node(1).port(), cluster.node(1).bootstrap());
+    create_on(1, "long", &bootstrap);
+    create_on(1, "hanging", &bootstrap);
+    // These ids belong to different partitions, so local and remote coordinators are asked.
+    let long = ["a", "b", "c"].map(|name| Producer::init(port, name));
+    let hanging = ["d", "e", "f"].map(|name| Producer::init(port, name));
+    let unknown = Producer { id: 1 << 40, ..hanging[0].clone() };
+    assert!(long.iter().all(|it| it.write(12, port, "long") == 0));
+    assert!(hanging.iter().chain([&unknown]).all(|it| it.write(9, port, "hanging") == 0));
+
+    wait_for_stable_offset(port, "hanging", 8);
+    assert_eq!(stable_offset(port, "long"), 0);
+    for producer in hanging {
+        assert_eq!(producer.add(3, &["hanging"]), [E::ProducerFenced.code()]);
+        let renewed = producer.coordinator().call(5, &producer.init_request()).expect("a response");
+        assert_eq!((renewed.error_code, renewed.producer_epoch), (0, producer.epoch + 1));
+    }
+    assert_eq!(long.map(|mut it| it.commit(5)), [0; 3]);
+    wait_for_stable_offset(port, "long", 6);
+}
