@@ -20,14 +20,14 @@ enum Action {
 }
 
 fn action() -> impl Strategy<Value = Action> {
-    let flag = any::<bool>;
+    let (flag, mostly) = (any::<bool>, prop::bool::weighted(0.8));
     prop_oneof![
         2 => flag().prop_map(|renews| Action::Init { renews }),
         6 => (0..3, flag()).prop_map(|(partition, v2)| Action::Add { partition, v2 }),
         5 => (flag(), flag()).prop_map(|(commit, v2)| Action::End { commit, v2 }),
         10 => Just(Action::CommitAppend),
         1 => flag().prop_map(|is_written| Action::LoseAppend { is_written }),
-        6 => prop::bool::weighted(0.8).prop_map(|are_written| Action::FinishMarkers { are_written }),
+        6 => mostly.prop_map(|are_written| Action::FinishMarkers { are_written }),
         1 => Just(Action::FailOver),
         2 => prop::sample::select(vec![1, 600, 6_000, EXPIRATION_MS]).prop_map(Action::Advance),
     ]
@@ -89,7 +89,8 @@ proptest! {
             prop_assert!(h.effects.len() <= 1);
             if let Some(markers) = h.effects.first() {
                 let decision = committed(&h).unwrap();
-                prop_assert_eq!(decision.state, if markers.commit { PrepareCommit } else { PrepareAbort });
+                let state = if markers.commit { PrepareCommit } else { PrepareAbort };
+                prop_assert_eq!(decision.state, state);
                 prop_assert_eq!(decision.producer, markers.producer);
                 prop_assert_eq!(&decision.partitions, &markers.partitions);
             }
