@@ -27,6 +27,8 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 mod traffic;
+#[cfg(test)]
+mod transaction_tests;
 mod wait;
 
 use std::sync::Arc;

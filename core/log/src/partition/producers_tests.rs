@@ -174,3 +174,24 @@ proptest! {
         prop_assert_eq!(recovered, states);
     }
 }
+
+#[test]
+fn open_transactions_are_never_evicted_and_are_limited_instead() {
+    let mut states = ProducerStates::bounded(DAY, 100);
+    let begin = |id| ProducerBatch { transactional: true, ..batch(id, 0, 0, id, 1) };
+    for id in 0..50 {
+        assert_eq!(states.check_transactional(&begin(id), None), Ok(()));
+        states.apply(&begin(id));
+    }
+    assert_eq!(
+        states.check_transactional(&begin(50), None),
+        Err(SequenceError::TooManyTransactions)
+    );
+    assert_eq!(states.check_transactional(&begin(49), None), Ok(()));
+    for id in 50..1000 {
+        states.apply(&batch(id, 0, 0, id, 1));
+        assert!(states.len() <= 100);
+    }
+    assert!((0..50).all(|id| states.get(ProducerId(id)).is_some()));
+    assert_eq!(states.first_open_offset(), Some(Offset(0)));
+}

@@ -388,3 +388,46 @@ fn a_leader_resigns_if_a_follower_has_more_of_its_own_epoch() {
     machine.set_lease_expired(false, &mut out);
     assert!(machine.admit(1).is_err(), "a renewed lease does not undo the resignation");
 }
+
+/// A transaction from offset 10 whose marker is at offset 11.
+fn short_transaction() -> [super::super::TransactionChange; 2] {
+    use super::super::{CompletedTxn, TransactionChange};
+    let txn = CompletedTxn { first_offset: Offset(10), last_offset: Offset(11) };
+    [
+        TransactionChange { first_open: Some(Offset(10)), completed: None },
+        TransactionChange { first_open: None, completed: Some(txn) },
+    ]
+}
+
+#[test]
+fn a_marker_counts_when_the_high_watermark_has_passed_it() {
+    let mut machine = opened(leadership(1, 0, &IDS[..2]), 1);
+    for (log_end, change) in (11..).zip(short_transaction()) {
+        machine.on_transaction_change(Offset(log_end), change);
+        append(&mut machine, log_end);
+    }
+    let mut out = Vec::new();
+    machine.on_follower_fetch(Tick::at(1), IDS[1], Offset(10), &mut out);
+    machine.on_watch_stable(poll(Offset(10), 1_000, RequestId(1), 7), &mut out);
+    machine.on_follower_fetch(Tick::at(1), IDS[1], Offset(11), &mut out);
+    assert_eq!((machine.limit(Isolation::ReadCommitted), &out), (Offset(10), &vec![]));
+    machine.on_follower_fetch(Tick::at(1), IDS[1], Offset(12), &mut out);
+    assert_eq!(machine.limit(Isolation::ReadCommitted), Offset(12));
+    assert_eq!(out, [Output::Wake { watcher: 7, reason: WakeReason::Changed }]);
+}
+
+#[test]
+fn a_follower_serves_committed_reads_up_to_its_own_last_stable_offset() {
+    let mut machine = opened(leadership(2, 0, &IDS), 1);
+    let mut unstable = super::super::UnstableOffsets::default();
+    short_transaction().into_iter().for_each(|change| unstable.apply(change));
+    let mut out = Vec::new();
+    machine.set_unstable_offsets(unstable);
+    machine.on_replicated(progress(12, 11), &mut out);
+    let read = ReadRequest::at(Offset(0), Isolation::ReadCommitted);
+    assert_eq!(machine.plan_follower_read(&read).map(|plan| plan.limit), Ok(Offset(10)));
+    machine.on_watch_stable(poll(Offset(10), 1_000, RequestId(1), 7), &mut out);
+    assert_eq!(out, []);
+    machine.on_replicated(progress(12, 12), &mut out);
+    assert_eq!(out, [Output::Wake { watcher: 7, reason: WakeReason::Changed }]);
+}

@@ -170,3 +170,48 @@ fn company_is_written_at_once_and_lost_at_once() {
         ]
     ));
 }
+
+#[test]
+fn a_batch_that_starts_a_segment_does_not_follow_a_failed_write() {
+    let disk = CrashDisk::new();
+    let mut log = log_on(&disk, 300);
+    let context = AppendContext::new(LeaderEpoch(0), AppendOrigin::Client);
+    let append = |sequence, records| {
+        (Records::from(batch(1, sequence, records).finish(Compression::None)), context)
+    };
+    let mut outcomes = Vec::new();
+    log.append_gathered(Tick::at(1_000), [append(0, 1)], &mut outcomes);
+    disk.fault_at(disk.calls(), Fault::NoSpace);
+    log.append_gathered(Tick::at(1_000), [append(1, 1), append(2, 10)], &mut outcomes);
+    assert!(matches!(outcomes[..], [Ok(_), Err(_), Err(_)]), "{outcomes:?}");
+    assert_eq!(log.log().log_end_offset(), Offset(1));
+}
+
+#[test]
+fn of_the_appends_that_expect_one_offset_only_the_first_is_written() {
+    let mut log = log_on(&CrashDisk::new(), 1 << 20);
+    let append = |id, sequence, expected: Option<i64>| {
+        let context = AppendContext::new(LeaderEpoch(0), AppendOrigin::Client);
+        let context = AppendContext { expected_offset: expected.map(Offset), ..context };
+        (Records::from(batch(id, sequence, 1).finish(Compression::None)), context)
+    };
+    let appends = [
+        append(-1, -1, None),
+        append(-1, -1, None),
+        append(1, 0, Some(2)),
+        append(2, 0, Some(2)),
+        // A batch that was sent behind the rejected one.
+        append(2, 1, None),
+        // A retry of the written batch, and the rejected batch's sequence used anew.
+        append(1, 0, Some(2)),
+        append(2, 0, Some(3)),
+    ];
+    let mut outcomes = Vec::new();
+    log.append_gathered(Tick::at(1_000), appends, &mut outcomes);
+    let offsets: Vec<_> =
+        outcomes.iter().map(|it| Some(it.as_ref().ok()?.first_offset.0)).collect();
+    assert_eq!(offsets, [Some(0), Some(1), Some(2), None, None, Some(2), Some(3)]);
+    let message = outcomes.remove(3).unwrap_err().to_string();
+    let mismatch = crate::storage::OffsetMismatch { expected: Offset(2), log_end: Offset(3) };
+    assert_eq!(crate::storage::OffsetMismatch::parse(&message), Some(mismatch));
+}

@@ -33,8 +33,20 @@ pub(super) fn open(disk: &CrashDisk, state: LogState) -> PartitionLog {
     open_with(disk, state, config())
 }
 
-fn open_with(disk: &CrashDisk, state: LogState, config: Arc<LogConfig>) -> PartitionLog {
-    let env = LogEnv { disk: Arc::new(disk.clone()), health: DirHealth::new(Path::new("/logs")) };
+pub(super) fn open_with(disk: &CrashDisk, state: LogState, config: Arc<LogConfig>) -> PartitionLog {
+    try_open_with(Arc::new(disk.clone()), state, config).expect("opens")
+}
+
+pub(super) fn try_open(disk: Arc<dyn Disk>, state: LogState) -> Result<PartitionLog, StorageError> {
+    try_open_with(disk, state, config())
+}
+
+fn try_open_with(
+    disk: Arc<dyn Disk>,
+    state: LogState,
+    config: Arc<LogConfig>,
+) -> Result<PartitionLog, StorageError> {
+    let env = LogEnv { disk, health: DirHealth::new(Path::new("/logs")) };
     let open = OpenLog {
         env,
         dir: Path::new(DIR),
@@ -44,7 +56,7 @@ fn open_with(disk: &CrashDisk, state: LogState, config: Arc<LogConfig>) -> Parti
         now: Tick::at(1000),
         progress: &RecoveryProgress::default(),
     };
-    PartitionLog::open(&open, rules()).expect("opens").0
+    PartitionLog::open(&open, rules()).map(|(log, _)| log)
 }
 
 pub(super) fn fresh() -> (CrashDisk, PartitionLog) {
