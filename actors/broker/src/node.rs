@@ -9,7 +9,9 @@ use arc_swap::ArcSwap;
 use kafka_protocol::error::ResponseError;
 use ottla_config::Settings;
 use ottla_coordinator::group::{Caller, Request, Response};
-use ottla_coordinator::transaction::{EndTransaction, InitProducer, Producer};
+use ottla_coordinator::transaction::{
+    AddMode, EndTransaction, InitProducer, Producer, TransactionalId,
+};
 use ottla_log::storage::Disk;
 use ottla_metadata::{ApiError, MetadataImage};
 use ottla_runtime::{Cores, MemoryBudget, Supervisor};
@@ -19,6 +21,7 @@ use crate::controller::ControllerHandle;
 use crate::controller::cluster::NodeIdentity;
 use crate::group::GroupsHandle;
 use crate::interbroker::BrokerClient;
+use crate::partition::messages::AppendConditions;
 use crate::partition::{FetchSessionCache, Partitions};
 use crate::protocol::{Listener, RequestCounts};
 use crate::replica::relocate::RelocationHandles;
@@ -113,6 +116,12 @@ impl Node {
         init: InitProducer,
     ) -> Result<Producer, ResponseError> {
         self.transactions.init(init).await
+    }
+
+    /// The conditions under which a partition appends a transactional batch of this id.
+    #[must_use]
+    pub fn transaction_conditions(&self, id: TransactionalId, mode: AddMode) -> AppendConditions {
+        self.transactions.append_conditions(id, mode)
     }
 
     /// EndTxn at a coordinator of this broker; returns the producer of the next transaction.

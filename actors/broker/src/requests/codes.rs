@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
     ListPartitionReassignmentsResponse, ListTransactionsResponse, MetadataResponse,
     OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse, OffsetForLeaderEpochResponse,
     ProduceResponse, RemoveRaftVoterResponse, SyncGroupResponse, UnregisterBrokerResponse,
-    UpdateFeaturesResponse,
+    UpdateFeaturesResponse, WriteTxnMarkersResponse,
 };
 
 /// A response whose error codes can be enumerated.
@@ -102,4 +102,5 @@ codes! {
     SyncGroupResponse: [error_code];
     UnregisterBrokerResponse: [error_code];
     UpdateFeaturesResponse: [error_code];
+    WriteTxnMarkersResponse: [markers topics partitions error_code];
 }

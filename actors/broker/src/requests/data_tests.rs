@@ -45,6 +45,8 @@ use crate::protocol::Server;
 mod leaving_tests;
 #[path = "memory_tests.rs"]
 mod memory_tests;
+#[path = "transactional_data_tests.rs"]
+mod transactional_data_tests;
 
 struct Client<S = TcpStream>(S);
 

@@ -7,6 +7,8 @@
 //! | 8 | per-record errors (KIP-467) |
 //! | 9 | flexible |
 //! | 10 | leader and endpoint on NOT_LEADER_OR_FOLLOWER (KIP-951) |
+//! | 11 | TRANSACTION_ABORTABLE (KIP-890) |
+//! | 12 | a transactional batch adds its partition to the transaction (KIP-890) |
 //! | 13 | topics by id (KIP-516) |
 //!
 //! The handler queues an append in each partition's mailbox, in request order. The response is sent
@@ -23,6 +25,7 @@ use kafka_protocol::messages::produce_response::{
 };
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 use kafka_protocol::protocol::StrBytes;
+use ottla_coordinator::transaction::{AddMode, TransactionVersion};
 use ottla_log::partition::PartitionError;
 use ottla_log::storage::{AppendInfo, AppendOrigin};
 use ottla_metadata::MetadataImage;
@@ -37,7 +40,7 @@ use super::offload::run_on_worker;
 use super::targets::{self, Target};
 use super::{Request, advertise};
 use crate::node::Node;
-use crate::partition::messages::Append;
+use crate::partition::messages::{Append, AppendConditions};
 use crate::protocol::Segment;
 use crate::storage::replies::{AppendRejected, AppendReply};
 
@@ -49,6 +52,10 @@ const TOPIC_IDS: i16 = 13;
 const LEADERS: i16 = 10;
 /// The first version whose response has per-record errors.
 const RECORD_ERRORS: i16 = 8;
+/// The first version whose clients know TRANSACTION_ABORTABLE.
+const ABORTABLE: i16 = 11;
+/// The first version of transaction version 2.
+const IMPLICIT_ADD: i16 = 12;
 
 /// The approximate memory in bytes to append to one partition and respond, excluding the records.
 const PARTITION_BYTES: usize = 256;
@@ -76,7 +83,12 @@ fn handle_single(request: Request, single: SingleProduce) {
         }
         ProducedTopic::Id(id) => targets::by_id(&node.image.load(), *id, partition),
     };
-    let zstd_rejected = version < ZSTD && is_zstd(&records);
+    let refusal = if is_transactional(&records) {
+        // This path only takes requests without a transactional id.
+        Some(no_transactional_id())
+    } else {
+        (version < ZSTD && is_zstd(&records)).then(no_zstd)
+    };
     let origin = origin(&request);
     let reply = ReplyPort::new(move |result: AppendReply| match result {
         Ok(_) if acks == 0 => request.reply.none(),
@@ -102,8 +114,8 @@ fn handle_single(request: Request, single: SingleProduce) {
             );
         }
     });
-    if zstd_rejected {
-        return reply.send(Err(no_zstd()));
+    if let Some(refusal) = refusal {
+        return reply.send(Err(refusal));
     }
     let timeout_ms = u32::try_from(timeout_ms).unwrap_or(0);
     let records = records.into();
@@ -164,6 +176,12 @@ fn no_zstd() -> AppendRejected {
     AppendRejected { code, ..PartitionError::UnknownPartition.into() }
 }
 
+fn no_transactional_id() -> AppendRejected {
+    let code = ResponseError::TransactionalIdAuthorizationFailed;
+    let message = Some("a transactional batch needs a transactional id in its request".to_owned());
+    AppendRejected { code, message, ..PartitionError::UnknownPartition.into() }
+}
+
 fn handle_any(mut request: Request) {
     let Ok(body) = request.decode::<ProduceRequest>() else { return };
     let node = Arc::clone(&request.node);
@@ -171,7 +189,7 @@ fn handle_any(mut request: Request) {
     let version = request.header.version;
     let by_id = version >= TOPIC_IDS;
     let origin = origin(&request);
-    let ProduceRequest { acks, timeout_ms, mut topic_data, .. } = body;
+    let ProduceRequest { transactional_id, acks, timeout_ms, mut topic_data, .. } = body;
     let count: usize = topic_data.iter().map(|topic| topic.partition_data.len()).sum();
     let session = Arc::clone(&request.session);
     let Some(request) = request.reserve(count * PARTITION_BYTES) else {
@@ -186,8 +204,19 @@ fn handle_any(mut request: Request) {
         }
     }
     let timeout_ms = u32::try_from(timeout_ms).unwrap_or(0);
-    let options = AppendOptions { version, acks, timeout_ms, origin };
     let done = move |results| respond_all(request, &image, acks, &topic_data, results);
+    let mut conditions = AppendConditions::default();
+    if batches.iter().any(|batch| is_transactional(&batch.records)) {
+        let Some(id) = transactional_id else {
+            return done(vec![Err(no_transactional_id()); count]);
+        };
+        let mode = match version {
+            IMPLICIT_ADD.. => AddMode::Add(TransactionVersion::V2),
+            _ => AddMode::Verify,
+        };
+        conditions = node.transaction_conditions(id.as_str().into(), mode);
+    }
+    let options = AppendOptions { version, acks, timeout_ms, origin, conditions };
     if count > MAX_UNCHECKED_BATCHES && repeats_a_partition(&batches) {
         session.hold_next();
         actix_rt::spawn(async move { done(append_in_windows(node, batches, options).await) });
@@ -210,36 +239,30 @@ struct Batch {
 }
 
 /// The parameters shared by all appends of a request.
-#[derive(Clone, Copy)]
 struct AppendOptions {
     version: i16,
     acks: i16,
     timeout_ms: u32,
     origin: AppendOrigin,
+    conditions: AppendConditions,
 }
 
 impl AppendOptions {
     /// Builds the append message for each batch. A zstd batch in a request version that predates
     /// zstd gets none: it is rejected through its reply port at once.
     fn appends(
-        self,
+        &self,
         batches: Vec<Batch>,
         ports: impl Iterator<Item = ReplyPort<AppendReply>>,
     ) -> Vec<(Result<Target, PartitionError>, Append)> {
-        let Self { version, acks, timeout_ms, origin } = self;
+        let Self { version, acks, timeout_ms, origin, .. } = *self;
         let appends = batches.into_iter().zip(ports).filter_map(|(batch, reply)| {
             if version < ZSTD && is_zstd(&batch.records) {
                 reply.send(Err(no_zstd()));
                 return None;
             }
-            let append = Append {
-                records: batch.records.into(),
-                acks,
-                timeout_ms,
-                origin,
-                conditions: Default::default(),
-                reply,
-            };
+            let (records, conditions) = (batch.records.into(), self.conditions.clone());
+            let append = Append { records, acks, timeout_ms, origin, conditions, reply };
             Some((batch.target, append))
         });
         appends.collect()
@@ -286,6 +309,13 @@ fn origin(request: &Request) -> AppendOrigin {
 /// Whether the first batch's attributes say zstd. The batch itself is validated later.
 fn is_zstd(records: &[u8]) -> bool {
     records.get(22).is_some_and(|attributes| attributes & 0x07 == 4)
+}
+
+/// Whether the first batch's attributes say that it is transactional data. Control batches are left
+/// to validation, which rejects them.
+fn is_transactional(records: &[u8]) -> bool {
+    let is_format_2 = records.get(16) == Some(&2);
+    is_format_2 && records.get(22).is_some_and(|attributes| attributes & 0x30 == 0x10)
 }
 
 fn resolve(
@@ -391,9 +421,15 @@ fn appended(index: i32, info: &AppendInfo) -> PartitionProduceResponse {
 }
 
 fn failed(index: i32, rejected: AppendRejected, version: i16) -> PartitionProduceResponse {
+    let code = match rejected.code {
+        ResponseError::TransactionAbortable if version < ABORTABLE => {
+            ResponseError::InvalidTxnState
+        }
+        code => code,
+    };
     let mut response = PartitionProduceResponse::default()
         .with_index(index)
-        .with_error_code(rejected.code.code())
+        .with_error_code(code.code())
         .with_base_offset(-1)
         .with_log_append_time_ms(-1)
         .with_log_start_offset(rejected.log_start.0);

@@ -6,6 +6,7 @@
 //! | `handle.rs` | Finds and calls coordinators |
 //! | `service.rs` | Builds each coordinator's state machine for the coordinator runtime |
 //! | `writes.rs` | Asks a local or remote coordinator whether a producer may write to a partition |
+//! | `verifier.rs` | Lets a partition ask that question before a transactional append |
 //! | `markers.rs` | `MarkerSender`: delivers the markers of decided transactions |
 //! | `backlog.rs` | Tracks the markers of each transaction until all are written |
 //! | `sweeper.rs` | `TransactionSweeper`: aborts open transactions that no coordinator knows |
@@ -19,6 +20,7 @@ mod lookup;
 mod markers;
 mod service;
 mod sweeper;
+mod verifier;
 mod writes;
 
 use std::sync::Arc;
@@ -29,6 +31,7 @@ pub use handle::{TransactionsHandle, TransactionsView};
 use kafka_protocol::messages::{TopicName, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
 pub(crate) use lookup::requested_coordinators;
+pub(crate) use markers::TRANSACTION_VERSION_TAG;
 use ottla_config::Settings;
 use ottla_metadata::MetadataImage;
 use ottla_runtime::Supervisor;

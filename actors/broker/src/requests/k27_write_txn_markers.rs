@@ -1,0 +1,127 @@
+//! WriteTxnMarkers (key 27), version 1: ends transactions in the partitions that this broker leads.
+//!
+//! Transaction coordinators send it, and so does an administrator who aborts a hanging transaction
+//! (KIP-664). Both get the same checks of the producer epoch and the coordinator epoch.
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
+use kafka_protocol::messages::write_txn_markers_response::{
+    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+};
+use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use ottla_metadata::{CONSUMER_OFFSETS, MetadataImage};
+use ottla_runtime::ReplyPort;
+use ottla_wire::base::{ProducerEpoch, ProducerId};
+use ottla_wire::record::Marker;
+
+use super::{Request, targets};
+use crate::interbroker;
+use crate::node::Node;
+use crate::partition::messages::{Append, AppendReply};
+use crate::transaction::TRANSACTION_VERSION_TAG;
+
+/// How long a marker may wait for the ISR: Kafka's default `request.timeout.ms`.
+const TIMEOUT_MS: u32 = 30_000;
+/// The maximum markers that one request has in flight. They may all go to one partition, so this
+/// is a fraction of its mailbox.
+const WINDOW: usize = 1_024;
+
+type Written = Result<(), ResponseError>;
+
+/// Responds once every marker is committed or has failed.
+pub(crate) fn handle(mut request: Request) {
+    let Ok(body) = request.decode::<WriteTxnMarkersRequest>() else { return };
+    actix_rt::spawn(serve(request, body));
+}
+
+/// One marker for one partition.
+#[derive(Clone, Copy)]
+struct Entry<'a> {
+    marker: &'a WritableTxnMarker,
+    topic: &'a str,
+    partition: i32,
+}
+
+async fn serve(request: Request, body: WriteTxnMarkersRequest) {
+    let mut entries = Vec::new();
+    for marker in &body.markers {
+        for topic in &marker.topics {
+            let (partitions, topic) = (topic.partition_indexes.iter(), topic.name.as_str());
+            entries.extend(partitions.map(|&partition| Entry { marker, topic, partition }));
+        }
+    }
+    let mut results: Vec<Written> = Vec::with_capacity(entries.len());
+    for window in entries.chunks(WINDOW) {
+        let image = request.node.image.load_full();
+        let (ports, replies) = targets::gather(window.len());
+        window.iter().zip(ports).for_each(|(it, reply)| write(&request.node, &image, *it, reply));
+        let Ok(replies) = replies.await else { return };
+        results.extend(replies);
+    }
+    if request.header.client_id.as_deref() != Some(interbroker::CLIENT_ID) {
+        log_manual_markers(&request, &entries, &results);
+    }
+    request.respond(&response(&body, results));
+}
+
+fn write(node: &Node, image: &MetadataImage, entry: Entry<'_>, reply: ReplyPort<Written>) {
+    let marker = Marker {
+        producer_id: ProducerId(entry.marker.producer_id.0),
+        producer_epoch: ProducerEpoch(entry.marker.producer_epoch),
+        coordinator_epoch: entry.marker.coordinator_epoch,
+        commit: entry.marker.transaction_result,
+    };
+    if marker.producer_id.0 < 0 || marker.producer_epoch.0 < 0 {
+        return reply.send(Err(ResponseError::InvalidRequest));
+    }
+    if !node.transactions.is_enabled(image) {
+        // This broker's image may only be behind the coordinator's, which retries on this error.
+        return reply.send(Err(ResponseError::NotLeaderOrFollower));
+    }
+    let version = entry.marker.unknown_tagged_fields.get(&TRANSACTION_VERSION_TAG);
+    let bumps_epoch = version.and_then(|bytes| bytes.first()).is_some_and(|it| *it >= 2);
+    let target = targets::by_name(image, entry.topic, entry.partition);
+    if entry.topic == CONSUMER_OFFSETS && target.is_ok() {
+        // The group coordinator holds the transaction's offsets back until it has seen the marker.
+        return node.groups.write_marker(entry.partition, marker, bumps_epoch, |it| reply.send(it));
+    }
+    let reply = ReplyPort::new(|appended: AppendReply| {
+        reply.send(appended.map(drop).map_err(|rejected| rejected.code));
+    });
+    targets::deliver(node, &target, Append::marker(marker, bumps_epoch, TIMEOUT_MS, reply));
+}
+
+/// Logs that a client has ended transactions behind their coordinator's back.
+fn log_manual_markers(request: &Request, entries: &[Entry<'_>], results: &[Written]) {
+    let mut written = entries.iter().zip(results).filter(|(_, result)| result.is_ok());
+    let Some((Entry { marker, topic, partition }, _)) = written.next() else { return };
+    tracing::info!(
+        peer = %request.peer,
+        partition = %format_args!("{topic}-{partition}"),
+        producer_id = marker.producer_id.0,
+        commit = marker.transaction_result,
+        more_markers = written.count(),
+        "a client wrote a transaction marker"
+    );
+}
+
+fn response(body: &WriteTxnMarkersRequest, results: Vec<Written>) -> WriteTxnMarkersResponse {
+    let mut results = results.into_iter();
+    let markers = body.markers.iter().map(|marker| {
+        let topics = marker.topics.iter().map(|topic| {
+            let partitions = topic.partition_indexes.iter().zip(&mut results);
+            let partitions = partitions.map(|(index, result)| {
+                WritableTxnMarkerPartitionResult::default()
+                    .with_partition_index(*index)
+                    .with_error_code(result.err().map_or(0, |error| error.code()))
+            });
+            WritableTxnMarkerTopicResult::default()
+                .with_name(topic.name.clone())
+                .with_partitions(partitions.collect())
+        });
+        WritableTxnMarkerResult::default()
+            .with_producer_id(marker.producer_id)
+            .with_topics(topics.collect())
+    });
+    WriteTxnMarkersResponse::default().with_markers(markers.collect())
+}
