@@ -251,12 +251,7 @@ fn close_all(log_dir: &LogDir, mut logs: Vec<Closing>) -> Result<(), StorageErro
     let at_once = changed >= SYNCFS_THRESHOLD && disk.syncs_file_system();
     for Closing { log, .. } in &mut logs {
         if let Some(job) = log.close(now())? {
-            let upto = if at_once {
-                job.release_excess()?;
-                job.upto
-            } else {
-                job.run()?
-            };
+            let upto = if at_once { job.upto } else { job.run()? };
             log.flushed(upto);
         }
         log.release_handles();

@@ -155,7 +155,7 @@ impl SpaceGuard {
     }
 
     /// Records that `bytes` were preallocated.
-    pub(super) fn record_preallocated(&self, bytes: u64) {
+    fn record_preallocated(&self, bytes: u64) {
         self.bytes_until_poll
             .0
             .fetch_sub(bytes.min(i64::MAX as u64).cast_signed(), Ordering::Relaxed);
@@ -191,12 +191,6 @@ impl SpaceGuard {
         } else {
             SpaceTransition::Enough
         })
-    }
-
-    /// Whether `bytes` can be preallocated with a wide margin: the free space must exceed twice the
-    /// sum of `bytes` and the configured minimum.
-    pub(super) fn can_spare(&self, bytes: u64) -> bool {
-        self.space().is_none_or(|space| space.free / 2 > bytes.saturating_add(self.rules.min_free))
     }
 
     /// Whether the free space stays above the configured minimum after writing `bytes`.

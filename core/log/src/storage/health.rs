@@ -172,18 +172,6 @@ impl DirHealth {
         }
     }
 
-    /// Records that `bytes` of disk space were preallocated.
-    pub(crate) fn record_preallocated(&self, bytes: u64) {
-        if let Some(guard) = self.space_guard.get() {
-            guard.record_preallocated(bytes);
-        }
-    }
-
-    /// Whether `bytes` can be preallocated without getting close to the free space limit.
-    pub(crate) fn can_spare(&self, bytes: u64) -> bool {
-        self.space_guard.get().is_none_or(|guard| guard.can_spare(bytes))
-    }
-
     /// Whether `bytes` can be written without reaching the free space limit.
     pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
         self.space_guard.get().is_none_or(|guard| guard.has_room_for(bytes))

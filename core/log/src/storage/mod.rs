@@ -78,7 +78,7 @@ pub use index::AbortedIndex;
 pub use layer::{DiskCall, DiskLayer, FileCall};
 pub use log::{
     AppendActivity, Appended, ColdRange, ColdRead, DeleteJob, FlushJob, Log, LogEnv, LogState,
-    OpenLog, Recovery, RecoveryProgress, ReserveJob, Retired, ScanDecision, ScanJob, ScanResult,
+    OpenLog, Recovery, RecoveryProgress, Retired, ScanDecision, ScanJob, ScanResult,
     Truncation, TruncationReason, WriteBackJob,
 };
 pub use metadata::{JoiningMark, MetadataFault, MetadataScan, drop_corrupt_prefix};

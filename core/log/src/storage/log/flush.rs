@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use ottla_wire::base::{Bug, Offset, Tick, may_block};
 
 use super::Log;
-use super::reserve::Excess;
 use crate::storage::index::LogLocation;
 use crate::storage::segment::Segment;
 use crate::storage::shortage::is_out_of_descriptors;
@@ -122,7 +121,6 @@ impl FlushState {
 #[derive(Debug)]
 pub struct FlushJob {
     files: Vec<Unsynced>,
-    excess: Vec<Excess>,
     sync_dir: bool,
     sync_parent: bool,
     dir: Arc<Path>,
@@ -152,18 +150,7 @@ impl FlushJob {
         }
     }
 
-    /// Releases the unused preallocated space of sealed segments. This is [`FlushJob::run`] without
-    /// the syncs, for callers that sync in another way.
-    ///
-    /// # Errors
-    /// The same as for [`FlushJob::run`].
-    pub fn release_excess(&self) -> Result<(), StorageError> {
-        let given = self.excess.iter().try_for_each(Excess::release);
-        given.map_err(|e| self.health.handle_error(StorageError::io("truncate", &self.dir, e)))
-    }
-
     fn sync(&self) -> io::Result<()> {
-        self.excess.iter().try_for_each(Excess::release)?;
         self.files.iter().try_for_each(|file| file.sync(&*self.disk))?;
         if self.sync_dir {
             self.disk.sync_dir(&self.dir)?;
@@ -222,11 +209,10 @@ impl Log {
         let prepared = segments.try_for_each(|segment| segment.prepare_sync(location));
         drop(segments);
         self.poison(prepared)?;
-        let (mut files, mut excess) = (Vec::new(), Vec::new());
+        let mut files = Vec::new();
         let last = self.active.base_offset();
         let (location, segments) = self.segments_before(upto);
         for segment in segments {
-            excess.extend(segment.take_excess());
             let is_closed = segment.base_offset() < last;
             segment.take_unsynced(location, is_closed, &mut files);
         }
@@ -237,7 +223,6 @@ impl Log {
         files.extend(beside.into_iter().map(|name| Unsynced::Closed(self.dir.join(&*name))));
         let job = FlushJob {
             files,
-            excess,
             sync_dir: self.flush.new_files,
             sync_parent: self.flush.new_dir,
             dir: Arc::clone(&self.dir),

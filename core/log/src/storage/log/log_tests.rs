@@ -173,53 +173,6 @@ fn each_byte_is_handed_to_the_disk_once_but_for_the_last_page() {
     assert!(last_page < 4096, "{last_page}");
 }
 
-/// Returns the first segment file's allocated bytes and its size.
-fn held(dir: &Path) -> (u64, u64) {
-    use std::os::unix::fs::MetadataExt;
-    let found = std::fs::metadata(dir.join("t-0/00000000000000000000.log")).unwrap();
-    (found.blocks() * 512, found.len())
-}
-
-#[test]
-fn room_taken_ahead_does_not_show_and_is_given_back() {
-    const SLACK: u64 = 64 << 10;
-    for crash in [false, true] {
-        let dir = tempfile::tempdir().unwrap();
-        let mut log = log(dir.path(), LogConfig::default());
-        assert!(log.take_reserve_job().is_none());
-        fill(&mut log, 8_000);
-        log.take_reserve_job().unwrap().run();
-        assert!(log.take_reserve_job().is_none());
-        let (taken, len) = held(dir.path());
-        assert_eq!(len, log.size_in_bytes());
-        // Only an upper bound can be asserted, because the file system may not support
-        // preallocation.
-        assert!(taken <= 2 * len + SLACK);
-        fill(&mut log, 10);
-        let end = log.log_end_offset();
-        if crash {
-            drop(log);
-            let open = OpenLog {
-                env: LogEnv { disk: Arc::new(RealDisk), health: DirHealth::new(dir.path()) },
-                dir: &dir.path().join("t-0"),
-                partition: TopicPartition::new("t", 0),
-                config: Arc::new(LogConfig::default()),
-                state: LogState::default(),
-                now: Tick::at(2),
-                progress: &RecoveryProgress::default(),
-            };
-            // These test batches have no valid checksum, so recovery truncates the file. That
-            // releases the preallocated space, as trimming a valid file would.
-            drop(Log::open(&open, &mut ()).unwrap());
-        } else {
-            log.close(Tick::at(1)).unwrap().unwrap().run().unwrap();
-            assert_eq!(log.log_end_offset(), end);
-        }
-        let (left, len) = held(dir.path());
-        assert!(left <= len + SLACK, "{left} bytes are allocated for {len}");
-    }
-}
-
 fn cold(log: &mut Log, start: Offset) -> Option<ColdRange> {
     log.cold_read(Tick::at(1), start, 1000, AppendActivity::default()).unwrap().range
 }

@@ -47,7 +47,6 @@ impl Log {
             self.fail_dir_on_io_error(removed)?;
         }
         let (location, _, active) = self.parts();
-        active.reserved().reopen();
         let truncated = active.truncate_to(location, offset);
         let end = self.fail_dir_on_io_error(truncated)?.unwrap_or(offset).min(offset);
         self.ended_at(end);

@@ -227,11 +227,6 @@ impl PartitionLog {
         self.log.complete_scan(now, found)
     }
 
-    /// Returns a job that preallocates space for the next appends, if one is due.
-    pub fn take_reserve_job(&mut self) -> Option<super::ReserveJob> {
-        self.log.take_reserve_job()
-    }
-
     /// See `Log::take_write_back_job`.
     pub fn take_write_back_job(&mut self, max_bytes: u32) -> super::WriteBackJob {
         self.log.take_write_back_job(max_bytes)

@@ -34,7 +34,6 @@ pub(crate) use walk::{Step, Walk};
 
 use self::recent::Recent;
 use super::index::{IndexFile, LogLocation, OffsetEntry, TimeEntry, TxnIndex};
-use super::log::reserve::{Excess, Reserved};
 use super::unsynced::Unsynced;
 use super::{DiskFile, OpenMode, Problem, StorageError, names};
 
@@ -88,7 +87,6 @@ pub(crate) struct Segment {
     scan_state: ScanState,
     /// Whether the file may have unsynced writes.
     dirty: bool,
-    reserved: Reserved,
 }
 
 impl Segment {
@@ -110,7 +108,6 @@ impl Segment {
             corruptions: Vec::new(),
             scan_state: ScanState::Never,
             dirty: true,
-            reserved: Reserved::default(),
         }
     }
 
@@ -132,8 +129,6 @@ impl Segment {
     }
 
     /// The file's preallocation state.
-    pub(crate) fn reserved(&mut self) -> &mut Reserved {
-        &mut self.reserved
     }
 
     /// The index of aborted transactions.
@@ -298,7 +293,6 @@ impl Segment {
     /// that only appends need.
     pub(crate) fn sealed(&mut self) {
         if !self.is_untouched() {
-            self.reserved.close();
             self.recent = None;
             self.release_indexes();
         }
@@ -358,7 +352,7 @@ impl Segment {
     /// Creates missing files and writes buffered index entries, so that the next sync covers them.
     /// Call it before [`Self::take_unsynced`], which marks the files clean and so must not fail.
     pub(crate) fn prepare_sync(&mut self, location: LogLocation<'_>) -> Result<(), StorageError> {
-        if self.dirty && self.size == 0 || self.reserved.is_sealed() {
+        if self.dirty && self.size == 0 {
             match self.file(location) {
                 // This call creates a new segment's file, which may not exist yet. `Corrupt` means
                 // that the file was deleted externally; the next read reports that.
@@ -409,13 +403,6 @@ impl Segment {
         files.extend(self.offset_index.take_unsynced(location, base));
         files.extend(self.time_index.take_unsynced(location, base));
         files.extend(self.txn_index.take_unsynced(location, base));
-    }
-
-    /// Returns the file if the segment is sealed and has preallocated space to release.
-    pub(crate) fn take_excess(&mut self) -> Option<Excess> {
-        let file = self.file.clone()?;
-        let seal = self.reserved.take_seal()?;
-        Some(Excess { file, size: self.size, seal })
     }
 
     /// The age in milliseconds that counts against `segment.ms`: from the first batch's timestamp

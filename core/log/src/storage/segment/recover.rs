@@ -9,7 +9,6 @@ use std::sync::Arc;
 use ottla_wire::base::Offset;
 use ottla_wire::record::{Batch, BatchHeader, Marker, verify_crc};
 
-use super::super::log::reserve::MIN_PREALLOCATE_SIZE;
 use super::scanner::ScanStart;
 use super::{
     BatchMeta, Corruption, Part, Segment, SegmentScanner, Step, TimestampOffset, relative,
@@ -19,7 +18,10 @@ use crate::storage::error::Problem;
 use crate::storage::index::{LogLocation, OffsetEntry};
 use crate::storage::{DiskFile, StorageError, names};
 
-/// Receives the headers of the batches that recovery reads, in order and without gaps.
+/// The segment size from which the first release preallocated space past the end of the file.
+const MIN_PREALLOCATE_SIZE: u32 = 1 << 20;
+
+/// Receives the headers of all batches that recovery reads, in order.
 pub trait BatchVisitor {
     /// Announces the offset at which recovery starts reading; the headers follow up to the log end
     /// offset. Not called if nothing has to be read.
