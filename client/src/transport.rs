@@ -21,6 +21,17 @@ pub trait Transport: Send + Sync {
         port: u16,
     ) -> LocalBoxFuture<'a, io::Result<Box<dyn ByteStream>>>;
 
+    /// Like [`Self::connect`], for a stream that discards its undelivered bytes when it is dropped,
+    /// so that an abandoned request does not arrive long after its retry.
+    #[doc(hidden)]
+    fn connect_abortive<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> LocalBoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
+        self.connect(host, port)
+    }
+
     /// Resolves a host name to all of its addresses. A node uses this to find its controllers. The
     /// default asks the system's resolver.
     fn resolve<'a>(&'a self, host: &'a str) -> LocalBoxFuture<'a, io::Result<Vec<IpAddr>>> {
@@ -45,13 +56,27 @@ impl Transport for Tcp {
         host: &'a str,
         port: u16,
     ) -> LocalBoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
+        Box::pin(async move { Ok(Box::new(connect_tcp(host, port).await?) as Box<dyn ByteStream>) })
+    }
+
+    fn connect_abortive<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> LocalBoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
         Box::pin(async move {
-            let found = tokio::net::lookup_host((host, port)).await;
-            // The resolver's own error kind is uncategorized, so map it to `NotFound`.
-            let found = found.map_err(|error| io::Error::new(io::ErrorKind::NotFound, error))?;
-            let stream = TcpStream::connect(&*found.collect::<Vec<_>>()).await?;
-            stream.set_nodelay(true)?;
+            let stream = connect_tcp(host, port).await?;
+            stream.set_zero_linger()?;
             Ok(Box::new(stream) as Box<dyn ByteStream>)
         })
     }
+}
+
+async fn connect_tcp(host: &str, port: u16) -> io::Result<TcpStream> {
+    let found = tokio::net::lookup_host((host, port)).await;
+    // The resolver's own error kind is uncategorized, so map it to `NotFound`.
+    let found = found.map_err(|error| io::Error::new(io::ErrorKind::NotFound, error))?;
+    let stream = TcpStream::connect(&*found.collect::<Vec<_>>()).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
 }

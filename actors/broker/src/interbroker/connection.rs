@@ -79,7 +79,8 @@ impl Transport for Observed<&dyn Transport> {
         port: u16,
     ) -> LocalBoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
         Box::pin(async move {
-            let inner = self.inner.connect(host, port).await?;
+            // A transaction marker that arrived late could end the producer's next transaction.
+            let inner = self.inner.connect_abortive(host, port).await?;
             let last_read = Arc::clone(&self.last_read);
             Ok(Box::new(Observed { inner, last_read }) as Box<dyn ByteStream>)
         })

@@ -62,3 +62,13 @@ async fn a_request_times_out_only_when_its_response_stops_arriving() {
     assert_eq!(fetch(0).await, (Err(ClientError::TimedOut), 2));
     assert_eq!(fetch(5).await, (Err(ClientError::TimedOut), 7));
 }
+
+#[actix::test]
+async fn an_abandoned_connection_is_reset() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let transport = Observed::new(&ottla_client::Tcp as &dyn Transport);
+    let near = transport.connect("127.0.0.1", listener.local_addr().unwrap().port()).await.unwrap();
+    let (mut far, _) = listener.accept().await.unwrap();
+    drop(near);
+    assert_eq!(far.read_u8().await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
+}
