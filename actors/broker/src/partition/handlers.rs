@@ -138,7 +138,7 @@ impl Handler<DeleteRecords> for PartitionActor {
             Ok(log_start) => tell(&me, RecordsDeleted { epoch, log_start, deadline_ms, reply }),
             Err(refusal) => reply.send(Err(refusal)),
         });
-        self.tell_log(move |log| MoveLogStart { log, to, synced: false, reply });
+        self.tell_log(move |log| MoveLogStart { log, to, reply });
     }
 }
 

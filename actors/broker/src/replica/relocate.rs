@@ -3,7 +3,7 @@
 //! Each move is a task on its partition's core. It reads from the partition what the future replica
 //! lacks, and worker threads write that, one chunk at a time. When the future replica has almost
 //! caught up, the partition swaps it in. The target directory may change at any time, so the task
-//! checks it before each step.
+//! checks it before each step. The log is not compacted during its move.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use ottla_wire::base::{BrokerId, Offset, TopicPartition};
 use crate::controller::{BrokerRequest, ControllerHandle};
 use crate::partition::{Partitions, ReadForFutureReplica, Relocate, Relocated, Relocation};
 use crate::storage::replies::ReadReply;
-use crate::storage::{Storage, StorageDir};
+use crate::storage::{CleaningPause, Storage, StorageDir};
 
 /// The bytes copied per step.
 const CHUNK_BYTES: u32 = 1 << 20;
@@ -144,10 +144,14 @@ fn start_move(
     found: Option<(Arc<StorageDir>, PathBuf)>,
 ) {
     let core = handles.cores.core_of(&partition);
+    let pause = CleaningPause::new(&handles.storage, &partition);
     let (cores, handles) = (Arc::clone(&handles.cores), handles.clone());
     cores.run_on(core, move || {
         let mover = Mover { handles, partition, relocation, found, copy: None, failed_swaps: 0 };
-        actix_rt::spawn(mover.run());
+        actix_rt::spawn(async move {
+            mover.run().await;
+            drop(pause);
+        });
     });
 }
 

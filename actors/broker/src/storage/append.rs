@@ -14,6 +14,7 @@ use super::data::NOT_OPEN;
 use super::events::LogAppended;
 use super::messages::{AckPort, AppendLog, LogId, WriteOut};
 use super::offload::OffloadTask;
+use super::ops::LogOp;
 use super::replies::{AppendRejected, WriteStatus};
 use super::slot::{PendingReply, Slot, WriteReply};
 
@@ -27,7 +28,10 @@ impl Handler<AppendLog> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: AppendLog, _: &mut Context<Self>) {
-        self.run_or_defer(msg.log, move |this| this.append(msg));
+        match self.slots.is_ready(msg.log) {
+            true => self.append(msg),
+            false => self.submit(msg.log, LogOp::Append(Box::new(msg))),
+        }
     }
 }
 
@@ -35,12 +39,12 @@ impl Handler<WriteOut> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: WriteOut, _: &mut Context<Self>) {
-        self.run_or_defer(msg.0, move |this| this.write_some(msg.0));
+        self.submit(msg.0, LogOp::Write);
     }
 }
 
 impl StorageActor {
-    fn append(&mut self, msg: AppendLog) {
+    pub(super) fn append(&mut self, msg: AppendLog) {
         let id = msg.log;
         let Some(slot) = self.slots.get_mut(id) else {
             return msg.ack.reply.send(Err(NOT_OPEN.into()));

@@ -5,24 +5,25 @@ use ottla_log::storage::{ScanDecision, ScanResult, StorageError};
 use ottla_runtime::now;
 
 use super::StorageActor;
-use super::messages::{AwaitingScan, FindOffset, Job, LogId, ReadLog};
+use super::messages::{FindOffset, Job, LogId, ReadLog};
+use super::ops::{LogOp, Wait};
 
-impl From<ReadLog> for AwaitingScan {
+impl From<ReadLog> for LogOp {
     fn from(read: ReadLog) -> Self {
-        Self::Read(Box::new(read))
+        Self::Read(read)
     }
 }
 
-impl From<FindOffset> for AwaitingScan {
+impl From<FindOffset> for LogOp {
     fn from(find: FindOffset) -> Self {
-        Self::Find(find)
+        Self::FindOffset(find)
     }
 }
 
 impl StorageActor {
     /// If `error` suggests corruption, holds the request until the segment has been scanned and
     /// returns `None`. Otherwise hands the request back.
-    pub(super) fn defer_for_scan<T: Into<AwaitingScan>>(
+    pub(super) fn defer_for_scan<T: Into<LogOp>>(
         &mut self,
         id: LogId,
         error: &StorageError,
@@ -31,9 +32,7 @@ impl StorageActor {
         if !self.start_scan(id, error) {
             return Some(request);
         }
-        if let Some(slot) = self.slots.get_mut(id) {
-            slot.awaiting_scan.push(request.into());
-        }
+        self.slots.enqueue(id, request.into(), Wait::Scan);
         None
     }
 
@@ -63,15 +62,11 @@ impl StorageActor {
     pub(super) fn scan_done(&mut self, id: LogId, found: ScanResult) {
         let Some(slot) = self.slots.get_mut(id) else { return };
         if let Err(error) = slot.log.complete_scan(now(), found) {
-            // The waiting requests retry below and get this error.
+            // The waiting requests retry and get this error.
             tracing::error!(%error, "cannot scan the segment for corruption");
         }
-        let Some(slot) = self.slots.get_mut(id) else { return };
-        for request in std::mem::take(&mut slot.awaiting_scan) {
-            match request {
-                AwaitingScan::Read(read) => self.read_when_warm(*read),
-                AwaitingScan::Find(find) => self.find(find),
-            }
+        if let Some(queue) = self.slots.queue(id) {
+            queue.scan_done();
         }
     }
 }

@@ -10,6 +10,7 @@ use super::events::LogStartMoved;
 use super::messages::{
     FindEpochEnd, FindOffset, Job, ListLogs, ListProducers, LogSize, MoveLogStart, ReadLog,
 };
+use super::ops::LogOp;
 use super::replies::{ProducerInfo, ReadOutcome};
 use super::slot::Slot;
 use super::{StorageActor, messages};
@@ -21,7 +22,7 @@ impl Handler<ReadLog> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: ReadLog, _: &mut Context<Self>) {
-        self.run_or_defer(msg.log, move |this| this.read_when_warm(msg));
+        self.submit(msg.log, LogOp::Read(msg));
     }
 }
 
@@ -143,7 +144,7 @@ impl Handler<FindOffset> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: FindOffset, _: &mut Context<Self>) {
-        self.run_or_defer(msg.log, move |this| this.find(msg));
+        self.submit(msg.log, LogOp::FindOffset(msg));
     }
 }
 
@@ -171,23 +172,11 @@ impl Handler<MoveLogStart> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: MoveLogStart, _: &mut Context<Self>) {
-        self.run_or_defer(msg.log, move |this| this.move_log_start_in_order(msg));
+        self.submit(msg.log, LogOp::MoveLogStart(msg));
     }
 }
 
 impl StorageActor {
-    fn move_log_start_in_order(&mut self, msg: MoveLogStart) {
-        if !msg.synced {
-            return self.move_log_start(msg);
-        }
-        let Some(slot) = self.slots.get_mut(msg.log) else { return msg.reply.send(Err(NOT_OPEN)) };
-        // Only one advance of the log start offset is pending at a time. A later one goes further,
-        // so it replaces the earlier one, whose dropped reply port sends an error.
-        let id = msg.log;
-        slot.pending_log_start = Some((slot.log.log().log_end_offset(), msg));
-        self.flush(id);
-    }
-
     /// Advances the log start offset and notifies the partition.
     pub(super) fn move_log_start(&mut self, msg: MoveLogStart) {
         let Some(slot) = self.slots.get_mut(msg.log) else { return msg.reply.send(Err(NOT_OPEN)) };
@@ -209,15 +198,15 @@ impl Handler<FindEpochEnd> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: FindEpochEnd, _: &mut Context<Self>) {
-        self.run_or_defer(msg.log, move |this| this.find_epoch_end(msg));
+        self.submit(msg.log, LogOp::FindEpochEnd(msg));
     }
 }
 
 impl StorageActor {
-    fn find_epoch_end(&mut self, msg: FindEpochEnd) {
+    pub(super) fn find_epoch_end(&mut self, msg: FindEpochEnd) {
         let Some(slot) = self.slots.get_mut(msg.log) else { return msg.reply.send(Err(NOT_OPEN)) };
-        let end = slot.log.log().log_end_offset();
-        msg.reply.send(Ok(slot.log.epochs().end_offset_for(msg.epoch, end)));
+        msg.reply.send(Ok(slot.log.epoch_end_for_consumer(msg.epoch)));
+        self.handles.used(msg.log, &mut self.slots);
     }
 }
 
@@ -225,12 +214,12 @@ impl Handler<ListProducers> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: ListProducers, _: &mut Context<Self>) {
-        self.run_or_defer(msg.log, move |this| this.list_producers(msg));
+        self.submit(msg.log, LogOp::ListProducers(msg));
     }
 }
 
 impl StorageActor {
-    fn list_producers(&mut self, msg: ListProducers) {
+    pub(super) fn list_producers(&mut self, msg: ListProducers) {
         let Some(slot) = self.slots.get_mut(msg.log) else { return msg.reply.send(Err(NOT_OPEN)) };
         let mut producers: Vec<_> = slot
             .log

@@ -38,6 +38,8 @@ pub(crate) struct StorageDir {
     opened: Mutex<HashSet<TopicPartition>>,
     /// The partitions whose logs have moved from here to another directory.
     moved_out: Mutex<HashSet<TopicPartition>>,
+    /// The partitions whose logs must not be compacted now, once for each pause.
+    cleaning_paused: Mutex<Vec<TopicPartition>>,
     /// The logs displaced since the last reconciliation; one per directory that was found on disk.
     displaced: Mutex<Vec<DisplacedLog>>,
     slow_disk_detector: SlowDiskDetector,
@@ -59,6 +61,7 @@ impl StorageDir {
             attached: (0..cores).map(|_| Mutex::default()).collect(),
             opened: Mutex::default(),
             moved_out: Mutex::default(),
+            cleaning_paused: Mutex::default(),
             displaced: Mutex::default(),
             dirty: Dirty::new(dirty),
             offloaded: OffloadedLogs::default(),
@@ -161,6 +164,21 @@ impl StorageDir {
     /// Whether a partition's log has moved to another directory.
     pub(super) fn has_moved_out(&self, partition: &TopicPartition) -> bool {
         self.moved_out.lock().contains(partition)
+    }
+
+    pub(super) fn pause_cleaning(&self, partition: &TopicPartition) {
+        self.cleaning_paused.lock().push(partition.clone());
+    }
+
+    pub(super) fn resume_cleaning(&self, partition: &TopicPartition) {
+        let mut paused = self.cleaning_paused.lock();
+        if let Some(at) = paused.iter().position(|it| it == partition) {
+            paused.swap_remove(at);
+        }
+    }
+
+    pub(super) fn is_cleaning_paused(&self, partition: &TopicPartition) -> bool {
+        self.cleaning_paused.lock().contains(partition)
     }
 
     pub(super) fn add_displaced(&self, log: DisplacedLog) {

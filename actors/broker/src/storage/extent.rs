@@ -8,6 +8,7 @@ use ottla_runtime::ReplyPort;
 use super::StorageActor;
 use super::data::NOT_OPEN;
 use super::messages::LogId;
+use super::ops::LogOp;
 
 /// Sent by the partition actor to the storage actor: read the log's extent once all earlier writes
 /// are done; replies through the port.
@@ -21,11 +22,15 @@ pub(crate) struct FindExtent {
 impl Handler<FindExtent> for StorageActor {
     type Result = ();
 
-    fn handle(&mut self, FindExtent { log, reply }: FindExtent, _: &mut Context<Self>) {
-        self.run_or_defer(log, move |this| {
-            this.write_out(log);
-            let Some(slot) = this.slots.get_mut(log) else { return reply.send(Err(NOT_OPEN)) };
-            reply.send(Ok(slot.log.extent(slot.high_watermark.get().unwrap_or_default())));
-        });
+    fn handle(&mut self, msg: FindExtent, _: &mut Context<Self>) {
+        self.submit(msg.log, LogOp::FindExtent(msg));
+    }
+}
+
+impl StorageActor {
+    pub(super) fn find_extent(&mut self, FindExtent { log, reply }: FindExtent) {
+        self.write_out(log);
+        let Some(slot) = self.slots.get_mut(log) else { return reply.send(Err(NOT_OPEN)) };
+        reply.send(Ok(slot.log.extent(slot.high_watermark.get().unwrap_or_default())));
     }
 }

@@ -15,6 +15,7 @@ use super::data::NOT_OPEN;
 use super::events::{LogAppended, LogFollowed};
 use super::messages::{AckPort, LogId};
 use super::offload::OffloadTask;
+use super::ops::LogOp;
 use super::replies::ReplicateReply;
 use super::slot::{Slot, WriteReply};
 
@@ -54,7 +55,7 @@ impl Handler<FollowLog> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: FollowLog, _: &mut Context<Self>) {
-        self.run_or_defer(msg.log, move |this| this.follow(msg));
+        self.submit(msg.log, LogOp::Follow(msg));
     }
 }
 
@@ -62,12 +63,12 @@ impl Handler<BeginEpoch> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: BeginEpoch, _: &mut Context<Self>) {
-        self.run_or_defer(msg.log, move |this| this.begin_epoch(&msg));
+        self.submit(msg.log, LogOp::BeginEpoch(msg));
     }
 }
 
 impl StorageActor {
-    fn begin_epoch(&mut self, msg: &BeginEpoch) {
+    pub(super) fn begin_epoch(&mut self, msg: &BeginEpoch) {
         // Write the queued appends first, so that they come before the start of the new leader
         // epoch.
         self.write_out(msg.log);
@@ -95,7 +96,7 @@ impl StorageActor {
         }
     }
 
-    fn follow(&mut self, mut msg: FollowLog) {
+    pub(super) fn follow(&mut self, mut msg: FollowLog) {
         let (id, now) = (msg.log, now());
         // First write the appends that were queued while this broker was the leader.
         self.write_out(id);
@@ -115,25 +116,19 @@ impl StorageActor {
         }
         // Truncation waits for fsyncs and may copy a segment, so every action that may truncate
         // runs on a worker thread.
-        let waits = match &msg.action {
-            FollowerAction::Truncate(..) | FollowerAction::TruncateFullyAndStartAt(_) => true,
-            FollowerAction::Append(records) => slot.log.begins_inside(records).is_some(),
-            FollowerAction::ReportPosition => Bug::TruncateToHighWatermark.is_planted(),
-        } || slot.log.log().lost_tail_start().is_some();
-        slot.following = Some(msg);
-        if waits || should_offload {
-            return self.offload(id, OffloadTask::Follow);
+        if slot.may_truncate(&msg.action) || should_offload {
+            return self.offload(id, OffloadTask::Follow(Box::new(msg)));
         }
         let work = self.dir.slow_disk_detector().begin(now);
-        let followed = slot.follow(self.dir.log_dir());
+        let followed = slot.follow(self.dir.log_dir(), msg);
         self.dir.slow_disk_detector().end(work);
         self.followed(id, followed);
     }
 
     /// Replies to the partition after a `FollowerAction` was applied, and starts an fsync or
     /// write-back if one is due.
-    pub(super) fn followed(&mut self, id: LogId, followed: Option<Followed>) {
-        let Some(Followed { message, result, rolled }) = followed else { return };
+    pub(super) fn followed(&mut self, id: LogId, followed: Followed) {
+        let Followed { message, result, rolled } = followed;
         let result = match result {
             Ok(()) => Ok(()),
             Err(error) => {
@@ -152,6 +147,7 @@ impl StorageActor {
         let end = slot.log.log().log_end_offset();
         let flush = slot.respond_when_synced(end, answer) || rolled;
         self.sweep.touched(id, slot);
+        self.sweep.note_deletions(id, slot);
         self.handles.used(id, &mut self.slots);
         if flush {
             self.flush(id);
@@ -161,9 +157,18 @@ impl StorageActor {
 }
 
 impl Slot {
-    /// Applies the pending follower action, on whichever thread holds the log.
-    pub(super) fn follow(&mut self, dir: &LogDir) -> Option<Followed> {
-        let message = self.following.take()?;
+    /// Whether applying a follower action may truncate the log.
+    pub(super) fn may_truncate(&self, action: &FollowerAction) -> bool {
+        let truncates = match action {
+            FollowerAction::Truncate(..) | FollowerAction::TruncateFullyAndStartAt(_) => true,
+            FollowerAction::Append(records) => self.log.ends_inside(records).is_some(),
+            FollowerAction::ReportPosition => Bug::TruncateToHighWatermark.is_planted(),
+        };
+        truncates || self.log.log().lost_tail_start().is_some()
+    }
+
+    /// Applies a follower action, on whichever thread holds the log.
+    pub(super) fn follow(&mut self, dir: &LogDir, message: FollowLog) -> Followed {
         let (now, mut rolled) = (now(), false);
         // If records at the end of the log were lost in a power failure, first truncate to where
         // the loss begins, so that they are fetched from the leader again.
@@ -177,10 +182,13 @@ impl Slot {
             }
             FollowerAction::ReportPosition => Ok(()),
             FollowerAction::Append(records) => {
-                let begun = self.log.begins_inside(records);
-                let begun = begun.map_or(Ok(()), |at| {
-                    self.truncate_fully(dir, at, TruncationReason::StartsInsideBatch)
-                });
+                let begun = match (self.log.begins_inside(records), self.log.ends_inside(records)) {
+                    (Some(at), _) => {
+                        self.truncate_fully(dir, at, TruncationReason::StartsInsideBatch)
+                    }
+                    (None, Some(at)) => self.truncate(dir, at, TruncationReason::Diverged),
+                    (None, None) => Ok(()),
+                };
                 begun.and_then(|()| self.log.append_as_follower(now, records)).map(|done| {
                     rolled = done.rolled;
                     self.commits.replicated(self.log.log().log_end_offset(), message.committed);
@@ -206,7 +214,7 @@ impl Slot {
             }
             Ok(())
         });
-        Some(Followed { message, result, rolled })
+        Followed { message, result, rolled }
     }
 
     fn truncate(

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use ottla_log::storage::shortages;
 
 use super::messages::LogId;
-use super::slot::{Slot, Slots};
+use super::slot::{Place, Slot, Slots};
 
 /// The minimum open-file limit of a storage actor, regardless of the process limit.
 const MIN_LIMIT: usize = 16;
@@ -114,11 +114,10 @@ impl Handles {
     /// recently. Files with unsynced writes are closed only if `unsynced` is set.
     fn close_oldest(&mut self, slots: &mut Slots, unsynced: bool) {
         let Some(oldest) = self.order.pop_front() else { return };
-        let Some(slot) = slots.get_mut(oldest) else {
-            if slots.offloaded(oldest).is_some() {
-                self.order.push_back(oldest);
-            }
-            return;
+        let slot = match slots.locate(oldest) {
+            Place::Here(slot) => slot,
+            Place::Offloaded => return self.order.push_back(oldest),
+            Place::Gone => return,
         };
         if std::mem::take(&mut slot.handles.used) {
             self.order.push_back(oldest);

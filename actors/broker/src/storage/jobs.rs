@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use actix::Addr;
 use ottla_log::storage::{
-    Checkpoint, LogDir, OpenLog, PartitionLog, StorageError, read_partition_metadata,
+    Checkpoint, LogDir, OpenLog, PartitionLog, ReplaceError, StorageError, read_partition_metadata,
     write_partition_metadata,
 };
 use ottla_runtime::{blocking, new_id, now, tell};
@@ -15,7 +15,7 @@ use ottla_wire::base::Offset;
 
 use super::dir::DisplacedLog;
 use super::messages::{Attach, Closing, Job, JobDone, LaneName, Opened};
-use super::{StorageActor, StorageDir};
+use super::{ReplaceSegments, StorageActor, StorageDir};
 
 /// The maximum number of concurrent reads from disk into the page cache, per directory and core.
 /// One keeps a fast disk busy; four would take CPU from producers.
@@ -104,7 +104,7 @@ impl JobDone {
             Self::WrittenBack(..) => LaneName::WriteBack,
             Self::Prefetched(..) => LaneName::Prefetch,
             Self::Scanned(..) => LaneName::Scan,
-            Self::OffloadDone(..) => LaneName::Offload,
+            Self::OffloadDone(..) | Self::Replaced(_) => LaneName::Offload,
             Self::Panicked(lane) => *lane,
             _ => LaneName::Other,
         }
@@ -136,7 +136,7 @@ impl Job {
             Self::WriteBack(..) => LaneName::WriteBack,
             Self::Prefetch(..) => LaneName::Prefetch,
             Self::Scan(..) => LaneName::Scan,
-            Self::Offload(_) => LaneName::Offload,
+            Self::Offload(..) | Self::Replace(_) => LaneName::Offload,
             _ => LaneName::Other,
         }
     }
@@ -155,9 +155,16 @@ impl Job {
                 JobDone::Prefetched(range, read)
             }
             Self::Scan(log, job) => JobDone::Scanned(log, Box::new(job.run())),
-            Self::Offload(offload_job) => {
-                let (offload_job, done) = offload_job.run();
+            Self::Offload(offload_job, task) => {
+                let (offload_job, done) = offload_job.run(task);
                 JobDone::OffloadDone(offload_job, done)
+            }
+            Self::Replace(task) => JobDone::Replaced(Box::new(task.run(dir))),
+            Self::Discard(refused) => {
+                let ReplaceSegments { replacement, reply } = *refused;
+                drop(replacement);
+                reply.send(Err(ReplaceError::Stale));
+                JobDone::Discarded
             }
             Self::Flush(log, job) => JobDone::Flushed(log, job.run()),
             Self::Sweep(deletions, checkpoints) => {
@@ -251,8 +258,7 @@ fn close_all(log_dir: &LogDir, mut logs: Vec<Closing>) -> Result<(), StorageErro
     let at_once = changed >= SYNCFS_THRESHOLD && disk.syncs_file_system();
     for Closing { log, .. } in &mut logs {
         if let Some(job) = log.close(now())? {
-            let upto = if at_once { job.upto } else { job.run()? };
-            log.flushed(upto);
+            log.flushed(if at_once { job.skip() } else { job.run()? });
         }
         log.release_handles();
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use actix::{Context, Handler};
-use ottla_log::storage::{Checkpoint, PartitionLog, StorageError};
+use ottla_log::storage::{Checkpoint, Flushed, PartitionLog, StorageError};
 use ottla_runtime::{ReplyPort, new_id, now};
 use ottla_wire::base::TopicPartition;
 
@@ -13,6 +13,7 @@ use super::messages::{
     Attach, CloseAll, Closing, DirectoryFailed, Evict, Job, JobDone, LaneName, LogId, Opened,
     Reconfigure, Release,
 };
+use super::ops::LogOp;
 use super::slot::Slot;
 
 impl StorageActor {
@@ -30,7 +31,7 @@ impl StorageActor {
             return;
         }
         slot.flush_again = false;
-        let job = if !slot.awaits_sync() && !slot.log.log().flush_due(now()) {
+        let job = if slot.waiting.is_empty() && !slot.log.log().flush_due(now()) {
             slot.log.take_closed_flush_job(now())
         } else {
             slot.log.take_flush_job(now())
@@ -55,12 +56,15 @@ impl StorageActor {
         }
     }
 
-    fn flushed(&mut self, id: LogId, result: Result<ottla_wire::base::Offset, StorageError>) {
+    pub(super) fn flushed(&mut self, id: LogId, result: Result<Flushed, StorageError>) {
         let Some(slot) = self.slots.get_mut(id) else { return };
         slot.flushing = false;
         match result {
-            Ok(upto) => {
-                slot.log.flushed(upto);
+            Ok(done) => {
+                let upto = done.upto;
+                slot.log.flushed(done);
+                // An fsync from before a truncation or a replacement does not count.
+                slot.flush_again |= !slot.is_synced(upto);
                 self.sweep.touched(id, slot);
                 self.release_synced(id);
             }
@@ -77,12 +81,8 @@ impl StorageActor {
         while let Some(response) = slot.pop_synced() {
             response.send(&*slot.partition);
         }
-        let moving = slot.take_synced_move();
-        if slot.awaits_sync() && !slot.flushing || slot.flush_again {
+        if !slot.waiting.is_empty() && !slot.flushing || slot.flush_again {
             self.flush(id);
-        }
-        if let Some(message) = moving {
-            self.move_log_start(message);
         }
     }
 
@@ -139,7 +139,7 @@ impl StorageActor {
     }
 
     /// Closes or deletes an open log.
-    fn release_open(&mut self, id: LogId, delete: bool, reply: ReplyPort<Option<()>>) {
+    pub(super) fn release_open(&mut self, id: LogId, delete: bool, reply: ReplyPort<Option<()>>) {
         self.write_out(id);
         let Some(slot) = self.slots.remove(id) else {
             // A log that has moved must be released in its new directory.
@@ -232,14 +232,14 @@ impl Handler<Attach> for StorageActor {
         let name = &msg.spec.partition;
         self.dir.attach(self.core, name, &msg.partition);
         match self.slots.by_name(name) {
-            Some(id) => self.run_or_defer(id, move |this| this.attach(msg)),
+            Some(id) => self.submit(id, LogOp::Attach(Box::new(msg))),
             None => self.attach(msg),
         }
     }
 }
 
 impl StorageActor {
-    fn attach(&mut self, msg: Attach) {
+    pub(super) fn attach(&mut self, msg: Attach) {
         if self.closed {
             return self.send_attached(&*msg.partition, None);
         }
@@ -277,9 +277,7 @@ impl Handler<JobDone> for StorageActor {
         }
         match msg {
             JobDone::Opened(opened) => self.opened(*opened),
-            JobDone::Flushed(id, result) => {
-                self.run_or_defer(id, move |this| this.flushed(id, result));
-            }
+            JobDone::Flushed(id, result) => self.submit(id, LogOp::Flushed(result)),
             JobDone::Swept(result) => {
                 self.sweep.running = false;
                 if let Err(error) = result {
@@ -289,21 +287,20 @@ impl Handler<JobDone> for StorageActor {
             }
             JobDone::Closed(good, reply) => reply.send(Some(good)),
             JobDone::Released(reply) => reply.send(Some(())),
-            JobDone::WrittenBack(id, result) => {
-                self.run_or_defer(id, move |this| this.write_back_done(id, result));
-            }
+            JobDone::WrittenBack(id, result) => self.submit(id, LogOp::WrittenBack(result)),
             JobDone::Prefetched(range, read) => {
-                self.run_or_defer(read.log, move |this| this.read_warmed(&range, *read));
+                self.submit(read.log, LogOp::ReadWarmed(Box::new(range), read));
             }
-            JobDone::Scanned(id, found) => {
-                self.run_or_defer(id, move |this| this.scan_done(id, *found))
-            }
+            JobDone::Scanned(id, found) => self.submit(id, LogOp::Scanned(found)),
+            JobDone::Replaced(done) => self.submit(done.id, LogOp::Replaced(done)),
+            JobDone::Discarded => {}
             JobDone::OffloadDone(offload_job, done) => self.offload_done(offload_job, done),
             JobDone::Panicked(LaneName::Offload) => {
                 panic!("a worker thread panicked on an offloaded log")
             }
             JobDone::Panicked(_) => self.job_panicked(),
         }
+        self.close_if_idle();
     }
 }
 
@@ -311,12 +308,12 @@ impl Handler<Reconfigure> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: Reconfigure, _: &mut Context<Self>) {
-        self.run_or_defer(msg.log, move |this| this.reconfigure(msg));
+        self.submit(msg.log, LogOp::Reconfigure(msg));
     }
 }
 
 impl StorageActor {
-    fn reconfigure(&mut self, msg: Reconfigure) {
+    pub(super) fn reconfigure(&mut self, msg: Reconfigure) {
         self.write_out(msg.log);
         if let Some(slot) = self.slots.get_mut(msg.log) {
             slot.log.set_config(msg.config, msg.rules);
@@ -329,7 +326,7 @@ impl Handler<Release> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: Release, _: &mut Context<Self>) {
-        self.run_or_defer(msg.log, move |this| this.release_open(msg.log, msg.delete, msg.reply));
+        self.submit(msg.log, LogOp::Release { delete: msg.delete, reply: msg.reply });
     }
 }
 
@@ -339,8 +336,7 @@ impl Handler<Evict> for StorageActor {
     fn handle(&mut self, msg: Evict, _: &mut Context<Self>) {
         if let Some(id) = self.slots.by_name(&msg.partition) {
             let Evict { delete, reply, .. } = msg;
-            return self
-                .run_or_defer(id, move |this| this.release_open(id, delete.is_some(), reply));
+            return self.submit(id, LogOp::Release { delete: delete.is_some(), reply });
         }
         if let Some(later) = self.opening.get_mut(&msg.partition) {
             // Drop any attach request that is queued behind this open: the partition actor that
@@ -361,16 +357,23 @@ impl Handler<CloseAll> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: CloseAll, _: &mut Context<Self>) {
-        if self.slots.any_offloaded() {
-            self.close_later = Some(msg);
-        } else {
-            self.close_all(msg);
-        }
+        self.close_later = Some(msg);
+        self.close_if_idle();
     }
 }
 
 impl StorageActor {
-    pub(super) fn close_all(&mut self, msg: CloseAll) {
+    /// Carries out a pending shutdown once no worker thread has a log or its segments.
+    fn close_if_idle(&mut self) {
+        if !self.slots.any_offloaded()
+            && self.replacing == 0
+            && let Some(close) = self.close_later.take()
+        {
+            self.close_all(close);
+        }
+    }
+
+    fn close_all(&mut self, msg: CloseAll) {
         if self.closed {
             return msg.0.send(Some(false));
         }
@@ -383,6 +386,7 @@ impl StorageActor {
             commits: slot.commits,
         };
         let logs = self.slots.drain().0.into_iter().map(closing).collect();
+        self.fail_orphans();
         self.push_job(Job::Close(logs, good, msg.0));
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use actix::Message;
 use ottla_log::partition::{PartitionError, ReadPlan};
 use ottla_log::storage::{
-    AppendContext, ColdRange, DeleteJob, FlushJob, LogConfig, OffsetQuery, PartitionLog,
+    AppendContext, ColdRange, DeleteJob, FlushJob, Flushed, LogConfig, OffsetQuery, PartitionLog,
     PartitionLogRules, ScanJob, ScanResult, StorageError, WriteBackJob,
 };
 use ottla_runtime::ReplyPort;
@@ -16,7 +16,8 @@ use ottla_wire::record::Records;
 
 use super::commit_evidence::CommitEvidence;
 use super::events::LogOwner;
-use super::offload::{OffloadJob, OffloadResult};
+use super::offload::{OffloadJob, OffloadResult, OffloadTask};
+use super::replace::{ReplaceDone, ReplaceSegments, ReplaceTask};
 use super::replies::{
     AppendReply, DeleteRecordsReply, DescribeProducersReply, EpochEndReply, ListOffsetReply,
     ReadReply,
@@ -155,8 +156,6 @@ pub(crate) struct MoveLogStart {
     pub log: LogId,
     /// The new log start offset.
     pub to: Offset,
-    /// Whether to fsync the whole log first.
-    pub synced: bool,
     /// The reply port.
     pub reply: ReplyPort<DeleteRecordsReply>,
 }
@@ -263,7 +262,7 @@ pub(super) enum JobDone {
     /// A log was opened, or failed to open.
     Opened(Box<Opened>),
     /// A log was fsynced up to an offset.
-    Flushed(LogId, Result<Offset, StorageError>),
+    Flushed(LogId, Result<Flushed, StorageError>),
     /// Files were deleted, or checkpoints written.
     Swept(Result<(), StorageError>),
     /// All logs were fsynced for a clean shutdown.
@@ -278,16 +277,12 @@ pub(super) enum JobDone {
     Scanned(LogId, Box<ScanResult>),
     /// A worker thread has finished its task on a log and hands the log back.
     OffloadDone(OffloadJob, OffloadResult),
+    /// The files of a log's segments were replaced, or that failed.
+    Replaced(Box<ReplaceDone>),
+    /// The files of a refused replacement were removed.
+    Discarded,
     /// A job from this queue panicked on its worker thread.
     Panicked(LaneName),
-}
-
-/// A request that hit possible corruption and is retried after the segment scan.
-pub(super) enum AwaitingScan {
-    /// A read.
-    Read(Box<ReadLog>),
-    /// An offset lookup.
-    Find(FindOffset),
 }
 
 pub(super) struct Opened {
@@ -314,7 +309,7 @@ pub(super) enum LaneName {
     Prefetch,
     /// Scanning segments for corruption.
     Scan,
-    /// Tasks for which a whole log is handed to a worker thread.
+    /// Tasks for which a log, or some of its segments, is handed to a worker thread.
     Offload,
     /// Everything else.
     Other,
@@ -331,7 +326,11 @@ pub(super) enum Job {
     /// Scan a segment for corruption.
     Scan(LogId, ScanJob),
     /// Run a task on a log that is handed to the worker thread for that time.
-    Offload(OffloadJob),
+    Offload(OffloadJob, OffloadTask),
+    /// Replace the files of a log's segments.
+    Replace(Box<ReplaceTask>),
+    /// Remove the files of a refused replacement, and then refuse it.
+    Discard(Box<ReplaceSegments>),
     /// Fsync a log.
     Flush(LogId, FlushJob),
     /// Delete files and, if the flag is set, write the directory's checkpoints.

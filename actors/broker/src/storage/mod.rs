@@ -6,10 +6,10 @@
 //! whole directory offline: every partition in it answers KAFKA_STORAGE_ERROR from then on, and the
 //! rest of the broker keeps serving.
 //!
-//! At most one fsync per log is in flight. Once a core has waited 8 ms for the disk, logs are
-//! handed to worker threads for their writes ("offloaded"), until no operation has been slow for a
-//! second (`offload.rs`). After the storage actor panics, an offloaded log is not reopened before
-//! its worker is done with it.
+//! Work that cannot run at once waits in its log's queue (`ops.rs`). At most one fsync per log is
+//! in flight. Once a core has waited 8 ms for the disk, logs are handed to worker threads for their
+//! writes ("offloaded"), until no operation has been slow for a second (`offload.rs`). After the
+//! storage actor panics, an offloaded log is not reopened before its worker is done with it.
 //!
 //! Only a real I/O failure takes a directory offline (see `ErrorClass`). On a full disk, appends
 //! fail with a retriable error and leave nothing behind, while the broker's own writes use the
@@ -32,6 +32,8 @@ mod lifecycle;
 mod listing;
 pub mod messages;
 mod offload;
+mod ops;
+mod replace;
 pub mod replies;
 mod set;
 mod slot;
@@ -59,6 +61,7 @@ pub(crate) use messages::{
 use ottla_log::storage::{AppendActivity, AppendOutcome};
 use ottla_runtime::{ExitNotice, now, run_interval, tell};
 use ottla_wire::base::{HashMap, TopicPartition};
+pub(crate) use replace::{CleaningPause, ReplaceSegments};
 pub(crate) use set::StorageOptions;
 pub use set::{Storage, free_space_rules};
 use slot::{Slot, Slots};
@@ -92,8 +95,10 @@ pub(crate) struct StorageActor {
     /// Tracks recent appends, so that reads of data that is not in the page cache can be throttled
     /// in favor of appends.
     appending: AppendActivity,
+    /// The number of logs whose segments worker threads are replacing.
+    replacing: usize,
     /// A pending clean shutdown, deferred until worker threads have returned every log that was
-    /// offloaded to them.
+    /// offloaded to them and finished every replacement.
     close_later: Option<CloseAll>,
     closed: bool,
     _exit_notice: ExitNotice,
@@ -120,6 +125,7 @@ impl StorageActor {
             moved: VecDeque::new(),
             outcomes: Vec::new(),
             appending: AppendActivity::default(),
+            replacing: 0,
             close_later: None,
             closed: false,
             _exit_notice: exit_notice,
@@ -140,8 +146,8 @@ impl StorageActor {
         }
         for offloaded in offloaded {
             offloaded.partition.notify(LogLost::Failed);
-            offloaded.fail_deferred(self);
         }
+        self.fail_orphans();
         if let Some(CloseAll(reply)) = self.close_later.take() {
             reply.send(Some(false));
         }

@@ -5,29 +5,30 @@
 //! whole log is then handed to a worker with its pending writes: the worker blocks, the core serves
 //! the other logs, and messages for this log are queued and handled in order when it returns.
 
-use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_log::storage::StorageError;
 use ottla_runtime::now;
-use ottla_wire::base::{HashSet, Offset, Tick, TopicPartition, without_blocking};
+use ottla_wire::base::{HashMap, Offset, Tick, TopicPartition, without_blocking};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::append::Written;
 use super::events::LogOwner;
-use super::follow::Followed;
+use super::follow::{FollowLog, Followed};
 use super::messages::{HighWatermark, Job, LogId, LogSize};
 use super::slot::Slot;
+use super::swap::PendingSwap;
 use super::{StorageActor, StorageDir};
 
 /// The logs that worker threads currently hold. A worker may still write to a log after its storage
 /// actor has panicked, so the log is not reopened until the worker is done.
 #[derive(Default)]
 pub(super) struct OffloadedLogs {
-    names: Mutex<HashSet<TopicPartition>>,
+    /// The number of [`Claim`]s on each log.
+    names: Mutex<HashMap<TopicPartition, usize>>,
     returned: Notify,
     /// How many logs workers have returned so far.
     returns: AtomicU64,
@@ -44,7 +45,7 @@ impl OffloadedLogs {
         loop {
             let mut returned = pin!(self.returned.notified());
             returned.as_mut().enable();
-            if !self.names.lock().contains(partition) {
+            if !self.names.lock().contains_key(partition) {
                 return;
             }
             returned.await;
@@ -55,31 +56,18 @@ impl OffloadedLogs {
 /// What the storage actor keeps in place of a log while a worker thread holds the log.
 pub(super) struct Offloaded {
     pub(super) partition: Arc<dyn LogOwner>,
-    /// The operations that arrived while the worker thread held the log, in order.
-    deferred: VecDeque<Deferred>,
     bytes: u64,
     end: Offset,
     high_watermark: Arc<HighWatermark>,
 }
 
-type Deferred = Box<dyn FnOnce(&mut StorageActor)>;
-
 impl Offloaded {
     pub(super) fn of(slot: &Slot) -> Self {
         Self {
             partition: Arc::clone(&slot.partition),
-            deferred: VecDeque::new(),
             bytes: slot.log.log().size_in_bytes(),
             end: slot.log.log().log_end_offset(),
             high_watermark: Arc::clone(&slot.high_watermark),
-        }
-    }
-
-    /// Runs the queued operations when the log will not come back from its worker thread. Each
-    /// finds no open log and fails its request.
-    pub(super) fn fail_deferred(self, storage: &mut StorageActor) {
-        for waiting in self.deferred {
-            waiting(storage);
         }
     }
 
@@ -90,23 +78,25 @@ impl Offloaded {
 }
 
 /// The task that a worker performs on an offloaded log.
-#[derive(Clone, Copy, Debug)]
 pub(super) enum OffloadTask {
     /// Write all queued appends.
     Write,
     /// Apply time and size retention.
     Retain,
-    /// Apply the pending follower action.
-    Follow,
+    /// Roll the active segment for compaction.
+    Roll,
+    /// Apply a follower action.
+    Follow(Box<FollowLog>),
     /// Replace the log with its future replica in another directory.
-    Swap,
+    Swap(Box<PendingSwap>),
 }
 
 /// The result of an offloaded task.
 pub(super) enum OffloadResult {
     Written(Written),
     Retained(Result<(), StorageError>),
-    Followed(Option<Followed>),
+    Rolled(Result<bool, StorageError>),
+    Followed(Box<Followed>),
     Swapped(Result<(), StorageError>),
 }
 
@@ -114,20 +104,20 @@ pub(super) enum OffloadResult {
 pub(super) struct OffloadJob {
     id: LogId,
     slot: Box<Slot>,
-    task: OffloadTask,
     /// Prevents the log from being reopened while this job holds it. Declared after `slot`, so that
     /// it is dropped only after the log.
     claim: Claim,
 }
 
-struct Claim {
+/// A worker thread's use of a log's files.
+pub(super) struct Claim {
     dir: Arc<StorageDir>,
     partition: TopicPartition,
 }
 
 impl Claim {
-    fn new(dir: &Arc<StorageDir>, partition: &TopicPartition) -> Self {
-        dir.offloaded().names.lock().insert(partition.clone());
+    pub(super) fn new(dir: &Arc<StorageDir>, partition: &TopicPartition) -> Self {
+        *dir.offloaded().names.lock().entry(partition.clone()).or_default() += 1;
         Self { dir: Arc::clone(dir), partition: partition.clone() }
     }
 }
@@ -135,7 +125,12 @@ impl Claim {
 impl Drop for Claim {
     fn drop(&mut self) {
         let loans = self.dir.offloaded();
-        loans.names.lock().remove(&self.partition);
+        let mut names = loans.names.lock();
+        match names.get_mut(&self.partition) {
+            Some(claims @ 2..) => *claims -= 1,
+            _ => drop(names.remove(&self.partition)),
+        }
+        drop(names);
         loans.returns.fetch_add(1, Ordering::Relaxed);
         loans.returned.notify_waiters();
     }
@@ -143,16 +138,20 @@ impl Drop for Claim {
 
 impl OffloadJob {
     /// Runs on the worker thread.
-    pub(super) fn run(mut self) -> (Self, OffloadResult) {
+    pub(super) fn run(mut self, task: OffloadTask) -> (Self, OffloadResult) {
         let begun = now();
         let work = self.claim.dir.slow_disk_detector().begin(begun);
-        let done = without_blocking(|| match self.task {
+        let done = without_blocking(|| match task {
             OffloadTask::Write => OffloadResult::Written(self.slot.write_all(&mut Vec::new())),
             OffloadTask::Retain => OffloadResult::Retained(self.slot.retain(begun)),
-            OffloadTask::Follow => {
-                OffloadResult::Followed(self.slot.follow(self.claim.dir.log_dir()))
+            OffloadTask::Roll => OffloadResult::Rolled(self.slot.roll_for_compaction(begun)),
+            OffloadTask::Follow(message) => {
+                let followed = self.slot.follow(self.claim.dir.log_dir(), *message);
+                OffloadResult::Followed(Box::new(followed))
             }
-            OffloadTask::Swap => OffloadResult::Swapped(self.slot.swap_log(&self.claim.dir)),
+            OffloadTask::Swap(swap) => {
+                OffloadResult::Swapped(self.slot.swap_log(&self.claim.dir, *swap))
+            }
         });
         self.claim.dir.slow_disk_detector().end(work);
         (self, done)
@@ -166,59 +165,29 @@ impl StorageActor {
         self.close_later.is_none() && self.dir.slow_disk_detector().is_slow(now)
     }
 
-    /// Runs an operation on a log immediately or, if a worker thread holds the log, once the worker
-    /// hands it back.
-    pub(super) fn run_or_defer(&mut self, id: LogId, act: impl FnOnce(&mut Self) + 'static) {
-        match self.slots.offloaded(id) {
-            Some(offloaded) => offloaded.deferred.push_back(Box::new(act)),
-            None => act(self),
-        }
-    }
-
     /// Offloads a log to a worker for a task that may block on the disk.
     pub(super) fn offload(&mut self, id: LogId, task: OffloadTask) {
         let Some(slot) = self.slots.take_for_offload(id) else { return };
         let claim = Claim::new(&self.dir, slot.log.log().partition());
-        self.push_job(Job::Offload(OffloadJob { id, slot, task, claim }));
+        self.push_job(Job::Offload(OffloadJob { id, slot, claim }, task));
     }
 
     /// Handles a log that a worker has returned.
     pub(super) fn offload_done(&mut self, offload_job: OffloadJob, done: OffloadResult) {
-        let OffloadJob { id, slot, claim, .. } = offload_job;
-        let offloaded = match self.slots.put_back(id, slot) {
-            Ok(offloaded) => offloaded,
-            Err(mut slot) => {
-                // The directory has failed in the meantime.
-                slot.reject_inbox();
-                return;
-            }
-        };
+        let OffloadJob { id, slot, claim } = offload_job;
+        if let Err(mut slot) = self.slots.put_back(id, slot) {
+            // The directory has failed in the meantime.
+            return slot.reject_inbox();
+        }
         drop(claim);
         match done {
             OffloadResult::Written(written) => self.written(id, written),
             OffloadResult::Retained(retained) => self.retained(id, retained),
-            OffloadResult::Followed(followed) => self.followed(id, followed),
+            OffloadResult::Rolled(rolled) => self.rolled(id, rolled),
+            OffloadResult::Followed(followed) => self.followed(id, *followed),
             OffloadResult::Swapped(left) => self.swap_done(id, left),
         }
-        self.run_deferred(id, offloaded.deferred);
-        if !self.slots.any_offloaded()
-            && let Some(close) = self.close_later.take()
-        {
-            self.close_all(close);
-        }
-    }
-
-    /// Runs the operations that were queued while the log was offloaded.
-    fn run_deferred(&mut self, id: LogId, mut later: VecDeque<Deferred>) {
-        while let Some(next) = later.pop_front() {
-            next(self);
-            if let Some(offloaded) = self.slots.offloaded(id) {
-                // The log was offloaded again, so the remaining operations stay queued.
-                later.append(&mut offloaded.deferred);
-                offloaded.deferred = later;
-                return;
-            }
-        }
+        self.resume(id);
     }
 }
 

@@ -10,11 +10,10 @@ use ottla_wire::base::{HashMap, Offset, TopicId, TopicPartition};
 use super::Waiting;
 use super::commit_evidence::CommitEvidence;
 use super::events::{LogAppended, LogFollowed, LogOwner};
-use super::follow::FollowLog;
 use super::handles::HandleUse;
-use super::messages::{AppendLog, AwaitingScan, HighWatermark, LogId, LogSize, MoveLogStart};
+use super::messages::{AppendLog, HighWatermark, LogId, LogSize};
 use super::offload::Offloaded;
-use super::swap::PendingSwap;
+use super::ops::{LogOp, OpQueue, Wait};
 use super::write_back::{Dirty, DirtyShare};
 
 /// One open log.
@@ -28,9 +27,10 @@ pub(super) struct Slot {
     pub(super) flushing: bool,
     /// Whether another fsync must follow the one in flight.
     pub(super) flush_again: bool,
+    /// The replies to completed writes that wait for an fsync.
     pub(super) waiting: Waiting,
     pub(super) handles: HandleUse,
-    /// The queued appends, to be written together.
+    /// The accepted appends that make up the next write.
     pub(super) inbox: Vec<AppendLog>,
     /// This log's share of the directory's dirty bytes.
     pub(super) dirty: DirtyShare,
@@ -39,16 +39,8 @@ pub(super) struct Slot {
     pub(super) touched: bool,
     /// Whether the log is in `Sweep::unsynced`, the list of logs that `flush.ms` will fsync.
     pub(super) unsynced: bool,
-    /// A pending advance of the log start offset, applied once the log is fsynced up to this
-    /// offset.
-    pub(super) pending_log_start: Option<(Offset, MoveLogStart)>,
-    /// The requests that wait for a corruption scan.
-    pub(super) awaiting_scan: Vec<AwaitingScan>,
-    /// The message from the replica fetcher (such as an append or a truncation) that is about to be
-    /// applied to this log.
-    pub(super) following: Option<FollowLog>,
-    /// The future replica that is about to replace this log.
-    pub(super) pending_swap: Option<Box<PendingSwap>>,
+    /// Whether the log is in `Sweep::deleting`, the list of logs with files to delete.
+    pub(super) deleting: bool,
 }
 
 /// The reply to a partition after a write.
@@ -94,28 +86,20 @@ impl Slot {
             dirty: DirtyShare::new(dirty),
             touched: false,
             unsynced: false,
-            pending_log_start: None,
-            awaiting_scan: Vec::new(),
-            following: None,
-            pending_swap: None,
+            deleting: false,
         }
     }
 
-    /// Whether a reply waits for an fsync.
-    pub(super) fn awaits_sync(&self) -> bool {
-        !self.waiting.is_empty() || self.pending_log_start.is_some()
-    }
-
-    /// Takes the pending advance of the log start offset, if its fsync is done.
-    pub(super) fn take_synced_move(&mut self) -> Option<MoveLogStart> {
-        let reached = self.log.log().recovery_point();
-        self.pending_log_start.take_if(|(upto, _)| *upto <= reached).map(|(_, message)| message)
+    /// Whether the log is fsynced up to `upto`, or as far as a truncation has left of that.
+    pub(super) fn is_synced(&self, upto: Offset) -> bool {
+        let log = self.log.log();
+        upto.min(log.log_end_offset()) <= log.recovery_point()
     }
 
     /// Takes the next reply whose fsync is done.
     pub(super) fn pop_synced(&mut self) -> Option<WriteReply> {
         let first = self.waiting.front()?;
-        if first.upto > self.log.log().recovery_point() {
+        if !self.is_synced(first.upto) {
             return None;
         }
         self.waiting.pop_front().map(|synced| synced.reply)
@@ -125,11 +109,28 @@ impl Slot {
 /// The open logs of one storage actor, by `LogId` and by partition.
 #[derive(Default)]
 pub(super) struct Slots {
-    slots: Vec<Option<(u64, SlotState)>>,
+    slots: Vec<Option<Entry>>,
     free: Vec<u32>,
     names: HashMap<TopicPartition, LogId>,
     /// The number of logs that worker threads currently hold.
     offloaded: usize,
+    /// The operations that were queued for logs that are gone.
+    orphans: VecDeque<(LogId, LogOp)>,
+}
+
+struct Entry {
+    serial: u64,
+    state: SlotState,
+    queue: OpQueue,
+}
+
+/// Where a log is.
+pub(super) enum Place<'a> {
+    Here(&'a mut Slot),
+    /// A worker thread holds it, and will return it.
+    Offloaded,
+    /// It has been closed, deleted or moved, or its directory has failed.
+    Gone,
 }
 
 /// Whether the storage actor or a worker thread holds an open log.
@@ -148,35 +149,81 @@ impl Slots {
             self.slots.push(None);
             u32::try_from(self.slots.len() - 1).unwrap_or(u32::MAX)
         });
-        if let Some(state) = self.slots.get_mut(index as usize) {
-            *state = Some((serial, SlotState::Here(Box::new(slot))));
+        if let Some(entry) = self.slots.get_mut(index as usize) {
+            *entry = Some(Entry {
+                serial,
+                state: SlotState::Here(Box::new(slot)),
+                queue: OpQueue::default(),
+            });
         }
         let id = LogId { index, serial };
         self.names.insert(name, id);
         id
     }
 
+    fn entry(&mut self, id: LogId) -> Option<&mut Entry> {
+        self.slots.get_mut(id.index as usize)?.as_mut().filter(|entry| entry.serial == id.serial)
+    }
+
     fn state_mut(&mut self, id: LogId) -> Option<&mut SlotState> {
-        match self.slots.get_mut(id.index as usize) {
-            Some(Some((serial, state))) if *serial == id.serial => Some(state),
-            _ => None,
+        self.entry(id).map(|entry| &mut entry.state)
+    }
+
+    /// Finds a log, for work that does not go through its queue.
+    pub(super) fn locate(&mut self, id: LogId) -> Place<'_> {
+        match self.state_mut(id) {
+            Some(SlotState::Here(slot)) => Place::Here(slot),
+            Some(SlotState::Offloaded(_)) => Place::Offloaded,
+            None => Place::Gone,
         }
     }
 
-    /// Returns the open log with this id, unless it was removed or a worker thread holds it.
+    /// Returns the log of a running operation; `None` if it is gone. No operation runs while a
+    /// worker thread holds its log.
     pub(super) fn get_mut(&mut self, id: LogId) -> Option<&mut Slot> {
-        match self.state_mut(id) {
-            Some(SlotState::Here(slot)) => Some(slot),
+        let place = self.locate(id);
+        debug_assert!(!matches!(place, Place::Offloaded), "an operation on an offloaded log");
+        if let Place::Here(slot) = place { Some(slot) } else { None }
+    }
+
+    /// Returns a log if it is here and none of its segments is being replaced.
+    pub(super) fn idle(&mut self, id: LogId) -> Option<&mut Slot> {
+        match self.locate(id) {
+            Place::Here(slot) if slot.log.log().replacing().is_none() => Some(slot),
             _ => None,
         }
     }
 
-    /// Returns the placeholder of a log that a worker thread holds.
-    pub(super) fn offloaded(&mut self, id: LogId) -> Option<&mut Offloaded> {
-        match self.state_mut(id) {
-            Some(SlotState::Offloaded(offloaded)) => Some(offloaded),
-            _ => None,
+    /// Whether any operation on a log can run at once, without a look at its queue.
+    pub(super) fn is_ready(&mut self, id: LogId) -> bool {
+        self.entry(id).is_some_and(|entry| match &entry.state {
+            SlotState::Here(slot) => entry.queue.is_empty() && slot.log.log().replacing().is_none(),
+            SlotState::Offloaded(_) => false,
+        })
+    }
+
+    /// The queue of a log that is not gone.
+    pub(super) fn queue(&mut self, id: LogId) -> Option<&mut OpQueue> {
+        self.entry(id).map(|entry| &mut entry.queue)
+    }
+
+    pub(super) fn enqueue(&mut self, id: LogId, op: LogOp, wait: Wait) {
+        match self.queue(id) {
+            Some(queue) => queue.push(op, wait),
+            None => self.orphans.push_back((id, op)),
         }
+    }
+
+    /// Takes the next queued operation of a log that can run now.
+    pub(super) fn pop_ready(&mut self, id: LogId) -> Option<LogOp> {
+        let Entry { state: SlotState::Here(slot), queue, .. } = self.entry(id)? else {
+            return None;
+        };
+        queue.pop_ready(slot)
+    }
+
+    pub(super) fn pop_orphan(&mut self) -> Option<(LogId, LogOp)> {
+        self.orphans.pop_front()
     }
 
     /// Whether a worker thread holds any of the logs.
@@ -194,33 +241,25 @@ impl Slots {
         Some(slot)
     }
 
-    /// Puts back a log that a worker thread has returned, and returns its placeholder. Returns the
-    /// log's `Slot` as the error if the placeholder is gone.
-    pub(super) fn put_back(
-        &mut self,
-        id: LogId,
-        slot: Box<Slot>,
-    ) -> Result<Box<Offloaded>, Box<Slot>> {
+    /// Puts back a log that a worker thread has returned; the error holds it if it is gone.
+    pub(super) fn put_back(&mut self, id: LogId, slot: Box<Slot>) -> Result<(), Box<Slot>> {
         let Some(state @ SlotState::Offloaded(_)) = self.state_mut(id) else { return Err(slot) };
-        match std::mem::replace(state, SlotState::Here(slot)) {
-            SlotState::Offloaded(offloaded) => {
-                self.offloaded -= 1;
-                Ok(offloaded)
-            }
-            SlotState::Here(slot) => Err(slot),
-        }
+        *state = SlotState::Here(slot);
+        self.offloaded -= 1;
+        Ok(())
     }
 
     pub(super) fn by_name(&self, partition: &TopicPartition) -> Option<LogId> {
         self.names.get(partition).copied()
     }
 
-    /// Removes an open log; `None` if it is already removed or a worker thread holds it.
+    /// Removes the log of a running operation; `None` if it is gone. Its queued operations become
+    /// orphans.
     pub(super) fn remove(&mut self, id: LogId) -> Option<Slot> {
         self.get_mut(id)?;
-        let (_, SlotState::Here(slot)) = self.slots.get_mut(id.index as usize)?.take()? else {
-            return None;
-        };
+        let Entry { state, queue, .. } = self.slots.get_mut(id.index as usize)?.take()?;
+        let SlotState::Here(slot) = state else { return None };
+        self.orphans.extend(queue.into_ops().map(|op| (id, op)));
         self.free.push(id.index);
         self.names.remove(slot.log.log().partition());
         Some(*slot)
@@ -232,7 +271,9 @@ impl Slots {
         self.free.clear();
         self.offloaded = 0;
         let (mut here, mut offloaded) = (Vec::new(), Vec::new());
-        for (_, state) in self.slots.drain(..).flatten() {
+        for (index, entry) in (0..).zip(self.slots.drain(..)) {
+            let Some(Entry { serial, state, queue }) = entry else { continue };
+            self.orphans.extend(queue.into_ops().map(|op| (LogId { index, serial }, op)));
             match state {
                 SlotState::Here(slot) => here.push(*slot),
                 SlotState::Offloaded(kept) => offloaded.push(*kept),
@@ -244,7 +285,7 @@ impl Slots {
     /// The size of every log.
     pub(super) fn sizes(&self) -> Vec<LogSize> {
         let known = self.names.iter().filter_map(|(partition, id)| {
-            let (_, state) = self.slots.get(id.index as usize)?.as_ref()?;
+            let state = &self.slots.get(id.index as usize)?.as_ref()?.state;
             Some(match state {
                 SlotState::Here(slot) => Offloaded::of(slot).size(partition),
                 SlotState::Offloaded(offloaded) => offloaded.size(partition),

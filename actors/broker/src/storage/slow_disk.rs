@@ -36,6 +36,8 @@ impl Gate {
 pub(crate) struct SlowDisk {
     /// The gate for writes and renames.
     pub(crate) writes: Arc<Gate>,
+    /// The gate for the renames that put a cleaned segment in place.
+    pub(crate) swaps: Arc<Gate>,
     /// The gate for write-backs.
     pub(crate) write_backs: Arc<Gate>,
     /// The limit on dirty bytes.
@@ -56,6 +58,9 @@ impl DiskLayer for SlowDisk {
             && is_heavy(from)
         {
             self.writes.pass();
+            if from.extension().is_some_and(|it| it == "swap") {
+                self.swaps.pass();
+            }
         }
         Ok(())
     }

@@ -12,6 +12,7 @@ use ottla_runtime::{ReplyPort, now};
 use super::events::SwapResult;
 use super::messages::LogId;
 use super::offload::OffloadTask;
+use super::ops::LogOp;
 use super::slot::Slot;
 use super::{StorageActor, StorageDir};
 
@@ -46,23 +47,23 @@ impl Handler<SwapLog> for StorageActor {
     type Result = ();
 
     fn handle(&mut self, msg: SwapLog, _: &mut Context<Self>) {
-        self.run_or_defer(msg.log, move |this| this.swap_log(msg));
+        self.submit(msg.log, LogOp::Swap(msg));
     }
 }
 
 impl StorageActor {
-    fn swap_log(&mut self, SwapLog { log: id, pending_swap }: SwapLog) {
+    pub(super) fn swap_log(&mut self, SwapLog { log: id, pending_swap }: SwapLog) {
         self.write_out(id);
+        let awaits_scan = self.slots.queue(id).is_some_and(|queue| queue.awaits_scan());
         // If the log is not open, its partition has already been notified.
         let Some(slot) = self.slots.get_mut(id) else { return };
         let ends_in_a_gap = slot.log.log().lost_tail_start().is_some();
-        if slot.pending_log_start.is_some() || !slot.awaiting_scan.is_empty() || ends_in_a_gap {
+        if awaits_scan || ends_in_a_gap {
             // Retry later: requests that wait on this log must complete first. And if the log lost
             // its tail, an append must first close the resulting gap in its offsets.
             return slot.partition.notify(SwapResult::RetryLater(pending_swap));
         }
-        slot.pending_swap = Some(pending_swap);
-        self.offload(id, OffloadTask::Swap);
+        self.offload(id, OffloadTask::Swap(pending_swap));
     }
 
     /// Tells the partition whether its log was replaced by the future replica. On success, deletes
@@ -91,10 +92,12 @@ impl StorageActor {
 
 impl Slot {
     /// Replaces the log with its future replica; runs on a worker thread.
-    pub(super) fn swap_log(&mut self, from: &StorageDir) -> Result<(), StorageError> {
-        let leaving =
-            self.pending_swap.take().expect("the log was offloaded with its future replica");
-        let PendingSwap { copy, to, on_swapped } = *leaving;
+    pub(super) fn swap_log(
+        &mut self,
+        from: &StorageDir,
+        swap: PendingSwap,
+    ) -> Result<(), StorageError> {
+        let PendingSwap { copy, to, on_swapped } = swap;
         let high_watermark = self.high_watermark.get();
         copy.promote(&mut self.log, from.log_dir(), high_watermark, now())?;
         let partition = self.log.log().partition();

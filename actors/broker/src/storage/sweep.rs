@@ -13,6 +13,8 @@ use ottla_wire::base::Tick;
 use super::events::{LogLost, LogOwner, LogStartMoved};
 use super::messages::{Job, LogId};
 use super::offload::OffloadTask;
+use super::ops::LogOp;
+use super::slot::Place;
 use super::{Slot, StorageActor};
 
 /// The interval between housekeeping ticks.
@@ -62,6 +64,13 @@ impl Sweep {
         self.retention_at = now.monotonic_ms.saturating_add(interval_ms.clamp(1, 30_000));
     }
 
+    /// Lists a log if it has files to delete.
+    pub(super) fn note_deletions(&mut self, id: LogId, slot: &mut Slot) {
+        if slot.log.has_deletions() && !std::mem::replace(&mut slot.deleting, true) {
+            self.deleting.push(id);
+        }
+    }
+
     /// Lists a log as changed, for the next checkpoint and `flush.ms` check. Those visit only
     /// changed logs, because a broker may have thousands and most are idle.
     pub(super) fn touched(&mut self, id: LogId, slot: &mut Slot) {
@@ -83,7 +92,7 @@ impl StorageActor {
         let now = now();
         self.handles.adapt(&mut self.slots);
         for id in std::mem::take(&mut self.sweep.flush_retries) {
-            self.run_or_defer(id, move |this| this.flush(id));
+            self.submit(id, LogOp::Flush);
         }
         for partition in std::mem::take(&mut self.sweep.reopen) {
             partition.notify(LogLost::Reattach);
@@ -98,7 +107,11 @@ impl StorageActor {
         let slots = &mut self.slots;
         let mut due = Vec::new();
         self.sweep.unsynced.retain(|id| {
-            let Some(slot) = slots.get_mut(*id) else { return slots.offloaded(*id).is_some() };
+            let slot = match slots.locate(*id) {
+                Place::Here(slot) => slot,
+                Place::Offloaded => return true,
+                Place::Gone => return false,
+            };
             slot.unsynced = slot.log.log().awaits_timed_flush();
             if slot.log.log().flush_due(now) && due.len() < SLICE {
                 due.push(*id);
@@ -106,7 +119,7 @@ impl StorageActor {
             slot.unsynced
         });
         for id in due {
-            self.flush(id);
+            self.submit(id, LogOp::Flush);
         }
     }
 
@@ -122,13 +135,13 @@ impl StorageActor {
         }
         for _ in 0..SLICE {
             let Some(id) = self.sweep.pending.pop_front() else { return };
-            self.run_or_defer(id, move |this| this.retain_log(id));
+            self.submit(id, LogOp::Retain);
         }
     }
 
     /// Applies retention to a log. If the disk is slow, a worker thread does it, because renaming
     /// segments may block.
-    fn retain_log(&mut self, id: LogId) {
+    pub(super) fn retain_log(&mut self, id: LogId) {
         let now = now();
         if self.should_offload(now) {
             return self.offload(id, OffloadTask::Retain);
@@ -143,9 +156,7 @@ impl StorageActor {
     /// Does the follow-up work after retention.
     pub(super) fn retained(&mut self, id: LogId, retained: Result<(), StorageError>) {
         let Some(slot) = self.slots.get_mut(id) else { return };
-        if slot.log.has_deletions() {
-            self.sweep.deleting.push(id);
-        }
+        self.sweep.note_deletions(id, slot);
         self.sweep.touched(id, slot);
         let awaits_snapshot = slot.log.awaits_snapshot();
         self.handles.used(id, &mut self.slots);
@@ -178,9 +189,14 @@ impl StorageActor {
         let slots = &mut self.slots;
         let mut deletions = Vec::new();
         self.sweep.deleting.retain(|id| {
-            let Some(slot) = slots.get_mut(*id) else { return slots.offloaded(*id).is_some() };
+            let slot = match slots.locate(*id) {
+                Place::Here(slot) => slot,
+                Place::Offloaded => return true,
+                Place::Gone => return false,
+            };
             deletions.extend(slot.log.take_deletions(due));
-            slot.log.has_deletions()
+            slot.deleting = slot.log.has_deletions();
+            slot.deleting
         });
         let checkpoint = now.monotonic_ms >= self.sweep.checkpoint_at;
         if checkpoint {
@@ -204,11 +220,13 @@ impl StorageActor {
     fn note_touched(&mut self) {
         let log_dir = self.dir.log_dir();
         for id in std::mem::take(&mut self.sweep.touched) {
-            let Some(slot) = self.slots.get_mut(id) else {
-                if self.slots.offloaded(id).is_some() {
+            let slot = match self.slots.locate(id) {
+                Place::Here(slot) => slot,
+                Place::Offloaded => {
                     self.sweep.touched.push(id);
+                    continue;
                 }
-                continue;
+                Place::Gone => continue,
             };
             let log = slot.log.log();
             log_dir.update_log_checkpoints(log);

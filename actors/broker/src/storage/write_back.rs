@@ -13,6 +13,7 @@ use ottla_log::storage::StorageError;
 
 use super::StorageActor;
 use super::messages::{Job, LogId};
+use super::slot::Place;
 
 /// The dirty bytes per log that start a write-back: enough for good throughput, yet done quickly.
 const STEP: u64 = 4 << 20;
@@ -115,10 +116,10 @@ impl StorageActor {
             return;
         }
         for id in self.slots.ids() {
-            if let Some(slot) = self.slots.get_mut(id) {
+            if let Place::Here(slot) = self.slots.locate(id) {
                 slot.dirty.count(slot.log.log().dirty_bytes());
+                self.write_back_if_due(id, 1);
             }
-            self.write_back_if_due(id, 1);
         }
     }
 

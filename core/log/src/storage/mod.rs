@@ -16,6 +16,8 @@
 //!   recovery-point-offset-checkpoint        each partition's last flushed offset
 //!   log-start-offset-checkpoint             each partition's log start offset
 //!   replication-offset-checkpoint           each partition's high watermark
+//!   cleaner-offset-checkpoint               the offset up to which each log is compacted
+//!   ottla.delete-horizons                   when each compacted log has tombstones to remove
 //!   <topic>-<partition>/                    Log
 //!     00000000000000000000.log              record batches, back to back
 //!     00000000000000000000.index            offset -> position, sparse
@@ -64,7 +66,7 @@ mod unsynced;
 
 pub use config::LogConfig;
 pub use dir::{
-    Checkpoint, Incarnation, LogDir, MetaProperties, Owner, base64_uuid,
+    Checkpoint, CleanerState, Incarnation, LogDir, MetaProperties, Owner, base64_uuid,
     complete_interrupted_moves, create_dir_durably, parse_base64_uuid, read_partition_metadata,
     write_partition_metadata,
 };
@@ -77,9 +79,10 @@ pub use health::DirHealth;
 pub use index::AbortedIndex;
 pub use layer::{DiskCall, DiskLayer, FileCall};
 pub use log::{
-    AppendActivity, Appended, ColdRange, ColdRead, DeleteJob, FlushJob, Log, LogEnv, LogState,
-    OpenLog, Recovery, RecoveryProgress, Retired, ScanDecision, ScanJob, ScanResult,
-    Truncation, TruncationReason, WriteBackJob,
+    AppendActivity, Appended, CleanedSegment, ColdRange, ColdRead, DeleteJob, FlushJob, Flushed,
+    Log, LogEnv, LogState, OpenLog, Recovery, RecoveryProgress, ReplaceError, ReplaceJob, Replaced,
+    Replacement, Retired, ScanDecision, ScanJob, ScanResult, SegmentInfo, SegmentSnapshot,
+    SegmentTimestamps, SegmentWriter, Truncation, TruncationReason, WriteBackJob,
 };
 pub use metadata::{JoiningMark, MetadataFault, MetadataScan, drop_corrupt_prefix};
 pub use partition_log::{

@@ -190,6 +190,8 @@ fn checkpoints(
             let severity = match which {
                 Checkpoint::LogStart => Severity::Error,
                 Checkpoint::RecoveryPoint | Checkpoint::HighWatermark => Severity::Warning,
+                // The cleaner ignores an offset beyond the log, and a horizon is no offset.
+                Checkpoint::Cleaner | Checkpoint::DeleteHorizon => continue,
             };
             let (start, end) = (*start, *end);
             checked.add(severity, &file, FindingKind::Checkpoint { partition, offset, start, end });

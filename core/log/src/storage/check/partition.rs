@@ -101,6 +101,7 @@ fn segments(
     let mut holes = Vec::new();
     for (base, len) in &files.logs {
         let path = dir.join(names::segment_file(*base, names::LOG));
+        let findings = checked.findings.len();
         if *base < end {
             let kind = FindingKind::Overlap { expected: end, begins: *base };
             checked.add(Severity::Error, &path, kind);
@@ -115,6 +116,10 @@ fn segments(
         let next = files.logs.range(base.plus(1)..).next().map(|(next, _)| *next);
         let segment = Segment { base: *base, len: *len, next, indexes };
         let found = segment::check(context, dir, &segment, checked);
+        if context.in_use && was_replaced(context, dir, &segment) {
+            checked.findings.truncate(findings);
+            continue;
+        }
         end = end.max(found.unwrap_or(*base));
     }
     if let Some((from, next)) = holes.first().copied() {
@@ -122,6 +127,18 @@ fn segments(
         checked.add(Severity::Note, dir, kind);
     }
     Some((*first, end))
+}
+
+/// Whether a running broker has rewritten a closed segment, or merged the next one into it, since
+/// the directory was listed. The listed size and offsets then do not apply to the file.
+fn was_replaced(context: &Context<'_>, dir: &Path, segment: &Segment) -> bool {
+    let len = |base| {
+        let stat = context.disk.stat(&dir.join(names::segment_file(base, names::LOG)));
+        stat.map(|stat| stat.map(|stat| stat.len)).ok()
+    };
+    segment.next.is_some_and(|next| {
+        len(segment.base).is_some_and(|len| len != Some(segment.len)) || len(next) == Some(None)
+    })
 }
 
 fn snapshots(

@@ -28,11 +28,22 @@ pub enum Checkpoint {
     LogStart,
     /// `replication-offset-checkpoint`: the high watermark.
     HighWatermark,
+    /// `cleaner-offset-checkpoint`: the first offset that has not been compacted.
+    Cleaner,
+    /// `ottla.delete-horizons`: not an offset, but the time in milliseconds since the Unix epoch at
+    /// which a compacted log has tombstones to remove.
+    DeleteHorizon,
 }
 
 impl Checkpoint {
     /// All checkpoint files.
-    pub(crate) const ALL: [Self; 3] = [Self::RecoveryPoint, Self::LogStart, Self::HighWatermark];
+    pub(crate) const ALL: [Self; 5] = [
+        Self::RecoveryPoint,
+        Self::LogStart,
+        Self::HighWatermark,
+        Self::Cleaner,
+        Self::DeleteHorizon,
+    ];
     pub(super) const COUNT: usize = Self::ALL.len();
 
     pub(super) fn index(self) -> usize {
@@ -40,6 +51,8 @@ impl Checkpoint {
             Self::RecoveryPoint => 0,
             Self::LogStart => 1,
             Self::HighWatermark => 2,
+            Self::Cleaner => 3,
+            Self::DeleteHorizon => 4,
         }
     }
 
@@ -50,6 +63,8 @@ impl Checkpoint {
             Self::RecoveryPoint => "recovery-point-offset-checkpoint",
             Self::LogStart => "log-start-offset-checkpoint",
             Self::HighWatermark => "replication-offset-checkpoint",
+            Self::Cleaner => "cleaner-offset-checkpoint",
+            Self::DeleteHorizon => "ottla.delete-horizons",
         }
     }
 
@@ -59,6 +74,8 @@ impl Checkpoint {
             Self::RecoveryPoint => "every log that was not shut down cleanly is scanned in full",
             Self::LogStart => "each log starts at its first segment; deleted records may reappear",
             Self::HighWatermark => "high watermarks start at each log's start offset",
+            Self::Cleaner => "compacted logs are cleaned from their start again",
+            Self::DeleteHorizon => "tombstones stay until their log is next cleaned",
         }
     }
 }

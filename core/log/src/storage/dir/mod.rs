@@ -2,6 +2,7 @@
 
 mod boot;
 mod checkpoint;
+mod cleaner;
 mod epochs;
 mod incarnation;
 mod layout;
@@ -16,6 +17,7 @@ use std::sync::{Arc, OnceLock};
 
 pub use checkpoint::Checkpoint;
 pub(super) use checkpoint::read as read_checkpoint;
+pub use cleaner::CleanerState;
 pub(crate) use epochs::{EpochStart, read_leader_epochs, write_leader_epochs};
 pub use incarnation::Incarnation;
 pub use layout::{read_partition_metadata, write_partition_metadata};
@@ -86,6 +88,23 @@ struct Checkpoints {
 }
 
 impl Checkpoints {
+    fn set(&mut self, which: Checkpoint, partition: &TopicPartition, offset: Option<Offset>) {
+        let Some(map) = self.entries.get_mut(which.index()) else { return };
+        let changed = match offset {
+            // The offset is usually unchanged because most partitions are idle, so compare first
+            // and avoid cloning the partition's name.
+            Some(offset) if map.get(partition) == Some(&offset) => false,
+            Some(offset) => {
+                map.insert(partition.clone(), offset);
+                true
+            }
+            None => map.remove(partition).is_some(),
+        };
+        if let Some(flag) = self.changed.get_mut(which.index()) {
+            *flag |= changed;
+        }
+    }
+
     /// The deleted logs that will be absent from the next checkpoint files written.
     fn deleted_and_unlisted(&self) -> HashSet<TopicPartition> {
         let named = |partition: &TopicPartition| {
@@ -247,10 +266,13 @@ impl LogDir {
     #[must_use]
     pub fn state_of(&self, partition: &TopicPartition) -> LogState {
         let point = self.checkpoint(Checkpoint::RecoveryPoint, partition);
+        // Compacted segments are synced, and their gaps must not count as losses if this checkpoint
+        // is all that is left.
+        let cleaned = self.checkpoint(Checkpoint::Cleaner, partition);
         let start = self.checkpoint(Checkpoint::LogStart, partition);
         let high = self.checkpoint(Checkpoint::HighWatermark, partition);
         LogState {
-            recovery_point: point.unwrap_or(Offset::ZERO),
+            recovery_point: point.or(cleaned).unwrap_or(Offset::ZERO),
             log_start: start.unwrap_or(Offset::ZERO),
             clean: self.was_clean,
             lost_power: self.boot.lost_power(),
@@ -273,21 +295,7 @@ impl LogDir {
         partition: &TopicPartition,
         offset: Option<Offset>,
     ) {
-        let mut checkpoints = self.checkpoints.lock();
-        let Some(map) = checkpoints.entries.get_mut(which.index()) else { return };
-        let changed = match offset {
-            // The offset is usually unchanged because most partitions are idle, so compare first
-            // and avoid cloning the partition's name.
-            Some(offset) if map.get(partition) == Some(&offset) => false,
-            Some(offset) => {
-                map.insert(partition.clone(), offset);
-                true
-            }
-            None => map.remove(partition).is_some(),
-        };
-        if let Some(flag) = checkpoints.changed.get_mut(which.index()) {
-            *flag |= changed;
-        }
+        self.checkpoints.lock().set(which, partition, offset);
     }
 
     /// Records a log's recovery point and log start offset, and marks it as opened.
@@ -347,8 +355,9 @@ impl LogDir {
         if !self.checkpoints.lock().deleted.remove(partition) {
             return Ok(());
         }
-        self.update_checkpoint(Checkpoint::RecoveryPoint, partition, None);
-        self.update_checkpoint(Checkpoint::HighWatermark, partition, None);
+        for which in Checkpoint::ALL.into_iter().filter(|which| *which != Checkpoint::LogStart) {
+            self.update_checkpoint(which, partition, None);
+        }
         self.write_checkpoints()
     }
 
@@ -366,7 +375,7 @@ impl LogDir {
             return Ok(false);
         }
         // The batch that contains the offset is removed as a whole.
-        let end = log.batch_start(offset)?;
+        let end = log.truncated_end(offset)?;
         self.lower_checkpoints(log, end)?;
         log.truncate_to(now, end, cause)
     }
@@ -385,7 +394,8 @@ impl LogDir {
     }
 
     fn lower_checkpoints(&self, log: &Log, offset: Offset) -> Result<(), StorageError> {
-        for which in Checkpoint::ALL {
+        log.begin_truncation()?;
+        for which in Checkpoint::ALL.into_iter().filter(|it| *it != Checkpoint::DeleteHorizon) {
             let written = self.checkpoint(which, log.partition());
             if written.is_some_and(|written| written > offset) {
                 self.update_checkpoint(which, log.partition(), Some(offset));

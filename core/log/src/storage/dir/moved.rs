@@ -70,6 +70,9 @@ impl LogDir {
         to.clear_stale_checkpoints(partition)?;
         to.update_log_checkpoints(log);
         to.update_checkpoint(Checkpoint::HighWatermark, partition, high_watermark);
+        // The future replica may have copied some records before they were compacted.
+        to.update_checkpoint(Checkpoint::Cleaner, partition, None);
+        to.update_checkpoint(Checkpoint::DeleteHorizon, partition, None);
         let home = self.partition_dir(partition);
         let target = base64_uuid(to.meta.directory_id);
         let marked = to.write_checkpoints().and_then(|()| {

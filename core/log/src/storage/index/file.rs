@@ -9,7 +9,7 @@ use ottla_wire::base::Offset;
 
 use crate::storage::block_cache::BlockCache;
 use crate::storage::error::Problem;
-use crate::storage::names::{CLEANED, segment_file};
+use crate::storage::names::{DELETED, segment_file};
 use crate::storage::unsynced::Unsynced;
 use crate::storage::{Disk, DiskFile, ErrorClass, OpenMode, StorageError};
 
@@ -42,6 +42,30 @@ impl LogLocation<'_> {
     ) -> Result<Arc<dyn DiskFile>, StorageError> {
         let path = self.path(base, suffix);
         self.disk.open(&path, mode).map_err(|error| StorageError::io("open", &path, error))
+    }
+
+    /// Renames those of a segment's files that exist for deletion. Returns the new paths.
+    pub(crate) fn retire(
+        &self,
+        base: Offset,
+        suffixes: &[&str],
+    ) -> Result<Vec<PathBuf>, StorageError> {
+        let mut renamed = Vec::new();
+        for &suffix in suffixes {
+            let (from, to) =
+                (self.path(base, suffix), self.path(base, &[suffix, DELETED].concat()));
+            match self.disk.rename(&from, &to) {
+                Ok(()) => renamed.push(to),
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                // The disk is too full even for a rename, so delete the file at once to free space.
+                Err(error) if ErrorClass::of(&error) == ErrorClass::Full => {
+                    let removed = self.disk.remove_file(&from);
+                    removed.map_err(|error| StorageError::io("delete", &from, error))?;
+                }
+                Err(error) => return Err(StorageError::io("rename", &from, error)),
+            }
+        }
+        Ok(renamed)
     }
 }
 
@@ -227,9 +251,8 @@ impl<E: Entry> IndexFile<E> {
         base: Offset,
     ) -> Result<(), StorageError> {
         let path = location.path(base, E::SUFFIX);
-        let mut temp = path.clone().into_os_string();
-        temp.push(CLEANED);
-        let temp = PathBuf::from(temp);
+        // Opening a log removes `.deleted` files. The `.cleaned` names are the cleaner's.
+        let temp = location.path(base, &[E::SUFFIX, ".new", DELETED].concat());
         let mut bytes = Vec::with_capacity(self.tail.len() * E::SIZE);
         self.tail.iter().for_each(|entry| entry.encode(&mut bytes));
         let written = location.disk.open(&temp, OpenMode::Truncate).and_then(|file| {

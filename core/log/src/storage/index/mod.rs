@@ -16,7 +16,7 @@ mod offset;
 mod time;
 mod transaction;
 
-pub(crate) use file::{IndexFile, LogLocation};
+pub(crate) use file::{Entry, IndexFile, LogLocation};
 pub(crate) use offset::OffsetEntry;
 pub(crate) use time::TimeEntry;
 pub use transaction::AbortedIndex;

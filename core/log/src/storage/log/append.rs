@@ -47,8 +47,12 @@ impl Log {
         let size = parts.iter().map(|part| part.len()).sum();
         let (first, last) = self.check(size, batches)?;
         let largest = batches.iter().map(|batch| batch.max_timestamp).max().unwrap_or(-1);
+        // An offset gap, as a follower of a compacted log meets, goes inside the new segment if it
+        // fits. Between two segments, recovery after a power loss would take it for lost records.
+        let fits = last.0.saturating_sub(self.next_offset.0) <= i64::from(i32::MAX);
+        let base = if fits { self.next_offset } else { first };
         let mut rolled = if self.must_roll(now, size, largest, last) {
-            Some(self.roll_at(now, first)?)
+            Some(self.roll_at(now, base)?)
         } else {
             None
         };
@@ -56,7 +60,7 @@ impl Log {
         if let Err(error @ StorageError::Corrupt { .. }) = &written {
             let partition = &self.partition;
             tracing::warn!(%partition, %error, "cannot append to the segment: rolling a new one");
-            rolled = Some(self.roll_at(now, first)?);
+            rolled = Some(self.roll_at(now, base)?);
             written = self.write(parts, batches);
         }
         self.poison(written)?;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ottla_wire::base::{Offset, Tick};
 
 use super::Log;
+use super::generation::Stamp;
 use crate::storage::direct::BufferedFile;
 use crate::storage::segment::Segment;
 use crate::storage::{DiskFile, LogSlice, StorageError};
@@ -45,9 +46,7 @@ pub struct ColdRange {
     is_index: bool,
     /// Whether the range may be read with direct I/O.
     direct: bool,
-    /// The log's `generation` token when the range was requested. If the log has replaced it since,
-    /// the log was truncated and the loaded bytes are stale.
-    generation: Arc<()>,
+    stamp: Stamp,
     buffer: Option<Arc<BufferedFile>>,
 }
 
@@ -150,7 +149,7 @@ impl ColdRange {
             position: if same { self.position.min(found.position) } else { found.position },
             end: found.position + u64::from(found.length) + SLACK,
             base: found.segment_base_offset,
-            generation: Arc::clone(&self.generation),
+            stamp: self.stamp.clone(),
             is_index: false,
             direct: false,
             buffer: None,
@@ -210,8 +209,9 @@ impl Log {
 
     /// The range that a read touches, or the segment's whole index if that is not in memory.
     fn range_of(&mut self, start: Offset, max_bytes: u32) -> Result<ColdRange, StorageError> {
-        let at = self.segment_for(start);
-        let generation = Arc::clone(&self.generation);
+        let first = self.segment_for(start);
+        let at = first + self.closed.range(first..).take_while(|it| it.size() == 0).count();
+        let stamp = self.generation.stamp();
         self.with_segment(at, |location, segment: &mut Segment| {
             let base = segment.base_offset();
             let range = |file, position, end| ColdRange {
@@ -221,7 +221,7 @@ impl Log {
                 base,
                 is_index: false,
                 direct: false,
-                generation: Arc::clone(&generation),
+                stamp: stamp.clone(),
                 buffer: None,
             };
             if let Some(file) = segment.cold_index(location)? {
@@ -251,15 +251,14 @@ impl Log {
     }
 
     /// Makes reads of the range's segment use the buffer that `range` has loaded, until
-    /// [`Self::restore_file`]. Returns `None` if there is no buffer or the log has been truncated
-    /// since it was loaded. Otherwise returns the segment's own file handle, an inner `None` if its
+    /// [`Self::restore_file`]. Returns `None` if there is no buffer or the log's generation has
+    /// risen since. Otherwise returns the segment's own file handle, an inner `None` if its
     /// file was not open.
     pub(crate) fn install_buffer(
         &mut self,
         range: &ColdRange,
     ) -> Option<Option<Arc<dyn DiskFile>>> {
-        let held =
-            range.buffer.clone().filter(|_| Arc::ptr_eq(&range.generation, &self.generation))?;
+        let held = range.buffer.clone().filter(|_| self.generation.accepts(&range.stamp))?;
         Some(self.segment_of(range)?.replace_file(Some(held)))
     }
 

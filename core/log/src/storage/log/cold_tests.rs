@@ -62,17 +62,8 @@ impl DiskFile for Slow {
 
 fn range(file: Arc<dyn DiskFile>, position: u64, end: u64) -> ColdRange {
     let base = Offset::ZERO;
-    let generation = Arc::default();
-    ColdRange {
-        file,
-        position,
-        end,
-        base,
-        is_index: false,
-        direct: false,
-        generation,
-        buffer: None,
-    }
+    let stamp = super::super::generation::Generation::default().stamp();
+    ColdRange { file, position, end, base, is_index: false, direct: false, stamp, buffer: None }
 }
 
 #[test]

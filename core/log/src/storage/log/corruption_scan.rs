@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ottla_wire::base::{Bug, Offset, Tick};
 
+use super::generation::Stamp;
 use super::{Log, TruncationReason};
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, FileKind};
@@ -38,7 +39,7 @@ pub struct ScanJob {
     size: u32,
     limit: Option<Offset>,
     interval: u32,
-    generation: Arc<()>,
+    stamp: Stamp,
 }
 
 /// The result of a segment scan, for `Log::complete_scan`.
@@ -46,7 +47,7 @@ pub struct ScanJob {
 pub struct ScanResult {
     base: Offset,
     segment: Result<Segment, StorageError>,
-    generation: Arc<()>,
+    stamp: Stamp,
 }
 
 impl ScanJob {
@@ -55,8 +56,12 @@ impl ScanJob {
     pub fn run(self) -> ScanResult {
         let Self { base, size, limit, interval, .. } = self;
         let location = LogLocation { disk: &*self.disk, dir: &self.dir };
-        let segment = Segment::rescan(location, base, size, limit, interval);
-        ScanResult { base, segment, generation: self.generation }
+        let mut segment = Segment::scan_whole(location, base, size, limit, interval);
+        if let Ok(found) = &mut segment {
+            // In a later generation, the index files with these names may index other batches.
+            self.stamp.while_current(|| found.replace_indexes(location));
+        }
+        ScanResult { base, segment, stamp: self.stamp }
     }
 }
 
@@ -100,21 +105,23 @@ impl Log {
         now: Tick,
         found: ScanResult,
     ) -> Result<(), StorageError> {
-        let ScanResult { base, segment: found, generation } = found;
+        let ScanResult { base, segment: found, stamp } = found;
         let Some(at) = self.position_of(base) else { return Ok(()) };
         let segment = self.closed.get_mut(at).unwrap_or(&mut self.active);
+        if !self.generation.accepts(&stamp) {
+            // The next read that meets corruption starts another scan.
+            segment.set_scan_state(ScanState::Never);
+            return Ok(());
+        }
         segment.set_scan_state(ScanState::At(now.monotonic_ms));
         let found = found?;
-        // Discard the result if the log has been truncated since.
-        if Arc::ptr_eq(&generation, &self.generation) {
-            self.log_scan_result(at, &found);
-            if let (true, Some(damage)) =
-                (Bug::ReadTruncatesLog.is_planted(), found.corruptions().first())
-            {
-                return self.truncate_to(now, damage.from, TruncationReason::RecordsLost).map(drop);
-            }
-            self.closed.get_mut(at).unwrap_or(&mut self.active).adopt(found);
+        self.log_scan_result(at, &found);
+        if let (true, Some(damage)) =
+            (Bug::ReadTruncatesLog.is_planted(), found.corruptions().first())
+        {
+            return self.truncate_to(now, damage.from, TruncationReason::RecordsLost).map(drop);
         }
+        self.closed.get_mut(at).unwrap_or(&mut self.active).adopt(found);
         Ok(())
     }
 
@@ -145,7 +152,7 @@ impl Log {
             size: segment.size(),
             limit: Some(self.end_of(at)).filter(|end| *end > segment.base_offset()),
             interval: self.config.index_interval_bytes,
-            generation: Arc::clone(&self.generation),
+            stamp: self.generation.stamp(),
         }
     }
 

@@ -4,11 +4,11 @@ use std::borrow::Cow;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_wire::base::{Bug, Offset, Tick, may_block};
 
 use super::Log;
+use super::generation::Stamp;
 use crate::storage::index::LogLocation;
 use crate::storage::segment::Segment;
 use crate::storage::shortage::is_out_of_descriptors;
@@ -35,14 +35,8 @@ pub(super) struct FlushState {
     /// The names of the auxiliary files (such as producer snapshots and the leader epoch
     /// checkpoint) replaced since the last flush.
     aux_files: Vec<Cow<'static, str>>,
-    /// Whether the partition directory has been renamed; shared with flush jobs.
-    moved: Arc<AtomicBool>,
     /// The number of flush jobs in flight.
     in_flight: u32,
-    /// The number of in-flight flush jobs that started before the last truncation, and the offset
-    /// that the log was truncated to. Records from that offset on were written after those jobs
-    /// started, so their completion must not mark them durable.
-    stale: (u32, Offset),
 }
 
 impl FlushState {
@@ -55,9 +49,7 @@ impl FlushState {
             new_dir: true,
             sealed: false,
             aux_files: Vec::new(),
-            moved: Arc::default(),
             in_flight: 0,
-            stale: (0, Offset::ZERO),
         }
     }
 
@@ -78,22 +70,6 @@ impl FlushState {
     /// Records a truncation: offsets from `end` on will hold different data.
     pub(super) fn truncated(&mut self, end: Offset) {
         self.recovery_point = self.recovery_point.min(end);
-        let (older, lowest) = self.stale;
-        self.stale = (self.in_flight, if older > 0 { lowest.min(end) } else { end });
-    }
-
-    /// Records the completion of a flush job that synced up to `upto`. Returns the offset up to
-    /// which the log is now durable, which is lower if the log was truncated after the job started.
-    fn job_completed(&mut self, upto: Offset) -> Offset {
-        assert!(self.in_flight > 0, "a flush completed that was never started");
-        self.in_flight -= 1;
-        match &mut self.stale {
-            (0, _) => upto,
-            (older, end) => {
-                *older -= 1;
-                upto.min(*end)
-            }
-        }
     }
 
     /// Records that an auxiliary file in the partition directory was replaced without a sync.
@@ -124,25 +100,39 @@ pub struct FlushJob {
     sync_dir: bool,
     sync_parent: bool,
     dir: Arc<Path>,
-    moved: Arc<AtomicBool>,
+    stamp: Stamp,
     disk: Arc<dyn Disk>,
     health: Arc<DirHealth>,
     /// Everything before this offset is durable once the job completes.
     pub upto: Offset,
 }
 
+/// The outcome of a [`FlushJob`].
+#[derive(Debug)]
+pub struct Flushed {
+    /// Everything that the log had before this offset when the job was created is durable.
+    pub upto: Offset,
+    stamp: Stamp,
+}
+
 impl FlushJob {
+    /// Completes the job without syncing, for a caller that syncs the whole file system instead.
+    #[must_use]
+    pub fn skip(self) -> Flushed {
+        Flushed { upto: self.upto, stamp: self.stamp }
+    }
+
     /// Syncs the files. A failure takes the log directory offline, because the kernel may have
     /// dropped the dirty pages and a retry could report success for lost data. A missing partition
     /// directory is not a failure if the log was deleted meanwhile. If the process is only out of
     /// file descriptors, a thread that may block retries until it gets one.
-    pub fn run(self) -> Result<Offset, StorageError> {
+    pub fn run(self) -> Result<Flushed, StorageError> {
         loop {
             self.health.check()?;
-            let Err(error) = self.sync() else { return Ok(self.upto) };
+            let Err(error) = self.sync() else { return Ok(self.skip()) };
             let is_gone = error.kind() == io::ErrorKind::NotFound;
-            if is_gone && self.moved.load(Ordering::Acquire) {
-                return Ok(self.upto);
+            if is_gone && self.stamp.is_renamed() {
+                return Ok(self.skip());
             }
             if !(is_out_of_descriptors(&error) && may_block()) {
                 return Err(self.health.fail(StorageError::io("sync", &self.dir, error)));
@@ -226,7 +216,7 @@ impl Log {
             sync_dir: self.flush.new_files,
             sync_parent: self.flush.new_dir,
             dir: Arc::clone(&self.dir),
-            moved: Arc::clone(&self.flush.moved),
+            stamp: self.generation.stamp(),
             disk: Arc::clone(&self.env.disk),
             health: Arc::clone(&self.env.health),
             upto,
@@ -258,14 +248,18 @@ impl Log {
     /// Signals that the partition directory is about to be renamed, so that an in-flight flush does
     /// not mistake its absence for a disk failure.
     pub(crate) fn mark_dir_renamed(&self) {
-        self.flush.moved.store(true, Ordering::Release);
+        self.generation.mark_renamed();
     }
 
-    /// Completes a flush job: everything before `upto` is durable.
-    pub fn flushed(&mut self, upto: Offset) {
-        let upto = if Bug::StaleSync.is_planted() { self.next_offset } else { upto };
-        let upto = self.flush.job_completed(upto).min(self.next_offset);
-        self.flush.recovery_point = self.flush.recovery_point.max(upto);
+    /// Completes a flush job. One of an earlier generation does not advance the recovery point,
+    /// because its offsets may hold other records by now.
+    pub fn flushed(&mut self, done: Flushed) {
+        assert!(self.flush.in_flight > 0, "a flush completed that was never started");
+        self.flush.in_flight -= 1;
+        if self.generation.accepts(&done.stamp) {
+            let upto = if Bug::StaleSync.is_planted() { self.next_offset } else { done.upto };
+            self.flush.recovery_point = self.flush.recovery_point.max(upto);
+        }
         self.check_offsets();
     }
 

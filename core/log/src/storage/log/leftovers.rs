@@ -2,7 +2,7 @@
 
 use std::io;
 
-use ottla_wire::base::{HashMap, Offset};
+use ottla_wire::base::Offset;
 
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, CLEANED, FileKind, SWAP};
@@ -17,49 +17,53 @@ pub(super) fn clear(location: LogLocation<'_>) -> Result<Vec<DirEntry>, StorageE
     if !files.iter().any(|file| leftover(names::classify(&file.name))) {
         return Ok(files);
     }
-    // A `.swap` file whose base offset is at or above that of a `.cleaned` file belongs to an
-    // unfinished segment split, so it is removed instead of being renamed into place.
-    let unfinished = files
-        .iter()
-        .filter(|file| file.name.ends_with(CLEANED))
-        .filter_map(|file| base_of(&file.name, CLEANED))
-        .min();
-    let mut swaps = HashMap::default();
-    for file in &files {
-        match names::classify(&file.name) {
-            FileKind::Deleted | FileKind::Cleaned => remove(location, &file.name)?,
-            FileKind::Swap => {
-                let base = base_of(&file.name, SWAP);
-                if base.is_none() || unfinished.is_some_and(|least| base >= Some(least)) {
-                    remove(location, &file.name)?;
-                } else {
-                    swaps.insert(file.name.clone(), base);
-                }
-            }
-            _ => {}
-        }
+    for file in files.iter().filter(|file| names::classify(&file.name) == FileKind::Deleted) {
+        remove(location, &file.name)?;
     }
-    if !swaps.is_empty() {
-        finish_swaps(location, &files, &swaps)?;
-    }
+    discard_unfinished(location)?;
+    finish_swaps(location)?;
     list(location)
 }
 
-/// Removes the segments that a cleaned segment replaces, then renames the cleaned one into place.
-fn finish_swaps(
-    location: LogLocation<'_>,
-    files: &[DirEntry],
-    swaps: &HashMap<String, Option<Offset>>,
-) -> Result<(), StorageError> {
+/// Removes the files of a replacement that was not committed: all `.cleaned` files, and the `.swap`
+/// files at or above the lowest of them.
+pub(super) fn discard_unfinished(location: LogLocation<'_>) -> Result<(), StorageError> {
+    let files = list(location)?;
+    let of_kind = |kind| files.iter().filter(move |file| names::classify(&file.name) == kind);
+    let unfinished = files.iter().filter_map(|file| base_of(&file.name, CLEANED)).min();
+    let is_unfinished = |file: &&DirEntry| {
+        base_of(&file.name, SWAP).is_none_or(|base| unfinished.is_some_and(|least| base >= least))
+    };
+    let swaps: Vec<_> = of_kind(FileKind::Swap).filter(is_unfinished).collect();
+    swaps.iter().try_for_each(|file| remove(location, &file.name))?;
+    if !swaps.is_empty() {
+        // Without the `.cleaned` files, a `.swap` file that reappeared would count as committed.
+        sync(location)?;
+    }
+    of_kind(FileKind::Cleaned).try_for_each(|file| remove(location, &file.name))
+}
+
+/// Removes the segments that the `.swap` files replace, then renames those into place, in the same
+/// order as `replace.rs`, so that this may be interrupted too.
+fn finish_swaps(location: LogLocation<'_>) -> Result<(), StorageError> {
+    let mut files = list(location)?;
+    files.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+    let swaps = files.iter().filter(|file| names::classify(&file.name) == FileKind::Swap);
+    let (logs, indexes): (Vec<_>, Vec<_>) = swaps.partition(|it| it.name.ends_with(".log.swap"));
+    if logs.is_empty() && indexes.is_empty() {
+        return Ok(());
+    }
     let (mut first, mut end) = (Offset(i64::MAX), Offset(i64::MIN));
-    let logs = files.iter().filter(|file| swaps.contains_key(&file.name));
-    for file in logs.filter(|file| file.name.ends_with(".log.swap")) {
+    for file in &logs {
         if let Some(base) = base_of(&file.name, SWAP) {
             first = first.min(base);
-            end = end.max(end_of(location, file, base)?);
+            // An empty segment still replaces the one with its name.
+            end = end.max(end_of(location, file, base)?).max(base.plus(1));
         }
     }
-    for file in files {
+    // An earlier process may not have synced the renames that commit the replacement.
+    sync(location)?;
+    for file in &files {
         let replaced = match names::classify(&file.name) {
             FileKind::Log(base)
             | FileKind::Index(base)
@@ -71,14 +75,20 @@ fn finish_swaps(
             remove(location, &file.name)?;
         }
     }
-    for name in swaps.keys() {
-        let from = location.dir.join(name);
-        let to = location.dir.join(name.trim_end_matches(SWAP));
+    for file in logs.iter().chain(&indexes) {
+        sync(location)?;
+        let from = location.dir.join(&file.name);
+        let to = location.dir.join(file.name.trim_end_matches(SWAP));
         let renamed = location.disk.rename(&from, &to);
         renamed.map_err(|error| StorageError::io("rename", &from, error))?;
     }
-    tracing::info!(dir = %location.dir.display(), files = swaps.len(), "completed a segment swap");
-    Ok(())
+    tracing::info!(dir = %location.dir.display(), segments = logs.len(), "completed a segment swap");
+    sync(location)
+}
+
+fn sync(location: LogLocation<'_>) -> Result<(), StorageError> {
+    let synced = location.disk.sync_dir(location.dir);
+    synced.map_err(|error| StorageError::io("sync", location.dir, error))
 }
 
 /// One past the last offset of a cleaned segment.
@@ -100,7 +110,7 @@ fn end_of(
 }
 
 /// Parses the base offset from a segment file name that carries an extra `suffix`.
-fn base_of(name: &str, suffix: &str) -> Option<Offset> {
+pub(super) fn base_of(name: &str, suffix: &str) -> Option<Offset> {
     match names::classify(name.strip_suffix(suffix)?) {
         FileKind::Log(base)
         | FileKind::Index(base)
@@ -111,7 +121,8 @@ fn base_of(name: &str, suffix: &str) -> Option<Offset> {
     }
 }
 
-fn list(location: LogLocation<'_>) -> Result<Vec<DirEntry>, StorageError> {
+/// Lists the files of the partition directory.
+pub(super) fn list(location: LogLocation<'_>) -> Result<Vec<DirEntry>, StorageError> {
     let entries = location.disk.list(location.dir);
     let mut entries = entries.map_err(|error| StorageError::io("list", location.dir, error))?;
     entries.retain(|entry| !entry.is_dir);

@@ -100,7 +100,7 @@ fn a_sync_that_a_deletion_overtakes_is_no_failing_disk() {
     let job = deleted.take_flush_job(Tick::at(1), Offset(3)).unwrap().unwrap();
     deleted.mark_dir_renamed();
     RealDisk.rename(&dir.path().join("t-0"), &renamed).unwrap();
-    assert_eq!(job.run().unwrap(), Offset(3));
+    assert_eq!(job.run().unwrap().upto, Offset(3));
 
     let mut lost = log(dir.path(), LogConfig::default());
     fill(&mut lost, 1);

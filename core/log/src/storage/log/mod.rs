@@ -3,7 +3,7 @@
 //! A `Log` is owned by one actor and is not shared. On that actor's thread it writes batches and
 //! reads only small headers; slow work is returned as job values, such as `FlushJob`, to run on
 //! another thread. Each concern has its own file: [`append`](self), read, roll, flush, retention,
-//! truncate, recovery.
+//! truncate, replace, recovery.
 //!
 //! Data that is not in the page cache is loaded on a thread that may block, normally with direct
 //! I/O into reused buffers. It goes through the page cache instead if another reader has just read
@@ -21,13 +21,17 @@ mod close;
 mod cold;
 mod corruption_scan;
 mod flush;
+mod generation;
 mod leftovers;
 mod progress;
 mod quarantine;
 mod read;
 mod recovery;
+mod replace;
 mod retention;
 mod roll;
+mod segment_snapshot;
+mod segment_writer;
 mod snapshots;
 mod times;
 mod truncate;
@@ -35,17 +39,21 @@ mod truncation;
 mod write_back;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
 pub use append::Appended;
 pub use cold::{AppendActivity, ColdRange, ColdRead};
 pub use corruption_scan::{ScanDecision, ScanJob, ScanResult};
-pub use flush::FlushJob;
+pub use flush::{FlushJob, Flushed};
 use ottla_wire::base::{Offset, Tick, TopicPartition};
 pub use progress::RecoveryProgress;
 pub use recovery::{OpenLog, Recovery};
+pub use replace::{ReplaceError, ReplaceJob, Replaced, Replacement};
 pub use retention::{DeleteJob, Retired};
+pub use segment_snapshot::{SegmentInfo, SegmentSnapshot, SegmentTimestamps};
+pub use segment_writer::{CleanedSegment, SegmentWriter};
 pub use truncation::{Truncation, TruncationReason};
 pub use write_back::WriteBackJob;
 
@@ -111,9 +119,9 @@ pub struct Log {
     flush: flush::FlushState,
     write_back: write_back::WriteBack,
     deletions: retention::Deletions,
-    /// A token that is replaced on every truncation. Background reads and scans keep a clone, and
-    /// their results are discarded if it is no longer the current one.
-    generation: Arc<()>,
+    generation: generation::Generation,
+    /// The offsets whose segments are being replaced on another thread.
+    replacing: Option<Range<Offset>>,
     direct_reads: Option<Box<cold::DirectReads>>,
 }
 
@@ -161,7 +169,8 @@ impl Log {
             flush: flush::FlushState::new(next_offset, now),
             write_back,
             deletions: retention::Deletions::default(),
-            generation: Arc::default(),
+            generation: generation::Generation::default(),
+            replacing: None,
             direct_reads: None,
         }
     }

@@ -213,8 +213,8 @@ impl Run {
 
     fn flush(&mut self, now: Tick, upto: Offset) -> Result<(), StorageError> {
         if let Some(job) = self.log.take_flush_job(now, upto)? {
-            let upto = job.run()?;
-            self.log.flushed(upto);
+            let upto = job.upto;
+            self.log.flushed(job.run()?);
             self.model.flushed = upto.0;
             if upto == self.log.log_end_offset() {
                 self.model.older.clear();

@@ -65,6 +65,16 @@ impl Log {
         self.empty_slice()
     }
 
+    /// The lowest offset from `offset` on that a batch covers; `offset` itself if there is none.
+    pub(crate) fn gap_end(&mut self, offset: Offset) -> Result<Offset, StorageError> {
+        for at in self.segment_for(offset)..=self.closed.len() {
+            if let Some(found) = self.with_segment(at, |location, it| it.find(location, offset))? {
+                return Ok(found.base_offset.max(offset));
+            }
+        }
+        Ok(offset)
+    }
+
     /// Runs a query on the segment at index `at`; the active segment is last. [`Log::request_scan`]
     /// handles any corruption that the query reports.
     pub(super) fn with_segment<T>(
@@ -72,6 +82,9 @@ impl Log {
         at: usize,
         query: impl FnOnce(LogLocation<'_>, &mut Segment) -> Result<T, StorageError>,
     ) -> Result<T, StorageError> {
+        if let Some(segment) = self.closed.get(at) {
+            self.check_not_replacing(Some(segment.base_offset()))?;
+        }
         let (location, closed, active) = self.parts();
         let is_closed = at < closed.len();
         let segment = closed.get_mut(at).unwrap_or(active);

@@ -215,9 +215,11 @@ impl<'a> Opening<'a> {
     }
 
     /// Removes empty leading segments. They remain when a process died during a full truncation,
-    /// after creating the new segment and before deleting the others.
+    /// after creating the new segment and before deleting the others. That truncation has reset the
+    /// recovery point, so an empty segment below it comes from compaction and keeps the log start
+    /// offset.
     fn drop_empty_front(&mut self) -> Result<(), StorageError> {
-        while self.segments.len() > 1 {
+        while self.base_at(1) > Some(self.open.state.recovery_point) {
             let Some(mut empty) = self.segments.pop_front_if(|first| first.size() == 0) else {
                 break;
             };
@@ -277,7 +279,7 @@ impl<'a> Opening<'a> {
             // An offset gap between segments does not by itself end the log: compaction leaves
             // gaps, and a segment may have been deleted by hand.
             let hole = expected.is_some_and(|end| end != base);
-            // A cleaner fsyncs what it writes, so its gaps lie below the recovery point.
+            // Only segments below the checkpointed recovery point are compacted.
             let lost_end = lost_power && expected >= Some(synced);
             // An empty last segment after a gap may be left over from an unfinished truncation, so
             // the scan stops before it.

@@ -129,7 +129,7 @@ fn a_killed_log_is_scanned_from_its_recovery_point_only() {
     let (mut fixture, mut log) = Fixture::new();
     let middle = log.active_base_offset();
     let job = log.take_flush_job(Tick::at(1), Offset(190)).unwrap().unwrap();
-    assert_eq!(job.run().unwrap(), Offset(190));
+    assert_eq!(job.run().unwrap().upto, Offset(190));
     drop(log);
 
     let (mut log, recovery) = fixture.open(190, false);

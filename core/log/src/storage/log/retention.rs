@@ -113,6 +113,7 @@ impl Log {
         settled: Offset,
     ) -> Result<Retired, StorageError> {
         self.env.health.check()?;
+        self.check_not_replacing(None)?;
         let mut retired = Retired::default();
         let before_start = self.count_before_start(settled);
         self.retire_first(now, before_start, Reason::LogStart, &mut retired)?;
@@ -170,18 +171,23 @@ impl Log {
         }
         let ends: Vec<Offset> = self.spans().map(|(_, end, _)| end).collect();
         let retention = self.config.retention_ms;
+        let mut count = 0;
         for (at, end) in ends.iter().enumerate() {
-            let empty = at == self.closed.len() && self.active.size() == 0;
-            if empty || *end > high_watermark {
-                return Ok(at);
+            if *end > high_watermark {
+                break;
+            }
+            // A segment that compaction has emptied has no age. It goes with the next expired one.
+            if self.closed.get(at).unwrap_or(&self.active).size() == 0 {
+                continue;
             }
             if !self.with_segment(at, |location, segment| {
                 segment.is_too_old(location, now, retention)
             })? {
-                return Ok(at);
+                break;
             }
+            count = at + 1;
         }
-        Ok(ends.len())
+        Ok(count)
     }
 
     fn retire_first(
@@ -203,6 +209,7 @@ impl Log {
             let Some(mut segment) = self.closed.pop_front() else { break };
             // Advance the log start offset first, so that no read reaches a file being deleted.
             self.log_start = self.log_start.max(next_base);
+            self.generation.retain_from(next_base);
             if let Err(error) = self.retire(now, &mut segment) {
                 // The next retention pass deletes what is left of the segment.
                 self.closed.push_front(segment);
@@ -231,9 +238,14 @@ impl Log {
         let (location, _, _) = self.parts();
         let renamed = segment.retire(location);
         let files = self.poison(renamed)?;
+        self.delete_later(now, files);
+        Ok(())
+    }
+
+    /// Schedules the deletion of renamed files.
+    pub(super) fn delete_later(&mut self, now: Tick, files: Vec<PathBuf>) {
         let due = now.monotonic_ms.saturating_add(self.config.file_delete_delay_ms);
         self.deletions.waiting.push_back((due, files));
-        Ok(())
     }
 
     /// The monotonic time at which the next renamed files may be deleted.

@@ -71,6 +71,14 @@ impl Log {
         begun && !self.active.index_is_full(left) && !self.must_roll(now, bytes, timestamp, last)
     }
 
+    /// Whether the active segment has records and is older than `age_ms`, both by its first
+    /// timestamp and since it was created or opened. The second condition keeps records with old
+    /// timestamps from getting a segment each.
+    #[must_use]
+    pub fn is_active_older(&self, now: Tick, age_ms: i64) -> bool {
+        self.active.size() > 0 && self.active.age_ms(now.wall_ms) > age_ms
+    }
+
     /// Rolls a new segment at the log end offset, whether or not the active one is full. If the
     /// active segment is empty, only returns its base offset.
     pub fn roll(&mut self, now: Tick) -> Result<Offset, StorageError> {

@@ -48,19 +48,47 @@ impl Log {
 
     /// The first record that has the largest timestamp of the log (KIP-734).
     pub(crate) fn offset_of_max_timestamp(&mut self) -> Result<Option<TimestampHit>, StorageError> {
-        let mut best: Option<(i64, Offset, usize)> = None;
+        let mut segments = Vec::new();
         for at in 0..self.segment_count() {
             let largest = self.with_segment(at, |location, segment| segment.largest(location))?;
-            if largest.timestamp >= 0 && best.is_none_or(|(time, ..)| largest.timestamp > time) {
-                best = Some((largest.timestamp, largest.offset, at));
-            }
+            segments.push((at, largest));
         }
-        let Some((largest, offset, at)) = best else { return Ok(None) };
-        self.with_segment(at, |location, segment| match segment.find_step(location, offset)? {
-            Some(step) => first_record(location, segment, step, |time, _| time == largest),
-            None => Ok(None),
-        })
+        // The sort is stable, so the earliest of equal timestamps comes first.
+        segments.sort_by_key(|(_, largest)| std::cmp::Reverse(largest.timestamp));
+        let mut best: Option<TimestampHit> = None;
+        for (at, largest) in segments {
+            let rank = |hit: TimestampHit| (hit.timestamp, std::cmp::Reverse(hit.offset));
+            let is_beaten = best.is_some_and(|best| {
+                rank(best) >= (largest.timestamp, std::cmp::Reverse(self.base_at(at)))
+            });
+            if largest.timestamp < 0 || is_beaten {
+                continue;
+            }
+            let hit = self.with_segment(at, |location, it| newest(location, it, largest.offset))?;
+            best = best.into_iter().chain(hit).max_by_key(|hit| rank(*hit));
+        }
+        Ok(best)
     }
+
+    fn base_at(&self, at: usize) -> Offset {
+        self.closed.get(at).unwrap_or(&self.active).base_offset()
+    }
+}
+
+/// The first record with the largest timestamp of a segment. `indexed` is the last offset of the
+/// batch that the time index names for it.
+fn newest(
+    location: LogLocation<'_>,
+    segment: &mut Segment,
+    indexed: Offset,
+) -> Result<Option<TimestampHit>, StorageError> {
+    let step = match segment.find_step(location, indexed)? {
+        // A batch that compaction has emptied keeps its timestamp.
+        Some(step) if step.is_empty => segment.newest_with_records(location)?,
+        step => step,
+    };
+    let Some(step) = step.filter(|step| step.max_timestamp >= 0) else { return Ok(None) };
+    first_record(location, segment, step, |time, _| time == step.max_timestamp)
 }
 
 /// The first record of a segment, at or after `start`, whose timestamp is at least `timestamp`.
@@ -89,6 +117,9 @@ fn first_record(
     step: Step,
     wanted: impl Fn(i64, Offset) -> bool,
 ) -> Result<Option<TimestampHit>, StorageError> {
+    if step.is_empty {
+        return Ok(None);
+    }
     let file = segment.file(location)?;
     let path = || location.path(segment.base_offset(), names::LOG);
     let corrupt = |problem| StorageError::Corrupt {

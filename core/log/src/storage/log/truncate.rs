@@ -3,8 +3,6 @@
 //! `truncate_to` and `truncate_fully` both save removed records that may be committed (see
 //! [`quarantine`](super::quarantine)) and log the truncation, so their callers need to do neither.
 
-use std::sync::Arc;
-
 use ottla_wire::base::{Offset, Tick};
 
 use super::Log;
@@ -34,9 +32,9 @@ impl Log {
             self.truncate_fully(now, offset, cause)?;
             return Ok(true);
         }
+        self.begin_truncation()?;
         let (cause, old_end) = (cause.into(), self.next_offset);
         let mut kept = self.keep_if_committed(offset, cause)?;
-        self.generation = Arc::default();
         let removes = self.active.base_offset() > offset;
         // Delete from the end, so that the remaining segments are always a prefix of the log.
         while self.active.base_offset() > offset {
@@ -49,6 +47,8 @@ impl Log {
         let (location, _, active) = self.parts();
         let truncated = active.truncate_to(location, offset);
         let end = self.fail_dir_on_io_error(truncated)?.unwrap_or(offset).min(offset);
+        // Compaction may have left this segment empty, and then nothing has loaded its indexes.
+        self.active.load_indexes_if_empty();
         self.ended_at(end);
         self.sync_truncation()?;
         if removes {
@@ -58,20 +58,37 @@ impl Log {
         Ok(true)
     }
 
-    /// The base offset of the batch that contains `offset`; `offset` itself if none does.
-    pub(crate) fn batch_start(&mut self, offset: Offset) -> Result<Offset, StorageError> {
-        let at = self.closed.partition_point(|segment| segment.base_offset() <= offset);
-        let (location, closed, active) = self.parts();
-        let segment = if active.base_offset() <= offset {
-            active
-        } else {
-            match at.checked_sub(1).and_then(|at| closed.get_mut(at)) {
-                Some(segment) => segment,
-                None => return Ok(offset),
+    /// Raises the generation, which makes all work in flight stale.
+    pub(crate) fn begin_truncation(&self) -> Result<(), StorageError> {
+        self.check_not_replacing(None)?;
+        self.generation.stamp().raise();
+        Ok(())
+    }
+
+    /// Where the log ends after a truncation at `offset`: behind the last batch that lies wholly
+    /// below it. An end inside an offset gap would not be recorded in any file, so the next start
+    /// would take the gap for lost records.
+    pub(crate) fn truncated_end(&mut self, offset: Offset) -> Result<Offset, StorageError> {
+        if offset <= self.first_base_offset() {
+            return Ok(offset);
+        }
+        let at = self.segment_for(offset);
+        let found = self.with_segment(at, |location, segment| segment.find(location, offset))?;
+        let start = found.map_or(offset, |found| found.base_offset.min(offset));
+        for at in (0..=at).rev() {
+            let end = self.with_segment(at, |location, segment| {
+                // Corrupt records are not a gap.
+                let is_whole = segment.corruptions().is_empty();
+                if is_whole { segment.end_before(location, start) } else { Ok(Some(start)) }
+            });
+            match end {
+                Ok(None) => {}
+                Ok(Some(end)) => return Ok(end),
+                Err(StorageError::Corrupt { .. }) => return Ok(start),
+                Err(error) => return Err(error),
             }
-        };
-        let found = segment.find(location, offset)?;
-        Ok(found.map_or(offset, |found| found.base_offset.min(offset)))
+        }
+        Ok(self.first_base_offset())
     }
 
     /// Removes all records and restarts the log at `offset`; see
@@ -84,9 +101,9 @@ impl Log {
         cause: impl Into<Truncation>,
     ) -> Result<(), StorageError> {
         self.env.health.check()?;
+        self.begin_truncation()?;
         let (cause, old_end) = (cause.into(), self.next_offset);
         let mut kept = self.keep_if_committed(offset, cause)?;
-        self.generation = Arc::default();
         let reuses_name = self.base_offsets().any(|base| base == offset);
         let fresh = self.fresh_segment(now, offset)?;
         let mut last = std::mem::replace(&mut self.active, fresh);
@@ -106,6 +123,7 @@ impl Log {
         self.open_files.clear();
         self.flush.rolled();
         self.log_start = offset;
+        self.generation.retain_from(offset);
         self.ended_at(offset);
         self.sync_partition_dir()?;
         self.log_truncation(cause, old_end, kept);

@@ -85,14 +85,22 @@ impl PartitionLog {
         if is_own && !health.is_full() { health.check() } else { health.check_free_space() }
     }
 
-    /// The base offset of the first fetched batch, if this log is empty and starts inside that
-    /// batch. That happens when the leader's records were deleted up to the middle of a batch.
+    /// The base offset of the first fetched batch, if this log ends inside that batch. The log
+    /// must be truncated there before the batch can be appended.
+    #[must_use]
+    pub fn ends_inside(&self, records: &[u8]) -> Option<Offset> {
+        let end = self.log.log_end_offset();
+        let first = BatchIter::new(records).next()?.ok()?;
+        let (base, last) = (first.header.base_offset, first.header.last_offset());
+        (base < end && end <= last && verify_crc(first.bytes).is_ok()).then_some(base)
+    }
+
+    /// The base offset of the first fetched batch, if this log is empty and starts inside it. That
+    /// happens when the leader's records were deleted up to the middle of a batch.
     #[must_use]
     pub fn begins_inside(&self, records: &[u8]) -> Option<Offset> {
-        let (start, end) = (self.log.log_start_offset(), self.log.log_end_offset());
-        let first = BatchIter::new(records).next()?.ok()?.header;
-        let is_inside = first.base_offset < end && end <= first.last_offset();
-        (start == end && is_inside).then_some(first.base_offset)
+        let is_empty = self.log.log_start_offset() == self.log.log_end_offset();
+        self.ends_inside(records).filter(|_| is_empty)
     }
 
     /// Whether a batch can share a segment and a write with the preceding ones.
@@ -116,8 +124,12 @@ impl PartitionLog {
             return Ok(());
         };
         self.changed = true;
+        // Compaction may have removed the first batches of the epoch. If it started too late here,
+        // a replica that has older, diverging records in the gap would never be told to truncate.
+        let is_compacted = self.log.config().compact;
+        let start = if is_compacted { self.log.log_end_offset() } else { first.base_offset };
         let written = self.log.append_parts(now, &[IoSlice::new(batches)], &metas)?;
-        self.appended(written, epoch, first.base_offset)?;
+        self.appended(written, epoch, start)?;
         if !Bug::FollowerSkipsProducerState.is_planted() {
             let mut aborted = Vec::new();
             for (batch, marker) in &producers {

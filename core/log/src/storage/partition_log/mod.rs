@@ -13,6 +13,7 @@ mod follow;
 mod gather;
 mod open;
 mod queries;
+mod replace;
 mod replay;
 mod transactions;
 
@@ -27,8 +28,8 @@ use ottla_wire::record::ValidationRules;
 pub use queries::{FoundOffset, LogRead, OffsetQuery};
 
 use super::{
-    Appended, BatchMeta, EpochStart, FlushJob, Log, LogConfig, Recovery, Retired, ScanDecision,
-    ScanResult, StorageError, TruncationReason,
+    Appended, BatchMeta, EpochStart, FlushJob, Flushed, Log, LogConfig, Recovery, Retired,
+    ScanDecision, ScanResult, StorageError, TruncationReason,
 };
 use crate::partition::{
     LeaderEpochCache, LogBounds, ProducerStates, UnstableOffsets, encode_snapshot,
@@ -195,8 +196,8 @@ impl PartitionLog {
     }
 
     /// Completes a flush job.
-    pub fn flushed(&mut self, upto: Offset) {
-        self.log.flushed(upto);
+    pub fn flushed(&mut self, done: Flushed) {
+        self.log.flushed(done);
         if !self.log.is_flushing() {
             self.synced.reached = self.synced.in_flight;
         }
@@ -383,6 +384,9 @@ impl PartitionLog {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod gap_tests;
 
 #[cfg(test)]
 mod tests;

@@ -77,15 +77,16 @@ impl PartitionLog {
             open,
             snapshots: &on_disk,
             replay: Replay::new(Offset::ZERO, ProducerStates::new(rules.producer_expiration_ms)),
-            epochs,
+            epochs: Epochs::new(epochs, open),
             scanned_from: None,
         };
         let (mut log, recovery) = Log::open_listed(open, &files, &mut rebuild)?;
-        let Rebuild { replay, mut epochs, scanned_from, .. } = rebuild;
+        let Rebuild { replay, epochs, scanned_from, .. } = rebuild;
+        let mut epochs = epochs.cache;
         if !believed {
-            let mut found = LeaderEpochCache::default();
-            match log.visit(log.log_start_offset(), &mut Epochs(&mut found)) {
-                Ok(()) => epochs = found,
+            let mut found = Epochs::new(LeaderEpochCache::default(), open);
+            match log.visit(log.log_start_offset(), &mut found) {
+                Ok(()) => epochs = found.cache,
                 Err(error @ StorageError::Corrupt { .. }) => {
                     let partition = log.partition();
                     tracing::warn!(%partition, %error, "cannot rebuild all leader epochs");
@@ -235,14 +236,31 @@ fn snapshots_of(files: &[DirEntry]) -> BTreeSet<Offset> {
 }
 
 /// A visitor that records the start offset of each leader epoch.
-struct Epochs<'a>(&'a mut LeaderEpochCache);
+struct Epochs {
+    cache: LeaderEpochCache,
+    /// Whether batches may have been removed. An epoch then starts where the previous batch ends,
+    /// as it does on a follower.
+    is_compacted: bool,
+    /// The end of the previous batch.
+    end: Option<Offset>,
+}
 
-impl BatchVisitor for Epochs<'_> {
-    fn begin(&mut self, _from: Offset) {}
+impl Epochs {
+    fn new(cache: LeaderEpochCache, open: &OpenLog<'_>) -> Self {
+        Self { cache, is_compacted: open.config.compact, end: None }
+    }
+}
+
+impl BatchVisitor for Epochs {
+    fn begin(&mut self, _from: Offset) {
+        self.end = None;
+    }
 
     fn visit(&mut self, header: &BatchHeader) {
-        if self.0.latest_epoch().is_none_or(|latest| header.partition_leader_epoch > latest) {
-            self.0.assign(header.partition_leader_epoch, header.base_offset);
+        let previous_end = self.end.replace(header.next_offset()).filter(|_| self.is_compacted);
+        if self.cache.latest_epoch().is_none_or(|latest| header.partition_leader_epoch > latest) {
+            let start = previous_end.unwrap_or(header.base_offset).min(header.base_offset);
+            self.cache.assign(header.partition_leader_epoch, start);
         }
     }
 }
@@ -253,7 +271,7 @@ struct Rebuild<'a> {
     /// The snapshots on disk.
     snapshots: &'a BTreeSet<Offset>,
     replay: Replay,
-    epochs: LeaderEpochCache,
+    epochs: Epochs,
     scanned_from: Option<Offset>,
 }
 
@@ -267,7 +285,7 @@ impl BatchVisitor for Rebuild<'_> {
     fn begin(&mut self, from: Offset) {
         // Drop the checkpointed leader epochs from the scan's start offset on. They are rebuilt
         // from the scanned batches, which are more reliable.
-        self.epochs.truncate_from_end(from);
+        self.epochs.cache.truncate_from_end(from);
         let (at, entries) = self.newest_snapshot(from).unwrap_or_default();
         self.scanned_from = Some(from);
         (self.replay.from, self.replay.next) = (at, at);
@@ -277,7 +295,7 @@ impl BatchVisitor for Rebuild<'_> {
     }
 
     fn visit(&mut self, header: &BatchHeader) {
-        Epochs(&mut self.epochs).visit(header);
+        self.epochs.visit(header);
         self.replay.visit(header);
     }
 

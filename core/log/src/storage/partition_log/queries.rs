@@ -119,6 +119,19 @@ impl PartitionLog {
         self.read(start, max_bytes, limit).map(LogRead::Records)
     }
 
+    /// The end of a leader epoch, for a consumer that validates its position (KIP-320). In a
+    /// compacted log the next epoch may be recorded as starting early in a gap, where no consumer
+    /// can have missed a record, so this is the end of that gap.
+    pub fn epoch_end_for_consumer(&mut self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+        let log_end = self.log.log_end_offset();
+        let (epoch, end) = self.epochs.end_offset_for(epoch, log_end)?;
+        if !self.log.config().compact || end >= log_end {
+            return Some((epoch, end));
+        }
+        // The consumer's next fetch reports a segment that cannot be read.
+        Some((epoch, self.log.gap_end(end).unwrap_or(end)))
+    }
+
     /// Runs a ListOffsets query; `None` if no record matches.
     ///
     /// # Errors

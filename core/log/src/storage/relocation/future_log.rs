@@ -140,6 +140,8 @@ impl FutureLog {
     fn append(&mut self, now: Tick, records: &[u8]) -> Result<(), StorageError> {
         if let Some(at) = self.log.begins_inside(records) {
             self.log.truncate_fully_and_start_at(&self.dir, now, at, StartsInsideBatch)?;
+        } else if let Some(at) = self.log.ends_inside(records) {
+            self.log.truncate_in(&self.dir, now, at, FutureReplica)?;
         }
         let done = self.log.append_as_follower(now, records)?;
         match done.corruption {

@@ -128,9 +128,6 @@ impl Segment {
         self.base_offset
     }
 
-    /// The file's preallocation state.
-    }
-
     /// The index of aborted transactions.
     pub(crate) fn txn_index(&mut self) -> &mut TxnIndex {
         &mut self.txn_index

@@ -39,6 +39,27 @@ impl Segment {
         Ok(None)
     }
 
+    /// One past the last offset of the last batch that lies wholly below `offset`.
+    pub(crate) fn end_before(
+        &mut self,
+        location: LogLocation<'_>,
+        offset: Offset,
+    ) -> Result<Option<Offset>, StorageError> {
+        if self.size == 0 || offset <= self.base_offset {
+            return Ok(None);
+        }
+        let start = self.offset_index.entry_before(location, self.base_offset, offset.plus(-1))?;
+        let file = self.file(location)?;
+        let (mut walk, mut end) = (self.walk(&*file, start, self.size), None);
+        while let Some(step) = self.next_step(location, &mut walk)? {
+            if step.last_offset >= offset {
+                break;
+            }
+            end = Some(step.last_offset.plus(1));
+        }
+        Ok(end)
+    }
+
     /// The corrupt range of this segment that covers `offset`, if any.
     pub(crate) fn corruption_at(&self, offset: Offset) -> Option<&Corruption> {
         let ends_before =

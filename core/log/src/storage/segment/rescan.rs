@@ -30,6 +30,19 @@ impl Segment {
         limit: Option<Offset>,
         interval: u32,
     ) -> Result<Self, StorageError> {
+        let mut found = Self::scan_whole(location, base, size, limit, interval)?;
+        found.replace_indexes(location);
+        Ok(found)
+    }
+
+    /// The part of [`Self::rescan`] that changes no file.
+    pub(crate) fn scan_whole(
+        location: LogLocation<'_>,
+        base: Offset,
+        size: u32,
+        limit: Option<Offset>,
+        interval: u32,
+    ) -> Result<Self, StorageError> {
         let mut found = Self::new(base, 0, 0);
         let file = match location.open(base, names::LOG, OpenMode::Read) {
             Ok(file) => file,
@@ -53,14 +66,22 @@ impl Segment {
             found.corruptions.push(Corruption { position, end, problem, from, next: None });
             found.size = size;
         }
-        let indexed = found.offset_index.replace_file(location, base);
-        if let Err(error) = indexed.and_then(|()| found.time_index.replace_file(location, base)) {
-            tracing::warn!(%error, "cannot write a rebuilt index: keeping it in memory");
-            found.offset_index.keep_in_memory();
-            found.time_index.keep_in_memory();
-        }
-        found.release();
         Ok(found)
+    }
+
+    /// Replaces the index files with the entries that [`Self::scan_whole`] has found.
+    pub(crate) fn replace_indexes(&mut self, location: LogLocation<'_>) {
+        if self.file.is_none() {
+            return;
+        }
+        let base = self.base_offset;
+        let indexed = self.offset_index.replace_file(location, base);
+        if let Err(error) = indexed.and_then(|()| self.time_index.replace_file(location, base)) {
+            tracing::warn!(%error, "cannot write a rebuilt index: keeping it in memory");
+            self.offset_index.keep_in_memory();
+            self.time_index.keep_in_memory();
+        }
+        self.release();
     }
 
     /// Applies the result of a scan of this segment.

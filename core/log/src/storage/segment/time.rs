@@ -7,6 +7,24 @@ use crate::storage::index::LogLocation;
 use crate::storage::{Problem, StorageError, names};
 
 impl Segment {
+    /// The largest timestamp of the first batch; -1 if there is none.
+    pub(crate) fn first_timestamp(
+        &mut self,
+        location: LogLocation<'_>,
+    ) -> Result<i64, StorageError> {
+        if self.first_timestamp.is_none() && self.size > 0 {
+            let file = self.file(location)?;
+            let first = self.next_step(location, &mut self.walk(&*file, None, self.size))?;
+            self.first_timestamp = first.map(|step| step.max_timestamp);
+        }
+        Ok(self.first_timestamp.unwrap_or(-1))
+    }
+
+    /// How long the segment has held records at most, by the clock and by its first timestamp.
+    pub(crate) fn age_ms(&self, now_ms: i64) -> i64 {
+        now_ms.saturating_sub(self.created_ms.max(self.first_timestamp.unwrap_or(-1)))
+    }
+
     /// The first batch from `from` on that has a record of at least `timestamp`.
     pub(crate) fn find_timestamp(
         &mut self,
@@ -31,6 +49,21 @@ impl Segment {
             }
         }
         Ok(None)
+    }
+
+    /// The first batch with the largest timestamp among those that have records. Reads all headers.
+    pub(crate) fn newest_with_records(
+        &mut self,
+        location: LogLocation<'_>,
+    ) -> Result<Option<Step>, StorageError> {
+        let file = self.file(location)?;
+        let (mut walk, mut newest) = (self.walk(&*file, None, self.size), None::<Step>);
+        while let Some(step) = self.next_step(location, &mut walk)? {
+            if !step.is_empty && newest.is_none_or(|it| step.max_timestamp > it.max_timestamp) {
+                newest = Some(step);
+            }
+        }
+        Ok(newest)
     }
 
     /// The batch that ends at `last_offset`, or the first after.

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use ottla_wire::base::{Offset, Tick};
 
 use super::{Segment, TimestampOffset, Walk, relative};
-use crate::storage::index::LogLocation;
-use crate::storage::{ErrorClass, Problem, StorageError, names};
+use crate::storage::index::{IndexFile, LogLocation};
+use crate::storage::{Problem, StorageError, names};
 
 impl Segment {
     /// Truncates the batch that contains `offset` and all later ones. Returns the segment's new end
@@ -33,6 +33,14 @@ impl Segment {
             self.first_timestamp = None;
         }
         Ok(Some(found.base_offset))
+    }
+
+    /// Makes the indexes of an empty segment ready for appends without reading their files.
+    pub(crate) fn load_indexes_if_empty(&mut self) {
+        if self.size == 0 && !self.dirty {
+            (self.offset_index, self.time_index) = (IndexFile::new(), IndexFile::new());
+            self.largest = Some(TimestampOffset { timestamp: -1, offset: self.base_offset });
+        }
     }
 
     /// Truncates the `.log` file to `size` bytes.
@@ -104,27 +112,8 @@ impl Segment {
         location: LogLocation<'_>,
     ) -> Result<Vec<PathBuf>, StorageError> {
         self.close();
-        let mut renamed = Vec::new();
-        // Rename the `.log` file first. After a crash midway, the remaining indexes are then
-        // orphans, which opening the log removes.
-        let suffixes =
-            [names::LOG, names::INDEX, names::TIME_INDEX, names::TXN_INDEX, names::SNAPSHOT];
-        for suffix in suffixes {
-            let from = location.path(self.base_offset, suffix);
-            let mut to = from.clone().into_os_string();
-            to.push(names::DELETED);
-            let to = PathBuf::from(to);
-            match location.disk.rename(&from, &to) {
-                Ok(()) => renamed.push(to),
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                // The disk is too full even for a rename, so delete the file at once to free space.
-                Err(error) if ErrorClass::of(&error) == ErrorClass::Full => {
-                    let removed = location.disk.remove_file(&from);
-                    removed.map_err(|error| StorageError::io("delete", &from, error))?;
-                }
-                Err(error) => return Err(StorageError::io("rename", &from, error)),
-            }
-        }
+        let mut renamed = location.retire(self.base_offset, &names::SEGMENT_FILES)?;
+        renamed.extend(location.retire(self.base_offset, &[names::SNAPSHOT])?);
         Ok(renamed)
     }
 

@@ -29,6 +29,8 @@ pub(crate) struct Step {
     /// Whether the header's record count equals its number of offsets. If not, either compaction
     /// removed records, or the record count or last offset delta is corrupt.
     pub(crate) is_dense: bool,
+    /// Whether the batch has no records.
+    pub(crate) is_empty: bool,
 }
 
 impl Step {
@@ -181,5 +183,6 @@ fn parse(header: &[u8; HEADER], position: u32) -> Option<Step> {
         last_offset: Offset(base_offset).plus(i64::from(last_delta)),
         max_timestamp,
         is_dense: last_delta.checked_add(1) == Some(records),
+        is_empty: records == 0,
     })
 }

@@ -1,0 +1,240 @@
+//! The operations on one log, and the queue in which they wait.
+//!
+//! Every message about an open log becomes a [`LogOp`]. Normally it runs at once. It waits in the
+//! log's queue while a worker thread holds the log, or while segments that it needs are being
+//! replaced or scanned. Operations that change the log keep their order;
+//! a waiting read holds up nothing.
+
+use std::collections::VecDeque;
+
+use ottla_log::storage::{ColdRange, Flushed, ScanResult, StorageError};
+use ottla_runtime::ReplyPort;
+
+use super::StorageActor;
+use super::extent::FindExtent;
+use super::follow::{BeginEpoch, FollowLog};
+use super::messages::{
+    AppendLog, Attach, FindEpochEnd, FindOffset, ListProducers, LogId, MoveLogStart, ReadLog,
+    Reconfigure,
+};
+use super::replace::{ReplaceDone, ReplaceSegments};
+use super::slot::Slot;
+use super::swap::SwapLog;
+
+/// An operation on one log.
+pub(super) enum LogOp {
+    Attach(Box<Attach>),
+    Append(Box<AppendLog>),
+    Follow(FollowLog),
+    BeginEpoch(BeginEpoch),
+    FindExtent(FindExtent),
+    ListProducers(ListProducers),
+    MoveLogStart(MoveLogStart),
+    Reconfigure(Reconfigure),
+    Replace(Box<ReplaceSegments>),
+    Swap(SwapLog),
+    /// Close or delete the log.
+    Release {
+        delete: bool,
+        reply: ReplyPort<Option<()>>,
+    },
+    Read(ReadLog),
+    /// Continue a read whose data has been prefetched.
+    ReadWarmed(Box<ColdRange>, Box<ReadLog>),
+    FindOffset(FindOffset),
+    FindEpochEnd(FindEpochEnd),
+    /// Apply retention.
+    Retain,
+    /// Roll the active segment if `max.compaction.lag.ms` demands it.
+    Roll,
+    /// Write the appends that have been accepted.
+    Write,
+    /// Start an fsync.
+    Flush,
+    Flushed(Result<Flushed, StorageError>),
+    WrittenBack(Result<u64, StorageError>),
+    Scanned(Box<ScanResult>),
+    Replaced(Box<ReplaceDone>),
+}
+
+/// How an operation relates to those that arrived before and after it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Order {
+    /// It runs after the earlier strict operations, and later operations wait for it.
+    Strict,
+    /// It runs after the earlier strict operations, but may be overtaken.
+    Loose,
+    /// It continues work that has begun, for which the others may be waiting.
+    Continuation,
+}
+
+impl LogOp {
+    fn order(&self) -> Order {
+        match self {
+            Self::Attach(_)
+            | Self::Append(_)
+            | Self::Follow(_)
+            | Self::BeginEpoch(_)
+            | Self::FindExtent(_)
+            | Self::ListProducers(_)
+            | Self::MoveLogStart(_)
+            | Self::Reconfigure(_)
+            | Self::Swap(_)
+            | Self::Release { .. } => Order::Strict,
+            Self::Replace(_)
+            | Self::Read(_)
+            | Self::ReadWarmed(..)
+            | Self::FindOffset(_)
+            | Self::FindEpochEnd(_)
+            | Self::Retain
+            | Self::Roll => Order::Loose,
+            Self::Write
+            | Self::Flush
+            | Self::Flushed(_)
+            | Self::WrittenBack(_)
+            | Self::Scanned(_)
+            | Self::Replaced(_) => Order::Continuation,
+        }
+    }
+
+    /// Whether the operation may touch the files of segments that are being replaced.
+    fn meets_replacement(&self, slot: &Slot) -> bool {
+        let Some(range) = slot.log.log().replacing() else { return false };
+        match self {
+            Self::Read(read) => read.start < range.end,
+            Self::ReadWarmed(_, read) => read.start < range.end,
+            Self::Follow(follow) => slot.may_truncate(&follow.action),
+            Self::Replace(_)
+            | Self::Swap(_)
+            | Self::Release { .. }
+            | Self::FindOffset(_)
+            | Self::FindEpochEnd(_)
+            | Self::Retain => true,
+            Self::Attach(_)
+            | Self::Append(_)
+            | Self::BeginEpoch(_)
+            | Self::FindExtent(_)
+            | Self::ListProducers(_)
+            | Self::MoveLogStart(_)
+            | Self::Reconfigure(_)
+            | Self::Roll
+            | Self::Write
+            | Self::Flush
+            | Self::Flushed(_)
+            | Self::WrittenBack(_)
+            | Self::Scanned(_)
+            | Self::Replaced(_) => false,
+        }
+    }
+}
+
+/// What a queued operation waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wait {
+    /// Only its turn.
+    Turn,
+    /// The end of a corruption scan.
+    Scan,
+}
+
+struct Queued {
+    op: LogOp,
+    wait: Wait,
+}
+
+/// The operations that wait for one log, in order of arrival. Each belongs to a request that holds
+/// memory permits, to a job, or to a housekeeping round, which bounds their number.
+#[derive(Default)]
+pub(super) struct OpQueue(VecDeque<Queued>);
+
+impl OpQueue {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn push(&mut self, op: LogOp, wait: Wait) {
+        self.0.push_back(Queued { op, wait });
+    }
+
+    /// Takes the first operation that can run now.
+    pub(super) fn pop_ready(&mut self, slot: &Slot) -> Option<LogOp> {
+        let mut is_held_up = false;
+        let at = self.0.iter().position(|Queued { op, wait }| {
+            let has_turn = !is_held_up || op.order() == Order::Continuation;
+            is_held_up |= op.order() == Order::Strict;
+            has_turn && *wait == Wait::Turn && !op.meets_replacement(slot)
+        })?;
+        self.0.remove(at).map(|queued| queued.op)
+    }
+
+    /// Whether an operation waits for a scan.
+    pub(super) fn awaits_scan(&self) -> bool {
+        self.0.iter().any(|queued| queued.wait == Wait::Scan)
+    }
+
+    /// Lets the operations that waited for a scan try again.
+    pub(super) fn scan_done(&mut self) {
+        for queued in self.0.iter_mut().filter(|queued| queued.wait == Wait::Scan) {
+            queued.wait = Wait::Turn;
+        }
+    }
+
+    pub(super) fn into_ops(self) -> impl Iterator<Item = LogOp> {
+        self.0.into_iter().map(|queued| queued.op)
+    }
+}
+
+impl StorageActor {
+    /// Runs an operation on a log as soon as it can run. One for a log that is gone runs at once,
+    /// and fails its request.
+    pub(super) fn submit(&mut self, id: LogId, op: LogOp) {
+        match self.slots.is_ready(id) {
+            true => self.execute(id, op),
+            false => self.slots.enqueue(id, op, Wait::Turn),
+        }
+        self.resume(id);
+    }
+
+    /// Runs the queued operations of a log that can run now, and those of logs that are gone.
+    pub(super) fn resume(&mut self, id: LogId) {
+        while let Some(op) = self.slots.pop_ready(id) {
+            self.execute(id, op);
+        }
+        self.fail_orphans();
+    }
+
+    /// Runs the operations that were queued for logs that are gone, so that each fails its request.
+    pub(super) fn fail_orphans(&mut self) {
+        while let Some((id, op)) = self.slots.pop_orphan() {
+            self.execute(id, op);
+        }
+    }
+
+    fn execute(&mut self, id: LogId, op: LogOp) {
+        match op {
+            LogOp::Attach(msg) => self.attach(*msg),
+            LogOp::Append(msg) => self.append(*msg),
+            LogOp::Follow(msg) => self.follow(msg),
+            LogOp::BeginEpoch(msg) => self.begin_epoch(&msg),
+            LogOp::FindExtent(msg) => self.find_extent(msg),
+            LogOp::ListProducers(msg) => self.list_producers(msg),
+            LogOp::MoveLogStart(msg) => self.move_log_start(msg),
+            LogOp::Reconfigure(msg) => self.reconfigure(msg),
+            LogOp::Replace(msg) => self.replace(id, *msg),
+            LogOp::Swap(msg) => self.swap_log(msg),
+            LogOp::Release { delete, reply } => self.release_open(id, delete, reply),
+            LogOp::Read(msg) => self.read_when_warm(msg),
+            LogOp::ReadWarmed(range, msg) => self.read_warmed(&range, *msg),
+            LogOp::FindOffset(msg) => self.find(msg),
+            LogOp::FindEpochEnd(msg) => self.find_epoch_end(msg),
+            LogOp::Retain => self.retain_log(id),
+            LogOp::Roll => self.roll_for_compaction(id),
+            LogOp::Write => self.write_some(id),
+            LogOp::Flush => self.flush(id),
+            LogOp::Flushed(result) => self.flushed(id, result),
+            LogOp::WrittenBack(result) => self.write_back_done(id, result),
+            LogOp::Scanned(found) => self.scan_done(id, *found),
+            LogOp::Replaced(done) => self.replaced(id, *done),
+        }
+    }
+}

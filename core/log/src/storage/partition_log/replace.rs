@@ -1,0 +1,75 @@
+//! What compaction needs from a partition's log: replacing segments, and rolling an idle one.
+
+use ottla_wire::base::{Offset, Tick};
+
+use super::{PartitionLog, StorageError};
+use crate::storage::{ReplaceError, ReplaceJob, Replaced, Replacement, SegmentTimestamps};
+
+impl PartitionLog {
+    /// The timestamps of the segment that contains `offset`. The first call reads its time index
+    /// and its first batch header.
+    ///
+    /// # Errors
+    /// Fails if the segment cannot be read.
+    pub fn segment_timestamps(
+        &mut self,
+        offset: Offset,
+    ) -> Result<SegmentTimestamps, StorageError> {
+        self.log.segment_timestamps(offset)
+    }
+
+    /// Starts to replace closed segments. Run the job on a thread that may block, and pass its
+    /// outcome to [`Self::complete_replace`].
+    ///
+    /// # Errors
+    /// The log has changed since the old segments were read.
+    pub fn begin_replace(&mut self, replacement: Replacement) -> Result<ReplaceJob, ReplaceError> {
+        // A producer snapshot belongs to the segment with its offset. Nothing else would delete
+        // those of merged segments before retention, which a compacted log may never have.
+        let newest = self.newest_snapshot();
+        let inside = self.snapshots.range(replacement.range()).copied();
+        let merged = inside.filter(|it| !replacement.has_base(*it) && *it != newest).collect();
+        self.log.begin_replace(replacement, merged)
+    }
+
+    /// Completes a replacement.
+    ///
+    /// # Errors
+    /// The job has failed.
+    pub fn complete_replace(&mut self, now: Tick, mut done: Replaced) -> Result<(), ReplaceError> {
+        let merged = std::mem::take(&mut done.producer_snapshots);
+        self.log.complete_replace(now, done)?;
+        self.snapshots.retain(|offset| merged.binary_search(offset).is_err());
+        Ok(())
+    }
+
+    /// Does a whole replacement on this thread, without a log directory's checkpoints.
+    #[cfg(test)]
+    pub(crate) fn replace_segments(
+        &mut self,
+        now: Tick,
+        replacement: Replacement,
+    ) -> Result<(), ReplaceError> {
+        let done = self.begin_replace(replacement)?.run(None);
+        self.complete_replace(now, done)
+    }
+
+    /// Rolls the active segment if it [is older](crate::storage::Log::is_active_older) than
+    /// `age_ms`, and returns whether it did.
+    ///
+    /// # Errors
+    /// Fails on a log directory error.
+    pub fn roll_if_older(&mut self, now: Tick, age_ms: i64) -> Result<bool, StorageError> {
+        if !self.log.is_active_older(now, age_ms) {
+            return Ok(false);
+        }
+        self.changed = true;
+        self.log.roll(now)?;
+        self.take_snapshot().or_else(StorageError::ignore_if_transient)?;
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+#[path = "replace_tests.rs"]
+pub(super) mod tests;
