@@ -4,6 +4,15 @@
 use std::ffi::OsString;
 use std::path::Path;
 
+/// The prefix of the commands whose scripts do not start with `kafka-`.
+const ZOOKEEPER: &str = "zookeeper-";
+
+/// The names of Kafka's script for a command, without and with `.sh`.
+pub(crate) fn script_names(command: &str) -> [String; 2] {
+    let prefix = if command.starts_with(ZOOKEEPER) { "" } else { "kafka-" };
+    [format!("{prefix}{command}"), format!("{prefix}{command}.sh")]
+}
+
 /// A command invocation.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Invocation {
@@ -25,7 +34,9 @@ impl Invocation {
         let base = Path::new(&program).file_name().map(|name| name.to_string_lossy().into_owned());
         let base = base.unwrap_or_default();
         let plain = base.strip_suffix(".sh").unwrap_or(&base);
-        if let Some(name) = plain.strip_prefix("kafka-") {
+        if let Some(name) =
+            plain.strip_prefix("kafka-").or(plain.starts_with(ZOOKEEPER).then_some(plain))
+        {
             let (name, program) = (name.to_owned(), base.clone());
             return Self { name, program, args: args.collect(), is_native: false };
         }
@@ -63,6 +74,7 @@ mod tests {
             );
         }
         assert_eq!(of("bin/kafka-topics.sh").program, "kafka-topics.sh");
+        assert_eq!(of("bin/zookeeper-server-stop.sh").name, "zookeeper-server-stop");
         assert_eq!(of("ottla topics").program, "ottla topics");
     }
 

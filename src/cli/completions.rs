@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use super::called::script_names;
 use super::tools::TOOLS;
 use crate::cli::failure::Failure;
 use crate::cli::output::print;
@@ -48,8 +49,7 @@ pub(crate) fn completions(
 /// `ottla NAME`.
 fn links(shell: Shell) -> String {
     let names = TOOLS.iter().map(|tool| tool.name);
-    let both: Vec<[String; 2]> =
-        names.clone().map(|name| [format!("kafka-{name}"), format!("kafka-{name}.sh")]).collect();
+    let both: Vec<[String; 2]> = names.clone().map(script_names).collect();
     let all = both.concat().join(" ");
     match shell {
         Shell::Bash => format!(
@@ -106,7 +106,8 @@ mod tests {
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
             let script = links(shell);
             for tool in TOOLS {
-                assert!(script.contains(&format!(" kafka-{}.sh", tool.name)), "{shell:?} {script}");
+                let [_, name] = script_names(tool.name);
+                assert!(script.contains(&format!(" {name}")), "{shell:?} {script}");
             }
         }
     }

@@ -46,6 +46,8 @@ const HEADINGS: [(&str, &[&str]); 6] = [
             "replica-verification",
             "verifiable-consumer",
             "verifiable-producer",
+            "zookeeper-server-start",
+            "zookeeper-server-stop",
         ],
     ),
 ];

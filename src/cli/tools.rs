@@ -11,9 +11,9 @@ use ottla_tools::kit::Tool;
 use ottla_tools::short::{consume, groups, produce, trim};
 
 use super::called::Invocation;
-use crate::cli::server::{server_start, server_stop};
+use crate::cli::server::{server_start, server_stop, zookeeper};
 
-/// The commands that can be run as `ottla NAME`, `kafka-NAME` and `kafka-NAME.sh`.
+/// The commands that can be run as `ottla NAME`, and by the names of Kafka's scripts.
 pub(crate) const TOOLS: &[Tool] = &[
     broker_api_versions::TOOL,
     cluster::TOOL,
@@ -39,6 +39,8 @@ pub(crate) const TOOLS: &[Tool] = &[
     transactions::TOOL,
     verifiable_consumer::TOOL,
     verifiable_producer::TOOL,
+    zookeeper::START,
+    zookeeper::STOP,
 ];
 
 /// Shorthands for everyday tasks. They wrap the other commands and have no `kafka-` name.

@@ -9,7 +9,7 @@ use crate::packages::cargo;
 use crate::tidy::{fail_on, rust_sources};
 
 /// The workspace's crates in dependency order: each may depend only on those before it.
-const CRATES: [&str; 15] = [
+const CRATES: [&str; 16] = [
     "ottla-config",
     "ottla-wire",
     "ottla-metadata",
@@ -19,6 +19,7 @@ const CRATES: [&str; 15] = [
     "ottla-runtime",
     "ottla-client",
     "ottla-quorum",
+    "ottla-zookeeper",
     "ottla-tools",
     "ottla-benches",
     "ottla-broker",

@@ -59,3 +59,4 @@ mod tidy;
 mod transaction_coordinator;
 mod transactions;
 mod upgrade;
+mod zookeeper;

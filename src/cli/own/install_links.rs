@@ -6,6 +6,7 @@ use std::{fs, io};
 
 use serde_json::json;
 
+use crate::cli::called::script_names;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
 use crate::cli::tools::TOOLS;
@@ -45,7 +46,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<bool, Failure> {
     let (mut text, mut rows) = (String::new(), Vec::new());
     let mut taken = false;
     for tool in TOOLS {
-        for name in [format!("kafka-{}", tool.name), format!("kafka-{}.sh", tool.name)] {
+        for name in script_names(tool.name) {
             let path = dir.join(&name);
             let done = link(&program, &path, arguments.force);
             let done = done.map_err(|source| cannot(&path, source))?;

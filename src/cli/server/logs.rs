@@ -52,7 +52,7 @@ impl Source {
         let Holder::Broker(broker) = &found.holder else {
             // No broker is running: use the files that the last one left.
             let set = found.settings.ottla_log_dir.as_ref().map(PathBuf::from);
-            let dir = set.unwrap_or_else(server_start::own_log_dir);
+            let dir = set.unwrap_or_else(super::daemon::own_log_dir);
             return match newest(&dir) {
                 Some(_) => Self::Daily(dir),
                 None => Self::Elsewhere(format!(

@@ -1,6 +1,7 @@
-//! Commands that start, find and stop broker processes on this machine.
+//! Commands that start, find and stop server processes on this machine.
 
 pub(super) mod code_pages;
+pub(super) mod daemon;
 pub(super) mod here;
 pub(super) mod logs;
 pub(super) mod process;
@@ -9,3 +10,4 @@ pub(super) mod server_stop;
 pub(super) mod start;
 pub(super) mod status;
 pub(super) mod stop;
+pub(super) mod zookeeper;

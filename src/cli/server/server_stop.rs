@@ -58,7 +58,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
 }
 
 /// Returns the signal named by the SIGNAL variable, as in Kafka's script.
-fn signal() -> Result<Signal, Stop> {
+pub(super) fn signal() -> Result<Signal, Stop> {
     let name = std::env::var("SIGNAL").unwrap_or_else(|_| "TERM".to_owned());
     match name.strip_prefix("SIG").unwrap_or(&name) {
         "TERM" | "15" => Ok(Signal::TERM),

@@ -5,6 +5,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla::{Engine, Listener, StartError};
@@ -190,7 +191,8 @@ async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Res
     // Write the port file only after logging the startup line: a process that waits for the file
     // may read the broker's log immediately.
     if let Some(path) = &arguments.port_file {
-        write_port_file(path, engine.listeners())?;
+        let line = |one: &Arc<Listener>| format!("{} {}\n", one.name, host_and_port(one));
+        write_port_file(path, &engine.listeners().iter().map(line).collect::<String>())?;
     }
     super::code_pages::release();
     tokio::select! {
@@ -258,9 +260,7 @@ fn host_and_port(listener: &Listener) -> String {
 
 /// Writes the port file under a temporary name and renames it, so that readers never see a partial
 /// file.
-fn write_port_file(path: &Path, listeners: &[std::sync::Arc<Listener>]) -> Result<(), Failure> {
-    let lines: String =
-        listeners.iter().map(|one| format!("{} {}\n", one.name, host_and_port(one))).collect();
+pub(super) fn write_port_file(path: &Path, lines: &str) -> Result<(), Failure> {
     let mut unfinished = path.as_os_str().to_owned();
     unfinished.push(format!(".{}", std::process::id()));
     let written = fs::write(&unfinished, lines).and_then(|()| fs::rename(&unfinished, path));
@@ -275,7 +275,7 @@ const INTERRUPT: &str = "SIGINT";
 /// Handles SIGTERM, SIGINT and SIGHUP (sent when a terminal closes). The first signal starts a
 /// clean shutdown. A further SIGTERM is ignored, as in Kafka, because service managers may send it
 /// twice. A further SIGINT exits immediately.
-struct Signals {
+pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
     /// `None` if SIGHUP is ignored so that the broker outlives its terminal, as under `nohup`.
@@ -283,7 +283,7 @@ struct Signals {
 }
 
 impl Signals {
-    fn new() -> Result<Self, Failure> {
+    pub(super) fn new() -> Result<Self, Failure> {
         let on = |kind| {
             signal(kind).map_err(|source| Failure::Write { what: "signal handlers".into(), source })
         };
@@ -313,7 +313,7 @@ impl Signals {
         });
     }
 
-    async fn next(&mut self) -> &'static str {
+    pub(super) async fn next(&mut self) -> &'static str {
         let hangup = async {
             match &mut self.hangup {
                 Some(signal) => signal.recv().await,
