@@ -229,6 +229,18 @@ fn bad_requests_start_no_transaction_and_leave_the_topic_alone() {
 }
 
 #[test]
+fn a_transaction_that_is_too_large_is_accepted_after_following_the_advice() {
+    let broker = broker_with_topic(options().set("message.max.bytes", 400));
+    let topic = "t".repeat(240);
+    assert_eq!(connect(broker.port()).create_topic(&topic, 1).expect("a response"), 0);
+    let producer = Producer::init(broker.port(), "tx");
+    assert_eq!(producer.add(3, &[&topic]), [E::InvalidRequest.code()]);
+    wait_for_line("raise max.message.bytes of __transaction_state", || broker.log());
+    let raised = connect(broker.port()).set_topic_config(STATE, "max.message.bytes", "4000");
+    assert_eq!((raised.expect("a response"), producer.add(3, &[&topic])), (0, vec![0]));
+}
+
+#[test]
 fn listings_are_filtered() {
     let broker = broker_with_topic(options());
     let [first, _, _] = ["a-1", "a-2", "ba-1"].map(|name| Producer::init(broker.port(), name));

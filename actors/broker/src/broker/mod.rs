@@ -321,3 +321,7 @@ mod ends_tests;
 #[cfg(test)]
 #[path = "hang_tests.rs"]
 mod hang_tests;
+
+#[cfg(test)]
+#[path = "transaction_tests.rs"]
+mod transaction_tests;

@@ -71,6 +71,8 @@ pub struct LogSettings {
     pub commit_timeout_ms: u32,
     /// The codec of the batches.
     pub compression: Compression,
+    /// The most bytes of records that share a batch.
+    pub append_max_bytes: usize,
 }
 
 /// The parts of a broker that are needed to start coordinators on it.
@@ -195,8 +197,10 @@ fn start_runtime<S: Service>(
     log: &CoordinatorLog,
     out: &mut Outputs<S>,
 ) -> Runtime<S::Machine> {
-    let LogSettings { compression, commit_timeout_ms, .. } = log.settings;
-    let settings = RuntimeSettings { compression, commit_timeout_ms, ..RuntimeSettings::default() };
+    // A lowered limit on the batch size may be the reason for this reload.
+    let LogSettings { compression, commit_timeout_ms, append_max_bytes, .. } =
+        service.log_settings(host);
+    let settings = RuntimeSettings { compression, commit_timeout_ms, append_max_bytes };
     let machine = service.machine(host, log.partition.partition, log.epoch);
     Runtime::start(machine, log.partition.clone(), settings, out)
 }

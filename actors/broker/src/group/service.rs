@@ -7,6 +7,7 @@ use ottla_config::{Layer, Settings};
 use ottla_coordinator::group::{
     GroupCoordinator, GroupSettings, MemberMemory, OFFSETS_TOPIC, TopicChange,
 };
+use ottla_coordinator::runtime::RuntimeSettings;
 use ottla_wire::base::LeaderEpoch;
 use ottla_wire::record::Compression;
 
@@ -31,6 +32,7 @@ impl Service for GroupService {
             load_buffer_bytes: settings.offsets_load_buffer_size,
             commit_timeout_ms: u32::try_from(settings.offsets_commit_timeout_ms).unwrap_or(0),
             compression: Compression::from_id(codec).unwrap_or(Compression::None),
+            append_max_bytes: RuntimeSettings::default().append_max_bytes,
         }
     }
 

@@ -1,13 +1,14 @@
 //! Finds the coordinator of a transactional id, and calls those of this broker.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use ottla_coordinator::runtime::partition_for;
 use ottla_coordinator::transaction::{
-    Call, EndTransaction, InitProducer, ListFilter, Listing, Producer, Request, Response,
+    Call, EndTransaction, InitProducer, ListFilter, Listing, MaxBatchBytes, Producer, Request,
+    Response,
 };
 use ottla_metadata::{ApiError, ImageDelta, MetadataImage, TRANSACTION_STATE};
 use ottla_runtime::ReplyPort;
@@ -53,6 +54,8 @@ pub(super) struct Shared {
     producer_ids: ProducerIds,
     actors_started: Once,
     has_logged_level: AtomicBool,
+    /// The limit that the coordinators were last told of.
+    max_batch_bytes: AtomicUsize,
 }
 
 /// The running broker that leads the partition of the internal `topic` to which `key` belongs.
@@ -72,6 +75,7 @@ impl TransactionsHandle {
             producer_ids: ProducerIds::default(),
             actors_started: Once::new(),
             has_logged_level: AtomicBool::new(false),
+            max_batch_bytes: AtomicUsize::new(0),
         }))
     }
 
@@ -95,6 +99,10 @@ impl TransactionsHandle {
         }
         // The topic may be older than the level, if it came with a directory of Kafka.
         coordinators.on_image(host, image, delta.filter(|delta| !delta.features_changed));
+        let limit = coordinators.service().max_batch_bytes(image);
+        if self.0.max_batch_bytes.swap(limit, Ordering::Relaxed) != limit {
+            coordinators.publish(MaxBatchBytes(limit));
+        }
     }
 
     /// Reads the metrics, without waiting for any actor.

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use ottla_config::Settings;
+use ottla_coordinator::runtime::RuntimeSettings;
 use ottla_coordinator::transaction::{
     Markers, TransactionCoordinator, TransactionSettings, TransactionStats,
 };
 use ottla_metadata::{ConfigResource, MetadataImage, TRANSACTION_STATE};
 use ottla_runtime::tell;
 use ottla_wire::base::LeaderEpoch;
-use ottla_wire::record::Compression;
+use ottla_wire::record::{BatchHeader, Compression};
 
 use super::backlog::Backlog;
 use super::markers::{SendMarkers, SenderAddr};
@@ -35,7 +36,7 @@ impl TransactionService {
     }
 
     /// The effective `max.message.bytes` of the transaction topic.
-    fn max_batch_bytes(&self, image: &MetadataImage) -> usize {
+    pub(super) fn max_batch_bytes(&self, image: &MetadataImage) -> usize {
         let overrides = image.config(&ConfigResource::topic(TRANSACTION_STATE));
         let own = overrides.and_then(|it| it.get("max.message.bytes")?.trim().parse().ok());
         own.unwrap_or_else(|| usize::try_from(self.dynamic.load().message_max_bytes).unwrap_or(0))
@@ -53,6 +54,9 @@ impl Service for TransactionService {
             load_buffer_bytes: host.settings.transaction_state_log_load_buffer_size,
             commit_timeout_ms: COMMIT_TIMEOUT_MS,
             compression: Compression::None,
+            append_max_bytes: RuntimeSettings::default()
+                .append_max_bytes
+                .min(self.max_batch_bytes(&host.image.load()).saturating_sub(BatchHeader::SIZE)),
         }
     }
 

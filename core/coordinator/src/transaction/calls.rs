@@ -188,3 +188,7 @@ pub enum MarkerOutcome {
     /// The sender has stopped, and some markers may be missing.
     Dropped,
 }
+
+/// A new `max.message.bytes` of the transaction topic.
+#[derive(Clone, Copy, Debug)]
+pub struct MaxBatchBytes(pub usize);

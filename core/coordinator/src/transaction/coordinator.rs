@@ -12,8 +12,8 @@ use ottla_wire::base::{Tick, TimerId, TimerWheel};
 use super::parking::Parked;
 use super::stats::{TransactionStats, adjust};
 use super::{
-    Call, MarkerOutcome, Markers, MarkersDone, RecordError, Request, Response, Transaction,
-    TransactionRecord, TransactionalId,
+    Call, MarkerOutcome, Markers, MarkersDone, MaxBatchBytes, RecordError, Request, Response,
+    Transaction, TransactionRecord, TransactionalId,
 };
 use crate::runtime::{Coordinator, EncodedRecord, Origin, Outbox, Sequence, Waiter};
 
@@ -171,7 +171,7 @@ impl Coordinator for TransactionCoordinator {
     type Completion = Infallible;
     type Effect = Markers;
     type Event = MarkersDone;
-    type Image = Infallible;
+    type Image = MaxBatchBytes;
 
     fn error_response(_: &Call, error: ResponseError) -> Response {
         Response::Failed(error)
@@ -247,6 +247,10 @@ impl Coordinator for TransactionCoordinator {
                 self.timers.insert(now.monotonic_ms + RESEND_DELAY_MS, Timer::Resend(id));
             }
         }
+    }
+
+    fn on_image(&mut self, _: Tick, MaxBatchBytes(limit): MaxBatchBytes, _: &mut Outbox<Self>) {
+        self.settings.max_batch_bytes = limit;
     }
 
     fn on_time(&mut self, now: Tick, out: &mut Outbox<Self>) {

@@ -6,6 +6,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{ProducerId, Tick};
 
 use super::coordinator::Step;
+use super::records::batch_bytes;
 use super::{
     InitProducer, Producer, Response, Transaction, TransactionCoordinator, TransactionState,
     TransactionVersion,
@@ -21,7 +22,8 @@ impl TransactionCoordinator {
         out: &mut Outbox<Self>,
     ) -> Result<Step, ResponseError> {
         let id = &init.transactional_id;
-        if id.is_empty() || i16::try_from(id.len()).is_err() {
+        let fits = batch_bytes(id, &[]) <= self.settings.max_batch_bytes;
+        if id.is_empty() || i16::try_from(id.len()).is_err() || !fits {
             return Err(ResponseError::InvalidRequest);
         }
         if !(1..=self.settings.max_timeout_ms).contains(&init.timeout_ms) {

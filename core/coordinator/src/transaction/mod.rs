@@ -33,7 +33,7 @@ use std::sync::Arc;
 
 pub use calls::{
     AddMode, AddPartitions, Call, EndTransaction, InitProducer, ListFilter, ListPage, Listing,
-    MarkerOutcome, Markers, MarkersDone, Request, Response,
+    MarkerOutcome, Markers, MarkersDone, MaxBatchBytes, Request, Response,
 };
 pub use coordinator::{TransactionCoordinator, TransactionSettings};
 pub use records::{RecordError, TransactionRecord, by_topic};

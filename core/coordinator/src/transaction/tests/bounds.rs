@@ -116,6 +116,7 @@ fn a_transaction_stops_growing_before_its_record_is_too_large() {
     let producer = h.producer(init(ID, None));
     let count = (0..).find(|n| h.ask(add(producer, &[*n], AddMode::Add(V2))) != ADDED).unwrap();
     h.rejects(add(producer, &[count], AddMode::Add(V2)), E::InvalidRequest);
+    h.rejects(init(&"x".repeat(1_000), None), E::InvalidRequest);
     h.producer(end(producer, true, V2));
     assert!(count > 150 && h.log.iter().all(|batch| batch.len() <= 1_000));
 }
