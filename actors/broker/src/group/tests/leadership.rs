@@ -36,7 +36,7 @@ fn a_coordinator_ends_with_its_leader_epoch() {
         coordinated.set_leadership(2, &[BROKER]);
         assert_eq!(coordinated.commit(GROUP, 2).await, NOT_COORDINATOR);
         assert_eq!(coordinated.fetch_error().await, NOT_COORDINATOR);
-        coordinated.groups.0.follow_leadership(&coordinated.host, 1);
+        coordinated.follow_leadership(1);
         assert_eq!(coordinated.committed(GROUP).await, Some(1));
         assert_eq!(coordinated.commit(GROUP, 3).await, 0);
         assert!(coordinated.rig.close().await);
@@ -53,8 +53,8 @@ fn a_coordinator_is_silent_while_its_broker_may_have_resigned() {
         assert_eq!(coordinated.fetch_error().await, 0, "nobody else can take over");
         coordinated.set_leadership(0, &[BROKER, BrokerId(2)]);
         assert_eq!(coordinated.fetch_error().await, NOT_COORDINATOR);
-        coordinated.groups.0.follow_leadership(&coordinated.host, 0);
-        coordinated.groups.0.follow_leadership(&coordinated.host, 1);
+        coordinated.follow_leadership(0);
+        coordinated.follow_leadership(1);
         assert_eq!(coordinated.fetch_error().await, NOT_COORDINATOR, "nor after a load");
         dir.set_resigning(false);
         assert_eq!(coordinated.committed(GROUP).await, Some(1));
@@ -67,10 +67,10 @@ fn a_commit_that_timed_out_is_served_once_it_is_committed() {
     run(async |path| {
         let mut coordinated = Coordinated::on(path).await;
         assert_eq!(coordinated.commit(GROUP, 1).await, 0);
-        Arc::make_mut(&mut coordinated.host.settings).offsets_commit_timeout_ms = 20;
+        coordinated.settings.offsets_commit_timeout_ms = 20;
         // The follower never fetches, so nothing more is committed while it is in the ISR.
         coordinated.set_leadership(1, &[BROKER, BrokerId(2)]);
-        coordinated.groups.0.follow_leadership(&coordinated.host, 1);
+        coordinated.follow_leadership(1);
         let code = ResponseError::CoordinatorNotAvailable.code();
         assert_eq!(coordinated.commit(GROUP, 2).await, code);
         let shrink = async { coordinated.set_leadership(1, &[BROKER]) };

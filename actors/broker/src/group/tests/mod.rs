@@ -42,7 +42,7 @@ pub(super) fn text(text: &str) -> StrBytes {
 pub(super) struct Coordinated {
     pub(super) rig: Rig,
     pub(super) groups: GroupsHandle,
-    pub(super) host: CoordinatorHost,
+    pub(super) settings: Settings,
 }
 
 impl Coordinated {
@@ -62,15 +62,21 @@ impl Coordinated {
         let mut settings = Settings::default();
         settings.group_initial_rebalance_delay_ms = 0;
         settings.group_min_session_timeout_ms = 100;
+        let coordinated = Self { rig, groups, settings };
+        coordinated.follow_leadership(1);
+        coordinated
+    }
+
+    /// Starts, replaces or stops the coordinator, as an image with this many partitions does.
+    pub(super) fn follow_leadership(&self, partitions: i32) {
         let host = CoordinatorHost {
             broker_id: crate::partition::testing::BROKER,
-            settings: Arc::new(settings),
+            settings: Arc::new(self.settings.clone()),
             image: Arc::default(),
-            partitions: Arc::clone(&rig.partitions),
-            supervisor: rig.supervisor.clone(),
+            partitions: Arc::clone(&self.rig.partitions),
+            supervisor: self.rig.supervisor.clone(),
         };
-        groups.0.follow_leadership(&host, 1);
-        Self { rig, groups, host }
+        self.groups.0.follow_leadership(&host, partitions);
     }
 
     pub(super) async fn call(&self, version: i16, request: Request) -> Response {

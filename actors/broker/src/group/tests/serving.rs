@@ -151,7 +151,7 @@ fn a_coordinator_that_resigns_answers_nobody() {
     run(async |path| {
         let coordinated = Coordinated::on(path).await;
         coordinated.loaded().await;
-        coordinated.groups.0.follow_leadership(&coordinated.host, 0);
+        coordinated.follow_leadership(0);
         assert!(coordinated.groups.indexes().is_empty());
         let code = ResponseError::NotCoordinator.code();
         assert_eq!(coordinated.commit("simple", 1).await, code);
