@@ -13,8 +13,8 @@ use kafka_protocol::messages::{
     ListConfigResourcesResponse, ListGroupsResponse, ListOffsetsResponse,
     ListPartitionReassignmentsResponse, ListTransactionsResponse, MetadataResponse,
     OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse, OffsetForLeaderEpochResponse,
-    ProduceResponse, RemoveRaftVoterResponse, SyncGroupResponse, UnregisterBrokerResponse,
-    UpdateFeaturesResponse, WriteTxnMarkersResponse,
+    ProduceResponse, RemoveRaftVoterResponse, SyncGroupResponse, TxnOffsetCommitResponse,
+    UnregisterBrokerResponse, UpdateFeaturesResponse, WriteTxnMarkersResponse,
 };
 
 /// A response whose error codes can be enumerated.
@@ -100,6 +100,7 @@ codes! {
     ProduceResponse: [responses partition_responses error_code];
     RemoveRaftVoterResponse: [error_code];
     SyncGroupResponse: [error_code];
+    TxnOffsetCommitResponse: [topics partitions error_code];
     UnregisterBrokerResponse: [error_code];
     UpdateFeaturesResponse: [error_code];
     WriteTxnMarkersResponse: [markers topics partitions error_code];

@@ -63,7 +63,7 @@ fn manual_commit(request: &Request, body: &OffsetCommitRequest) -> Option<Manual
 
 /// Removes unknown partitions from a request, which may become empty, and returns their error
 /// entries. Known topics get their ids, which are stored with the offsets.
-fn split_unknown(
+pub(super) fn split_unknown(
     body: &mut OffsetCommitRequest,
     image: &MetadataImage,
 ) -> Vec<OffsetCommitResponseTopic> {
@@ -93,7 +93,7 @@ fn split_unknown(
 
 /// Merges the errors for `unknown` partitions into the coordinator's response: one entry per topic,
 /// with the unknown partitions first, as Kafka does.
-fn merge(
+pub(super) fn merge(
     mut response: OffsetCommitResponse,
     unknown: Vec<OffsetCommitResponseTopic>,
 ) -> OffsetCommitResponse {

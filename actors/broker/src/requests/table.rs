@@ -14,13 +14,13 @@ use super::{
     k14_sync_group, k15_describe_groups, k16_list_groups, k18_api_versions, k19_create_topics,
     k20_delete_topics, k21_delete_records, k22_init_producer_id, k23_offset_for_leader_epoch,
     k24_add_partitions_to_txn, k25_add_offsets_to_txn, k26_end_txn, k27_write_txn_markers,
-    k32_describe_configs, k33_alter_configs, k34_alter_replica_log_dirs, k35_describe_log_dirs,
-    k37_create_partitions, k42_delete_groups, k43_elect_leaders, k44_incremental_alter_configs,
-    k45_alter_reassignments, k46_list_reassignments, k47_offset_delete, k55_describe_quorum,
-    k57_update_features, k58_envelope, k60_describe_cluster, k61_describe_producers,
-    k64_unregister_broker, k65_describe_transactions, k66_list_transactions,
-    k68_consumer_group_heartbeat, k74_list_config_resources, k75_describe_topic_partitions,
-    k80_add_raft_voter, k81_remove_raft_voter,
+    k28_txn_offset_commit, k32_describe_configs, k33_alter_configs, k34_alter_replica_log_dirs,
+    k35_describe_log_dirs, k37_create_partitions, k42_delete_groups, k43_elect_leaders,
+    k44_incremental_alter_configs, k45_alter_reassignments, k46_list_reassignments,
+    k47_offset_delete, k55_describe_quorum, k57_update_features, k58_envelope,
+    k60_describe_cluster, k61_describe_producers, k64_unregister_broker, k65_describe_transactions,
+    k66_list_transactions, k68_consumer_group_heartbeat, k74_list_config_resources,
+    k75_describe_topic_partitions, k80_add_raft_voter, k81_remove_raft_voter,
 };
 use crate::node::Node;
 use crate::protocol::{
@@ -119,6 +119,11 @@ static TABLE: &[Entry] = &[
         ApiKey::WriteTxnMarkers,
         Cost::per_field::<wire::WriteTxnMarkersRequest>(256),
         k27_write_txn_markers::handle,
+    ),
+    row(
+        ApiKey::TxnOffsetCommit,
+        Cost::per_field::<wire::TxnOffsetCommitRequest>(192),
+        k28_txn_offset_commit::handle,
     ),
     row(
         ApiKey::DescribeConfigs,

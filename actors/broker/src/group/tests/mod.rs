@@ -4,6 +4,7 @@ mod leadership;
 mod log;
 mod serving;
 mod transactions;
+mod txn_versions;
 mod versions;
 
 use std::path::Path;

@@ -23,10 +23,14 @@ use super::*;
 use crate::broker::Broker;
 
 /// A minimal wire protocol client.
-struct Client(TcpStream);
+pub(super) struct Client(TcpStream);
 
 impl Client {
-    async fn call<R: ApiRequest + Encodable>(&mut self, version: i16, request: &R) -> R::Response
+    pub(super) async fn call<R: ApiRequest + Encodable>(
+        &mut self,
+        version: i16,
+        request: &R,
+    ) -> R::Response
     where
         R::Response: Decodable,
     {
@@ -53,13 +57,14 @@ impl Client {
     }
 }
 
-fn with_broker(test: impl AsyncFnOnce(Client)) {
+pub(super) fn with_broker(test: impl AsyncFnOnce(Client)) {
     run(async |path| {
         let settings = Settings::with([
             ("log.dirs", path.to_str().expect("a path")),
             ("listeners", "PLAINTEXT://127.0.0.1:0"),
             ("ottla.cores", "2"),
             ("offsets.topic.num.partitions", "3"),
+            ("transaction.state.log.num.partitions", "3"),
             ("group.initial.rebalance.delay.ms", "0"),
         ])
         .expect("settings");
@@ -77,7 +82,7 @@ fn with_broker(test: impl AsyncFnOnce(Client)) {
     });
 }
 
-fn versions(key: ApiKey) -> std::ops::RangeInclusive<i16> {
+pub(super) fn versions(key: ApiKey) -> std::ops::RangeInclusive<i16> {
     let api = Api::find(key).expect("served");
     api.min..=api.max
 }
@@ -88,7 +93,7 @@ fn at(key: ApiKey, round: i16) -> i16 {
 }
 
 /// Waits until the new coordinators have loaded their logs.
-async fn ready(client: &mut Client) {
+pub(super) async fn ready(client: &mut Client) {
     let loading = ResponseError::CoordinatorLoadInProgress.code();
     let find = FindCoordinatorRequest::default().with_key(text(GROUP));
     assert_eq!(client.call(3, &find).await.error_code, 0);
