@@ -1,0 +1,69 @@
+//! Why a pass of the cleaner ended early.
+
+use std::{fmt, io};
+
+use ottla_wire::base::Offset;
+
+use crate::storage::{ErrorClass, ReplaceError, StorageError};
+
+/// Why a pass ended early. The replacements that it has already made remain valid.
+#[derive(Debug)]
+pub enum CleanError {
+    /// The log was truncated, deleted, moved or closed, or retention deleted a segment in use.
+    Stale,
+    /// A file is corrupt, or cannot be read or written.
+    Storage(StorageError),
+    /// The key map cannot be allocated.
+    KeyMap(io::Error),
+    /// The transaction index lacks the transaction that the marker at this offset aborts. Its
+    /// records would count as committed and supersede committed ones.
+    AbortNotIndexed(Offset),
+}
+
+impl CleanError {
+    /// Whether the cause is a lack of disk space or another resource, and not the log's content.
+    #[must_use]
+    pub fn is_transient(&self) -> bool {
+        match self {
+            Self::Stale => true,
+            Self::Storage(error) => error.may_pass(),
+            Self::KeyMap(error) => ErrorClass::of(error) == ErrorClass::Shortage,
+            Self::AbortNotIndexed(_) => false,
+        }
+    }
+}
+
+impl fmt::Display for CleanError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Stale => f.write_str("the log changed while it was being compacted"),
+            Self::Storage(error) => error.fmt(f),
+            Self::KeyMap(error) => write!(
+                f,
+                "cannot allocate the key map: {error}; lower log.cleaner.dedupe.buffer.size"
+            ),
+            Self::AbortNotIndexed(marker) => write!(
+                f,
+                "the transaction that is aborted at offset {marker} is missing from the \
+                 transaction index"
+            ),
+        }
+    }
+}
+
+impl std::error::Error for CleanError {}
+
+impl From<StorageError> for CleanError {
+    fn from(error: StorageError) -> Self {
+        Self::Storage(error)
+    }
+}
+
+impl From<ReplaceError> for CleanError {
+    fn from(error: ReplaceError) -> Self {
+        match error {
+            ReplaceError::Stale => Self::Stale,
+            ReplaceError::Storage(error) => Self::Storage(error),
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! Tests of whole passes over a log on a simulated disk.
+
+mod faults;
+mod fixture;
+mod model;
+mod records;
+mod segments;
+mod transactions;

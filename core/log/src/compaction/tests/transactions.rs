@@ -1,0 +1,119 @@
+//! Aborted records, markers, and the limits that open transactions set.
+
+use std::io::IoSlice;
+
+use ottla_wire::base::Offset;
+
+use super::fixture::{Fixture, RETENTION_MS};
+use crate::compaction::CleanError;
+use crate::partition::AbortedTxn;
+use crate::storage::crash::Survival;
+use crate::storage::{Disk, OpenMode, names};
+
+#[test]
+fn an_aborted_record_never_supersedes_a_committed_one() {
+    // The marker is in the same segment, in the next one, or in the active one.
+    for rolls in [[false, true], [true, true], [true, false]] {
+        let mut it = Fixture::new();
+        it.write("a=1 b=1");
+        it.write_transactional(7, "a=2 b");
+        if rolls[0] {
+            it.roll();
+        }
+        it.end_transaction(7, false);
+        if rolls[1] {
+            it.roll();
+        }
+        it.clean();
+        assert_eq!(it.text(), "0:a=1 1:b=1");
+        assert_eq!(it.layout(5), "0:2 2:0 4:1m");
+    }
+}
+
+#[test]
+fn a_marker_goes_only_after_its_data_and_its_horizon() {
+    for commit in [true, false] {
+        let mut it = Fixture::new();
+        it.write_transactional(7, "a=1");
+        it.roll();
+        it.end_transaction(7, commit);
+        it.write_transactional(7, "a=2");
+        it.end_transaction(7, true);
+        it.roll();
+        it.clean();
+        assert_eq!(it.layout(4), "1:1m 2:1 3:1m");
+        it.wait(100 * RETENTION_MS);
+        it.clean_again();
+        assert_eq!(it.layout(4), "1:1mh 2:1 3:1m");
+        it.wait(RETENTION_MS - 1);
+        it.clean_again();
+        assert_eq!(it.layout(4), "1:1mh 2:1 3:1m");
+        it.wait(1);
+        it.clean_again();
+        assert_eq!(it.layout(4), "2:1 3:1m");
+        // An index entry without its marker would hide the producer's next transaction.
+        assert_eq!(it.text(), "2:a=2");
+    }
+}
+
+#[test]
+fn the_marker_that_began_a_producers_epoch_stays() {
+    let mut it = Fixture::new();
+    it.end_transaction(7, false);
+    for expected in ["0:1mh", "0:0m", "0:0m"] {
+        it.clean_again();
+        assert_eq!(it.layout(1), expected);
+        it.wait(RETENTION_MS);
+    }
+}
+
+#[test]
+fn nothing_at_or_above_the_last_stable_offset_counts() {
+    let mut it = Fixture::new();
+    it.write("a=1 a=2");
+    it.roll();
+    it.write_transactional(7, "a=3");
+    it.write("a=4");
+    it.roll();
+    it.clean();
+    assert_eq!(it.layout(9), "0:1 2:1 3:1");
+    it.end_transaction(7, true);
+    it.roll();
+    // The marker is not committed yet.
+    it.high_watermark = Some(Offset(4));
+    assert_eq!(it.backlog().due, None);
+    it.high_watermark = None;
+    it.clean();
+    assert_eq!(it.text(), "3:a=4");
+}
+
+#[test]
+fn nothing_at_or_above_the_high_watermark_counts() {
+    let mut it = Fixture::new();
+    it.write("a=1 a=2");
+    it.roll();
+    it.write("a=3");
+    it.write("a=4");
+    it.roll();
+    it.high_watermark = Some(Offset(3));
+    it.clean();
+    assert_eq!(it.text(), "1:a=2 2:a=3 3:a=4");
+}
+
+#[test]
+fn a_transaction_index_that_lacks_an_abort_fails_the_pass() {
+    let mut it = Fixture::new();
+    it.write("a=1");
+    it.write_transactional(7, "a=2");
+    it.end_transaction(7, false);
+    it.roll();
+    let path = Fixture::path(0, names::TXN_INDEX);
+    let entry = it.disk.read_small(&path, 100).unwrap().unwrap();
+    let other = AbortedTxn { producer_id: 8.into(), ..AbortedTxn::decode(&entry).unwrap() };
+    let file = it.disk.open(&path, OpenMode::Write).unwrap();
+    file.write_at(&[IoSlice::new(&other.encode())], 0).unwrap();
+    it.restart(Survival::Written);
+    let pass = it.begin().unwrap();
+    assert!(matches!(it.finish(pass), Err(CleanError::AbortNotIndexed(Offset(2)))));
+    assert_eq!(it.layout(9), "0:1 1:1 2:1m");
+}
