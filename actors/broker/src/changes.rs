@@ -97,15 +97,6 @@ impl Requester {
             let (name, partitions) = (topic.name.as_str(), topic.num_partitions);
             let replicas = topic.replication_factor;
             tracing::info!(topic = %name, partitions, replicas, client, %address, "topic created");
-            let settings = topic.configs.iter().flatten();
-            let mut policy = settings.filter(|it| it.name.as_str() == "cleanup.policy");
-            if policy.any(|it| it.value.as_deref() == Some("compact")) {
-                tracing::warn!(
-                    topic = %name,
-                    "log compaction is not supported yet: this topic keeps all its records and \
-                     grows without limit"
-                );
-            }
         }
     }
 

@@ -8,6 +8,7 @@
 pub mod broker;
 mod capped_list;
 pub mod changes;
+pub mod cleaner;
 pub mod controller;
 pub mod coordinator;
 pub mod group;

@@ -17,6 +17,7 @@ use ottla_metadata::{ApiError, MetadataImage};
 use ottla_runtime::{Cores, MemoryBudget, Supervisor};
 use ottla_wire::base::BrokerId;
 
+use crate::cleaner::{CleanerHandle, CleanerHandles};
 use crate::controller::ControllerHandle;
 use crate::controller::cluster::NodeIdentity;
 use crate::group::GroupsHandle;
@@ -57,6 +58,8 @@ pub struct Node {
     pub lost_dirs: Arc<LostDirs>,
     /// The log directories and their actors.
     pub storage: Arc<Storage>,
+    /// The log cleaner.
+    pub cleaner: CleanerHandle,
     /// The partitions this broker hosts.
     pub partitions: Arc<Partitions>,
     /// Incremental fetch sessions.
@@ -159,6 +162,15 @@ impl Node {
             lost_dirs: Arc::clone(&self.lost_dirs),
             disk: Arc::clone(&self.disk),
             metadata_dir: self.metadata_dir.clone(),
+        }
+    }
+
+    pub(crate) fn cleaner_handles(&self) -> CleanerHandles {
+        CleanerHandles {
+            settings: Arc::clone(&self.dynamic),
+            image: Arc::clone(&self.image),
+            storage: Arc::clone(&self.storage),
+            shared: self.cleaner.clone(),
         }
     }
 

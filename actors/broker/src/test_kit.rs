@@ -52,6 +52,7 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
         previous_image: Default::default(),
         storage: Storage::start(&supervisor, Vec::new(), StorageOptions::default()),
         partitions,
+        cleaner: Default::default(),
         fetch_sessions: Arc::new(FetchSessionCache::new(1_000)),
         controller,
         brokers,

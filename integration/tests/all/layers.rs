@@ -54,7 +54,7 @@ const MODULES: [Layers; 5] = [
     Layers {
         folder: "core/log/src/",
         path: "crate::",
-        modules: &["partition", "follower", "storage"],
+        modules: &["partition", "follower", "storage", "compaction"],
     },
     Layers {
         folder: "actors/broker/src/",
@@ -72,6 +72,7 @@ const MODULES: [Layers; 5] = [
             "group",
             "transaction",
             "replica",
+            "cleaner",
             "node",
             "lifecycle",
             "requests",

@@ -123,17 +123,6 @@ fn levels_change_while_the_broker_runs() {
 }
 
 #[test]
-fn the_warning_about_compaction_recommends_no_deletion() {
-    let broker = OttlaOptions::default().start();
-    let create = ["topics", "--create", "--topic", "state", "--config", "cleanup.policy=compact"];
-    tool(&broker, &create);
-    let line = only_line(&broker, "compaction");
-    // The warning must not suggest "compact,delete", because retention would then remove the only
-    // record of an old key.
-    assert!(line.contains("keeps all its records") && !line.contains("delete"), "{line}");
-}
-
-#[test]
 fn batches_that_are_too_large_are_logged_once_for_each_connection() {
     let broker = OttlaOptions::default().set("message.max.bytes", 1_000).start();
     let mut client = RawClient::connect(broker.port()).expect("it listens");

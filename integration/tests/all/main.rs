@@ -17,6 +17,7 @@ mod cluster;
 mod cluster_events;
 mod cluster_faults;
 mod cluster_status;
+mod compaction;
 mod conditional_append;
 mod corruption;
 mod costs;

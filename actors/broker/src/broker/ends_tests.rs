@@ -32,7 +32,7 @@ const FAULTS: [FaultKind; 3] =
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The broker's actors by name prefix, and what still works when one fails permanently.
-const ACTORS: [(&str, Remaining); 8] = [
+const ACTORS: [(&str, Remaining); 9] = [
     ("controller", Remaining::Nothing),
     ("replica manager", Remaining::Nothing),
     // A failed storage actor is fatal here because the test broker has only one log directory.
@@ -40,6 +40,7 @@ const ACTORS: [(&str, Remaining); 8] = [
     ("partition t-0", Remaining::AllBut("t")),
     ("partition __consumer_offsets-0", Remaining::All),
     ("groups 0", Remaining::All),
+    ("cleaner", Remaining::All),
     ("host", Remaining::All),
     ("acceptor", Remaining::All),
 ];
@@ -60,6 +61,7 @@ async fn start(dir: &TempDir) -> Broker {
         ("log.dirs", dir.path().to_str().unwrap()),
         ("listeners", "PLAINTEXT://127.0.0.1:0"),
         ("ottla.cores", "1"),
+        ("log.cleaner.backoff.ms", "20"),
         ("offsets.topic.num.partitions", "1"),
     ];
     let settings = Arc::new(Settings::with(pairs).unwrap());

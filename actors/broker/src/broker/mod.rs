@@ -298,6 +298,7 @@ fn make_node(
         previous_image: Some(opened.last_image).into(),
         storage: Storage::start(&supervisor, opened.dirs, options),
         partitions,
+        cleaner: Default::default(),
         fetch_sessions: Arc::new(FetchSessionCache::new(usize::try_from(slots).unwrap_or(0))),
         controller,
         brokers,

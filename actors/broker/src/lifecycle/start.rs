@@ -93,6 +93,7 @@ pub(crate) async fn start(
         node.controller.take_in(found).await?;
     }
     watch_log_dirs(node);
+    crate::cleaner::start(node.cleaner_handles(), supervisor);
     compare_min_in_sync(node);
     Ok(())
 }

@@ -18,6 +18,7 @@
 //! cannot serve now.
 
 mod append;
+mod cleaning;
 mod commit_evidence;
 mod corruption;
 mod data;
@@ -47,6 +48,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use actix::{Actor, Addr, Context};
+pub(crate) use cleaning::{AssessLogs, ListCompactedLogs, PlanCleaning};
 pub(crate) use dir::{OfflineWatch, StorageDir};
 pub(crate) use extent::FindExtent;
 pub(crate) use follow::{BeginEpoch, FollowLog};

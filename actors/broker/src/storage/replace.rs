@@ -67,7 +67,6 @@ impl Handler<ReplaceSegments> for StorageActor {
 impl StorageActor {
     /// The compacted logs that can be cleaned now. Also gets their newest records ready for a later
     /// pass, which takes only closed and synced segments.
-    #[cfg_attr(not(test), expect(dead_code, reason = "the cleaner is the only caller"))]
     pub(super) fn cleanable_logs(&mut self) -> Vec<LogId> {
         let (now, mut ids) = (now(), self.slots.ids());
         ids.retain(|id| {

@@ -6,11 +6,12 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use ottla_integration::tools::{Java, or_skip};
-use ottla_integration::{Broker, ClientProgram, binary};
+use ottla_integration::{Broker, ClientProgram, OttlaOptions, binary};
 use serde_json::json;
 
 use super::sentences::Sentences;
 use super::{Outcome, run_tool, start_tools};
+use crate::compaction::{EAGER, produce_history, run, wait_for_stored};
 
 const CLASS: &str = "org.apache.kafka.tools.DumpLogSegments";
 /// The phrases with which dump-log reports a problem.
@@ -19,6 +20,9 @@ const COMPLAINTS: [&str; 6] =
 /// A false alarm, printed for every segment that does not begin at offset 0, even for Kafka's own
 /// files.
 const NO_COMPLAINT: &str = "-1 is followed by";
+/// The compacted topic, and the phrase for the offset gaps that it is meant to have.
+const COMPACTED: &str = "compacted-topic";
+const GAP: &str = "is followed by";
 
 fn files(dir: &Path, endings: &[&str]) -> Vec<PathBuf> {
     let mut found = Vec::new();
@@ -40,8 +44,9 @@ fn check(tools: &mut ClientProgram, file: &Path, how: &[&str], complaints: &mut 
     let args: Vec<String> =
         ["--files", &file].iter().chain(how).map(|&arg| arg.to_owned()).collect();
     let outcome = compare(tools, args, complaints);
+    let excused = if file.contains(COMPACTED) { GAP } else { NO_COMPLAINT };
     let lines = outcome.out.lines().chain(outcome.err.lines()).filter(|line| {
-        COMPLAINTS.iter().any(|complaint| line.contains(complaint)) && !line.contains(NO_COMPLAINT)
+        COMPLAINTS.iter().any(|complaint| line.contains(complaint)) && !line.contains(excused)
     });
     complaints.extend(lines.map(|line| format!("{file} {how:?}: {line}")));
     if outcome.exit != 0 {
@@ -220,4 +225,18 @@ fn dump_log_is_clean_after_rolled_segments() {
     broker.stop();
     check_all(&mut tools, &data);
     check_broken(&mut tools, &data, dir.path());
+}
+
+/// The cleaned segments have rewritten batches in every codec, empty ones, and delete horizons.
+#[test]
+fn dump_log_is_clean_after_compaction() {
+    let Some(java) = or_skip(Java::fetch()) else { return };
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let mut broker = OttlaOptions::default().set("log.cleaner.backoff.ms", 50).start();
+    let (bootstrap, data) = (broker.bootstrap(), broker.data_dir());
+    let create = format!("topics --create --topic {COMPACTED} {EAGER}");
+    run(&bootstrap, &format!("{create} --config index.interval.bytes=100"));
+    wait_for_stored(&data, COMPACTED, &produce_history(&bootstrap, COMPACTED));
+    broker.stop();
+    check_all(&mut start_tools(java, dir.path()), &data);
 }

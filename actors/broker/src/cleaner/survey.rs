@@ -1,0 +1,43 @@
+//! Collects the backlog of every compacted log from the storage actors.
+
+use std::sync::Arc;
+
+use actix::Addr;
+use ottla_log::compaction::{Candidate, Due};
+use ottla_runtime::ask;
+
+use super::CleanerHandles;
+use crate::storage::{AssessLogs, ListCompactedLogs, LogId, StorageActor, StorageDir};
+
+/// The logs that a storage actor assesses in one turn, so that thousands do not stall its core.
+const SLICE: usize = 64;
+
+/// Where a log is.
+#[derive(Clone)]
+pub(super) struct LogLocation {
+    pub(super) dir: Arc<StorageDir>,
+    pub(super) storage: Arc<Addr<StorageActor>>,
+    pub(super) id: LogId,
+}
+
+/// A storage actor that is restarting is left out; the next survey includes it.
+pub(super) async fn survey(handles: Arc<CleanerHandles>) -> Vec<Candidate<LogLocation>> {
+    let mut logs = Vec::new();
+    for dir in handles.storage.dirs().iter().filter(|dir| dir.is_online()) {
+        for storage in dir.storages() {
+            let ids = ask(&storage, ListCompactedLogs).await.unwrap_or_default();
+            for slice in ids.chunks(SLICE) {
+                let found = ask(&storage, AssessLogs(slice.to_vec())).await.unwrap_or_default();
+                for Candidate { partition, location: id, mut backlog } in found {
+                    let is_useful =
+                        |due: &Due| *due != Due::DeleteHorizon || handles.may_expire(&partition);
+                    backlog.due = backlog.due.filter(is_useful);
+                    let location =
+                        LogLocation { dir: Arc::clone(dir), storage: Arc::clone(&storage), id };
+                    logs.push(Candidate { partition, location, backlog });
+                }
+            }
+        }
+    }
+    logs
+}

@@ -1,0 +1,259 @@
+//! Compaction in running brokers: replicas, internal topics, failures and the cleaner's settings.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kafka_protocol::messages::OffsetCommitRequest;
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::protocol::StrBytes;
+use ottla_integration::raw::RawClient;
+use ottla_integration::{OttlaCluster, OttlaOptions, OttlaProcess, poll_until, tools, wait_for};
+use ottla_wire::record::{BatchIter, RecordIter};
+
+use crate::cluster::{ottla, replicated};
+use crate::cluster_faults::{command_output, wait_for_line};
+
+const LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
+/// Topic settings under which every record is compacted within seconds.
+pub(crate) const EAGER: &str = "--config cleanup.policy=compact --config max.compaction.lag.ms=200";
+
+fn quick(options: OttlaOptions) -> OttlaOptions {
+    options.set("log.cleaner.backoff.ms", 50)
+}
+
+/// Runs an `ottla` command, and asserts that it succeeds.
+pub(crate) fn run(bootstrap: &str, words: &str) -> String {
+    ottla(&words.split(' ').chain(["--bootstrap-server", bootstrap]).collect::<Vec<_>>())
+}
+
+/// Produces lines of `key:value` with kcat. An empty value is a tombstone.
+pub(crate) fn produce(bootstrap: &str, topic: &str, codec: &str, lines: &[String]) {
+    let mut kcat = tools::kcat().expect("kcat is there");
+    kcat.args(["-b", bootstrap, "-P", "-t", topic, "-K", ":", "-Z", "-z", codec]);
+    kcat.args(["-X", "enable.idempotence=true", "-X", "batch.num.messages=40"]);
+    let mut kcat = kcat.stdin(Stdio::piped()).spawn().expect("kcat runs");
+    writeln!(kcat.stdin.take().expect("a pipe"), "{}", lines.join("\n")).expect("kcat reads");
+    assert!(kcat.wait().expect("kcat ends").success(), "a record was not acknowledged");
+}
+
+/// Overwrites and deletes keys in every codec. Returns the latest record of each key, by offset.
+pub(crate) fn produce_history(bootstrap: &str, topic: &str) -> Vec<String> {
+    let (mut latest, mut offset) = (BTreeMap::new(), 0);
+    for (round, codec) in CODECS.into_iter().enumerate() {
+        let line = |index: usize| {
+            let value =
+                if index % 9 == 4 { String::new() } else { format!("value-{round}-{index}") };
+            format!("key-{}:{value}", index * 7 % 100 + round * 25)
+        };
+        let lines: Vec<_> = (0..300).map(line).collect();
+        produce(bootstrap, topic, codec, &lines);
+        for line in lines {
+            latest.insert(line.split(':').next().map(str::to_owned), (offset, line));
+            offset += 1;
+        }
+    }
+    let by_offset: BTreeMap<_, _> = latest.into_values().collect();
+    by_offset.into_iter().map(|(offset, line)| format!("{offset} {line}")).collect()
+}
+
+/// Reads a topic to its end with kcat, as lines of `offset key:value`.
+fn consume(bootstrap: &str, topic: &str) -> Vec<String> {
+    let mut kcat = tools::kcat().expect("kcat is there");
+    kcat.args(["-b", bootstrap, "-C", "-t", topic, "-e", "-q", "-f", "%o %k:%s\n"]);
+    let read = kcat.args(["-X", "check.crcs=true"]).output().expect("kcat runs");
+    assert!(read.status.success(), "kcat could not read");
+    String::from_utf8_lossy(&read.stdout).lines().map(str::to_owned).collect()
+}
+
+fn files(dir: &Path, suffix: &str) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|it| it.path());
+    let mut files: Vec<_> = entries.filter(|it| it.to_string_lossy().ends_with(suffix)).collect();
+    files.sort();
+    files
+}
+
+/// The records in a partition's segment files, as [`consume`] prints them. While segments are being
+/// replaced, some may be missing.
+fn stored(dir: &Path) -> Vec<String> {
+    let mut lines = Vec::new();
+    let text =
+        |bytes: Option<Bytes>| String::from_utf8_lossy(&bytes.unwrap_or_default()).to_string();
+    for file in files(dir, ".log") {
+        let bytes = Bytes::from(std::fs::read(file).unwrap_or_default());
+        for batch in BatchIter::new(&bytes).flatten() {
+            for record in RecordIter::of_batch(&bytes, &batch, 1 << 20).expect("records") {
+                let record = record.expect("a record");
+                let offset = batch.header.base_offset.plus(record.offset_delta.into());
+                lines.push(format!("{offset} {}:{}", text(record.key), text(record.value)));
+            }
+        }
+    }
+    lines
+}
+
+/// Waits until partition 0 of `topic` holds exactly these records in a log directory.
+#[track_caller]
+pub(crate) fn wait_for_stored(data: &Path, topic: &str, expected: &[String]) {
+    let dir = data.join(format!("{topic}-0"));
+    if poll_until(LIMIT, || (stored(&dir) == expected).then_some(())).is_none() {
+        assert_eq!(stored(&dir), expected, "in {}", dir.display());
+    }
+}
+
+fn lines(text: &str) -> Vec<String> {
+    text.split(',').map(str::to_owned).collect()
+}
+
+fn reassign(cluster: &mut OttlaCluster, replicas: &str) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let plan = dir.path().join("plan.json");
+    let partition = format!(r#"{{"topic":"t","partition":0,"replicas":[{replicas}]}}"#);
+    std::fs::write(&plan, format!(r#"{{"version":1,"partitions":[{partition}]}}"#))
+        .expect("written");
+    let words =
+        format!("reassign-partitions --execute --reassignment-json-file {}", plan.display());
+    run(&cluster.node(1).bootstrap(), &words);
+    cluster.wait_for_isr("t", replicas.split(',').count());
+}
+
+#[test]
+fn three_replicas_are_compacted_and_a_new_one_copies_the_result() {
+    let options = quick(replicated());
+    let mut cluster = OttlaCluster::start_single(&options);
+    cluster.join(&options, true);
+    cluster.join(&options, true);
+    let bootstrap = cluster.node(1).bootstrap();
+    run(&bootstrap, &format!("topics --create --topic t {EAGER} --config delete.retention.ms=500"));
+    let mut expected = produce_history(&bootstrap, "t");
+    expected.retain(|line| !line.ends_with(':'));
+    for id in 1..=3 {
+        wait_for_stored(&cluster.node(id).data_dir(), "t", &expected);
+    }
+    assert_eq!(consume(&bootstrap, "t"), expected);
+
+    cluster.join(&options, false);
+    reassign(&mut cluster, "4,1,2,3");
+    wait_for_stored(&cluster.node(4).data_dir(), "t", &expected);
+    reassign(&mut cluster, "4");
+    cluster.node(4).crash();
+    wait_for("the new leader", LIMIT, || (cluster.partitions("t").first()?.0 == 4).then_some(()));
+    assert_eq!(consume(&bootstrap, "t"), expected);
+    produce(&bootstrap, "t", "none", &lines("last:1"));
+    assert_eq!(consume(&bootstrap, "t").last(), Some(&"1500 last:1".to_owned()));
+}
+
+#[test]
+fn a_replica_that_is_down_for_long_does_not_miss_a_tombstone() {
+    let mut cluster = OttlaCluster::start(3, &quick(replicated()));
+    let (bootstrap, leader) = (cluster.node(1).bootstrap(), cluster.node(1).data_dir());
+    let create = "topics --create --topic t --replica-assignment 1:2:3";
+    run(&bootstrap, &format!("{create} {EAGER} --config delete.retention.ms=0"));
+    produce(&bootstrap, "t", "none", &lines("deleted:1"));
+    wait_for_stored(&cluster.node(3).data_dir(), "t", &lines("0 deleted:1"));
+    cluster.node(3).stop();
+    cluster.wait_for_isr("t", 2);
+    produce(&bootstrap, "t", "none", &lines("deleted:,other:1"));
+    wait_for_stored(&leader, "t", &lines("1 deleted:,2 other:1"));
+    // This pass comes after the tombstone's horizon.
+    produce(&bootstrap, "t", "none", &lines("other:2"));
+    wait_for_stored(&leader, "t", &lines("1 deleted:,3 other:2"));
+    cluster.node(3).start_again();
+    for id in 1..=3 {
+        wait_for_stored(&cluster.node(id).data_dir(), "t", &lines("3 other:2"));
+    }
+}
+
+fn configure(broker: &OttlaProcess, setting: &str) {
+    run(&broker.bootstrap(), &format!("configs --alter --broker-defaults --add-config {setting}"));
+}
+
+#[test]
+fn a_corrupt_log_fails_alone_and_keeps_its_files() {
+    let broker = quick(OttlaOptions::default()).start();
+    let (bootstrap, data) = (broker.bootstrap(), broker.data_dir());
+    configure(&broker, "log.cleaner.threads=0");
+    for topic in ["bad", "good"] {
+        run(&bootstrap, &format!("topics --create --topic {topic} {EAGER}"));
+        produce(&bootstrap, topic, "none", &lines("a:1,a:2"));
+    }
+    let segment = files(&data.join("bad-0"), ".log").remove(0);
+    let file = std::fs::OpenOptions::new().write(true).open(&segment).expect("a segment");
+    file.write_all_at(b"?", 65).expect("written");
+    let corrupt = std::fs::read(&segment).expect("a segment");
+    configure(&broker, "log.cleaner.threads=2");
+
+    wait_for_stored(&data, "good", &lines("1 a:2"));
+    wait_for_line("cannot compact the log", || broker.log());
+    let log = broker.log();
+    let line = log.lines().find(|line| line.contains("cannot compact")).unwrap_or_default();
+    assert!(line.contains("bad-0") && line.contains("checksum mismatch"), "{line}");
+    assert_eq!(std::fs::read(&segment).expect("a segment"), corrupt);
+    produce(&bootstrap, "bad", "none", &lines("a:3"));
+}
+
+#[test]
+fn deletion_and_shutdown_do_not_wait_for_a_throttled_pass() {
+    let options = quick(OttlaOptions::default()).set("log.cleaner.io.buffer.size", 1024);
+    let mut broker = options.start();
+    let data = broker.data_dir();
+    let history: Vec<_> = (0..2_000).map(|index| format!("key-{}:{index}", index % 2)).collect();
+    // Starts a pass, and all but stops it once it has a file.
+    let stall = |broker: &OttlaProcess| {
+        configure(broker, "log.cleaner.io.max.bytes.per.second=10000");
+        run(&broker.bootstrap(), &format!("topics --create --topic t {EAGER}"));
+        produce(&broker.bootstrap(), "t", "none", &history);
+        wait_for("a pass", LIMIT, || files(&data.join("t-0"), ".cleaned").pop());
+        configure(broker, "log.cleaner.io.max.bytes.per.second=1");
+    };
+    stall(&broker);
+    run(&broker.bootstrap(), "topics --delete --topic t");
+    stall(&broker);
+    broker.restart();
+    configure(&broker, "log.cleaner.io.max.bytes.per.second=100000000");
+    wait_for_stored(&data, "t", &lines("1998 key-0:1998,1999 key-1:1999"));
+    assert!(!broker.log().contains("cannot compact"), "{}", broker.log());
+}
+
+fn commit(client: &mut RawClient, group: &'static str, offset: i64) {
+    let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
+    let topic = OffsetCommitRequestTopic::default()
+        .with_name(StrBytes::from_static_str("t").into())
+        .with_partitions(vec![partition]);
+    let request = OffsetCommitRequest::default()
+        .with_group_id(StrBytes::from_static_str(group).into())
+        .with_topics(vec![topic]);
+    wait_for("a commit", LIMIT, || {
+        let response = client.call(8, &request).expect("a response");
+        (response.topics.first()?.partitions.first()?.error_code == 0).then_some(())
+    });
+}
+
+#[test]
+fn the_offsets_topic_is_compacted_and_not_deleted_whatever_its_settings() {
+    let options = quick(OttlaOptions::default()).set("log.retention.check.interval.ms", 100);
+    let mut broker = options.start();
+    run(&broker.bootstrap(), "topics --create --topic t");
+    let create = "topics --create --topic __consumer_offsets --partitions 1";
+    run(&broker.bootstrap(), &format!("{create} --config retention.ms=1 --config segment.ms=50"));
+    let mut client = RawClient::connect(broker.port()).expect("it listens");
+    commit(&mut client, "idle", 7_777);
+    let (dir, mut commits) = (broker.data_dir().join("__consumer_offsets-0"), 0);
+    wait_for("compaction", LIMIT, || {
+        commits += 1;
+        commit(&mut client, "busy", commits);
+        (commits > 100 && stored(&dir).len() < 50).then_some(())
+    });
+    broker.crash();
+    for (group, offset) in [("idle", 7_777), ("busy", commits)] {
+        let describe = format!("consumer-groups --describe --group {group}");
+        wait_for_line(&format!(" {offset} "), || command_output(&describe, &broker.bootstrap()));
+    }
+}
