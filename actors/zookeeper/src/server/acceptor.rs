@@ -42,7 +42,7 @@ impl Slot {
         if is_full || open.all == MAX_CONNECTIONS {
             if !std::mem::replace(&mut open.has_warned, true) {
                 let limit = if is_full { "maxClientCnxns" } else { "the server's total" };
-                tracing::warn!(%address, limit, "refusing ZooKeeper connections: too many are open");
+                tracing::warn!(%address, limit, "too many ZooKeeper connections");
             }
             return None;
         }

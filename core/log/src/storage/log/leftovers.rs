@@ -82,7 +82,8 @@ fn finish_swaps(location: LogLocation<'_>) -> Result<(), StorageError> {
         let renamed = location.disk.rename(&from, &to);
         renamed.map_err(|error| StorageError::io("rename", &from, error))?;
     }
-    tracing::info!(dir = %location.dir.display(), segments = logs.len(), "completed a segment swap");
+    let dir = location.dir.display();
+    tracing::info!(%dir, segments = logs.len(), "completed a segment swap");
     sync(location)
 }
 

@@ -312,7 +312,8 @@ impl Log {
         let first = self.closed.partition_point(|it| it.base_offset() < range.start);
         let end = self.closed.partition_point(|it| it.base_offset() < range.end);
         let (partition, old, new) = (&self.partition, end - first, done.new.len());
-        tracing::debug!(%partition, from = %range.start, to = %range.end, old, new, "replaced segments");
+        let (from, to) = (range.start, range.end);
+        tracing::debug!(%partition, %from, %to, old, new, "replaced segments");
         let later = self.closed.split_off(end);
         self.closed.truncate(first);
         self.closed.extend(done.new.into_iter().chain(later));

@@ -194,7 +194,8 @@ impl PartitionLog {
         }
         if rebuilt > 0 {
             let partition = self.log.partition();
-            tracing::info!(%partition, segments = rebuilt, "rebuilt missing or torn transaction indexes");
+            let segments = rebuilt;
+            tracing::info!(%partition, segments, "rebuilt missing or torn transaction indexes");
         }
         Ok(())
     }

@@ -385,7 +385,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn a_leader_and_its_follower_match_their_records(steps in prop::collection::vec(step(), 1..90)) {
+    fn leader_and_follower_match_their_records(steps in prop::collection::vec(step(), 1..90)) {
         let (mut disk, mut log) = fresh();
         for step in steps {
             match step {
@@ -400,7 +400,8 @@ proptest! {
                 Step::Crash(seed) => {
                     let recovery_point = log.log().recovery_point();
                     disk = disk.restart(Survival::Random(seed));
-                    let state = LogState { recovery_point, lost_power: true, ..LogState::default() };
+                    let state =
+                        LogState { recovery_point, lost_power: true, ..LogState::default() };
                     log = open(&disk, state);
                     assert_matches_records(&mut log);
                 }
