@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_log::partition::AbortedTxn;
 use ottla_log::storage::crash::{CrashDisk, Survival};
 use ottla_log::storage::{
     Disk, DiskCall, DiskFile, DiskLayer, DiskSpace, FileCall, OpenMode, names,
@@ -147,6 +148,19 @@ impl SimDisk {
         let dirs = self.replicas().into_iter().filter(|(other, _)| other == partition);
         let files = dirs.flat_map(|(_, dir)| self.disk.list(&dir).unwrap_or_default());
         files.filter_map(|file| file.name.strip_suffix(".log")?.parse().ok()).max()
+    }
+
+    /// Returns the entries of the transaction indexes of this machine's replica of `partition`.
+    pub(crate) fn aborted_transactions(&self, partition: &TopicPartition) -> Vec<AbortedTxn> {
+        let mut entries = Vec::new();
+        for (_, dir) in self.replicas().into_iter().filter(|(other, _)| other == partition) {
+            let files = self.disk.list(&dir).unwrap_or_default();
+            for file in files.iter().filter(|file| file.name.ends_with(".txnindex")) {
+                let content = self.content(&dir.join(&file.name)).unwrap_or_default();
+                entries.extend(content.chunks(AbortedTxn::SIZE).filter_map(AbortedTxn::decode));
+            }
+        }
+        entries
     }
 
     /// Removes a directory durably.

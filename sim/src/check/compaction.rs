@@ -67,22 +67,38 @@ impl<'a> Keys<'a> {
     }
 }
 
-/// Waits until every replica of every compacted partition has cleaned its closed segments.
+/// Waits until every replica of every compacted partition has cleaned its closed segments, and has
+/// the same latest value for each key.
 ///
 /// # Errors
-/// The record that is still there when the time is up.
+/// The problem that remains when the time is up.
 pub(crate) async fn wait_for_cleaner(env: &Environment) -> Result<(), String> {
     let deadline = Instant::now() + TIMEOUT;
     let mut dirty: Vec<_> = all_partitions(&env.config).into_iter().filter(is_compacted).collect();
     while let Some(partition) = dirty.last() {
-        let replicas = Replica::all(env, partition);
-        match replicas.iter().try_for_each(|it| check_clean(it, env.config.removes_tombstones())) {
+        let (replicas, expires) = (Replica::all(env, partition), env.config.removes_tombstones());
+        let cleaned = replicas.iter().try_for_each(|replica| check_clean(replica, expires));
+        match cleaned.and_then(|()| check_agreement(&replicas)) {
             Ok(()) => drop(dirty.pop()),
             Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
-            Err(why) => return Err(format!("the cleaner does not catch up: {partition}: {why}")),
+            Err(why) => return Err(format!("{partition}: after compaction, {why}")),
         }
     }
     Ok(())
+}
+
+fn check_agreement(replicas: &[Replica]) -> Result<(), String> {
+    let latest = |replica: &Replica| {
+        let by_key: BTreeMap<_, _> = replica.committed.iter().map(|it| (&it.key, it)).collect();
+        let values = by_key.into_values().filter(|it| it.value.is_some());
+        values.map(|it| it.offset).collect::<BTreeSet<_>>()
+    };
+    replicas.windows(2).try_for_each(|pair| {
+        let (one, other) = (pair[0].node, pair[1].node);
+        latest(&pair[0]).symmetric_difference(&latest(&pair[1])).next().map_or(Ok(()), |offset| {
+            Err(format!("replicas {one} and {other} disagree on the key of the record at {offset}"))
+        })
+    })
 }
 
 fn check_clean(replica: &Replica, removes_tombstones: bool) -> Result<(), String> {

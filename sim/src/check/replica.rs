@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use ottla_log::partition::AbortedTxn;
 use ottla_runtime::monotonic_ms;
 use ottla_wire::base::TopicPartition;
 use ottla_wire::record::{BatchIter, RecordIter};
@@ -29,6 +30,10 @@ pub(super) struct Replica {
     pub(super) active_base: i64,
     /// The transactions without a marker, by producer id.
     open: BTreeMap<i64, Open>,
+    /// The entries of the transaction indexes.
+    index: Vec<AbortedTxn>,
+    /// The offsets of the markers that those entries contradict.
+    misindexed: Vec<i64>,
 }
 
 #[derive(Debug)]
@@ -49,7 +54,8 @@ impl Replica {
 
     fn read(node: HostId, disk: &SimDisk, partition: &TopicPartition) -> Self {
         let active_base = disk.active_base(partition).unwrap_or(0);
-        let mut replica = Self { node, active_base, ..Self::default() };
+        let index = disk.aborted_transactions(partition);
+        let mut replica = Self { node, active_base, index, ..Self::default() };
         disk.batches(partition).values().for_each(|batch| replica.apply(batch));
         replica.committed.sort_by_key(|record| record.offset);
         replica
@@ -73,7 +79,17 @@ impl Replica {
         } else if let Some(marker) = records.next()
             && let Some(open) = self.open.remove(&producer)
         {
-            match marker.key.as_deref() == Some(COMMIT_KEY) {
+            let is_commit = marker.key.as_deref() == Some(COMMIT_KEY);
+            let is_indexed = |record: &Found| {
+                let mut own = self.index.iter().filter(|it| it.producer_id.0 == producer);
+                own.any(|it| (it.first_offset.0..it.last_offset.0).contains(&record.offset))
+            };
+            // the entries of the active segment may still be in memory
+            if base < self.active_base && open.records.iter().any(|it| is_indexed(it) == is_commit)
+            {
+                self.misindexed.push(base);
+            }
+            match is_commit {
                 true => self.committed.extend(open.records),
                 false => self.aborted.extend(open.records.iter().map(|it| it.offset)),
             }
@@ -81,15 +97,20 @@ impl Replica {
     }
 }
 
-/// Checks that no replica has an open transaction, and enters the replicas of the ledger's
-/// partitions in the ledger.
+/// Checks that no replica has an open transaction or a wrong transaction index, and enters the
+/// replicas of the ledger's partitions in the ledger.
 pub(crate) fn scan_all(env: &Environment) {
     let in_ledger = ledger_partitions(&env.config);
     for partition in all_partitions(&env.config).iter().filter(|it| &*it.topic != TOPIC) {
-        for Replica { node, committed, open, .. } in Replica::all(env, partition) {
+        for Replica { node, committed, open, misindexed, .. } in Replica::all(env, partition) {
+            for marker in misindexed {
+                env.add_violation(format!(
+                    "{partition}: the index of replica {node} contradicts the marker at {marker}"
+                ));
+            }
             for Open { first_offset, .. } in open.values() {
                 env.add_violation(format!(
-                    "{partition}: replica {node} has no marker for the transaction at {first_offset}"
+                    "{partition}: the transaction at {first_offset} is open on replica {node}"
                 ));
             }
             if in_ledger.contains(partition) {

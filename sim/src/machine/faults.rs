@@ -1,7 +1,6 @@
 //! The faults that hit one machine, independently of the others.
 
-use std::io::ErrorKind::NotFound;
-use std::io::{self};
+use std::io;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
@@ -12,7 +11,8 @@ use super::{MAX_START_ATTEMPTS, Machine, Shutdown};
 use crate::check::losses::Loss;
 use crate::disk::{ROOT, SimDisk};
 use crate::fault::Fault;
-use crate::topics::TOPIC;
+use crate::topics::{COMPACTED, TOPIC};
+use crate::workload::Workload;
 
 /// The base duration of a temporary fault, such as a slow or full disk.
 const FAULT_DURATION: Duration = Duration::from_secs(3);
@@ -141,18 +141,30 @@ impl Machine {
     /// Flips a bit in a closed segment, and restores it after stopping the broker. Nothing that the
     /// broker did in between may lose a record.
     async fn corrupt_segment(&mut self) -> io::Result<Result<(), String>> {
-        let logs = self.disk.segments(TOPIC);
+        // A follower could pass over a corrupt range of a compacted log as if it were a gap.
+        let may_be_compacted =
+            self.env.config.runs(Workload::Compaction) && !self.env.topology.is_cluster();
+        let topic = if may_be_compacted && random().is_multiple_of(2) { COMPACTED } else { TOPIC };
+        if topic == COMPACTED {
+            self.env.ledger.borrow_mut().allow_skipping_corruption();
+        }
+        let logs = self.disk.segments(topic);
         let closed = logs.iter().flat_map(|log| log.split_last().map_or(&[][..], |(_, rest)| rest));
         let Some(file) = pick(closed) else { return Ok(Ok(())) };
         let bit = self.disk.detectable_bit(file, random())?;
         self.disk.flip(file, bit)?;
+        let corrupt = self.disk.content(file)?;
         tokio::time::sleep(FAULT_DURATION).await;
         self.stop().await;
         // the segment may have been renamed to `.deleted`; repair it there too, because a power
         // loss could undo the deletion
         let removed = PathBuf::from(format!("{}.deleted", file.display()));
-        let healed = self.disk.flip(file, bit).or_else(|_| self.disk.flip(&removed, bit));
-        healed.or_else(|error| if error.kind() == NotFound { Ok(()) } else { Err(error) })?;
+        // a cleaner that had read the segment before may have put another in its place
+        for path in [file, &removed] {
+            if self.disk.content(path).is_ok_and(|content| content == corrupt) {
+                self.disk.flip(path, bit)?;
+            }
+        }
         Ok(self.start().await)
     }
 
