@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::Offset;
+use ottla_wire::base::{Bug, Offset};
 use ottla_wire::record::Marker;
 
 use super::batches::{Content, Operation, Queued};
@@ -92,7 +92,9 @@ impl<C: Coordinator> Outbox<C> {
 
     /// Starts an effect once every record that has been applied is committed; never, if one fails.
     pub fn emit(&mut self, effect: C::Effect) {
-        self.release_after(self.applied, Output::Effect(effect));
+        let after =
+            if Bug::MarkerBeforeCommit.is_planted() { self.committed } else { self.applied };
+        self.release_after(after, Output::Effect(effect));
     }
 
     /// Whether so much waits for the log that requests are rejected. Work that the coordinator
