@@ -24,6 +24,13 @@ fn a_calm_minute_breaks_nothing() {
     assert!(outcome.transactions > 20 && outcome.compacted > 100, "{outcome:#?}");
 }
 
+/// Markers and verifications cross the network only in a cluster.
+#[test]
+fn transactions_commit_in_a_calm_cluster() {
+    let outcome = assert_short_run_holds(1, &[]);
+    assert!(outcome.transactions > 5 && outcome.compacted > 20, "{outcome:#?}");
+}
+
 /// The hash of a run's events must not depend on earlier runs in the same process.
 #[test]
 fn the_same_seed_gives_the_same_run() {

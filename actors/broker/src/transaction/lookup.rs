@@ -22,7 +22,7 @@ use super::{TransactionsHandle, coordinator_of, wire_id};
 
 /// The tagged field of ListTransactions that names the partitions of the transaction topic to list,
 /// as 32-bit numbers. Without it, a coordinator that is moving between brokers is silently missed.
-const COORDINATORS_TAG: i32 = 10_000;
+const COORDINATORS_TAG: i32 = 1_000;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -133,4 +133,21 @@ fn list_request(filter: &ListFilter, indexes: &[i32]) -> ListTransactionsRequest
         .with_state_filters(states.collect())
         .with_producer_id_filters(producer_ids.collect())
         .with_unknown_tagged_field(COORDINATORS_TAG, indexes)
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+    use kafka_protocol::protocol::Encodable;
+    use ottla_wire::codec::decode;
+
+    use super::*;
+
+    #[test]
+    fn the_receiver_decodes_the_requested_coordinators() {
+        let mut body = BytesMut::new();
+        list_request(&ListFilter::default(), &[7, 3]).encode(&mut body, 0).unwrap();
+        let request = decode(&mut body.freeze(), 0).unwrap();
+        assert_eq!(requested_coordinators(&request), Some(vec![3, 7]));
+    }
 }
