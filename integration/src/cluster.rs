@@ -1,8 +1,9 @@
 //! A cluster of brokers, each in its own process.
 
 use std::collections::BTreeSet;
-use std::net::TcpListener;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::net::{TcpListener, UdpSocket};
+use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -22,16 +23,40 @@ pub struct OttlaCluster {
     first_controller_port: u16,
 }
 
-/// Returns ports that are free now and that no other test in this process gets. Binding port 0 is
-/// not an option, because every voter's address must be configured before any voter starts. The
-/// ports lie below the ephemeral range, so the OS does not hand them out before the brokers bind
-/// them.
+/// Returns ports that are free now and that no other test gets, in this process or another. Binding
+/// port 0 is not an option, because every voter's address must be configured before any voter
+/// starts. The ports lie below the ephemeral range, so the OS does not hand them out before the
+/// brokers bind them.
 fn free_ports(count: usize) -> Vec<u16> {
-    static GIVEN: AtomicU16 = AtomicU16::new(0);
-    let first = 20_000 + u16::try_from(std::process::id() % 10_000).unwrap_or(0);
-    let next = || first + GIVEN.fetch_add(1, Ordering::Relaxed);
+    static CLAIMED: Mutex<ClaimedPorts> =
+        Mutex::new(ClaimedPorts { locks: Vec::new(), unused: 0..0 });
+    let mut claimed = CLAIMED.lock().unwrap_or_else(PoisonError::into_inner);
     let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
-    std::iter::repeat_with(next).filter(is_free).take(count).collect()
+    std::iter::repeat_with(|| claimed.next()).filter(is_free).take(count).collect()
+}
+
+/// The blocks of TCP ports that belong to this process.
+struct ClaimedPorts {
+    /// A UDP socket on the first port of each block, which keeps other test processes off it.
+    locks: Vec<UdpSocket>,
+    unused: Range<u16>,
+}
+
+impl ClaimedPorts {
+    const BLOCK: u16 = 100;
+
+    fn next(&mut self) -> u16 {
+        if let Some(port) = self.unused.next() {
+            return port;
+        }
+        let (first, lock) = (20_000..32_000)
+            .step_by(Self::BLOCK.into())
+            .find_map(|first| Some((first, UdpSocket::bind(("127.0.0.1", first)).ok()?)))
+            .expect("a block of ports is unclaimed");
+        self.locks.push(lock);
+        self.unused = first + 1..first + Self::BLOCK;
+        first
+    }
 }
 
 impl OttlaCluster {
