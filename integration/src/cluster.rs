@@ -110,7 +110,9 @@ impl OttlaCluster {
                 thread::spawn(move || options.start())
             })
             .collect();
-        let nodes = started.into_iter().map(|node| node.join().expect("the broker starts"));
+        // Join every thread before failing, or the brokers that did start would outlive the test.
+        let started: Vec<_> = started.into_iter().map(thread::JoinHandle::join).collect();
+        let nodes = started.into_iter().map(|node| node.expect("the broker starts"));
         Self {
             nodes: nodes.collect(),
             first_controller_port: controllers.first().copied().unwrap_or(0),

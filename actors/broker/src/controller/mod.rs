@@ -28,7 +28,7 @@ use std::sync::Arc;
 
 use actix::prelude::*;
 pub(crate) use broker_request::BrokerRequest;
-pub(crate) use cluster::is_responsive;
+pub(crate) use cluster::{Cluster, is_responsive};
 pub use config_entries::topic_settings;
 pub(crate) use event_counts::EventTotals;
 pub use handle::{ControllerError, ControllerHandle};
@@ -47,7 +47,6 @@ pub(crate) use rules::{SettingsRules, settings_under};
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
-use self::cluster::Cluster;
 use self::messages::Next;
 
 /// The core of the actors that serve no data.

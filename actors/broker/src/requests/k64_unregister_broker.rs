@@ -76,5 +76,5 @@ async fn check_quorum(request: &Request, removal: RoleChange) -> Result<(), ApiE
         let text = format!("controller {node} is still running: stop it first");
         return Err(ApiError::new(ResponseError::InvalidRequest, text));
     }
-    check_majority(&quorum, removal, |id| cluster.was_recently_fenced(id))
+    check_majority(cluster, quorum, removal).await
 }

@@ -11,10 +11,12 @@ use ottla_wire::base::BrokerId;
 
 use super::Request;
 use super::admin::bounded_timeout;
-use crate::controller::is_responsive;
+use crate::controller::{Cluster, is_responsive};
 
 /// The retry backoff while the quorum is in the middle of a change.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
+/// How many backoffs a new quorum leader gets to hear from a voter before that counts as down.
+const FIRST_CONTACT_RETRIES: usize = 40;
 
 /// A node and the quorum role that it is to have.
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +61,7 @@ pub(super) async fn change_role(
         return Err(ApiError::new(ResponseError::InvalidRequest, text));
     };
     if let Some(status) = cluster.quorum_status().await {
-        check_majority(&status, change, |id| cluster.was_recently_fenced(id))?;
+        check_majority(cluster, status, change).await?;
     }
     let changed = async {
         loop {
@@ -75,7 +77,26 @@ pub(super) async fn change_role(
 
 /// Rejects a role change that would leave no live majority of voters: the quorum could then commit
 /// nothing, not even a change that undoes this one.
-pub(super) fn check_majority(
+pub(super) async fn check_majority(
+    cluster: &Cluster,
+    mut status: QuorumStatus,
+    change: RoleChange,
+) -> Result<(), ApiError> {
+    let count =
+        |status: &_| count_live_voters(status, change, |id| cluster.was_recently_fenced(id));
+    for _ in 0..FIRST_CONTACT_RETRIES {
+        // A leader that has just been elected has not heard from the running voters yet.
+        if count(&status).is_ok() || status.voters.iter().all(|it| it.silent_ms >= 0) {
+            break;
+        }
+        sleep(RETRY_BACKOFF).await;
+        status = cluster.quorum_status().await.unwrap_or(status);
+    }
+    count(&status)
+}
+
+/// Fails, naming the voters that are down, unless a majority would be live after `change`.
+fn count_live_voters(
     status: &QuorumStatus,
     change: RoleChange,
     was_recently_fenced: impl Fn(BrokerId) -> bool,
