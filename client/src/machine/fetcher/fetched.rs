@@ -1,19 +1,15 @@
 //! Iterates over the records that one Fetch response returned for a partition.
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
-use ottla_wire::base::{HashSet, LeaderEpoch, Offset, ProducerId, TopicPartition};
-use ottla_wire::record::{Batch, BatchHeader, BatchIter, RecordError, RecordIter, verify_crc};
+use ottla_wire::base::{LeaderEpoch, Offset, ProducerId, TopicPartition};
+use ottla_wire::record::{BatchHeader, BatchIter, RecordError, RecordIter, verify_crc};
 
+use super::AbortedTransactions;
 use super::config::{FetcherConfig, IsolationLevel};
 use super::record::ConsumerRecord;
 
 /// The size limit for a decompressed batch.
 const MAX_DECOMPRESSED_BYTES: usize = 1 << 30;
-
-/// The control record type of an abort marker.
-const ABORT: i16 = 0;
 
 /// The records of one partition from one response.
 #[derive(Debug)]
@@ -26,9 +22,7 @@ pub(super) struct Fetched {
     /// The next offset to return, and the leader epoch of the record before it.
     pub(super) next: Offset,
     pub(super) epoch: LeaderEpoch,
-    /// Aborted transactions, by their first offsets (KIP-98).
-    aborted: VecDeque<(Offset, ProducerId)>,
-    aborting: HashSet<ProducerId>,
+    aborted: AbortedTransactions,
 }
 
 /// The offset after the last complete batch in `bytes`, if any, and the total size of the complete
@@ -44,9 +38,8 @@ impl Fetched {
         partition: TopicPartition,
         from: Offset,
         bytes: Bytes,
-        mut aborted: Vec<(Offset, ProducerId)>,
+        aborted: Vec<(Offset, ProducerId)>,
     ) -> Self {
-        aborted.sort_unstable();
         Self {
             partition,
             bytes,
@@ -54,8 +47,7 @@ impl Fetched {
             open: None,
             next: from,
             epoch: LeaderEpoch::NONE,
-            aborted: aborted.into(),
-            aborting: HashSet::default(),
+            aborted: AbortedTransactions::new(aborted),
         }
     }
 
@@ -122,7 +114,8 @@ impl Fetched {
             if config.check_crcs {
                 verify_crc(batch.bytes)?;
             }
-            if !self.is_visible(&bytes, &batch, config)? {
+            let is_committed_only = config.isolation == IsolationLevel::ReadCommitted;
+            if is_committed_only && self.aborted.is_aborted(&batch) || header.is_control() {
                 self.skip_batch(&header);
                 continue;
             }
@@ -143,41 +136,6 @@ impl Fetched {
             self.epoch = header.partition_leader_epoch;
         }
     }
-
-    /// Whether a batch is visible to the application. Control batches never are, and aborted ones
-    /// only under `read_uncommitted`.
-    fn is_visible(
-        &mut self,
-        bytes: &Bytes,
-        batch: &Batch<'_>,
-        config: &FetcherConfig,
-    ) -> Result<bool, RecordError> {
-        let header = &batch.header;
-        let committed = config.isolation == IsolationLevel::ReadCommitted;
-        if committed && header.has_producer_id() {
-            let begun = |(first, _): &mut (Offset, ProducerId)| *first <= header.last_offset();
-            while let Some((_, producer)) = self.aborted.pop_front_if(begun) {
-                self.aborting.insert(producer);
-            }
-            if header.is_control() {
-                if marker(bytes, batch)? == Some(ABORT) {
-                    self.aborting.remove(&header.producer_id);
-                }
-            } else if header.is_transactional() && self.aborting.contains(&header.producer_id) {
-                return Ok(false);
-            }
-        }
-        Ok(!header.is_control())
-    }
-}
-
-/// The type of a control batch, from the key of its first record.
-fn marker(bytes: &Bytes, batch: &Batch<'_>) -> Result<Option<i16>, RecordError> {
-    let mut records = RecordIter::of_batch(bytes, batch, MAX_DECOMPRESSED_BYTES)?;
-    let Some(first) = records.next() else { return Ok(None) };
-    let key = first?.key.unwrap_or_default();
-    let kind = key.get(2..).and_then(|rest| rest.first_chunk::<2>());
-    Ok(kind.map(|kind| i16::from_be_bytes(*kind)))
 }
 
 #[cfg(test)]

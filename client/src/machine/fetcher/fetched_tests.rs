@@ -6,6 +6,9 @@ use ottla_wire::record::{BatchBuilder, Compression};
 
 use super::*;
 
+/// The control record type of an abort marker.
+const ABORT: i16 = 0;
+
 fn batch(base: i64, values: &[&str], codec: Compression) -> Vec<u8> {
     let mut builder = BatchBuilder::new();
     for value in values {

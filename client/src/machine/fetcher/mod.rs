@@ -18,6 +18,7 @@
 //! Every seek or reset gives a partition a new version number, and responses to requests made under
 //! an older version are dropped.
 
+mod aborted;
 mod config;
 mod error;
 mod fetched;
@@ -29,6 +30,7 @@ mod session;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+pub use aborted::AbortedTransactions;
 pub use config::{FetcherConfig, IsolationLevel, ResetPolicy, UnknownReset};
 pub use error::FetchError;
 use fetched::Fetched;
