@@ -5,20 +5,19 @@ use std::fmt;
 use actix::{Context, Handler, Message};
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{Offset, TopicPartition};
-use ottla_wire::record::Header;
+use ottla_wire::record::{EXPECTED_OFFSET_HEADER, Header};
 use tokio::sync::oneshot;
 
 use super::handle::{ResultSink, Waiter, memory_footprint};
 use super::{Producer, ProducerActor};
 use crate::machine::accumulator::{NewRecord, Outputs, ProduceError, RecordMetadata};
 
-const EXPECTED_OFFSET_HEADER: &str = "ottla.expected.offset";
-
 /// Why [`Producer::append_at`] failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AppendAtError {
     /// The partition does not end at the expected offset. Nothing was written.
+    #[non_exhaustive]
     Mismatch {
         /// The offset that the caller expected.
         expected: Offset,

@@ -197,6 +197,14 @@ impl Transactor {
         }
     }
 
+    /// Bumps the epoch between two transactions. That restores an id which the coordinator has
+    /// expired, and does not fence a successor.
+    pub fn renew(&mut self) {
+        if self.phase == Phase::Open && !self.transaction.is_started {
+            self.phase = Phase::Initializing;
+        }
+    }
+
     /// The result for a caller that waits for `goal`; `None` if it has to wait longer.
     #[must_use]
     pub fn result(&self, goal: Goal) -> Option<Result<(), TransactionError>> {
