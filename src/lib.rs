@@ -40,7 +40,8 @@ pub use engine::{
     Acks, Admin, Appended, Batch, Clock, ClusterBuilder, CommittedOffset, Delivery, Engine,
     EngineBuilder, EngineError, EphemeralCluster, Group, GroupDescription, GroupListing,
     GroupMemberDescription, LogDir, LogSize, Membership, NewTopic, Partition, Read, ReadOptions,
-    Record, StartAt, Subscription, SubscriptionEnd, TimedOffset, Topic,
+    Record, StartAt, Subscription, SubscriptionEnd, TimedOffset, Topic, Transaction,
+    TransactionalProducer,
 };
 /// ```
 /// # use ottla::{Engine, ErrorCode, NewTopic};
@@ -77,6 +78,19 @@ pub use ottla_broker::broker::StartError;
 /// # }
 /// ```
 pub use ottla_broker::protocol::Listener;
+/// ```
+/// # use ottla::{Engine, IsolationLevel};
+/// # fn main() -> Result<(), ottla::StartError> {
+/// # actix::System::new().block_on(async {
+/// # let engine = Engine::ephemeral().without_listener().start().await?;
+/// let orders = engine.topic("orders").isolation(IsolationLevel::ReadCommitted);
+/// # drop(orders);
+/// # engine.stop().await;
+/// # Ok(())
+/// # })
+/// # }
+/// ```
+pub use ottla_client::IsolationLevel;
 /// ```
 /// use ottla::Settings;
 ///

@@ -5,9 +5,9 @@ use std::future::Future;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use ottla_broker::partition::messages::Append;
-use ottla_broker::storage::replies::AppendReply;
-use ottla_log::storage::AppendOrigin;
+use ottla_broker::partition::messages::{Append, AppendConditions};
+use ottla_broker::storage::replies::{AppendRejected, AppendReply};
+use ottla_log::storage::{AppendInfo, AppendOrigin};
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::Offset;
 use tokio::sync::oneshot;
@@ -98,7 +98,7 @@ impl Topic {
         batch: Batch,
     ) -> impl Future<Output = Result<Appended, EngineError>> + Send + use<> {
         let topic = self.clone();
-        async move { append(&topic, None, batch).await }
+        async move { append(&topic, None, None, batch).await }
     }
 }
 
@@ -133,7 +133,41 @@ impl Partition {
         batch: Batch,
     ) -> impl Future<Output = Result<Appended, EngineError>> + Send + use<> {
         let Self { topic, index } = self.clone();
-        async move { append(&topic, Some(index), batch).await }
+        async move { append(&topic, Some(index), None, batch).await }
+    }
+
+    /// Appends a batch only if the partition ends at `expected`, so that its first record gets that
+    /// offset. Of several writers that expect the same offset, one succeeds. [`Acks::None`] counts
+    /// as [`Acks::Leader`] here.
+    ///
+    /// ```
+    /// # use ottla::{Batch, Engine, EngineError, Offset};
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # actix::System::new().block_on(async {
+    /// # let engine = Engine::ephemeral().without_listener().start().await?;
+    /// let account = engine.topic("account").partition(0);
+    /// account.append_at(Offset(0), Batch::value("opened")).await?;
+    /// let late = account.append_at(Offset(0), Batch::value("opened")).await;
+    /// assert!(matches!(late, Err(EngineError::OffsetMismatch { end: Offset(1), .. })));
+    /// # engine.stop().await;
+    /// # Ok(())
+    /// # })
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Fails with [`EngineError::OffsetMismatch`] if the partition ends elsewhere, and otherwise
+    /// like [`Self::append`].
+    pub fn append_at(
+        &self,
+        expected: Offset,
+        batch: Batch,
+    ) -> impl Future<Output = Result<Appended, EngineError>> + Send + use<> {
+        let Self { mut topic, index } = self.clone();
+        if topic.acks_and_timeout().0 == Acks::None {
+            topic = topic.acks(Acks::Leader);
+        }
+        async move { append(&topic, Some(index), Some(expected), batch).await }
     }
 }
 
@@ -143,9 +177,10 @@ type Sent = (i32, usize, oneshot::Receiver<AppendReply>);
 async fn append(
     topic: &Topic,
     partition: Option<i32>,
+    expected_offset: Option<Offset>,
     batch: Batch,
 ) -> Result<Appended, EngineError> {
-    let (index, bytes, mut receiver) = send(topic, partition, batch).await?;
+    let (index, bytes, mut receiver) = send(topic, partition, expected_offset, batch).await?;
     let (acks, _) = topic.acks_and_timeout();
     let response = match acks {
         Acks::None => match receiver.try_recv() {
@@ -154,37 +189,47 @@ async fn append(
         },
         Acks::Leader | Acks::All => receiver.await.map_err(|_| EngineError::Stopped)?,
     };
-    let info = response.map_err(|mut rejected| {
-        rejected.message = rejected.message.or_else(|| explain(topic, index, bytes, rejected.code));
-        stopped_or(topic, rejected.into())
-    })?;
-    if acks == Acks::None {
-        return Ok(unknown(index));
-    }
+    let info = response.map_err(|rejected| explained(topic, index, bytes, rejected))?;
+    Ok(if acks == Acks::None { unknown(index) } else { appended(topic, index, &info) })
+}
+
+/// The error for a rejected batch of `bytes`.
+pub(super) fn explained(
+    topic: &Topic,
+    index: i32,
+    bytes: usize,
+    mut rejected: AppendRejected,
+) -> EngineError {
+    rejected.message = rejected.message.or_else(|| explain(topic, index, bytes, rejected.code));
+    stopped_or(topic, rejected.into())
+}
+
+pub(super) fn appended(topic: &Topic, index: i32, info: &AppendInfo) -> Appended {
     // For a duplicate, the leader reports the batch's timestamp regardless of its type.
     let is_append_time = !info.duplicate
         || setting(topic, "message.timestamp.type").is_some_and(|it| it == "LogAppendTime");
-    Ok(Appended {
+    Appended {
         partition: index,
         first_offset: info.first_offset,
         last_offset: info.last_offset,
         log_append_time: Some(info.log_append_time).filter(|time| *time >= 0 && is_append_time),
-    })
+    }
 }
 
 /// Takes one of the topic handle's in-flight slots, reserves the batch's size from the memory
 /// budget, and puts the batch into its partition's mailbox or queue. Calls run one at a time, so
 /// that a batch that waits for a slot or for memory is not overtaken.
-async fn send(topic: &Topic, partition: Option<i32>, batch: Batch) -> Result<Sent, EngineError> {
+async fn send(
+    topic: &Topic,
+    partition: Option<i32>,
+    expected_offset: Option<Offset>,
+    batch: Batch,
+) -> Result<Sent, EngineError> {
     let key = batch.key().map(<[u8]>::to_vec);
     let records = batch.into_records(topic.shared().clock());
     let turn = topic.gate().lock().await;
     topic.ensure_exists().await?;
-    let index = match (partition, key) {
-        (Some(partition), _) => partition,
-        (None, Some(key)) => topic.partition_for(key)?.index(),
-        (None, None) => topic.next_partition()?,
-    };
+    let index = topic.pick_partition(partition, key.as_deref())?;
     let slots = Arc::clone(topic.in_flight());
     let slot = slots.acquire_owned().await.map_err(|_| EngineError::Stopped)?;
     let bytes = records.size();
@@ -208,11 +253,16 @@ async fn send(topic: &Topic, partition: Option<i32>, batch: Batch) -> Result<Sen
     let (acks, timeout_ms) = topic.acks_and_timeout();
     let (acks, origin) = (acks.code(), AppendOrigin::Client);
     match queue {
-        Some(queue) => queue.append(NewAppend { records, acks, timeout_ms, waiter: reply }),
-        None => shared.deliver(
-            &partition,
-            Append { records, acks, timeout_ms, origin, conditions: Default::default(), reply },
-        ),
+        Some(queue) => {
+            queue.append(NewAppend { records, acks, timeout_ms, expected_offset, waiter: reply })
+        }
+        None => {
+            let conditions = AppendConditions { expected_offset, ..AppendConditions::default() };
+            shared.deliver(
+                &partition,
+                Append { records, acks, timeout_ms, origin, conditions, reply },
+            );
+        }
     }
     drop(turn);
     Ok((index, bytes, receiver))

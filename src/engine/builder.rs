@@ -11,10 +11,11 @@ use tempfile::TempDir;
 use super::Engine;
 
 /// The defaults of an ephemeral engine, which the test's own settings override.
-const EPHEMERAL: [(&str, &str); 4] = [
+const EPHEMERAL: [(&str, &str); 5] = [
     ("listeners", "PLAINTEXT://127.0.0.1:0"),
     ("ottla.cores", "1"),
     ("offsets.topic.num.partitions", "1"),
+    ("transaction.state.log.num.partitions", "1"),
     ("group.initial.rebalance.delay.ms", "0"),
 ];
 

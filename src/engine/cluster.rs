@@ -36,9 +36,12 @@ impl ClusterBuilder {
         let pairs = [
             ("ottla.cores", 1),
             ("offsets.topic.num.partitions", 1),
+            ("transaction.state.log.num.partitions", 1),
             ("group.initial.rebalance.delay.ms", 0),
             ("default.replication.factor", replicas),
             ("offsets.topic.replication.factor", replicas),
+            ("transaction.state.log.replication.factor", replicas),
+            ("transaction.state.log.min.isr", replicas.div_ceil(2)),
             ("min.insync.replicas", replicas.div_ceil(2)),
         ];
         let pairs = pairs.map(|(key, value)| (key.to_owned(), value.to_string()));

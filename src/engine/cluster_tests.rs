@@ -93,12 +93,12 @@ impl Handler<Delivery> for Collector {
     }
 }
 
-fn collector() -> (Recipient<Delivery>, mpsc::UnboundedReceiver<Delivery>) {
+pub(super) fn collector() -> (Recipient<Delivery>, mpsc::UnboundedReceiver<Delivery>) {
     let (sender, receiver) = mpsc::unbounded_channel();
     (Collector(sender).start().recipient(), receiver)
 }
 
-fn text_of(record: &Record) -> String {
+pub(super) fn text_of(record: &Record) -> String {
     String::from_utf8(record.value.clone().unwrap().into()).unwrap()
 }
 
@@ -106,7 +106,10 @@ fn numbers(count: usize) -> Vec<String> {
     (0..count).map(|number| number.to_string()).collect()
 }
 
-async fn receive(deliveries: &mut mpsc::UnboundedReceiver<Delivery>, count: usize) -> Vec<String> {
+pub(super) async fn receive(
+    deliveries: &mut mpsc::UnboundedReceiver<Delivery>,
+    count: usize,
+) -> Vec<String> {
     let mut values = Vec::new();
     while values.len() < count {
         values.extend(deliveries.recv().await.unwrap().records.iter().map(text_of));
@@ -390,5 +393,72 @@ fn kcat_reads_what_an_engine_appended_to_a_remote_leader() {
         let output = tokio::task::spawn_blocking(move || kcat.output()).await.unwrap().unwrap();
         let expected: String = (0..100).map(|it| format!("{it} k {it}\n")).collect();
         assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{output:?}");
+    });
+}
+
+#[test]
+fn transactions_span_all_nodes_and_outlive_a_leader_and_coordinator() {
+    with_nodes(async |nodes| {
+        nodes.create("t", vec![vec![1, 2, 3], vec![2, 3, 1], vec![3, 1, 2]]).await;
+        let (producer_ids, timeout) = (["a", "b", "c"], Duration::from_secs(600));
+        let mut open = Vec::new();
+        for (id, name) in (1..=3).zip(producer_ids) {
+            let (engine, offsets) = (nodes.engine(id), BTreeMap::from([(0, Offset(id.into()))]));
+            let producer = engine.transactional_producer(name, timeout).await.unwrap();
+            let partitions = [0, 1, 2].map(|index| engine.topic("t").partition(index));
+            let aborted = producer.begin().await.unwrap();
+            let appends =
+                partitions.iter().map(|it| aborted.append_to(it, Batch::value("aborted")));
+            try_join_all(appends).await.unwrap();
+            drop(aborted);
+            let mut transaction = producer.begin().await.unwrap();
+            for partition in &partitions {
+                transaction.append_to(partition, Batch::value(name)).await.unwrap();
+            }
+            transaction.send_offsets(&engine.group(name), "t", &offsets).await.unwrap();
+            open.push(transaction);
+        }
+        let (coordinator, _) = nodes.state(1, ottla_metadata::TRANSACTION_STATE).unwrap();
+        let lost = usize::try_from(coordinator - 1).unwrap();
+        open.remove(lost).commit().await.unwrap();
+        nodes.cluster.kill(coordinator).await;
+        let alive: Vec<i32> = (1..=3).filter(|id| *id != coordinator).collect();
+        for (id, transaction) in alive.iter().zip(open) {
+            let moved = nodes.engine(*id).topic("t").partition(coordinator - 1);
+            transaction.append_to(&moved, Batch::value("after")).await.unwrap();
+            transaction.commit().await.unwrap();
+        }
+        for id in alive {
+            let engine = nodes.engine(id);
+            let topic = engine.topic("t").isolation(ottla_client::IsolationLevel::ReadCommitted);
+            for (index, name) in (0..3).zip(producer_ids) {
+                let after = if index == coordinator - 1 { 2 } else { 0 };
+                let records = topic.partition(index).stream(Offset(0)).take(3 + after);
+                let values: Vec<_> = records.map_ok(|it| text_of(&it)).try_collect().await.unwrap();
+                assert_eq!(values, ["a", "b", "c", "after", "after"][..3 + after]);
+                let offset = engine.group(name).committed("t").await.unwrap()[&0].offset;
+                assert_eq!(offset, Offset(i64::from(index) + 1));
+            }
+        }
+    });
+}
+
+#[test]
+fn of_the_nodes_that_expect_the_same_offset_one_appends() {
+    with_nodes(async |nodes| {
+        nodes.create("t", vec![vec![1, 2, 3]]).await;
+        let partitions = [1, 2, 3].map(|id| nodes.engine(id).topic("t").partition(0));
+        for offset in (0..6).map(Offset) {
+            // The leader's own append would always win, so it sits out most rounds.
+            let writers = &partitions[usize::from(offset.0 > 0)..];
+            let batch = || Batch::keyed("k", offset.to_string()).compressed(Compression::Lz4);
+            let results = join_all(writers.iter().map(|it| it.append_at(offset, batch()))).await;
+            let errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
+            let mismatch = EngineError::OffsetMismatch { expected: offset, end: offset.plus(1) };
+            assert_eq!(errors, vec![mismatch; writers.len() - 1]);
+        }
+        let records = partitions[1].read(Offset(0)).await.unwrap().records;
+        assert_eq!(records.iter().map(text_of).collect::<Vec<_>>(), numbers(6));
+        assert!(records.iter().all(|record| record.headers.is_empty() && record.key.is_some()));
     });
 }

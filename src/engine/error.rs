@@ -6,6 +6,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_broker::controller::ControllerError;
 use ottla_broker::storage::replies::AppendRejected;
 use ottla_log::partition::PartitionError;
+use ottla_wire::base::Offset;
 use ottla_wire::record::RecordError;
 
 /// Why a call to the engine failed; [`EngineError::code`] is what a Kafka client would have seen.
@@ -63,6 +64,22 @@ pub enum EngineError {
     Unreadable(RecordError),
     /// The segment's file could not be read.
     Disk(io::ErrorKind),
+    /// A conditional append found that the partition does not end at the expected offset. Nothing
+    /// was written.
+    #[non_exhaustive]
+    OffsetMismatch {
+        /// The offset that the caller expected.
+        expected: Offset,
+        /// The partition's log end offset, which includes records that are not committed yet.
+        end: Offset,
+    },
+    /// A transaction may or may not be committed. Once its producer or a successor has begun the
+    /// next transaction, the log and the committed offsets show which.
+    #[non_exhaustive]
+    CommitUnknown {
+        /// The Kafka error code of the last attempt.
+        code: ResponseError,
+    },
 }
 
 impl EngineError {
@@ -74,7 +91,10 @@ impl EngineError {
             Self::Busy => ResponseError::RequestTimedOut,
             Self::TooLarge { .. } => ResponseError::MessageTooLarge,
             Self::Partition(refusal) => refusal.code(),
-            Self::Records { code, .. } | Self::Refused { code, .. } => *code,
+            Self::Records { code, .. }
+            | Self::Refused { code, .. }
+            | Self::CommitUnknown { code } => *code,
+            Self::OffsetMismatch { .. } => ResponseError::InvalidRecord,
             Self::ClockNotHeld => ResponseError::InvalidRequest,
             Self::Unreadable(error) => error.response_error(),
             Self::Disk(_) => ResponseError::KafkaStorageError,
@@ -85,10 +105,12 @@ impl EngineError {
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         // Corruption is permanent, although its error code is retriable. Kafka's consumer also
-        // reports it instead of retrying.
+        // reports it instead of retrying. Repeating a transaction that may be committed would
+        // duplicate it.
         !matches!(
             self,
             Self::Partition(PartitionError::Damaged { .. })
+                | Self::CommitUnknown { .. }
                 | Self::Refused { code: ResponseError::CorruptMessage, .. }
         ) && self.code().is_retriable()
     }
@@ -126,6 +148,12 @@ impl fmt::Display for EngineError {
             ),
             Self::Unreadable(error) => error.fmt(f),
             Self::Disk(kind) => write!(f, "the log could not be read: {kind}"),
+            Self::OffsetMismatch { expected, end } => {
+                write!(f, "the partition ends at offset {end}, not at {expected}")
+            }
+            Self::CommitUnknown { code } => {
+                write!(f, "the transaction may or may not be committed: {code}")
+            }
         }
     }
 }
@@ -148,6 +176,9 @@ impl From<PartitionError> for EngineError {
 
 impl From<AppendRejected> for EngineError {
     fn from(rejected: AppendRejected) -> Self {
+        if let Some(mismatch) = rejected.offset_mismatch {
+            return Self::OffsetMismatch { expected: mismatch.expected, end: mismatch.log_end };
+        }
         let AppendRejected { code, message, record_errors, .. } = rejected;
         Self::Records { code, message, records: record_errors }
     }

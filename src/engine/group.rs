@@ -15,6 +15,7 @@ use kafka_protocol::messages::offset_fetch_request::{
 use kafka_protocol::messages::{GroupId, OffsetCommitRequest, OffsetCommitResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_broker::changes::{EMBEDDED, Requester};
+use ottla_client::IsolationLevel;
 use ottla_coordinator::group::{Caller, OFFSETS_TOPIC, Request, Response};
 use ottla_log::partition::PartitionError;
 use ottla_runtime::new_id;
@@ -59,6 +60,7 @@ pub(super) const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Group {
     shared: Arc<Shared>,
     id: Arc<str>,
+    pub(super) isolation: IsolationLevel,
 }
 
 /// A group's committed offset for a partition.
@@ -105,7 +107,15 @@ impl Default for GroupMember {
 
 impl Group {
     pub(super) fn new(shared: Arc<Shared>, id: &str) -> Self {
-        Self { shared, id: id.into() }
+        Self { shared, id: id.into(), isolation: IsolationLevel::default() }
+    }
+
+    /// Sets what members that [`join`](Self::join) through this handle see of transactions, like
+    /// [`Topic::isolation`](super::Topic::isolation).
+    #[must_use]
+    pub fn isolation(mut self, isolation: IsolationLevel) -> Self {
+        self.isolation = isolation;
+        self
     }
 
     /// Commits the next offsets to read for partitions of one topic. As with a Kafka consumer that
@@ -166,11 +176,26 @@ impl Group {
         Ok(response)
     }
 
-    /// Returns the group's committed offsets for a topic. Partitions without one are omitted.
+    /// Returns the group's committed offsets for a topic. Partitions without one are omitted. If an
+    /// open transaction has offsets for the topic, waits for its outcome.
     ///
     /// # Errors
-    /// Fails if the group's coordinator is unavailable.
+    /// Fails if the group's coordinator is unavailable, or such a transaction stays open for 30
+    /// seconds.
     pub async fn committed(
+        &self,
+        topic: &str,
+    ) -> Result<BTreeMap<i32, CommittedOffset>, EngineError> {
+        let mut retry = Retry::new(COORDINATOR_TIMEOUT);
+        loop {
+            let result = self.stable_offsets(topic).await;
+            if !result.as_ref().is_err_and(is_unstable) || !retry.back_off().await {
+                return result;
+            }
+        }
+    }
+
+    async fn stable_offsets(
         &self,
         topic: &str,
     ) -> Result<BTreeMap<i32, CommittedOffset>, EngineError> {
@@ -305,6 +330,11 @@ pub(super) fn is_coordinator_error(code: i16) -> bool {
         E::try_from_code(code),
         Some(E::CoordinatorLoadInProgress | E::NotCoordinator | E::CoordinatorNotAvailable)
     )
+}
+
+/// Whether an open transaction is about to change the offsets that were asked for (KIP-447).
+pub(super) fn is_unstable(error: &EngineError) -> bool {
+    error.code() == ResponseError::UnstableOffsetCommit
 }
 
 fn is_coordinator_missing(response: &Response) -> bool {

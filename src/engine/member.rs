@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
-use super::group::{COORDINATOR_TIMEOUT, GroupMember, is_coordinator_error, text};
+use super::group::{COORDINATOR_TIMEOUT, GroupMember, is_coordinator_error, is_unstable, text};
 use super::subscribe::{LONG_POLL, deliver, recover};
 use super::{Delivery, EngineError, Group, Partition, ReadOptions, SubscriptionEnd, Topic};
 
@@ -390,7 +390,7 @@ impl Member {
         let mut tasks = JoinSet::new();
         let begin = match self.start_offsets().await {
             Ok(begin) => begin,
-            Err(error) if is_coordinator_error(error.code().code()) => {
+            Err(error) if is_coordinator_error(error.code().code()) || is_unstable(&error) => {
                 return Ok(StopReason::Rejoin);
             }
             Err(error) => return Err(SubscriptionEnd::Failed(error)),
@@ -517,7 +517,7 @@ impl Member {
     }
 
     fn topic(&self, name: &str) -> Topic {
-        Topic::new(Arc::clone(self.group.shared()), name)
+        Topic::new(Arc::clone(self.group.shared()), name).isolation(self.group.isolation)
     }
 
     async fn call(&self, request: Request) -> Result<Response, EngineError> {

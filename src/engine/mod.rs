@@ -6,6 +6,7 @@
 //! | `topic`, `append`, `read` | topic and partition handles; appends and reads |
 //! | `subscribe` | batches pushed to an actor, one at a time |
 //! | `group`, `member` | committed offsets; consumer group membership |
+//! | `transaction` | appends and offsets that are committed together |
 //! | `admin`, `group_admin`, `log_dirs` | topics and settings; groups; log directories |
 //! | `routing` | in a cluster: reaches leaders and coordinators on other brokers |
 //! | `cluster` | several engines that form a cluster, for tests |
@@ -36,6 +37,7 @@ mod shared;
 mod stream;
 mod subscribe;
 mod topic;
+mod transaction;
 
 #[cfg(test)]
 mod arbiter_tests;
@@ -73,6 +75,7 @@ use shared::Shared;
 pub use subscribe::{Delivery, StartAt, Subscription, SubscriptionEnd};
 use tempfile::TempDir;
 pub use topic::{Partition, Topic};
+pub use transaction::{Transaction, TransactionalProducer};
 
 /// A running broker inside this process.
 ///
@@ -273,6 +276,7 @@ impl Engine {
 
 impl Running {
     async fn stop(self, shared: Arc<Shared>) {
+        shared.finisher.drain().await;
         if let Some(router) = shared.router() {
             router.drain().await;
         }

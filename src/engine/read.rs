@@ -10,6 +10,7 @@ use ottla_broker::changes::Requester;
 use ottla_broker::partition::messages::{DeleteRecords, ListOffset, Unwatch, Watch};
 use ottla_broker::partition::{FetchWait, FetchWatcher};
 use ottla_broker::storage::replies::ReadOutcome;
+use ottla_client::machine::fetcher::AbortedTransactions;
 use ottla_log::partition::{Isolation, ReadRequest};
 use ottla_log::storage::FoundOffset;
 use ottla_runtime::ReplyPort;
@@ -25,7 +26,7 @@ use super::{EngineError, Partition, Record};
 const MAX_BYTES: u32 = 1 << 20;
 
 /// The maximum decompressed size of a batch, the same as when the broker inspects one.
-const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
+pub(super) const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 
 /// Options for a read.
 ///
@@ -98,7 +99,8 @@ impl ReadOptions {
 pub struct Read {
     /// The records, in offset order.
     pub records: Vec<Record>,
-    /// The offset for the next read.
+    /// The offset for the next read. It can advance without records, because transaction markers,
+    /// aborted transactions and compaction leave gaps.
     pub next_offset: Offset,
     /// The high watermark: all records below it are committed, and later ones cannot be read yet.
     pub high_watermark: Offset,
@@ -150,7 +152,8 @@ impl Partition {
         self.read_with(offset, ReadOptions::default())
     }
 
-    /// Reads records starting at `offset`, with the given options.
+    /// Reads records starting at `offset`, with the given options. A read that finds only
+    /// transaction markers or aborted records ends its wait early, with a new `next_offset`.
     ///
     /// ```
     /// # use ottla::{Batch, Engine, Offset, ReadOptions};
@@ -181,19 +184,37 @@ impl Partition {
     ) -> impl Future<Output = Result<Read, EngineError>> + Send + use<> {
         let partition = self.clone();
         async move {
-            let Some(router) = partition.topic.shared().router() else {
-                return partition.read_local(offset, options).await;
-            };
-            // An attempt at a new leader waits only for the rest of the time.
-            let wait_until = deadline_after(options.wait);
-            let local = || {
-                let wait = wait_until.saturating_duration_since(Instant::now());
-                partition.read_local(offset, ReadOptions { wait, ..options })
-            };
-            let remote = |target| read_remote(router, target, offset, options, wait_until);
-            // Boxed, so that the future stays small for an engine outside a cluster.
-            Box::pin(partition.at_leader(router, options.wait, local, remote)).await
+            let (mut from, mut options) = (offset, options);
+            // Callers take a read without records for the end, so it continues over batches that
+            // hold none for them. It does not wait again: they may be waiting to reach that end.
+            loop {
+                let read = partition.read_once(from, options).await?;
+                if !read.records.is_empty() || read.next_offset <= from {
+                    return Ok(read);
+                }
+                (from, options.wait) = (read.next_offset, Duration::ZERO);
+            }
         }
+    }
+
+    async fn read_once(&self, from: Offset, options: ReadOptions) -> Result<Read, EngineError> {
+        let Some(router) = self.topic.shared().router() else {
+            return self.read_local(from, options).await;
+        };
+        // An attempt at a new leader waits only for the rest of the time.
+        let wait_until = deadline_after(options.wait);
+        let local = || {
+            let wait = wait_until.saturating_duration_since(Instant::now());
+            self.read_local(from, ReadOptions { wait, ..options })
+        };
+        let committed = self.topic.reads_committed();
+        let remote = |target| read_remote(router, target, from, options, committed, wait_until);
+        // Boxed, so that the future stays small for an engine outside a cluster.
+        Box::pin(self.at_leader(router, options.wait, local, remote)).await
+    }
+
+    fn isolation(&self) -> Isolation {
+        Isolation::from_wire(self.topic.reads_committed().into())
     }
 
     /// Returns the log start offset.
@@ -204,7 +225,8 @@ impl Partition {
         self.list(EARLIEST).await.map(|found| found.map_or(Offset::ZERO, |found| found.offset))
     }
 
-    /// Returns the high watermark: the offset after the last committed record.
+    /// Returns the offset up to which this handle can read: the high watermark or, if it reads only
+    /// committed transactions, the last stable offset.
     ///
     /// # Errors
     /// Fails like [`Self::earliest`].
@@ -285,13 +307,13 @@ impl Partition {
     async fn list(&self, timestamp: i64) -> Result<Option<FoundOffset>, EngineError> {
         let local = || self.list_local(timestamp);
         let Some(router) = self.topic.shared().router() else { return local().await };
-        let remote = |target| router.list_offset(target, timestamp);
+        let remote = |target| router.list_offset(target, timestamp, self.isolation());
         self.at_leader(router, Duration::ZERO, local, remote).await
     }
 
     async fn list_local(&self, timestamp: i64) -> Result<Option<FoundOffset>, EngineError> {
         let (reply, response) = ReplyPort::oneshot();
-        let isolation = Isolation::ReadUncommitted;
+        let isolation = self.isolation();
         let current_leader_epoch = LeaderEpoch::NONE;
         let message = ListOffset { timestamp, isolation, current_leader_epoch, reply };
         self.deliver(message)?;
@@ -306,8 +328,11 @@ impl Partition {
             self.topic.shared().node()?.partitions.note_sent(&at, slice.length, false);
             records = slice.read_to_vec()?.into();
         }
-        let ReadOutcome { high_watermark, log_start, .. } = outcome;
-        decode(from, Fetched { records, high_watermark, log_start })
+        let aborted = outcome.aborted.iter().map(|it| (it.first_offset, it.producer_id));
+        let aborted = AbortedTransactions::new(aborted.collect());
+        let ReadOutcome { high_watermark, last_stable_offset: last_stable, log_start, .. } =
+            outcome;
+        decode(from, Fetched { records, high_watermark, last_stable, log_start, aborted })
     }
 
     async fn fetch(&self, from: Offset, options: ReadOptions) -> Result<ReadOutcome, EngineError> {
@@ -325,7 +350,7 @@ impl Partition {
             wait: Arc::clone(&wait),
             index: 0,
             deadline_ms,
-            isolation: Isolation::ReadUncommitted,
+            isolation: self.isolation(),
         };
         self.deliver(Watch { seen: outcome.limit, watcher })?;
         let watching = WatchGuard(self, wait);
@@ -341,7 +366,7 @@ impl Partition {
         options: ReadOptions,
     ) -> Result<ReadOutcome, EngineError> {
         let (reply, response) = ReplyPort::oneshot();
-        let request = ReadRequest::at(fetch_offset, Isolation::ReadUncommitted);
+        let request = ReadRequest::at(fetch_offset, self.isolation());
         let max = self.topic.shared().node()?.settings.fetch_max_bytes;
         let max_bytes = options.max_bytes.min(u32::try_from(max).unwrap_or(0));
         let message = ottla_broker::partition::messages::Read {
@@ -385,16 +410,19 @@ async fn read_remote(
     target: Target,
     from: Offset,
     options: ReadOptions,
+    is_committed_only: bool,
     wait_until: Instant,
 ) -> Result<Read, EngineError> {
     let wait_until = if options.min_bytes == 0 { Instant::now() } else { wait_until };
     let size = |fetched: &Fetched| u32::try_from(fetched.records.len()).unwrap_or(u32::MAX);
-    let first = router.fetch(&target, from, options.max_bytes, wait_until).await?;
+    let first =
+        router.fetch(&target, from, options.max_bytes, is_committed_only, wait_until).await?;
     let mut bytes = size(&first);
     let mut read = decode(from, first)?;
     while bytes < options.min_bytes.min(options.max_bytes) && Instant::now() < wait_until {
         let room = options.max_bytes - bytes;
-        let fetched = router.fetch(&target, read.next_offset, room, wait_until).await?;
+        let fetched =
+            router.fetch(&target, read.next_offset, room, is_committed_only, wait_until).await?;
         if !(1..=room).contains(&size(&fetched)) {
             break;
         }
@@ -409,13 +437,13 @@ async fn read_remote(
 /// Decodes the records from offset `from` on. Batches are read whole, so earlier records are
 /// skipped.
 fn decode(from: Offset, fetched: Fetched) -> Result<Read, EngineError> {
-    let Fetched { records: bytes, high_watermark, log_start } = fetched;
+    let Fetched { records: bytes, high_watermark, log_start, mut aborted, .. } = fetched;
     let mut read = Read { records: Vec::new(), next_offset: from, high_watermark, log_start };
     for batch in BatchIter::new(&bytes) {
         let batch = batch?;
         let header = &batch.header;
-        read.next_offset = header.next_offset();
-        if header.is_control() {
+        read.next_offset = read.next_offset.max(header.next_offset());
+        if aborted.is_aborted(&batch) || header.is_control() {
             continue;
         }
         let appended = header.timestamp_type() == TimestampType::LogAppendTime;

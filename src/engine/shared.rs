@@ -13,6 +13,7 @@ use ottla_wire::base::TopicPartition;
 
 use super::EngineError;
 use super::routing::Router;
+use super::transaction::{Finisher, Sessions};
 
 /// The broker, and whether it is still running.
 pub(super) struct Shared {
@@ -22,11 +23,16 @@ pub(super) struct Shared {
     stopped: AtomicBool,
     /// Rate-limits the log line for offset commits by non-members of a group.
     pub(super) set_by_hand: ManualCommitLimiter,
+    /// The transactional ids of `Engine::transaction`.
+    pub(super) own_sessions: Arc<Sessions>,
+    pub(super) finisher: Finisher,
 }
 
 impl Shared {
     pub(super) fn new(node: Arc<Node>, router: Option<Router>) -> Self {
         Self {
+            own_sessions: Sessions::own(&node),
+            finisher: Finisher::default(),
             node,
             router,
             stopped: AtomicBool::new(false),
@@ -58,6 +64,11 @@ impl Shared {
         } else {
             Ok(&self.node)
         }
+    }
+
+    /// Returns the broker even if the engine is stopping, for work that the stop waits for.
+    pub(super) fn node_until_shutdown(&self) -> &Arc<Node> {
+        &self.node
     }
 
     /// Reserves `bytes` from the broker's memory budget, waiting if necessary, under the same

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use ottla_broker::changes::Requester;
+use ottla_client::IsolationLevel;
 use ottla_client::machine::partition_for_key;
 use ottla_log::partition::PartitionError;
 use ottla_metadata::validate_topic_name;
@@ -44,6 +45,7 @@ pub struct Topic {
     inner: Arc<Inner>,
     acks: Acks,
     timeout_ms: u32,
+    isolation: IsolationLevel,
 }
 
 struct Inner {
@@ -84,7 +86,12 @@ impl Topic {
         let turn = AtomicUsize::new(0);
         let gate = Mutex::new(());
         let inner = Arc::new(Inner { shared, name: name.into(), in_flight, gate, turn });
-        Self { inner, acks: Acks::default(), timeout_ms: TIMEOUT_MS }
+        Self {
+            inner,
+            acks: Acks::default(),
+            timeout_ms: TIMEOUT_MS,
+            isolation: IsolationLevel::default(),
+        }
     }
 
     /// The topic name.
@@ -106,6 +113,16 @@ impl Topic {
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
+        self
+    }
+
+    /// Sets what the reads, streams and subscriptions of this handle see of transactions. By
+    /// default they see all records, also those of open and aborted transactions. With
+    /// [`IsolationLevel::ReadCommitted`] they skip aborted records, and stop at the first record of
+    /// a transaction that is still open.
+    #[must_use]
+    pub fn isolation(mut self, isolation: IsolationLevel) -> Self {
+        self.isolation = isolation;
         self
     }
 
@@ -157,6 +174,10 @@ impl Topic {
         (self.acks, self.timeout_ms)
     }
 
+    pub(super) fn reads_committed(&self) -> bool {
+        self.isolation == IsolationLevel::ReadCommitted
+    }
+
     /// How long a call may take to reach the leader.
     pub(super) fn leader_timeout(&self) -> Duration {
         Duration::from_millis(self.timeout_ms.into())
@@ -166,11 +187,24 @@ impl Topic {
         TopicPartition { topic: Arc::clone(&self.inner.name), partition }
     }
 
+    /// Picks the partition of a batch: the given one, or its key's, or the next.
+    pub(super) fn pick_partition(
+        &self,
+        partition: Option<i32>,
+        key: Option<&[u8]>,
+    ) -> Result<i32, EngineError> {
+        match (partition, key) {
+            (Some(partition), _) => Ok(partition),
+            (None, Some(key)) => Ok(self.partition_for(key)?.index()),
+            (None, None) => self.next_partition(),
+        }
+    }
+
     /// Picks the next partition, round-robin.
     ///
     /// # Errors
     /// Fails if the topic does not exist.
-    pub(super) fn next_partition(&self) -> Result<i32, EngineError> {
+    fn next_partition(&self) -> Result<i32, EngineError> {
         let count = usize::try_from(self.partition_count()?).unwrap_or(0);
         let turn = self.inner.turn.fetch_add(1, Ordering::Relaxed);
         let index = turn.checked_rem(count).ok_or(PartitionError::UnknownPartition)?;
@@ -203,6 +237,7 @@ impl fmt::Debug for Topic {
             .field("name", &self.inner.name)
             .field("acks", &self.acks)
             .field("timeout_ms", &self.timeout_ms)
+            .field("isolation", &self.isolation)
             .finish_non_exhaustive()
     }
 }

@@ -24,6 +24,13 @@ use crate::engine::EngineError;
 /// How often the actor checks for a new metadata image.
 const IMAGE_INTERVAL: Duration = Duration::from_millis(25);
 
+/// What the reads of one Fetch request have in common.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct FetchRoute {
+    broker: BrokerId,
+    is_committed_only: bool,
+}
+
 /// Owns the engine's connections and runs each request as a task.
 ///
 /// Runs on the broker's last core and never blocks. Each message belongs to a caller that waits or
@@ -33,7 +40,7 @@ pub(super) struct RouterActor {
     leaders: Leaders,
     image_offset: Offset,
     connections: Rc<Connections>,
-    reads: HashMap<BrokerId, ReadQueue>,
+    reads: HashMap<FetchRoute, ReadQueue>,
     tasks: JoinSet<()>,
     _exit_notice: ExitNotice,
 }
@@ -106,14 +113,15 @@ impl RouterActor {
         }
     }
 
-    fn send_fetches(&mut self, broker: BrokerId, ctx: &mut Context<Self>) {
-        let Some(queue) = self.reads.get_mut(&broker) else { return };
+    fn send_fetches(&mut self, route: FetchRoute, ctx: &mut Context<Self>) {
+        let Some(queue) = self.reads.get_mut(&route) else { return };
         while let Some(fetch) = queue.next_fetch(Instant::now()) {
             let (connections, actor) = (Rc::clone(&self.connections), ctx.address());
             self.tasks.spawn_local(async move {
                 let (request, wait) = (fetch.request(), fetch.wait());
-                let response = connections.long_poll(broker, FETCH_VERSION, &request, wait).await;
-                tell(&actor, FetchDone { broker, fetch, response });
+                let response =
+                    connections.long_poll(route.broker, FETCH_VERSION, &request, wait).await;
+                tell(&actor, FetchDone { route, fetch, response });
             });
         }
     }
@@ -130,7 +138,7 @@ pub(super) struct Call(pub(super) Work);
 #[derive(Message)]
 #[rtype(result = "()")]
 struct FetchDone {
-    broker: BrokerId,
+    route: FetchRoute,
     fetch: InFlightFetch,
     response: Result<FetchResponse, EngineError>,
 }
@@ -163,9 +171,10 @@ impl Handler<RemoteRead> for RouterActor {
     type Result = ();
 
     fn handle(&mut self, read: RemoteRead, ctx: &mut Context<Self>) {
-        let broker = read.leader.broker;
-        self.reads.entry(broker).or_default().on_read(read);
-        self.send_fetches(broker, ctx);
+        let route =
+            FetchRoute { broker: read.leader.broker, is_committed_only: read.is_committed_only };
+        self.reads.entry(route).or_default().on_read(read);
+        self.send_fetches(route, ctx);
     }
 }
 
@@ -173,11 +182,11 @@ impl Handler<FetchDone> for RouterActor {
     type Result = ();
 
     fn handle(&mut self, done: FetchDone, ctx: &mut Context<Self>) {
-        let queue = self.reads.get_mut(&done.broker).expect("a queue with a fetch is kept");
+        let queue = self.reads.get_mut(&done.route).expect("a queue with a fetch is kept");
         for finished in queue.on_response(Instant::now(), done.fetch, done.response) {
             // The reader may have stopped waiting.
             drop(finished.reply.send(finished.result));
         }
-        self.send_fetches(done.broker, ctx);
+        self.send_fetches(done.route, ctx);
     }
 }

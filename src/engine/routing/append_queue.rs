@@ -34,15 +34,16 @@ pub(in crate::engine) struct NewAppend<W> {
     pub(in crate::engine) records: Records,
     pub(in crate::engine) acks: i16,
     pub(in crate::engine) timeout_ms: u32,
+    pub(in crate::engine) expected_offset: Option<Offset>,
     pub(in crate::engine) waiter: W,
 }
 
 /// A producer id and epoch, and the sequence number of a batch's first record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Sequence {
-    pub(super) producer_id: ProducerId,
-    pub(super) epoch: ProducerEpoch,
-    pub(super) base: i32,
+pub(in crate::engine) struct Sequence {
+    pub(in crate::engine) producer_id: ProducerId,
+    pub(in crate::engine) epoch: ProducerEpoch,
+    pub(in crate::engine) base: i32,
 }
 
 /// One attempt to write a batch. Its reply is reported under `id`.
@@ -52,6 +53,7 @@ pub(super) struct Attempt {
     pub(super) records: Records,
     pub(super) acks: i16,
     pub(super) timeout_ms: u32,
+    pub(super) expected_offset: Option<Offset>,
     pub(super) sequence: Option<Sequence>,
 }
 
@@ -112,6 +114,7 @@ struct Entry<W> {
     id: u64,
     records: Records,
     acks: i16,
+    expected_offset: Option<Offset>,
     deadline: Instant,
     waiter: W,
     /// The leader epoch in which the append was sent to the local partition, until that replies.
@@ -157,6 +160,7 @@ impl<W> Entry<W> {
             records: self.records.clone(),
             acks: self.acks,
             timeout_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
+            expected_offset: self.expected_offset,
             sequence: self.sequence,
         }
     }
@@ -217,6 +221,7 @@ impl<W> AppendQueue<W> {
             id: self.next_id,
             records: append.records,
             acks: append.acks,
+            expected_offset: append.expected_offset,
             deadline: now + Duration::from_millis(append.timeout_ms.into()),
             waiter: append.waiter,
             sent_locally: leader.filter(|_| self.is_direct(leader)).map(|leader| leader.epoch),

@@ -89,7 +89,8 @@ impl Fixture {
         let mut batch = BatchBuilder::new();
         batch.push(0, None, Some(b"v"), &[]);
         let (records, waiter) = (batch.finish(Compression::None).into(), self.queue.next_id);
-        let append = NewAppend { records, acks: -1, timeout_ms: TIMEOUT_MS, waiter };
+        let append =
+            NewAppend { records, acks: -1, timeout_ms: TIMEOUT_MS, expected_offset: None, waiter };
         self.run(|queue, now, out| queue.on_append(now, Some(leader), append, out));
     }
 

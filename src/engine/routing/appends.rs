@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ottla_broker::partition::Partitions;
-use ottla_broker::partition::messages::Append;
+use ottla_broker::partition::messages::{Append, AppendConditions};
 use ottla_broker::storage::replies::AppendReply;
 use ottla_log::partition::PartitionError;
 use ottla_log::storage::AppendOrigin;
@@ -106,19 +106,14 @@ impl PartitionAppends {
     }
 
     fn send_local(self: &Arc<Self>, attempt: Attempt) {
-        let Attempt { id, records, acks, timeout_ms, .. } = attempt;
+        let Attempt { id, records, acks, timeout_ms, expected_offset, .. } = attempt;
         let appends = Arc::clone(self);
         let reply = ReplyPort::new(move |reply| {
             appends.on_input(|queue, out| queue.on_local_reply(Instant::now(), id, reply, out));
         });
-        let append = Append {
-            records,
-            acks,
-            timeout_ms,
-            origin: AppendOrigin::Client,
-            conditions: Default::default(),
-            reply,
-        };
+        let conditions = AppendConditions { expected_offset, ..AppendConditions::default() };
+        let append =
+            Append { records, acks, timeout_ms, origin: AppendOrigin::Client, conditions, reply };
         self.partitions.send_or(&self.partition, append, PartitionError::LEADER_UNKNOWN);
     }
 }

@@ -36,6 +36,10 @@ pub(in crate::engine) struct Target {
 }
 
 impl Target {
+    pub(in crate::engine) fn broker(&self) -> BrokerId {
+        self.leader.broker
+    }
+
     /// The error for a leader that did not respond in time.
     pub(super) fn timed_out(&self) -> EngineError {
         let (broker, partition) = (self.leader.broker, &self.partition);

@@ -11,6 +11,7 @@
 //! | `connections` | the connections to the other brokers |
 //! | `append_queue` | the state machine that orders a partition's appends and retries them |
 //! | `appends`, `produce` | executes that machine's outputs; the requests that it needs |
+//! | `encode` | puts a sequence number or an expected offset into a finished batch |
 //! | `read_queue` | the state machine that combines reads into Fetch requests |
 //! | `offsets`, `groups` | offset lookups and record deletion; calls to a coordinator |
 //! | `actor` | the actor that owns the connections and all requests in flight |
@@ -19,6 +20,7 @@ mod actor;
 mod append_queue;
 mod appends;
 mod connections;
+mod encode;
 mod groups;
 mod leaders;
 mod offsets;
@@ -31,9 +33,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actor::{ActorHandle, Call};
-pub(super) use append_queue::NewAppend;
+pub(super) use append_queue::{NewAppend, Sequence};
 pub(super) use appends::PartitionAppends;
 use connections::Connections;
+pub(super) use encode::in_transaction;
 pub(super) use leaders::Target;
 use leaders::{Leaders, PartitionId};
 use ottla_broker::interbroker::Connector;
@@ -152,11 +155,20 @@ impl Router {
         target: &Target,
         offset: Offset,
         max_bytes: u32,
+        is_committed_only: bool,
         wait_until: Instant,
     ) -> Result<Fetched, EngineError> {
         let (reply, response) = oneshot::channel();
         let (id, leader) = (target.id, target.leader);
-        self.actor.tell(RemoteRead { id, leader, offset, max_bytes, wait_until, reply });
+        self.actor.tell(RemoteRead {
+            id,
+            leader,
+            offset,
+            max_bytes,
+            is_committed_only,
+            wait_until,
+            reply,
+        });
         match response.await.unwrap_or(Err(PartitionError::LEADER_UNKNOWN.into())) {
             Err(error) => Err(self.with_log_start(target, offset, error).await),
             fetched => fetched,

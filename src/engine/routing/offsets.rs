@@ -6,7 +6,7 @@ use kafka_protocol::messages::delete_records_request::{
 };
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{DeleteRecordsRequest, ListOffsetsRequest};
-use ottla_log::partition::PartitionError;
+use ottla_log::partition::{Isolation, PartitionError};
 use ottla_log::storage::FoundOffset;
 use ottla_wire::base::{LeaderEpoch, Offset};
 
@@ -25,10 +25,11 @@ impl Router {
         &self,
         target: Target,
         timestamp: i64,
+        isolation: Isolation,
     ) -> Result<Option<FoundOffset>, EngineError> {
-        self.call(
-            move |connections| async move { list_offset(&connections, &target, timestamp).await },
-        )
+        self.call(move |connections| async move {
+            list_offset(&connections, &target, timestamp, isolation).await
+        })
         .await
     }
 
@@ -72,7 +73,7 @@ impl Router {
         if error.code() != ResponseError::OffsetOutOfRange {
             return partition_error(error);
         }
-        match self.list_offset(target.clone(), EARLIEST).await {
+        match self.list_offset(target.clone(), EARLIEST, Isolation::ReadUncommitted).await {
             Ok(found) => {
                 let log_start = found.map_or(Offset::ZERO, |found| found.offset);
                 PartitionError::OffsetOutOfRange { requested, log_start }.into()
@@ -86,6 +87,7 @@ pub(super) async fn list_offset(
     connections: &Connections,
     target: &Target,
     timestamp: i64,
+    isolation: Isolation,
 ) -> Result<Option<FoundOffset>, EngineError> {
     let partition = ListOffsetsPartition::default()
         .with_partition_index(target.id.index)
@@ -94,8 +96,10 @@ pub(super) async fn list_offset(
     let topic = ListOffsetsTopic::default()
         .with_name(text(&target.partition.topic).into())
         .with_partitions(vec![partition]);
-    let request =
-        ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(vec![topic]);
+    let request = ListOffsetsRequest::default()
+        .with_replica_id((-1).into())
+        .with_isolation_level((isolation == Isolation::ReadCommitted).into())
+        .with_topics(vec![topic]);
     let response = connections.call(target.leader.broker, LIST_OFFSETS_VERSION, &request).await?;
     let found = response.topics.first().and_then(|topic| topic.partitions.first());
     let found = found.ok_or_else(EngineError::unexpected)?;

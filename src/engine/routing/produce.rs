@@ -1,8 +1,9 @@
 //! The requests that an append queue sends to a partition's leader.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::future::join_all;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
@@ -13,15 +14,16 @@ use kafka_protocol::messages::{
     InitProducerIdRequest, OffsetForLeaderEpochRequest, ProduceRequest, ProduceResponse,
 };
 use ottla_broker::storage::replies::{AppendRejected, AppendReply, WriteStatus};
-use ottla_client::Connection;
+use ottla_client::{CONDITIONAL_APPEND_TAG, Connection};
+use ottla_log::partition::Isolation;
 use ottla_log::storage::{AppendInfo, OffsetMismatch};
 use ottla_wire::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
-use ottla_wire::record::{BatchHeader, Records, batch_crc, verify_crc};
+use ottla_wire::record::BatchHeader;
 
-use super::Target;
 use super::append_queue::{Attempt, EpochEnd, Sequence};
 use super::connections::{Connections, REQUEST_TIMEOUT, request_error};
 use super::offsets::list_offset;
+use super::{Router, Target, encode};
 use crate::engine::EngineError;
 use crate::engine::group::text;
 use crate::engine::read::LATEST;
@@ -73,7 +75,7 @@ pub(super) async fn find_epoch_end(
         let code = ResponseError::UnknownLeaderEpoch;
         return Err(EngineError::Refused { code, message: None });
     }
-    let latest = list_offset(connections, target, LATEST).await?;
+    let latest = list_offset(connections, target, LATEST, Isolation::ReadUncommitted).await?;
     Ok(EpochEnd {
         requested,
         found: LeaderEpoch(answer.leader_epoch),
@@ -93,19 +95,66 @@ pub(super) async fn produce(
 }
 
 async fn produce_one(connection: &Connection, target: &Target, attempt: &Attempt) -> AppendReply {
-    let records = encode(&attempt.records, attempt.sequence);
+    let mut records = encode::with_sequence(&attempt.records, attempt.sequence);
+    if let Some(expected) = attempt.expected_offset {
+        let refused = |code, message: String| {
+            rejection(EngineError::Refused { code, message: Some(message) })
+        };
+        // An older broker would store the header and append regardless.
+        if connection.tagged_field(CONDITIONAL_APPEND_TAG).is_none() {
+            let broker = target.leader.broker;
+            let message = format!("broker {broker} has no conditional append: upgrade it first");
+            return Err(refused(ResponseError::UnsupportedVersion, message));
+        }
+        records = encode::with_expected_offset(&records, expected).ok_or_else(|| {
+            let message = "a conditional append needs exactly one valid record batch".to_owned();
+            refused(ResponseError::InvalidRecord, message)
+        })?;
+    }
+    // Even with acks=0 the queue needs the response, to keep the order and to free the memory.
+    let request =
+        ProduceRequest::default().with_acks(if attempt.acks == 0 { 1 } else { attempt.acks });
+    send(connection, target, request, records, attempt.timeout_ms).await
+}
+
+impl Router {
+    /// Sends a batch of a transaction once. The leader adds the partition to the transaction.
+    pub(in crate::engine) async fn produce_in_transaction(
+        &self,
+        target: Target,
+        transactional_id: Arc<str>,
+        records: Bytes,
+        timeout_ms: u32,
+    ) -> Result<AppendInfo, EngineError> {
+        let _buffer = self.reserve(records.len()).await?;
+        let id = Some(text(&transactional_id).into());
+        let request = ProduceRequest::default().with_acks(-1).with_transactional_id(id);
+        let call = self.call(move |connections| async move {
+            let connection = connections.for_produce(target.leader.broker).await?;
+            Ok(send(&connection, &target, request, records, timeout_ms).await?)
+        });
+        call.await
+    }
+}
+
+/// Completes a request with one batch, and sends it.
+async fn send(
+    connection: &Connection,
+    target: &Target,
+    request: ProduceRequest,
+    records: Bytes,
+    timeout_ms: u32,
+) -> AppendReply {
     let last_delta = BatchHeader::parse(&records).map_or(0, |header| header.last_offset_delta);
     let partition =
         PartitionProduceData::default().with_index(target.id.index).with_records(Some(records));
     let topic = TopicProduceData::default()
         .with_topic_id(target.id.topic_id)
         .with_partition_data(vec![partition]);
-    // Even with acks=0 the queue needs the response, to keep the order and to free the memory.
-    let request = ProduceRequest::default()
-        .with_acks(if attempt.acks == 0 { 1 } else { attempt.acks })
-        .with_timeout_ms(i32::try_from(attempt.timeout_ms).unwrap_or(i32::MAX))
+    let request = request
+        .with_timeout_ms(i32::try_from(timeout_ms).unwrap_or(i32::MAX))
         .with_topic_data(vec![topic]);
-    let timeout = Duration::from_millis(attempt.timeout_ms.into()) + REQUEST_TIMEOUT;
+    let timeout = Duration::from_millis(timeout_ms.into()) + REQUEST_TIMEOUT;
     match connection.call(PRODUCE_VERSION, &request, timeout).await {
         Ok(response) => reply(response, last_delta),
         Err(error) => Err(rejection(request_error(target.leader.broker, &error))),
@@ -155,30 +204,8 @@ pub(super) fn rejection(error: EngineError) -> AppendRejected {
         },
         record_errors: Vec::new(),
         leader: None,
+        offset_mismatch: None,
         log_start: Offset::NONE,
         write: WriteStatus::Unknown,
-        offset_mismatch: None,
     }
-}
-
-/// Encodes a batch with its sequence. A corrupt batch stays as it is for the leader to reject: a
-/// new checksum would hide the damage.
-fn encode(records: &Records, sequence: Option<Sequence>) -> Bytes {
-    let bytes = match records {
-        Records::Built(batch) => batch.to_bytes(),
-        Records::Untrusted(bytes) if verify_crc(bytes).is_err() => return bytes.clone(),
-        Records::Untrusted(bytes) => bytes.clone(),
-        Records::Checked(_) => unreachable!("the engine does not validate ahead of the append"),
-    };
-    let (Some(sequence), Ok(mut header)) = (sequence, BatchHeader::parse(&bytes)) else {
-        return bytes;
-    };
-    let mut bytes = BytesMut::from(bytes);
-    header.producer_id = sequence.producer_id;
-    header.producer_epoch = sequence.epoch;
-    header.base_sequence = sequence.base;
-    bytes[..BatchHeader::SIZE].copy_from_slice(&header.encode());
-    header.crc = batch_crc(&bytes).expect("the batch is complete");
-    bytes[..BatchHeader::SIZE].copy_from_slice(&header.encode());
-    bytes.freeze()
 }

@@ -1,5 +1,5 @@
-//! Combines the reads for one broker into Fetch requests, so that a subscription to any number of
-//! partitions needs only a few connections.
+//! Combines the reads for one broker and isolation level into Fetch requests, so that a
+//! subscription to any number of partitions needs only a few connections.
 //!
 //! A request in flight cannot take more partitions, so a new read needs a free connection. The last
 //! free one is therefore used only for short polls: a new read never waits longer than one of them.
@@ -12,7 +12,8 @@ use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
-use ottla_wire::base::{HashMap, HashSet, Offset};
+use ottla_client::machine::fetcher::AbortedTransactions;
+use ottla_wire::base::{HashMap, HashSet, Offset, ProducerId};
 use ottla_wire::record::{BatchIter, RecordError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -23,7 +24,7 @@ use crate::engine::EngineError;
 /// The first Fetch version that identifies topics by id.
 pub(super) const FETCH_VERSION: i16 = 13;
 
-/// The maximum number of Fetch requests in flight per broker.
+/// The maximum number of Fetch requests in flight per queue.
 const MAX_FETCHES: usize = 4;
 
 const LONG_POLL: Duration = Duration::from_millis(500);
@@ -42,6 +43,7 @@ pub(super) struct RemoteRead {
     pub(super) leader: Leader,
     pub(super) offset: Offset,
     pub(super) max_bytes: u32,
+    pub(super) is_committed_only: bool,
     pub(super) wait_until: Instant,
     pub(super) reply: oneshot::Sender<Result<Fetched, EngineError>>,
 }
@@ -52,7 +54,18 @@ pub(in crate::engine) struct Fetched {
     /// Whole record batches.
     pub(in crate::engine) records: Bytes,
     pub(in crate::engine) high_watermark: Offset,
+    pub(in crate::engine) last_stable: Offset,
     pub(in crate::engine) log_start: Offset,
+    /// Empty unless only committed records were asked for.
+    pub(in crate::engine) aborted: AbortedTransactions,
+}
+
+impl RemoteRead {
+    /// Whether the leader had records for this read.
+    fn has_records_in(&self, fetched: &Fetched) -> bool {
+        let end = if self.is_committed_only { fetched.last_stable } else { fetched.high_watermark };
+        end > self.offset
+    }
 }
 
 /// A read and its result.
@@ -135,7 +148,7 @@ impl ReadQueue {
                 Err(error) => Err(error.clone()),
             };
             match result.as_ref().ok().filter(|fetched| fetched.records.is_empty()) {
-                Some(empty) if has_records && empty.high_watermark > read.offset => {
+                Some(empty) if has_records && read.has_records_in(empty) => {
                     left_out.push(read);
                 }
                 Some(_) if now < read.wait_until => self.waiting.push_back(read),
@@ -177,6 +190,7 @@ impl InFlightFetch {
         FetchRequest::default()
             .with_max_wait_ms(i32::try_from(self.wait.as_micros().div_ceil(1_000)).unwrap_or(0))
             .with_min_bytes(1)
+            .with_isolation_level(self.reads.iter().any(|read| read.is_committed_only).into())
             .with_max_bytes(limit(largest))
             .with_session_epoch(-1)
             .with_topics(topics)
@@ -207,11 +221,15 @@ fn fetched(data: &PartitionData) -> Result<Fetched, EngineError> {
         Some(error) => return Err(error.into()),
         None => {}
     }
+    let aborted = data.aborted_transactions.iter().flatten();
+    let aborted = aborted.map(|it| (Offset(it.first_offset), ProducerId(it.producer_id.0)));
     Ok(Fetched {
         // A copy, so that one slow reader does not keep the whole response in memory.
         records: Bytes::copy_from_slice(&records[..batches.position()]),
         high_watermark: Offset(data.high_watermark),
+        last_stable: Offset(data.last_stable_offset),
         log_start: Offset(data.log_start_offset),
+        aborted: AbortedTransactions::new(aborted.collect()),
     })
 }
 

@@ -25,6 +25,7 @@ impl Fixture {
             leader: Leader { broker: BrokerId(2), epoch: LeaderEpoch(0), is_local: false },
             offset: Offset(offset),
             max_bytes: 1 << 20,
+            is_committed_only: false,
             wait_until: self.now + wait,
             reply,
         });
