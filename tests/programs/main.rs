@@ -6,6 +6,8 @@ mod released_program;
 
 #[path = "../../examples/deduplicate.rs"]
 mod deduplicate;
+#[path = "../../examples/exactly_once.rs"]
+mod exactly_once;
 #[path = "../../examples/log_collection.rs"]
 mod log_collection;
 #[path = "../../examples/orders_service.rs"]
