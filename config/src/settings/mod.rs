@@ -155,6 +155,8 @@ settings! {
         socket_receive_buffer_bytes: i32 = "socket.receive.buffer.bytes",
         socket_request_max_bytes: i32 = "socket.request.max.bytes",
         socket_send_buffer_bytes: i32 = "socket.send.buffer.bytes",
+        transaction_abort_timed_out_transaction_cleanup_interval_ms: i32 =
+            "transaction.abort.timed.out.transaction.cleanup.interval.ms",
         transaction_max_timeout_ms: i32 = "transaction.max.timeout.ms",
         transaction_partition_verification_enable: bool =
             "transaction.partition.verification.enable",

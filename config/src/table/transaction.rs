@@ -5,6 +5,15 @@ use crate::definition::{Definition, Kind, key};
 pub(super) static KEYS: &[&[Definition]] = &[
     &[
         key(
+            "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+            Kind::Int,
+            "How often a leader looks for hanging transactions, at most every 10 seconds. Other \
+             transactions are aborted when their own timeout ends.",
+        )
+        .default("10000")
+        .at_least(1)
+        .low(),
+        key(
             "transaction.max.timeout.ms",
             Kind::Int,
             "Upper limit on the timeout that a transaction may request.",
@@ -95,17 +104,6 @@ pub(super) static KEYS: &[&[Definition]] = &[
         .default("20")
         .at_least(1)
         .high(),
-    ),
-    noted!(
-        "no effect; each transaction is aborted when its own timeout ends.",
-        key(
-            "transaction.abort.timed.out.transaction.cleanup.interval.ms",
-            Kind::Int,
-            "How often timed-out transactions are aborted.",
-        )
-        .default("10000")
-        .at_least(1)
-        .low(),
     ),
     noted!(
         "no effect yet; two-phase commit (KIP-939) is not supported.",

@@ -22,9 +22,10 @@ use super::{TransactionHost, TransactionsHandle};
 use crate::controller::CONTROL_CORE;
 use crate::partition::messages::DescribeProducers;
 
-/// The pause between two sweeps. Only transactions that were open during all of it are checked: it
-/// is longer than the lease of a replaced coordinator, which knows nothing of newer transactions.
-const INTERVAL: Duration = Duration::from_secs(10);
+/// The shortest pause between two sweeps. Only transactions that were open during all of it are
+/// checked: it is longer than the lease of a replaced coordinator, which knows nothing of newer
+/// transactions.
+const MIN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The most producers that one request to the coordinators asks about.
 const PRODUCERS_PER_LOOKUP: usize = 1_000;
@@ -79,9 +80,12 @@ impl TransactionSweeper {
                 self.unstable.insert(partition, end);
             }
         }
+        let interval_ms =
+            host.dynamic.load().transaction_abort_timed_out_transaction_cleanup_interval_ms;
+        let interval = Duration::from_millis(u64::try_from(interval_ms).unwrap_or(0));
         let checked = check(self.transactions.clone(), stalled).into_actor(self);
-        ctx.spawn(checked.map(|(), _, ctx| {
-            run_later(ctx, INTERVAL, Self::sweep);
+        ctx.spawn(checked.map(move |(), _, ctx| {
+            run_later(ctx, interval.max(MIN_INTERVAL), Self::sweep);
         }));
     }
 }
