@@ -1,7 +1,7 @@
 //! `ottla groups`: summarises consumer groups and their lag. Given a group name or an action, it
-//! behaves as `ottla consumer-groups`, except that lag counts to the last stable offset.
+//! behaves as `ottla consumer-groups`.
 
-use crate::kafka::consumer_groups::{self, LagColumn};
+use crate::kafka::consumer_groups;
 use crate::kit::{Added, Out, ParsedArgs, Spec, Stop, Tool, exception};
 
 /// The definition of `ottla groups`.
@@ -42,7 +42,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         return Err(given.usage(&why));
     }
     match consumer_groups::has_action(given) {
-        true => consumer_groups::run_with(given, LagColumn::ToLastStableOffset, out),
+        true => consumer_groups::run(given, out),
         false => consumer_groups::summarise(given, out),
     }
 }

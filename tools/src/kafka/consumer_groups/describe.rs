@@ -8,7 +8,7 @@ use ottla_wire::base::{Offset, TopicPartition};
 use serde_json::{Value, json};
 
 use super::print::{self, OffsetRow};
-use super::{ActionError, LagColumn, error, selected_groups, topics};
+use super::{ActionError, error, selected_groups, topics};
 use crate::kit::lag::{GroupPosition, Logs, stable_offsets};
 use crate::kit::{Out, ParsedArgs, exception};
 
@@ -16,7 +16,6 @@ use crate::kit::{Out, ParsedArgs, exception};
 pub(super) async fn describe(
     given: &ParsedArgs,
     admin: &Admin,
-    lag: LagColumn,
     out: &mut Out,
 ) -> Result<(), ActionError> {
     let output = given.output()?;
@@ -56,7 +55,8 @@ pub(super) async fn describe(
     let mut tables = Vec::new();
     for group in &groups {
         let mut rows = rows(admin, group).await?;
-        if lag == LagColumn::ToLastStableOffset {
+        // Under the name of Kafka's script, the column stays Kafka's.
+        if given.is_native() && rows.iter().any(|row| row.lag > Some(0)) {
             measure_lag(admin, &mut rows).await.map_err(|error| ActionError::of(&error))?;
         }
         tables.push((group, rows));
@@ -123,7 +123,7 @@ async fn rows(admin: &Admin, group: &GroupDescription) -> Result<Vec<OffsetRow>,
     Ok(arranged(group, &committed, &ends))
 }
 
-/// Replaces the lag in `rows` with the lag to the last stable offset.
+/// Replaces each positive lag in `rows` with the lag to the last stable offset.
 async fn measure_lag(admin: &Admin, rows: &mut [OffsetRow]) -> Result<(), ClientError> {
     let ends = rows.iter().filter_map(|row| Some((row.partition.clone(), Offset(row.end?))));
     let ends: BTreeMap<_, _> = ends.collect();
@@ -135,7 +135,9 @@ async fn measure_lag(admin: &Admin, rows: &mut [OffsetRow]) -> Result<(), Client
     let stable_ends = stable_offsets(admin, ends.keys()).await?;
     let logs = Logs::read(admin, positions.iter(), stable_ends, &ends).await?;
     for (row, position) in rows.iter_mut().zip(&positions) {
-        row.lag = row.lag.and(logs.lag(position).value());
+        if row.lag > Some(0) {
+            row.lag = logs.lag(position).value();
+        }
     }
     Ok(())
 }

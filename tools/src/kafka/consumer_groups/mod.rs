@@ -60,26 +60,13 @@ impl From<Stop> for ActionError {
     }
 }
 
-/// What the LAG column of `--describe` shows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LagColumn {
-    /// The high watermark minus the committed offset, as in Kafka's tool.
-    ToHighWatermark,
-    /// The lag as the metrics and Ottla's own commands define it.
-    ToLastStableOffset,
-}
-
-fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
-    run_with(given, LagColumn::ToHighWatermark, out)
-}
-
 /// Runs the requested action.
-pub(crate) fn run_with(given: &ParsedArgs, lag: LagColumn, out: &mut Out) -> Result<(), Stop> {
+pub(crate) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     options::check(given)?;
     if let Some(regex) = given.value("validate-regex")? {
         return out.line(options::validate_regex(regex));
     }
-    let done = block_on(act(given, lag, out));
+    let done = block_on(act(given, out));
     report_outcome(done, given, out)
 }
 
@@ -115,7 +102,7 @@ fn admin(given: &ParsedArgs, numbers: &options::Numbers) -> Result<Admin, Stop> 
     Ok(Admin::start(config)?)
 }
 
-async fn act(given: &ParsedArgs, lag: LagColumn, out: &mut Out) -> Result<(), ActionError> {
+async fn act(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
     let numbers = options::Numbers::read(given)?;
     let admin = admin(given, &numbers)?;
     if given.has("list") || given.has("describe") {
@@ -124,7 +111,7 @@ async fn act(given: &ParsedArgs, lag: LagColumn, out: &mut Out) -> Result<(), Ac
     if given.has("list") {
         listing::list(given, &admin, out).await
     } else if given.has("describe") {
-        describe::describe(given, &admin, lag, out).await
+        describe::describe(given, &admin, out).await
     } else if given.has("delete") {
         delete::groups(given, &admin, out).await
     } else if given.has("reset-offsets") {
