@@ -98,8 +98,27 @@ groups:
           summary: "{{ $labels.dir }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} free"
           description: Lower the retention, delete records, or enlarge the disk.
 
+      - alert: OttlaLogCleanerStuck
+        expr: >-
+          sum by (job, instance) (kafka_log_logcleanermanager_uncleanable_partitions_count{job=~"ottla.*"}) > 0
+          or on (job, instance) ottla_log_cleaner_stalled_seconds{job=~"ottla.*"} > 300
+          or on (job, instance) ottla_log_cleaner_running{job=~"ottla.*"} == 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} does not compact some of its logs"
+          description: They grow until the disk is full. `ottla doctor` names the partitions and the cause.
+
   - name: ottla-consumers
     rules:
+      - alert: OttlaHangingTransaction
+        expr: sum by (job) (kafka_server_replicamanager_partitionswithlatetransactionscount{job=~"ottla.*"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "An overdue transaction blocks read_committed consumers in {{ $value }} partitions of {{ $labels.job }}"
+          description: Their lag does not show this. `ottla transactions` explains it, and says how to abort it.
+
       - alert: OttlaConsumerLag
         expr: max by (job, group) (kafka_consumergroup_group_max_lag_seconds{job=~"ottla.*"}) > 600
         for: 5m

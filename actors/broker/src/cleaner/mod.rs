@@ -5,6 +5,7 @@
 //! and swaps its results in. So truncation, deletion and shutdown never wait for a pass: they make
 //! its snapshot stale, and it ends at its next step.
 
+mod report;
 mod settings;
 mod survey;
 mod task;
@@ -20,6 +21,7 @@ use ottla_log::compaction::{Outcome, Scheduler, SchedulerOutput};
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, now, run_later};
 use ottla_wire::base::TopicPartition;
+pub use report::{CleanerReport, ReportedFailure};
 pub use view::{CleanerHandle, CleanerView, Uncleanable};
 
 use self::survey::LogLocation;
@@ -69,7 +71,6 @@ impl Actor for CleanerActor {
 impl CleanerActor {
     fn tick(&mut self, ctx: &mut Context<Self>) {
         let (rules, mut out) = (self.handles.scheduler_rules(), Vec::new());
-        self.handles.shared.set_paused(self.handles.pause_reason());
         self.scheduler.on_time(now(), rules, &mut out);
         self.execute(out, ctx);
         run_later(ctx, Duration::from_millis(rules.backoff_ms.min(MAX_SLEEP_MS)), Self::tick);

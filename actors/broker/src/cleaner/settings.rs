@@ -16,7 +16,7 @@ const MIN_CHUNK_BYTES: usize = 512;
 
 impl CleanerHandles {
     /// Why no pass may run.
-    pub(super) fn pause_reason(&self) -> Option<&'static str> {
+    pub(crate) fn pause_reason(&self) -> Option<&'static str> {
         let settings = self.settings.load();
         if !settings.log_cleaner_enable {
             Some("log.cleaner.enable is false")

@@ -28,8 +28,6 @@ pub struct CleanerView {
     pub stalled_for: Duration,
     /// The logs that are being compacted.
     pub current: Vec<TopicPartition>,
-    /// Why the cleaner does not run.
-    pub paused: Option<&'static str>,
     /// The logs whose last pass failed.
     pub uncleanable: Vec<Uncleanable>,
     /// The completed passes since the broker started.
@@ -106,10 +104,6 @@ impl CleanerHandle {
             uncleanable: shared.failed.values().cloned().collect(),
             ..shared.view.clone()
         }
-    }
-
-    pub(super) fn set_paused(&self, reason: Option<&'static str>) {
-        self.0.lock().view.paused = reason;
     }
 
     pub(super) fn set_summary(&self, summary: Summary) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ottla_coordinator::group::GroupView;
 use ottla_metadata::{MetadataImage, is_internal_topic};
-use ottla_runtime::{ActorFailure, HistogramTotals, KindView, ask};
+use ottla_runtime::{ActorFailure, HistogramTotals, KindView, ask, now};
 use ottla_wire::base::{BrokerId, HashMap, HashSet, Offset, TopicName, TopicPartition};
 use tokio::time::Instant;
 
@@ -17,13 +17,19 @@ use super::lag::{GroupLag, Lags};
 use super::process::Process;
 use super::replication::{ClusterView, PartitionState, QuorumView};
 use super::{Monitored, Phase, health};
+use crate::cleaner::CleanerView;
 use crate::controller::EventTotals;
 use crate::node::Node;
 use crate::partition::{PartitionView, Totals};
 use crate::storage::{ListLogs, LogSize};
+use crate::transaction::TransactionsView;
 
 /// The timeout for actor queries; late results are omitted.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a transaction may outlast `transaction.max.timeout.ms` before it counts as late, as in
+/// Kafka. A shorter maximum is doubled instead.
+const LATE_TRANSACTION_GRACE_MS: i64 = 5 * 60_000;
 
 /// The data for one metrics page.
 #[derive(Debug)]
@@ -67,6 +73,11 @@ pub(super) struct Broker {
     /// The minimum consumer lag, in records, that gets a per-partition series; the topic's sum
     /// includes smaller lags too.
     pub(super) min_lag: i64,
+    pub(super) transactions: TransactionsView,
+    /// How long the oldest open transaction of a partition led here has held it back, in seconds.
+    pub(super) longest_hold: f64,
+    pub(super) cleaner: CleanerView,
+    pub(super) is_cleaner_paused: bool,
     pub(super) dirs: Vec<DirView>,
     pub(super) requests: Vec<(kafka_protocol::messages::ApiKey, HistogramTotals)>,
     pub(super) errors: Vec<((i16, i16), u64)>,
@@ -84,6 +95,14 @@ pub(super) struct Broker {
     pub(super) idle: f64,
     /// Per actor kind, the highest response latency during this scrape, in seconds.
     pub(super) actor_latencies: Vec<(&'static str, f64)>,
+}
+
+impl Broker {
+    /// The number of partitions that have this problem.
+    pub(super) fn count(&self, problem: PartitionProblem) -> usize {
+        let counts = PartitionProblem::ALL.iter().zip(self.problem_counts);
+        counts.filter(|(kind, _)| **kind == problem).map(|(_, count)| count).sum()
+    }
 }
 
 /// This broker's share of a topic.
@@ -116,11 +135,18 @@ pub(super) enum PartitionProblem {
     UnderMinIsr,
     /// Not every replica is in the ISR.
     UnderReplicated,
+    /// A transaction has been open for longer than any timeout allows.
+    LateTransaction,
 }
 
 impl PartitionProblem {
-    pub(super) const ALL: [Self; 4] =
-        [Self::NoLeader, Self::Failed, Self::UnderMinIsr, Self::UnderReplicated];
+    pub(super) const ALL: [Self; 5] = [
+        Self::NoLeader,
+        Self::Failed,
+        Self::UnderMinIsr,
+        Self::UnderReplicated,
+        Self::LateTransaction,
+    ];
 
     /// The problems that a partition's replication state shows.
     fn of(state: &PartitionState) -> impl Iterator<Item = (TopicPartition, Self)> + '_ {
@@ -139,6 +165,7 @@ impl PartitionProblem {
             Self::Failed => "given up",
             Self::UnderMinIsr => "under min isr",
             Self::UnderReplicated => "under replicated",
+            Self::LateTransaction => "late transaction",
         }
     }
 }
@@ -210,14 +237,11 @@ async fn snapshot_broker(monitored: &Monitored, node: &Node, state: &mut ScrapeS
     let groups = if is_current { groups } else { Vec::new() };
     let lags = state.lags.of(node, &groups, &led_views).await;
     let partitions = hosted.lines(views, limit);
-    let least_lag = min_lag(&lags, limit);
-    let Hosted { topics, mut problems, mut states, count, .. } = hosted;
+    let Hosted { topics, mut problems, mut states, count, longest_hold_ms, .. } = hosted;
     let (led, at_min_isr) = (states.len(), states.iter().filter(|it| it.is_at_min_isr).count());
     states.retain(|_| is_current);
     states.extend(cluster.iter().flat_map(|cluster| cluster.offline.iter().cloned()));
     problems.extend(states.iter().flat_map(PartitionProblem::of));
-    let mut topics: Vec<_> = topics.into_iter().collect();
-    topics.sort_unstable_by(|one, other| one.0.cmp(&other.0));
     let problem_counts = PartitionProblem::ALL
         .map(|kind| problems.iter().filter(|(_, trouble)| *trouble == kind).count());
     problems.sort_unstable_by(|one, other| (one.1, &one.0).cmp(&(other.1, &other.0)));
@@ -235,15 +259,19 @@ async fn snapshot_broker(monitored: &Monitored, node: &Node, state: &mut ScrapeS
         events: node.controller.event_counts.totals(),
         hosted: count,
         led,
-        topics,
+        topics: BTreeMap::from_iter(topics).into_iter().collect(),
         states: listed_states(states, &partitions, limit.max(MIN_LISTED_PROBLEMS)),
         at_min_isr,
         partitions,
         problems,
         problem_counts,
         groups,
+        min_lag: min_lag(&lags, limit),
         lags,
-        min_lag: least_lag,
+        transactions: node.transactions.view(),
+        longest_hold: longest_hold_ms as f64 / 1e3,
+        cleaner: node.cleaner.view(),
+        is_cleaner_paused: node.cleaner_handles().pause_reason().is_some(),
         dirs,
         requests: counts.map_or_else(Vec::new, |counts| counts.times()),
         errors: counts.map_or_else(Vec::new, |counts| counts.errors()),
@@ -346,6 +374,7 @@ struct Hosted<'a> {
     /// The state of each partition that this broker leads.
     states: Vec<PartitionState>,
     count: usize,
+    longest_hold_ms: i64,
 }
 
 impl<'a> Hosted<'a> {
@@ -353,7 +382,16 @@ impl<'a> Hosted<'a> {
         let view = |totals| TopicView { totals, ..TopicView::default() };
         let topics = totals.into_iter().map(|(topic, totals)| (topic, view(totals))).collect();
         let (logs, problems) = (Vec::new(), Vec::new());
-        Self { node, image, topics, logs, problems, states: Vec::new(), count: 0 }
+        Self {
+            node,
+            image,
+            topics,
+            logs,
+            problems,
+            states: Vec::new(),
+            count: 0,
+            longest_hold_ms: 0,
+        }
     }
 
     fn add_log(&mut self, log: LogSize) {
@@ -373,6 +411,14 @@ impl<'a> Hosted<'a> {
         let known = self.image.partition(&partition.topic, partition.partition);
         let Some(known) = known.filter(|it| it.leader == self.node.broker_id) else { return false };
         self.states.push(PartitionState::new(partition.clone(), known, view.min_isr));
+        if let Some(since_ms) = view.oldest_open_transaction_ms {
+            let held_ms = now().wall_ms.saturating_sub(since_ms);
+            self.longest_hold_ms = self.longest_hold_ms.max(held_ms);
+            let timeout_ms = i64::from(self.node.settings.transaction_max_timeout_ms);
+            if held_ms > timeout_ms + timeout_ms.min(LATE_TRANSACTION_GRACE_MS) {
+                self.problems.push((partition.clone(), PartitionProblem::LateTransaction));
+            }
+        }
         if let Some(topic) = self.topics.get_mut(&partition.topic) {
             topic.records += (view.high_watermark.0 - view.log_start.0).max(0);
         }

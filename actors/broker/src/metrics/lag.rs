@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ottla_coordinator::group::{GroupId, GroupView, Lag, LagOffsets};
-use ottla_log::partition::{Isolation, PartitionError, ReadRequest};
+use ottla_coordinator::group::{Aborted, GroupId, GroupView, Lag, LagOffsets, Scan};
+use ottla_log::partition::{Isolation, ReadRequest};
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{ReplyPort, now};
 use ottla_wire::base::{HashMap, HashSet, Offset, TopicPartition};
@@ -17,10 +17,19 @@ use crate::node::Node;
 use crate::partition::PartitionView;
 use crate::partition::messages::Read;
 
-/// The maximum number of timestamp lookups per scrape; the rest are left for the next one.
-const MAX_LOOKUPS: usize = 500;
-/// The timeout for timestamp lookups in local partitions.
-const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// The maximum number of scans that one scrape advances; the rest are left for the next one.
+const MAX_SCANS: usize = 500;
+/// The bytes that a scan reads in each of a scrape's rounds. Most scans end at their first batch.
+const ROUND_BYTES: [u32; 4] = [64 << 10, 1 << 20, 1 << 20, 1 << 20];
+/// The maximum number of batch headers that a scan reads from a local file in one round.
+const MAX_HEADERS: usize = 1_000;
+/// The timeout for each round of scans in local partitions.
+const ROUND_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A partition and an offset in it.
+type Position = (TopicPartition, Offset);
+/// An offset for each partition.
+type Offsets = HashMap<TopicPartition, Offset>;
 
 /// The lag of one group in one partition.
 #[derive(Clone, Debug)]
@@ -35,8 +44,8 @@ pub(super) struct GroupLag {
 }
 
 impl GroupLag {
-    /// The position of the oldest unconsumed record, if there is known to be one.
-    fn position(&self) -> Option<(TopicPartition, Offset)> {
+    /// The committed position, if the group is behind.
+    fn position(&self) -> Option<Position> {
         let committed = self.committed.filter(|_| self.lag.records > 0)?;
         Some((self.partition.clone(), committed))
     }
@@ -63,13 +72,12 @@ fn partitions_of(group: &GroupView, image: &MetadataImage) -> Vec<GroupLag> {
     lags
 }
 
-/// What the consumer lag calculation keeps between scrapes: record timestamps and connections to
+/// What the consumer lag calculation keeps between scrapes: its scans and connections to
 /// other brokers.
 #[derive(Default)]
 pub(super) struct Lags {
-    /// The timestamps of the records at the committed offsets, in milliseconds since the Unix
-    /// epoch.
-    written: HashMap<(TopicPartition, Offset), i64>,
+    /// The search for the oldest unconsumed record, for each committed position that is behind.
+    scans: HashMap<Position, Scan>,
     remote: Remote,
 }
 
@@ -87,14 +95,14 @@ impl Lags {
         let (mut starts, mut ends) = (HashMap::default(), HashMap::default());
         for view in led.iter().filter(|view| !view.offline) {
             starts.insert(view.partition.clone(), view.log_start);
-            ends.insert(view.partition.clone(), view.high_watermark);
+            ends.insert(view.partition.clone(), view.last_stable_offset);
         }
         let led: HashSet<TopicPartition> = ends.keys().cloned().collect();
         let remote = || lags.iter().filter(|lag| !led.contains(&lag.partition));
         let wanted = remote().map(|lag| lag.partition.clone()).collect();
         ends.extend(self.remote.offsets(node, wanted, LATEST).await);
         let needs_start = |lag: &&GroupLag| {
-            lag.committed.is_none() && ends.get(&lag.partition).is_some_and(|end| end.0 > 0)
+            ends.get(&lag.partition).is_some_and(|end| *end > lag.committed.unwrap_or_default())
         };
         let wanted = remote().filter(needs_start).map(|lag| lag.partition.clone()).collect();
         starts.extend(self.remote.offsets(node, wanted, EARLIEST).await);
@@ -102,72 +110,116 @@ impl Lags {
             let [start, end] = [&starts, &ends].map(|all| all.get(&one.partition).copied());
             one.lag = Lag::of(LagOffsets { committed: one.committed, start, end });
         }
-        self.find_times(node, &lags, &led).await;
+        let open = self.resume_scans(&lags, &starts, &ends);
+        self.advance_scans(node, open, &led, &ends).await;
         let now_ms = now().wall_ms;
         for one in &mut lags {
-            let written_ms = one.position().and_then(|position| self.written.get(&position));
+            let scan = one.position().and_then(|position| self.scans.get(&position));
+            if let Some(scan) = scan {
+                let (start, end) = (Some(scan.next), ends.get(&one.partition).copied());
+                one.lag = Lag::of(LagOffsets { committed: one.committed, start, end });
+            }
+            let written_ms = scan.and_then(|scan| written(&scan.found?));
             let age = written_ms.map(|at| (now_ms - at).max(0) as f64 / 1e3);
             one.seconds = if one.lag.value() == Some(0) { Some(0.0) } else { age };
         }
         lags
     }
 
-    /// Looks up the timestamps of the records at the committed offsets, largest lag first. Cached
-    /// timestamps are not looked up again.
-    async fn find_times(&mut self, node: &Node, lags: &[GroupLag], led: &HashSet<TopicPartition>) {
-        let mut behind: Vec<_> = lags.iter().filter(|one| one.lag.records > 0).collect();
-        behind.sort_unstable_by_key(|one| std::cmp::Reverse(one.lag.records));
-        let wanted: Vec<_> = behind.into_iter().filter_map(GroupLag::position).collect();
-        let mut before = std::mem::take(&mut self.written);
-        let (mut here, mut elsewhere) = (BTreeSet::new(), BTreeSet::new());
-        for position in wanted {
-            if let Some(at) = before.remove(&position) {
-                self.written.insert(position, at);
-            } else if !self.written.contains_key(&position)
-                && here.len() + elsewhere.len() < MAX_LOOKUPS
-            {
-                let positions = if led.contains(&position.0) { &mut here } else { &mut elsewhere };
-                positions.insert(position);
+    /// Keeps one scan for each position that is behind, and returns those to advance in this
+    /// scrape. Scans that an earlier scrape left open come first, so that the ever new positions of
+    /// busy groups cannot starve them; then the largest lags.
+    fn resume_scans(
+        &mut self,
+        lags: &[GroupLag],
+        starts: &Offsets,
+        ends: &Offsets,
+    ) -> Vec<Position> {
+        let before = std::mem::take(&mut self.scans);
+        let mut open = Vec::new();
+        for one in lags {
+            let Some(position) = one.position() else { continue };
+            let from = position.1.max(starts.get(&one.partition).copied().unwrap_or_default());
+            let known = before.get(&position).filter(|scan| scan.next >= from);
+            let scan = known.copied().unwrap_or(Scan::at(from));
+            let is_open = ends.get(&one.partition).is_some_and(|end| scan.is_open(*end));
+            if self.scans.insert(position.clone(), scan).is_none() && is_open {
+                open.push((known.is_none(), std::cmp::Reverse(one.lag.records), position));
             }
         }
-        let here = here.into_iter().map(|position| async move {
-            let at = timestamp_at(node, &position.0, position.1).await?;
-            Some((position, at))
-        });
-        let found = tokio::time::timeout(LOOKUP_TIMEOUT, join_all(here)).await.unwrap_or_default();
-        self.written.extend(found.into_iter().flatten());
-        self.written.extend(self.remote.written(node, elsewhere).await);
+        open.sort_unstable();
+        open.into_iter().take(MAX_SCANS).map(|(.., position)| position).collect()
+    }
+
+    /// Advances the scans at `open` for a few rounds. `led` are the partitions led here.
+    async fn advance_scans(
+        &mut self,
+        node: &Node,
+        mut open: Vec<Position>,
+        led: &HashSet<TopicPartition>,
+        ends: &Offsets,
+    ) {
+        for max_bytes in ROUND_BYTES {
+            let scans = open.iter().filter_map(|at| Some((at.clone(), *self.scans.get(at)?)));
+            let (here, elsewhere): (Vec<_>, Vec<_>) =
+                scans.partition(|(at, _)| led.contains(&at.0));
+            let here = here.into_iter().map(|(position, scan)| async move {
+                let advanced = advance_locally(node, &position.0, scan, max_bytes);
+                let scan = tokio::time::timeout(ROUND_TIMEOUT, advanced).await.ok()??;
+                Some((position, scan))
+            });
+            let mut advanced: Vec<_> = join_all(here).await.into_iter().flatten().collect();
+            let from = elsewhere.iter().map(|(position, scan)| (position.0.clone(), scan.next));
+            let read = self.remote.read(node, from.collect(), max_bytes).await;
+            for (position, mut scan) in elsewhere {
+                if let Some(read) = read.get(&position.0).filter(|read| read.from == scan.next) {
+                    scan.advance_over(&read.batches, &read.aborted);
+                    advanced.push((position, scan));
+                }
+            }
+            if advanced.is_empty() {
+                break;
+            }
+            self.scans.extend(advanced);
+            open.retain(|at| {
+                self.scans.get(at).zip(ends.get(&at.0)).is_some_and(|(it, end)| it.is_open(*end))
+            });
+        }
     }
 }
 
-/// Returns the timestamp of the record at `offset`, or of the first retained record after it.
-async fn timestamp_at(node: &Node, partition: &TopicPartition, offset: Offset) -> Option<i64> {
-    let read = |fetch_offset| {
-        let (reply, response) = ReplyPort::oneshot();
-        let request = ReadRequest::at(fetch_offset, Isolation::ReadUncommitted);
-        // `max_bytes: 1` is enough, because a read always returns the first batch whole.
-        node.partitions
-            .send(partition, Read { request, max_bytes: 1, allows_follower: false, reply });
-        response
-    };
-    let found = match read(offset).await {
-        Err(PartitionError::OffsetOutOfRange { log_start, .. }) if log_start > offset => {
-            read(log_start).await
-        }
-        found => found,
-    };
-    let records = found.ok()?.records?;
-    let mut header = [0; BatchHeader::SIZE];
-    records.file.read_at(&mut header, records.position).ok()?;
-    written(&header)
+/// Advances a scan over the next `max_bytes` of a partition that this broker leads.
+async fn advance_locally(
+    node: &Node,
+    partition: &TopicPartition,
+    mut scan: Scan,
+    max_bytes: u32,
+) -> Option<Scan> {
+    let (reply, response) = ReplyPort::oneshot();
+    let request = ReadRequest::at(scan.next, Isolation::ReadCommitted);
+    node.partitions.send(partition, Read { request, max_bytes, allows_follower: false, reply });
+    let read = response.await.ok()?;
+    let records = read.records?;
+    let (mut position, end) = (records.position, records.position + u64::from(records.length));
+    let headers = std::iter::from_fn(|| {
+        let mut bytes = [0; BatchHeader::SIZE];
+        records.file.read_at(&mut bytes, Some(position).filter(|at| *at < end)?).ok()?;
+        let header = BatchHeader::parse(&bytes).ok()?;
+        position += header.size_in_bytes() as u64;
+        Some(header)
+    });
+    let aborted = read.aborted.iter();
+    let aborted =
+        aborted.map(|it| Aborted { first_offset: it.first_offset, producer_id: it.producer_id });
+    scan.advance(headers.take(MAX_HEADERS), &aborted.collect::<Vec<_>>());
+    Some(scan)
 }
 
 /// Returns the timestamp of the first record of a batch.
-pub(super) fn written(batch: &[u8]) -> Option<i64> {
-    let header = BatchHeader::parse(batch).ok()?;
-    let at = match header.timestamp_type() {
-        TimestampType::CreateTime => header.base_timestamp,
-        TimestampType::LogAppendTime => header.max_timestamp,
-    };
+fn written(header: &BatchHeader) -> Option<i64> {
+    // In a batch with a delete horizon, that takes the place of the first timestamp.
+    let has_first = header.timestamp_type() == TimestampType::CreateTime
+        && header.delete_horizon_ms().is_none();
+    let at = if has_first { header.base_timestamp } else { header.max_timestamp };
     (at >= 0).then_some(at)
 }

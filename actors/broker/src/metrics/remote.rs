@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{
@@ -11,9 +12,9 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Request, StrBytes, VersionRange};
 use ottla_client::ClientError;
-use ottla_wire::base::{BrokerId, Offset, TopicPartition};
+use ottla_coordinator::group::Aborted;
+use ottla_wire::base::{BrokerId, Offset, ProducerId, TopicPartition};
 
-use super::lag::written;
 use crate::interbroker::Pool;
 use crate::node::Node;
 
@@ -21,15 +22,23 @@ use crate::node::Node;
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum record bytes per fetch response; only the batch headers are needed.
 const MAX_BYTES: i32 = 4 << 20;
-/// The per-partition fetch limit. A larger batch is returned only if it is first in its response.
-const BATCH_BYTES: i32 = 64 << 10;
+/// The isolation level of all requests.
+const READ_COMMITTED: i8 = 1;
 /// The API version ranges that identify topics by name.
 const LIST_OFFSETS: VersionRange = VersionRange { min: 4, max: 7 };
 const FETCH: VersionRange = VersionRange { min: 4, max: 12 };
-/// The ListOffsets timestamp that requests the high watermark.
+/// The ListOffsets timestamp that requests the last stable offset.
 pub(super) const LATEST: i64 = -1;
 /// The ListOffsets timestamp that requests the log start offset.
 pub(super) const EARLIEST: i64 = -2;
+
+/// What a `read_committed` fetch returned for one partition.
+pub(super) struct Fetched {
+    /// The fetch offset.
+    pub(super) from: Offset,
+    pub(super) batches: Bytes,
+    pub(super) aborted: Vec<Aborted>,
+}
 
 /// Connections to the other brokers, reused between scrapes.
 #[derive(Default)]
@@ -56,6 +65,7 @@ impl Remote {
             });
             let request = ListOffsetsRequest::default()
                 .with_replica_id(WireId(-1))
+                .with_isolation_level(READ_COMMITTED)
                 .with_topics(topics.collect());
             let Ok(response) = self.call(node, leader, LIST_OFFSETS, &request).await else {
                 continue;
@@ -71,25 +81,28 @@ impl Remote {
         found
     }
 
-    /// Returns the timestamps of the records at these offsets, for those whose leaders respond.
-    pub(super) async fn written(
+    /// Reads up to `max_bytes` of each partition whose leader responds. A larger batch is returned
+    /// only if it is first in its response.
+    pub(super) async fn read(
         &mut self,
         node: &Node,
-        wanted: BTreeSet<(TopicPartition, Offset)>,
-    ) -> Vec<((TopicPartition, Offset), i64)> {
-        let mut found = Vec::new();
+        wanted: BTreeMap<TopicPartition, Offset>,
+        max_bytes: u32,
+    ) -> BTreeMap<TopicPartition, Fetched> {
+        let mut found = BTreeMap::new();
         for (leader, wanted) in by_leader(node, wanted.into_iter()) {
             let topics = topics(&wanted, |index, offset| {
                 FetchPartition::default()
                     .with_partition(index)
                     .with_fetch_offset(offset.0)
-                    .with_partition_max_bytes(BATCH_BYTES)
+                    .with_partition_max_bytes(max_bytes.cast_signed())
             });
             let topics = topics.into_iter().map(|(name, partitions)| {
                 FetchTopic::default().with_topic(name).with_partitions(partitions)
             });
             let request = FetchRequest::default()
                 .with_replica_id(WireId(-1))
+                .with_isolation_level(READ_COMMITTED)
                 .with_max_bytes(MAX_BYTES)
                 .with_session_epoch(-1)
                 .with_topics(topics.collect());
@@ -97,10 +110,13 @@ impl Remote {
             for topic in &response.responses {
                 for data in &topic.partitions {
                     let partition = TopicPartition::new(topic.topic.as_str(), data.partition_index);
-                    let at = data.records.as_deref().and_then(written);
-                    if let (Some(at), Some(offset)) = (at, wanted.get(&partition)) {
-                        found.push(((partition, *offset), at));
-                    }
+                    let Some(from) = wanted.get(&partition).copied() else { continue };
+                    let aborted = data.aborted_transactions.iter().flatten().map(|it| Aborted {
+                        first_offset: Offset(it.first_offset),
+                        producer_id: ProducerId(it.producer_id.0),
+                    });
+                    let batches = data.records.clone().unwrap_or_default();
+                    found.insert(partition, Fetched { from, batches, aborted: aborted.collect() });
                 }
             }
         }

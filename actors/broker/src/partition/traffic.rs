@@ -148,10 +148,8 @@ pub(crate) struct PartitionView {
     pub(crate) partition: TopicPartition,
     pub(crate) log_start: Offset,
     pub(crate) high_watermark: Offset,
-    #[expect(dead_code, reason = "read by the metrics page")]
     pub(crate) last_stable_offset: Offset,
     /// The wall-clock time since which the oldest open transaction has been the oldest.
-    #[expect(dead_code, reason = "read by the metrics page")]
     pub(crate) oldest_open_transaction_ms: Option<i64>,
     /// The minimum ISR size for writes with acks=all.
     pub(crate) min_isr: usize,

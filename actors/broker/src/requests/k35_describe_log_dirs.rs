@@ -5,6 +5,8 @@
 //! | 2 | flexible |
 //! | 3 | top-level error code |
 //! | 4 | total and usable bytes (KIP-827) |
+//!
+//! On request, a tagged field of the response also carries a [`CleanerReport`].
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,6 +20,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_wire::base::{HashMap, HashSet, TopicPartition};
 
 use super::Request;
+use crate::cleaner::CleanerReport;
 use crate::partition::FutureReplicaView;
 use crate::storage::{DirListing, LogSize};
 
@@ -39,6 +42,7 @@ pub(crate) fn handle(mut request: Request) {
 type Wanted = Option<HashMap<String, HashSet<i32>>>;
 
 async fn serve(request: Request, body: DescribeLogDirsRequest) {
+    let wants_report = body.unknown_tagged_fields.contains_key(&CleanerReport::TAG);
     let wanted: Wanted = body.topics.map(|topics| {
         let mut wanted: HashMap<String, HashSet<i32>> = HashMap::default();
         for topic in topics {
@@ -52,7 +56,13 @@ async fn serve(request: Request, body: DescribeLogDirsRequest) {
     let steps = listed.iter().flat_map(|dir| &dir.logs).map(Vec::len).sum();
     request.offload_if_long(steps, move |request| {
         let results = listed.into_iter().map(|dir| describe(dir, &futures, &wanted)).collect();
-        request.respond(&DescribeLogDirsResponse::default().with_results(results));
+        let mut response = DescribeLogDirsResponse::default().with_results(results);
+        if wants_report {
+            let paused = request.node.cleaner_handles().pause_reason();
+            let report = CleanerReport::of(&request.node.cleaner.view(), paused);
+            response.unknown_tagged_fields.insert(CleanerReport::TAG, report.encode());
+        }
+        request.respond(&response);
     });
 }
 

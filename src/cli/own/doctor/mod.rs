@@ -4,6 +4,7 @@
 //! The exit code is 1 if any finding is an error, otherwise 0.
 
 mod broker;
+mod cleaner;
 mod dirs;
 mod groups;
 mod min_isr;

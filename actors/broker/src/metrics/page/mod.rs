@@ -3,9 +3,11 @@
 //! exporter's names for the broker.
 
 mod broker;
+mod cleaner;
 mod groups;
 mod replication;
 mod topics;
+mod transactions;
 
 use std::fmt;
 
@@ -42,6 +44,8 @@ impl Collector for MetricsSnapshot {
         page.topics(broker)?;
         page.partitions(broker)?;
         page.replication(broker)?;
+        page.transactions(broker)?;
+        page.cleaner(broker)?;
         page.cluster(broker)?;
         page.requests(broker)?;
         page.disks(broker)?;

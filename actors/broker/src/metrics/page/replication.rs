@@ -19,10 +19,6 @@ impl Page<'_> {
             "Unhealthy partitions and their problem, worst first.",
             troubles,
         )?;
-        let count = |problem: PartitionProblem| {
-            let counts = PartitionProblem::ALL.iter().zip(broker.problem_counts);
-            counts.filter(|(kind, _)| **kind == problem).map(|(_, count)| count).sum::<usize>()
-        };
         self.gauge(
             "kafka_server_replicamanager_partitioncount",
             "Partition replicas on this broker.",
@@ -36,7 +32,7 @@ impl Page<'_> {
         self.gauge(
             "kafka_server_replicamanager_offlinereplicacount",
             "Offline replicas on this broker; see its log for the cause.",
-            count(PartitionProblem::Failed),
+            broker.count(PartitionProblem::Failed),
         )?;
         if !broker.is_current {
             return Ok(());
@@ -44,12 +40,12 @@ impl Page<'_> {
         self.gauge(
             "kafka_server_replicamanager_underreplicatedpartitions",
             "Under-replicated partitions that this broker leads.",
-            count(PartitionProblem::UnderReplicated),
+            broker.count(PartitionProblem::UnderReplicated),
         )?;
         self.gauge(
             "kafka_server_replicamanager_underminisrpartitioncount",
             "Partitions led here that are under min ISR and reject writes with acks=all.",
-            count(PartitionProblem::UnderMinIsr),
+            broker.count(PartitionProblem::UnderMinIsr),
         )?;
         self.gauge(
             "kafka_server_replicamanager_atminisrpartitioncount",
