@@ -16,6 +16,7 @@ use serde_json::json;
 use crate::monitoring::{Observed, monitored, run};
 use crate::resource_limits::SmallDisk;
 use crate::tidy::root;
+use crate::transaction_tools::{LATE, UNCLEANABLE, hang, unverified, with_corrupt_segment};
 
 const RULES: &str = "docs/prometheus-ottla.yml";
 /// How many minutes each state lasts.
@@ -97,17 +98,21 @@ const QUORUM_LOST: [&str; 3] = ["NodeDown", "NodeNotReady", "NoActiveController"
 const UNCLEAN_ELECTION: [&str; 3] = ["NodeDown", "BrokerFenced", "UncleanLeaderElection"];
 const DISK_FAILED: [&str; 3] = ["LogDirectoryOffline", "OfflineReplicas", "OfflinePartitions"];
 const CONSUMER_BEHIND: [&str; 1] = ["ConsumerLag"];
+const CLEANER_STUCK: [&str; 1] = ["LogCleanerStuck"];
+const TRANSACTION_HANGS: [&str; 1] = ["HangingTransaction"];
 
 #[test]
 fn every_alert_is_caused_by_a_test() {
     let rules = rules();
     let shipped = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: Ottla"));
-    let caused: [&[&str]; 6] = [
+    let caused: [&[&str]; 8] = [
         &BROKER_DOWN,
         &QUORUM_LOST,
         &UNCLEAN_ELECTION,
         &DISK_FAILED,
         &CONSUMER_BEHIND,
+        &CLEANER_STUCK,
+        &TRANSACTION_HANGS,
         &[DISK_SPACE_LOW],
     ];
     assert_eq!(shipped.collect::<BTreeSet<_>>(), BTreeSet::from_iter(caused.concat()));
@@ -184,4 +189,31 @@ fn a_filling_disk_raises_an_alert() {
     assert_firing(&healthy, &healthy, &[], "");
     disk.fill();
     assert_firing(&healthy, &vec![Page::scrape(&mut broker)], &[DISK_SPACE_LOW], "");
+}
+
+#[test]
+fn a_hanging_transaction_raises_an_alert_until_it_is_aborted() {
+    let Some(_) = or_skip(promtool()) else { return };
+    let mut cluster = Observed::start_with(1, &unverified().set("transaction.max.timeout.ms", 200));
+    cluster.succeed("topics create t", "");
+    let healthy = cluster.scrape();
+    hang(&cluster.nodes.node(1).bootstrap());
+    let hanging = cluster.wait_for_metric(LATE, 1.0);
+    assert_alerts(&healthy, &hanging, &TRANSACTION_HANGS);
+    cluster.succeed("transactions --abort", "");
+    assert_alerts(&hanging, &cluster.wait_for_metric(LATE, 0.0), &[]);
+}
+
+#[test]
+fn an_uncleanable_partition_and_a_paused_cleaner_raise_an_alert() {
+    let Some(_) = or_skip(promtool()) else { return };
+    let mut cluster = with_corrupt_segment();
+    let healthy = cluster.scrape();
+    assert_alerts(&healthy, &healthy, &[]);
+    cluster.succeed("configs alter c --add-config cleanup.policy=compact", "");
+    assert_alerts(&healthy, &cluster.wait_for_metric(UNCLEANABLE, 1.0), &CLEANER_STUCK);
+
+    let mut paused = Observed::start_with(1, &monitored().set("log.cleaner.threads", 0));
+    let paused = paused.wait_for_metric("ottla_log_cleaner_running", 0.0);
+    assert_alerts(&healthy, &paused, &CLEANER_STUCK);
 }

@@ -59,5 +59,6 @@ mod start;
 mod start_errors;
 mod tidy;
 mod transaction_coordinator;
+mod transaction_tools;
 mod upgrade;
 mod zookeeper;

@@ -28,6 +28,7 @@ mod server;
 mod sim;
 mod top;
 mod topics;
+mod transactions;
 mod usability;
 
 use std::io::Write;

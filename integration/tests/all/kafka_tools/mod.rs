@@ -59,6 +59,8 @@ pub(crate) fn start_tools(java: &Java, dir: &Path) -> ClientProgram {
 const SETTINGS: &[(&str, &str)] = &[
     ("group.initial.rebalance.delay.ms", "0"),
     ("offsets.topic.num.partitions", "3"),
+    ("transaction.state.log.min.isr", "1"),
+    ("transaction.state.log.num.partitions", "3"),
     ("auto.create.topics.enable", "false"),
 ];
 

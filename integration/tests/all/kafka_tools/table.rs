@@ -45,6 +45,7 @@ const CLASSES: &[(&str, &str)] = &[
     ("leader-election", "org.apache.kafka.tools.LeaderElectionCommand"),
     ("metadata-quorum", "org.apache.kafka.tools.MetadataQuorumCommand"),
     ("reassign-partitions", "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"),
+    ("transactions", "org.apache.kafka.tools.TransactionsCommand"),
 ];
 
 /// The Java class of the named tool.
