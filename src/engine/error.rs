@@ -73,8 +73,8 @@ pub enum EngineError {
         /// The partition's log end offset, which includes records that are not committed yet.
         end: Offset,
     },
-    /// A transaction may or may not be committed. Once its producer or a successor has begun the
-    /// next transaction, the log and the committed offsets show which.
+    /// A transaction may or may not be committed. Once a new producer with the same id has started,
+    /// the log and the committed offsets show which.
     #[non_exhaustive]
     CommitUnknown {
         /// The Kafka error code of the last attempt.

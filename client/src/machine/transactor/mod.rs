@@ -384,6 +384,11 @@ impl Transactor {
             (InFlight::End, Some(E::TransactionAbortable)) if is_commit && !is_in_doubt => {
                 self.on_failure(cause);
             }
+            // A commit after the timeout gets this error too. In version 2 the abort then succeeds,
+            // whereas a producer that has a successor is fenced again.
+            (InFlight::End, Some(E::ProducerFenced)) if is_commit && !is_in_doubt && self.is_v2 => {
+                self.on_failure(cause);
+            }
             // The coordinator has no open transaction: the request that would have begun it failed.
             (InFlight::End, Some(E::InvalidTxnState)) => {
                 self.transaction.needs_epoch_bump = true;

@@ -181,6 +181,7 @@ fn a_commit_is_unknown_exactly_if_an_attempt_may_have_taken_effect() {
     let mut bench = Bench::written(2);
     bench.machine.on_commit();
     bench.expect("commit 0", refused(E::ProducerFenced));
+    bench.expect("abort 0", refused(E::ProducerFenced));
     assert_eq!(bench.commit_error(), TransactionError::Fatal(TransactionCause::Fenced));
 
     for first in [Err(ClientError::Disconnected), refused(E::NotCoordinator)] {
@@ -209,6 +210,13 @@ fn a_transaction_that_timed_out_is_reported_as_aborted() {
     bench.expect("commit 0", refused(E::InvalidTxnState));
     bench.expect("abort 0", Ok(Response::Ended(Some(producer(1)))));
     assert_eq!(bench.commit_error(), TransactionError::Abortable(cause(E::InvalidTxnState)));
+
+    let mut bench = Bench::written(2);
+    bench.machine.on_commit();
+    bench.expect("commit 0", refused(E::ProducerFenced));
+    bench.expect("abort 0", Ok(Response::Ended(Some(producer(1)))));
+    assert_eq!(bench.commit_error(), TransactionError::Abortable(TransactionCause::Fenced));
+    assert_eq!(bench.machine.result(Goal::Ready), Some(Ok(())));
 }
 
 #[test]
