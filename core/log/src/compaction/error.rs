@@ -9,7 +9,8 @@ use crate::storage::{ErrorClass, ReplaceError, StorageError};
 /// Why a pass ended early. The replacements that it has already made remain valid.
 #[derive(Debug)]
 pub enum CleanError {
-    /// The log was truncated, deleted, moved or closed, or retention deleted a segment in use.
+    /// The log was truncated, deleted, moved or closed, its cleanup policy changed, or retention
+    /// deleted a segment in use.
     Stale,
     /// A file is corrupt, or cannot be read or written.
     Storage(StorageError),

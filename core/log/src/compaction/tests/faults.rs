@@ -165,3 +165,13 @@ fn retention_under_a_pass_is_not_a_failure() {
     assert!(matches!(it.finish(pass), Err(CleanError::Stale)));
     assert_eq!(it.text(), "");
 }
+
+#[test]
+fn a_pass_removes_nothing_once_the_policy_no_longer_compacts() {
+    let mut it = busy_log();
+    let (before, pass) = (it.text(), it.begin().unwrap());
+    it.configure(LogConfig { compact: false, ..config() });
+    assert!(matches!(it.finish(pass), Err(CleanError::Stale)));
+    assert_eq!(it.text(), before);
+    assert!(it.files(".cleaned").is_empty());
+}

@@ -265,12 +265,14 @@ impl ReplaceJob {
 }
 
 impl Log {
-    /// Whether the old segments of `replacement` are still exactly as they were read.
+    /// Whether the log is still a compacted one, and the old segments of `replacement` are exactly
+    /// as they were read.
     #[must_use]
     pub fn can_replace(&self, replacement: &Replacement) -> bool {
         let Replacement { snapshot, range, old, .. } = replacement;
         let present = self.closed_segments().filter(|it| range.contains(&it.base_offset));
-        self.replacing.is_none()
+        self.config.compact
+            && self.replacing.is_none()
             && self.generation.accepts(&snapshot.0.progress.lock().stamp)
             && old.iter().all(|segment| snapshot.holds(segment))
             && present.eq(old.iter().copied())
