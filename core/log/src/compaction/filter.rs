@@ -1,6 +1,8 @@
 //! Decides what becomes of each batch.
 //!
-//! - A record stays if it is the latest of its key. Aborted records and those without a key go.
+//! - A record stays if it is the latest of its key. Aborted records go.
+//! - A record without a key stays, unlike in Kafka. It was written before the topic was compacted,
+//!   nothing supersedes it, and releases without a cleaner kept it.
 //! - A tombstone gets a delete horizon in the pass that maps it, and goes in the first pass after
 //!   that time (KIP-534). A marker is treated likewise, once its transaction has no batch left.
 //! - A batch without records goes, unless it carries an active producer's state or is the last of
@@ -20,6 +22,8 @@ pub(super) struct Rules {
     pub(super) first_dirty: Offset,
     /// The end of the mapped section.
     pub(super) end: Offset,
+    /// One past the last mapped record that has no key.
+    pub(super) keyless_end: Offset,
     pub(super) now_ms: i64,
     pub(super) delete_retention_ms: i64,
     /// Whether tombstones and markers may go once their horizon has passed.
@@ -222,10 +226,11 @@ impl Filter {
         is_unchanged.then_some(Verdict::Copy)
     }
 
-    /// Counts what stays of a batch that lies wholly in the mapped section, without reading it.
+    /// Counts what stays of a batch without reading it, if all its records were mapped.
     fn count_survivors(&mut self, header: &BatchHeader) -> Option<Tally> {
-        let survivors =
-            self.survivors.as_mut().filter(|_| header.last_offset() < self.rules.end)?;
+        let Rules { keyless_end, end, .. } = self.rules;
+        let is_mapped = header.base_offset >= keyless_end && header.last_offset() < end;
+        let survivors = self.survivors.as_mut().filter(|_| is_mapped)?;
         let (mut tally, is_expired) = (Tally::default(), self.rules.is_expired(header));
         for entry in survivors.within(header.base_offset..=header.last_offset()) {
             tally.count(!(is_expired && entry.is_tombstone()), entry.is_tombstone());
@@ -245,7 +250,7 @@ impl Filter {
             while keys.hash_block(&mut records, &mut self.block)? {
                 self.keep.extend(self.block.iter().map(|record| {
                     let is_latest = |key| keys.latest(key).is_none_or(|it| it <= record.offset);
-                    decide(record.offset, record.key.is_some_and(is_latest), record.is_tombstone)
+                    decide(record.offset, record.key.is_none_or(is_latest), record.is_tombstone)
                 }));
             }
         } else if let Some(survivors) = &mut self.survivors {
@@ -253,7 +258,10 @@ impl Filter {
                 survivors.within(header.base_offset..=header.last_offset()).peekable();
             while let Some(record) = records.next_record()? {
                 let is_latest = survivors.next_if(|it| it.offset() == record.offset).is_some();
-                self.keep.push(decide(record.offset, is_latest, record.is_tombstone));
+                self.keep.push(match record.key {
+                    Some(_) => decide(record.offset, is_latest, record.is_tombstone),
+                    None => decide(record.offset, true, false),
+                });
             }
         }
         Ok(tally)

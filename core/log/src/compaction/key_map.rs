@@ -168,7 +168,7 @@ impl KeyMap {
             block.push(HashedRecord {
                 offset: record.offset,
                 key,
-                is_tombstone: record.is_tombstone,
+                is_tombstone: record.is_tombstone && key.is_some(),
             });
         }
         // These loads do not depend on each other, so their cache misses overlap.
@@ -178,11 +178,9 @@ impl KeyMap {
         Ok(!block.is_empty())
     }
 
-    /// Makes `record` the latest of its key, if it has one. Returns false if the map has no room
-    /// for another key.
+    /// Makes `record` the latest of `key`. Returns false if the map has no room for another key.
     #[inline]
-    pub(super) fn put(&mut self, record: &HashedRecord) -> io::Result<bool> {
-        let Some(key) = record.key else { return Ok(true) };
+    pub(super) fn put(&mut self, key: KeyHash, record: &HashedRecord) -> io::Result<bool> {
         let (index, earlier) = self.table.find(key);
         if earlier.is_none() {
             if self.len == self.capacity {

@@ -13,6 +13,8 @@ pub(super) struct Mapping {
     first_dirty: Offset,
     /// The end of the mapped section. It moves down to the first key that the map has no room for.
     pub(super) end: Offset,
+    /// One past the last record that has no key, and so no entry in the map.
+    pub(super) keyless_end: Offset,
     cursor: Option<Cursor>,
     /// The offset from which the next segment is looked for.
     next: Offset,
@@ -23,8 +25,16 @@ pub(super) struct Mapping {
 
 impl Mapping {
     pub(super) fn new(keys: KeyMap, first_dirty: Offset, end: Offset) -> Self {
-        let (committed, block) = (HashSet::default(), Vec::new());
-        Self { keys, first_dirty, end, cursor: None, next: first_dirty, committed, block }
+        Self {
+            keys,
+            first_dirty,
+            end,
+            keyless_end: Offset::ZERO,
+            cursor: None,
+            next: first_dirty,
+            committed: HashSet::default(),
+            block: Vec::new(),
+        }
     }
 
     /// Maps one chunk. Returns false if nothing was left to map.
@@ -89,7 +99,11 @@ impl Mapping {
         let mut records = Records::new(&unpacked, &batch.header);
         while self.keys.hash_block(&mut records, &mut self.block).map_err(corrupt)? {
             for record in self.block.iter().filter(|record| record.offset >= self.first_dirty) {
-                if !self.keys.put(record).map_err(CleanError::KeyMap)? {
+                let Some(key) = record.key else {
+                    self.keyless_end = record.offset.plus(1);
+                    continue;
+                };
+                if !self.keys.put(key, record).map_err(CleanError::KeyMap)? {
                     self.end = record.offset;
                     return Ok(());
                 }

@@ -161,6 +161,7 @@ impl Pass {
             log_start: snapshot.log_start_offset(),
             first_dirty: self.first_dirty,
             end: mapping.end,
+            keyless_end: mapping.keyless_end,
             now_ms: self.now_ms,
             delete_retention_ms: snapshot.config().delete_retention_ms,
             may_expire: self.limits.may_expire,

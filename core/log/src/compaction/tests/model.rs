@@ -28,12 +28,12 @@ impl Model {
         let latest: BTreeMap<_, _> =
             below.map(|(record, _)| (key(record), record.offset)).collect();
         self.records.retain_mut(|(record, horizon)| {
-            if record.offset >= end {
+            if record.offset >= end || key(record).is_empty() {
                 return true;
             }
             let is_live = record.text.contains('=')
                 || *horizon.get_or_insert(now_ms + RETENTION_MS.cast_signed()) > now_ms;
-            is_live && !key(record).is_empty() && latest[&key(record)] == record.offset
+            is_live && latest[&key(record)] == record.offset
         });
     }
 }

@@ -22,14 +22,30 @@ fn the_latest_record_of_each_key_stays_in_every_codec() {
         it.write("b=2");
         let before = it.committed();
         it.clean();
-        assert_eq!(it.text(), "1:b=1 3:c=1 4:a=2 6:e=1 7:f=1 8:d=2 9:b=2");
+        assert_eq!(it.text(), "1:b=1 2:=keyless 3:c=1 4:a=2 6:e=1 7:f=1 8:d=2 9:b=2");
         assert!(it.committed().iter().all(|record| before.contains(record)), "timestamps changed");
         assert!(it.batches().iter().all(|(header, _)| header.compression() == Ok(codec)));
         assert_eq!(it.backlog().due, None);
 
         it.roll();
         it.clean();
-        assert_eq!(it.text(), "3:c=1 4:a=2 6:e=1 7:f=1 8:d=2 9:b=2");
+        assert_eq!(it.text(), "2:=keyless 3:c=1 4:a=2 6:e=1 7:f=1 8:d=2 9:b=2");
+    }
+}
+
+#[test]
+fn records_without_a_key_stay_even_without_a_value() {
+    let mut it = Fixture::new();
+    it.write("=one =two");
+    it.write("");
+    it.write("a=1 =three");
+    it.write("a=2");
+    it.roll();
+    for _ in 0..3 {
+        it.clean_again();
+        assert_eq!(it.text(), "0:=one 1:=two 2: 4:=three 5:a=2");
+        assert_eq!(it.layout(6), "0:2 2:1 3:1 5:1");
+        it.wait(RETENTION_MS);
     }
 }
 
@@ -191,10 +207,12 @@ fn the_last_batch_of_an_active_producer_stays_empty() {
 #[test]
 fn only_the_last_batch_of_the_range_stays_empty() {
     let mut it = Fixture::new();
-    it.write("=keyless");
+    it.write("a");
     it.roll();
-    it.write("=keyless =keyless");
+    it.write("b c");
     it.roll();
+    it.clean();
+    it.wait(RETENTION_MS);
     it.clean();
     assert_eq!(it.layout(3), "1:0");
     assert_eq!(it.batches()[0].0.next_offset(), Offset(3));
