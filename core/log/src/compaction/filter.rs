@@ -1,6 +1,7 @@
 //! Decides what becomes of each batch.
 //!
-//! - A record stays if it is the latest of its key. Aborted records go.
+//! - A record stays if it is the latest of its key. Aborted records go, and so do those below
+//!   the log start offset: a value must not outlast its tombstone there either.
 //! - A record without a key stays, unlike in Kafka. It was written before the topic was compacted,
 //!   nothing supersedes it, and releases without a cleaner kept it.
 //! - A tombstone gets a delete horizon in the pass that maps it, and goes in the first pass after
@@ -195,7 +196,10 @@ impl Filter {
         unpacker: &mut Unpacker,
     ) -> Result<Verdict<'a>, Problem> {
         let header = &batch.header;
-        let Rules { first_dirty, end, .. } = self.rules;
+        let Rules { log_start, first_dirty, end, .. } = self.rules;
+        if header.last_offset() < log_start {
+            return Ok(Verdict::Drop);
+        }
         if header.base_offset >= end || first_dirty == end && header.delete_horizon_ms().is_none() {
             return Ok(Verdict::Copy);
         }
@@ -240,10 +244,11 @@ impl Filter {
 
     /// Fills `self.keep` with a decision for each record.
     fn mark(&mut self, mut records: Records<'_>, header: &BatchHeader) -> Result<Tally, Problem> {
-        let (end, is_expired) = (self.rules.end, self.rules.is_expired(header));
-        let mut tally = Tally::default();
+        let Rules { log_start, end, .. } = self.rules;
+        let (mut tally, is_expired) = (Tally::default(), self.rules.is_expired(header));
         let mut decide = |offset: Offset, is_latest: bool, is_tombstone: bool| {
-            tally.count(offset >= end || is_latest && !(is_expired && is_tombstone), is_tombstone)
+            let is_live = offset >= log_start && is_latest && !(is_expired && is_tombstone);
+            tally.count(offset >= end || is_live, is_tombstone)
         };
         self.keep.clear();
         if let Some(keys) = &self.keys {
@@ -274,7 +279,7 @@ impl Filter {
         if !tally.has_tombstone || last >= self.rules.end {
             return existing;
         }
-        if existing.is_none() && (self.rules.log_start..self.rules.first_dirty).contains(&last) {
+        if existing.is_none() && last < self.rules.first_dirty {
             // The pass that maps a tombstone gives it a horizon, so the checkpoint is wrong. It may
             // be that of a deleted topic with the same name, or of a Kafka that set no horizons.
             self.unmapped.get_or_insert(header.base_offset);

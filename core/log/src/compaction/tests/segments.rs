@@ -2,9 +2,10 @@
 
 use ottla_wire::base::Offset;
 
-use super::fixture::{Fixture, config};
+use super::fixture::{Fixture, RETENTION_MS, config};
 use crate::compaction::Due;
 use crate::storage::LogConfig;
+use crate::storage::crash::Survival;
 
 #[test]
 fn a_log_is_due_above_its_dirty_ratio() {
@@ -133,4 +134,22 @@ fn deleted_records_stay_deleted() {
     it.clean();
     assert_eq!((it.text(), it.backlog().due), ("3:c=2".into(), None));
     assert_eq!(it.log.log().log_start_offset(), Offset(2));
+}
+
+/// Releases without a cleaner left the offsets topic with its log start offset inside a segment.
+/// The records below it are not mapped, and would be read again if that checkpoint were lost.
+#[test]
+fn a_value_below_the_log_start_offset_does_not_outlast_its_tombstone() {
+    let mut it = Fixture::new();
+    it.write("a=1");
+    it.write("a");
+    it.write("b=1 b c=1");
+    it.roll();
+    it.log.advance_log_start(Offset(4)).unwrap();
+    it.clean();
+    it.wait(RETENTION_MS);
+    it.clean_again();
+    it.restart(Survival::Written);
+    assert_eq!(it.log.log().log_start_offset(), Offset(0));
+    assert_eq!(it.text(), "4:c=1");
 }
