@@ -35,7 +35,10 @@ pub(super) struct Rules {
 impl Rules {
     fn is_expired(&self, header: &BatchHeader) -> bool {
         let has_passed = header.delete_horizon_ms().is_some_and(|horizon| horizon <= self.now_ms);
-        self.may_expire && has_passed
+        // A follower copies horizons from its leader and may still have the older values. If one
+        // pass removed both, a reader or a crash in between could be left with only the value.
+        let is_clean = header.is_control() || header.last_offset() < self.first_dirty;
+        self.may_expire && has_passed && is_clean
             || Bug::TombstoneDroppedEarly.is_planted() && !header.is_control()
     }
 

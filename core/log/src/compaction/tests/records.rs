@@ -102,6 +102,41 @@ fn expired_tombstones_stay_while_a_replica_may_lack_them() {
 }
 
 #[test]
+fn a_copied_tombstone_outlasts_the_pass_that_removes_its_value() {
+    let (mut leader, mut follower) = (Fixture::new(), Fixture::new());
+    leader.write("a b=1");
+    leader.roll();
+    leader.clean();
+    follower.write("a=1");
+    follower.append(&leader.batches()[0].1);
+    follower.roll();
+    for expected in ["1:a 2:b=1", "2:b=1"] {
+        follower.wait(RETENTION_MS);
+        follower.clean();
+        assert_eq!(follower.text(), expected);
+    }
+}
+
+#[test]
+fn a_clock_that_jumps_moves_only_the_time_at_which_tombstones_go() {
+    const YEAR_MS: i64 = 365 * 86_400_000;
+    let mut it = Fixture::with(LogConfig { max_compaction_lag_ms: 500, ..config() });
+    let mut pass_at = |wall_ms: i64, words: &str| {
+        it.now.wall_ms = wall_ms;
+        it.write(words);
+        it.roll();
+        it.clean();
+        assert_eq!(it.backlog().due, None, "the cleaner would not rest at {wall_ms}");
+        it.text()
+    };
+    assert_eq!(pass_at(START.wall_ms, "a=1 b=1 c=1"), "0:a=1 1:b=1 2:c=1");
+    assert_eq!(pass_at(START.wall_ms + YEAR_MS, "a"), "1:b=1 2:c=1 3:a");
+    assert_eq!(pass_at(1, "b"), "2:c=1 3:a 4:b");
+    assert_eq!(pass_at(START.wall_ms, "c=2"), "3:a 5:c=2");
+    assert_eq!(pass_at(START.wall_ms + 2 * YEAR_MS, "d=1"), "5:c=2 6:d=1");
+}
+
+#[test]
 fn an_endless_retention_does_not_overflow() {
     let mut it = Fixture::with(LogConfig { delete_retention_ms: i64::MAX, ..config() });
     it.write("a=1 a");
