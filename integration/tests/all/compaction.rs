@@ -8,17 +8,20 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kafka_protocol::messages::OffsetCommitRequest;
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
+use kafka_protocol::messages::{InitProducerIdRequest, OffsetCommitRequest};
 use kafka_protocol::protocol::StrBytes;
-use ottla_integration::raw::RawClient;
+use ottla_client::{NewRecord, ProducerConfig, TransactionConfig, TransactionalProducer};
+use ottla_integration::raw::{self, RawClient};
 use ottla_integration::{OttlaCluster, OttlaOptions, OttlaProcess, poll_until, tools, wait_for};
 use ottla_wire::record::{BatchIter, RecordIter};
 
 use crate::cluster::{ottla, replicated};
 use crate::cluster_faults::{command_output, wait_for_line};
+use crate::released_data::unpack;
 
 const LIMIT: Duration = Duration::from_secs(60);
 pub(crate) const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
@@ -64,6 +67,25 @@ pub(crate) fn produce_history(bootstrap: &str, topic: &str) -> Vec<String> {
     by_offset.into_iter().map(|(offset, line)| format!("{offset} {line}")).collect()
 }
 
+/// Overwrites keys in transactions, and aborts every third one, including the last. Returns the
+/// latest committed record of each key, by offset.
+pub(crate) fn produce_transactions(bootstrap: &str, topic: &str) -> Vec<String> {
+    actix::System::new().block_on(async {
+        let (config, id) = (ProducerConfig::new(bootstrap), TransactionConfig::new("busy"));
+        let mut producer = TransactionalProducer::start(config, id).await.expect("started");
+        for round in 0..12 {
+            producer.begin().await.expect("begun");
+            let record = NewRecord::new(topic, round.to_string());
+            let sent = producer.send(record.with_key(format!("key-{}", round % 2))).await;
+            sent.expect("accepted").await.expect("written");
+            let ended =
+                if round % 3 == 2 { producer.abort().await } else { producer.commit().await };
+            ended.expect("ended");
+        }
+    });
+    lines("18 key-1:9,20 key-0:10")
+}
+
 /// Reads a topic to its end with kcat, as lines of `offset key:value`.
 fn consume(bootstrap: &str, topic: &str) -> Vec<String> {
     let mut kcat = tools::kcat().expect("kcat is there");
@@ -88,7 +110,7 @@ fn stored(dir: &Path) -> Vec<String> {
         |bytes: Option<Bytes>| String::from_utf8_lossy(&bytes.unwrap_or_default()).to_string();
     for file in files(dir, ".log") {
         let bytes = Bytes::from(std::fs::read(file).unwrap_or_default());
-        for batch in BatchIter::new(&bytes).flatten() {
+        for batch in BatchIter::new(&bytes).flatten().filter(|it| !it.header.is_control()) {
             for record in RecordIter::of_batch(&bytes, &batch, 1 << 20).expect("records") {
                 let record = record.expect("a record");
                 let offset = batch.header.base_offset.plus(record.offset_delta.into());
@@ -148,6 +170,35 @@ fn three_replicas_are_compacted_and_a_new_one_copies_the_result() {
     assert_eq!(consume(&bootstrap, "t"), expected);
     produce(&bootstrap, "t", "none", &lines("last:1"));
     assert_eq!(consume(&bootstrap, "t").last(), Some(&"1500 last:1".to_owned()));
+}
+
+#[test]
+fn replicas_at_different_stages_of_compaction_pass_every_check() {
+    let compacting = quick(replicated());
+    let paused = compacting.clone().set("log.cleaner.threads", 0);
+    let mut cluster = OttlaCluster::start_each(&[compacting.clone(), compacting, paused]);
+    let bootstrap = cluster.node(1).bootstrap();
+    let create = format!("topics --create {EAGER} --replica-assignment 1:2:3 --topic");
+    for topic in ["t", "transactions"] {
+        run(&bootstrap, &format!("{create} {topic}"));
+    }
+    let expected = [
+        ("t", produce_history(&bootstrap, "t")),
+        ("transactions", produce_transactions(&bootstrap, "transactions")),
+    ];
+    for (topic, records) in &expected {
+        for id in 1..=2 {
+            wait_for_stored(&cluster.node(id).data_dir(), topic, records);
+        }
+        assert_eq!(consume(&bootstrap, topic), *records);
+    }
+    assert_eq!(stored(&cluster.node(3).data_dir().join("t-0")).len(), 1_500);
+    run(&bootstrap, "replica-verification --once");
+    let report = command_output("doctor", &cluster.node(1).bootstrap());
+    assert!(!report.contains("t-0") && !report.contains("transactions-0"), "{report}");
+    cluster.node(2).stop();
+    let report = ottla(&["doctor", "--data", &cluster.node(2).data_dir().display().to_string()]);
+    assert!(!report.contains("t-0") && !report.contains("transactions-0"), "{report}");
 }
 
 #[test]
@@ -256,4 +307,55 @@ fn the_offsets_topic_is_compacted_and_not_deleted_whatever_its_settings() {
         let describe = format!("consumer-groups --describe --group {group}");
         wait_for_line(&format!(" {offset} "), || command_output(&describe, &broker.bootstrap()));
     }
+}
+
+#[test]
+fn the_transaction_log_is_compacted_and_keeps_every_producer() {
+    let options = quick(OttlaOptions::default()).set("log.cleaner.max.compaction.lag.ms", 200);
+    let mut broker = options.set("transaction.state.log.num.partitions", 1).start();
+    let init = |broker: &OttlaProcess| {
+        let request = InitProducerIdRequest::default()
+            .with_transactional_id(Some(StrBytes::from_static_str("idle").into()))
+            .with_transaction_timeout_ms(60_000);
+        wait_for("a producer id", LIMIT, || {
+            let response = RawClient::connect(broker.port()).ok()?.call(4, &request).ok()?;
+            (response.error_code == 0).then_some((response.producer_id, response.producer_epoch))
+        })
+    };
+    run(&broker.bootstrap(), "topics --create --topic t");
+    produce_transactions(&broker.bootstrap(), "t");
+    let (id, epoch) = init(&broker);
+    let dir = broker.data_dir().join("__transaction_state-0");
+    wait_for("one record for each id", LIMIT, || (stored(&dir).len() == 2).then_some(()));
+    broker.crash();
+    assert_eq!(init(&broker), (id, epoch + 1));
+}
+
+/// Release acb1811 wrote `uncompacted.tar.gz`. The topic `table` got two records without a key
+/// before it was switched to compaction. The offsets topic has 10,500 commits of the group `busy`,
+/// one of `idle` and a deleted group, and was trimmed to the middle of its only segment.
+#[test]
+fn what_a_release_without_a_cleaner_left_loses_only_superseded_records() {
+    let dir = unpack("uncompacted.tar.gz");
+    let data = dir.path().join("stopped");
+    let options = quick(OttlaOptions::default()).set("log.cleaner.max.compaction.lag.ms", 200);
+    let mut broker = options.set("offsets.retention.minutes", i32::MAX).data_dir(&data).start();
+    let table = lines("0 :one,1 :two,3 b:1,4 a:2");
+    wait_for_stored(&data, "table", &table);
+    let offsets = data.join("__consumer_offsets-0");
+    wait_for("one record for each offset", LIMIT, || (stored(&offsets).len() == 11).then_some(()));
+    broker.restart();
+
+    let bootstrap = broker.bootstrap();
+    assert_eq!(consume(&bootstrap, "table"), table);
+    for (group, offset, partitions) in [("idle", " 7777 ", 1), ("busy", " 1050 ", 10)] {
+        let described = run(&bootstrap, &format!("consumer-groups --describe --group {group}"));
+        assert_eq!(described.matches(offset).count(), partitions, "{described}");
+    }
+    assert!(!run(&bootstrap, "consumer-groups --list").contains("deleted"));
+
+    let mut client = RawClient::connect(broker.port()).expect("it listens");
+    client.send_batch("table", 0, -1, raw::batch(None, &["no key".into()])).expect("sent");
+    assert_eq!(client.produced().expect("a response").error, ResponseError::InvalidRecord.code());
+    assert_eq!(consume(&bootstrap, "table"), table);
 }

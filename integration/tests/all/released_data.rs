@@ -18,6 +18,7 @@ use ottla_integration::{OttlaCluster, OttlaOptions, OttlaProcess, binary};
 use tempfile::TempDir;
 
 use crate::cli::ottla;
+use crate::cluster_faults::wait_for_line;
 
 fn tool(broker: &OttlaProcess, line: &str) -> String {
     let (name, words) = line.split_once(' ').expect("a command and its words");
@@ -52,7 +53,7 @@ fn assert_intact(broker: &OttlaProcess) {
     assert!(settings.contains("retention.ms=-1"), "{settings}");
 }
 
-fn unpack(name: &str) -> TempDir {
+pub(crate) fn unpack(name: &str) -> TempDir {
     let dir = tempfile::tempdir().expect("a directory");
     let archive = binary::workspace_dir().join("integration/fixtures").join(name);
     let unpacked = Command::new("tar").arg("xzf").arg(archive).arg("-C").arg(dir.path()).status();
@@ -83,6 +84,19 @@ fn what_a_stopped_broker_left_opens_whole() {
 #[test]
 fn what_a_killed_broker_left_opens_whole() {
     assert_opens_intact("killed");
+}
+
+#[test]
+fn the_first_releases_data_is_whole_after_its_offsets_are_compacted() {
+    let dir = unpack("format-1.tar.gz");
+    let options = OttlaOptions::default()
+        .set("offsets.retention.minutes", i32::MAX)
+        .set("log.cleaner.backoff.ms", 50)
+        .set("log.cleaner.max.compaction.lag.ms", 200);
+    let mut broker = options.data_dir(dir.path().join("killed")).start();
+    wait_for_line("log compacted", || broker.log());
+    broker.restart();
+    assert_intact(&broker);
 }
 
 fn cluster_opens_whole(state: &str) {

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::sentences::Sentences;
 use super::{Outcome, run_tool, start_tools};
-use crate::compaction::{EAGER, produce_history, run, wait_for_stored};
+use crate::compaction::{EAGER, produce_history, produce_transactions, run, wait_for_stored};
 
 const CLASS: &str = "org.apache.kafka.tools.DumpLogSegments";
 /// The phrases with which dump-log reports a problem.
@@ -106,8 +106,8 @@ fn check_all(tools: &mut ClientProgram, data: &Path) {
             }
         }
     }
-    for snapshot in files(data, &["snapshot"]) {
-        check(tools, &snapshot, &[], &mut complaints);
+    for file in files(data, &["snapshot", "txnindex"]) {
+        check(tools, &file, &[], &mut complaints);
     }
     assert!(complaints.is_empty(), "{}", complaints.join("\n"));
 }
@@ -227,15 +227,21 @@ fn dump_log_is_clean_after_rolled_segments() {
     check_broken(&mut tools, &data, dir.path());
 }
 
-/// The cleaned segments have rewritten batches in every codec, empty ones, and delete horizons.
+/// The cleaned segments have rewritten batches in every codec, empty ones, delete horizons, markers
+/// and a transaction index.
 #[test]
 fn dump_log_is_clean_after_compaction() {
     let Some(java) = or_skip(Java::fetch()) else { return };
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let mut broker = OttlaOptions::default().set("log.cleaner.backoff.ms", 50).start();
+    let options = OttlaOptions::default().set("transaction.state.log.num.partitions", 1);
+    let mut broker = options.set("log.cleaner.backoff.ms", 50).start();
     let (bootstrap, data) = (broker.bootstrap(), broker.data_dir());
-    let create = format!("topics --create --topic {COMPACTED} {EAGER}");
-    run(&bootstrap, &format!("{create} --config index.interval.bytes=100"));
+    let transactional = format!("transactional-{COMPACTED}");
+    for topic in [COMPACTED, &transactional] {
+        let create = format!("topics --create --topic {topic} {EAGER}");
+        run(&bootstrap, &format!("{create} --config index.interval.bytes=100"));
+    }
+    wait_for_stored(&data, &transactional, &produce_transactions(&bootstrap, &transactional));
     wait_for_stored(&data, COMPACTED, &produce_history(&bootstrap, COMPACTED));
     broker.stop();
     check_all(&mut start_tools(java, dir.path()), &data);
