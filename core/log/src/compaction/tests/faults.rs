@@ -74,15 +74,22 @@ fn a_power_loss_at_any_moment_changes_no_key() {
     }
 }
 
+/// The fault is a full disk if the call is a write, and an I/O error otherwise.
 #[test]
-fn a_full_disk_ends_the_pass_and_leaves_no_file() {
-    let mut failures = 0;
+fn a_full_disk_or_a_failed_call_ends_the_pass_and_leaves_no_file() {
+    let mut failed_writes = 0;
     at_every_call(Fault::NoSpace, |it, error, call| {
-        assert!(error.as_ref().is_none_or(CleanError::is_transient), "call {call}: {error:?}");
-        assert_eq!(it.files(".cleaned"), [""; 0], "call {call}");
-        failures += usize::from(error.is_some());
+        let is_offline = it.log.log().health().is_offline();
+        if let Some(error @ CleanError::Storage(StorageError::Io { action: "write", .. })) = error {
+            assert!(error.is_transient() && !is_offline, "call {call}: {error}");
+            failed_writes += 1;
+        }
+        if is_offline {
+            it.restart(Survival::Written);
+        }
+        assert_eq!([it.files(".cleaned"), it.files(".swap")].concat(), [""; 0], "call {call}");
     });
-    assert!(failures > 0);
+    assert!(failed_writes > 0);
 }
 
 #[test]

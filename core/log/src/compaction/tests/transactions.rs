@@ -112,7 +112,6 @@ fn a_transaction_index_that_lacks_an_abort_fails_the_pass() {
     let other = AbortedTxn { producer_id: 8.into(), ..AbortedTxn::decode(&entry).unwrap() };
     let file = it.disk.open(&path, OpenMode::Write).unwrap();
     file.write_at(&[IoSlice::new(&other.encode())], 0).unwrap();
-    it.restart(Survival::Written);
     let pass = it.begin().unwrap();
     assert!(matches!(it.finish(pass), Err(CleanError::AbortNotIndexed(Offset(2)))));
     assert_eq!(it.layout(9), "0:1 1:1 2:1m");
