@@ -5,7 +5,8 @@
 //! - A record without a key stays, unlike in Kafka. It was written before the topic was compacted,
 //!   nothing supersedes it, and releases without a cleaner kept it.
 //! - A tombstone gets a delete horizon in the pass that maps it, and goes in the first pass after
-//!   that time (KIP-534). A marker is treated likewise, once its transaction has no batch left.
+//!   that time (KIP-534). A marker is treated likewise, once its transaction has no batch left and
+//!   is open in no producer snapshot.
 //! - A batch without records goes, unless it carries an active producer's state or is the last of
 //!   the range, where it tells readers and followers how far the offsets reach.
 
@@ -93,7 +94,7 @@ pub(super) struct Filter {
     /// The key map, until the first batch of the dirty section turns it into `survivors`.
     keys: Option<KeyMap>,
     survivors: Option<Survivors>,
-    /// The producers with a transactional batch since their last marker.
+    /// The producers whose next marker must stay, mostly for a batch since their last one.
     in_transaction: HashSet<ProducerId>,
     keep: Vec<bool>,
     block: Vec<HashedRecord>,
@@ -125,6 +126,11 @@ impl Filter {
     /// even if this pass drops it, because a reader may just have fetched it.
     pub(super) fn has_data(&self, marker: &BatchHeader) -> bool {
         self.in_transaction.contains(&marker.producer_id)
+    }
+
+    /// Treats the next marker of each of `producers` as one whose transaction has a batch.
+    pub(super) fn keep_markers_of(&mut self, producers: Vec<ProducerId>) {
+        self.in_transaction.extend(producers);
     }
 
     /// Records that a batch is done with. Until then it may be judged again.

@@ -9,6 +9,7 @@ use super::cursor::Cursor;
 use super::filter::{Filter, Place, Verdict};
 use super::output::Output;
 use super::pass::{Source, Step};
+use super::transactions::OpenInSnapshots;
 use crate::partition::AbortedTxn;
 use crate::storage::{LogConfig, Problem, SegmentInfo};
 
@@ -35,6 +36,7 @@ pub(super) fn group_len(segments: &[SegmentInfo], config: &LogConfig) -> usize {
 
 pub(super) struct Rewriting {
     filter: Filter,
+    open_in_snapshots: OpenInSnapshots,
     /// The number of segments that the pass covers.
     count: usize,
     /// The last segment among them that has a batch.
@@ -55,6 +57,7 @@ impl Rewriting {
     pub(super) fn new(filter: Filter, segments: &[SegmentInfo]) -> Self {
         Self {
             filter,
+            open_in_snapshots: OpenInSnapshots::default(),
             count: segments.len(),
             last_with_batches: segments.iter().rposition(|segment| segment.size > 0),
             group: 0..0,
@@ -132,6 +135,10 @@ impl Rewriting {
             let mut aborted = source.aborted.of_batch(header, cursor.segment())?;
             let mut verdict = Verdict::Copy;
             if cursor.position() >= self.unchanged {
+                if header.is_control() {
+                    let open = self.open_in_snapshots.take(&source.snapshot, self.current)?;
+                    self.filter.keep_markers_of(open);
+                }
                 let ends_segment = cursor.remaining() == batch.bytes.len();
                 let is_last = ends_segment && self.last_with_batches == Some(self.current);
                 let place = Place { is_aborted: aborted.is_some(), is_last };

@@ -106,6 +106,10 @@ impl History {
         }
         open.retain(|_, is_open| *is_open);
         assert!(open.keys().eq(self.model.open.keys()), "{open:?}");
+        // So must this log, whichever producer snapshot a restart has used.
+        let end = self.it.end();
+        let is_decided = self.it.log.last_stable_offset(Offset(end)) == Offset(end);
+        assert_eq!(is_decided, self.model.open.is_empty());
     }
 }
 

@@ -4,11 +4,11 @@ use std::io::IoSlice;
 
 use ottla_wire::base::Offset;
 
-use super::fixture::{Fixture, RETENTION_MS};
+use super::fixture::{Fixture, RETENTION_MS, config};
 use crate::compaction::CleanError;
 use crate::partition::AbortedTxn;
 use crate::storage::crash::Survival;
-use crate::storage::{Disk, OpenMode, names};
+use crate::storage::{Disk, LogConfig, OpenMode, names};
 
 #[test]
 fn an_aborted_record_never_supersedes_a_committed_one() {
@@ -54,6 +54,38 @@ fn a_marker_goes_only_after_its_data_and_its_horizon() {
         // An index entry without its marker would hide the producer's next transaction.
         assert_eq!(it.text(), "2:a=2");
     }
+}
+
+#[test]
+fn a_marker_stays_while_a_producer_snapshot_lists_its_transaction_as_open() {
+    let large = "x".repeat(500);
+    let mut it = Fixture::new();
+    it.write(&format!("first={large}"));
+    it.write_transactional(7, "a=1");
+    it.roll();
+    it.end_transaction(7, true);
+    it.write(&format!("a={large}"));
+    it.roll();
+    it.wait(2 * 86_400_000);
+    it.log.expire_producers(it.now);
+    let clean_fully = |it: &mut Fixture| {
+        for _ in 0..3 {
+            it.state.first_dirty = None;
+            it.clean();
+            it.wait(RETENTION_MS);
+        }
+    };
+    it.configure(LogConfig { segment_bytes: 700, ..config() });
+    clean_fully(&mut it);
+    it.restart(Survival::Synced);
+    assert_eq!(it.log.last_stable_offset(Offset(4)), Offset(4));
+    assert_eq!(it.layout(4), "0:1 2:1m 3:1");
+
+    // A merge deletes the snapshot.
+    it.configure(config());
+    it.log.expire_producers(it.now);
+    clean_fully(&mut it);
+    assert_eq!((it.bases(), it.layout(4)), (vec![0, 4], "0:1 3:1".to_owned()));
 }
 
 #[test]

@@ -6,13 +6,26 @@ use std::path::PathBuf;
 
 use ottla_wire::base::Offset;
 
-use super::Log;
+use super::{Log, SegmentInfo, SegmentSnapshot};
 use crate::storage::dir::{self, EpochStart};
 use crate::storage::names::{self, segment_file};
 use crate::storage::{OpenMode, StorageError};
 
 /// The largest snapshot that is read back: some 900,000 producers.
 const MAX_SNAPSHOT: usize = 64 << 20;
+
+impl SegmentSnapshot {
+    /// Reads the producer snapshot at the base offset of `segment`; `None` if there is none.
+    pub(crate) fn producers_before(
+        &self,
+        segment: &SegmentInfo,
+    ) -> Result<Option<Vec<u8>>, StorageError> {
+        let location = self.location();
+        let path = location.path(segment.base_offset, names::SNAPSHOT);
+        let content = location.disk.read_small(&path, MAX_SNAPSHOT);
+        content.map_err(|error| StorageError::io("read", &path, error))
+    }
+}
 
 impl Log {
     /// Writes the snapshot of the state before `offset`, replacing an existing one.
