@@ -4,7 +4,7 @@ use crate::definition::{Definition, Kind, old, translated, zookeeper};
 
 const NO_PROTOCOL_VERSION: &str =
     "no effect; clients and brokers negotiate versions automatically.";
-const NO_FORMAT_VERSION: &str = "no effect; records are always kept in message format 2.";
+const NO_FORMAT_VERSION: &str = "no effect; records are always written in message format 2.";
 const NO_BROKER_QUOTA: &str = "no effect; set quotas for clients with AlterClientQuotas instead.";
 const NO_ENCODER: &str =
     "no effect; dynamic settings are kept in the metadata log, which needs no password encoder.";
@@ -52,7 +52,7 @@ pub(super) static KEYS: &[Definition] = &[
         "log.message.downconversion.enable",
         Kind::Boolean,
         "Whether records were down-converted for old consumers.",
-        "no effect; records are never converted to older formats.",
+        "no effect; records are always converted for old consumers.",
     ),
     old(
         "offsets.commit.required.acks",

@@ -1,4 +1,5 @@
-//! The supported APIs, with the versions common to Kafka 4.3 and the `kafka-protocol` crate.
+//! The supported APIs. Each is served from version 0, as in Kafka 3.9, up to the highest version
+//! common to Kafka 4.3 and the `kafka-protocol` crate.
 
 use kafka_protocol::messages::ApiKey;
 
@@ -9,7 +10,8 @@ pub struct Api {
     pub key: ApiKey,
     /// Kafka's name for the API.
     pub name: &'static str,
-    /// The lowest version served.
+    /// The lowest version that `kafka-protocol` has. Older ones are served through
+    /// [`legacy`](super::legacy).
     pub min: i16,
     /// The highest version served.
     pub max: i16,
@@ -19,8 +21,7 @@ const fn api(key: ApiKey, name: &'static str, min: i16, max: i16) -> Api {
     Api { key, name, min, max }
 }
 
-/// Every API of the broker, by key. Produce is served from version 3 on, because message formats 0
-/// and 1 are not written.
+/// Every API of the broker, by key.
 pub const TABLE: [Api; 46] = [
     api(ApiKey::Produce, "Produce", 3, 13),
     api(ApiKey::Fetch, "Fetch", 4, 18),
@@ -77,18 +78,10 @@ impl Api {
         TABLE.iter().find(|api| api.key == key)
     }
 
-    /// The lowest advertised version. For Produce it is 0, although versions 0 to 2 are rejected:
-    /// otherwise librdkafka before 2.11.1 assumes that the broker lacks gzip, snappy and LZ4, and
-    /// silently sends everything uncompressed (KAFKA-18659).
-    #[must_use]
-    pub fn advertised_min(&self) -> i16 {
-        if self.key == ApiKey::Produce { 0 } else { self.min }
-    }
-
     /// Whether this version is served.
     #[must_use]
     pub fn serves(&self, version: i16) -> bool {
-        (self.min..=self.max).contains(&version)
+        (0..=self.max).contains(&version)
     }
 
     /// The request header version for this API version.

@@ -63,7 +63,7 @@ fn the_table_is_what_both_sides_share() {
     for (api, (key, min, max)) in TABLE.iter().zip(KAFKA_4_3) {
         assert_eq!(api.key as i16, key);
         let library = api.key.valid_versions();
-        assert_eq!(api.advertised_min(), min, "{}", api.name);
+        assert!(api.serves(0) && !api.serves(-1), "{}", api.name);
         assert_eq!(api.min, library.min.max(min), "{}", api.name);
         let shared = library.max.min(max);
         assert!(api.max <= shared, "{}", api.name);

@@ -4,6 +4,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{ApiKey, ResponseHeader};
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
+use super::legacy::OldVersion;
 use super::{WireError, strings};
 use crate::base::fields::{FieldError, Reader};
 
@@ -34,7 +35,7 @@ pub fn decode_header(frame: &mut Bytes) -> Result<RequestHeader, WireError> {
             Some(strings::client_id(take(frame, length)?))
         }
     };
-    if api_key.request_header_version(version) >= 2 {
+    if api_key.request_header_version(version) >= 2 && OldVersion::of(api_key, version).is_none() {
         skip_tags(frame)?;
     }
     Ok(RequestHeader { api_key, version, correlation_id, client_id })

@@ -31,7 +31,7 @@ const SMALL_COUNT: usize = 4_096;
 /// The maximum accepted count, above the size of any array in a legitimate request.
 const MAX_COUNT: usize = 262_144;
 /// The maximum [`RequestSize::fields`]: enough for a Fetch of [`MAX_COUNT`] topics.
-const MAX_FIELDS: usize = 8 * MAX_COUNT;
+pub(super) const MAX_FIELDS: usize = 8 * MAX_COUNT;
 /// The maximum [`RequestSize::text_bytes`]: a million partitions with the longest topic name.
 const MAX_TEXT_BYTES: usize = 256 << 20;
 

@@ -9,6 +9,7 @@ pub mod api;
 mod error;
 mod frame;
 mod guard;
+pub mod legacy;
 pub mod produce;
 mod reason;
 mod strings;

@@ -301,14 +301,14 @@ fn saturated(length: usize) -> i32 {
     i32::try_from(length).unwrap_or(i32::MAX)
 }
 
-fn nullable_size(field: Option<&[u8]>) -> usize {
+pub(super) fn nullable_size(field: Option<&[u8]>) -> usize {
     match field {
         None => 1,
         Some(bytes) => varint::size_signed(length(bytes.len())) + bytes.len(),
     }
 }
 
-fn put_nullable(out: &mut Vec<u8>, field: Option<&[u8]>) {
+pub(super) fn put_nullable(out: &mut Vec<u8>, field: Option<&[u8]>) {
     match field {
         None => varint::put_signed(out, -1),
         Some(bytes) => {

@@ -1,6 +1,6 @@
 //! CRC-32C (Castagnoli), the checksum of message format 2.
 
-use super::{BatchHeader, RecordError};
+use super::{BatchHeader, RecordError, legacy};
 
 /// The position at which the bytes covered by the checksum start: the attributes field.
 pub(super) const CRC_START: usize = 21;
@@ -29,9 +29,13 @@ pub(super) fn crc_of_parts(header: &[u8; BatchHeader::SIZE], payload: &[u8]) -> 
     u32::try_from(digest.finalize()).unwrap_or(0)
 }
 
-/// Verifies the stored checksum of the batch at the start of `batch`.
+/// Verifies the stored checksum of the batch at the start of `batch`, in any message format.
 pub fn verify_crc(batch: &[u8]) -> Result<(), RecordError> {
-    let stored = BatchHeader::parse(batch)?.crc;
+    let header = BatchHeader::parse_any(batch)?;
+    if header.is_legacy() {
+        return legacy::verify_crc(batch);
+    }
+    let stored = header.crc;
     let computed = batch_crc(batch)?;
     if stored == computed { Ok(()) } else { Err(RecordError::Crc { stored, computed }) }
 }

@@ -18,7 +18,7 @@ pub enum RecordError {
     },
     /// The length field is smaller than the fixed header.
     BatchLength(i32),
-    /// A message format other than 2.
+    /// An unknown message format, or one that is not allowed in this place.
     Magic(i8),
     /// The checksum does not match the batch's bytes.
     Crc {
@@ -40,6 +40,10 @@ pub enum RecordError {
         /// The limit in bytes.
         limit: usize,
     },
+    /// A compressed message of format 0 or 1 holds another compressed message.
+    NestedCompression,
+    /// A compressed message of format 0 or 1 holds this offset out of order.
+    InnerOffset(i64),
     /// A varint that runs over its width or over the end of the record.
     Varint,
     /// A length in a record that is negative or longer than the record.
@@ -83,6 +87,10 @@ impl fmt::Display for RecordError {
             ),
             Self::DecompressedTooLarge { limit } => {
                 write!(f, "decompressed records exceed the limit of {limit} bytes")
+            }
+            Self::NestedCompression => f.write_str("a compressed message holds another one"),
+            Self::InnerOffset(offset) => {
+                write!(f, "offset {offset} is out of order in a compressed message")
             }
             Self::Varint => f.write_str("malformed varint"),
             Self::RecordLength(length) => write!(f, "invalid length {length} in a record"),

@@ -2,14 +2,14 @@
 //!
 //! A rewritten batch keeps its base offset, last offset, leader epoch and producer fields, so that
 //! offsets and sequence numbers stay valid. It has the layout that Kafka's `MemoryRecords.filterTo`
-//! gives it.
+//! gives it. A message of format 0 or 1 is rewritten in format 2.
 
 use bytes::Bytes;
 
 use super::header::{COMPRESSION_MASK, DELETE_HORIZON};
 use super::{
     Batch, BatchHeader, Compression, NO_TIMESTAMP, RecordError, TimestampType, compress, crc,
-    decompress, raw, varint,
+    decompress, legacy, raw, varint,
 };
 use crate::base::Offset;
 
@@ -88,15 +88,20 @@ impl<'a> Iterator for RecordViews<'a> {
 pub struct UnpackedBatch<'a> {
     batch: Batch<'a>,
     codec: Compression,
-    /// `None` for an uncompressed batch, which is read in place.
+    /// `None` for an uncompressed batch of format 2, which is read in place.
     decompressed: Option<Bytes>,
 }
 
 impl<'a> UnpackedBatch<'a> {
     /// Decompresses the records of `batch` to at most `limit` bytes.
-    pub fn new(batch: Batch<'a>, limit: usize) -> Result<Self, RecordError> {
+    pub fn new(mut batch: Batch<'a>, limit: usize) -> Result<Self, RecordError> {
         let codec = batch.header.compression()?;
         let decompressed = match codec {
+            _ if batch.header.is_legacy() => {
+                let legacy::Section { bytes, count } = legacy::section(&batch, limit)?;
+                batch.header.records_count = count;
+                Some(bytes)
+            }
             Compression::None => None,
             codec => Some(decompress(codec, batch.payload(), limit)?),
         };
@@ -195,6 +200,7 @@ pub fn write_empty_batch(original: &BatchHeader, out: &mut Vec<u8>) -> BatchHead
 /// Writes `header` at the front of `batch`, with the length and the checksum of `batch`.
 fn seal(mut header: BatchHeader, batch: &mut [u8]) -> BatchHeader {
     let length = batch.len() - BatchHeader::LOG_OVERHEAD;
+    header.magic = BatchHeader::MAGIC;
     header.batch_length = i32::try_from(length).unwrap_or(i32::MAX);
     if let Some((front, payload)) = batch.split_first_chunk_mut::<{ BatchHeader::SIZE }>() {
         header.crc = crc::crc_of_parts(&header.encode(), payload);

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::{Compression, RecordError};
+use super::{Compression, RecordError, legacy};
 use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
 /// Attribute bits 0 to 2: the codec.
@@ -35,7 +35,7 @@ pub struct BatchHeader {
     pub batch_length: i32,
     /// The epoch of the leader that appended the batch.
     pub partition_leader_epoch: LeaderEpoch,
-    /// Message format; always 2.
+    /// Message format: 2, unless the header comes from [`Self::parse_any`].
     pub magic: i8,
     /// CRC-32C of everything from the attributes on.
     pub crc: u32,
@@ -103,6 +103,30 @@ impl BatchHeader {
             Ok(length) if length >= min_length => Ok(header),
             _ => Err(RecordError::BatchLength(header.batch_length)),
         }
+    }
+
+    /// Like [`Self::parse`], but describes a message of format 0 or 1 as a batch of one record.
+    ///
+    /// That includes a compressed message, whose header has only the last of its offsets. Where the
+    /// first matters, use [`Batch::exact`](super::Batch::exact).
+    #[inline]
+    pub fn parse_any(bytes: &[u8]) -> Result<Self, RecordError> {
+        match bytes.get(16) {
+            Some(0 | 1) => legacy::parse_header(bytes),
+            _ => Self::parse(bytes),
+        }
+    }
+
+    /// Whether this describes a message of format 0 or 1.
+    #[must_use]
+    pub fn is_legacy(&self) -> bool {
+        self.magic < Self::MAGIC
+    }
+
+    /// Whether this describes a compressed message of format 0 or 1.
+    #[must_use]
+    pub fn is_wrapper(&self) -> bool {
+        self.is_legacy() && self.attributes & COMPRESSION_MASK != 0
     }
 
     fn read(fields: &mut Fields<'_>) -> Option<Self> {

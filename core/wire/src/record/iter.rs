@@ -1,6 +1,6 @@
 //! Iteration over the batches in a buffer.
 
-use super::{BatchHeader, RecordError};
+use super::{BatchHeader, RecordError, legacy};
 
 /// One complete batch of a buffer.
 #[derive(Clone, Copy, Debug)]
@@ -14,15 +14,25 @@ pub struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// The record section: everything after the header, still compressed.
+    /// The record section of a batch of format 2: everything after the header, still compressed.
     #[must_use]
     pub fn payload(&self) -> &'a [u8] {
         self.bytes.get(BatchHeader::SIZE..).unwrap_or_default()
     }
+
+    /// The batch with its real base offset and record count. Finding those of a compressed message
+    /// of format 0 or 1 means decompressing it, to at most `limit` bytes.
+    #[inline]
+    pub fn exact(self, limit: usize) -> Result<Self, RecordError> {
+        if !self.header.is_wrapper() {
+            return Ok(self);
+        }
+        Ok(Self { header: legacy::exact_header(&self, limit)?, ..self })
+    }
 }
 
-/// Yields the batches of a buffer in order. A truncated or unreadable batch yields one error and
-/// ends the iteration; [`BatchIter::position`] then returns its start.
+/// Yields the batches of a buffer in order, in any message format. A truncated or unreadable batch
+/// yields one error and ends the iteration; [`BatchIter::position`] then returns its start.
 #[derive(Clone, Debug)]
 pub struct BatchIter<'a> {
     buffer: &'a [u8],
@@ -45,7 +55,7 @@ impl<'a> BatchIter<'a> {
 
     fn step(&self) -> Result<Batch<'a>, RecordError> {
         let rest = self.buffer.get(self.position..).unwrap_or_default();
-        let header = BatchHeader::parse(rest)?;
+        let header = BatchHeader::parse_any(rest)?;
         let size = header.size_in_bytes();
         match rest.get(..size) {
             Some(bytes) => Ok(Batch { header, position: self.position, bytes }),

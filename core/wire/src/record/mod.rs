@@ -32,6 +32,7 @@ mod filter;
 mod header;
 mod invalid;
 mod iter;
+pub mod legacy;
 mod marker;
 mod raw;
 mod records;

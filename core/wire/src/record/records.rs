@@ -2,7 +2,7 @@
 
 use bytes::{Buf, Bytes};
 
-use super::{Batch, Compression, RecordError, decompress, raw};
+use super::{Batch, Compression, RecordError, decompress, legacy, raw};
 
 /// One header of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub struct Record {
     pub attributes: i8,
     /// Milliseconds after the batch's base timestamp.
     pub timestamp_delta: i64,
-    /// The offset relative to the batch's base offset.
+    /// The offset relative to the base offset in the batch's header.
     pub offset_delta: i32,
     /// The key, which may be null.
     pub key: Option<Bytes>,
@@ -50,10 +50,19 @@ impl RecordIter {
     /// Iterates over a batch's records, decompressing to at most `limit` bytes. `buffer` is the
     /// buffer that contains the batch; uncompressed records share it without copying.
     pub fn of_batch(buffer: &Bytes, batch: &Batch<'_>, limit: usize) -> Result<Self, RecordError> {
-        let section = match batch.header.compression()? {
-            Compression::None => buffer.slice_ref(batch.payload()),
-            codec => decompress(codec, batch.payload(), limit)?,
-        };
+        if batch.header.is_legacy() || batch.header.compression()? != Compression::None {
+            return Self::copied(batch, limit);
+        }
+        Ok(Self::new(buffer.slice_ref(batch.payload()), batch.header.records_count))
+    }
+
+    /// Like [`Self::of_batch`], but the records have a buffer of their own.
+    pub fn copied(batch: &Batch<'_>, limit: usize) -> Result<Self, RecordError> {
+        if batch.header.is_legacy() {
+            let legacy::Section { bytes, count } = legacy::section(batch, limit)?;
+            return Ok(Self::new(bytes, count));
+        }
+        let section = decompress(batch.header.compression()?, batch.payload(), limit)?;
         Ok(Self::new(section, batch.header.records_count))
     }
 
