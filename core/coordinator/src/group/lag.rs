@@ -84,7 +84,7 @@ impl Scan {
     /// header is enough.
     pub fn advance_over(&mut self, mut batches: &[u8], aborted: &[Aborted]) {
         let headers = std::iter::from_fn(|| {
-            let header = BatchHeader::parse(batches).ok()?;
+            let header = BatchHeader::parse_any(batches).ok()?;
             batches = batches.get(header.size_in_bytes()..).unwrap_or_default();
             Some(header)
         });

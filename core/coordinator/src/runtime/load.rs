@@ -242,14 +242,12 @@ impl<C: Coordinator> Loading<C> {
         // Use the same decompression limit as the validation of appends, so that every batch that
         // was accepted can be loaded.
         let limit = ValidationRules::default().decompressed_limit;
-        let codec = header.compression();
-        let section = codec.and_then(|codec| record::decompress(codec, batch.payload(), limit));
-        let section = match section {
-            Ok(section) => section,
+        let records = match RecordIter::copied(batch, limit) {
+            Ok(records) => records,
             Err(error) => return self.skip(offset, &error),
         };
         let transaction = header.is_transactional().then_some(header.producer_id);
-        for record in RecordIter::new(section, header.records_count) {
+        for record in records {
             let record = match record {
                 Ok(record) => record,
                 Err(error) => return self.skip(offset, &error),

@@ -9,7 +9,7 @@ use crc_fast::{CrcAlgorithm, Digest};
 use ottla_wire::base::Offset;
 use ottla_wire::record::{
     Batch, BatchHeader, RecordError, RecordView, RecordViews, UnpackedBatch, ValidationRules,
-    crc32c,
+    legacy, verify_crc,
 };
 
 use crate::storage::{DiskFile, Problem, SegmentInfo, SegmentSnapshot, StorageError};
@@ -161,21 +161,23 @@ impl Cursor {
 
     /// The verified batch at the position; `None` at the end of the chunk.
     pub(super) fn peek<'a>(&self, chunk: &Chunk<'a>) -> Result<Option<Batch<'a>>, StorageError> {
-        if chunk.rest.len() < BatchHeader::SIZE || chunk.unpacker.unpacked > MAX_UNPACKED_PER_CHUNK
-        {
+        // The last message of a segment in an old format may be shorter than a batch header.
+        let needed = self.remaining().clamp(1, BatchHeader::SIZE);
+        if chunk.rest.len() < needed || chunk.unpacker.unpacked > MAX_UNPACKED_PER_CHUNK {
             return Ok(None);
         }
         let header = self.parse(chunk.rest)?;
         let Some(bytes) = chunk.rest.get(..header.size_in_bytes()) else { return Ok(None) };
-        if bytes.get(CRC_START..).map(crc32c) != Some(header.crc) {
-            return Err(self.corrupt(Problem::Checksum));
-        }
+        verify_crc(bytes).map_err(|_| self.corrupt(Problem::Checksum))?;
+        let batch = Batch { header, position: self.position, bytes };
+        let batch = batch.exact(self.decompressed_limit);
+        let batch = batch.map_err(|_| self.corrupt(Problem::Records))?;
         // The checksum does not cover the base offset.
-        let (base, last) = (header.base_offset, header.last_offset());
+        let (base, last) = (batch.header.base_offset, batch.header.last_offset());
         if base < self.next_offset || last < base || last >= self.segment.end_offset {
             return Err(self.corrupt(Problem::Offsets));
         }
-        Ok(Some(Batch { header, position: self.position, bytes }))
+        Ok(Some(batch))
     }
 
     /// Moves past `batch`, which [`Self::peek`] returned.
@@ -186,7 +188,7 @@ impl Cursor {
     }
 
     fn parse(&self, bytes: &[u8]) -> Result<BatchHeader, StorageError> {
-        match BatchHeader::parse(bytes) {
+        match BatchHeader::parse_any(bytes) {
             Ok(header) if header.size_in_bytes() <= self.remaining() => Ok(header),
             Ok(_) | Err(RecordError::Truncated { .. }) => Err(self.corrupt(Problem::Truncated)),
             Err(_) => Err(self.corrupt(Problem::Header)),
@@ -194,8 +196,12 @@ impl Cursor {
     }
 
     fn verify_in_pieces(&self, header: &BatchHeader, piece: &mut [u8]) -> Result<(), StorageError> {
-        let (mut digest, size) = (Digest::new(CrcAlgorithm::Crc32Iscsi), header.size_in_bytes());
-        for from in (CRC_START..size).step_by(piece.len()) {
+        let (algorithm, start) = match header.is_legacy() {
+            true => (CrcAlgorithm::Crc32IsoHdlc, legacy::CRC_START),
+            false => (CrcAlgorithm::Crc32Iscsi, CRC_START),
+        };
+        let (mut digest, size) = (Digest::new(algorithm), header.size_in_bytes());
+        for from in (start..size).step_by(piece.len()) {
             let len = piece.len().min(size - from);
             self.read_exact(&mut piece[..len], from)?;
             digest.update(&piece[..len]);

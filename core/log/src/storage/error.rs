@@ -110,10 +110,8 @@ pub enum StorageError {
 pub enum Problem {
     /// The file ends inside a batch.
     Truncated,
-    /// The bytes are not a batch header of message format 2.
+    /// The bytes are not a batch header.
     Header,
-    /// A valid message of format 0 or 1, which brokers wrote before Kafka 0.11.
-    OldFormat,
     /// The checksum does not match.
     Checksum,
     /// The offsets are out of order.
@@ -133,9 +131,6 @@ impl fmt::Display for Problem {
         f.write_str(match self {
             Self::Truncated => "the file ends inside a batch",
             Self::Header => "not a batch header",
-            Self::OldFormat => {
-                "message format 0 or 1 is not supported: upgrade it with Kafka 3 first"
-            }
             Self::Checksum => "checksum mismatch",
             Self::Offsets => "offsets are out of order",
             Self::OffsetOverflow => "offset too far from the segment's base offset",

@@ -102,7 +102,7 @@ fn write_batch(
     let header = &batch.header;
     let codec = header.compression();
     let codec = codec.map_or("unknown", |codec| codec.name());
-    let fields = [
+    let batch_fields = [
         ("baseOffset", header.base_offset.0.into()),
         ("lastOffset", header.last_offset().0.into()),
         ("count", header.records_count.into()),
@@ -114,6 +114,12 @@ fn write_batch(
         ("isTransactional", header.is_transactional().into()),
         ("isControl", header.is_control().into()),
         ("deleteHorizonMs", out.optional(header.delete_horizon_ms())),
+    ];
+    let mut fields: Vec<Field> = match header.is_legacy() {
+        true => vec![("offset", header.last_offset().0.into())],
+        false => batch_fields.into(),
+    };
+    fields.extend([
         ("position", position.into()),
         (timestamp_name(header), header.max_timestamp.into()),
         ("size", batch.bytes.len().into()),
@@ -121,12 +127,13 @@ fn write_batch(
         ("compresscodec", codec.into()),
         ("crc", header.crc.into()),
         ("isvalid", verify_crc(&batch.bytes).is_ok().into()),
-    ];
+    ]);
     Ok(out.entry("batch", &fields)?)
 }
 
 fn timestamp_name(header: &BatchHeader) -> &'static str {
     match header.timestamp_type() {
+        _ if header.magic == 0 => "NoTimestampType",
         TimestampType::CreateTime => "CreateTime",
         TimestampType::LogAppendTime => "LogAppendTime",
     }

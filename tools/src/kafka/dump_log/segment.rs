@@ -79,7 +79,7 @@ impl Segment {
         let path = self.path.clone();
         let Some(bytes) = self.bytes(position, size, end)? else { return Ok(None) };
         let wrong = |error| DumpError::Batch { path, position, error };
-        let header = BatchHeader::parse(&bytes).map_err(wrong)?;
+        let header = BatchHeader::parse_any(&bytes).map_err(wrong)?;
         Ok(Some(SegmentBatch { header, bytes }))
     }
 

@@ -3,6 +3,7 @@
 mod faults;
 mod fixture;
 mod model;
+mod old_formats;
 mod records;
 mod segments;
 mod transactions;

@@ -163,9 +163,6 @@ impl FindingKind {
             Self::Batches { torn: true, .. } => {
                 "no action needed: the broker truncates the torn tail during recovery"
             }
-            Self::Batches { problem: Problem::OldFormat, .. } => {
-                "start Kafka 3 on the directory once to rewrite it"
-            }
             Self::Batches { partition, .. } if partition.topic.starts_with("__") => {
                 "restore the segment from a replica or a backup; the broker skips the corrupt range"
             }

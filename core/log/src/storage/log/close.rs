@@ -92,7 +92,7 @@ impl Log {
         while position < end {
             let read = slice.file.read_at(&mut header, position);
             let read = read.map_err(|error| StorageError::io("read", &path(), error))?;
-            let parsed = header.get(..read).map(BatchHeader::parse);
+            let parsed = header.get(..read).map(BatchHeader::parse_any);
             let corrupt = |problem| StorageError::Corrupt { path: path(), position, problem };
             let Some(Ok(parsed)) = parsed else { return Err(corrupt(Problem::Header)) };
             if parsed.next_offset() <= next {

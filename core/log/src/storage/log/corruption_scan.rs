@@ -11,7 +11,7 @@ use super::{Log, TruncationReason};
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, FileKind};
 use crate::storage::segment::{ScanState, Segment};
-use crate::storage::{Disk, Problem, StorageError};
+use crate::storage::{Disk, StorageError};
 
 /// The minimum interval between full scans of one segment.
 const RESCAN_INTERVAL_MS: u64 = 60_000;
@@ -217,10 +217,7 @@ impl Log {
 
 /// The base offset of the segment that the error reports as corrupt, if a scan may help.
 fn corrupt_segment(error: &StorageError) -> Option<Offset> {
-    let StorageError::Corrupt { path, problem, .. } = error else { return None };
-    if *problem == Problem::OldFormat {
-        return None;
-    }
+    let StorageError::Corrupt { path, .. } = error else { return None };
     match names::classify(path.file_name()?.to_str()?) {
         FileKind::Log(base) | FileKind::Index(base) | FileKind::TimeIndex(base) => Some(base),
         _ => None,

@@ -244,7 +244,6 @@ impl<'a> Opening<'a> {
                 "rebuilding a missing or corrupt index"
             );
             let found = Segment::rescan(location, base, size, limit, interval)?;
-            found.reject_old_format(location, None)?;
             segment.adopt(found);
             segment.close();
             self.recovery.rebuilt_indexes += 1;

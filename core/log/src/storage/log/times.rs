@@ -1,8 +1,7 @@
 //! Offset lookup by timestamp (ListOffsets).
 
-use bytes::Bytes;
 use ottla_wire::base::{LeaderEpoch, Offset};
-use ottla_wire::record::{BatchHeader, RecordIter, TimestampType, decompress, verify_crc};
+use ottla_wire::record::{Batch, BatchHeader, RecordIter, TimestampType, verify_crc};
 
 use super::Log;
 use crate::storage::error::Problem;
@@ -70,6 +69,41 @@ impl Log {
         Ok(best)
     }
 
+    /// Up to `max_count` segment boundaries in descending order, from the newest that was written
+    /// by `timestamp` (`UnifiedLog.legacyFetchOffsetsBefore`). A segment's base offset counts from
+    /// the last write to its file, and the log end offset from `now_ms`.
+    pub fn boundaries_before(
+        &self,
+        timestamp: i64,
+        max_count: usize,
+        now_ms: i64,
+    ) -> Result<Vec<Offset>, StorageError> {
+        let mut found = Vec::new();
+        if timestamp >= now_ms {
+            found.push(self.next_offset);
+        }
+        for at in (0..self.segment_count()).rev() {
+            if found.len() >= max_count {
+                break;
+            }
+            let base = self.base_at(at);
+            if found.is_empty() {
+                let path = self.segment_path(base);
+                let stat = self.env.disk.stat(&path);
+                let stat = stat.map_err(|error| StorageError::io("stat", &path, error))?;
+                if stat.is_none_or(|stat| stat.modified_ms > timestamp) {
+                    continue;
+                }
+            }
+            let boundary = base.max(self.log_start);
+            if found.last() != Some(&boundary) {
+                found.push(boundary);
+            }
+        }
+        found.truncate(max_count);
+        Ok(found)
+    }
+
     fn base_at(&self, at: usize) -> Offset {
         self.closed.get(at).unwrap_or(&self.active).base_offset()
     }
@@ -133,13 +167,11 @@ fn first_record(
     if read < bytes.len() {
         return Err(corrupt(Problem::Truncated));
     }
-    let header = BatchHeader::parse(&bytes).map_err(|_| corrupt(Problem::Header))?;
+    let header = BatchHeader::parse_any(&bytes).map_err(|_| corrupt(Problem::Header))?;
     verify_crc(&bytes).map_err(|_| corrupt(Problem::Checksum))?;
-    let codec = header.compression().map_err(|_| corrupt(Problem::Records))?;
-    let section = Bytes::from(bytes).slice(BatchHeader::SIZE..);
-    let section =
-        decompress(codec, &section, MAX_DECOMPRESSED).map_err(|_| corrupt(Problem::Records))?;
-    for record in RecordIter::new(section, header.records_count) {
+    let batch = Batch { header, position: 0, bytes: &bytes };
+    let records = RecordIter::copied(&batch, MAX_DECOMPRESSED);
+    for record in records.map_err(|_| corrupt(Problem::Records))? {
         let record = record.map_err(|_| corrupt(Problem::Records))?;
         let offset = header.base_offset.plus(i64::from(record.offset_delta));
         let timestamp = match header.timestamp_type() {

@@ -91,6 +91,7 @@ impl PartitionLog {
     pub fn ends_inside(&self, records: &[u8]) -> Option<Offset> {
         let end = self.log.log_end_offset();
         let first = BatchIter::new(records).next()?.ok()?;
+        let first = first.exact(self.rules.validation.decompressed_limit).ok()?;
         let (base, last) = (first.header.base_offset, first.header.last_offset());
         (base < end && end <= last && verify_crc(first.bytes).is_ok()).then_some(base)
     }

@@ -4,7 +4,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use ottla_wire::record::{BatchHeader, crc32c};
+use ottla_wire::record::{Batch, BatchHeader, ValidationRules, crc32c, legacy, verify_crc};
 
 use crate::storage::DiskFile;
 use crate::storage::error::Problem;
@@ -63,11 +63,17 @@ impl Reader {
 
     /// Parses the batch header at `position`, if there is a valid one.
     pub(super) fn header_at(&mut self, position: u64) -> io::Result<Option<BatchHeader>> {
-        if position + BatchHeader::SIZE as u64 > self.end {
+        if position >= self.end {
             return Ok(None);
         }
         self.seek(position);
-        Ok(BatchHeader::parse(self.at_least(BatchHeader::SIZE)?).ok())
+        Ok(BatchHeader::parse_any(self.front()?).ok())
+    }
+
+    /// The bytes at the position: at least a whole header, unless the segment ends sooner.
+    fn front(&mut self) -> io::Result<&[u8]> {
+        let left = usize::try_from(self.end - self.position).unwrap_or(usize::MAX);
+        self.at_least(left.min(BatchHeader::SIZE))
     }
 
     /// The first position at or after `position` whose bytes satisfy `may_begin`, if any.
@@ -77,9 +83,9 @@ impl Reader {
         may_begin: impl Fn(&[u8; PEEK]) -> bool,
     ) -> io::Result<Option<u64>> {
         let mut at = position;
-        while at + BatchHeader::SIZE as u64 <= self.end {
+        while at + legacy::MIN_SIZE as u64 <= self.end {
             self.seek(at);
-            let bytes = self.at_least(BatchHeader::SIZE)?;
+            let bytes = self.front()?;
             let begins = |window: &[u8]| window.first_chunk().is_some_and(&may_begin);
             if let Some(found) = bytes.windows(PEEK).position(begins) {
                 return Ok(Some(at + found as u64));
@@ -95,16 +101,16 @@ impl Reader {
         if left == 0 {
             return Ok(Checked::End);
         }
-        if left < BatchHeader::SIZE as u64 {
-            return Ok(Checked::Bad(Problem::Truncated));
-        }
-        let Ok(header) = BatchHeader::parse(self.at_least(BatchHeader::SIZE)?) else {
-            let old = self.is_old_message()?;
-            return Ok(Checked::Bad(if old { Problem::OldFormat } else { Problem::Header }));
+        let Ok(header) = BatchHeader::parse_any(self.front()?) else {
+            let is_short = left < BatchHeader::SIZE as u64;
+            return Ok(Checked::Bad(if is_short { Problem::Truncated } else { Problem::Header }));
         };
         let size = header.size_in_bytes();
         if size as u64 > left {
             return Ok(Checked::Bad(Problem::Truncated));
+        }
+        if header.is_legacy() {
+            return self.old_message(header);
         }
         let crc = if size <= CHUNK {
             self.at_least(size)?.get(CRC_START..size).map(crc32c)
@@ -119,21 +125,28 @@ impl Reader {
         Ok(Checked::Good(header))
     }
 
-    /// Whether a valid message of format 0 or 1 starts here. It must not be mistaken for corruption
-    /// and truncated.
-    fn is_old_message(&mut self) -> io::Result<bool> {
-        let left = self.end - self.position;
-        let header = self.at_least(BatchHeader::SIZE)?;
-        let field = |at: usize| header.get(at..).and_then(<[u8]>::first_chunk);
-        let (Some(length), Some(crc)) = (field(8), field(12)) else { return Ok(false) };
-        let (length, crc) = (u32::from_be_bytes(*length), u32::from_be_bytes(*crc));
-        let size = u64::from(length) + BatchHeader::LOG_OVERHEAD as u64;
-        let fits = length >= 14 && size <= left;
-        if !fits || !matches!(header.get(16), Some(0 | 1)) {
-            return Ok(false);
+    /// Verifies a message of format 0 or 1, and finds the first offset of a compressed one.
+    fn old_message(&mut self, mut header: BatchHeader) -> io::Result<Checked> {
+        let (position, size) = (self.position, header.size_in_bytes());
+        let is_intact = if size <= CHUNK {
+            verify_crc(self.at_least(size)?).is_ok()
+        } else {
+            let covered = position + legacy::CRC_START as u64..position + size as u64;
+            self.digest(crc_fast::CrcAlgorithm::Crc32IsoHdlc, covered)? == header.crc
+        };
+        if !is_intact {
+            return Ok(Checked::Bad(Problem::Checksum));
         }
-        let covered = self.position + 16..self.position + size;
-        Ok(self.digest(crc_fast::CrcAlgorithm::Crc32IsoHdlc, covered)? == crc)
+        if header.is_wrapper() {
+            let mut bytes = vec![0; size];
+            self.file.read_at(&mut bytes, position)?;
+            let batch = Batch { header, position: 0, bytes: &bytes };
+            // A message with a valid checksum is not torn, so it stays even if it cannot be read.
+            let exact = batch.exact(ValidationRules::default().decompressed_limit);
+            header = exact.map_or(header, |batch| batch.header);
+        }
+        self.position += size as u64;
+        Ok(Checked::Good(header))
     }
 
     /// Returns at least `count` bytes at the current position; fails if the file has fewer.

@@ -121,7 +121,6 @@ impl Segment {
         // Count the bytes before the scan's start, which need no validation, as recovery progress.
         (scan.progress)(u64::from(start.position));
         let scanned = self.scan(scan, start)?;
-        self.reject_old_format(location, scanned.torn)?;
         if let Some(torn) = scanned.torn {
             self.truncate_file(location, torn.position)?;
         } else if self.size >= MIN_PREALLOCATE_SIZE {
@@ -162,24 +161,6 @@ impl Segment {
         let matches = step.last_offset == base.plus(i64::from(entry.relative_offset))
             && step.base_offset > base;
         matches.then_some((entry, step))
-    }
-
-    /// Fails if the segment holds messages of format 0 or 1. They are valid data that Ottla cannot
-    /// read, so the log must not be opened with them skipped or truncated as corruption.
-    pub(crate) fn reject_old_format(
-        &self,
-        location: LogLocation<'_>,
-        torn: Option<Corruption>,
-    ) -> Result<(), StorageError> {
-        let problem = Problem::OldFormat;
-        match self.corruptions.iter().chain(&torn).find(|corruption| corruption.problem == problem)
-        {
-            None => Ok(()),
-            Some(old) => {
-                let path = location.path(self.base_offset, names::LOG);
-                Err(StorageError::Corrupt { path, position: old.position.into(), problem })
-            }
-        }
     }
 
     /// Reads batches from `start`. Records corruption and fills the indexes, but changes no file.

@@ -195,7 +195,12 @@ impl SegmentScanner {
         let (floor, limit) = (self.end_offset, self.limit);
         let may_begin = |bytes: &[u8; PEEK]| {
             let first = bytes.first_chunk().map(|bytes| Offset(i64::from_be_bytes(*bytes)));
-            bytes.last().is_some_and(|magic| magic.cast_signed() == BatchHeader::MAGIC)
+            // Testing the length keeps the search fast in a range of zeros.
+            let has_length = bytes.get(8..12).is_some_and(|length| length != [0; 4]);
+            bytes
+                .last()
+                .is_some_and(|magic| (0..=BatchHeader::MAGIC).contains(&magic.cast_signed()))
+                && has_length
                 && first.is_some_and(|first| first >= floor && first < limit)
         };
         let mut from = bad + 1;

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use ottla_wire::base::Offset;
+use ottla_wire::record::BatchHeader;
 
 use super::Corruption;
 use super::recent::Found;
@@ -13,16 +14,14 @@ use crate::storage::{DiskFile, StorageError};
 
 /// The number of bytes read at once, so that one read covers the headers of many small batches.
 const CHUNK: usize = 4096;
-/// Bytes of a batch header in format 2.
-const HEADER: usize = 61;
-/// The bytes of a batch that its length field does not count.
-const LOG_OVERHEAD: u32 = 12;
+const HEADER: usize = BatchHeader::SIZE;
 
 /// The fields of a batch header that lookups need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Step {
     pub(crate) position: u32,
     pub(crate) size: u32,
+    /// For a compressed message of format 0 or 1, the last offset: its header has no other.
     pub(crate) base_offset: Offset,
     pub(crate) last_offset: Offset,
     pub(crate) max_timestamp: i64,
@@ -111,8 +110,8 @@ impl<'a> Walk<'a> {
             return if is_named { Err(Stop::Bad(self.end, Problem::Index)) } else { Ok(None) };
         }
         let at = self.position;
-        let header = self.header().map_err(Stop::Io)?.ok_or(Stop::Bad(at, Problem::Truncated))?;
-        let step = parse(header, at).ok_or(Stop::Bad(at, Problem::Header))?;
+        let header = self.header().map_err(Stop::Io)?;
+        let step = parse(header, at).map_err(|problem| Stop::Bad(at, problem))?;
         if step.end() > self.end {
             return Err(Stop::Bad(at, Problem::Truncated));
         }
@@ -145,7 +144,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn header(&mut self) -> io::Result<Option<&[u8; HEADER]>> {
+    /// The bytes at the position: a whole header, unless the file ends sooner.
+    fn header(&mut self) -> io::Result<&[u8]> {
         let in_chunk = self.position.checked_sub(self.chunk_at).map(|at| at as usize);
         let start = match in_chunk {
             Some(start) if start + HEADER <= self.chunk_len => start,
@@ -160,29 +160,23 @@ impl<'a> Walk<'a> {
                 0
             }
         };
-        let read = self.chunk.get(start..self.chunk_len).unwrap_or_default();
-        Ok(read.first_chunk())
+        Ok(self.chunk.get(start..self.chunk_len.min(start + HEADER)).unwrap_or_default())
     }
 }
 
-fn parse(header: &[u8; HEADER], position: u32) -> Option<Step> {
-    let base_offset = i64::from_be_bytes(*header.first_chunk()?);
-    let length = i32::from_be_bytes(*header.get(8..)?.first_chunk()?);
-    let magic = *header.get(16)?;
-    let last_delta = i32::from_be_bytes(*header.get(23..)?.first_chunk()?);
-    let max_timestamp = i64::from_be_bytes(*header.get(35..)?.first_chunk()?);
-    let records = i32::from_be_bytes(*header.get(57..)?.first_chunk()?);
-    let size = u32::try_from(length).ok()?.checked_add(LOG_OVERHEAD)?;
-    if magic != 2 || (size as usize) < HEADER || base_offset < 0 || last_delta < 0 {
-        return None;
+fn parse(bytes: &[u8], position: u32) -> Result<Step, Problem> {
+    let header = BatchHeader::parse_any(bytes)
+        .map_err(|_| if bytes.len() < HEADER { Problem::Truncated } else { Problem::Header })?;
+    if header.base_offset.0 < 0 || header.last_offset_delta < 0 {
+        return Err(Problem::Header);
     }
-    Some(Step {
+    Ok(Step {
         position,
-        size,
-        base_offset: Offset(base_offset),
-        last_offset: Offset(base_offset).plus(i64::from(last_delta)),
-        max_timestamp,
-        is_dense: last_delta.checked_add(1) == Some(records),
-        is_empty: records == 0,
+        size: u32::try_from(header.size_in_bytes()).map_err(|_| Problem::Header)?,
+        base_offset: header.base_offset,
+        last_offset: header.last_offset(),
+        max_timestamp: header.max_timestamp,
+        is_dense: header.last_offset_delta.checked_add(1) == Some(header.records_count),
+        is_empty: header.records_count == 0,
     })
 }
