@@ -204,7 +204,7 @@ async fn advance_locally(
     let headers = std::iter::from_fn(|| {
         let mut bytes = [0; BatchHeader::SIZE];
         records.file.read_at(&mut bytes, Some(position).filter(|at| *at < end)?).ok()?;
-        let header = BatchHeader::parse(&bytes).ok()?;
+        let header = BatchHeader::parse_any(&bytes).ok()?;
         position += header.size_in_bytes() as u64;
         Some(header)
     });

@@ -10,13 +10,15 @@ use ottla_runtime::{ExitReason, ReplyPort, monotonic_ms, tell};
 use ottla_wire::base::{LeaderEpoch, Offset};
 
 use super::messages::{
-    DeleteRecords, DescribeProducers, EpochEnd, ListOffset, Read, RecordsDeleted, SpecChanged,
-    Stop, Unwatch, Watch, WhenOpen,
+    DeleteRecords, DescribeProducers, EpochEnd, ListBoundaries, ListOffset, Read, RecordsDeleted,
+    SpecChanged, Stop, Unwatch, Watch, WhenOpen,
 };
 use super::{ParkedAck, PartitionActor, Relocated};
 use crate::storage::events::{Attached, AttachedLog, LogLost, LogStartMoved, NotOpenYet};
 use crate::storage::replies::{ReadOutcome, ReadReply};
-use crate::storage::{FindEpochEnd, FindOffset, ListProducers, MoveLogStart, ReadLog, Reconfigure};
+use crate::storage::{
+    FindBoundaries, FindEpochEnd, FindOffset, ListProducers, MoveLogStart, ReadLog, Reconfigure,
+};
 
 impl Handler<Read> for PartitionActor {
     type Result = ();
@@ -120,6 +122,28 @@ impl Handler<ListOffset> for PartitionActor {
             timestamp => OffsetQuery::Timestamp(timestamp),
         };
         self.tell_log(move |log| FindOffset { log, query, limit, reply: msg.reply });
+    }
+}
+
+impl Handler<ListBoundaries> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: ListBoundaries, _: &mut Context<Self>) {
+        let ListBoundaries { timestamp, max_count, reply } = msg;
+        let has_end = timestamp != special::EARLIEST;
+        let checked = self.machine.check_leader(LeaderEpoch::NONE);
+        let checked = checked
+            .and_then(|()| if has_end { self.machine.check_latest_offset() } else { Ok(()) });
+        if let Err(refusal) = checked.and_then(|()| self.log()) {
+            return reply.send(Err(refusal));
+        }
+        let before = match timestamp {
+            special::EARLIEST => None,
+            special::LATEST => Some(i64::MAX),
+            timestamp => Some(timestamp),
+        };
+        let limit = self.machine.limit(ottla_log::partition::Isolation::from_wire(0));
+        self.tell_log(move |log| FindBoundaries { log, before, max_count, limit, reply });
     }
 }
 

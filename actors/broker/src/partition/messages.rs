@@ -13,8 +13,8 @@ use ottla_wire::record::{Marker, Records};
 
 use super::wait::{FetchWait, FetchWatcher};
 pub(crate) use crate::storage::replies::{
-    AppendReply, DeleteRecordsReply, DescribeProducersReply, EpochEndReply, ListOffsetReply,
-    ReadReply,
+    AppendReply, BoundariesReply, DeleteRecordsReply, DescribeProducersReply, EpochEndReply,
+    ListOffsetReply, ReadReply,
 };
 
 /// Sent by a request handler or a coordinator to the partition actor: append records.
@@ -125,6 +125,19 @@ pub struct ListOffset {
     pub current_leader_epoch: LeaderEpoch,
     /// The reply port.
     pub reply: ReplyPort<ListOffsetReply>,
+}
+
+/// Sent by a request handler to the partition actor: ListOffsets version 0, which asks for segment
+/// boundaries. Replies immediately.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct ListBoundaries {
+    /// A timestamp, or Kafka's value for the earliest or the latest offset.
+    pub timestamp: i64,
+    /// The maximum number of offsets.
+    pub max_count: usize,
+    /// The reply port.
+    pub reply: ReplyPort<BoundariesReply>,
 }
 
 /// Sent by a request handler to the partition actor: DeleteRecords. Replies once the log start

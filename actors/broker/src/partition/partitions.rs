@@ -14,8 +14,8 @@ use ottla_runtime::{
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, SeededState, TopicName, TopicPartition};
 
 use super::messages::{
-    Append, DeleteRecords, DescribeProducers, EpochEnd, ListOffset, OpenReply, Read, SpecChanged,
-    Stop, Unwatch, Watch, WhenOpen,
+    Append, DeleteRecords, DescribeProducers, EpochEnd, ListBoundaries, ListOffset, OpenReply,
+    Read, SpecChanged, Stop, Unwatch, Watch, WhenOpen,
 };
 use super::relocations::Relocations;
 use super::traffic::RemovedTotals;
@@ -84,6 +84,7 @@ refusable!(
     FollowerRead,
     ReadForFutureReplica,
     Replicate,
+    ListBoundaries,
     ListOffset,
     DeleteRecords,
     EpochEnd,

@@ -1,7 +1,11 @@
-//! Produce (key 0), versions 3–13: appends record batches.
+//! Produce (key 0), versions 0–13: appends record batches.
 //!
 //! | version | added |
 //! |---|---|
+//! | 1 | throttle time |
+//! | 2 | message format 1; log append time |
+//! | 3 | record batches instead of message sets; transactions |
+//! | 4 | KAFKA_STORAGE_ERROR (KIP-112) |
 //! | 5 | log start offset in the response |
 //! | 7 | zstd may be used |
 //! | 8 | per-record errors (KIP-467) |
@@ -35,7 +39,9 @@ use ottla_wire::codec::produce::{
     ProducedTopic, SingleProduce, SingleProduced, decode_single, encode_single,
 };
 
+use super::conversion::convert;
 use super::fan_out::WINDOW;
+use super::message_sets::MessageSet;
 use super::offload::run_on_worker;
 use super::targets::{self, Target};
 use super::{Request, advertise};
@@ -44,6 +50,10 @@ use crate::partition::messages::{Append, AppendConditions};
 use crate::protocol::Segment;
 use crate::storage::replies::{AppendRejected, AppendReply};
 
+/// The first version that allows only record batches.
+const BATCHES_ONLY: i16 = 3;
+/// The first version whose clients know KAFKA_STORAGE_ERROR.
+const STORAGE_ERROR: i16 = 4;
 /// The first version that allows zstd (KIP-110).
 const ZSTD: i16 = 7;
 /// The first version that identifies topics by id.
@@ -123,7 +133,7 @@ fn handle_single(request: Request, single: SingleProduce) {
         Append { records, acks, timeout_ms, origin, conditions: Default::default(), reply };
     if needs_offload(&append) {
         session.hold_next();
-        return append_checked(node, vec![(target, append)]);
+        return append_checked(node, version, vec![(target, append)]);
     }
     targets::deliver(&node, &target, append);
 }
@@ -136,13 +146,22 @@ fn needs_offload(append: &Append) -> bool {
     append.records.bytes_to_check() > OFFLOAD_BYTES
 }
 
-/// Sends the appends in order, validating large ones on a worker thread first. The connection's
-/// next request waits meanwhile, which preserves ordering.
-fn append_checked(node: Arc<Node>, appends: Vec<(Result<Target, PartitionError>, Append)>) {
+/// Sends the appends in order, first converting message sets and validating large batches on a
+/// worker thread. The connection's next request waits meanwhile, which preserves ordering.
+fn append_checked(
+    node: Arc<Node>,
+    version: i16,
+    appends: Vec<(Result<Target, PartitionError>, Append)>,
+) {
     actix_rt::spawn(async move {
         for (target, mut append) in appends {
             let spec = target.as_ref().ok().and_then(|it| node.partitions.spec(&it.partition));
-            if let Some(spec) = spec.filter(|_| needs_offload(&append)) {
+            let rules = spec.as_ref().map(|spec| Arc::clone(&spec.records.validation));
+            let set = MessageSet::of(&append.records, rules);
+            if let Some(set) = set.filter(|_| version < BATCHES_ONLY && target.is_ok()) {
+                let Some((records, _)) = convert(&node.budget, set).await else { continue };
+                append.records = records;
+            } else if let Some(spec) = spec.filter(|_| needs_offload(&append)) {
                 let Append { records, .. } = &mut append;
                 let records = std::mem::replace(records, Bytes::new().into());
                 let rules = spec.records.validation.clone();
@@ -192,9 +211,15 @@ fn handle_any(mut request: Request) {
     let ProduceRequest { transactional_id, acks, timeout_ms, mut topic_data, .. } = body;
     let count: usize = topic_data.iter().map(|topic| topic.partition_data.len()).sum();
     let session = Arc::clone(&request.session);
-    let Some(request) = request.reserve(count * PARTITION_BYTES) else {
+    // The records of an old version are slices of a copy of the body.
+    let is_old = version < BATCHES_ONLY;
+    let copied = if is_old { request.body.len() } else { 0 };
+    let Some(mut request) = request.reserve(count * PARTITION_BYTES + copied) else {
         return session.hold_next();
     };
+    if is_old {
+        request.release_grant();
+    }
     let mut batches = Vec::with_capacity(count);
     for topic in &mut topic_data {
         for partition in &mut topic.partition_data {
@@ -223,9 +248,9 @@ fn handle_any(mut request: Request) {
         return;
     }
     let appends = options.appends(batches, Join::ports(count, done));
-    if appends.iter().any(|(_, append)| needs_offload(append)) {
+    if is_old || appends.iter().any(|(_, append)| needs_offload(append)) {
         session.hold_next();
-        return append_checked(node, appends);
+        return append_checked(node, version, appends);
     }
     for (target, append) in appends {
         targets::deliver(&node, &target, append);
@@ -291,7 +316,7 @@ async fn append_in_windows(
     while batches.len() > 0 {
         let window: Vec<Batch> = batches.by_ref().take(WINDOW).collect();
         let (ports, replies) = targets::gather(window.len());
-        append_checked(Arc::clone(&node), options.appends(window, ports));
+        append_checked(Arc::clone(&node), options.version, options.appends(window, ports));
         results.extend(replies.await.expect("a port replies even when it is dropped"));
     }
     results
@@ -308,7 +333,7 @@ fn origin(request: &Request) -> AppendOrigin {
 
 /// Whether the first batch's attributes say zstd. The batch itself is validated later.
 fn is_zstd(records: &[u8]) -> bool {
-    records.get(22).is_some_and(|attributes| attributes & 0x07 == 4)
+    records.get(16) == Some(&2) && records.get(22).is_some_and(|attributes| attributes & 0x07 == 4)
 }
 
 /// Whether the first batch's attributes say that it is transactional data. Control batches are left
@@ -424,6 +449,9 @@ fn failed(index: i32, rejected: AppendRejected, version: i16) -> PartitionProduc
     let code = match rejected.code {
         ResponseError::TransactionAbortable if version < ABORTABLE => {
             ResponseError::InvalidTxnState
+        }
+        ResponseError::KafkaStorageError if version < STORAGE_ERROR => {
+            ResponseError::NotLeaderOrFollower
         }
         code => code,
     };

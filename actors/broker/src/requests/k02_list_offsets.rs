@@ -1,9 +1,11 @@
-//! ListOffsets (key 2), versions 1–10: offsets by timestamp, and the earliest and latest offsets.
+//! ListOffsets (key 2), versions 0–10: offsets by timestamp, and the earliest and latest offsets.
 //!
 //! | version | added |
 //! |---|---|
+//! | 1 | one offset for a timestamp, instead of a list of segment boundaries (KIP-79) |
 //! | 2 | isolation level |
 //! | 4 | leader epochs |
+//! | 5 | OFFSET_NOT_AVAILABLE (KIP-207) |
 //! | 6 | flexible |
 //! | 7 | the largest timestamp, -3 (KIP-734) |
 //! | 8 | the earliest local offset, -4 (KIP-405) |
@@ -16,23 +18,71 @@ use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
-use ottla_log::partition::Isolation;
+use ottla_log::partition::{Isolation, PartitionError};
 use ottla_wire::base::{HashMap, LeaderEpoch};
+use ottla_wire::codec::legacy::{OffsetList, encode_offset_lists, max_offset_counts};
 
-use super::{Request, targets};
-use crate::partition::messages::ListOffset;
+use super::{Request, Segment, targets};
+use crate::partition::messages::{ListBoundaries, ListOffset};
 use crate::storage::replies::ListOffsetReply;
 
 /// Kafka's special timestamps, each with the version that introduced it.
-const SPECIAL: [(i64, i16); 6] = [(-1, 1), (-2, 1), (-3, 7), (-4, 8), (-5, 9), (-6, 11)];
+const SPECIAL: [(i64, i16); 6] = [(-1, 0), (-2, 0), (-3, 7), (-4, 8), (-5, 9), (-6, 11)];
 
 /// The first version whose response has the leader epoch.
 const LEADER_EPOCHS: i16 = 4;
+/// The first version whose clients know OFFSET_NOT_AVAILABLE.
+const NOT_AVAILABLE: i16 = 5;
 
 /// Responds once every partition has replied.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<ListOffsetsRequest>() else { return };
-    actix_rt::spawn(serve(request, body));
+    if request.header.version == 0 {
+        actix_rt::spawn(serve_boundaries(request, body));
+    } else {
+        actix_rt::spawn(serve(request, body));
+    }
+}
+
+/// Serves version 0. No partition is looked up twice, so the broker's segments bound the response.
+async fn serve_boundaries(request: Request, body: ListOffsetsRequest) {
+    let Ok(counts) = max_offset_counts(&request.body) else { return };
+    let image = request.node.image.load_full();
+    let rejected = validate(&body.topics, 0);
+    let (ports, replies) = targets::gather(rejected.len());
+    let requested = partitions(&body.topics).zip(counts).zip(&rejected).zip(ports);
+    for ((((topic, partition), count), rejected), reply) in requested {
+        let target = targets::by_name(&image, topic.name.as_str(), partition.partition_index);
+        let (timestamp, max_count) = (partition.timestamp, usize::try_from(count).unwrap_or(0));
+        let message = ListBoundaries { timestamp, max_count, reply };
+        match rejected {
+            Some(_) => message.reply.send(Ok(Vec::new())),
+            None => targets::deliver(&request.node, &target, message),
+        }
+    }
+    let Ok(replies) = replies.await else { return };
+    let lists = replies.into_iter().zip(rejected).map(|(reply, rejected)| {
+        let error = rejected.or(reply.as_ref().err().map(|refusal| error_code(*refusal, 0)));
+        let error_code = error.map_or(0, |error| error.code());
+        if let Some(counts) = &request.node.requests {
+            counts.record_error(request.header.api_key, error_code);
+        }
+        OffsetList { error_code, offsets: reply.unwrap_or_default() }
+    });
+    let lists: Vec<_> = lists.collect();
+    if let Ok(bytes) = encode_offset_lists(request.header.correlation_id, &body, &lists) {
+        request.with_memory(bytes.len(), |request| request.reply.send(vec![Segment::Bytes(bytes)]));
+    }
+}
+
+fn error_code(refusal: PartitionError, version: i16) -> ResponseError {
+    match refusal.code() {
+        ResponseError::OffsetNotAvailable if version < NOT_AVAILABLE => {
+            ResponseError::LeaderNotAvailable
+        }
+        ResponseError::KafkaStorageError if version == 0 => ResponseError::NotLeaderOrFollower,
+        code => code,
+    }
 }
 
 async fn serve(request: Request, body: ListOffsetsRequest) {
@@ -119,7 +169,7 @@ fn partition_response(
             .with_leader_epoch(if version >= LEADER_EPOCHS { found.leader_epoch.0 } else { -1 }),
         // No record matches: no error and no offset.
         Ok(None) => response.with_timestamp(-1).with_offset(-1).with_leader_epoch(-1),
-        Err(refusal) => failed(index, refusal.code()),
+        Err(refusal) => failed(index, error_code(refusal, version)),
     }
 }
 

@@ -306,9 +306,25 @@ impl View<'_> {
             view.error = Some(ResponseError::KafkaStorageError);
             view.offline_replicas.push(self.node.broker_id);
         }
+        let (mut replicas, mut isr) = (wire(&partition.replicas), wire(&partition.isr));
+        if self.version == 0 {
+            // Clients of this version fail on a replica that is not in the list of brokers.
+            let is_listed = |id: &WireBroker| {
+                let broker = self.image.broker(BrokerId(id.0));
+                broker.is_some_and(|it| !it.fenced && it.endpoint(self.listener).is_some())
+            };
+            replicas.retain(is_listed);
+            isr.retain(is_listed);
+            if replicas.len() < partition.replicas.len() {
+                view.error.get_or_insert(ResponseError::ReplicaNotAvailable);
+            }
+        }
         let error = view.error.map_or(0, |error| match error {
-            // Older request versions predate this error code (KIP-302).
+            // Older request versions predate these error codes (KIP-302, KIP-112).
             ResponseError::ListenerNotFound if self.version < 6 => {
+                ResponseError::LeaderNotAvailable.code()
+            }
+            ResponseError::KafkaStorageError if self.version < 5 => {
                 ResponseError::LeaderNotAvailable.code()
             }
             other => other.code(),
@@ -318,8 +334,8 @@ impl View<'_> {
             .with_partition_index(index)
             .with_leader_id(WireBroker(view.leader.0))
             .with_leader_epoch(partition.leader_epoch.0)
-            .with_replica_nodes(wire(&partition.replicas))
-            .with_isr_nodes(wire(&partition.isr))
+            .with_replica_nodes(replicas)
+            .with_isr_nodes(isr)
             .with_offline_replicas(wire(&view.offline_replicas))
     }
 }

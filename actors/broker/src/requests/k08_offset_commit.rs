@@ -1,7 +1,9 @@
-//! OffsetCommit (key 8), versions 2–9: responds once the offsets are in the log.
+//! OffsetCommit (key 8), versions 0–9: responds once the offsets are in the log.
 //!
 //! | version | added |
 //! |---|---|
+//! | 1 | sent to the coordinator; generation and member id; a commit time, which is ignored |
+//! | 2 | retention time instead of the commit time |
 //! | 3 | throttle time |
 //! | 5 | retention time removed |
 //! | 6 | leader epochs (KIP-320) |
@@ -20,12 +22,19 @@ use ottla_runtime::monotonic_ms;
 use ottla_wire::base::HashMap;
 use uuid::Uuid;
 
-use super::{Request, group_call};
+use super::{Request, any_broker, group_call};
 use crate::changes::Requester;
 
 /// Rejects unknown partitions and forwards the rest to the group coordinator.
 pub(crate) fn handle(mut request: Request) {
-    let Ok(mut body) = request.decode::<OffsetCommitRequest>() else { return };
+    let Ok(body) = request.decode::<OffsetCommitRequest>() else { return };
+    match request.header.version {
+        0 => any_broker::route(request, body.group_id.clone(), body, commit),
+        _ => commit(request, body),
+    }
+}
+
+fn commit(request: Request, mut body: OffsetCommitRequest) {
     let unknown = split_unknown(&mut body, &request.node.image.load());
     if body.topics.is_empty() {
         return request.respond(&OffsetCommitResponse::default().with_topics(unknown));

@@ -1,7 +1,8 @@
-//! OffsetFetch (key 9), versions 1–9: committed offsets of one group or several.
+//! OffsetFetch (key 9), versions 0–9: committed offsets of one group or several.
 //!
 //! | version | added |
 //! |---|---|
+//! | 1 | sent to the coordinator |
 //! | 2 | all topics; top-level error code |
 //! | 3 | throttle time |
 //! | 5 | leader epochs (KIP-320) |
@@ -23,7 +24,7 @@ use ottla_coordinator::group::{self, Response};
 use ottla_metadata::MetadataImage;
 use ottla_wire::base::{HashMap, HashSet};
 
-use super::{Request, group_call};
+use super::{Request, any_broker, group_call};
 
 /// The first version whose request has several groups.
 const BATCHED: i16 = 8;
@@ -34,6 +35,13 @@ const TOP_LEVEL_ERROR: i16 = 2;
 /// Queries the coordinator of each group.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<OffsetFetchRequest>() else { return };
+    match request.header.version {
+        0 => any_broker::route(request, body.group_id.clone(), body, fetch),
+        _ => fetch(request, body),
+    }
+}
+
+fn fetch(request: Request, body: OffsetFetchRequest) {
     let stable = body.require_stable;
     let groups = if request.header.version < BATCHED { vec![single(body)] } else { body.groups };
     let mut groups = dedup(groups);

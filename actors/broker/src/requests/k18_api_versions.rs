@@ -85,10 +85,7 @@ fn reject_version(request: Request) {
 }
 
 fn row(api: &Api) -> ApiVersion {
-    ApiVersion::default()
-        .with_api_key(api.key as i16)
-        .with_min_version(api.advertised_min())
-        .with_max_version(api.max)
+    ApiVersion::default().with_api_key(api.key as i16).with_min_version(0).with_max_version(api.max)
 }
 
 /// Kafka's rule for names and versions of client software: letters and digits, with `-` and `.`

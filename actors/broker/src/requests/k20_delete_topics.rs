@@ -1,4 +1,4 @@
-//! DeleteTopics (key 20), versions 1–6.
+//! DeleteTopics (key 20), versions 0–6.
 //!
 //! | version | added |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! OffsetForLeaderEpoch (key 23), versions 2–4: the end offset of a leader epoch (KIP-101,
+//! OffsetForLeaderEpoch (key 23), versions 0–4: the end offset of a leader epoch (KIP-101,
 //! KIP-320).
 //!
 //! | version | added |

@@ -1,4 +1,5 @@
-//! WriteTxnMarkers (key 27), version 1: ends transactions in the partitions that this broker leads.
+//! WriteTxnMarkers (key 27), versions 0–1: ends transactions in the partitions that this broker
+//! leads.
 //!
 //! Transaction coordinators send it, and so does an administrator who aborts a hanging transaction
 //! (KIP-664). Both get the same checks of the producer epoch and the coordinator epoch.

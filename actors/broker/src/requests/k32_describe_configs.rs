@@ -1,4 +1,4 @@
-//! DescribeConfigs (key 32), versions 1–4: a resource's effective settings and their sources.
+//! DescribeConfigs (key 32), versions 0–4: a resource's effective settings and their sources.
 //!
 //! | version | added |
 //! |---|---|

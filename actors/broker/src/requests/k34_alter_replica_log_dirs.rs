@@ -1,4 +1,4 @@
-//! AlterReplicaLogDirs (key 34), versions 1–2: moves this broker's replicas to other log
+//! AlterReplicaLogDirs (key 34), versions 0–2: moves this broker's replicas to other log
 //! directories (KIP-113).
 //!
 //! | version | added |

@@ -1,4 +1,4 @@
-//! DescribeLogDirs (key 35), versions 1–4: log directories and the sizes of their logs (KIP-113).
+//! DescribeLogDirs (key 35), versions 0–4: log directories and the sizes of their logs (KIP-113).
 //!
 //! | version | added |
 //! |---|---|

@@ -95,7 +95,7 @@ impl Request {
             }
             _ => return (entry.handler)(self),
         };
-        match measure(&self.body, self.header.version) {
+        match self.decodable_body().and_then(|body| measure(&body, self.codec_version())) {
             Ok(size) => {
                 let bytes = size.fields.saturating_mul(per_field);
                 let bytes = bytes.saturating_add(TEXT_COPIES * size.text_bytes);
@@ -172,13 +172,18 @@ impl Request {
     }
 
     async fn wait_for_memory(mut self, bytes: usize) -> Self {
-        if let Some(permit) = &mut self.memory.permit {
-            permit.release_grant();
-        }
+        self.release_grant();
         let budget = Arc::clone(self.session.budget_or(&self.node.budget));
         self.memory.permit = Some(budget.take(Purpose::Response, bytes).await);
         self.charge_reply();
         self
+    }
+
+    /// Lets the request wait for further memory: its reservation stays, but not as a grant.
+    pub(super) fn release_grant(&mut self) {
+        if let Some(permit) = &mut self.memory.permit {
+            permit.release_grant();
+        }
     }
 
     /// Hands the response's memory reservation to the reply slot, which resizes it to the actual

@@ -6,7 +6,9 @@
 
 mod admin;
 mod advertise;
+mod any_broker;
 mod codes;
+mod conversion;
 mod fan_out;
 mod group_call;
 mod k00_produce;
@@ -58,6 +60,7 @@ mod k75_describe_topic_partitions;
 mod k80_add_raft_voter;
 mod k81_remove_raft_voter;
 mod memory;
+mod message_sets;
 mod offload;
 mod table;
 mod targets;
@@ -76,6 +79,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 use memory::{Cost, ResponseMemory};
 use ottla_runtime::sleep;
 pub use ottla_wire::codec::RequestHeader;
+use ottla_wire::codec::legacy::OldVersion;
 use ottla_wire::codec::{self, WireError};
 use table::Entry;
 pub(crate) use table::dispatchers;
@@ -126,11 +130,26 @@ impl Request {
     pub(crate) fn decode<T: Decodable + HeaderVersion + 'static>(
         &mut self,
     ) -> Result<T, RequestError> {
-        codec::decode(&mut self.body.clone(), self.header.version).map_err(|error| {
+        let body = self.decodable_body();
+        body.and_then(|mut body| codec::decode(&mut body, self.codec_version())).map_err(|error| {
             let error = RequestError::Body(self.header.api_key, error);
             self.reply.reject(error.clone());
             error
         })
+    }
+
+    /// The version in which `kafka-protocol` decodes the request and encodes its response.
+    fn codec_version(&self) -> i16 {
+        let RequestHeader { api_key, version, .. } = self.header;
+        OldVersion::of(api_key, version).map_or(version, OldVersion::base)
+    }
+
+    /// The body in the version that [`Self::codec_version`] returns.
+    fn decodable_body(&self) -> Result<Bytes, WireError> {
+        match OldVersion::of(self.header.api_key, self.header.version) {
+            Some(old) => old.upgrade(&self.body),
+            None => Ok(self.body.clone()),
+        }
     }
 
     /// Calls `proceed` at once or, if a broker has just died or restarted, when its partitions
@@ -169,7 +188,7 @@ impl Request {
         if !matches!(self.entry.cost, Cost::InHandler) {
             // If the size cannot be computed, the response cannot be encoded either, and `send`
             // reports that error.
-            let bytes = response.compute_size(self.header.version).unwrap_or(0);
+            let bytes = response.compute_size(self.codec_version()).unwrap_or(0);
             if !self.memory.covers(&self.node.budget, bytes) {
                 let response = response.clone();
                 return self.send_with_memory(bytes, move |request| request.send(&response));
@@ -199,6 +218,9 @@ pub(crate) fn encode<T: Encodable>(
     correlation_id: i32,
     response: &T,
 ) -> Result<Bytes, WireError> {
+    if let Some(old) = OldVersion::of(api_key, version) {
+        return old.encode_response(correlation_id, response);
+    }
     let header_version = api_key.response_header_version(version);
     codec::encode_response(header_version, correlation_id, response, version).map(BytesMut::freeze)
 }

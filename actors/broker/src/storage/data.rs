@@ -8,7 +8,8 @@ use ottla_wire::base::Offset;
 
 use super::events::LogStartMoved;
 use super::messages::{
-    FindEpochEnd, FindOffset, Job, ListLogs, ListProducers, LogSize, MoveLogStart, ReadLog,
+    FindBoundaries, FindEpochEnd, FindOffset, Job, ListLogs, ListProducers, LogSize, MoveLogStart,
+    ReadLog,
 };
 use super::ops::LogOp;
 use super::replies::{ProducerInfo, ReadOutcome};
@@ -161,6 +162,36 @@ impl StorageActor {
             }
             Err(error) => {
                 let Some(msg) = self.defer_for_scan(msg.log, &error, msg) else { return };
+                let refusal = self.read_failed(msg.log, error);
+                msg.reply.send(Err(refusal));
+            }
+        }
+    }
+}
+
+impl Handler<FindBoundaries> for StorageActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: FindBoundaries, _: &mut Context<Self>) {
+        self.submit(msg.log, LogOp::FindBoundaries(msg));
+    }
+}
+
+impl StorageActor {
+    pub(super) fn find_boundaries(&mut self, msg: FindBoundaries) {
+        let Some(slot) = self.slots.get_mut(msg.log) else { return msg.reply.send(Err(NOT_OPEN)) };
+        let log = slot.log.log();
+        let found = match msg.before {
+            Some(time) => log.boundaries_before(time, msg.max_count, ottla_runtime::now().wall_ms),
+            None => Ok(vec![log.log_start_offset(); msg.max_count.min(1)]),
+        };
+        match found {
+            Ok(mut offsets) => {
+                offsets.iter_mut().for_each(|offset| *offset = msg.limit.min(*offset));
+                offsets.dedup();
+                msg.reply.send(Ok(offsets));
+            }
+            Err(error) => {
                 let refusal = self.read_failed(msg.log, error);
                 msg.reply.send(Err(refusal));
             }

@@ -19,8 +19,8 @@ use super::events::LogOwner;
 use super::offload::{OffloadJob, OffloadResult, OffloadTask};
 use super::replace::{ReplaceDone, ReplaceSegments, ReplaceTask};
 use super::replies::{
-    AppendReply, DeleteRecordsReply, DescribeProducersReply, EpochEndReply, ListOffsetReply,
-    ReadReply,
+    AppendReply, BoundariesReply, DeleteRecordsReply, DescribeProducersReply, EpochEndReply,
+    ListOffsetReply, ReadReply,
 };
 
 /// Identifies an open log of one storage actor. An id from before a restart matches no log.
@@ -145,6 +145,23 @@ pub(crate) struct FindOffset {
     pub limit: Offset,
     /// The reply port.
     pub reply: ReplyPort<ListOffsetReply>,
+}
+
+/// Sent by the partition actor to the storage actor: list segment boundaries; replies through the
+/// port.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct FindBoundaries {
+    /// The target log.
+    pub log: LogId,
+    /// The time by which the segments were written; `None` asks for the log start offset.
+    pub before: Option<i64>,
+    /// The maximum number of offsets.
+    pub max_count: usize,
+    /// The high watermark, which replaces the offsets above it.
+    pub limit: Offset,
+    /// The reply port.
+    pub reply: ReplyPort<BoundariesReply>,
 }
 
 /// Sent by the partition actor to the storage actor: advance the log start offset; replies through

@@ -57,8 +57,9 @@ pub use listing::DirListing;
 use messages::DirectoryFailed;
 pub use messages::LogSize;
 pub(crate) use messages::{
-    AckPort, AppendLog, Attach, CloseAll, Evict, FindEpochEnd, FindOffset, HighWatermark, ListLogs,
-    ListProducers, LogId, LogSpec, MoveLogStart, ReadLog, Reconfigure, Release,
+    AckPort, AppendLog, Attach, CloseAll, Evict, FindBoundaries, FindEpochEnd, FindOffset,
+    HighWatermark, ListLogs, ListProducers, LogId, LogSpec, MoveLogStart, ReadLog, Reconfigure,
+    Release,
 };
 use ottla_log::storage::{AppendActivity, AppendOutcome};
 use ottla_runtime::{ExitNotice, now, run_interval, tell};

@@ -14,8 +14,8 @@ use super::StorageActor;
 use super::extent::FindExtent;
 use super::follow::{BeginEpoch, FollowLog};
 use super::messages::{
-    AppendLog, Attach, FindEpochEnd, FindOffset, ListProducers, LogId, MoveLogStart, ReadLog,
-    Reconfigure,
+    AppendLog, Attach, FindBoundaries, FindEpochEnd, FindOffset, ListProducers, LogId,
+    MoveLogStart, ReadLog, Reconfigure,
 };
 use super::replace::{ReplaceDone, ReplaceSegments};
 use super::slot::Slot;
@@ -42,6 +42,7 @@ pub(super) enum LogOp {
     /// Continue a read whose data has been prefetched.
     ReadWarmed(Box<ColdRange>, Box<ReadLog>),
     FindOffset(FindOffset),
+    FindBoundaries(FindBoundaries),
     FindEpochEnd(FindEpochEnd),
     /// Apply retention.
     Retain,
@@ -85,6 +86,7 @@ impl LogOp {
             | Self::Read(_)
             | Self::ReadWarmed(..)
             | Self::FindOffset(_)
+            | Self::FindBoundaries(_)
             | Self::FindEpochEnd(_)
             | Self::Retain
             | Self::Roll => Order::Loose,
@@ -108,6 +110,7 @@ impl LogOp {
             | Self::Swap(_)
             | Self::Release { .. }
             | Self::FindOffset(_)
+            | Self::FindBoundaries(_)
             | Self::FindEpochEnd(_)
             | Self::Retain => true,
             Self::Attach(_)
@@ -226,6 +229,7 @@ impl StorageActor {
             LogOp::Read(msg) => self.read_when_warm(msg),
             LogOp::ReadWarmed(range, msg) => self.read_warmed(&range, *msg),
             LogOp::FindOffset(msg) => self.find(msg),
+            LogOp::FindBoundaries(msg) => self.find_boundaries(msg),
             LogOp::FindEpochEnd(msg) => self.find_epoch_end(msg),
             LogOp::Retain => self.retain_log(id),
             LogOp::Roll => self.roll_for_compaction(id),

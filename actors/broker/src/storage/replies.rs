@@ -111,6 +111,9 @@ impl ReadOutcome {
 /// The answer to `ListOffset`; `None` if no record matches.
 pub type ListOffsetReply = Result<Option<FoundOffset>, PartitionError>;
 
+/// The answer to `ListBoundaries`: offsets in descending order.
+pub type BoundariesReply = Result<Vec<Offset>, PartitionError>;
+
 /// The answer to `DeleteRecords`: the low watermark.
 pub type DeleteRecordsReply = Result<Offset, PartitionError>;
 

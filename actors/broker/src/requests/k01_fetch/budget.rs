@@ -42,6 +42,6 @@ impl Budget {
 fn first_batch(slice: &LogSlice) -> Option<u32> {
     let mut header = [0; BatchHeader::SIZE];
     let read = slice.file.read_at(&mut header, slice.position).ok()?;
-    let header = BatchHeader::parse(header.get(..read)?).ok()?;
+    let header = BatchHeader::parse_any(header.get(..read)?).ok()?;
     u32::try_from(header.size_in_bytes()).ok()
 }

@@ -19,6 +19,8 @@ use crate::storage::replies::ReadReply;
 
 /// The first version whose response names the current leader.
 const LEADERS: i16 = 16;
+/// The first version whose clients know KAFKA_STORAGE_ERROR.
+const STORAGE_ERROR: i16 = 6;
 
 /// Serves one fetch.
 pub(super) async fn serve(
@@ -93,8 +95,10 @@ pub(super) fn record_metrics(
     if let Ok(target) = target {
         node.partitions.note_fetch(&target.partition, response.error);
     }
-    if let (Some(slice), Ok(target)) = (&response.records, target) {
-        node.partitions.note_sent(&target.partition, slice.length, follows);
+    let converted = || u32::try_from(response.messages.as_ref()?.len()).ok();
+    let sent = response.records.as_ref().map(|slice| slice.length).or_else(converted);
+    if let (Some(bytes), Ok(target)) = (sent, target) {
+        node.partitions.note_sent(&target.partition, bytes, follows);
     }
 }
 
@@ -156,7 +160,12 @@ pub(super) fn partition_response(
             ..PartitionResponse::default()
         },
         Err(refusal) => PartitionResponse {
-            error: refusal.code().code(),
+            error: match refusal.code() {
+                ResponseError::KafkaStorageError if version < STORAGE_ERROR => {
+                    ResponseError::NotLeaderOrFollower.code()
+                }
+                code => code.code(),
+            },
             high_watermark: Offset::NONE,
             last_stable_offset: Offset::NONE,
             log_start: Offset::NONE,

@@ -33,6 +33,8 @@ pub(super) struct PartitionResponse {
     /// The aborted transactions among the records; null unless the fetch is `read_committed`.
     pub(super) aborted: Option<Vec<AbortedTxn>>,
     pub(super) records: Option<LogSlice>,
+    /// The converted records that versions 0 to 3 get instead.
+    pub(super) messages: Option<Bytes>,
 }
 
 /// The endpoint of a broker that the response redirects the client to.
@@ -60,7 +62,10 @@ impl FetchResponseData {
         let mut out = Out { version, bytes, segments: Vec::new(), length: 0 };
         out.bytes.put_i32(correlation_id);
         out.no_tags();
-        out.bytes.put_i32(0);
+        if version >= 1 {
+            // throttle time
+            out.bytes.put_i32(0);
+        }
         if version >= 7 {
             out.bytes.put_i16(self.error);
             out.bytes.put_i32(self.session_id);
@@ -114,6 +119,9 @@ impl PartitionResponse {
         out.bytes.put_i32(self.index);
         out.bytes.put_i16(self.error);
         out.bytes.put_i64(self.high_watermark.0);
+        if out.version < super::BATCHES {
+            return out.messages(self.messages.as_ref());
+        }
         out.bytes.put_i64(self.last_stable_offset.0);
         if out.version >= 5 {
             out.bytes.put_i64(self.log_start.0);
@@ -208,12 +216,24 @@ impl Out {
         let len = records.map_or(0, |slice| slice.length as usize);
         self.array(len);
         if let Some(slice) = records {
-            let before = self.bytes.split().freeze();
-            self.length += before.len() + len;
-            self.segments.push(Segment::Bytes(before));
             let held = slice.held().map(Segment::Bytes);
-            self.segments.push(held.unwrap_or_else(|| Segment::File(slice.clone())));
+            self.segment(held.unwrap_or_else(|| Segment::File(slice.clone())), len);
         }
+    }
+
+    fn messages(&mut self, messages: Option<&Bytes>) {
+        self.array(messages.map_or(0, Bytes::len));
+        if let Some(messages) = messages {
+            self.segment(Segment::Bytes(messages.clone()), messages.len());
+        }
+    }
+
+    /// Adds a segment of `len` bytes behind the fields written so far.
+    fn segment(&mut self, segment: Segment, len: usize) {
+        let before = self.bytes.split().freeze();
+        self.length += before.len() + len;
+        self.segments.push(Segment::Bytes(before));
+        self.segments.push(segment);
     }
 
     fn finish(mut self) -> Vec<Segment> {

@@ -1,8 +1,13 @@
-//! Fetch (key 1), versions 4–18: reads record batches, waiting for them if there are none.
+//! Fetch (key 1), versions 0–18: reads record batches, waiting for them if there are none.
 //!
 //! | version | added |
 //! |---|---|
+//! | 1 | throttle time |
+//! | 2 | message format 1 |
+//! | 3 | a size limit for the response (KIP-74) |
+//! | 4 | record batches; isolation level |
 //! | 5 | log start offset |
+//! | 6 | KAFKA_STORAGE_ERROR (KIP-112) |
 //! | 7 | incremental sessions (KIP-227) |
 //! | 9 | leader epochs are checked (KIP-320) |
 //! | 11 | preferred read replica (KIP-392) |
@@ -13,12 +18,14 @@
 //!
 //! All partitions are read concurrently, and each returns a range of a log file. If that is less
 //! than `min_bytes`, the fetch asks each partition to notify it of changes, and reads only the
-//! changed ones again. Follower fetches are served separately (`follower.rs`).
+//! changed ones again. Followers (`follower.rs`) and versions 0 to 3 (`old_consumer.rs`) are served
+//! separately.
 
 mod budget;
 mod consumer;
 mod encode;
 mod follower;
+mod old_consumer;
 mod read;
 mod replica_selector;
 
@@ -31,6 +38,9 @@ use ottla_log::partition::{
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 
 use super::Request;
+
+/// The first version whose clients read record batches.
+const BATCHES: i16 = 4;
 
 /// The first version that identifies topics by id.
 const TOPIC_IDS: i16 = 13;
@@ -71,6 +81,12 @@ pub(crate) fn handle(mut request: Request) {
     let limits = limits(&request, &body);
     let rack = body.rack_id.clone();
     let requested = session_request(version, body);
+    if version < BATCHES {
+        let bytes = PARTITION_BYTES * requested.partitions.len();
+        return request.with_memory(bytes, move |request| {
+            actix_rt::spawn(old_consumer::serve(request, requested.partitions, limits));
+        });
+    }
     if let Some(replica) = limits.replica {
         let bytes = PARTITION_BYTES * requested.partitions.len();
         return request.with_memory(bytes, move |request| {
@@ -104,7 +120,8 @@ fn limits(request: &Request, body: &FetchRequest) -> Limits {
     let idle_ms = u64::try_from(request.node.settings.connections_max_idle_ms);
     let longest_ms = idle_ms.unwrap_or(MAX_WAIT_MS).min(MAX_WAIT_MS);
     let replica = body.replica_id.0.max(body.replica_state.replica_id.0);
-    let replica = (replica >= 0).then_some(BrokerId(replica));
+    // No follower uses an old version, whatever replica id the client has put there.
+    let replica = (replica >= 0 && request.header.version >= BATCHES).then_some(BrokerId(replica));
     Limits {
         max_wait_ms: positive(body.max_wait_ms).min(longest_ms),
         min_bytes: positive(body.min_bytes.min(max)),
