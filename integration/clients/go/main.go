@@ -29,6 +29,13 @@ type command struct {
 	Timestamp   int64  `json:"timestamp"`
 	Group       string `json:"group"`
 	PauseAfter  *int   `json:"pause_after"`
+	Step        string `json:"step"`
+	Producer    string `json:"producer"`
+	ID          string `json:"id"`
+	TimeoutMs   int    `json:"timeout_ms"`
+	Value       string `json:"value"`
+	Isolation   string `json:"isolation"`
+	Last        string `json:"last"`
 	From        struct {
 		Offset    *int64 `json:"offset"`
 		Timestamp *int64 `json:"timestamp"`
@@ -50,6 +57,14 @@ type library interface {
 	read(command, *tally) error
 	// member is one of a group until something comes from stop.
 	member(c command, stop <-chan command) error
+}
+
+// transactional is a library that supports transactions.
+type transactional interface {
+	// step performs one step of a named producer. The step "consume" returns a record's value.
+	step(command) (string, error)
+	// values reads a topic's only partition until a poll has returned the value Last.
+	values(command) ([]string, error)
 }
 
 type fields map[string]any
@@ -194,6 +209,19 @@ func run(client library, c command, commands <-chan command) (fields, error) {
 		return sum.result(), err
 	case "member":
 		return nil, client.member(c, commands)
+	}
+	if client, can := client.(transactional); can {
+		switch c.Do {
+		case "transaction":
+			value, err := client.step(c)
+			if err != nil {
+				return fields{"refused": err.Error()}, nil
+			}
+			return fields{"value": value}, nil
+		case "values":
+			found, err := client.values(c)
+			return fields{"values": found}, err
+		}
 	}
 	return nil, fmt.Errorf("no such command: %s", c.Do)
 }

@@ -141,21 +141,65 @@ async function member({ topic, group, pause_after: pause }, stopped) {
   });
 }
 
-async function transact() {
-  const producer = kafka.producer({ transactionalId: "kafkajs", maxInFlightRequests: 1, idempotent: true });
+const producers = {};
+
+// Runs a member of `groupId` until `take` returns true for a batch of messages.
+async function consumeUntil(topic, options, take) {
+  const consumer = kafka.consumer({ maxWaitTimeInMs: 50, ...options });
+  await withClient(consumer, async () => {
+    await consumer.subscribe({ topic, fromBeginning: true });
+    await new Promise((resolve) => {
+      consumer.run({ autoCommit: false, eachBatch: async ({ batch }) => take(batch.messages) && resolve() });
+    });
+  });
+}
+
+const steps = {
+  async init(own, { id, timeout_ms: transactionTimeout }) {
+    own.producer = kafka.producer({
+      transactionalId: id, transactionTimeout, maxInFlightRequests: 1, idempotent: true,
+    });
+    await own.producer.connect();
+    // KafkaJS asks for its producer id in the first transaction.
+    await (await own.producer.transaction()).abort();
+  },
+  async begin(own) { own.open = await own.producer.transaction(); },
+  async send(own, { topic, value }) { await own.open.send({ topic, messages: [{ value }] }); },
+  async consume(own, { group, topic }) {
+    let first;
+    await consumeUntil(topic, { groupId: group }, ([message]) => { first ??= message; return first; });
+    const partitions = [{ partition: 0, offset: String(Number(first.offset) + 1) }];
+    await own.open.sendOffsets({ consumerGroupId: group, topics: [{ topic, partitions }] });
+    return { value: first.value.toString() };
+  },
+  async commit(own) { await own.open.commit(); },
+  async abort(own) { await own.open.abort(); },
+  async close(own) { await own.producer.disconnect(); },
+};
+
+// One step of a named transactional producer.
+async function transaction(command) {
   try {
-    await producer.connect();
-    await producer.transaction();
+    return await steps[command.step](producers[command.producer] ??= {}, command);
   } catch (error) {
-    return { refused: String(error) };
-  } finally {
-    await producer.disconnect();
+    return { refused: `${error.type}: ${error}` };
   }
+}
+
+// Reads a topic's only partition until a batch has the value `last`.
+async function values({ topic, isolation, last }) {
+  const found = [];
+  const options = { groupId: `values-${Math.random()}`, readUncommitted: isolation === "read_uncommitted" };
+  await consumeUntil(topic, options, (messages) => {
+    found.push(...messages.map((message) => message.value.toString()));
+    return found.includes(last);
+  });
+  return { values: found };
 }
 
 async function serve() {
   await codecs.install(CompressionCodecs, CompressionTypes);
-  const table = { create, produce, read, member, transact };
+  const table = { create, produce, read, member, transaction, values };
   const lines = readline.createInterface({ input: process.stdin })[Symbol.asyncIterator]();
   for (let line = await lines.next(); !line.done; line = await lines.next()) {
     const command = JSON.parse(line.value);

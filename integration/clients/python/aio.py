@@ -124,20 +124,74 @@ async def member(command):
         await client.stop()
 
 
-async def transact(_):
-    producer = AIOKafkaProducer(bootstrap_servers=BOOTSTRAP, transactional_id="aiokafka")
+PRODUCERS = {}
+
+
+async def transaction(command):
+    """One step of a named transactional producer."""
+    name, step = command["producer"], command["step"]
+    if step == "init":
+        PRODUCERS[name] = AIOKafkaProducer(
+            bootstrap_servers=BOOTSTRAP,
+            transactional_id=command["id"],
+            transaction_timeout_ms=command["timeout_ms"],
+        )
+    producer = PRODUCERS[name]
     try:
-        await producer.start()
+        match step:
+            case "init":
+                await producer.start()
+            case "begin":
+                await producer.begin_transaction()
+            case "send":
+                await producer.send_and_wait(command["topic"], command["value"].encode())
+            case "consume":
+                return {"value": await consume_in_transaction(producer, command)}
+            case "commit":
+                await producer.commit_transaction()
+            case "abort":
+                await producer.abort_transaction()
+            case "close":
+                await PRODUCERS.pop(name).stop()
     except KafkaError as error:
         return {"refused": repr(error)}
-    finally:
-        await producer.stop()
+
+
+def reader(*topics, **more):
+    return AIOKafkaConsumer(
+        *topics,
+        bootstrap_servers=BOOTSTRAP,
+        enable_auto_commit=False,
+        auto_offset_reset="earliest",
+        fetch_max_wait_ms=50,
+        **more,
+    )
+
+
+async def consume_in_transaction(producer, command):
+    async with reader(command["topic"], group_id=command["group"]) as client:
+        record = await client.getone()
+        offsets = {TopicPartition(record.topic, 0): record.offset + 1}
+        await producer.send_offsets_to_transaction(offsets, command["group"])
+    return record.value.decode()
+
+
+async def values(command):
+    """Reads a topic's only partition until a poll has returned the value `last`."""
+    found = []
+    async with reader(command["topic"], isolation_level=command["isolation"]) as client:
+        while command["last"] not in found:
+            polled = await client.getmany(timeout_ms=100)
+            found += [r.value.decode() for part in polled.values() for r in part]
+    return {"values": found}
+
+
+# One loop serves all commands, because a transactional producer outlives its command.
+LOOP = asyncio.new_event_loop()
 
 
 def run(function):
-    return lambda command: asyncio.run(function(command))
+    return lambda command: LOOP.run_until_complete(function(command))
 
 
-serve({name: run(f) for name, f in
-       {"create": create, "produce": produce, "read": read, "member": member,
-        "transact": transact}.items()})
+serve({f.__name__: run(f) for f in (create, produce, read, member, transaction, values)})

@@ -131,11 +131,68 @@ def member(command):
     client.close()
 
 
-def transact(_):
+PRODUCERS = {}
+
+
+def transaction(command):
+    """One step of a named transactional producer."""
+    name, step = command["producer"], command["step"]
+    if step == "init":
+        PRODUCERS[name] = Producer({
+            **BASE,
+            "transactional.id": command["id"],
+            "transaction.timeout.ms": command["timeout_ms"],
+        })
+    producer = PRODUCERS[name]
     try:
-        Producer({**BASE, "transactional.id": "confluent"}).init_transactions(60)
+        match step:
+            case "init":
+                producer.init_transactions(60)
+                # Otherwise the first record waits up to a second for its topic's metadata.
+                producer.list_topics(timeout=60)
+            case "begin":
+                producer.begin_transaction()
+            case "send":
+                send_and_wait(producer, command["topic"], command["value"])
+            case "consume":
+                return {"value": consume_in_transaction(producer, command)}
+            case "commit":
+                producer.commit_transaction(60)
+            case "abort":
+                producer.abort_transaction(60)
+            case "close":
+                del PRODUCERS[name]
     except KafkaException as error:
         return {"refused": str(error)}
+
+
+def send_and_wait(producer, topic, value):
+    errors = []
+    producer.produce(topic, value, on_delivery=lambda error, _: errors.append(error))
+    producer.flush(60)
+    if errors[0]:
+        raise KafkaException(errors[0])
+
+
+def consume_in_transaction(producer, command):
+    client = consumer(**{"group.id": command["group"], "fetch.wait.max.ms": 50})
+    client.subscribe([command["topic"]])
+    message = client.poll(60)
+    offsets = [TopicPartition(message.topic(), 0, message.offset() + 1)]
+    producer.send_offsets_to_transaction(offsets, client.consumer_group_metadata(), 60)
+    client.close()
+    return message.value().decode()
+
+
+def values(command):
+    """Reads a topic's only partition until a poll has returned the value `last`."""
+    client = consumer(**{"isolation.level": command["isolation"], "fetch.wait.max.ms": 50})
+    client.assign([TopicPartition(command["topic"], 0, 0)])
+    found = []
+    while command["last"] not in found:
+        found += [message.value().decode() for message in client.consume(1000, 0.1)]
+    client.close()
+    return {"values": found}
 
 
 def new_protocol(_: dict[str, object]) -> dict[str, str]:
@@ -154,6 +211,7 @@ serve({
     "produce": produce,
     "read": read,
     "member": member,
-    "transact": transact,
+    "transaction": transaction,
+    "values": values,
     "new_protocol": new_protocol,
 })

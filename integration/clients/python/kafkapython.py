@@ -5,7 +5,7 @@ import threading
 import time
 
 from kafka import ConsumerRebalanceListener, KafkaAdminClient, KafkaConsumer, KafkaProducer
-from kafka import TopicPartition
+from kafka import OffsetAndMetadata, TopicPartition
 from kafka.admin import NewTopic
 from kafka.errors import KafkaConnectionError, KafkaError
 
@@ -114,14 +114,75 @@ def member(command):
     client.close()
 
 
-def transact(_):
-    producer = KafkaProducer(bootstrap_servers=BOOTSTRAP, transactional_id="kafka-python")
+PRODUCERS = {}
+
+
+def transaction(command):
+    """One step of a named transactional producer."""
+    name, step = command["producer"], command["step"]
+    if step == "init":
+        PRODUCERS[name] = KafkaProducer(
+            bootstrap_servers=BOOTSTRAP,
+            transactional_id=command["id"],
+            transaction_timeout_ms=command["timeout_ms"],
+        )
+    producer = PRODUCERS[name]
     try:
-        producer.init_transactions()
+        match step:
+            case "init":
+                producer.init_transactions()
+            case "begin":
+                producer.begin_transaction()
+            case "send":
+                producer.send(command["topic"], command["value"].encode()).get(60)
+            case "consume":
+                return {"value": consume_in_transaction(producer, command)}
+            case "commit":
+                producer.commit_transaction()
+            case "abort":
+                producer.abort_transaction()
+            case "close":
+                PRODUCERS.pop(name).close(1)
     except KafkaError as error:
         return {"refused": repr(error)}
-    finally:
-        producer.close(1)
 
 
-serve({"create": create, "produce": produce, "read": read, "member": member, "transact": transact})
+def reader(**more):
+    return KafkaConsumer(
+        bootstrap_servers=BOOTSTRAP,
+        enable_auto_commit=False,
+        auto_offset_reset="earliest",
+        fetch_max_wait_ms=50,
+        **more,
+    )
+
+
+def consume_in_transaction(producer, command):
+    client = reader(group_id=command["group"])
+    client.subscribe([command["topic"]])
+    record = next(client)
+    offsets = {TopicPartition(record.topic, 0): OffsetAndMetadata(record.offset + 1, "", -1)}
+    producer.send_offsets_to_transaction(offsets, client.group_metadata())
+    client.close()
+    return record.value.decode()
+
+
+def values(command):
+    """Reads a topic's only partition until a poll has returned the value `last`."""
+    client = reader(isolation_level=command["isolation"])
+    client.assign([TopicPartition(command["topic"], 0)])
+    found = []
+    while command["last"] not in found:
+        found += [r.value.decode() for part in client.poll(100).values() for r in part]
+    client.close()
+    return {"values": found}
+
+
+serve({
+    "create": create,
+    "produce": produce,
+    "read": read,
+    "member": member,
+    "transaction": transaction,
+    "values": values,
+})

@@ -60,5 +60,6 @@ mod start_errors;
 mod tidy;
 mod transaction_coordinator;
 mod transaction_tools;
+mod transactions;
 mod upgrade;
 mod zookeeper;

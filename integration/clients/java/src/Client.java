@@ -44,7 +44,8 @@ public final class Client {
                     case "produce" -> produce(command);
                     case "read" -> read(command);
                     case "member" -> member(command, in);
-                    case "transact" -> transact();
+                    case "transaction" -> emit(Transactions.step(command));
+                    case "values" -> emit(Transactions.values(command));
                     default -> throw new IllegalArgumentException(line);
                 }
             } catch (Exception error) {
@@ -114,20 +115,6 @@ public final class Client {
             throw failure.get();
         }
         emit(JSON.createObjectNode().put("event", "done").put("acked", acked[0]));
-    }
-
-    /** Begins to use transactions, and says what came of it. */
-    static void transact() {
-        Properties properties = properties();
-        properties.put("transactional.id", "java");
-        String refused = null;
-        try (KafkaProducer<byte[], byte[]> producer =
-                new KafkaProducer<>(properties, new ByteArraySerializer(), new ByteArraySerializer())) {
-            producer.initTransactions();
-        } catch (org.apache.kafka.common.KafkaException error) {
-            refused = String.valueOf(error);
-        }
-        emit(JSON.createObjectNode().put("event", "done").put("refused", refused));
     }
 
     /** Text that does not compress, to fill segments. */
