@@ -27,7 +27,7 @@ pub struct OttlaCluster {
 /// port 0 is not an option, because every voter's address must be configured before any voter
 /// starts. The ports lie below the ephemeral range, so the OS does not hand them out before the
 /// brokers bind them.
-fn free_ports(count: usize) -> Vec<u16> {
+pub fn free_ports(count: usize) -> Vec<u16> {
     static CLAIMED: Mutex<ClaimedPorts> =
         Mutex::new(ClaimedPorts { locks: Vec::new(), unused: 0..0 });
     let mut claimed = CLAIMED.lock().unwrap_or_else(PoisonError::into_inner);

@@ -61,5 +61,6 @@ mod tidy;
 mod transaction_coordinator;
 mod transaction_tools;
 mod transactions;
+mod transactions_exactly_once;
 mod upgrade;
 mod zookeeper;

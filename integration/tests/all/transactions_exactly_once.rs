@@ -1,0 +1,224 @@
+//! Kafka's own exactly-once applications on three brokers that are killed again and again.
+//!
+//! A Connect worker copies a growing file to a topic with `FileStreamSource`, and Kafka Streams'
+//! `WordCountDemo` counts the topic's words. The demo has no cache, so it writes every count of a
+//! word: a lost or repeated record anywhere shows as a gap or a repetition in that sequence.
+//!
+//! `OTTLA_TEST_KILLS` sets the number of brokers to kill.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{RecvTimeoutError, channel};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use ottla_integration::cluster::free_ports;
+use ottla_integration::tools::{self, Java, or_skip};
+use ottla_integration::{ChildProcess, OttlaCluster, binary, wait_for};
+use serde_json::json;
+
+use crate::cluster::replicated;
+
+/// The topics that the demo reads and writes.
+const INPUT: &str = "streams-plaintext-input";
+const OUTPUT: &str = "streams-wordcount-output";
+const WORDS_PER_LINE: usize = 3;
+/// The interval at which the file grows by a line.
+const PACE: Duration = Duration::from_millis(20);
+/// The time that the applications have to start or to catch up, on a busy machine.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(240);
+
+#[test]
+fn streams_and_connect_count_exactly_while_brokers_are_killed() {
+    let Some(java) = or_skip(Java::fetch()) else { return };
+    let kills = std::env::var("OTTLA_TEST_KILLS").map_or(3, |it| it.parse().expect("a number"));
+    let options = replicated()
+        .set("num.partitions", 3)
+        .set("offsets.topic.num.partitions", 3)
+        .set("transaction.state.log.num.partitions", 3)
+        .set("group.initial.rebalance.delay.ms", 0);
+    let mut cluster = OttlaCluster::start(3, &options);
+    for topic in [INPUT, OUTPUT] {
+        let mut create = std::process::Command::new(binary::ottla());
+        create.args(["topics", "--create", "--topic", topic, "--bootstrap-server"]);
+        let output = create.arg(cluster.bootstrap()).output().expect("the binary runs");
+        assert!(output.status.success(), "{output:?}");
+    }
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let mut file = File::create(dir.path().join("lines")).expect("a file");
+    let _streams = start_streams(java, &cluster, dir.path());
+    let _connect = start_connect(java, &cluster, dir.path());
+
+    let lines = &AtomicUsize::new(0);
+    let mut slowest = Duration::ZERO;
+    thread::scope(|scope| {
+        // The file grows until this sender is dropped, which a panic also does.
+        let (_growing, stopped) = channel::<()>();
+        scope.spawn(move || {
+            while stopped.recv_timeout(PACE) == Err(RecvTimeoutError::Timeout) {
+                let text = line(lines.fetch_add(1, Ordering::Relaxed)) + "\n";
+                file.write_all(text.as_bytes()).expect("the file grows");
+            }
+        });
+        let wait_for_new_line = |cluster: &OttlaCluster| {
+            wait_until_counted(cluster, lines.load(Ordering::Relaxed) + 1);
+        };
+        wait_for_new_line(&cluster);
+        for victims in schedule(kills) {
+            cluster.wait_for_isr("__transaction_state", 3);
+            let killed_at = Instant::now();
+            victims.iter().for_each(|&id| cluster.node(id).kill());
+            if victims.len() == 1 {
+                wait_for_new_line(&cluster);
+            }
+            cluster.start_again(&victims);
+            wait_for_new_line(&cluster);
+            slowest = slowest.max(killed_at.elapsed());
+        }
+    });
+    let lines = lines.load(Ordering::Relaxed);
+    wait_until_counted(&cluster, lines);
+    assert_exact(&cluster, lines);
+    let aborted = [(INPUT, lines), (OUTPUT, lines * WORDS_PER_LINE)].map(|(topic, committed)| {
+        read(&cluster, topic, "read_uncommitted", &["-f", "\n"]).len() - committed
+    });
+    println!("{kills} kills, {lines} lines, {aborted:?} aborted, slowest round {slowest:?}");
+}
+
+/// The brokers to kill in each round: alternately one and two, `kills` in all.
+fn schedule(kills: u64) -> Vec<Vec<u64>> {
+    let mut rounds: Vec<Vec<u64>> = Vec::new();
+    for kill in 0..kills {
+        // The second term rotates the roles, so that each broker also dies alone.
+        let id = (kill + kill / 3) % 3 + 1;
+        match rounds.last_mut() {
+            Some(round) if kill % 3 == 2 => round.push(id),
+            _ => rounds.push(vec![id]),
+        }
+    }
+    rounds
+}
+
+fn line(number: usize) -> String {
+    format!("a{} b{} line{number}", number % 7, number % 31)
+}
+
+/// Starts one of Kafka's programs with a properties file.
+fn start(java: &Java, class: &str, properties: &str, dir: &Path) -> ChildProcess {
+    let file = dir.join(format!("{class}.properties"));
+    fs::write(&file, properties).expect("a file");
+    let mut command = java.program(class);
+    // RocksDB unpacks its library, and a killed JVM does not remove it.
+    command.arg(file).env("ROCKSDB_SHAREDLIB_DIR", dir).current_dir(dir);
+    ChildProcess::start(class, &mut command, &dir.join(format!("{class}.log"))).expect("java runs")
+}
+
+fn start_streams(java: &Java, cluster: &OttlaCluster, dir: &Path) -> ChildProcess {
+    let properties = format!(
+        "bootstrap.servers={}\n\
+         processing.guarantee=exactly_once_v2\n\
+         state.dir=state\n",
+        cluster.bootstrap()
+    );
+    start(java, "org.apache.kafka.streams.examples.wordcount.WordCountDemo", &properties, dir)
+}
+
+fn start_connect(java: &Java, cluster: &OttlaCluster, dir: &Path) -> ChildProcess {
+    let port = free_ports(1)[0];
+    let properties = format!(
+        "bootstrap.servers={}\n\
+         listeners=http://127.0.0.1:{port}\n\
+         group.id=connect\n\
+         exactly.once.source.support=enabled\n\
+         key.converter=org.apache.kafka.connect.storage.StringConverter\n\
+         value.converter=org.apache.kafka.connect.storage.StringConverter\n\
+         config.storage.topic=connect-configs\n\
+         offset.storage.topic=connect-offsets\n\
+         offset.storage.partitions=3\n\
+         status.storage.topic=connect-status\n\
+         status.storage.partitions=1\n\
+         plugin.discovery=service_load\n",
+        cluster.bootstrap()
+    );
+    let worker = start(java, "org.apache.kafka.connect.cli.ConnectDistributed", &properties, dir);
+    let config = json!({
+        "connector.class": "FileStreamSource",
+        "file": dir.join("lines"),
+        "topic": INPUT,
+        "exactly.once.support": "required",
+        // After a full batch, the connector holds back buffered lines until the file grows again.
+        "batch.size": 1_000_000,
+        // Most kills then find a transaction of the worker open.
+        "transaction.boundary": "interval",
+        "transaction.boundary.interval.ms": 1500,
+    })
+    .to_string();
+    let request = format!(
+        "PUT /connectors/lines/config HTTP/1.0\r\nContent-Type: application/json\r\n\
+         Content-Length: {}\r\n\r\n{config}",
+        config.len()
+    );
+    wait_slowly("Connect to accept the connector", || {
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
+        stream.set_read_timeout(Some(PROGRESS_TIMEOUT)).ok()?;
+        stream.write_all(request.as_bytes()).ok()?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response).ok()?;
+        response.split(' ').nth(1)?.starts_with('2').then_some(())
+    });
+    worker
+}
+
+/// Waits for a condition that is expensive to check.
+#[track_caller]
+fn wait_slowly(what: &str, mut check: impl FnMut() -> Option<()>) {
+    wait_for(what, PROGRESS_TIMEOUT, || {
+        thread::park_timeout(Duration::from_millis(250));
+        check()
+    });
+}
+
+/// Waits until the committed output has as many records as `lines` lines have words.
+#[track_caller]
+fn wait_until_counted(cluster: &OttlaCluster, lines: usize) {
+    wait_slowly(&format!("the words of {lines} lines"), || {
+        let counted = read(cluster, OUTPUT, "read_committed", &["-f", "\n"]).len();
+        (counted >= lines * WORDS_PER_LINE).then_some(())
+    });
+}
+
+/// The lines that kcat prints for a topic. They are incomplete if a broker is unavailable.
+fn read(cluster: &OttlaCluster, topic: &str, isolation: &str, format: &[&str]) -> Vec<String> {
+    let mut kcat = tools::kcat().expect("kcat is there");
+    kcat.args(["-b", &cluster.bootstrap(), "-C", "-t", topic, "-e", "-q"]).args(format);
+    kcat.args(["-X", "fetch.wait.max.ms=10", "-X", &format!("isolation.level={isolation}")]);
+    let output = kcat.output().expect("kcat runs");
+    String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect()
+}
+
+fn assert_exact(cluster: &OttlaCluster, lines: usize) {
+    let mut written: Vec<String> = (0..lines).map(line).collect();
+    let mut copied = read(cluster, INPUT, "read_committed", &[]);
+    written.sort();
+    copied.sort();
+    let differs = written.iter().zip(&copied).find(|(written, copied)| written != copied);
+    assert_eq!((copied.len(), differs), (lines, None), "Connect's copy of the file");
+
+    let mut expected: BTreeMap<&str, u64> = BTreeMap::new();
+    for word in written.iter().flat_map(|line| line.split(' ')) {
+        *expected.entry(word).or_default() += 1;
+    }
+    let updates = read(cluster, OUTPUT, "read_committed", &["-s", "value=>Q", "-f", "%k %s\n"]);
+    let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
+    for update in &updates {
+        let (word, count) = update.split_once(' ').expect("a word and its count");
+        let next = counts.entry(word).or_default();
+        *next += 1;
+        assert_eq!(count, next.to_string(), "the next count of {word}");
+    }
+    assert!(counts == expected, "{} counts for {lines} lines", updates.len());
+}
