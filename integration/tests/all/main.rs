@@ -62,5 +62,6 @@ mod transaction_coordinator;
 mod transaction_tools;
 mod transactions;
 mod transactions_exactly_once;
+mod transactions_from_kafka;
 mod upgrade;
 mod zookeeper;
