@@ -60,7 +60,7 @@ impl Boot {
     }
 }
 
-/// Makes the next start recover the directory as after a power loss.
+/// Makes the next [`Boot::detect`] report a power loss, until every log has been recovered.
 ///
 /// The write needs no sync, which a failing disk would refuse: it only has to last as long as the
 /// page cache, whose contents it calls into doubt.

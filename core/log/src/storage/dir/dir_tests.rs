@@ -280,6 +280,21 @@ fn a_remount_or_a_copy_is_told_from_a_crash_although_the_boot_id_is_the_same() {
     let crashed = disk.restart(Survival::Written);
     assert!(!open_data(&crashed).may_have_lost_writes());
     assert!(open_data(&crashed.copy_files()).may_have_lost_writes());
-    let remounted = open_data(&crashed.remount(Survival::Synced));
-    assert!(remounted.may_have_lost_writes() && !remounted.lost_power());
+    assert!(open_data(&crashed.remount(Survival::Synced)).may_have_lost_writes());
+}
+
+#[test]
+fn a_remount_is_recovered_like_a_power_loss_even_if_the_first_start_crashes() {
+    let (disk, partition) = (CrashDisk::new(), TopicPartition::new("t", 0));
+    open_data(&disk).record_incarnation(Uuid::from_u128(7)).unwrap();
+    let disk = disk.remount(Survival::Synced);
+    let dir = open_data(&disk);
+    assert!(dir.state_of(&partition).lost_power);
+    dir.revoke_incarnation().unwrap();
+    drop(dir);
+    let dir = open_data(&disk);
+    assert!(dir.state_of(&partition).lost_power);
+    dir.write_checkpoints().unwrap();
+    drop(dir);
+    assert!(!open_data(&disk).state_of(&partition).lost_power);
 }

@@ -36,6 +36,13 @@ pub struct Incarnation {
     pub is_undisturbed: bool,
 }
 
+impl Incarnation {
+    /// Whether the files may lack what the process had written but not synced.
+    pub(super) fn may_have_lost_writes(self) -> bool {
+        !self.is_undisturbed && !self.has_stopped
+    }
+}
+
 /// Reads the file; `None` if it is missing or unreadable.
 pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Option<Incarnation> {
     let path = dir.join(FILE);
@@ -92,8 +99,7 @@ impl LogDir {
     /// Whether writes of the previous process may be missing from any log of this directory.
     #[must_use]
     pub fn may_have_lost_writes(&self) -> bool {
-        let is_disturbed =
-            self.previous_incarnation.is_some_and(|it| !it.is_undisturbed && !it.has_stopped);
+        let is_disturbed = self.previous_incarnation.is_some_and(Incarnation::may_have_lost_writes);
         self.lost_power() || is_disturbed && !self.was_clean
     }
 

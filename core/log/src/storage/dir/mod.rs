@@ -25,7 +25,7 @@ pub(super) use layout::{read_text, write_unsynced};
 pub use meta::{MetaProperties, base64_uuid, parse_base64_uuid};
 pub use moved::complete_interrupted_moves;
 pub(super) use moved::read_move_target;
-use ottla_wire::base::{HashSet, Offset, Tick, TopicPartition};
+use ottla_wire::base::{Bug, HashSet, Offset, Tick, TopicPartition};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -133,6 +133,13 @@ impl LogDir {
         let lock = lock.map_err(|error| StorageError::io("lock", &lock_path, error))?;
         let lock = lock.ok_or_else(|| StorageError::Locked { dir: path.to_owned() })?;
         let meta = meta::load_or_create(&*disk, path, owner, fresh_id, now.wall_ms)?;
+        let previous_incarnation = incarnation::read(&*disk, path);
+        if previous_incarnation.is_some_and(Incarnation::may_have_lost_writes)
+            && !Bug::BootIdTrusted.is_planted()
+        {
+            // Closed segments may be torn too, and must not stay in the log as corrupt ranges.
+            boot::record_failure(&*disk, path);
+        }
         let boot = boot::Boot::detect(&*disk, path)?;
         let was_clean = take_clean_mark(&*disk, path)?;
         let Scan { partitions, stale, futures } = scan(&*disk, path)?;
@@ -157,7 +164,7 @@ impl LogDir {
         let (failed_disk, failed_dir) = (Arc::clone(&disk), path.to_owned());
         health.on_failure(move || boot::record_failure(&*failed_disk, &failed_dir));
         Ok(Self {
-            previous_incarnation: incarnation::read(&*disk, path),
+            previous_incarnation,
             incarnation: OnceLock::new(),
             env: LogEnv { disk, health },
             path: path.to_owned(),
@@ -256,7 +263,7 @@ impl LogDir {
     }
 
     /// Whether the machine rebooted after an unclean shutdown of this directory, or its disk
-    /// failed, so that unsynced writes may be lost.
+    /// failed, was detached or was copied, so that unsynced writes may be lost.
     #[must_use]
     pub fn lost_power(&self) -> bool {
         !self.was_clean && self.boot.lost_power()
