@@ -30,6 +30,8 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::RecreatedLogLeads => 5,
         Bug::BootIdTrusted => 1,
         Bug::StaleLatestOffset => 13,
+        Bug::MarkerBeforeCommit => 8,
+        Bug::MarkerCountedAtAppend => 4,
         _ => 0,
     }
 }

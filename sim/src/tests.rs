@@ -34,7 +34,8 @@ fn transactions_commit_in_a_calm_cluster() {
 /// The hash of a run's events must not depend on earlier runs in the same process.
 #[test]
 fn the_same_seed_gives_the_same_run() {
-    let options = options(&FAULTS.map(|(_, fault)| fault), ALL);
+    let length = Duration::from_secs(30);
+    let options = Options { length, ..options(&FAULTS.map(|(_, fault)| fault), ALL) };
     let run = |seed| (seed, assert_no_violations(seed, &options).trace);
     let mut first = [7, 8, 23].map(run);
     first.reverse();
@@ -53,7 +54,8 @@ fn a_cluster_forms_in_the_same_way_each_time() {
 fn three_brokers_hold_whatever_happens_to_them() {
     let all = options(&FAULTS.map(|(_, fault)| fault), ALL);
     for seed in 1..4 {
-        assert_no_violations(seed, &Options { machines: 3, ..all.clone() });
+        let length = Duration::from_secs(30);
+        assert_no_violations(seed, &Options { length, machines: 3, ..all.clone() });
     }
 }
 
