@@ -170,6 +170,47 @@ fn bad_transactional_writes_get_kafkas_codes_and_change_nothing() {
 }
 
 #[test]
+fn a_producer_can_write_after_a_power_loss_took_the_coordinators_records() {
+    let dir = tempfile::tempdir().unwrap();
+    let pairs = [
+        ("listeners", "PLAINTEXT://127.0.0.1:0"),
+        ("log.dirs", dir.path().to_str().unwrap()),
+        ("transaction.state.log.num.partitions", "1"),
+    ];
+    let settings = Arc::new(Settings::with(pairs).unwrap());
+    let start = async || {
+        let broker = Broker::start(Arc::clone(&settings), Arc::new(RealDisk)).await.unwrap();
+        let client = Client(TcpStream::connect(broker.listeners()[0].bound).await.unwrap());
+        (broker, client)
+    };
+    let segment = dir.path().join("__transaction_state-0/00000000000000000000.log");
+    actix_rt::System::new().block_on(async {
+        let (broker, mut client) = start().await;
+        let topic = Topic { name: "t", id: client.create("t", 1).await };
+        let mut producer = init(broker.node()).await;
+        let early = std::fs::read(&segment).unwrap();
+        for offset in [0, 2, 4] {
+            let request = in_transaction(12, &topic, transactional(producer, 0));
+            assert_eq!(client.write(12, &request).await, Ok(offset));
+            producer = end(broker.node(), producer, true).await;
+        }
+        until(async || broker.node().transactions.view().open == 0).await;
+        broker.stop().await;
+
+        std::fs::write(&segment, early).unwrap();
+        std::fs::write(dir.path().join(".boot"), "an earlier boot").unwrap();
+        for file in [".kafka_cleanshutdown", "recovery-point-offset-checkpoint"] {
+            std::fs::remove_file(dir.path().join(file)).unwrap();
+        }
+        let (broker, mut client) = start().await;
+        let producer = init(broker.node()).await;
+        let request = in_transaction(12, &topic, transactional(producer, 0));
+        assert_eq!(client.write(12, &request).await, Ok(6));
+        broker.stop().await;
+    });
+}
+
+#[test]
 fn an_administrator_can_abort_only_with_current_epochs() {
     with_internals(&[], |internals, mut client, topic| async move {
         let stale = init(&internals.node).await;

@@ -69,7 +69,7 @@ pub(crate) fn coordinator_of(image: &MetadataImage, topic: &str, key: &str) -> O
 impl TransactionsHandle {
     pub(crate) fn new(host: TransactionHost) -> Self {
         Self(Arc::new(Shared {
-            coordinators: Coordinators::new(TransactionService::new(Arc::clone(&host.dynamic))),
+            coordinators: Coordinators::new(TransactionService::new(&host)),
             host: Arc::new(host),
             remote_adds: RemoteAdds::default(),
             producer_ids: ProducerIds::default(),

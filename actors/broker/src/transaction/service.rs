@@ -13,6 +13,7 @@ use ottla_runtime::tell;
 use ottla_wire::base::LeaderEpoch;
 use ottla_wire::record::{BatchHeader, Compression};
 
+use super::TransactionHost;
 use super::backlog::Backlog;
 use super::markers::{SendMarkers, SenderAddr};
 use crate::coordinator::{CoordinatorHost, Instance, LogSettings, Service};
@@ -28,11 +29,18 @@ pub(super) struct TransactionService {
     pub(super) backlog: Arc<Backlog>,
     pub(super) sender: SenderAddr,
     dynamic: Arc<ArcSwap<Settings>>,
+    may_have_lost_writes: bool,
 }
 
 impl TransactionService {
-    pub(super) fn new(dynamic: Arc<ArcSwap<Settings>>) -> Self {
-        Self { stats: Arc::default(), backlog: Arc::default(), sender: Arc::default(), dynamic }
+    pub(super) fn new(host: &TransactionHost) -> Self {
+        Self {
+            stats: Arc::default(),
+            backlog: Arc::default(),
+            sender: Arc::default(),
+            dynamic: Arc::clone(&host.dynamic),
+            may_have_lost_writes: host.may_have_lost_writes,
+        }
     }
 
     /// The effective `max.message.bytes` of the transaction topic.
@@ -73,6 +81,7 @@ impl Service for TransactionService {
             ),
             id_memory_bytes: memory.unwrap_or(usize::MAX) / partitions,
             max_batch_bytes: self.max_batch_bytes(&image),
+            may_have_lost_records: self.may_have_lost_writes,
         };
         TransactionCoordinator::new(settings, Arc::clone(&self.stats))
     }

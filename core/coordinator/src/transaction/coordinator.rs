@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::{Tick, TimerId, TimerWheel};
+use ottla_wire::base::{Offset, Tick, TimerId, TimerWheel};
 
 use super::parking::Parked;
 use super::stats::{TransactionStats, adjust};
@@ -42,6 +42,8 @@ pub struct TransactionSettings {
     pub id_memory_bytes: usize,
     /// The topic's `max.message.bytes`, which limits the partitions of a transaction.
     pub max_batch_bytes: usize,
+    /// Whether the log may have lost its last records, because this broker lost power.
+    pub may_have_lost_records: bool,
 }
 
 /// One transactional id.
@@ -52,6 +54,8 @@ pub(super) struct Entry {
     sequence: Sequence,
     /// The monotonic time of that record; `None` if it was loaded.
     pub(super) written_at: Option<u64>,
+    /// Whether partitions may know later epochs and transactions of the producer id than the log.
+    pub(super) may_be_behind: bool,
 }
 
 /// The volatile state of a transaction that is ongoing or completing.
@@ -130,14 +134,14 @@ impl TransactionCoordinator {
         id: &TransactionalId,
         transaction: Transaction,
         out: &mut Outbox<Self>,
-    ) -> Result<(), ResponseError> {
+    ) -> Result<&mut Entry, ResponseError> {
         let record =
             TransactionRecord { transactional_id: Arc::clone(id), transaction: Some(transaction) };
         let sequence = out.apply(self, record)?;
         let entry = self.entries.get_mut(id).expect("the record has been applied");
         entry.sequence = sequence;
         entry.written_at = Some(now.monotonic_ms);
-        Ok(())
+        Ok(entry)
     }
 
     /// Replaces the timer of the open transaction of `id`.
@@ -185,7 +189,7 @@ impl Coordinator for TransactionCoordinator {
         TransactionRecord::decode(key, value.map(|value| &**value))
     }
 
-    fn replay(&mut self, _: Origin, record: TransactionRecord) {
+    fn replay(&mut self, origin: Origin, record: TransactionRecord) {
         let TransactionRecord { transactional_id: id, transaction } = record;
         let (ids, open) = (self.entries.len(), self.open.len());
         if transaction.as_ref().is_some_and(|it| it.state.is_open()) {
@@ -197,13 +201,25 @@ impl Coordinator for TransactionCoordinator {
             }
         }
         let bytes = ENTRY_BYTES + id.len();
-        if let Some(transaction) = transaction {
-            let entry = Entry { transaction, sequence: Sequence::default(), written_at: None };
-            if self.entries.insert(id, entry).is_none() {
+        match (self.entries.entry(id), transaction) {
+            (btree_map::Entry::Occupied(known), Some(transaction)) => {
+                known.into_mut().transaction = transaction;
+            }
+            (btree_map::Entry::Occupied(known), None) => {
+                known.remove();
+                self.id_bytes -= bytes;
+            }
+            (btree_map::Entry::Vacant(free), Some(transaction)) => {
+                let is_loaded = origin.offset != Offset::NONE;
+                free.insert(Entry {
+                    transaction,
+                    sequence: Sequence::default(),
+                    written_at: None,
+                    may_be_behind: is_loaded && self.settings.may_have_lost_records,
+                });
                 self.id_bytes += bytes;
             }
-        } else if self.entries.remove(&id).is_some() {
-            self.id_bytes -= bytes;
+            (btree_map::Entry::Vacant(_), None) => {}
         }
         adjust(&self.stats.ids, ids, self.entries.len());
         adjust(&self.stats.open, open, self.open.len());

@@ -58,7 +58,14 @@ impl TransactionCoordinator {
         } else if !self.has_memory_for(id) {
             return Err(ResponseError::PolicyViolation);
         }
-        let Some(producer) = producer.or(fresh_id.map(|id| Producer::new(id.0, 0))) else {
+        // Partitions that are ahead of the log would fence the next epochs, take their batches for
+        // duplicates, or add them to a transaction that is still open there. The epoch goes on
+        // under the new id, because Flink takes epoch 0 for the end of the ids that it has used.
+        let replaces_id =
+            init.current.is_none() && self.entries.get(id).is_some_and(|it| it.may_be_behind);
+        let epoch = producer.map_or(0, |it| it.epoch.0);
+        let fresh = fresh_id.map(|id| Producer::new(id.0, epoch));
+        let Some(producer) = producer.filter(|_| !replaces_id).or(fresh) else {
             return Ok(Step::Respond(Response::NeedsProducerId));
         };
         let transaction = Transaction {
@@ -73,7 +80,7 @@ impl TransactionCoordinator {
             updated_ms: now.wall_ms,
             started_ms: -1,
         };
-        self.store(now, id, transaction, out)?;
+        self.store(now, id, transaction, out)?.may_be_behind &= !replaces_id;
         Ok(Step::Respond(Response::Producer(producer)))
     }
 }

@@ -75,6 +75,23 @@ fn run(h: &mut Harness, first: Producer, is_stale: bool, action: &Action) {
     h.send(request);
 }
 
+#[test]
+fn after_a_power_loss_the_next_instance_gets_a_new_producer_id() {
+    let mut h = Harness::with(TransactionSettings { may_have_lost_records: true, ..settings() });
+    let first = h.producer(init(ID, None));
+    assert_eq!(h.ask(add(first, &[0], AddMode::Add(V2))), ADDED);
+    h.fail_over();
+    // A producer that has survived can still commit and continue.
+    let old = h.producer(end(first, true, V2));
+    assert_eq!((old.id, h.write_markers().commit), (first.id, true));
+    let new = h.producer(init(ID, None));
+    assert_ne!(new.id, old.id);
+    assert_eq!(new.epoch.0, old.epoch.0 + 1);
+    h.rejects(add(old, &[0], AddMode::Add(V2)), E::InvalidProducerIdMapping);
+    h.rejects(init(ID, Some(old)), E::ProducerFenced);
+    assert_eq!(Some(h.producer(init(ID, None))), new.bumped());
+}
+
 proptest! {
     #[test]
     fn recovered_state_equals_live_state_and_every_transaction_ends(
