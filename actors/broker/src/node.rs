@@ -132,7 +132,7 @@ impl Node {
     /// # Errors
     /// The error code of that request.
     pub async fn end_transaction(&self, end: EndTransaction) -> Result<Producer, ResponseError> {
-        self.transactions.end(end).await
+        self.transactions.end(end, None).await
     }
 
     /// How this process identifies itself to other nodes.

@@ -130,13 +130,17 @@ impl Producer {
         })
     }
 
-    /// Commits, adopts the next epoch, and returns the error code.
-    fn commit(&mut self, version: i16) -> i16 {
-        let request = EndTxnRequest::default()
+    fn commit_request(&self) -> EndTxnRequest {
+        EndTxnRequest::default()
             .with_transactional_id(text(&self.name))
             .with_producer_id(self.id.into())
             .with_producer_epoch(self.epoch)
-            .with_committed(true);
+            .with_committed(true)
+    }
+
+    /// Commits, adopts the next epoch, and returns the error code.
+    fn commit(&mut self, version: i16) -> i16 {
+        let request = self.commit_request();
         let response = wait_for("a final result", LIMIT, || {
             self.coordinator()
                 .call(version, &request)
@@ -204,6 +208,19 @@ fn a_fenced_producer_gets_the_code_of_its_request_version() {
         assert_eq!(renewed.error_code, error.code());
     }
     assert_eq!(old.write(12, broker.port(), "t"), E::InvalidProducerEpoch.code());
+}
+
+#[test]
+fn a_delayed_commit_does_not_commit_a_part_of_the_next_transaction() {
+    let broker = broker_with_topic(options());
+    let mut producer = Producer::init(broker.port(), "tx");
+    let mut abandoned = producer.coordinator();
+    assert_eq!((producer.add(3, &["t"]), producer.commit(3)), (vec![0], 0));
+    assert_eq!((producer.add(3, &["t"]), producer.write(9, broker.port(), "t")), (vec![0], 0));
+    assert!(abandoned.call(3, &producer.commit_request()).is_err());
+    producer.wait_for_state("Ongoing");
+    assert_eq!((stable_offset(broker.port(), "t"), producer.commit(3)), (1, 0));
+    wait_for_stable_offset(broker.port(), "t", 3);
 }
 
 #[test]

@@ -52,11 +52,12 @@ async fn serve(request: Request, body: AddPartitionsToTxnRequest) {
             .with_topics(body.v3_and_below_topics);
         (vec![only], TransactionVersion::V1)
     };
+    let connection = (!is_batched).then_some(request.session.id.0);
     let send = |node: &Node, transaction, reply: ReplyPort<Option<Results>>| {
         let add = read(transaction, version);
         match check_partitions(&node.image.load(), &add) {
             Some(results) => reply.send(Some(results)),
-            None => node.transactions.add(add, |results| reply.send(Some(results))),
+            None => node.transactions.add(add, connection, |results| reply.send(Some(results))),
         }
     };
     let Some((request, replies)) = request.fan_out(&transactions, |_| 0, send).await else {

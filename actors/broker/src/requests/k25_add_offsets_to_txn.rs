@@ -25,13 +25,17 @@ const FENCED: i16 = 2;
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<AddOffsetsToTxnRequest>() else { return };
     actix_rt::spawn(async move {
-        let error = add(&request.node, body).await.err();
+        let error = add(&request.node, request.session.id.0, body).await.err();
         let code = error.map_or(0, |error| transaction_errors::code(&request, FENCED, error));
         request.respond(&AddOffsetsToTxnResponse::default().with_error_code(code));
     });
 }
 
-async fn add(node: &Node, body: AddOffsetsToTxnRequest) -> Result<(), ResponseError> {
+async fn add(
+    node: &Node,
+    connection: u64,
+    body: AddOffsetsToTxnRequest,
+) -> Result<(), ResponseError> {
     const UNAVAILABLE: ResponseError = ResponseError::CoordinatorNotAvailable;
     // A producer may get here before any client has looked for a group coordinator.
     if node.image.load().topic(CONSUMER_OFFSETS).is_none() {
@@ -49,6 +53,6 @@ async fn add(node: &Node, body: AddOffsetsToTxnRequest) -> Result<(), ResponseEr
         mode: AddMode::Add(TransactionVersion::V1),
     };
     let (reply, result) = ReplyPort::oneshot();
-    node.transactions.add(add, |mut results| reply.send(results.pop()));
+    node.transactions.add(add, Some(connection), |mut results| reply.send(results.pop()));
     result.await.ok_or(UNAVAILABLE)?
 }

@@ -7,6 +7,7 @@
 //! | 4 | TRANSACTION_ABORTABLE |
 //! | 5 | bumps the epoch, and returns the producer's new id and epoch (KIP-890) |
 
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse};
 use ottla_coordinator::transaction::{EndTransaction, Producer, TransactionVersion};
 
@@ -30,12 +31,19 @@ pub(crate) fn handle(mut request: Request) {
     };
     actix_rt::spawn(async move {
         let mut response = EndTxnResponse::default();
-        match request.node.transactions.end(end).await {
+        match request.node.transactions.end(end, Some(request.session.id.0)).await {
             Ok(next) if bumps_epoch => {
                 response.producer_id = next.id.0.into();
                 response.producer_epoch = next.epoch.0;
             }
             Ok(_) => {}
+            Err(ResponseError::NetworkException) => {
+                return tracing::info!(
+                    peer = %request.peer,
+                    transactional_id = ?body.transactional_id.as_str(),
+                    "closing connection: its EndTxn may belong to an earlier transaction"
+                );
+            }
             Err(error) => response.error_code = transaction_errors::code(&request, FENCED, error),
         }
         request.respond(&response);

@@ -156,19 +156,24 @@ impl TransactionsHandle {
 
     /// InitProducerId at a coordinator of this broker.
     pub(crate) async fn init(&self, init: InitProducer) -> Result<Producer, ResponseError> {
-        self.next_producer(Request::Init(init)).await
+        self.next_producer(Request::Init(init).into()).await
     }
 
-    /// EndTxn at a coordinator of this broker.
-    pub(crate) async fn end(&self, end: EndTransaction) -> Result<Producer, ResponseError> {
-        self.next_producer(Request::End(end)).await
+    /// EndTxn at a coordinator of this broker. After `NetworkException`, the producer's
+    /// `connection` must be closed without a response.
+    pub(crate) async fn end(
+        &self,
+        end: EndTransaction,
+        connection: Option<u64>,
+    ) -> Result<Producer, ResponseError> {
+        self.next_producer(Call { request: Request::End(end), fresh_id: None, connection }).await
     }
 
-    async fn next_producer(&self, request: Request) -> Result<Producer, ResponseError> {
-        let mut response = self.ask(request.clone().into()).await;
+    async fn next_producer(&self, call: Call) -> Result<Producer, ResponseError> {
+        let mut response = self.ask(call.clone()).await;
         if response == Response::NeedsProducerId {
             let fresh_id = Some(self.new_producer_id().await?);
-            response = self.ask(Call { request, fresh_id }).await;
+            response = self.ask(Call { fresh_id, ..call }).await;
         }
         match response {
             Response::Producer(producer) => Ok(producer),

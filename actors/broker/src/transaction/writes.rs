@@ -12,7 +12,7 @@ use kafka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
 use kafka_protocol::messages::add_partitions_to_txn_response::AddPartitionsToTxnResult;
-use ottla_coordinator::transaction::{AddMode, AddPartitions, Request, Response, by_topic};
+use ottla_coordinator::transaction::{AddMode, AddPartitions, Call, Request, Response, by_topic};
 use ottla_metadata::TRANSACTION_STATE;
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::BrokerId;
@@ -74,15 +74,22 @@ impl TransactionsHandle {
         }
         match coordinator_of(&image, TRANSACTION_STATE, &add.transactional_id) {
             None => done(None),
-            Some(broker) if broker == host.broker_id => self.add(add, |it| done(Some(it))),
+            Some(broker) if broker == host.broker_id => self.add(add, None, |it| done(Some(it))),
             Some(broker) => self.forward(broker, Question { add, reply: ReplyPort::new(done) }),
         }
     }
 
-    /// AddPartitionsToTxn at a coordinator of this broker.
-    pub(crate) fn add(&self, add: AddPartitions, done: impl FnOnce(Results) + Send + 'static) {
+    /// AddPartitionsToTxn at a coordinator of this broker. `connection` is the producer's, if the
+    /// request is its own.
+    pub(crate) fn add(
+        &self,
+        add: AddPartitions,
+        connection: Option<u64>,
+        done: impl FnOnce(Results) + Send + 'static,
+    ) {
         let count = add.partitions.len();
-        self.call(Request::Add(add).into(), move |response| match response {
+        let call = Call { request: Request::Add(add), fresh_id: None, connection };
+        self.call(call, move |response| match response {
             Response::Added { missing } => {
                 let result = |at| match missing.binary_search(&at) {
                     Ok(_) => Err(ResponseError::TransactionAbortable),

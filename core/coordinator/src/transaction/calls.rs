@@ -107,11 +107,13 @@ pub struct Call {
     pub request: Request,
     /// A producer id that has never been used.
     pub fresh_id: Option<ProducerId>,
+    /// The serial number of the connection, if the producer itself has sent the request.
+    pub connection: Option<u64>,
 }
 
 impl From<Request> for Call {
     fn from(request: Request) -> Self {
-        Self { request, fresh_id: None }
+        Self { request, fresh_id: None, connection: None }
     }
 }
 

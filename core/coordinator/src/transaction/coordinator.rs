@@ -18,7 +18,7 @@ use super::{
 use crate::runtime::{Coordinator, EncodedRecord, Origin, Outbox, Sequence, Waiter};
 
 /// The memory that one id takes apart from its name, including its share of the map.
-const ENTRY_BYTES: usize = 224;
+const ENTRY_BYTES: usize = 256;
 
 /// The most timers that one call handles.
 const TIMERS_PER_CALL: usize = 1_000;
@@ -56,6 +56,8 @@ pub(super) struct Entry {
     pub(super) written_at: Option<u64>,
     /// Whether partitions may know later epochs and transactions of the producer id than the log.
     pub(super) may_be_behind: bool,
+    /// The newest connection on which a transaction was ended; 0 if none.
+    pub(super) end_connection: u64,
 }
 
 /// The volatile state of a transaction that is ongoing or completing.
@@ -66,6 +68,8 @@ pub(super) struct OpenTransaction {
     /// The monotonic time until which requests wait for the completion.
     pub(super) parks_until: u64,
     pub(super) parked: Vec<Parked>,
+    /// The oldest connection on which the transaction may be ended without an epoch bump.
+    pub(super) oldest_connection: u64,
 }
 
 #[derive(Debug)]
@@ -216,6 +220,7 @@ impl Coordinator for TransactionCoordinator {
                     sequence: Sequence::default(),
                     written_at: None,
                     may_be_behind: is_loaded && self.settings.may_have_lost_records,
+                    end_connection: 0,
                 });
                 self.id_bytes += bytes;
             }
@@ -241,7 +246,9 @@ impl Coordinator for TransactionCoordinator {
         let step = match &call.request {
             Request::Init(init) => self.init(now, init, call.fresh_id, out),
             Request::Add(add) => self.add(now, add, out),
-            Request::End(end) => self.end(now, end, call.fresh_id, out),
+            Request::End(end) => self
+                .check_connection(end, call.connection)
+                .and_then(|()| self.end(now, end, call.fresh_id, out)),
             Request::Describe(id) => self.describe(id).map(Step::Respond),
             Request::List { filter, after } => {
                 Ok(Step::Respond(self.list(now, filter, after.as_deref())))
@@ -252,6 +259,7 @@ impl Coordinator for TransactionCoordinator {
             Ok(Step::Respond(response)) => response,
             Err(error) => Response::Failed(error),
         };
+        self.note_connection(&call, &response);
         self.respond(call.request.transactional_id(), waiter, response, out);
     }
 

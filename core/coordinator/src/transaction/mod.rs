@@ -21,6 +21,7 @@ mod coordinator;
 mod end;
 mod expiry;
 mod init;
+mod late_requests;
 mod parking;
 mod queries;
 mod records;

@@ -126,7 +126,7 @@ impl Harness {
     fn send(&mut self, request: Request) -> crate::runtime::Waiter {
         self.last_id += 1;
         let fresh_id = Some(ProducerId(self.last_id));
-        self.call(Call { request, fresh_id })
+        self.call(Call { request, fresh_id, connection: None })
     }
 
     /// Returns the immediate response, supplying a producer id only on demand.

@@ -208,3 +208,26 @@ fn a_timed_out_producer_cannot_commit_but_can_recover() {
     assert_eq!(h.producer(end(producer, false, V2)), markers.producer);
     assert_eq!(h.producer(init(ID, Some(producer))), markers.producer);
 }
+
+#[test]
+fn an_end_on_an_abandoned_connection_does_not_end_the_next_transaction() {
+    let on = |h: &mut Harness, connection, request| {
+        let waiter = h.call(Call { request, fresh_id: None, connection: Some(connection) });
+        h.responses.remove(&waiter).unwrap()
+    };
+    for commit in [true, false] {
+        let mut h = Harness::new();
+        let producer = h.producer(init(ID, None));
+        let (start, ended) = (add(producer, &[0], AddMode::Add(V1)), Response::Producer(producer));
+        // A client may use an older connection for every end.
+        for connection in [1, 1, 3] {
+            assert_eq!(on(&mut h, 2, start.clone()), ADDED);
+            assert_eq!(on(&mut h, connection, end(producer, commit, V1)), ended);
+            h.write_markers();
+        }
+        assert_eq!(on(&mut h, 3, start), ADDED);
+        let late = on(&mut h, 2, end(producer, commit, V1));
+        assert_eq!((late, h.state()), (Response::Failed(E::NetworkException), Ongoing));
+        assert_eq!(on(&mut h, 4, end(producer, commit, V1)), ended);
+    }
+}
