@@ -2,7 +2,8 @@
 //! leads.
 //!
 //! Transaction coordinators send it, and so does an administrator who aborts a hanging transaction
-//! (KIP-664). Both get the same checks of the producer epoch and the coordinator epoch.
+//! (KIP-664). Both get the same checks of the producer epoch and the coordinator epoch, but only a
+//! coordinator may commit: nobody else knows that the transaction is complete.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
@@ -51,6 +52,14 @@ async fn serve(request: Request, body: WriteTxnMarkersRequest) {
             entries.extend(partitions.map(|&partition| Entry { marker, topic, partition }));
         }
     }
+    let is_broker = request.header.client_id.as_deref() == Some(interbroker::CLIENT_ID);
+    if !is_broker && body.markers.iter().any(|marker| marker.transaction_result) {
+        request.warn_once(format_args!(
+            "only a transaction coordinator may write commit markers: commit with EndTxn"
+        ));
+        let rejected = vec![Err(ResponseError::ClusterAuthorizationFailed); entries.len()];
+        return request.respond(&response(&body, rejected));
+    }
     let mut results: Vec<Written> = Vec::with_capacity(entries.len());
     for window in entries.chunks(WINDOW) {
         let image = request.node.image.load_full();
@@ -59,7 +68,7 @@ async fn serve(request: Request, body: WriteTxnMarkersRequest) {
         let Ok(replies) = replies.await else { return };
         results.extend(replies);
     }
-    if request.header.client_id.as_deref() != Some(interbroker::CLIENT_ID) {
+    if !is_broker {
         log_manual_markers(&request, &entries, &results);
     }
     request.respond(&response(&body, results));
@@ -100,9 +109,8 @@ fn log_manual_markers(request: &Request, entries: &[Entry<'_>], results: &[Writt
         peer = %request.peer,
         partition = %format_args!("{topic}-{partition}"),
         producer_id = marker.producer_id.0,
-        commit = marker.transaction_result,
         more_markers = written.count(),
-        "a client wrote a transaction marker"
+        "a client wrote an abort marker"
     );
 }
 

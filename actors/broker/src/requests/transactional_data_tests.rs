@@ -80,11 +80,22 @@ impl Client {
         coordinator: i32,
         partitions: &[i32],
     ) -> Vec<i16> {
+        self.write_markers(producer, coordinator, partitions, false).await
+    }
+
+    async fn write_markers(
+        &mut self,
+        producer: Producer,
+        coordinator: i32,
+        partitions: &[i32],
+        commit: bool,
+    ) -> Vec<i16> {
         let topic = WritableTxnMarkerTopic::default().with_name(name("t"));
         let marker = WritableTxnMarker::default()
             .with_producer_id(producer.id.0.into())
             .with_producer_epoch(producer.epoch.0)
             .with_coordinator_epoch(coordinator)
+            .with_transaction_result(commit)
             .with_topics(vec![topic.with_partition_indexes(partitions.to_vec())]);
         let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
         let response: WriteTxnMarkersResponse =
@@ -155,6 +166,10 @@ fn bad_transactional_writes_get_kafkas_codes_and_change_nothing() {
         }
         let request = in_transaction(12, &topic, transactional(producer, 0));
         assert_eq!(client.write(12, &request).await, Ok(0));
+        let gap = in_transaction(12, &topic, transactional(producer, 2));
+        assert_eq!(client.write(12, &gap).await, Err(OutOfOrderSequenceNumber));
+        let committed = client.write_markers(producer, 0, &[0], true).await;
+        assert_eq!(committed, [ClusterAuthorizationFailed.code()]);
         let plain = idempotent(1, producer_id.0, producer_epoch.0, 1);
         assert_eq!(
             client.write(12, &produce(12, &topic, 0, -1, plain)).await,
@@ -165,7 +180,9 @@ fn bad_transactional_writes_get_kafkas_codes_and_change_nothing() {
         let other = PartitionProduceData::default().with_records(Some(batch(1)));
         nameless.topic_data[0].partition_data.push(other);
         assert_eq!(client.write(12, &nameless).await, Err(TransactionalIdAuthorizationFailed));
-        assert_eq!(client.latest(0).await, 1);
+        assert_eq!((client.latest(0).await, client.latest(1).await), (1, 0));
+        end(&internals.node, producer, true).await;
+        until(async || client.latest(1).await == 2).await;
     });
 }
 
