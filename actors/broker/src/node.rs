@@ -124,7 +124,7 @@ impl Node {
     /// The conditions under which a partition appends a transactional batch of this id.
     #[must_use]
     pub fn transaction_conditions(&self, id: TransactionalId, mode: AddMode) -> AppendConditions {
-        self.transactions.append_conditions(id, mode)
+        self.transactions.append_conditions(id, mode, Vec::new())
     }
 
     /// EndTxn at a coordinator of this broker; returns the producer of the next transaction.

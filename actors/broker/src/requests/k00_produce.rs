@@ -32,9 +32,9 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::transaction::{AddMode, TransactionVersion};
 use ottla_log::partition::PartitionError;
 use ottla_log::storage::{AppendInfo, AppendOrigin};
-use ottla_metadata::MetadataImage;
+use ottla_metadata::{MetadataImage, is_internal_topic};
 use ottla_runtime::{Join, ReplyPort, now};
-use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId};
+use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 use ottla_wire::codec::produce::{
     ProducedTopic, SingleProduce, SingleProduced, decode_single, encode_single,
 };
@@ -235,11 +235,11 @@ fn handle_any(mut request: Request) {
         let Some(id) = transactional_id else {
             return done(vec![Err(no_transactional_id()); count]);
         };
-        let mode = match version {
-            IMPLICIT_ADD.. => AddMode::Add(TransactionVersion::V2),
-            _ => AddMode::Verify,
+        let (mode, added) = match version {
+            IMPLICIT_ADD.. => (AddMode::Add(TransactionVersion::V2), transactional(&batches)),
+            _ => (AddMode::Verify, Vec::new()),
         };
-        conditions = node.transaction_conditions(id.as_str().into(), mode);
+        conditions = node.transactions.append_conditions(id.as_str().into(), mode, added);
     }
     let options = AppendOptions { version, acks, timeout_ms, origin, conditions };
     if count > MAX_UNCHECKED_BATCHES && repeats_a_partition(&batches) {
@@ -292,6 +292,13 @@ impl AppendOptions {
         });
         appends.collect()
     }
+}
+
+/// The partitions that the batches add to their transaction.
+fn transactional(batches: &[Batch]) -> Vec<TopicPartition> {
+    let batches = batches.iter().filter(|batch| is_transactional(&batch.records));
+    let partitions = batches.flat_map(|batch| &batch.target).map(|target| &target.partition);
+    partitions.filter(|it| !is_internal_topic(&it.topic)).cloned().collect()
 }
 
 /// Whether the request has several batches for the same partition, which no normal producer sends.
@@ -373,7 +380,7 @@ fn record_metrics(
         let known =
             if by_id { image.topic_by_id(topic.topic_id) } else { image.topic(&topic.name) };
         let Some(known) = known else { continue };
-        let partition = ottla_wire::base::TopicPartition::new(known.name.clone(), data.index);
+        let partition = TopicPartition::new(known.name.clone(), data.index);
         let error = result.as_ref().err().map_or(0, |rejected| rejected.code.code());
         request.node.partitions.note_produce(&partition, error);
     }

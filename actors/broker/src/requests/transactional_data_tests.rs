@@ -7,7 +7,7 @@ use kafka_protocol::messages::write_txn_markers_request::{
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use ottla_coordinator::transaction::{EndTransaction, InitProducer, Producer, TransactionVersion};
 use ottla_runtime::now;
-use ottla_wire::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use ottla_wire::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicPartition};
 use ottla_wire::record::{BatchBuilder, Compression, Marker};
 
 use super::*;
@@ -140,6 +140,25 @@ fn pipelined_transactions_become_readable_with_their_markers() {
             (partition.last_stable_offset, &partition.aborted_transactions),
             (8, &Some(vec![]))
         );
+    });
+}
+
+#[test]
+fn the_partitions_of_one_request_join_the_transaction_in_one_record() {
+    let settings = [("transaction.state.log.num.partitions", "1"), ("ottla.cores", "1")];
+    with_internals(&settings, |internals, mut client, topic| async move {
+        let producer = init(&internals.node).await;
+        let log = TopicPartition::new("__transaction_state", 0);
+        let records = || internals.node.partitions.high_watermark(&log).unwrap();
+        until(async || records() == Offset(1)).await;
+        let mut request = in_transaction(12, &topic, transactional(producer, 0));
+        let batches = &mut request.topic_data[0].partition_data;
+        *batches = [0, 1, 2, 9].map(|index| batches[0].clone().with_index(index)).into();
+        let response: ProduceResponse = client.call(ApiKey::Produce, 12, &request).await;
+        let results = response.responses[0].partition_responses.iter();
+        let codes: Vec<_> = results.map(|it| it.error_code).collect();
+        assert_eq!(codes, [0, 0, 0, ResponseError::UnknownTopicOrPartition.code()]);
+        assert_eq!(records(), Offset(2));
     });
 }
 

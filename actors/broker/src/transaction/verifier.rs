@@ -8,6 +8,7 @@ use ottla_coordinator::transaction::{
 };
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{ProducerEpoch, ProducerId, TopicPartition};
+use parking_lot::Mutex;
 
 use super::TransactionsHandle;
 use crate::partition::messages::{AppendConditions, TransactionVerifier};
@@ -16,16 +17,22 @@ struct Verifier {
     transactions: TransactionsHandle,
     transactional_id: TransactionalId,
     mode: AddMode,
+    /// The partitions that the first question adds along with its own. The coordinator then writes
+    /// one record for them all, and their own questions wait only for that one.
+    companions: Mutex<Vec<TopicPartition>>,
 }
 
 impl TransactionsHandle {
-    /// The conditions for appending a transactional batch of `transactional_id`.
+    /// The conditions for appending transactional batches of `transactional_id`. `companions` may
+    /// name the partitions that are written at the same time.
     pub(crate) fn append_conditions(
         &self,
         transactional_id: TransactionalId,
         mode: AddMode,
+        companions: Vec<TopicPartition>,
     ) -> AppendConditions {
-        let verifier = Verifier { transactions: self.clone(), transactional_id, mode };
+        let companions = Mutex::new(companions);
+        let verifier = Verifier { transactions: self.clone(), transactional_id, mode, companions };
         AppendConditions {
             verifier: Some(Arc::new(verifier)),
             bumps_epoch: mode == AddMode::Add(TransactionVersion::V2),
@@ -42,12 +49,17 @@ impl TransactionVerifier for Verifier {
         epoch: ProducerEpoch,
         reply: ReplyPort<Result<(), ResponseError>>,
     ) {
+        let mut partitions = std::mem::take(&mut *self.companions.lock());
+        partitions.retain(|other| other != partition);
+        partitions.push(partition.clone());
         let add = AddPartitions {
             transactional_id: Arc::clone(&self.transactional_id),
             producer: Producer { id, epoch },
-            partitions: vec![partition.clone()],
+            partitions,
             mode: self.mode,
         };
-        self.transactions.add_for_write(add, |results| reply.send(results.into_iter().collect()));
+        self.transactions.add_for_write(add, |mut results| {
+            reply.send(results.pop().expect("each partition has a result"));
+        });
     }
 }

@@ -17,8 +17,8 @@ use crate::runtime::{Coordinator, Outbox, Waiter};
 /// other ids in a broker's batched requests.
 pub(super) const PARKING_MS: u64 = 500;
 
-/// The most requests that wait for one transaction.
-pub(super) const MAX_PARKED_PER_ID: usize = 256;
+/// The most requests that wait for one transaction. Each partition of the next one sends its own.
+pub(super) const MAX_PARKED_PER_ID: usize = 1_024;
 
 /// The most requests that wait in one coordinator.
 const MAX_PARKED: usize = 4_096;
