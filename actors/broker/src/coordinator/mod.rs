@@ -197,7 +197,6 @@ fn start_runtime<S: Service>(
     log: &CoordinatorLog,
     out: &mut Outputs<S>,
 ) -> Runtime<S::Machine> {
-    // A lowered limit on the batch size may be the reason for this reload.
     let LogSettings { compression, commit_timeout_ms, append_max_bytes, .. } =
         service.log_settings(host);
     let settings = RuntimeSettings { compression, commit_timeout_ms, append_max_bytes };

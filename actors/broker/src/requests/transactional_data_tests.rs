@@ -163,6 +163,34 @@ fn the_partitions_of_one_request_join_the_transaction_in_one_record() {
 }
 
 #[test]
+fn a_transaction_may_be_larger_than_the_memory_budget_and_than_a_segment() {
+    let settings = [
+        ("ottla.request.memory.bytes", "8388608"),
+        ("socket.request.max.bytes", "2097152"),
+        ("log.segment.bytes", "4194304"),
+    ];
+    with_internals(&settings, |internals, mut client, topic| async move {
+        let (producer, value) = (init(&internals.node).await, vec![0; 1_000_000]);
+        for sequence in 0..24 {
+            let builder = BatchBuilder::new().producer(producer.id, producer.epoch, sequence);
+            let mut builder = builder.transactional();
+            builder.push(now().wall_ms, None, Some(&value), &[]);
+            let records = builder.build(Offset::ZERO, LeaderEpoch::NONE, Compression::None);
+            let written = client.write(12, &in_transaction(12, &topic, records)).await;
+            assert_eq!(written, Ok(sequence.into()));
+        }
+        end(&internals.node, producer, false).await;
+        until(async || client.latest(1).await == 25).await;
+        for offset in [0, 11, 23] {
+            let request = fetch(12, &topic, &[(0, offset)]).with_isolation_level(1);
+            let response: FetchResponse = client.call(ApiKey::Fetch, 12, &request).await;
+            let aborted = response.responses[0].partitions[0].aborted_transactions.iter().flatten();
+            assert_eq!(Vec::from_iter(aborted.map(|txn| txn.first_offset)), [0]);
+        }
+    });
+}
+
+#[test]
 fn bad_transactional_writes_get_kafkas_codes_and_change_nothing() {
     use ResponseError::*;
     with_internals(&[], |internals, mut client, topic| async move {

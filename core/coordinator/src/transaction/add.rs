@@ -38,7 +38,7 @@ impl TransactionCoordinator {
         }
         partitions.sort();
         partitions.dedup();
-        // A record that the log rejects would make the coordinator reload, for all of its ids.
+        // Each later record of the transaction repeats all of its partitions.
         if batch_bytes(id, &partitions) > self.settings.max_batch_bytes {
             tracing::warn!(
                 transactional_id = ?id,
@@ -58,6 +58,10 @@ impl TransactionCoordinator {
             started_ms: if is_ongoing { known.started_ms } else { now.wall_ms },
             ..*known
         };
+        if !self.has_memory_to_grow(known, &transaction) {
+            tracing::debug!(transactional_id = ?id, "no memory for more partitions");
+            return Err(ResponseError::ConcurrentTransactions);
+        }
         self.store(now, id, transaction, out)?;
         if !is_ongoing {
             self.start_timeout(now, id);

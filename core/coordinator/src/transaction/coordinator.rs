@@ -13,7 +13,7 @@ use super::parking::Parked;
 use super::stats::{TransactionStats, adjust};
 use super::{
     Call, MarkerOutcome, Markers, MarkersDone, MaxBatchBytes, RecordError, Request, Response,
-    Transaction, TransactionRecord, TransactionalId,
+    Transaction, TransactionRecord, TransactionalId, by_topic,
 };
 use crate::runtime::{Coordinator, EncodedRecord, Origin, Outbox, Sequence, Waiter};
 
@@ -102,6 +102,8 @@ pub struct TransactionCoordinator {
     pub(super) parked: usize,
     /// The estimated memory of `entries`.
     id_bytes: usize,
+    /// The estimated memory of their partitions, which has a budget of the same size.
+    partition_bytes: usize,
     paused_until: u64,
 }
 
@@ -118,6 +120,7 @@ impl TransactionCoordinator {
             loaded_at: Tick::default(),
             parked: 0,
             id_bytes: 0,
+            partition_bytes: 0,
             paused_until: 0,
         }
     }
@@ -129,6 +132,12 @@ impl TransactionCoordinator {
     /// Whether the memory budget allows one more id.
     pub(super) fn has_memory_for(&self, id: &str) -> bool {
         self.id_bytes + ENTRY_BYTES + id.len() <= self.settings.id_memory_bytes
+    }
+
+    /// Whether the memory budget allows the partitions of a transaction to grow like this.
+    pub(super) fn has_memory_to_grow(&self, from: &Transaction, to: &Transaction) -> bool {
+        self.partition_bytes - partition_bytes(from) + partition_bytes(to)
+            <= self.settings.id_memory_bytes
     }
 
     /// Changes the state of `id` and writes it to the log.
@@ -205,12 +214,14 @@ impl Coordinator for TransactionCoordinator {
             }
         }
         let bytes = ENTRY_BYTES + id.len();
+        self.partition_bytes += transaction.as_ref().map_or(0, partition_bytes);
         match (self.entries.entry(id), transaction) {
             (btree_map::Entry::Occupied(known), Some(transaction)) => {
-                known.into_mut().transaction = transaction;
+                let replaced = std::mem::replace(&mut known.into_mut().transaction, transaction);
+                self.partition_bytes -= partition_bytes(&replaced);
             }
             (btree_map::Entry::Occupied(known), None) => {
-                known.remove();
+                self.partition_bytes -= partition_bytes(&known.remove().transaction);
                 self.id_bytes -= bytes;
             }
             (btree_map::Entry::Vacant(free), Some(transaction)) => {
@@ -303,6 +314,11 @@ impl Drop for TransactionCoordinator {
         adjust(&self.stats.ids, self.entries.len(), 0);
         adjust(&self.stats.open, self.open.len(), 0);
     }
+}
+
+fn partition_bytes(transaction: &Transaction) -> usize {
+    let names = by_topic(&transaction.partitions).map(|(topic, _)| topic.len());
+    size_of_val(&*transaction.partitions) + names.sum::<usize>()
 }
 
 /// The entries of `map` whose ids sort after `after`, or all.

@@ -120,3 +120,19 @@ fn a_transaction_stops_growing_before_its_record_is_too_large() {
     h.producer(end(producer, true, V2));
     assert!(count > 150 && h.log.iter().all(|batch| batch.len() <= 1_000));
 }
+
+#[test]
+fn partitions_beyond_the_memory_budget_wait_until_other_transactions_end() {
+    let mut h = Harness::with(TransactionSettings { id_memory_bytes: 1_000, ..settings() });
+    let (producer, other) = (h.producer(init(ID, None)), h.producer(init("other", None)));
+    let (many, mode) = (Vec::from_iter(0..30), AddMode::Add(V2));
+    let (transactional_id, partitions) = ("other".into(), partitions(&many));
+    let second =
+        Request::Add(AddPartitions { transactional_id, producer: other, partitions, mode });
+    assert_eq!(h.ask(add(producer, &many, mode)), ADDED);
+    h.fail_over();
+    h.rejects(second.clone(), E::ConcurrentTransactions);
+    h.producer(end(producer, true, V2));
+    h.write_markers();
+    assert_eq!(h.ask(second), ADDED);
+}
