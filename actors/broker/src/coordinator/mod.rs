@@ -123,6 +123,13 @@ impl<S: Service> Instance<S> {
         tell(&self.actor, Notify::<S> { to: self.clone(), event });
     }
 
+    /// An instance without a running actor.
+    #[cfg(test)]
+    pub(crate) fn detached(epoch: LeaderEpoch) -> Self {
+        let actor = Arc::new(Context::new().address());
+        Self { index: 0, epoch, actor, is_current: Arc::default() }
+    }
+
     fn retire(&self) {
         self.is_current.store(false, Ordering::Release);
     }

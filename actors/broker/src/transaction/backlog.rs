@@ -2,27 +2,36 @@
 //!
 //! The coordinator is told when the last reference to an [`Order`] is dropped. So it also learns of
 //! markers that were lost with an actor, and orders them again.
+//!
+//! A coordinator that reloads keeps its epoch, so partitions cannot fence the markers that it sent
+//! before. Without an epoch bump, a late one would end a part of the producer's next transaction.
+//! So an order keeps the one that repeats it alive until its own requests have ended.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use ottla_coordinator::transaction::{MarkerOutcome, Markers, MarkersDone, TransactionVersion};
+use ottla_coordinator::transaction::{
+    MarkerOutcome, Markers, MarkersDone, TransactionVersion, TransactionalId,
+};
 use ottla_runtime::monotonic_ms;
+use ottla_wire::base::HashMap;
 use ottla_wire::record::Marker;
 use parking_lot::Mutex;
 
 use super::service::TransactionService;
 use crate::coordinator::Instance;
 
-/// The unfinished orders of one broker, for metrics.
+/// The unfinished orders of one broker.
 #[derive(Default)]
 pub(super) struct Backlog {
     last_number: AtomicU64,
     markers: AtomicU64,
     /// The monotonic time of each order, by its number.
     since: Mutex<BTreeMap<u64, u64>>,
+    /// The latest order of each id whose markers do not bump the epoch.
+    latest: Mutex<HashMap<TransactionalId, Weak<Order>>>,
 }
 
 impl Backlog {
@@ -35,8 +44,17 @@ impl Backlog {
         let count = markers.partitions.len() as u64;
         self.markers.fetch_add(count, Ordering::Relaxed);
         self.since.lock().insert(number, monotonic_ms());
-        let backlog = Arc::clone(self);
-        Arc::new(Order { markers, from, number, unwritten: AtomicU64::new(count), backlog })
+        let (backlog, unwritten, repeat) = (Arc::clone(self), count.into(), OnceLock::new());
+        let order = Arc::new(Order { markers, from, number, unwritten, repeat, backlog });
+        if !order.bumps_epoch() {
+            let id = Arc::clone(&order.markers.transactional_id);
+            let earlier = self.latest.lock().insert(id, Arc::downgrade(&order));
+            let earlier = earlier.and_then(|it| it.upgrade());
+            if let Some(earlier) = earlier.filter(|it| it.from.epoch() == order.from.epoch()) {
+                earlier.repeat.get_or_init(|| Arc::clone(&order));
+            }
+        }
+        order
     }
 
     /// The number of markers that are not committed yet.
@@ -57,6 +75,8 @@ pub(super) struct Order {
     from: Instance<TransactionService>,
     number: u64,
     unwritten: AtomicU64,
+    /// The order for the same markers after a reload, which must not end before this one.
+    repeat: OnceLock<Arc<Self>>,
     backlog: Arc<Backlog>,
 }
 
@@ -93,9 +113,44 @@ impl Drop for Order {
         let unwritten = *self.unwritten.get_mut();
         self.backlog.markers.fetch_sub(unwritten, Ordering::Relaxed);
         self.backlog.since.lock().remove(&self.number);
+        if !self.bumps_epoch() {
+            let (id, mut latest) = (&self.markers.transactional_id, self.backlog.latest.lock());
+            if latest.get(id).is_some_and(|order| order.strong_count() == 0) {
+                latest.remove(id);
+            }
+        }
         self.from.notify(MarkersDone {
             transactional_id: Arc::clone(&self.markers.transactional_id),
             outcome: if unwritten == 0 { MarkerOutcome::Written } else { MarkerOutcome::Dropped },
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_coordinator::transaction::Producer;
+    use ottla_wire::base::LeaderEpoch;
+
+    use super::*;
+
+    #[actix::test]
+    async fn a_repeated_order_ends_after_an_earlier_one_that_partitions_cannot_fence() {
+        use TransactionVersion::{V1, V2};
+        for (version, epoch, waits) in [(V1, 0, true), (V1, 1, false), (V2, 0, false)] {
+            let backlog = Arc::<Backlog>::default();
+            let markers = Markers {
+                transactional_id: "tx".into(),
+                producer: Producer::new(7, 1),
+                commit: true,
+                version,
+                partitions: Arc::default(),
+            };
+            let order = |at| backlog.add(markers.clone(), Instance::detached(LeaderEpoch(at)));
+            let in_flight = order(0);
+            let repeated = Arc::downgrade(&order(epoch));
+            assert_eq!(repeated.upgrade().is_some(), waits);
+            drop(in_flight);
+            assert!(repeated.upgrade().is_none() && backlog.latest.lock().is_empty());
+        }
     }
 }
