@@ -162,9 +162,9 @@ pub enum Standing {
     /// A key of older Kafka releases that has no effect. Holds the notice that is logged when the
     /// key is set.
     Old(&'static str),
-    /// A key of older Kafka releases that is translated to a current key.
+    /// A key of older Kafka releases that Ottla still acts on, mostly by translating it.
     Translated,
-    /// A ZooKeeper key. All such keys share one notice.
+    /// A ZooKeeper key that has no effect. All such keys share one notice.
     ZooKeeper,
 }
 
@@ -264,7 +264,7 @@ pub(crate) const fn old(
     it
 }
 
-/// Defines a key of older releases that is translated to a current key.
+/// Defines a key of older releases that Ottla still acts on.
 pub(crate) const fn translated(name: &'static str, kind: Kind, doc: &'static str) -> Definition {
     let mut it = key(name, kind, doc).low();
     it.standing = Standing::Translated;

@@ -121,13 +121,12 @@ fn limits_of_a_listener_belong_to_it() {
 }
 
 #[test]
-fn zookeeper_keys_get_one_line_together() {
+fn unused_zookeeper_keys_get_one_line_together() {
     let file = "zookeeper.connect=localhost:2181\nzookeeper.connection.timeout.ms=18000\n\
-                zookeeper.new.key=1\n";
+                zookeeper.sync.time.ms=1\nzookeeper.new.key=1\n";
     let loaded = load(file, &[], &[]).expect("valid");
     let [line] = said(&loaded).try_into().expect("one line");
-    assert!(line.contains("zookeeper.connect,") && line.contains("zookeeper.new.key"), "{line}");
-    assert!(line.contains("does not use ZooKeeper"), "{line}");
+    assert!(line.contains("(zookeeper.new.key, zookeeper.sync.time.ms): no effect"), "{line}");
 }
 
 #[test]
@@ -319,8 +318,9 @@ fn the_files_that_kafka_ships_start_it() {
         let lines = said(&loaded);
         let unknown = lines.iter().find(|line| line.contains("unknown key"));
         assert_eq!(unknown, None, "{name}");
-        let zookeeper = lines.iter().filter(|line| line.contains("does not use ZooKeeper"));
-        assert_eq!(zookeeper.count(), usize::from(text.contains("zookeeper.connect")), "{name}");
+        assert!(!lines.iter().any(|line| line.contains("ZooKeeper")), "{name}");
+        let uses_zookeeper = loaded.settings.quorum.as_ref().is_some_and(|it| it.uses_zookeeper());
+        assert_eq!(uses_zookeeper, text.contains("zookeeper.connect"), "{name}");
         assert_eq!(lines.len(), loaded.notices.len());
     }
 }

@@ -20,6 +20,7 @@ pub mod raw;
 pub mod records;
 pub mod tools;
 pub mod wait;
+pub mod zookeeper;
 
 pub use bare::BareClient;
 pub use broker::Broker;
@@ -29,3 +30,4 @@ pub use cluster::OttlaCluster;
 pub use kafka::KafkaProcess;
 pub use ottla::{OttlaOptions, OttlaProcess};
 pub use wait::{poll_until, wait_for};
+pub use zookeeper::ZooKeeperProcess;

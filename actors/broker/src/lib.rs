@@ -23,6 +23,7 @@ pub mod requests;
 pub mod storage;
 mod throttle;
 pub mod transaction;
+mod zookeeper;
 
 #[cfg(test)]
 mod test_kit;

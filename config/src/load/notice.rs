@@ -35,7 +35,7 @@ pub enum Notice {
         /// The explanation of why the key has no effect.
         said: &'static str,
     },
-    /// All ZooKeeper keys, in one notice.
+    /// All ZooKeeper keys that have no effect, in one notice.
     ZooKeeper {
         /// The keys.
         keys: Vec<String>,
@@ -104,8 +104,8 @@ impl fmt::Display for Notice {
             }
             Self::ZooKeeper { keys } => write!(
                 f,
-                "ZooKeeper settings ({}): Ottla stores the cluster metadata itself and does not \
-                 use ZooKeeper; they have no effect",
+                "ZooKeeper settings ({}): no effect; Ottla uses only zookeeper.connect and the \
+                 session and connection timeouts",
                 keys.join(", ")
             ),
             Self::Replaced { keys, by, value } => write!(

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::listeners;
-use super::quorum::{ControllerListeners, QuorumSettings};
+use super::quorum::{ClientListeners, ControllerListeners, QuorumSettings};
+use super::zookeeper::ZooKeeperSettings;
 use crate::error::SettingError;
 use crate::listener::{self, Listener, ProtocolMap, SecurityProtocol};
 use crate::values::Values;
@@ -18,6 +19,7 @@ pub(super) struct Derived {
     pub(super) spare_listeners: Vec<Listener>,
     pub(super) controller_listeners: Vec<String>,
     pub(super) quorum: Option<QuorumSettings>,
+    pub(super) zookeeper: Option<ZooKeeperSettings>,
     pub(super) advertised_listeners: Vec<Listener>,
     pub(super) metrics_listener: Option<Listener>,
     pub(super) listener_security_protocol_map: ProtocolMap,
@@ -37,7 +39,11 @@ impl Derived {
             configured: &addresses.controllers,
             advertised: addresses.advertised_controller.as_ref(),
         };
-        let quorum = QuorumSettings::of(values, node_id, controllers)?;
+        let mut quorum = QuorumSettings::of(values, node_id, controllers)?;
+        let zookeeper = ZooKeeperSettings::of(values)?;
+        if quorum.is_none() && zookeeper.is_some() {
+            quorum = QuorumSettings::in_zookeeper(values, controllers, addresses.clients())?;
+        }
         let opens = quorum.as_ref().is_some_and(QuorumSettings::votes);
         let closed = addresses.controllers.iter().skip(usize::from(opens));
         let log_dirs = log_dirs(values)?;
@@ -56,6 +62,7 @@ impl Derived {
             listeners: addresses.listeners,
             controller_listeners: closed.map(ToString::to_string).collect(),
             quorum,
+            zookeeper,
             advertised_listeners: addresses.advertised,
             metrics_listener: metrics_listener(values)?,
             listener_security_protocol_map: addresses.map,
@@ -219,6 +226,11 @@ struct Addresses {
 }
 
 impl Addresses {
+    fn clients(&self) -> ClientListeners<'_> {
+        let (configured, advertised) = (&self.listeners, &self.advertised);
+        ClientListeners { configured, advertised, inter_broker: &self.inter_broker }
+    }
+
     fn of(values: &Values) -> Result<Self, SettingError> {
         let controllers: Vec<String> = values
             .read::<Option<Vec<String>>>("controller.listener.names")?

@@ -6,6 +6,7 @@ mod derive;
 mod listeners;
 mod quorum;
 mod security;
+mod zookeeper;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,6 +15,7 @@ use derive::Derived;
 pub(crate) use listeners::derive_listeners;
 pub use quorum::{QuorumSettings, Voter};
 pub(crate) use security::unsupported_security;
+pub use zookeeper::ZooKeeperSettings;
 
 use crate::definition::Definition;
 use crate::error::SettingError;
@@ -187,6 +189,8 @@ settings! {
         controller_listeners: Vec<String>,
         /// The controller quorum settings; `None` for a standalone node.
         quorum: Option<QuorumSettings>,
+        /// The ZooKeeper ensemble, if `zookeeper.connect` is set.
+        zookeeper: Option<ZooKeeperSettings>,
         /// The addresses advertised to clients, one per listener, with the hosts as configured. An
         /// empty host means this machine's name, and port 0 the port that was bound.
         advertised_listeners: Vec<Listener>,

@@ -19,6 +19,15 @@ pub(super) struct ControllerListeners<'a> {
     pub(super) advertised: Option<&'a Listener>,
 }
 
+/// This node's listeners for clients.
+#[derive(Clone, Copy)]
+pub(super) struct ClientListeners<'a> {
+    pub(super) configured: &'a [Listener],
+    pub(super) advertised: &'a [Listener],
+    /// The name of the one that other brokers use.
+    pub(super) inter_broker: &'a str,
+}
+
 /// How this node finds the controllers, and whether it is one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -30,6 +39,7 @@ pub struct QuorumSettings {
     /// This node's controller listener; `None` for a broker that is not a voter.
     pub listener: Option<Listener>,
     /// The advertised address of the controller listener, if `advertised.listeners` has one.
+    /// Port 0 stands for the port that is bound.
     pub advertised: Option<(String, u16)>,
     /// The name of the controller listener.
     pub name: String,
@@ -145,6 +155,43 @@ impl QuorumSettings {
         let session: i32 = values.read(SESSION)?;
         let session_timeout_ms = session.try_into().unwrap_or(0);
         Ok(Some(Self { voters, bootstrap, listener, advertised, name, session_timeout_ms }))
+    }
+
+    /// The quorum of a broker that finds the other controllers in ZooKeeper. Unless a controller
+    /// listener is configured, it gets one on any port of the inter-broker listener's host.
+    pub(super) fn in_zookeeper(
+        values: &Values,
+        controllers: ControllerListeners<'_>,
+        clients: ClientListeners<'_>,
+    ) -> Result<Option<Self>, SettingError> {
+        let inter_broker =
+            |all: &[Listener]| all.iter().find(|it| it.name == clients.inter_broker).cloned();
+        let Some(beside) = inter_broker(clients.configured) else { return Ok(None) };
+        // Kafka with ZooKeeper often has a control plane listener of the default name.
+        let is_taken = clients.configured.iter().any(|it| it.name == DEFAULT_LISTENER_NAME);
+        let listener = controllers.configured.first().cloned().unwrap_or(Listener {
+            name: if is_taken { "OTTLA_CONTROLLER" } else { DEFAULT_LISTENER_NAME }.to_owned(),
+            port: 0,
+            max_connections: i32::MAX,
+            max_connection_creation_rate: i32::MAX,
+            ..beside.clone()
+        });
+        let shared = inter_broker(clients.advertised).filter(|_| listener.host == beside.host);
+        let advertised = controllers.advertised.map(|one| (one.host.clone(), one.port));
+        Ok(Some(Self {
+            voters: Vec::new(),
+            bootstrap: Vec::new(),
+            advertised: advertised.or(shared.map(|one| (one.host, 0))),
+            name: listener.name.clone(),
+            listener: Some(listener),
+            session_timeout_ms: values.read::<i32>(SESSION)?.try_into().unwrap_or(0),
+        }))
+    }
+
+    /// Whether the controllers are found in ZooKeeper, because the settings name none.
+    #[must_use]
+    pub fn uses_zookeeper(&self) -> bool {
+        self.voters.is_empty() && self.bootstrap.is_empty()
     }
 
     /// Whether this node is a controller.

@@ -13,6 +13,17 @@ const ALWAYS_NEW: &str = "no effect; there is only one group coordinator.";
 const NO_GENERATED_ID: &str = "no effect; broker ids are not generated: set node.id.";
 
 pub(super) static KEYS: &[Definition] = &[
+    translated(
+        "zookeeper.connect",
+        Kind::String,
+        "The ZooKeeper servers in which brokers find each other, as host:port,host:port/chroot.",
+    ),
+    translated(
+        "zookeeper.connection.timeout.ms",
+        Kind::Int,
+        "How long a new broker waits for a ZooKeeper on loopback before it starts alone.",
+    ),
+    translated("zookeeper.session.timeout.ms", Kind::Int, "The ZooKeeper session timeout."),
     translated("port", Kind::Int, "The port to listen on; now part of listeners.")
         .default("9092")
         .between(0, 65_535),
@@ -210,9 +221,6 @@ macro_rules! zookeeper_keys {
 }
 
 zookeeper_keys! {
-    "zookeeper.connect": String, "The addresses of the ZooKeeper ensemble.";
-    "zookeeper.connection.timeout.ms": Int, "The ZooKeeper connection timeout.";
-    "zookeeper.session.timeout.ms": Int, "The ZooKeeper session timeout.";
     "zookeeper.sync.time.ms": Int, "How far a ZooKeeper follower could lag.";
     "zookeeper.set.acl": Boolean, "Whether znodes were protected by ACLs.";
     "zookeeper.max.in.flight.requests": Int, "The limit on in-flight ZooKeeper requests.";

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
 
-use ottla_integration::{ChildProcess, binary, wait_for};
+use ottla_integration::{ChildProcess, ZooKeeperProcess, binary, wait_for};
 use tempfile::TempDir;
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -83,13 +83,14 @@ fn free_ports() -> [u16; 2] {
 /// Uses the example settings of Confluent's images, which do not set `listeners`.
 #[test]
 fn a_compose_file_of_confluent_starts_a_broker() {
+    let zookeeper = ZooKeeperProcess::start();
     let [inner, outer] = free_ports();
     let told = format!("PLAINTEXT://broker:{inner},PLAINTEXT_HOST://localhost:{outer}");
     let map = "PLAINTEXT:PLAINTEXT,PLAINTEXT_HOST:PLAINTEXT";
     let broker = Started::new(
         &[
             ("KAFKA_BROKER_ID", "1".into()),
-            ("KAFKA_ZOOKEEPER_CONNECT", "zookeeper:2181".into()),
+            ("KAFKA_ZOOKEEPER_CONNECT", zookeeper.address()),
             ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", map.into()),
             ("KAFKA_ADVERTISED_LISTENERS", told),
             ("KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR", "1".into()),

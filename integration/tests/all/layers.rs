@@ -9,7 +9,7 @@ use crate::packages::cargo;
 use crate::tidy::{fail_on, rust_sources};
 
 /// The workspace's crates in dependency order: each may depend only on those before it.
-const CRATES: [&str; 16] = [
+const CRATES: [&str; 17] = [
     "ottla-config",
     "ottla-wire",
     "ottla-metadata",
@@ -20,6 +20,7 @@ const CRATES: [&str; 16] = [
     "ottla-client",
     "ottla-quorum",
     "ottla-zookeeper",
+    "ottla-bridge",
     "ottla-tools",
     "ottla-benches",
     "ottla-broker",
@@ -75,6 +76,7 @@ const MODULES: [Layers; 5] = [
             "cleaner",
             "node",
             "lifecycle",
+            "zookeeper",
             "requests",
             "metrics",
             "broker",

@@ -65,3 +65,4 @@ mod transactions_exactly_once;
 mod transactions_from_kafka;
 mod upgrade;
 mod zookeeper;
+mod zookeeper_bridge;

@@ -86,13 +86,16 @@ fn config_prints_what_is_in_force_and_from_where() {
 
 /// Starts a broker on a property file, waits for its port file, stops it, and returns its log.
 #[track_caller]
-fn start_on(file: &Path, dir: &Path) -> String {
+fn start_on(file: &Path, dir: &Path, zookeeper: Option<String>) -> String {
     let log = dir.join("log");
     let port_file = dir.join("port");
     let _ = (fs::remove_file(&log), fs::remove_file(&port_file));
     let mut command = ottla();
     command.arg("start").arg(file).arg("--port-file").arg(&port_file).current_dir(dir);
     command.env("KAFKA_LOG_DIRS", dir.join("data"));
+    if let Some(connect) = zookeeper {
+        command.arg("--override").arg(format!("zookeeper.connect={connect}"));
+    }
     for address in ["listeners", "advertised.listeners"] {
         command.arg("--override").arg(format!("{address}=PLAINTEXT://127.0.0.1:0"));
     }
@@ -112,11 +115,13 @@ fn start_on(file: &Path, dir: &Path) -> String {
 #[test]
 fn files_of_every_release_start_a_broker() {
     let fixtures = binary::workspace_dir().join("config/fixtures");
+    let server = ottla_integration::ZooKeeperProcess::start();
     for name in ["1.0", "2.3", "3.9-zookeeper", "3.9-kraft", "4.3"] {
         let dir = tempfile::tempdir().expect("a directory");
-        let log = start_on(&fixtures.join(format!("kafka-{name}.properties")), dir.path());
+        let file = fixtures.join(format!("kafka-{name}.properties"));
+        let old = fs::read_to_string(&file).expect("a file").contains("zookeeper.connect=");
+        let log = start_on(&file, dir.path(), old.then(|| format!("{}/{name}", server.address())));
         let zookeeper = log.lines().filter(|line| line.contains("ZooKeeper")).count();
-        let old = matches!(name, "1.0" | "2.3" | "3.9-zookeeper");
         assert_eq!(zookeeper, usize::from(old), "{name}: {log}");
         let ready = log.lines().find(|line| line.contains("ready in")).expect("the start line");
         assert!(ready.contains("serves PLAINTEXT://127.0.0.1:"), "{ready}");

@@ -86,13 +86,23 @@ pub(super) async fn find_metadata(
     settings: &Arc<Settings>,
     disk: &Arc<dyn Disk>,
 ) -> Result<Option<Inventory>, StartError> {
-    let (settings, disk) = (Arc::clone(settings), Arc::clone(disk));
-    let seen = blocking(move || inspect(&*disk, &startup_settings(&settings))).await;
-    let seen = seen.map_err(|_| StartError::Interrupted)?.map_err(StartError::LogDir)?;
-    Ok(identifies_cluster(&seen).then_some(seen))
+    Ok(Some(scan(settings, disk).await?).filter(identifies_cluster))
 }
 
-fn identifies_cluster(seen: &Inventory) -> bool {
+/// Scans the log directories.
+///
+/// # Errors
+/// The directories cannot be read.
+pub(super) async fn scan(
+    settings: &Arc<Settings>,
+    disk: &Arc<dyn Disk>,
+) -> Result<Inventory, StartError> {
+    let (settings, disk) = (Arc::clone(settings), Arc::clone(disk));
+    let seen = blocking(move || inspect(&*disk, &startup_settings(&settings))).await;
+    seen.map_err(|_| StartError::Interrupted)?.map_err(StartError::LogDir)
+}
+
+pub(super) fn identifies_cluster(seen: &Inventory) -> bool {
     let metadata = seen.metadata.as_ref();
     metadata.is_some_and(|it| it.fault.is_some() || it.image.brokers().next().is_some())
 }
@@ -325,7 +335,7 @@ fn notes(disk: &dyn Disk, seen: &Inventory, dirs: &[LogDir]) -> Vec<DirLocation>
 
 /// Like Kafka's `Uuid.randomUuid`: skips ids whose text begins with a dash, which a command line
 /// would parse as an option.
-fn fresh_id() -> Uuid {
+pub(super) fn fresh_id() -> Uuid {
     loop {
         let id = new_id();
         if !base64_uuid(id).starts_with('-') {

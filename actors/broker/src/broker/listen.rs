@@ -112,12 +112,21 @@ pub(super) async fn bind_controllers(settings: &Settings) -> Result<Option<Bound
     let Some(listener) = &quorum.listener else { return Ok(None) };
     match open(std::slice::from_ref(listener), settings).await {
         Ok(bound) => Ok(Some(with_advertised_address(bound, quorum))),
-        Err(error) if quorum.voters.len().max(quorum.bootstrap.len()) < 2 => {
+        Err(error) if quorum.voters.len().max(quorum.bootstrap.len()) == 1 => {
             tracing::warn!(%error, "controller listener not bound: no other node can join");
             Ok(None)
         }
         Err(error) => Err(error),
     }
+}
+
+/// Binds a controller listener that may have any port to the one that the other nodes remember.
+/// Returns `None` if that port is taken.
+pub(super) async fn rebind_controllers(settings: &Settings, port: u16) -> Option<Bound> {
+    let quorum = settings.quorum.as_ref()?;
+    let mut listener = quorum.listener.clone().filter(|listener| listener.port == 0)?;
+    listener.port = port;
+    Some(with_advertised_address(open(&[listener], settings).await.ok()?, quorum))
 }
 
 /// Sets the advertised address of the controller listener.
@@ -127,7 +136,8 @@ pub(super) fn with_advertised_address(mut bound: Bound, quorum: &QuorumSettings)
         let own = quorum.listener.as_ref().map(|own| own.host.as_str());
         match (&quorum.advertised, own) {
             (Some((host, port)), _) if !host.is_empty() => {
-                (advertised.advertised_host, advertised.advertised_port) = (host.clone(), *port);
+                let port = if *port == 0 { advertised.bound.port() } else { *port };
+                (advertised.advertised_host, advertised.advertised_port) = (host.clone(), port);
             }
             (_, Some(host)) if !matches!(host, "" | "0.0.0.0" | "::") => {
                 advertised.advertised_host = host.to_owned();

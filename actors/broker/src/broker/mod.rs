@@ -6,6 +6,7 @@ mod early;
 mod error;
 mod limits;
 mod listen;
+mod newcomer;
 mod options;
 mod startup;
 mod watchdog;
@@ -19,6 +20,7 @@ pub use dirs::startup_settings;
 pub use error::StartError;
 use kafka_protocol::error::ResponseError;
 pub use options::{Network, StartOptions, VirtualNetwork};
+use ottla_bridge::BridgeHandle;
 use ottla_config::Settings;
 use ottla_log::storage::Disk;
 use ottla_runtime::{Clock, Cores, MemoryBudget, RestartPolicy, SideThread, Supervisor};
@@ -53,6 +55,8 @@ pub struct Broker {
     metrics: Option<Metrics>,
     /// The thread that detects stalled cores, in a cluster.
     watchdog: Option<SideThread>,
+    /// The bridge to ZooKeeper, if `zookeeper.connect` is set.
+    bridge: Option<BridgeHandle>,
     ready_after: Duration,
 }
 
@@ -188,6 +192,9 @@ impl Broker {
     async fn stop_serving(&self) {
         if let Some(metrics) = &self.metrics {
             metrics.enter(Phase::Stopping);
+        }
+        if let Some(bridge) = &self.bridge {
+            bridge.stop().await;
         }
         if self.node.settings.controlled_shutdown_enable {
             self.node.controller.controlled_shutdown().await;

@@ -6,15 +6,18 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::StreamExt;
-use ottla_config::{SettingError, Settings};
-use ottla_log::storage::{Disk, StorageError};
+use ottla_bridge::{Newcomer, layout};
+use ottla_config::{SettingError, Settings, ZooKeeperSettings};
+use ottla_log::storage::{Disk, StorageError, base64_uuid};
 use ottla_runtime::{SideThread, log_panics};
+use ottla_wire::base::BrokerId;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::dirs::{self, Discovered};
 use super::early::{Connections, Responder, accept_on};
 use super::listen::{self, Bound};
+use super::newcomer::Search;
 use super::watchdog::{self, WatchdogHandles};
 use super::{
     Broker, CorePlacement, StartError, StartOptions, error, limits, make_node, start_server,
@@ -24,7 +27,8 @@ use crate::controller::cluster::{Announcement, Discoverer, StartupProgress};
 use crate::lifecycle::{self, ClusterAccess};
 use crate::metrics::Metrics;
 use crate::node::Node;
-use crate::protocol::{ConnectionQuotas, Server};
+use crate::protocol::{ConnectionQuotas, Listener, Server};
+use crate::zookeeper;
 
 /// For how long the clients of a starting cluster node wait in the backlog before they are turned
 /// away. Most starts are over sooner.
@@ -74,7 +78,7 @@ impl Startup {
             Responder::Clients(self.progress.clone()).serve(connections).await
         };
         let start = async {
-            let (found, controllers) = self.discover().await?;
+            let (found, controllers) = self.discover(&clients).await?;
             let endpoints = Endpoints { clients: Some(clients), controllers, metrics };
             self.assemble(endpoints, found).await
         };
@@ -87,8 +91,13 @@ impl Startup {
 
     /// Reads the node's cluster from its log directories or, if they name none, asks the other
     /// nodes. Also binds the controller listener.
-    async fn discover(&self) -> Result<(Discovered, Option<Bound>), StartError> {
+    async fn discover(&self, clients: &Bound) -> Result<(Discovered, Option<Bound>), StartError> {
         let Some(quorum) = &self.settings.quorum else { return Ok((Discovered::default(), None)) };
+        if let Some(zookeeper) =
+            self.settings.zookeeper.as_ref().filter(|_| quorum.uses_zookeeper())
+        {
+            return self.discover_in(zookeeper, clients).await;
+        }
         if let scan @ Some(_) = dirs::find_metadata(&self.settings, &self.disk).await? {
             return Ok((Discovered { scan, cluster: None }, self.bind_controllers().await?));
         }
@@ -109,6 +118,45 @@ impl Startup {
             cluster = finding => cluster,
             never = announce.serve(self.early_connections(controllers.as_ref())) => match never {},
         };
+        Ok((Discovered { scan: None, cluster }, controllers))
+    }
+
+    /// Like [`Self::discover`], for a node that finds the other nodes in ZooKeeper. One that has
+    /// metadata does not wait for it.
+    async fn discover_in(
+        &self,
+        settings: &ZooKeeperSettings,
+        clients: &Bound,
+    ) -> Result<(Discovered, Option<Bound>), StartError> {
+        let scan = dirs::scan(&self.settings, &self.disk).await?;
+        let node_id = BrokerId(self.settings.node_id);
+        let registered = scan.metadata.as_ref().and_then(|it| it.image.broker(node_id));
+        let registered = registered.zip(self.settings.quorum.as_ref());
+        let controllers = match registered.and_then(|(own, quorum)| own.endpoint(&quorum.name)) {
+            Some(own) => listen::rebind_controllers(&self.settings, own.port).await,
+            None => None,
+        };
+        let controllers = match controllers {
+            None => self.bind_controllers().await?,
+            bound => bound,
+        };
+        if dirs::identifies_cluster(&scan) {
+            return Ok((Discovered { scan: Some(scan), cluster: None }, controllers));
+        }
+        let known = scan.dirs.iter().find_map(|dir| Some(dir.meta.as_ref()?.cluster_id.clone()));
+        let known = known.or_else(|| self.settings.ottla_cluster_id.clone());
+        let address = |it: &Arc<Listener>| layout::address(&it.advertised_host, it.advertised_port);
+        let address = clients.listeners.first().map(address).unwrap_or_default();
+        let newcomer = Newcomer {
+            name: format!("broker {node_id} at {address}"),
+            is_bound: known.is_some(),
+            cluster_id: known.unwrap_or_else(|| base64_uuid(dirs::fresh_id())),
+            is_empty: scan.dirs.iter().all(|dir| dir.partitions.is_empty()),
+        };
+        let transport = self.options.network.transport();
+        let ensemble = zookeeper::ensemble(settings, Arc::clone(&transport));
+        let (ensemble, transport, progress) = (&ensemble, &*transport, &self.progress);
+        let cluster = Search { settings, newcomer, ensemble, transport, progress }.run().await?;
         Ok((Discovered { scan: None, cluster }, controllers))
     }
 
@@ -169,8 +217,11 @@ impl Startup {
         }
         // Other nodes may need this one for their quorum before it has the metadata itself.
         let controllers = controllers.map(|bound| self.serve(&node, bound));
+        let (transport, now) = (self.options.network.transport(), self.options.clock.now());
+        let bridge = clients.as_ref().and_then(|_| zookeeper::start(&node, transport, now.wall_ms));
         let (server, watchdog, ready_after) = (None, None, Duration::ZERO);
-        let mut broker = Broker { node, server, controllers, metrics, watchdog, ready_after };
+        let mut broker =
+            Broker { node, server, controllers, metrics, watchdog, bridge, ready_after };
         let started = tokio::select! {
             biased;
             started = lifecycle::start(&broker.node, imported) => Some(started),
@@ -191,6 +242,9 @@ impl Startup {
         }
         broker.server = clients.map(|bound| self.serve(&broker.node, bound));
         broker.watchdog = self.start_watchdog(&broker);
+        if let Some(bridge) = broker.bridge.as_ref().filter(|_| !broker.listeners().is_empty()) {
+            bridge.registered().await;
+        }
         if let Some(metrics) = &broker.metrics {
             metrics.serving(broker.server.as_ref());
         }

@@ -132,6 +132,11 @@ impl ControllerActor {
                 let retry = move |reply| Command::UnregisterBroker(broker, reply);
                 (decision.records, waiter(reply, decision.response, retry))
             }
+            Command::Bridge(command, reply) => {
+                let decision = command.decide(&mut context);
+                let retry = move |reply| Command::Bridge(command, reply);
+                (decision.records, waiter(reply, decision.response, retry))
+            }
             Command::Broker(request, reply) => {
                 let records = request.decide(&image, self.context.broker, consensus.leader());
                 (records, single_attempt(reply))
@@ -204,6 +209,7 @@ pub(super) fn refuse(command: Command, error: ControllerError) {
         Command::UnregisterBroker(_, reply) | Command::UpdateFeatures(_, reply) => {
             fail(reply, error)
         }
+        Command::Bridge(_, reply) => fail(reply, error),
         Command::AllocateProducerIds(reply) => fail(reply, error),
         Command::Broker(_, reply)
         | Command::RegisterBroker(_, reply)

@@ -322,6 +322,14 @@ impl ControllerHandle {
         self.ask_within(limit, |reply| Command::UnregisterBroker(broker, reply)).await?
     }
 
+    /// Executes what a tool has written to ZooKeeper; see [`ottla_bridge::Command::decide`].
+    pub(crate) async fn execute_bridged(
+        &self,
+        command: ottla_bridge::Command,
+    ) -> Result<Option<Vec<String>>, ControllerError> {
+        self.ask(|reply| Command::Bridge(Box::new(command), reply)).await
+    }
+
     /// Registers a starting broker, and demotes its replicas that may have lost records.
     pub(crate) async fn register_broker(
         &self,

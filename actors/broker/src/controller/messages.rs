@@ -53,6 +53,8 @@ pub(crate) enum Command {
     UpdateFeatures(FeatureUpdates, Reply<Result<(), ApiError>>),
     /// Remove the registration of a decommissioned broker.
     UnregisterBroker(BrokerId, Reply<Result<(), ApiError>>),
+    /// Execute what a tool has written to ZooKeeper.
+    Bridge(Box<ottla_bridge::Command>, Reply<Option<Vec<String>>>),
     /// Apply a request of this broker. It is attempted once: the sender retries.
     Broker(BrokerRequest, Reply<()>),
     /// Allocate a block of producer ids.

@@ -1,9 +1,11 @@
-//! The addresses of the controllers: from the settings, or else from their registrations.
+//! The addresses of the controllers: from the settings, their registrations or ZooKeeper.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use ottla_client::Transport;
 use ottla_cluster::timing::CONNECT_MS;
 use ottla_config::{QuorumSettings, Voter};
@@ -29,6 +31,14 @@ pub(super) struct Directory {
     /// `None` if this node joins a cluster that has already formed.
     pub(super) remembered: Option<Arc<MetadataImage>>,
     pub(super) consensus: ConsensusSlot,
+    /// The addresses that running controllers have published in ZooKeeper.
+    pub(super) published: ArcSwap<BTreeMap<BrokerId, Address>>,
+}
+
+/// Parses `host:port`, with brackets around an IPv6 host.
+pub(super) fn parse_address(text: &str) -> Option<Address> {
+    let (host, port) = text.rsplit_once(':')?;
+    Some(Address { host: host.trim_matches(['[', ']']).to_owned(), port: port.parse().ok()? })
 }
 
 impl From<&Voter> for Address {
@@ -56,8 +66,16 @@ impl Directory {
         self.consensus.load().as_ref().map(|consensus| consensus.newest())
     }
 
+    /// Voters that have moved can register their addresses only after an election. Once there is a
+    /// leader the registrations count, because ZooKeeper may be down and its addresses outdated.
+    fn published_without_leader(&self, id: BrokerId) -> Option<Address> {
+        let address = self.published.load().get(&id).cloned()?;
+        self.consensus.load().as_ref()?.leader().is_none().then_some(address)
+    }
+
     pub(super) fn address_of(&self, id: BrokerId) -> Option<Address> {
         self.configured(id)
+            .or_else(|| self.published_without_leader(id))
             .or_else(|| self.registered(&*self.newest()?, id))
             .or_else(|| self.registered(self.remembered.as_ref()?, id))
     }
@@ -94,6 +112,8 @@ impl Directory {
         let bootstrap = self.settings.bootstrap.iter().cloned();
         let mut all: Vec<_> = bootstrap.map(|(host, port)| Address { host, port }).collect();
         all.extend(known);
+        let published = self.published.load();
+        all.extend(published.iter().filter(|(id, _)| **id != self.node_id).map(|it| it.1.clone()));
         all.sort_unstable();
         all.dedup();
         all

@@ -25,7 +25,7 @@ use uuid::Uuid;
 
 use super::HOW_TO_JOIN;
 use super::connection::PeerConnection;
-use super::directory::{Directory, expand, resolve};
+use super::directory::{Directory, expand, parse_address, resolve};
 use super::wire::{Address, Introduction, OTHER_CLUSTER, rejection, wrong_node};
 
 /// The pause between rounds at first, when the other nodes are probably starting too.
@@ -312,6 +312,18 @@ impl Bootstrap {
     }
 }
 
+/// Whether a controller at one of these `host:port` has the metadata of the cluster `id`.
+pub(crate) async fn has_member(
+    transport: &dyn Transport,
+    addresses: impl Iterator<Item = &String>,
+    id: &str,
+) -> bool {
+    let target = |text: &String| Some(Target { id: None, address: parse_address(text)? });
+    let targets: Vec<_> = addresses.filter_map(target).collect();
+    let peers = ask_all(transport, &targets, true).await;
+    peers.iter().any(|peer| matches!(&peer.answer, Answer::Formed(found) if found == id))
+}
+
 fn other_voters(settings: &QuorumSettings, node_id: i32) -> Vec<Target> {
     let others = settings.voters.iter().filter(|voter| voter.id != node_id);
     others.map(|voter| Target { id: Some(voter.id), address: voter.into() }).collect()
@@ -374,10 +386,10 @@ fn describe(peers: &[Peer], is_foreign: impl Fn(&str) -> bool) -> String {
 
 /// Limits how often a waiting node logs.
 #[derive(Default)]
-struct WaitLog(Option<Instant>);
+pub(crate) struct WaitLog(Option<Instant>);
 
 impl WaitLog {
-    fn is_due(&mut self) -> bool {
+    pub(crate) fn is_due(&mut self) -> bool {
         let is_due = self.0.is_none_or(|logged| logged.elapsed() >= LOG_INTERVAL);
         if is_due {
             self.0 = Some(Instant::now());

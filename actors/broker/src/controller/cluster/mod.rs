@@ -33,12 +33,14 @@ mod wire;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 pub(crate) use discovery::{
-    Announcement, Bootstrap, Discoverer, FoundCluster, ProvisionalIds, StartupProgress,
+    Announcement, Bootstrap, Discoverer, FoundCluster, ProvisionalIds, StartupProgress, WaitLog,
+    has_member,
 };
 use futures_util::future::{LocalBoxFuture, join_all};
 use kafka_protocol::messages::{EnvelopeRequest, EnvelopeResponse};
@@ -58,7 +60,7 @@ pub(crate) use wire::{NodeIdentity, is_routine_envelope_error};
 
 use self::connection::{PeerConnection, probe};
 use self::contacts::Contacts;
-use self::directory::Directory;
+use self::directory::{Directory, parse_address};
 use self::inbound::Inbound;
 use self::observer::ObserverHandles;
 use self::peer::PeerHandles;
@@ -125,6 +127,7 @@ impl Cluster {
             listener: parts.listener,
             remembered: parts.remembered,
             consensus: Arc::clone(&voter),
+            published: Default::default(),
         });
         let handles = PeerHandles {
             identity: identity.clone(),
@@ -298,6 +301,12 @@ impl Cluster {
     /// The address of a controller: from the settings, or else from its registration.
     pub(crate) fn address_of(&self, id: BrokerId) -> Option<Voter> {
         self.directory.address_of(id).map(|address| Voter::new(id.0, address.host, address.port))
+    }
+
+    /// Takes the `host:port` that each running controller has published in ZooKeeper.
+    pub(crate) fn set_published(&self, addresses: &BTreeMap<BrokerId, String>) {
+        let parsed = addresses.iter().filter_map(|(id, it)| Some((*id, parse_address(it)?)));
+        self.directory.published.store(Arc::new(parsed.collect()));
     }
 
     /// This process's registration in `image`, while it may act as that broker.

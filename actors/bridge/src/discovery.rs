@@ -1,0 +1,60 @@
+//! Single looks at the tree: by a node without metadata for its cluster, and by a tool for brokers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use ottla_client::Tcp;
+use ottla_runtime::timeout;
+
+use crate::client::{Ensemble, Session};
+use crate::layout::{self, BROKER_IDS, child};
+use crate::machine::{Newcomer, Start, View};
+use crate::znode::{Read, Value, ZkError};
+
+/// Finds out how `newcomer` starts. If nobody uses the tree, claims it for a new cluster.
+///
+/// # Errors
+/// A request failed, or another node was faster; ask again.
+pub async fn survey(session: &Session, newcomer: &Newcomer) -> Result<Start, ZkError> {
+    let mut view = View::default();
+    loop {
+        let decided = newcomer.decide(&view);
+        let missing = view.take_missing();
+        if let Ok((start, claim)) = decided {
+            if !claim.is_empty() {
+                session.create_root().await?;
+                session.write(&claim).await?;
+            }
+            return Ok(start);
+        }
+        let values = join_all(missing.iter().map(|read| session.read(read, false))).await;
+        for (read, value) in missing.into_iter().zip(values) {
+            view.insert(read, Ok(value?));
+        }
+    }
+}
+
+/// Returns `host:port` of each broker that is registered under `connect`, a value like that of
+/// `zookeeper.connect`. Writes nothing.
+///
+/// # Errors
+/// The value is invalid, or no server has answered within `limit`.
+pub async fn find_brokers(connect: &str, limit: Duration) -> Result<Vec<String>, ZkError> {
+    let find = async {
+        let session = Ensemble::new(connect, limit, Arc::new(Tcp)).connect().await?;
+        let listed = session.read(&Read::Children(BROKER_IDS.to_owned()), false).await?;
+        let mut ids = if let Value::Children(ids) = listed { ids } else { Vec::new() };
+        ids.sort_unstable();
+        let mut found = Vec::new();
+        for id in ids {
+            if let Value::Data(it) = session.read(&Read::Data(child(BROKER_IDS, id)), false).await?
+            {
+                found.extend(layout::parse_broker(&it.data).into_iter().flatten());
+            }
+        }
+        session.close().await;
+        Ok(found)
+    };
+    timeout(limit, find).await.unwrap_or(Err(ZkError::Unreachable))
+}

@@ -1,0 +1,28 @@
+//! The bridge between a cluster and the ZooKeeper ensemble of `zookeeper.connect`. Brokers register
+//! there and find each other. The one that holds `/controller` mirrors the metadata into Kafka's
+//! znodes, and executes what tools write to them. The metadata quorum remains the authority.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`layout`] | The paths and the JSON of the znodes |
+//! | `znode` | Reads and writes, as plain data |
+//! | `command` | What tools ask for, and the metadata records that carry it out exactly once |
+//! | `machine` | The pure state machine that compares the znodes with the metadata |
+//! | `client` | The ZooKeeper client |
+//! | `discovery` | Finds the cluster for a node without metadata, and the brokers for a tool |
+//! | `actor` | `BridgeActor`: runs the machine |
+
+mod actor;
+mod client;
+mod command;
+mod discovery;
+pub mod layout;
+mod machine;
+mod znode;
+
+pub use actor::{BridgeHandle, Host};
+pub use client::{Ensemble, Session};
+pub use command::Command;
+pub use discovery::{find_brokers, survey};
+pub use machine::{Identity, Newcomer, Start, Status};
+pub use znode::{Op, Read, Value, ZkError, Znode};

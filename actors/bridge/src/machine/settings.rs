@@ -1,0 +1,85 @@
+//! The znodes under `/config` other than a topic's: broker settings and change notifications.
+
+use ottla_config::definition_of;
+use ottla_metadata::{ConfigResource, ResourceType};
+
+use super::plan::{Inputs, Plan, Subject};
+use super::view::Blocked;
+use crate::command::Change;
+use crate::layout::{
+    self, BROKER_CONFIGS, BROKER_RECEIPTS, CONFIG_CHANGES, Config, DEFAULT_ENTITY, child,
+};
+use crate::znode::{Op, Znode};
+
+/// The settings that a tool wants in place of `current`; `None` if `znode` is invalid. A tool that
+/// had to create the znode has not seen the current settings, so it removes none: a missing znode
+/// must not reset a retention time.
+pub(super) fn requested_config(
+    znode: &Znode,
+    receipt: Option<&Znode>,
+    current: &Config,
+) -> Option<Config> {
+    let written = layout::parse_config(&znode.data)?;
+    if receipt.is_some_and(|it| znode.czxid > it.mzxid) {
+        return Some(current.clone().into_iter().chain(written).collect());
+    }
+    Some(written)
+}
+
+/// Deletes the notifications. The settings themselves are watched, so only the creation of a
+/// broker's znode is news.
+pub(super) fn plan_changes(inputs: &Inputs<'_>) -> Result<Plan, Blocked> {
+    let view = inputs.view;
+    let (brokers, changes) = (view.children(BROKER_CONFIGS), view.children(CONFIG_CHANGES));
+    let paths: Vec<_> = changes?.iter().map(|name| child(CONFIG_CHANGES, name)).collect();
+    let (mut ops, mut warning) = (Vec::new(), None);
+    for (path, found) in paths.iter().zip(view.get_all(&paths)?) {
+        let Some(found) = found else { continue };
+        ops.push(Op::delete(path, found));
+        if layout::parse_change(&found.data).is_some_and(|it| Subject::named(&it).is_none()) {
+            warning = Some("the settings of clients and users in ZooKeeper have no effect".into());
+        }
+    }
+    let wake = brokers?.iter().cloned().map(Subject::BrokerConfig).collect();
+    Ok(Plan { wake, ..Plan::write(ops) }.warning(warning))
+}
+
+/// Mirrors and executes the dynamic settings of a broker, such as replication throttles.
+pub(super) fn plan_broker(inputs: &Inputs<'_>, entity: &str) -> Result<Plan, Blocked> {
+    let (path, receipt_path) = (child(BROKER_CONFIGS, entity), child(BROKER_RECEIPTS, entity));
+    let (found, receipt) = (inputs.view.get(&path), inputs.view.get(&receipt_path));
+    let (found, receipt) = (found?, receipt?);
+    let name = if entity == DEFAULT_ENTITY { String::new() } else { entity.to_owned() };
+    if !name.is_empty() && name.parse::<i32>().is_err() {
+        return Ok(Plan::default());
+    }
+    let resource = ConfigResource { kind: ResourceType::Broker, name: name.clone() };
+    let all = inputs.image.config(&resource).map(|it| Config::clone(it)).unwrap_or_default();
+    // Anyone can read the znodes, and a key without a definition may hold a secret too.
+    let is_public = |key: &str| definition_of(key).is_some_and(|(_, it)| !it.sensitive());
+    let (public, secret): (Config, Config) = all.into_iter().partition(|(key, _)| is_public(key));
+    let mut warning = None;
+    if let Some(znode) = found.filter(|it| inputs.is_request(it, receipt)) {
+        // Without a receipt, the znode has never shown the current settings.
+        let unseen = Znode::default();
+        let wanted = requested_config(znode, receipt.or(Some(&unseen)), &public);
+        match wanted.filter(|wanted| wanted.keys().all(|key| is_public(key))) {
+            Some(wanted) if wanted == public => {}
+            Some(wanted) => {
+                let config = secret.into_iter().chain(wanted).collect();
+                let change = Change::ConfigureBroker { name, config };
+                return Ok(Plan::execute(change, vec![znode.mzxid]));
+            }
+            None => warning = Some(format!("{path} is invalid, or has an unknown or secret key")),
+        }
+    }
+    let op = Op::ensure(&path, found, layout::config(&public));
+    let is_current = match found {
+        Some(found) => op.is_check() && receipt.is_some_and(|it| found.mzxid <= it.mzxid),
+        None => public.is_empty(),
+    };
+    if is_current {
+        return Ok(Plan::default());
+    }
+    Ok(Plan::write(vec![op, Op::put(&receipt_path, receipt, String::new())]).warning(warning))
+}

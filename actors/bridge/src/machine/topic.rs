@@ -1,0 +1,221 @@
+//! The znodes of a topic: its assignment, settings, partition states and deletion request.
+//!
+//! What a tool has written since the topic's receipt becomes a command. Everything else is
+//! overwritten from the metadata, also a request that was refused. Only a znode under
+//! `/admin/delete_topics` deletes a topic, and only the one whose id is in the receipt.
+
+use std::collections::BTreeSet;
+
+use ottla_metadata::TopicImage;
+
+use super::plan::{Inputs, Plan, Subject};
+use super::settings::requested_config;
+use super::view::Blocked;
+use crate::command::Change;
+use crate::layout::{self, Config, DELETIONS, TOPIC_CONFIGS, TOPIC_RECEIPTS, TOPICS, child};
+use crate::znode::{Op, Znode};
+
+/// The most data in the multi of one topic. A server closes the connection at 1 MB.
+const MAX_DATA: usize = 900_000;
+
+/// Finds the topics that exist only in ZooKeeper, or are to be deleted.
+pub(super) fn plan_listings(inputs: &Inputs<'_>) -> Result<Plan, Blocked> {
+    let [deletions, topics, receipts] =
+        [DELETIONS, TOPICS, TOPIC_RECEIPTS].map(|path| inputs.view.children(path));
+    let unknown = topics?.iter().chain(receipts?).filter(|it| inputs.image.topic(it).is_none());
+    let wake = unknown.chain(deletions?).cloned().map(Subject::Topic).collect();
+    Ok(Plan { wake, ..Plan::default() })
+}
+
+struct Topic<'a> {
+    inputs: &'a Inputs<'a>,
+    name: &'a str,
+    deletion: Option<&'a Znode>,
+    assignment: Option<&'a Znode>,
+    config: Option<&'a Znode>,
+    receipt: Option<&'a Znode>,
+}
+
+pub(super) fn plan(inputs: &Inputs<'_>, name: &str) -> Result<Plan, Blocked> {
+    // These are read in the reverse of the order in which tools write them.
+    let [deletion, assignment, config, receipt] =
+        [DELETIONS, TOPICS, TOPIC_CONFIGS, TOPIC_RECEIPTS]
+            .map(|parent| inputs.view.get(&child(parent, name)));
+    let (deletion, assignment, config, receipt) = (deletion?, assignment?, config?, receipt?);
+    let topic = Topic { inputs, name, deletion, assignment, config, receipt };
+    match inputs.image.topic(name) {
+        Some(image) => topic.plan_existing(image),
+        None => topic.plan_unknown(),
+    }
+}
+
+impl<'a> Topic<'a> {
+    fn path(&self, parent: &str) -> String {
+        child(parent, self.name)
+    }
+
+    fn requested(&self, znode: Option<&'a Znode>) -> Option<&'a Znode> {
+        znode.filter(|it| self.inputs.is_request(it, self.receipt))
+    }
+
+    /// Whether the last command came from this very assignment znode.
+    fn was_executed(&self) -> bool {
+        self.assignment.is_some_and(|it| self.inputs.executed.contains(&it.czxid))
+    }
+
+    /// Whether the assignment znode existed when the receipt was written.
+    fn has_receipt(&self) -> bool {
+        self.assignment.zip(self.receipt).is_some_and(|(it, receipt)| it.czxid <= receipt.mzxid)
+    }
+
+    fn execute(&self, change: Change) -> Plan {
+        let written = [self.assignment, self.config].into_iter().flatten().map(|it| it.mzxid);
+        Plan::execute(change, written.chain(self.assignment.map(|it| it.czxid)).collect())
+    }
+
+    fn invalid(&self, parent: &str) -> Option<String> {
+        Some(format!("{} does not hold valid JSON and is ignored", self.path(parent)))
+    }
+
+    /// Creates the topic, or removes the znodes of one that was deleted or refused.
+    fn plan_unknown(&self) -> Result<Plan, Blocked> {
+        let is_new = !self.has_receipt() && !self.was_executed();
+        let Some(assignment) = self.assignment.filter(|_| is_new) else { return self.remove() };
+        let config = self.requested(self.config).map(|it| layout::parse_config(&it.data));
+        match (layout::parse_assignment(&assignment.data), config.unwrap_or(Some(Config::new()))) {
+            (Some(replicas), Some(config)) => {
+                Ok(self.execute(Change::Create { name: self.name.to_owned(), replicas, config }))
+            }
+            (None, _) => Ok(self.remove()?.warning(self.invalid(TOPICS))),
+            (_, None) => Ok(self.remove()?.warning(self.invalid(TOPIC_CONFIGS))),
+        }
+    }
+
+    fn remove(&self) -> Result<Plan, Blocked> {
+        // A tool writes the settings of a new topic before its assignment.
+        let config = self.config.filter(|_| self.requested(self.config).is_none());
+        let own = [
+            (TOPICS, self.assignment),
+            (TOPIC_CONFIGS, config),
+            (TOPIC_RECEIPTS, self.receipt),
+            (DELETIONS, self.deletion),
+        ];
+        let (mut below, mut last) = (Vec::new(), Vec::new());
+        for (parent, found) in own {
+            let (Some(found), path) = (found, self.path(parent)) else { continue };
+            below.extend(self.inputs.view.descendants(&path)?);
+            last.push(Op::delete(&path, found));
+        }
+        let below = below.into_iter().map(|path| Op::Delete { path, version: -1 });
+        Ok(Plan::write(below.collect()).ending_with(last))
+    }
+
+    fn plan_existing(&self, image: &TopicImage) -> Result<Plan, Blocked> {
+        let id = image.id.to_string();
+        let is_mirrored =
+            self.has_receipt() && self.receipt.is_some_and(|it| it.data == id.as_bytes());
+        // Otherwise a tool wrote to another topic of this name, or believed that there was none.
+        let is_addressed = is_mirrored || self.was_executed();
+        let mut warning = None;
+        if is_addressed {
+            if let Some(change) = self.alteration(image, &mut warning) {
+                return Ok(self.execute(change).warning(warning));
+            }
+        } else if self.requested(self.assignment).is_some() && !self.has_receipt() {
+            warning = Some(format!("topic {} exists already; its znodes are reset", self.name));
+        }
+        let config = layout::config(&self.inputs.image.topic_config(self.name));
+        let assignment = layout::assignment(image);
+        if assignment.len() + config.len() > MAX_DATA {
+            let text = format!("topic {} is too large for a znode and is not mirrored", self.name);
+            return Ok(Plan::default().warning(Some(text)));
+        }
+        let mut ops = vec![
+            Op::ensure(&self.path(TOPIC_CONFIGS), self.config, config),
+            Op::ensure(&self.path(TOPICS), self.assignment, assignment),
+        ];
+        let receipt_zxid = self.receipt.map_or(0, |it| it.mzxid);
+        let is_current = is_mirrored
+            && ops.iter().all(Op::is_check)
+            && [self.assignment, self.config].iter().flatten().all(|it| it.mzxid <= receipt_zxid);
+        match is_current {
+            true => ops.clear(),
+            false => ops.push(Op::put(&self.path(TOPIC_RECEIPTS), self.receipt, id)),
+        }
+        if let Some(deletion) = self.deletion {
+            let is_open = is_addressed && !self.inputs.executed.contains(&deletion.czxid);
+            if !self.inputs.status.may_delete_topics {
+                let name = self.name;
+                warning = Some(format!("topic {name} is kept, as delete.topic.enable is false"));
+            }
+            if !is_open || !self.inputs.status.may_delete_topics {
+                ops.push(Op::delete(&self.path(DELETIONS), deletion));
+            } else if is_current {
+                let change = Change::Delete { name: self.name.to_owned(), id: image.id };
+                return Ok(Plan::execute(change, vec![deletion.czxid]));
+            }
+        }
+        let is_only_states = ops.is_empty();
+        ops.extend(self.states(image)?);
+        Ok(Plan { is_only_states, ..Plan::write(ops) }.warning(warning))
+    }
+
+    /// The partitions and settings that a tool has asked for, if they differ from the metadata.
+    fn alteration(&self, image: &TopicImage, warning: &mut Option<String>) -> Option<Change> {
+        let mut replicas = Vec::new();
+        if let Some(znode) = self.requested(self.assignment) {
+            replicas = layout::parse_assignment(&znode.data).unwrap_or_default();
+            let existing = image.partitions.iter().map(|it| &it.replicas);
+            if replicas.is_empty() {
+                *warning = self.invalid(TOPICS);
+            } else if existing.ne(replicas.iter().take(image.partitions.len())) {
+                *warning = Some(format!(
+                    "{} can only add partitions; to move replicas, reassign them",
+                    self.path(TOPICS)
+                ));
+            }
+        }
+        let (current, mut config) = (self.inputs.image.topic_config(self.name), None);
+        if let Some(znode) = self.requested(self.config) {
+            config = requested_config(znode, self.receipt, &current);
+            if config.is_none() {
+                *warning = self.invalid(TOPIC_CONFIGS);
+            }
+        }
+        let config = config.filter(|config| *config != *current);
+        (config.is_some() || replicas.len() > image.partitions.len()).then(|| Change::Alter {
+            name: self.name.to_owned(),
+            replicas,
+            config,
+        })
+    }
+
+    /// The operations that bring the partition states up to date.
+    fn states(&self, image: &TopicImage) -> Result<Vec<Op>, Blocked> {
+        let (view, parent) = (self.inputs.view, child(&self.path(TOPICS), "partitions"));
+        let state_of = |index: usize| format!("{parent}/{index}/state");
+        let listed = view.list(&parent);
+        let (found, listed) = (view.get_all((0..image.partitions.len()).map(state_of))?, listed?);
+        let mut ops = Vec::from_iter(listed.is_none().then(|| Op::create(&parent, "")));
+        let mut extra: BTreeSet<_> = listed.unwrap_or_default().iter().collect();
+        for (index, (partition, found)) in image.partitions.iter().zip(found).enumerate() {
+            if !extra.remove(&index.to_string()) {
+                ops.push(Op::create(&child(&parent, index), ""));
+            }
+            if !found.is_some_and(|it| it.data.ends_with(layout::state_tail(partition).as_bytes()))
+            {
+                let state = layout::state(partition, self.inputs.controller_epoch);
+                ops.push(Op::put(&state_of(index), found, state));
+            }
+        }
+        // An earlier topic of this name may have had more partitions.
+        let extra: Vec<_> = extra.into_iter().map(|name| child(&parent, name)).collect();
+        let below: Vec<_> = extra.iter().map(|path| view.descendants(path)).collect();
+        for (path, below) in extra.into_iter().zip(below) {
+            ops.extend(
+                below?.into_iter().chain([path]).map(|path| Op::Delete { path, version: -1 }),
+            );
+        }
+        Ok(ops)
+    }
+}

@@ -1,0 +1,92 @@
+//! The settings of a broker that registers in ZooKeeper.
+
+use std::net::IpAddr;
+
+use crate::error::SettingError;
+use crate::values::Values;
+
+/// Kafka's default for `zookeeper.session.timeout.ms`.
+const SESSION_TIMEOUT_MS: u64 = 18_000;
+
+/// The ZooKeeper ensemble of a broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ZooKeeperSettings {
+    /// `zookeeper.connect`: `host:port` of each server, then an optional chroot.
+    pub connect: String,
+    /// `zookeeper.session.timeout.ms`.
+    pub session_timeout_ms: u64,
+    /// `zookeeper.connection.timeout.ms`, else the session timeout.
+    pub connection_timeout_ms: u64,
+    /// A key that asks for TLS or for ACLs on the znodes. Ottla has neither, so it does not use the
+    /// ensemble at all.
+    pub unsupported: Option<&'static str>,
+}
+
+impl ZooKeeperSettings {
+    pub(super) fn of(values: &Values) -> Result<Option<Self>, SettingError> {
+        let connect = values.read::<Option<String>>("zookeeper.connect")?.unwrap_or_default();
+        if connect.trim().is_empty() {
+            return Ok(None);
+        }
+        let timeout = |key: &str, default: u64| -> Result<u64, SettingError> {
+            let given = values.read::<Option<i32>>(key)?;
+            Ok(given.and_then(|ms| ms.try_into().ok()).unwrap_or(default))
+        };
+        let session_timeout_ms = timeout("zookeeper.session.timeout.ms", SESSION_TIMEOUT_MS)?;
+        let is_on =
+            |key: &&str| values.text(key).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+        Ok(Some(Self {
+            connect: connect.trim().to_owned(),
+            session_timeout_ms,
+            connection_timeout_ms: timeout("zookeeper.connection.timeout.ms", session_timeout_ms)?,
+            unsupported: ["zookeeper.ssl.client.enable", "zookeeper.set.acl"]
+                .into_iter()
+                .find(is_on),
+        }))
+    }
+
+    /// Whether every server is named by a loopback address or as `localhost`.
+    #[must_use]
+    pub fn is_loopback(&self) -> bool {
+        let servers = self.connect.split('/').next().unwrap_or_default();
+        servers.split(',').map(str::trim).all(|server| {
+            let host = server.rsplit_once(':').map_or(server, |(host, _)| host);
+            let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
+            host.eq_ignore_ascii_case("localhost") || address.is_ok_and(|it| it.is_loopback())
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::Settings;
+
+    #[test]
+    fn only_local_servers_count_as_loopback() {
+        let is_loopback = |connect| {
+            let settings = Settings::with([("zookeeper.connect", connect)]).unwrap();
+            settings.zookeeper.unwrap().is_loopback()
+        };
+        assert!(["localhost", "127.0.0.2:1, [::1]:2/a/b"].into_iter().all(is_loopback));
+        assert!(!["zk:1", "localhost:1,zk:1", "/localhost"].into_iter().any(is_loopback));
+    }
+
+    #[test]
+    fn the_controller_listener_follows_the_inter_broker_listener() {
+        let quorum = |more: &[(&str, &str)]| {
+            let pairs = [("zookeeper.connect", "zk:1")].into_iter().chain(more.iter().copied());
+            Settings::with(pairs).unwrap().quorum.unwrap()
+        };
+        let (inner, outer) = ("PLAINTEXT://10.0.0.1:1", "PLAINTEXT://b:2");
+        let derived = quorum(&[("listeners", inner), ("advertised.listeners", outer)]);
+        assert!(derived.uses_zookeeper());
+        assert_eq!(derived.listener.unwrap().to_string(), "CONTROLLER://10.0.0.1:0");
+        assert_eq!(derived.advertised, Some(("b".to_owned(), 0)));
+        let both = ("listeners", "PLAINTEXT://:1,PEERS://:2");
+        let names = ("controller.listener.names", "PEERS");
+        assert_eq!(quorum(&[both, names]).listener.unwrap().to_string(), "PEERS://:2");
+        let servers = ("controller.quorum.bootstrap.servers", "a:2");
+        assert!(!quorum(&[both, names, servers]).uses_zookeeper());
+    }
+}

@@ -1,0 +1,212 @@
+//! Brokers with `zookeeper.connect`, against Ottla's ZooKeeper server. The tests write the znodes
+//! that Kafka's old tools write.
+
+use std::process::Command;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use ottla_bridge::{Ensemble, Op, Read, Session, Value, find_brokers};
+use ottla_client::Tcp;
+use ottla_integration::{OttlaOptions, OttlaProcess, ZooKeeperProcess, binary, wait_for};
+
+const LIMIT: Duration = Duration::from_secs(30);
+const THREE: &str = r#"{"version":1,"partitions":{"0":[0,1,2]}}"#;
+
+/// A tree under a chroot.
+struct Tree(String);
+
+impl Tree {
+    fn of(server: &ZooKeeperProcess) -> Self {
+        Self(format!("{}/apps/kafka", server.address()))
+    }
+
+    fn broker(&self, id: i32) -> OttlaOptions {
+        let options = OttlaOptions::default().set("broker.id", id).set("ottla.cores", 1);
+        options.set("zookeeper.connect", &self.0)
+    }
+
+    /// Starts brokers 0, 1 and 2 at once.
+    fn three_brokers(&self) -> [OttlaProcess; 3] {
+        let starting = [0, 1, 2].map(|id| self.broker(id)).map(|it| thread::spawn(|| it.start()));
+        let brokers = starting.map(|it| it.join().expect("the broker starts"));
+        await_voters(&brokers[0], 3);
+        brokers
+    }
+
+    fn with_session<T>(&self, work: impl AsyncFnOnce(&Session) -> T) -> T {
+        actix::System::new().block_on(async {
+            let ensemble = Ensemble::new(&self.0, LIMIT, Arc::new(Tcp));
+            let session = ensemble.connect().await.expect("a session");
+            let result = work(&session).await;
+            session.close().await;
+            result
+        })
+    }
+
+    fn get(&self, path: &str) -> Option<String> {
+        let read = Read::Data(path.to_owned());
+        match self.with_session(async |it| it.read(&read, false).await).expect("a response") {
+            Value::Data(znode) => String::from_utf8(znode.data).ok(),
+            _ => None,
+        }
+    }
+
+    fn put(&self, path: &str, data: &str) {
+        let op = match self.get(path) {
+            Some(_) => Op::Set { path: path.to_owned(), data: data.to_owned(), version: -1 },
+            None => Op::create(path, data),
+        };
+        self.with_session(async |it| it.write(&[op]).await).expect("the write succeeds");
+    }
+
+    #[track_caller]
+    fn await_data(&self, path: &str, part: &str) {
+        wait_for(&format!("{part} in {path}"), LIMIT, || self.get(path)?.find(part));
+    }
+
+    #[track_caller]
+    fn await_removal(&self, path: &str) {
+        wait_for(&format!("the removal of {path}"), LIMIT, || {
+            self.get(path).is_none().then_some(())
+        });
+    }
+
+    fn brokers(&self) -> Vec<String> {
+        actix::System::new().block_on(find_brokers(&self.0, LIMIT)).expect("a response")
+    }
+
+    fn controller(&self) -> usize {
+        let data = wait_for("a controller", LIMIT, || self.get("/controller"));
+        let fields: serde_json::Value = serde_json::from_str(&data).expect("JSON");
+        fields["brokerid"].as_u64().and_then(|id| id.try_into().ok()).expect("an id")
+    }
+}
+
+/// Runs a tool against `broker`, and returns its output if it succeeds.
+fn run(broker: &OttlaProcess, tool: &str, words: &str) -> Option<String> {
+    let mut command = Command::new(binary::ottla());
+    command.args([tool, "--bootstrap-server", &broker.bootstrap()]).args(words.split(' '));
+    let output = command.output().expect("the tool runs");
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+#[track_caller]
+fn await_output(broker: &OttlaProcess, tool: &str, words: &str, part: &str) {
+    wait_for(&format!("{part} from {tool} {words}"), LIMIT, || {
+        run(broker, tool, words)?.find(part)
+    });
+}
+
+#[track_caller]
+fn await_voters(broker: &OttlaProcess, count: usize) {
+    wait_for("the voters", LIMIT, || {
+        let table = run(broker, "metadata-quorum", "describe --replication")?;
+        let voters = table.lines().filter(|it| it.contains("Follower") || it.contains("Leader"));
+        (voters.count() == count).then_some(())
+    });
+}
+
+#[test]
+fn brokers_form_one_cluster_and_execute_what_tools_write() {
+    let server = ZooKeeperProcess::start();
+    let tree = Tree::of(&server);
+    let brokers = tree.three_brokers();
+    tree.put("/config/topics/t", r#"{"version":1,"config":{"retention.ms":"777777"}}"#);
+    tree.put("/brokers/topics/t", THREE);
+    tree.await_data("/brokers/topics/t/partitions/0/state", r#""isr":[0,1,2]"#);
+    await_output(&brokers[2], "topics", "--describe --topic t", "retention.ms=777777");
+
+    let mut fourth = tree.broker(3).start();
+    tree.await_data("/brokers/ids/3", &fourth.bootstrap());
+    let all: Vec<_> = brokers.iter().chain([&fourth]).map(OttlaProcess::bootstrap).collect();
+    assert_eq!(tree.brokers(), all);
+    let moved = r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[3,0,1]}]}"#;
+    tree.put("/admin/reassign_partitions", moved);
+    tree.await_removal("/admin/reassign_partitions");
+    assert_eq!(tree.get("/brokers/topics/t"), Some(THREE.replace("0,1,2", "3,0,1")));
+    tree.put("/admin/preferred_replica_election", moved);
+    tree.await_data("/brokers/topics/t/partitions/0/state", r#""leader":3"#);
+
+    tree.put("/brokers/topics/t", r#"{"version":1,"partitions":{"0":[3,0,1],"1":[1,2,3]}}"#);
+    await_output(&fourth, "topics", "--describe --topic t", "PartitionCount: 2");
+    run(&fourth, "configs", "--alter --topic t --add-config retention.ms=888888").expect("altered");
+    tree.await_data("/config/topics/t", "888888");
+    tree.put("/config/topics/t", "{not json");
+    tree.await_data("/config/topics/t", "888888");
+    tree.put("/admin/delete_topics/t", "");
+    tree.await_removal("/admin/delete_topics/t");
+    assert_eq!((tree.get("/brokers/topics/t"), tree.get("/config/topics/t")), (None, None));
+    fourth.stop();
+    assert_eq!(tree.brokers().len(), 3);
+}
+
+#[test]
+fn failover_works_without_zookeeper_and_the_bridge_moves() {
+    let mut server = ZooKeeperProcess::start();
+    let tree = Tree::of(&server);
+    let mut brokers = tree.three_brokers();
+    let dead = tree.controller();
+    let live = (dead + 1) % 3;
+    tree.put("/brokers/topics/t", THREE);
+    brokers[dead].kill();
+    server.kill();
+    let create = "--create --if-not-exists --topic u --replication-factor 2";
+    wait_for("a topic without ZooKeeper", LIMIT, || run(&brokers[live], "topics", create));
+    server.start_again();
+    tree.await_data("/brokers/topics/u", "partitions");
+    tree.await_removal(&format!("/brokers/ids/{dead}"));
+    assert_ne!(tree.controller(), dead);
+    await_output(&brokers[live], "topics", "--list", "t\nu\n");
+
+    // The voters remember each other, so the whole cluster restarts without ZooKeeper.
+    server.kill();
+    brokers.iter_mut().for_each(OttlaProcess::kill);
+    thread::scope(|scope| {
+        for broker in &mut brokers {
+            scope.spawn(|| broker.start_again());
+        }
+    });
+    await_output(&brokers[dead], "topics", "--list", "t\nu\n");
+}
+
+#[test]
+fn data_that_ran_alone_keeps_serving_and_is_never_merged() {
+    let server = ZooKeeperProcess::start();
+    let (tree, dir) = (Tree::of(&server), tempfile::tempdir().expect("a directory"));
+    let options = |id: i32| tree.broker(id).data_dir(dir.path().join(id.to_string()));
+    for (id, topic) in [(0, "a"), (1, "b")] {
+        let mut alone = options(id).set("zookeeper.connect", "").start();
+        run(&alone, "topics", &format!("--create --topic {topic}")).expect("created");
+        alone.stop();
+    }
+    let mut first = options(0).start();
+    tree.await_data("/brokers/topics/a", "[0]");
+    let second = options(1).start();
+    wait_for("a warning", LIMIT, || second.log().find("belong to the Ottla cluster"));
+    assert_eq!(run(&second, "topics", "--list").as_deref(), Some("b\n"));
+    assert_eq!((tree.brokers(), tree.get("/brokers/topics/b")), (vec![first.bootstrap()], None));
+
+    // An empty broker waits for the owner of the tree, even with that broker's id.
+    first.stop();
+    let empty = tempfile::tempdir().expect("a directory");
+    let waiting = tree.broker(0).spawn(empty.path());
+    wait_for("a reason", LIMIT, || waiting.output().find("waiting for a broker of the cluster"));
+    drop(waiting);
+    let without = options(0).set("zookeeper.connect", "").start();
+    assert_eq!(run(&without, "topics", "--list").as_deref(), Some("a\n"));
+}
+
+#[test]
+fn an_empty_broker_waits_then_starts_alone_and_attaches_later() {
+    let mut server = ZooKeeperProcess::start();
+    let tree = Tree::of(&server);
+    server.kill();
+    let broker = tree.broker(0).set("zookeeper.connection.timeout.ms", 1_000).start();
+    let log = broker.log();
+    assert!(log.contains("waiting for ZooKeeper at") && log.contains("starting alone"), "{log}");
+    run(&broker, "topics", "--create --topic t").expect("created");
+    server.start_again();
+    tree.await_data("/brokers/topics/t/partitions/0/state", r#""leader":0"#);
+    assert_eq!(tree.brokers(), [broker.bootstrap()]);
+}
