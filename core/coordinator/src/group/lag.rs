@@ -73,7 +73,9 @@ impl Scan {
             let is_aborted = header.is_transactional() && aborting.contains(&header.producer_id);
             let has_records = !header.is_control() && !is_aborted && header.records_count > 0;
             if has_records && header.next_offset() > self.next {
-                *self = Self { next: self.next.max(header.base_offset), found: Some(header) };
+                // The header of an old compressed message does not have its first offset.
+                let first = if header.is_wrapper() { self.next } else { header.base_offset };
+                *self = Self { next: self.next.max(first), found: Some(header) };
                 return;
             }
             self.next = self.next.max(header.next_offset());
