@@ -141,6 +141,44 @@ impl Go {
     }
 }
 
+/// A command that runs `class` of `integration/clients/old` with the jars of an old Kafka release.
+pub fn old_java(release: &str, class: &str) -> Result<Command, Missing> {
+    require("javac", "-version", "openjdk-17-jdk-headless")?;
+    require("mvn", "-version", "maven")?;
+    let from = sources().join("old");
+    let all = files(&from);
+    let inputs: Vec<&Path> = all.iter().map(PathBuf::as_path).collect();
+    let dir = kit(&format!("java-{release}"), &inputs, |dir| {
+        fs::copy(from.join("pom.xml"), dir.join("pom.xml")).map_err(|e| io("copy the pom", &e))?;
+        let mut mvn = Command::new("mvn");
+        mvn.args(["-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=libs"]);
+        run(mvn.arg(format!("-Dkafka.version={release}")).current_dir(dir))?;
+        let mut javac = Command::new("javac");
+        javac.args(["-nowarn", "-cp", "libs/*", "-d", ".", "-sourcepath"]).arg(&from);
+        run(javac.arg(from.join(format!("{class}.java"))).current_dir(dir))
+    })?;
+    let mut command = Command::new("java");
+    command.args(["-XX:TieredStopAtLevel=1", "-Xmx256M", "-XX:+UseSerialGC", "-cp"]);
+    command.arg(format!("{0}:{0}/libs/*", dir.display())).arg(class);
+    Ok(command)
+}
+
+/// A command that runs a Python program of `integration/clients/old`. These have an environment of
+/// their own, because PyKafka needs an old kazoo.
+pub fn old_python(file: &str) -> Result<Command, Missing> {
+    require("python3", "--version", "python3-venv python3-pip")?;
+    let requirements = sources().join("old/requirements.txt");
+    let dir = kit("python-old", &[&requirements], |dir| {
+        run(Command::new("python3").args(["-m", "venv"]).arg(dir.join("venv")))?;
+        let mut pip = Command::new(dir.join("venv/bin/python"));
+        pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check"]);
+        run(pip.arg("-r").arg(&requirements))
+    })?;
+    let mut command = Command::new(dir.join("venv/bin/python"));
+    command.arg("-u").arg(sources().join("old").join(file)).env("PYTHONDONTWRITEBYTECODE", "1");
+    Ok(command)
+}
+
 /// kcat, from the system's packages.
 pub fn kcat() -> Result<Command, Missing> {
     require("kcat", "-V", "kcat")?;

@@ -41,6 +41,9 @@ mod native_client;
 mod native_consumer;
 mod native_transactions;
 mod offsets_topic;
+// The attribute lets clippy treat the helpers in this module as test code.
+#[cfg(test)]
+mod old;
 mod operations;
 mod own_words;
 mod packages;

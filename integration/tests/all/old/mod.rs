@@ -1,0 +1,6 @@
+//! Clients, request versions and message formats from before Kafka 2.1.
+
+mod clients;
+mod requests;
+mod segments;
+mod wire;
