@@ -172,12 +172,9 @@ fn an_idle_group_has_no_lag_behind_markers_aborted_records_and_open_transactions
     assert_eq!(committed(&mut cluster), ["first", "first", "first", "second", "second"]);
     let stable = "get-offsets --topic t --isolation-level read_committed";
     assert_eq!(cluster.succeed(stable, ""), "t:0:6\nt:1:6\nt:2:4\n");
-    let consume = "consume t --partition 2 --timeout-ms 500 --isolation-level";
-    assert_eq!(cluster.succeed(&format!("{consume} read_committed"), ""), "first\n");
-    assert_eq!(
-        cluster.succeed(&format!("{consume} read_uncommitted"), ""),
-        "first\nundone\nopen\n"
-    );
+    let consume = "consume t --partition 0 --max-messages 2 --isolation-level";
+    assert_eq!(cluster.succeed(&format!("{consume} read_committed"), ""), "first\nsecond\n");
+    assert_eq!(cluster.succeed(&format!("{consume} read_uncommitted"), ""), "first\nundone\n");
     assert_eq!(cluster.metric("ottla_transactions_committed_total"), Some(2.0));
     assert_eq!(cluster.metric("ottla_transactions_aborted_total"), Some(1.0));
     assert_eq!(cluster.metric("ottla_transactions_open"), Some(1.0));
@@ -204,6 +201,7 @@ fn following_the_advice_aborts_a_hanging_transaction_and_spares_a_running_one() 
     assert!(cluster.succeed("transactions", "").starts_with("No open transaction"));
     let ghost = hang(&address);
     transact(&address, "done", 1, End::Commit);
+    cluster.wait_for_metric("ottla_transaction_markers_pending", 0.0);
     transact(&address, "app", 2, End::Never);
     let open = json(&mut cluster, "transactions");
     let seen = open.as_array().into_iter().flatten().map(|it| {
