@@ -50,6 +50,8 @@ struct Context<'a> {
     /// cleanly.
     may_be_torn: bool,
     in_use: bool,
+    /// The first offset of each log that the cleaner has not passed.
+    first_dirty: BTreeMap<TopicPartition, Offset>,
     /// A progress callback that receives the segment bytes processed since its last call.
     read: &'a dyn Fn(u64),
 }
@@ -131,7 +133,10 @@ pub fn check_dir_with(disk: &dyn Disk, path: &Path, read: &dyn Fn(u64)) -> Check
         checked.add(Severity::Note, path, FindingKind::Unclean);
     }
     let partition = TopicPartition::new("", 0);
-    let mut context = Context { disk, partition, may_be_torn: in_use || !clean, in_use, read };
+    // `checkpoints` reports a file that cannot be read.
+    let first_dirty = read_checkpoint(disk, path, Checkpoint::Cleaner).unwrap_or_default();
+    let may_be_torn = in_use || !clean;
+    let mut context = Context { disk, partition, may_be_torn, in_use, first_dirty, read };
     let mut ends = BTreeMap::new();
     for (partition, dir) in logs {
         context.partition = partition.clone();

@@ -106,7 +106,8 @@ fn segments(
             let kind = FindingKind::Overlap { expected: end, begins: *base };
             checked.add(Severity::Error, &path, kind);
         }
-        if *base > end {
+        // Compaction leaves gaps in the part of a log that it has passed.
+        if *base > end && context.first_dirty.get(&context.partition) < Some(base) {
             holes.push((end, *base));
         }
         let indexes = Indexes {

@@ -177,6 +177,18 @@ fn segments_must_not_overlap_nor_vanish_under_a_checkpoint() {
 }
 
 #[test]
+fn a_gap_is_noted_only_where_the_cleaner_has_not_been() {
+    let fixture = Fixture::new(true);
+    for suffix in [names::LOG, names::INDEX, names::TIME_INDEX] {
+        RealDisk.remove_file(&fixture.file(fixture.segments[1], suffix)).unwrap();
+    }
+    let is_gap = |finding: &Finding| matches!(finding.kind, FindingKind::OffsetGap { .. });
+    assert!(!fixture.check().findings.iter().any(is_gap));
+    RealDisk.remove_file(&fixture.dir.path().join(Checkpoint::Cleaner.file_name())).unwrap();
+    assert!(fixture.check().findings.iter().any(is_gap));
+}
+
+#[test]
 fn small_files_are_read_as_the_broker_reads_them() {
     let fixture = Fixture::new(true);
     let dir = fixture.dir.path();
