@@ -48,6 +48,7 @@ const HEADINGS: [(&str, &[&str]); 6] = [
             "verifiable-producer",
             "zookeeper-server-start",
             "zookeeper-server-stop",
+            "zookeeper-shell",
         ],
     ),
 ];

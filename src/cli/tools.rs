@@ -6,6 +6,7 @@ use ottla_tools::kafka::{
     consumer_perf_test, delete_records, dump_log, e2e_latency, features, get_offsets,
     leader_election, log_dirs, metadata_quorum, producer_perf_test, reassign_partitions,
     replica_verification, topics, transactions, verifiable_consumer, verifiable_producer,
+    zookeeper_shell,
 };
 use ottla_tools::kit::Tool;
 use ottla_tools::short::{consume, groups, produce, trim};
@@ -41,6 +42,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     verifiable_producer::TOOL,
     zookeeper::START,
     zookeeper::STOP,
+    zookeeper_shell::TOOL,
 ];
 
 /// Shorthands for everyday tasks. They wrap the other commands and have no `kafka-` name.

@@ -21,7 +21,7 @@ mod machine;
 mod znode;
 
 pub use actor::{BridgeHandle, Host};
-pub use client::{Ensemble, Session};
+pub use client::{Acl, CreateMode, Ensemble, RequestError, Session, Stat};
 pub use command::Command;
 pub use discovery::{find_brokers, survey};
 pub use machine::{Identity, Newcomer, Start, Status};

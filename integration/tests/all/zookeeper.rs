@@ -1,4 +1,4 @@
-//! Tests of `zookeeper-server-start` and `zookeeper-server-stop`.
+//! Tests of the ZooKeeper server, of `zookeeper-shell`, and of `--zookeeper` in the tools.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -6,9 +6,11 @@ use std::net::TcpStream;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use ottla_integration::binary;
 use ottla_integration::tools::{Python, or_skip};
+use ottla_integration::{OttlaProcess, binary};
 use tempfile::TempDir;
+
+use crate::cli::ottla;
 
 const FILE: &str = "zookeeper.properties";
 
@@ -112,4 +114,63 @@ fn a_refused_start_says_what_to_do() {
     assert!(refusal().contains("another ZooKeeper server uses data"), "{}", refusal());
     sandbox.configure("server.1=a:2888:3888");
     assert!(refusal().contains("zookeeper.properties:3: server.1 describes an ensemble"));
+}
+
+/// Runs `ottla COMMAND WORDS` with `input`, and returns its exit code, stdout and stderr.
+fn run(line: &str, input: &str) -> (i64, String, String) {
+    let mut words = line.split_whitespace().map(str::to_owned);
+    let command = words.next().expect("a command");
+    let ran = ottla(&command, &words.collect::<Vec<_>>(), input);
+    (ran.exit, ran.out, ran.err)
+}
+
+#[test]
+fn the_shell_runs_one_command_or_a_script() {
+    let sandbox = Sandbox::new();
+    let address = sandbox.start();
+    let shell = |words: &str, input| run(&format!("zookeeper-shell {address} {words}"), input);
+    let script =
+        "create /a {\"b\":1}\ncreate -e /a/gone\ncreate -s /a/n 'x y'\ndelete /a\nls -R /a";
+    let (exit, out, err) = shell("", script);
+    assert!(exit == 0 && out.ends_with("\n/a\n/a/gone\n/a/n0000000001\n"), "{out}{err}");
+    assert!(err.ends_with("Created /a/n0000000001\nNode not empty: /a\n"), "{err}");
+    assert!(shell("ls /a", "").1.ends_with("\n[n0000000001]\n"), "the session has ended");
+    let (_, out, _) = shell("get -s /a", "");
+    assert!(out.contains("\n{\"b\":1}\ncZxid = 0x") && out.ends_with("numChildren = 1\n"), "{out}");
+    assert_eq!(shell("set -v 7 /a stale", "").0, 1);
+    assert_eq!(shell("deleteall /", "").0, 1);
+
+    assert_eq!(shell("", "addauth digest u:p\nsetAcl /a auth::cdrwa").0, 0);
+    assert_eq!(shell("get /a", "").2, "Insufficient permission: /a\n");
+    let (_, out, _) = shell("", "addauth digest u:p\ngetAcl /a\nrmr /a\nquit\ncreate /a");
+    assert!(out.contains("'digest,'u:") && out.ends_with("\n: cdrwa\n"), "{out}");
+    let (exit, _, err) = shell("stat /a", "");
+    assert_eq!((exit, &*err), (1, "Node does not exist: /a\n"));
+}
+
+#[test]
+fn tools_find_brokers_and_old_groups_in_zookeeper() {
+    let (sandbox, broker) = (Sandbox::new(), OttlaProcess::with_defaults());
+    let address = sandbox.start();
+    let tool = |words: &str, input| run(&format!("{words} --zookeeper {address}"), input);
+    assert!(tool("topics --list", "").2.starts_with("no broker is registered"));
+    let bootstrap = broker.bootstrap();
+    let script = format!(
+        "create /brokers\ncreate /brokers/ids\n\
+         create /brokers/ids/1 {{\"endpoints\":[\"PLAINTEXT://{bootstrap}\"]}}\n\
+         create /consumers\ncreate /consumers/g\ncreate /consumers/g/offsets\n\
+         create /consumers/g/offsets/t\ncreate /consumers/g/offsets/t/0 1\n\
+         create /consumers/h\ncreate /consumers/h/ids\ncreate /consumers/h/ids/member"
+    );
+    assert_eq!(run(&format!("zookeeper-shell {address}"), &script).0, 0);
+    assert_eq!(tool("topics --create --topic t", "").1, "Created topic t.\n");
+    run(&format!("console-producer --topic t --broker-list {bootstrap}"), "a\nb\nc\n");
+    let consumed = tool("console-consumer --topic t --from-beginning --max-messages 3", "");
+    assert_eq!(consumed.1, "a\nb\nc\n");
+
+    let described = tool("consumer-groups --describe --group g", "").1;
+    let row: Vec<_> = described.lines().last().unwrap_or_default().split_whitespace().collect();
+    assert_eq!(row, ["t", "0", "1", "3", "2", "-"], "{described}");
+    assert_eq!(tool("consumer-groups --delete --group g --group h", "").0, 1, "h has a member");
+    assert_eq!(tool("consumer-groups --list", "").1, "h\n");
 }

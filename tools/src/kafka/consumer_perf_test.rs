@@ -27,6 +27,7 @@ fn spec() -> Spec {
         .example("--topic orders --num-records 1000000 --bootstrap-server localhost:9092")
         .bootstrap()
         .required()
+        .zookeeper()
         .value("topic", Kind::Text, "name", "The topic to consume.")
         .value("include", Kind::Text, "regex", "Consume every topic whose full name matches.")
         .value("num-records", Kind::Long, "count", "The number of records to consume. Required.")

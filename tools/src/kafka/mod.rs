@@ -21,3 +21,4 @@ pub mod topics;
 pub mod transactions;
 pub mod verifiable_consumer;
 pub mod verifiable_producer;
+pub mod zookeeper_shell;

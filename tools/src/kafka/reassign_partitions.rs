@@ -33,6 +33,7 @@ fn spec() -> Spec {
     Spec::joptsimple()
         .example("--execute --reassignment-json-file moves.json")
         .bootstrap()
+        .zookeeper()
         .bootstrap_controller()
         .flag(
             "generate",

@@ -1,6 +1,6 @@
 //! Chooses the cluster that a command connects to. The first of these that has an address wins:
 //!
-//! 1. `--bootstrap-server`, or the positional argument that stands for it
+//! 1. `--bootstrap-server`, the positional argument that stands for it, or `--zookeeper`
 //! 2. `bootstrap.servers` in a `key=value` argument
 //! 3. `--context`
 //! 4. `bootstrap.servers` in a file on the command line
@@ -27,7 +27,10 @@ fn fill_with(
     }
     let named = given.value("context")?.map(str::to_owned);
     let is_positional = given.spec.positional_address && !given.positional.is_empty();
-    let is_addressed = is_positional || given.has(OPTION) || given.has("bootstrap-controller");
+    let is_addressed = is_positional
+        || given.has(OPTION)
+        || given.has("bootstrap-controller")
+        || given.has("zookeeper");
     if named.is_none() && is_addressed {
         return Ok(());
     }

@@ -15,6 +15,9 @@ pub(super) fn parse(program: &str, words: &[String], spec: Spec) -> Result<Parse
         }
         let Some(body) = word.strip_prefix('-').filter(|body| !body.is_empty()) else {
             given.positional.push(word.clone());
+            if given.spec.is_verbatim_after_positional {
+                given.positional.extend(rest.by_ref().cloned());
+            }
             continue;
         };
         let (name, value) = match body.split_once('=') {

@@ -50,9 +50,9 @@
 //!   [`ParsedArgs::usage`]. For argparse4j subcommands, see `ParsedArgs::command`. Options that
 //!   Kafka lacks are marked [`Spec::ottla_only`].
 //! - **Addresses**: `--bootstrap-server a:1,b:2` (the first may be down). `--broker-list` is
-//!   accepted as its old name unless the spec uses that name itself. `--zookeeper` is rejected with
-//!   a hint before `run` is called. Without `--bootstrap-server`, the address is filled in before
-//!   `run` is called: from client settings, a context or the default (see `address.rs`).
+//!   accepted as its old name unless the spec uses that name itself. `--zookeeper`, where declared,
+//!   is resolved to brokers before `run` is called. Without `--bootstrap-server`, the address
+//!   is filled in from client settings, a context or the default (see `address.rs`).
 //! - **Settings** ([`Properties`]): options that carry client settings are declared with
 //!   `Spec::command_config`, `Spec::command_property` and `Spec::old_name`, and read only
 //!   through `ParsedArgs::properties`, `ParsedArgs::client` or `ParsedArgs::admin`. For
@@ -96,7 +96,8 @@ pub mod times;
 mod tool;
 mod topic_settings;
 mod usage;
-mod zookeeper;
+pub(crate) mod zookeeper;
+mod zookeeper_option;
 
 pub(crate) use formats::Output;
 pub(crate) use json_file::JsonFile;

@@ -152,6 +152,8 @@ pub struct Spec {
     pub allows_no_args: bool,
     /// The maximum number of positional arguments.
     pub max_positionals: usize,
+    /// Whether all words after the first positional argument are positional too, even with dashes.
+    pub is_verbatim_after_positional: bool,
     /// Whether `--bootstrap-server` is the only required option, so that the command can run
     /// without arguments when the current context (a saved connection) supplies the address.
     pub address_is_enough: bool,
@@ -179,6 +181,7 @@ impl Spec {
             options: Vec::new(),
             allows_no_args: false,
             max_positionals: 0,
+            is_verbatim_after_positional: false,
             address_is_enough: false,
             positional_address: false,
             commands: Vec::new(),
@@ -246,6 +249,13 @@ impl Spec {
         self
     }
 
+    /// Declares that the first positional argument ends the options, for a command that has a
+    /// syntax of its own after it.
+    pub(crate) fn verbatim_after_positional(mut self) -> Self {
+        self.is_verbatim_after_positional = true;
+        self.max_positionals(usize::MAX)
+    }
+
     /// Declares that `--bootstrap-server` is the only required option, so that the command runs
     /// without arguments if the current context (a saved connection) supplies the address.
     pub(crate) fn address_is_enough(mut self) -> Self {
@@ -296,6 +306,12 @@ impl Spec {
     pub(crate) fn bootstrap(self) -> Self {
         let about = "Bootstrap servers, such as localhost:9092; one reachable broker is enough.";
         self.value("bootstrap-server", Kind::Text, "host:port,...", about)
+    }
+
+    /// Adds `--zookeeper`, for the tools that had it before Kafka 3.0.
+    pub(crate) fn zookeeper(self) -> Self {
+        let about = "Find the brokers in this ZooKeeper, instead of --bootstrap-server.";
+        self.value("zookeeper", Kind::Text, "host:port/chroot", about).ottla_only()
     }
 
     /// Adds `--bootstrap-controller`, which the command must pass to

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use super::native::is_native;
 use super::parsed_args::ParsedArgs;
 use super::spec::{Kind, Spec, Style};
-use super::{Out, Output, Stop, address, argparse, exception, joptsimple, usage, zookeeper};
+use super::{Out, Output, Stop, address, argparse, exception, joptsimple, usage, zookeeper_option};
 
 /// The Kafka release whose tools these commands imitate, printed by `--version`.
 pub(super) const KAFKA: &str = "4.3.0";
@@ -31,12 +31,13 @@ impl Tool {
         if is_native(program) && is_interactive() {
             exception::hide_class_names();
         }
-        let done = self.parse(program, words).and_then(|given| {
+        let done = self.parse(program, words).and_then(|mut given| {
             // Check `--output` before running the command, so that an unknown format fails before
             // anything is changed. JSON and YAML get stdout to themselves.
             if given.output()? != Output::Table {
                 out.reserve();
             }
+            zookeeper_option::resolve(&mut given)?;
             (self.run)(&given, &mut out)
         });
         // Flush first, so that earlier output precedes the error.
@@ -56,7 +57,7 @@ impl Tool {
             spec = native_spec(spec);
         }
         if spec.position("zookeeper").is_none()
-            && let Some(answer) = zookeeper::reject(program, words)
+            && let Some(answer) = zookeeper_option::reject(program, words)
         {
             return Err(answer);
         }

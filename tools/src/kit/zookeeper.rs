@@ -1,89 +1,63 @@
-//! Handles `--zookeeper`, which many Kafka tutorials still use, by suggesting the equivalent
-//! command.
+//! Sessions and tree operations for the commands that talk to ZooKeeper.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_bridge::{Ensemble, RequestError, Session, ZkError};
+use ottla_client::Tcp;
 
 use super::Stop;
 
-/// The default ports of ZooKeeper and of brokers.
-const PORTS: (&str, &str) = (":2181", ":9092");
+/// The session timeout, which also bounds the wait for a server.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// If `--zookeeper` is among `words`, returns an error that shows the same command with
-/// `--bootstrap-server`.
-pub(super) fn reject(program: &str, words: &[String]) -> Option<Stop> {
-    let is_it = |word: &String| {
-        let name = word.split('=').next().unwrap_or_default();
-        name == "--zookeeper" || name == "-zookeeper"
-    };
-    let at = words.iter().position(is_it)?;
-    let mut command = vec![program.to_owned()];
-    let mut brokers = "localhost:9092".to_owned();
-    let mut rest = words.iter().enumerate();
-    while let Some((index, word)) = rest.next() {
-        if index != at {
-            command.push(quoted(word));
-            continue;
+/// Opens a session. `address` is `host:port,host:port/chroot`.
+pub(crate) async fn connect(address: &str) -> Result<Session, Stop> {
+    let connected = Ensemble::new(address, TIMEOUT, Arc::new(Tcp)).connect().await;
+    connected.map_err(|why| Stop::error(format!("cannot connect to ZooKeeper at {address}: {why}")))
+}
+
+/// Describes a failed operation on `path`.
+pub(crate) fn failure(error: &RequestError, path: &str) -> Stop {
+    Stop::error(format!("{error}: {path}"))
+}
+
+/// Returns the sorted names of the children of `path`; none if it does not exist.
+pub(crate) async fn children(session: &Session, path: &str) -> Result<Vec<String>, RequestError> {
+    match session.get_children(path).await {
+        Err(RequestError::NoNode) => Ok(Vec::new()),
+        listed => Ok(listed?.0),
+    }
+}
+
+/// Returns `root` and every path below it, each parent before its children.
+pub(crate) async fn descendants(
+    session: &Session,
+    root: &str,
+) -> Result<Vec<String>, RequestError> {
+    session.stat(root).await?;
+    let (mut found, mut pending) = (Vec::new(), vec![root.to_owned()]);
+    while let Some(path) = pending.pop() {
+        let parent = path.trim_end_matches('/');
+        let names = children(session, &path).await?;
+        pending.extend(names.iter().rev().map(|name| format!("{parent}/{name}")));
+        found.push(path);
+    }
+    Ok(found)
+}
+
+/// Deletes `root` and everything below it.
+pub(crate) async fn delete_all(session: &Session, root: &str) -> Result<(), RequestError> {
+    if root == "/" {
+        // The server would refuse this too, but only after all else is gone.
+        let reason = "the root cannot be deleted".to_owned();
+        return Err(RequestError::Other(ZkError::Rejected(reason)));
+    }
+    for path in descendants(session, root).await?.iter().rev() {
+        match session.delete(path, None).await {
+            Ok(()) | Err(RequestError::NoNode) => {}
+            Err(error) => return Err(error),
         }
-        let value = match word.split_once('=') {
-            Some((_, value)) => Some(value.to_owned()),
-            None => rest.next().map(|(_, value)| value.clone()),
-        };
-        brokers = value.map_or(brokers, |value| translated(&value));
-        command.push(format!("--bootstrap-server {brokers}"));
     }
-    // `command` is the user's command line with `--zookeeper` replaced by `--bootstrap-server`.
-    Some(Stop::error(format!(
-        "Ottla does not use ZooKeeper; use a broker's address: {}",
-        command.join(" ")
-    )))
-}
-
-/// Converts `zk1:2181,zk2:2181/chroot` to broker addresses on the same hosts.
-fn translated(zookeeper: &str) -> String {
-    let hosts = zookeeper.split('/').next().unwrap_or_default();
-    let brokers: Vec<String> = hosts
-        .split(',')
-        .filter(|host| !host.is_empty())
-        .map(|host| match host.strip_suffix(PORTS.0) {
-            Some(host) => format!("{host}{}", PORTS.1),
-            None if host.contains(':') => host.to_owned(),
-            None => format!("{host}{}", PORTS.1),
-        })
-        .collect();
-    if brokers.is_empty() { format!("localhost{}", PORTS.1) } else { brokers.join(",") }
-}
-
-/// Quotes an argument for the shell, if necessary.
-fn quoted(word: &str) -> String {
-    let safe = |c: char| c.is_ascii_alphanumeric() || "-_./:=,+@%^".contains(c);
-    if !word.is_empty() && word.chars().all(safe) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn said(program: &str, words: &str) -> Option<String> {
-        let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
-        reject(program, &words).and_then(|stop| stop.message().map(str::to_owned))
-    }
-
-    #[test]
-    fn the_same_command_for_brokers() {
-        let said = said("kafka-topics.sh", "--list --zookeeper a:2181,b:2181/kafka --topic a.*");
-        let said = said.expect("an answer");
-        let command = "kafka-topics.sh --list --bootstrap-server a:9092,b:9092 --topic 'a.*'";
-        assert!(said.ends_with(command), "{said}");
-        assert!(!said.contains('\n'), "{said}");
-    }
-
-    #[test]
-    fn a_port_of_ones_own_stays() {
-        assert_eq!(translated("zk:9999"), "zk:9999");
-        assert_eq!(translated("zk"), "zk:9092");
-        assert_eq!(said("ottla topics", "--list"), None);
-        let bare = said("ottla topics", "--zookeeper").expect("an answer");
-        assert!(bare.ends_with("ottla topics --bootstrap-server localhost:9092"), "{bare}");
-    }
+    Ok(())
 }

@@ -4,20 +4,22 @@ use bytes::{Buf, BufMut, Bytes};
 
 use crate::znode::{Op, Read, Value, ZkError, Znode};
 
-const CREATE: i32 = 1;
-const DELETE: i32 = 2;
-const GET_DATA: i32 = 4;
-const SET_DATA: i32 = 5;
+pub(super) const CREATE: i32 = 1;
+pub(super) const DELETE: i32 = 2;
+pub(super) const GET_DATA: i32 = 4;
+pub(super) const SET_DATA: i32 = 5;
 const GET_CHILDREN: i32 = 8;
 pub(super) const PING: i32 = 11;
 const CHECK: i32 = 13;
 const MULTI: i32 = 14;
+pub(super) const AUTH: i32 = 100;
 pub(super) const CLOSE: i32 = -11;
 /// The type of a failed operation's result, and of the end of a multi.
 const ERROR: i32 = -1;
 
 pub(super) const EVENT_XID: i32 = -1;
 pub(super) const PING_XID: i32 = -2;
+pub(super) const AUTH_XID: i32 = -4;
 
 pub(super) const NO_NODE: i32 = -101;
 /// The error of the operations after the one that has failed a multi.
@@ -33,18 +35,18 @@ pub(super) struct Credentials {
     pub(super) zxid: i64,
 }
 
-fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.put_i32(bytes.len().try_into().unwrap_or(i32::MAX));
     out.put_slice(bytes);
 }
 
 /// Takes a length and that many bytes; null counts as empty.
-fn take_bytes(bytes: &mut Bytes) -> Option<Bytes> {
+pub(super) fn take_bytes(bytes: &mut Bytes) -> Option<Bytes> {
     let length = usize::try_from(bytes.try_get_i32().ok()?).unwrap_or(0);
     (length <= bytes.len()).then(|| bytes.split_to(length))
 }
 
-fn take_string(bytes: &mut Bytes) -> Option<String> {
+pub(super) fn take_string(bytes: &mut Bytes) -> Option<String> {
     String::from_utf8(take_bytes(bytes)?.into()).ok()
 }
 
@@ -132,7 +134,7 @@ impl Request {
     }
 }
 
-fn put_path(out: &mut Vec<u8>, root: &str, path: &str) {
+pub(super) fn put_path(out: &mut Vec<u8>, root: &str, path: &str) {
     let path = if path == "/" && !root.is_empty() { "" } else { path };
     put_bytes(out, [root, path].concat().as_bytes());
 }
@@ -148,7 +150,7 @@ pub(super) struct Reply {
     pub(super) xid: i32,
     pub(super) zxid: i64,
     pub(super) error: i32,
-    body: Bytes,
+    pub(super) body: Bytes,
 }
 
 impl Reply {

@@ -4,6 +4,7 @@
 
 mod codec;
 mod session;
+mod single;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use ottla_client::Transport;
 use ottla_runtime::{random, timeout};
 use parking_lot::Mutex;
 pub use session::Session;
+pub use single::{Acl, CreateMode, RequestError, Stat};
 
 use self::codec::Credentials;
 use crate::znode::ZkError;

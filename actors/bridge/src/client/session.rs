@@ -92,13 +92,19 @@ impl Session {
         Some(Self { shared, task })
     }
 
-    async fn call(&self, request: &Request) -> Result<Reply, ZkError> {
+    /// The chroot, without a final slash.
+    pub(super) fn root(&self) -> &str {
+        &self.shared.root
+    }
+
+    pub(super) async fn call(&self, request: &Request) -> Result<Reply, ZkError> {
         let shared = &self.shared;
         if shared.is_lost.get() {
             return Err(ZkError::Unreachable);
         }
         let xid = shared.last_xid.get() % i32::MAX + 1;
         shared.last_xid.set(xid);
+        let xid = if request.op == codec::AUTH { codec::AUTH_XID } else { xid };
         let (sender, reply) = oneshot::channel();
         shared.awaited.borrow_mut().push_back((xid, sender));
         shared.unsent.borrow_mut().extend(request.frame(xid));
@@ -171,7 +177,7 @@ impl Session {
     }
 }
 
-fn malformed() -> ZkError {
+pub(super) fn malformed() -> ZkError {
     ZkError::Rejected("the server's response is malformed".to_owned())
 }
 

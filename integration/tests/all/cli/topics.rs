@@ -107,9 +107,9 @@ fn topics_answers_what_kafkas_cannot() {
     let yaml = run("--describe --output yaml --bootstrap-server BOOTSTRAP").out;
     assert!(yaml.contains("  topic: \"a\"\n"), "{yaml}");
 
-    let zookeeper = run("--list --zookeeper h:2181");
+    let zookeeper = run("--list --zookeeper 127.0.0.1:1");
     assert_eq!((zookeeper.exit, zookeeper.err.lines().count()), (1, 1));
-    assert!(zookeeper.err.ends_with("ottla topics --list --bootstrap-server h:9092\n"));
+    assert!(zookeeper.err.ends_with("ottla topics --list --bootstrap-server 127.0.0.1:1\n"));
 
     let dead = run("--list --bootstrap-server 127.0.0.1:1");
     assert_eq!(dead.exit, 1);

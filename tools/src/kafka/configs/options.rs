@@ -66,6 +66,7 @@ pub(super) fn spec() -> Spec {
         })
         .bootstrap()
         .required()
+        .zookeeper()
         .bootstrap_controller()
         .command_config()
         .flag("describe", "Print the dynamic settings; with --all, every setting.")

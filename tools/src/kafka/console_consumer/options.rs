@@ -22,7 +22,8 @@ pub(super) fn spec() -> Spec {
     let spec = Spec::joptsimple()
         .example("--topic orders --from-beginning --bootstrap-server localhost:9092")
         .bootstrap()
-        .required();
+        .required()
+        .zookeeper();
     let spec = printing(reading(spec));
     spec.value("max-messages", Kind::Integer, "count", "Exit after this many records.")
         .value("timeout-ms", Kind::Long, "ms", "Exit when no record has arrived for this long.")

@@ -15,6 +15,7 @@ mod print;
 mod reset;
 mod summary;
 mod topics;
+mod zookeeper;
 
 use std::time::Duration;
 
@@ -63,6 +64,9 @@ impl From<Stop> for ActionError {
 /// Runs the requested action.
 pub(crate) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     options::check(given)?;
+    if let Some(address) = given.value("zookeeper")? {
+        return block_on(zookeeper::run(given, address, out));
+    }
     if let Some(regex) = given.value("validate-regex")? {
         return out.line(options::validate_regex(regex));
     }

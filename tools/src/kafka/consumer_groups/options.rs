@@ -70,6 +70,7 @@ pub(super) fn spec() -> Spec {
         .implicit(implicit_options)
         .bootstrap()
         .required()
+        .zookeeper()
         .command_config()
         .value("timeout", Kind::Long, "ms", "How long to wait for the brokers.")
         .default("30000")

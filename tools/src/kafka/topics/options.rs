@@ -57,6 +57,7 @@ pub(super) fn spec() -> Spec {
         })
         .bootstrap()
         .required()
+        .zookeeper()
         .command_config()
         .flag("list", "List the topic names.")
         .flag("create", "Create --topic.")

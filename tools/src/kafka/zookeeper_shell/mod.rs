@@ -1,0 +1,85 @@
+//! `zookeeper-shell`: reads and changes znodes, with the commands of ZooKeeper's own shell.
+
+mod command;
+mod execute;
+
+use std::io::{self, BufRead, Read, Write};
+
+use ottla_bridge::Session;
+
+use self::command::Command;
+use crate::kit::{Out, ParsedArgs, Spec, Stop, Tool, block_on, zookeeper};
+
+/// The limit on a line of input: twice the size of the largest znode.
+const MAX_LINE_BYTES: u64 = 2 << 20;
+
+/// The definition of `ottla zookeeper-shell`.
+pub const TOOL: Tool = Tool {
+    name: "zookeeper-shell",
+    about: "Read and change the znodes of a ZooKeeper server",
+    spec,
+    run,
+};
+
+fn spec() -> Spec {
+    Spec::joptsimple().verbatim_after_positional().example("localhost:2181 ls /brokers/ids")
+}
+
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+    let Some((address, words)) = given.positional().split_first() else {
+        return Err(given.usage("the address of the ZooKeeper server is missing"));
+    };
+    // A mistake in the command is reported even if no server is running.
+    let command = (!words.is_empty()).then(|| Command::parse(words)).transpose();
+    let command = command.map_err(Stop::error)?;
+    out.line(format!("Connecting to {address}"))?;
+    block_on(async {
+        let session = zookeeper::connect(address).await?;
+        let done = match command {
+            Some(command) => execute::execute(&session, command, out).await,
+            None => run_from_stdin(&session, out).await,
+        };
+        session.close().await;
+        done
+    })
+}
+
+/// Runs one command for each line of input. The exit code is that of the last command.
+async fn run_from_stdin(session: &Session, out: &mut Out) -> Result<(), Stop> {
+    out.line("Welcome to ZooKeeper!")?;
+    let mut last = Ok(());
+    loop {
+        out.flush()?;
+        // Read on another thread, so that the session keeps sending pings meanwhile.
+        let line = actix_rt::task::spawn_blocking(read_line).await.map_err(Stop::error)?;
+        let Some(line) = line? else { return last };
+        let words = command::split(&line);
+        if words.is_empty() {
+            continue;
+        }
+        let done = match Command::parse(&words) {
+            Ok(Command::Quit) => return last,
+            Ok(command) => execute::execute(session, command, out).await,
+            Err(usage) => Err(Stop::error(usage)),
+        };
+        last = match done {
+            Ok(()) => Ok(()),
+            Err(stop) => {
+                let Some(message) = stop.message() else { return Err(stop) };
+                eprintln!("{message}");
+                Err(Stop::Exit(1))
+            }
+        };
+    }
+}
+
+/// Returns the next line of stdin, or `None` at its end.
+fn read_line() -> Result<Option<String>, Stop> {
+    let mut line = String::new();
+    let read = io::stdin().lock().take(MAX_LINE_BYTES).read_line(&mut line);
+    match read.map_err(|error| Stop::error(format!("cannot read the input: {error}")))? as u64 {
+        0 => Ok(None),
+        MAX_LINE_BYTES => Err(Stop::error("a line of the input is longer than 2 MiB")),
+        _ => Ok(Some(line)),
+    }
+}
