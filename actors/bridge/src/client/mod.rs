@@ -1,6 +1,9 @@
 //! A ZooKeeper client with the few requests that the bridge needs. They are those of ZooKeeper 3.4,
 //! which Kafka shipped until 2.3 and every later server understands. It connects through a
 //! [`Transport`], so it works without sockets too.
+//!
+//! The crate `zookeeper-client` does not fit: inside a multi it creates znodes with `create2`,
+//! which 3.4 lacks, and the bridge must create a znode and its receipt atomically.
 
 mod codec;
 mod session;
