@@ -17,19 +17,25 @@ def record(offset: int) -> tuple[int, bytes, bytes]:
 
 def main() -> None:
     version = tuple(map(int, sys.argv[2].split(".")))
-    options = {"bootstrap_servers": sys.argv[1], "api_version": version}
     consumer = KafkaConsumer(
+        bootstrap_servers=sys.argv[1],
+        api_version=version,
         group_id="old",
         auto_offset_reset="earliest",
         enable_auto_commit=False,
         consumer_timeout_ms=30_000,
         fetch_max_wait_ms=20,
-        **options,
     )
     expected = [record(offset) for offset in range(RECORDS)]
     for codec in [None, "gzip", "snappy", "lz4"]:
         partition = TopicPartition(f"old-{codec or 'none'}", 0)
-        producer = KafkaProducer(compression_type=codec, linger_ms=20, **options)
+        producer = KafkaProducer(
+            bootstrap_servers=sys.argv[1],
+            # Kafka 0.8.1 had no LZ4.
+            api_version=max(version, (0, 8, 2)) if codec == "lz4" else version,
+            compression_type=codec,
+            linger_ms=20,
+        )
         sent = [producer.send(partition.topic, key=key, value=value) for _, key, value in expected]
         assert [future.get(30).offset for future in sent] == list(range(RECORDS))
         producer.close()
