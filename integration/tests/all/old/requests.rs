@@ -191,11 +191,11 @@ fn in_a_cluster_any_broker_takes_offsets_0_and_metadata_0_omits_dead_replicas() 
     let options = OttlaOptions::default().set("offsets.topic.num.partitions", 1);
     let mut cluster = OttlaCluster::start(3, &options.set("default.replication.factor", 3));
     let mut clients = [1, 2, 3].map(|id| RawClient::connect(cluster.node(id).port()).unwrap());
-    // Metadata creates the topic.
-    call(&mut clients[0], ApiKey::Metadata, 0, &body![length(1), string("t")]);
     for (offset, writer) in (10..).zip(0..3) {
         let commit = [body![string("g")], one_partition("t"), body![i64(offset), string("m")]];
         wait_for("the commit", WAIT, || {
+            // Metadata creates the topic, once this broker knows all three.
+            call(&mut clients[writer], ApiKey::Metadata, 0, &body![length(1), string("t")]);
             let response = call(&mut clients[writer], ApiKey::OffsetCommit, 0, &commit.concat());
             (response == [one_partition("t"), body![i16(0)]].concat()).then_some(())
         });
