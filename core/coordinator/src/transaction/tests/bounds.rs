@@ -101,7 +101,7 @@ fn a_listing_applies_every_filter() {
 
 #[test]
 fn new_ids_are_rejected_beyond_the_memory_budget_until_others_expire() {
-    let mut h = Harness::with(TransactionSettings { id_memory_bytes: 500, ..settings() });
+    let mut h = Harness::with(TransactionSettings { id_memory_bytes: 600, ..settings() });
     for id in ["a", "b", "a"] {
         h.producer(init(id, None));
     }
