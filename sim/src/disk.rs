@@ -232,13 +232,14 @@ impl SimDisk {
     }
 
     /// Picks a bit to corrupt near position `bit` of a segment file. Avoids each batch's base
-    /// offset, because no checksum covers it and the broker could not detect the corruption.
+    /// offset and leader epoch, because no checksum covers them and the broker could not detect the
+    /// corruption.
     pub(crate) fn detectable_bit(&self, path: &Path, bit: u64) -> io::Result<u64> {
         let content = self.content(path)?;
         let (mut start, wanted) = (0, usize::try_from(bit).unwrap_or(0) / 8 % content.len().max(1));
         while let Some(length) = content.get(start + 8..).and_then(<[u8]>::first_chunk) {
             let length = usize::try_from(i32::from_be_bytes(*length)).unwrap_or(0);
-            if (start..start + 8).contains(&wanted) {
+            if (start..start + 8).contains(&wanted) || (start + 12..start + 16).contains(&wanted) {
                 return Ok((wanted as u64 + 8) * 8 + bit % 8);
             }
             start += 12 + length;
