@@ -91,8 +91,11 @@ async fn run_pass(
 ) -> Result<(), Interruption> {
     let Candidate { partition, location, .. } = log;
     let claim = Arc::new(handles.shared.claim(partition).ok_or(Interruption::Abandoned)?);
-    let planned = ask(&location.storage, PlanCleaning(location.id)).await.unwrap_or(Ok(None));
+    let (synced, is_synced) = ReplyPort::oneshot();
+    let planned = ask(&location.storage, PlanCleaning { log: location.id, synced }).await;
+    let planned = planned.unwrap_or(Ok(None));
     let plan = planned.map_err(CleanError::from)?.ok_or(Interruption::Abandoned)?;
+    is_synced.await.ok_or(Interruption::Abandoned)?;
     let (snapshot, started_ms) = (plan.snapshot().clone(), monotonic_ms());
     let mut work = Work { pass: Pass::new(plan, handles.limits(partition)), claim };
     let (ended, stats) = loop {

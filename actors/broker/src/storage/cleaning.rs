@@ -3,9 +3,11 @@
 use actix::{Context, Handler, Message};
 use ottla_log::compaction::{Backlog, Candidate, Plan};
 use ottla_log::storage::{LogDir, StorageError};
-use ottla_runtime::now;
+use ottla_runtime::{ReplyPort, now};
 
 use super::messages::LogId;
+use super::ops::LogOp;
+use super::slot::PendingPass;
 use super::{Slot, StorageActor};
 
 /// Sent by the cleaner to the storage actor: list the compacted logs.
@@ -21,7 +23,12 @@ pub(crate) struct AssessLogs(pub(crate) Vec<LogId>);
 /// Sent by the cleaner to the storage actor: plan a pass over a log; `None` if it is no longer due.
 #[derive(Message)]
 #[rtype(result = "Result<Option<Plan>, StorageError>")]
-pub(crate) struct PlanCleaning(pub(crate) LogId);
+pub(crate) struct PlanCleaning {
+    pub(crate) log: LogId,
+    /// Gets a reply when all that the plan rests on is fsynced, and the pass may start. A pass
+    /// follows markers in the active segment, and cannot be undone if a power loss takes them.
+    pub(crate) synced: ReplyPort<Option<()>>,
+}
 
 impl Slot {
     fn backlog(&mut self, dir: &LogDir) -> Result<Backlog, StorageError> {
@@ -66,13 +73,21 @@ impl Handler<AssessLogs> for StorageActor {
 impl Handler<PlanCleaning> for StorageActor {
     type Result = Result<Option<Plan>, StorageError>;
 
-    fn handle(&mut self, PlanCleaning(id): PlanCleaning, _: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, msg: PlanCleaning, _: &mut Context<Self>) -> Self::Result {
+        let PlanCleaning { log: id, synced } = msg;
         let slot = self.slots.idle(id);
         let slot = slot.filter(|slot| !self.dir.is_cleaning_paused(slot.log.log().partition()));
         let Some(slot) = slot else { return Ok(None) };
         let backlog = slot.backlog(self.dir.log_dir());
         let plan = backlog.and_then(|backlog| Plan::new(&mut slot.log, &backlog, now()));
+        let is_planned = matches!(plan, Ok(Some(_)));
+        if is_planned {
+            slot.pending_pass = Some(PendingPass { upto: slot.log.log().log_end_offset(), synced });
+        }
         self.handles.used(id, &mut self.slots);
+        if is_planned {
+            self.submit(id, LogOp::Flush);
+        }
         plan
     }
 }

@@ -31,7 +31,7 @@ impl StorageActor {
             return;
         }
         slot.flush_again = false;
-        let job = if slot.waiting.is_empty() && !slot.log.log().flush_due(now()) {
+        let job = if !slot.awaits_sync() && !slot.log.log().flush_due(now()) {
             slot.log.take_closed_flush_job(now())
         } else {
             slot.log.take_flush_job(now())
@@ -81,7 +81,8 @@ impl StorageActor {
         while let Some(response) = slot.pop_synced() {
             response.send(&*slot.partition);
         }
-        if !slot.waiting.is_empty() && !slot.flushing || slot.flush_again {
+        slot.release_pass();
+        if slot.awaits_sync() && !slot.flushing || slot.flush_again {
             self.flush(id);
         }
     }

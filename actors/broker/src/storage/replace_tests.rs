@@ -14,6 +14,7 @@ use crate::partition::PartitionSpec;
 use crate::partition::testing::{Rig, batch, spec, until};
 use crate::storage::messages::{Evict, PanicNow};
 use crate::storage::slow_disk::SlowDisk;
+use crate::storage::{ListCompactedLogs, PlanCleaning};
 
 /// Sent by a test to the storage actor: take a snapshot of a log that can be cleaned.
 #[derive(Message)]
@@ -26,6 +27,19 @@ impl Handler<TakeSnapshot> for StorageActor {
     fn handle(&mut self, _: TakeSnapshot, _: &mut Context<Self>) -> Self::Result {
         let id = *self.cleanable_logs().first()?;
         self.slots.idle(id).map(|slot| slot.log.log().segment_snapshot())
+    }
+}
+
+/// Sent by a test to the storage actor: return the recovery point of a log.
+#[derive(Message)]
+#[rtype(result = "Option<Offset>")]
+struct GetRecoveryPoint(LogId);
+
+impl Handler<GetRecoveryPoint> for StorageActor {
+    type Result = Option<Offset>;
+
+    fn handle(&mut self, msg: GetRecoveryPoint, _: &mut Context<Self>) -> Self::Result {
+        self.slots.idle(msg.0).map(|slot| slot.log.log().recovery_point())
     }
 }
 
@@ -107,6 +121,24 @@ fn a_replacement_holds_up_only_the_reads_of_its_own_offsets() {
         fixture.disk.swaps.set(false);
         replaced.await.expect("replaced");
         assert_eq!(inside.await, [2, 3, 4, 5]);
+        assert!(fixture.rig.close().await);
+    });
+}
+
+#[test]
+fn a_pass_starts_only_when_the_active_segment_is_synced() {
+    run(async |path| {
+        let fixture = Fixture::new(path, i64::MAX).await;
+        let storage = &fixture.storage;
+        fixture.snapshot(4).await;
+        let log = ask(storage, ListCompactedLogs).await.expect("running")[0];
+        until(async || {
+            let (synced, is_synced) = ReplyPort::oneshot();
+            let plan = ask(storage, PlanCleaning { log, synced }).await.expect("running");
+            plan.expect("planned").is_some() && is_synced.await.is_some()
+        })
+        .await;
+        assert_eq!(ask(storage, GetRecoveryPoint(log)).await.expect("running"), Some(Offset(5)));
         assert!(fixture.rig.close().await);
     });
 }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ottla_log::storage::PartitionLog;
-use ottla_runtime::serial;
+use ottla_runtime::{ReplyPort, serial};
 use ottla_wire::base::{HashMap, Offset, TopicId, TopicPartition};
 
 use super::Waiting;
@@ -29,6 +29,8 @@ pub(super) struct Slot {
     pub(super) flush_again: bool,
     /// The replies to completed writes that wait for an fsync.
     pub(super) waiting: Waiting,
+    /// The cleaner's pass that waits for an fsync. Unlike `waiting`, it delays no reply to a write.
+    pub(super) pending_pass: Option<PendingPass>,
     pub(super) handles: HandleUse,
     /// The accepted appends that make up the next write.
     pub(super) inbox: Vec<AppendLog>,
@@ -64,6 +66,12 @@ pub(super) struct PendingReply {
     pub(super) reply: WriteReply,
 }
 
+/// A pass of the cleaner that may start when the log is fsynced up to an offset.
+pub(super) struct PendingPass {
+    pub(super) upto: Offset,
+    pub(super) synced: ReplyPort<Option<()>>,
+}
+
 impl Slot {
     pub(super) fn new(
         log: PartitionLog,
@@ -81,6 +89,7 @@ impl Slot {
             flushing: false,
             flush_again: false,
             waiting: VecDeque::new(),
+            pending_pass: None,
             handles: HandleUse::default(),
             inbox: Vec::new(),
             dirty: DirtyShare::new(dirty),
@@ -94,6 +103,19 @@ impl Slot {
     pub(super) fn is_synced(&self, upto: Offset) -> bool {
         let log = self.log.log();
         upto.min(log.log_end_offset()) <= log.recovery_point()
+    }
+
+    /// Whether a reply or a pass waits for an fsync.
+    pub(super) fn awaits_sync(&self) -> bool {
+        !self.waiting.is_empty() || self.pending_pass.is_some()
+    }
+
+    /// Lets the pending pass start if its fsync is done.
+    pub(super) fn release_pass(&mut self) {
+        let is_synced = self.pending_pass.as_ref().is_some_and(|pass| self.is_synced(pass.upto));
+        if let Some(pass) = self.pending_pass.take_if(|_| is_synced) {
+            pass.synced.send(Some(()));
+        }
     }
 
     /// Takes the next reply whose fsync is done.
