@@ -44,6 +44,17 @@ pub(super) fn plan_changes(inputs: &Inputs<'_>) -> Result<Plan, Blocked> {
     Ok(Plan { wake, ..Plan::write(ops) }.warning(warning))
 }
 
+/// Whether a broker setting may be in a znode, which anyone can read. A key without a definition
+/// may hold a plug-in's secret, except for the throttles, which exist only as dynamic settings.
+fn is_public(key: &str) -> bool {
+    const THROTTLES: [&str; 3] = [
+        "leader.replication.throttled.rate",
+        "follower.replication.throttled.rate",
+        "replica.alter.log.dirs.io.max.bytes.per.second",
+    ];
+    THROTTLES.contains(&key) || definition_of(key).is_some_and(|(_, it)| !it.sensitive())
+}
+
 /// Mirrors and executes the dynamic settings of a broker, such as replication throttles.
 pub(super) fn plan_broker(inputs: &Inputs<'_>, entity: &str) -> Result<Plan, Blocked> {
     let (path, receipt_path) = (child(BROKER_CONFIGS, entity), child(BROKER_RECEIPTS, entity));
@@ -55,8 +66,6 @@ pub(super) fn plan_broker(inputs: &Inputs<'_>, entity: &str) -> Result<Plan, Blo
     }
     let resource = ConfigResource { kind: ResourceType::Broker, name: name.clone() };
     let all = inputs.image.config(&resource).map(|it| Config::clone(it)).unwrap_or_default();
-    // Anyone can read the znodes, and a key without a definition may hold a secret too.
-    let is_public = |key: &str| definition_of(key).is_some_and(|(_, it)| !it.sensitive());
     let (public, secret): (Config, Config) = all.into_iter().partition(|(key, _)| is_public(key));
     let mut warning = None;
     if let Some(znode) = found.filter(|it| inputs.is_request(it, receipt)) {

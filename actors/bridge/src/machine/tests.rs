@@ -250,7 +250,7 @@ impl World {
 
     /// Runs all machines until they are idle, also after their retries.
     fn settle(&mut self) {
-        for _ in 0..4 {
+        for _ in 0..8 {
             self.now_ms += 1_000;
             let is_idle = (0..2_000).any(|_| (0..3).filter(|id| self.step(*id)).count() == 0);
             assert!(is_idle, "the machines never come to rest");
