@@ -29,6 +29,7 @@ fn every_crate_can_be_packaged() {
     let wanted = [
         "",
         "-benches",
+        "-bridge",
         "-broker",
         "-client",
         "-cluster",
@@ -41,6 +42,7 @@ fn every_crate_can_be_packaged() {
         "-sim",
         "-tools",
         "-wire",
+        "-zookeeper",
     ];
     assert_eq!(crates, wanted.map(|part| format!("ottla{part}-{version}.crate")));
 }
