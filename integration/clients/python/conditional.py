@@ -22,9 +22,10 @@ def send(producer: Producer, topic: str, expected: list[str | None]) -> list[int
     return [results[index] for index in range(len(expected))]
 
 
-def assert_rejected(result: int | KafkaError, text: str) -> None:
+def assert_rejected(result: int | KafkaError) -> None:
+    """The delivery report of confluent-kafka has the error code, but not the broker's message."""
     assert isinstance(result, KafkaError), result
-    assert result.code() == KafkaError.INVALID_RECORD and text in result.str(), result
+    assert result.code() == KafkaError.INVALID_RECORD, result
 
 
 def batched(codec: str) -> None:
@@ -33,12 +34,12 @@ def batched(codec: str) -> None:
     producer = Producer({"bootstrap.servers": BOOTSTRAP, **settings})
     topic = f"batched-{codec}"
     producer.list_topics(topic, timeout=30)
-    assert_rejected(send(producer, topic, ["1"])[0], "ends at offset 0")
+    assert_rejected(send(producer, topic, ["1"])[0])
     assert send(producer, topic, ["0", "1"]) == [0, 1]
-    assert_rejected(send(producer, topic, ["1"])[0], "ends at offset 2")
-    assert_rejected(send(producer, topic, ["two"])[0], "decimal digits")
+    assert_rejected(send(producer, topic, ["1"])[0])
+    assert_rejected(send(producer, topic, ["two"])[0])
     assert send(producer, topic, [None, "3"]) == [2, 3]
-    assert_rejected(send(producer, topic, [None, "4"])[1], "ends at offset")
+    assert_rejected(send(producer, topic, [None, "4"])[1])
 
 
 def pipelined() -> None:
@@ -48,7 +49,7 @@ def pipelined() -> None:
     expected = ["9999" if index % 10 == 0 else None for index in range(30)]
     results = send(producer, "pipelined", expected)
     for result in results[::10]:
-        assert_rejected(result, "ends at offset")
+        assert_rejected(result)
     assert [it for it in results if isinstance(it, int)] == list(range(27)), results
     assert send(producer, "pipelined", ["27"]) == [27]
 

@@ -4,7 +4,7 @@ use ottla_integration::Broker;
 use ottla_integration::tools::{Python, or_skip};
 
 #[test]
-fn librdkafka_gets_the_real_end_and_goes_on() {
+fn librdkafka_gets_a_final_error_and_goes_on() {
     let Some(python) = or_skip(Python::fetch()) else { return };
     let broker = Broker::start(&[]);
     let output = python.program("conditional.py").arg(broker.bootstrap()).output().unwrap();
