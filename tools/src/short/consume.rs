@@ -1,5 +1,5 @@
 //! `ottla consume TOPIC`: an everyday shorthand for `ottla console-consumer` that starts at the
-//! earliest offset, and joins no group unless one is named.
+//! earliest offset, skips aborted records, and joins no group unless one is named.
 
 use ottla_client::Admin;
 use ottla_client::admin::OffsetSpec;
@@ -12,7 +12,7 @@ pub const TOOL: Tool =
     Tool { name: "consume", about: "Print the records of a topic from the beginning", spec, run };
 
 /// The options shown in the help: those needed to inspect records.
-const SHOWN: [&str; 12] = [
+const SHOWN: [&str; 13] = [
     "new",
     "max-messages",
     "timeout-ms",
@@ -22,6 +22,7 @@ const SHOWN: [&str; 12] = [
     "partition",
     "offset",
     "include",
+    "isolation-level",
     "bootstrap-server",
     "context",
     "command-config",
@@ -44,6 +45,7 @@ fn spec() -> Spec {
         .flag("key", "Print the key before the value.")
         .ottla_only()
         .default_of("offset", "earliest")
+        .default_of("isolation-level", "read_committed")
         .positional("topic", "TOPIC")
         .short_help(&SHOWN)
         .implicit(implicit_options)
