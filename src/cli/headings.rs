@@ -67,7 +67,7 @@ pub(crate) fn with_headings(line: Command) -> Command {
         // Writing to a `String` cannot fail.
         _ = write!(text, "\n{heading}:\n");
         for name in names {
-            _ = writeln!(text, "  {name:<21}{}", about(name));
+            _ = writeln!(text, "  {name:<20} {}", about(name));
         }
     }
     _ = write!(text, "\nAlso: {}\n\n{{options}}\n", REST.join(", "));

@@ -4,8 +4,7 @@
 use super::zookeeper::TIMEOUT;
 use super::{ParsedArgs, Stop};
 
-/// The default ports of ZooKeeper and of brokers.
-const PORTS: (&str, &str) = (":2181", ":9092");
+const BROKER_PORT: u16 = 9092;
 
 /// Sets `--bootstrap-server` to the brokers that are registered in the ZooKeeper of `--zookeeper`.
 pub(super) fn resolve(given: &mut ParsedArgs) -> Result<(), Stop> {
@@ -66,13 +65,12 @@ fn translated(zookeeper: &str) -> String {
     let brokers: Vec<String> = hosts
         .split(',')
         .filter(|host| !host.is_empty())
-        .map(|host| match host.strip_suffix(PORTS.0) {
-            Some(host) => format!("{host}{}", PORTS.1),
-            None if host.contains(':') => host.to_owned(),
-            None => format!("{host}{}", PORTS.1),
+        .map(|server| {
+            server.rsplit_once(':').filter(|_| !server.ends_with(']')).unwrap_or((server, ""))
         })
+        .map(|(host, _)| format!("{host}:{BROKER_PORT}"))
         .collect();
-    if brokers.is_empty() { format!("localhost{}", PORTS.1) } else { brokers.join(",") }
+    if brokers.is_empty() { format!("localhost:{BROKER_PORT}") } else { brokers.join(",") }
 }
 
 /// Quotes an argument for the shell, if necessary.
@@ -103,8 +101,8 @@ mod tests {
     }
 
     #[test]
-    fn a_port_of_ones_own_stays() {
-        assert_eq!(translated("zk:9999"), "zk:9999");
+    fn zookeepers_port_is_never_suggested() {
+        assert_eq!(translated("zk:9999"), "zk:9092");
         assert_eq!(translated("zk"), "zk:9092");
         assert_eq!(said("ottla topics", "--list"), None);
         let bare = said("ottla topics", "--zookeeper").expect("an answer");

@@ -56,7 +56,7 @@ const REASONS: &[(E, &str)] = &[
     (E::UnsupportedSaslMechanism, "the broker does not offer this sasl.mechanism"),
     (E::SecurityDisabled, "the brokers run without access control"),
     (E::InvalidTimestamp, "a timestamp is too far from the broker's clock"),
-    (E::InvalidRecord, "the records failed validation for the topic"),
+    (E::InvalidRecord, "a record is invalid; on a compacted topic, each needs a key"),
     (E::UnsupportedVersion, "the broker is too old or too new for this request"),
     (E::InvalidRequest, "the request is invalid"),
     (E::TopicAlreadyExists, "the topic already exists"),

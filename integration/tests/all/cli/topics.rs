@@ -109,7 +109,7 @@ fn topics_answers_what_kafkas_cannot() {
 
     let zookeeper = run("--list --zookeeper 127.0.0.1:1");
     assert_eq!((zookeeper.exit, zookeeper.err.lines().count()), (1, 1));
-    assert!(zookeeper.err.ends_with("ottla topics --list --bootstrap-server 127.0.0.1:1\n"));
+    assert!(zookeeper.err.ends_with("ottla topics --list --bootstrap-server 127.0.0.1:9092\n"));
 
     let dead = run("--list --bootstrap-server 127.0.0.1:1");
     assert_eq!(dead.exit, 1);
