@@ -18,9 +18,10 @@ const SEEDS: u64 = 2_000;
 fn first_seed(bug: Bug) -> u64 {
     match bug {
         Bug::ProducerStateLost => 2,
-        Bug::StaleSync => 7,
+        Bug::StaleSync => 11,
         Bug::PartialOffsetCommit => 6,
-        Bug::ReadTruncatesLog => 9,
+        Bug::ReadTruncatesLog => 17,
+        Bug::GapEndsLog => 1,
         Bug::RetainTooLittle => 29,
         Bug::FollowerSkipsProducerState => 14,
         Bug::PowerLossIgnored => 11,
