@@ -96,6 +96,24 @@ async fn inject_machine_faults(
     Ok(())
 }
 
+/// Checks that the broker releases its whole memory budget. The last request of a crashed client
+/// holds its share until it is complete.
+async fn wait_for_memory(cluster: &Cluster) -> Result<(), String> {
+    let deadline = Instant::now() + Duration::from_secs(10);
+    loop {
+        let in_use = cluster.hold(1).await.memory_in_use();
+        if in_use == (0, 0) {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            return Err(format!(
+                "memory budget leaked without clients: (bytes, waiters) = {in_use:?}"
+            ));
+        }
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
 /// Reads the logs, and checks that the cluster recovers and that a restart changes nothing.
 async fn verify(cluster: &Cluster) -> Result<Logs, String> {
     let env = &cluster.env;
@@ -112,12 +130,7 @@ async fn verify(cluster: &Cluster) -> Result<Logs, String> {
             return Ok(logs);
         }
     } else {
-        let in_use = cluster.hold(1).await.memory_in_use();
-        if in_use != (0, 0) {
-            return Err(format!(
-                "memory budget leaked without clients: (bytes, waiters) = {in_use:?}"
-            ));
-        }
+        wait_for_memory(cluster).await?;
     }
     verify_ledger(cluster).await?;
     // written records must survive both a clean restart and a kill
