@@ -28,9 +28,9 @@ const ENTRY: usize = 46;
 /// The position at which the bytes covered by the CRC start.
 const CRC_START: usize = 6;
 
-/// How long a producer may keep retrying an unacknowledged batch; above any sensible
-/// `delivery.timeout.ms`.
-const RETRY_WINDOW_MS: i64 = 600_000;
+/// How many producers, those that wrote last, keep all their batches in a snapshot. Offsets decide
+/// which they are: timestamps come from many clocks, and may be event times.
+const RECENT_PRODUCERS: usize = 10_000;
 
 /// Why a snapshot file cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,15 +73,18 @@ impl std::error::Error for SnapshotError {}
 #[must_use]
 pub(crate) fn encode_snapshot(states: &ProducerStates) -> Vec<u8> {
     let mut entries: Vec<_> = states.iter().collect();
+    let last_offset = |state: &ProducerState| state.last_batch().map(|batch| batch.last_offset);
+    let oldest_recent = entries.len().checked_sub(RECENT_PRODUCERS).and_then(|older| {
+        last_offset(entries.select_nth_unstable_by_key(older, |it| last_offset(it.1)).1.1)
+    });
     entries.sort_unstable_by_key(|(id, _)| *id);
-    let newest = entries.iter().map(|(_, state)| state.last_timestamp).max().unwrap_or(0);
     let mut out = Vec::with_capacity(HEADER + ENTRY * entries.len());
     out.put_i16(VERSION);
     out.put_u32(0);
     out.put_i32(0);
     let mut count = 0;
     for (id, state) in entries {
-        let is_recent = state.last_timestamp.saturating_add(RETRY_WINDOW_MS) > newest;
+        let is_recent = last_offset(state) >= oldest_recent;
         if let Some((_, older)) = state.batches().split_last().filter(|_| is_recent) {
             for batch in older {
                 put_entry(&mut out, id, state, Some(batch), batch.timestamp);

@@ -49,7 +49,7 @@ fn all_batches_that_a_recent_producer_may_send_again_are_known_after_it() {
 }
 
 #[test]
-fn of_a_producer_that_has_long_been_silent_the_newest_batch_is_enough() {
+fn another_producers_timestamp_does_not_cost_a_producer_its_batches() {
     let mut states = states(&[(1, 0, 0, 0, 4), (1, 0, 5, 5, 0)]);
     states.apply(&ProducerBatch {
         producer_id: ProducerId(2),
@@ -57,11 +57,24 @@ fn of_a_producer_that_has_long_been_silent_the_newest_batch_is_enough() {
         base_sequence: 0,
         base_offset: Offset(6),
         offset_delta: 0,
-        max_timestamp: 1_700_000_000_000 + RETRY_WINDOW_MS,
+        max_timestamp: 1_800_000_000_000,
         transactional: false,
         control: false,
     });
-    assert_eq!(encode_snapshot(&states).len(), 10 + 2 * 46);
+    assert_eq!(encode_snapshot(&states).len(), 10 + 3 * 46);
+}
+
+#[test]
+fn only_the_producers_that_wrote_last_keep_all_their_batches() {
+    let producers = i64::try_from(RECENT_PRODUCERS).unwrap() + 1;
+    let two_batches =
+        |n| [(producers - n + 3, 0, 0, 2 * n, 0), (producers - n + 3, 0, 1, 2 * n + 1, 0)];
+    let batches: Vec<_> = (0..producers).flat_map(two_batches).collect();
+    let read = decode_snapshot(&encode_snapshot(&states(&batches))).expect("just written");
+    let mut after = ProducerStates::new(i64::MAX);
+    read.into_iter().for_each(|(id, state)| after.restore(id, state, 0));
+    let kept = |id| after.get(ProducerId(id)).unwrap().batches().len();
+    assert_eq!([kept(producers + 3), kept(producers + 2), kept(4)], [1, 2, 2]);
 }
 
 #[test]
