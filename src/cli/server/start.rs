@@ -188,13 +188,13 @@ async fn serve(settings: Settings, arguments: &Arguments, begun: Instant) -> Res
         begun.elapsed().as_millis()
     );
     logging::set_serving(true);
-    // Write the port file only after logging the startup line: a process that waits for the file
-    // may read the broker's log immediately.
+    super::code_pages::release();
+    // Write the port file last: a process that waits for it may immediately read the broker's log
+    // or measure its memory.
     if let Some(path) = &arguments.port_file {
         let line = |one: &Arc<Listener>| format!("{} {}\n", one.name, host_and_port(one));
         write_port_file(path, &engine.listeners().iter().map(line).collect::<String>())?;
     }
-    super::code_pages::release();
     tokio::select! {
         () = signals.wait_for_shutdown() => {}
         () = engine.lost() => logging::set_serving(false),
