@@ -182,7 +182,9 @@ impl LogStore {
     /// Records the committed entry in the checkpoint file from the next commit on.
     pub(super) fn enable_checkpoint(&self) {
         let mut inner = self.0.lock();
-        inner.checkpoint = Some(CheckpointWriter::new(Arc::clone(&inner.disk), &inner.dir));
+        if inner.checkpoint.is_none() {
+            inner.checkpoint = Some(CheckpointWriter::new(Arc::clone(&inner.disk), &inner.dir));
+        }
     }
 
     /// Returns the last committed entry if a log that contains the ascending `ids` must lack it.

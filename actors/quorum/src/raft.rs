@@ -354,6 +354,14 @@ impl RaftConsensus {
         }
     }
 
+    /// Reports that another process runs with this node's id. The leader may have counted its
+    /// acknowledgements, so until this node has caught up it votes only as a restored one does.
+    pub fn on_duplicate(&self) {
+        if self.members().is_voter() {
+            self.node.voter.on_duplicate();
+        }
+    }
+
     /// The membership of the quorum.
     pub fn members(&self) -> &Members {
         &self.node.members

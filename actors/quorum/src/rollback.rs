@@ -19,7 +19,8 @@ use super::types::NodeId;
 pub(super) enum LogTrust {
     /// It has everything that it ever acknowledged.
     Complete,
-    /// Its files are a copy, which may be outdated. It needs all voters to be elected.
+    /// Its files are a copy, or another process has used its id, so its log may be outdated. It
+    /// needs all voters to be elected.
     Restored,
     /// It started empty. It cannot be elected: even the voters in its partial log may be outdated.
     Empty,

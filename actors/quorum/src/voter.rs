@@ -90,11 +90,22 @@ impl Voter {
         *self.trust.lock()
     }
 
+    /// Another process may have acknowledged entries in this node's name, which to the other voters
+    /// looks like a rollback of its log.
+    pub(super) fn on_duplicate(&self) {
+        let mut trust = self.trust.lock();
+        if *trust == LogTrust::Complete {
+            *trust = LogTrust::Restored;
+        }
+        drop(trust);
+        self.view.timer_changed.notify_one();
+    }
+
     /// This node has every committed entry, so a rollback of its log no longer matters.
     pub(super) fn on_caught_up(&self) {
         let before = std::mem::replace(&mut *self.trust.lock(), LogTrust::Complete);
         if before == LogTrust::Restored {
-            tracing::info!("the restored metadata log is confirmed to be up to date");
+            tracing::info!("the metadata log is confirmed to be up to date");
             self.log.enable_checkpoint();
         }
         if before != LogTrust::Complete {

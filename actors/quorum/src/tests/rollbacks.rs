@@ -91,6 +91,24 @@ async fn restore_one_of_two(
 }
 
 #[test]
+fn a_voter_whose_id_another_process_has_used_elects_no_lagging_one() {
+    simulate(1, async || {
+        let mut cluster = Cluster::start(1_000).await;
+        // The rollback stands for an entry that only the other process has acknowledged.
+        let [third, original, lagging] =
+            restore_one_of_two(&mut cluster, |disk| disk.copy(Survival::Written)).await;
+        cluster.open(original).await;
+        cluster.node(original).expect("the node is running").on_duplicate();
+        cluster.open(lagging).await;
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(cluster.leader(), None);
+        cluster.open(third).await;
+        cluster.commit("last").await;
+        assert!(cluster.same_image().await.topic("kept").is_some());
+    });
+}
+
+#[test]
 fn a_restored_voter_and_a_lagging_one_wait_for_the_third() {
     simulate(1, async || {
         let mut cluster = Cluster::start(1_000).await;

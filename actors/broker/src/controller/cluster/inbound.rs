@@ -56,6 +56,9 @@ impl Inbound {
         let sender = Sender::of(request);
         if let Some(sender) = sender.filter(|sender| sender.node_id == self.identity.node_id) {
             let is_itself = sender.incarnation_id == self.identity.incarnation_id;
+            if !is_itself && let Some(consensus) = &*self.directory.consensus.load() {
+                consensus.on_duplicate();
+            }
             return now(rejection(if is_itself { ITSELF } else { DUPLICATE }));
         }
         let consensus = self.directory.consensus.load_full();
