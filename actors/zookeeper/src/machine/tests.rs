@@ -232,14 +232,14 @@ fn a_connection_with_too_many_watches_is_closed_alone() {
 fn random_transactions_keep_the_tree_consistent() {
     let (mut rig, mut random) = (Rig::new(), fastrand::Rng::with_seed(1));
     let modes = [CreateMode::Persistent, CreateMode::Ephemeral, CreateMode::Container];
-    for _ in 0..2_000 {
+    for round in 0..3_000 {
         let operation = |_| {
             let path = random.choice(["/a", "/b", "/a/a", "/a/b", "/a/a/a", "/b/a", "/"]).unwrap();
             let choices =
                 [create(path, random.choice(modes).unwrap()), delete(path), set(path, -1)];
             random.choice(choices).unwrap()
         };
-        let operations = (0..=rig.replayed.zxid % 3).map(operation).collect();
+        let operations = (0..=round % 3).map(operation).collect();
         rig.send(ONE, Request::Multi(operations));
         let tree = &rig.replayed.tree;
         for (path, node) in tree.iter() {
