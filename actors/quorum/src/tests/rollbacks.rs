@@ -98,6 +98,7 @@ fn a_voter_whose_id_another_process_has_used_elects_no_lagging_one() {
         let [third, original, lagging] =
             restore_one_of_two(&mut cluster, |disk| disk.copy(Survival::Written)).await;
         cluster.open(original).await;
+        sleep(Duration::from_millis(100)).await;
         cluster.node(original).expect("the node is running").on_duplicate();
         cluster.open(lagging).await;
         sleep(Duration::from_secs(10)).await;
