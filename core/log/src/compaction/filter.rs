@@ -43,12 +43,15 @@ impl Rules {
             || Bug::TombstoneDroppedEarly.is_planted() && !header.is_control()
     }
 
-    /// Whether the batch holds an active producer's last sequence number or, for a producer that
+    /// Whether the batch holds an active producer's last sequence numbers or, for a producer that
     /// has written no data in its epoch, that epoch.
     fn holds_producer_state(&self, header: &BatchHeader) -> bool {
         let last = header.has_producer_id().then(|| self.producers.get(&header.producer_id));
         last.flatten().is_some_and(|last| match last.last_data_offset {
-            Some(offset) => header.last_offset() == offset,
+            Some(offset) if header.is_transactional() => header.last_offset() == offset,
+            // A replica that copies the compacted log must recognise a retry of any of these, or an
+            // idempotent producer would write it again. A transactional one aborts instead.
+            Some(_) => last.oldest_retriable.is_some_and(|oldest| header.last_offset() >= oldest),
             None => header.is_control() && header.producer_epoch == last.epoch,
         })
     }

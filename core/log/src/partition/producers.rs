@@ -90,6 +90,8 @@ impl BatchMetadata {
 pub struct LastRecord {
     /// The last offset of the producer's last batch; `None` if its epoch has only a marker.
     pub last_data_offset: Option<Offset>,
+    /// The last offset of the oldest batch whose retry the leader must still recognise.
+    pub oldest_retriable: Option<Offset>,
     /// The producer's epoch.
     pub epoch: ProducerEpoch,
 }

@@ -215,14 +215,15 @@ fn batches_larger_than_the_buffer_are_compacted() {
 }
 
 #[test]
-fn the_last_batch_of_an_active_producer_stays_empty() {
+fn the_batches_that_an_active_producer_may_retry_stay_empty() {
     let mut it = Fixture::new();
-    it.write_idempotent(7, "a=1 b=1");
-    it.write_idempotent(7, "a=2 b=2");
+    for _ in 0..6 {
+        it.write_idempotent(7, "a=1 b=1");
+    }
     it.write("a=3 b=3");
     it.roll();
     it.clean();
-    assert_eq!(it.layout(6), "2:0 4:2");
+    assert_eq!(it.layout(14), "2:0 4:0 6:0 8:0 10:0 12:2");
 
     // A new replica has no snapshot and learns the producer's state from the batches.
     for snapshot in it.files(".snapshot") {
@@ -230,12 +231,12 @@ fn the_last_batch_of_an_active_producer_stays_empty() {
     }
     it.restart(Survival::Written);
     let last = it.log.last_records_of_active_producers()[&ProducerId(7)];
-    assert_eq!(last.last_data_offset, Some(Offset(3)));
+    assert_eq!((last.oldest_retriable, last.last_data_offset), (Some(Offset(3)), Some(Offset(11))));
 
     it.wait(2 * 86_400_000);
     it.log.expire_producers(it.now);
     it.clean_again();
-    assert_eq!(it.layout(6), "4:2");
+    assert_eq!(it.layout(14), "12:2");
 }
 
 /// KAFKA-17076 and KAFKA-20452.

@@ -88,12 +88,13 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// The last batch and the epoch of each producer, which compaction must keep.
+    /// The last batches and the epoch of each producer, which compaction must keep.
     #[must_use]
     pub fn last_records_of_active_producers(&self) -> HashMap<ProducerId, LastRecord> {
         let last_records = self.producers.iter().map(|(id, state)| {
             let last_data_offset = state.last_batch().map(|batch| batch.last_offset);
-            (id, LastRecord { last_data_offset, epoch: state.epoch() })
+            let oldest_retriable = state.batches().first().map(|batch| batch.last_offset);
+            (id, LastRecord { last_data_offset, oldest_retriable, epoch: state.epoch() })
         });
         last_records.collect()
     }
