@@ -27,7 +27,7 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::PowerLossIgnored => 11,
         Bug::ZombieCoordinator => 4,
         Bug::TruncateToHighWatermark => 15,
-        Bug::KeepsDivergentRecords => 9,
+        Bug::KeepsDivergentRecords => 10,
         Bug::RecreatedLogLeads => 5,
         Bug::BootIdTrusted => 1,
         Bug::StaleLatestOffset => 42,

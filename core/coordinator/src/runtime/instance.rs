@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::{Offset, Tick, TopicPartition};
+use ottla_wire::base::{Bug, Offset, Tick, TopicPartition};
 use ottla_wire::record::Compression;
 
 use super::batches::{InFlight, Queued, Round};
@@ -290,6 +290,7 @@ impl<C: Coordinator> Runtime<C> {
                 // Fenced producers cause this in normal operation.
                 false => tracing::debug!(%partition, %error, "transactional write rejected"),
             },
+            AppendResult::Unknown(_) if Bug::ZombieCoordinator.is_planted() => {}
             AppendResult::Rejected(error) | AppendResult::Unknown(error) => {
                 self.is_stale = true;
                 if !was_stale {
