@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use ottla_metadata::{BrokerEndpoint, PartitionImage, TopicImage};
-use ottla_wire::base::BrokerId;
+use ottla_wire::base::{BrokerId, host_and_port};
 use serde_json::{Value, json};
 
 /// The cluster id.
@@ -65,12 +65,6 @@ pub fn child(parent: &str, name: impl std::fmt::Display) -> String {
     format!("{parent}/{name}")
 }
 
-/// Formats an address, with brackets around an IPv6 host.
-#[must_use]
-pub fn address(host: &str, port: u16) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
-
 fn parse(data: &[u8]) -> Option<Value> {
     serde_json::from_slice(data).ok()
 }
@@ -113,7 +107,8 @@ pub(crate) fn broker(it: &Registration<'_>) -> String {
     };
     let all = || it.endpoints.iter();
     let protocols: BTreeMap<_, _> = all().map(|one| (&one.name, protocol(one))).collect();
-    let uri = |one: &BrokerEndpoint| format!("{}://{}", one.name, address(&one.host, one.port));
+    let uri =
+        |one: &BrokerEndpoint| format!("{}://{}", one.name, host_and_port(&one.host, one.port));
     let plain = all().find(|one| one.security_protocol == 0);
     let mut fields = json!({
         "listener_security_protocol_map": protocols,
@@ -136,8 +131,8 @@ pub(crate) fn broker(it: &Registration<'_>) -> String {
 pub fn parse_broker(data: &[u8]) -> Option<Vec<String>> {
     let fields = parse(data)?;
     let Some(endpoints) = fields["endpoints"].as_array() else {
-        let port = fields["port"].as_u64()?.try_into().ok()?;
-        return Some(vec![address(fields["host"].as_str()?, port)]);
+        let port = u16::try_from(fields["port"].as_u64()?).ok()?;
+        return Some(vec![host_and_port(fields["host"].as_str()?, port)]);
     };
     let plain = |endpoint: &Value| {
         let (name, address) = endpoint.as_str()?.split_once("://")?;

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::future::LocalBoxFuture;
-use ottla_bridge::{BridgeHandle, Command, Ensemble, Host, Identity, Status, layout};
+use ottla_bridge::{BridgeHandle, Command, Ensemble, Host, Identity, Status};
 use ottla_client::Transport;
 use ottla_config::{Settings, ZooKeeperSettings};
 use ottla_metadata::MetadataImage;
-use ottla_wire::base::BrokerId;
+use ottla_wire::base::{BrokerId, host_and_port};
 use uuid::Uuid;
 
 use crate::controller::{BrokerRequest, ControllerHandle};
@@ -38,7 +38,7 @@ pub(crate) fn start(
         cluster_id: node.cluster_id.to_string(),
         controller_listener: listener.map(|it| it.name.clone()).unwrap_or_default(),
         controller_address: listener
-            .map(|it| layout::address(&it.advertised_host, it.advertised_port)),
+            .map(|it| host_and_port(&it.advertised_host, it.advertised_port)),
         started_ms,
     };
     let host = Arc::new(BridgeHost {

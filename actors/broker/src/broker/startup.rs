@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use futures_util::StreamExt;
-use ottla_bridge::{Newcomer, layout};
+use ottla_bridge::Newcomer;
 use ottla_config::{SettingError, Settings, ZooKeeperSettings};
 use ottla_log::storage::{Disk, StorageError, base64_uuid};
 use ottla_runtime::{SideThread, log_panics};
-use ottla_wire::base::BrokerId;
+use ottla_wire::base::{BrokerId, host_and_port};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -145,7 +145,7 @@ impl Startup {
         }
         let known = scan.dirs.iter().find_map(|dir| Some(dir.meta.as_ref()?.cluster_id.clone()));
         let known = known.or_else(|| self.settings.ottla_cluster_id.clone());
-        let address = |it: &Arc<Listener>| layout::address(&it.advertised_host, it.advertised_port);
+        let address = |it: &Arc<Listener>| host_and_port(&it.advertised_host, it.advertised_port);
         let address = clients.listeners.first().map(address).unwrap_or_default();
         let newcomer = Newcomer {
             name: format!("broker {node_id} at {address}"),
