@@ -50,6 +50,43 @@ pub(super) fn take_string(bytes: &mut Bytes) -> Option<String> {
     String::from_utf8(take_bytes(bytes)?.into()).ok()
 }
 
+pub(super) fn take_list<T>(body: &mut Bytes, take: fn(&mut Bytes) -> Option<T>) -> Option<Vec<T>> {
+    (0..body.try_get_i32().ok()?).map(|_| take(body)).collect()
+}
+
+/// A znode's counters and timestamps, under ZooKeeper's names.
+#[derive(Clone, Copy, Debug)]
+#[expect(missing_docs, reason = "ZooKeeper's documentation defines the fields")]
+pub struct Stat {
+    pub czxid: i64,
+    pub mzxid: i64,
+    pub ctime: i64,
+    pub mtime: i64,
+    pub version: i32,
+    pub cversion: i32,
+    pub aversion: i32,
+    pub ephemeral_owner: i64,
+    pub data_length: i32,
+    pub num_children: i32,
+    pub pzxid: i64,
+}
+
+pub(super) fn take_stat(body: &mut Bytes) -> Option<Stat> {
+    Some(Stat {
+        czxid: body.try_get_i64().ok()?,
+        mzxid: body.try_get_i64().ok()?,
+        ctime: body.try_get_i64().ok()?,
+        mtime: body.try_get_i64().ok()?,
+        version: body.try_get_i32().ok()?,
+        cversion: body.try_get_i32().ok()?,
+        aversion: body.try_get_i32().ok()?,
+        ephemeral_owner: body.try_get_i64().ok()?,
+        data_length: body.try_get_i32().ok()?,
+        num_children: body.try_get_i32().ok()?,
+        pzxid: body.try_get_i64().ok()?,
+    })
+}
+
 fn framed(body: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(body.len() + 4);
     put_bytes(&mut out, body);
@@ -176,14 +213,11 @@ impl Reply {
     pub(super) fn value(mut self, read: &Read, session: i64) -> Option<Value> {
         let body = &mut self.body;
         if let Read::Children(_) = read {
-            let names = (0..body.try_get_i32().ok()?).map(|_| take_string(body));
-            return names.collect::<Option<_>>().map(Value::Children);
+            return take_list(body, take_string).map(Value::Children);
         }
         let data = take_bytes(body)?.into();
-        let [czxid, mzxid, ctime, _mtime] = [(); 4].map(|()| body.try_get_i64().ok());
-        let [version, _cversion, _aversion] = [(); 3].map(|()| body.try_get_i32().ok());
-        let is_own = body.try_get_i64().ok()? == session;
-        let (version, czxid, mzxid, ctime) = (version?, czxid?, mzxid?, ctime?);
+        let Stat { version, czxid, mzxid, ctime, ephemeral_owner, .. } = take_stat(body)?;
+        let is_own = ephemeral_owner == session;
         Some(Value::Data(Znode { data, version, czxid, mzxid, ctime, is_own }))
     }
 

@@ -12,11 +12,12 @@ mod single;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use codec::Stat;
 use ottla_client::Transport;
 use ottla_runtime::{random, timeout};
 use parking_lot::Mutex;
 pub use session::Session;
-pub use single::{Acl, CreateMode, RequestError, Stat};
+pub use single::{Acl, CreateMode, RequestError};
 
 use self::codec::Credentials;
 use crate::znode::ZkError;

@@ -5,7 +5,9 @@ use std::fmt;
 use bytes::{Buf, BufMut, Bytes};
 
 use super::Session;
-use super::codec::{self, AUTH, Request, put_bytes, put_path, take_bytes, take_string};
+use super::codec::{
+    self, AUTH, Request, Stat, put_bytes, put_path, take_bytes, take_list, take_stat, take_string,
+};
 use super::session::malformed;
 use crate::znode::ZkError;
 
@@ -15,23 +17,6 @@ const SET_ACL: i32 = 7;
 const SYNC: i32 = 9;
 const GET_CHILDREN2: i32 = 12;
 const CREATE_CONTAINER: i32 = 19;
-
-/// A znode's counters and timestamps, under ZooKeeper's names.
-#[derive(Clone, Copy, Debug)]
-#[expect(missing_docs, reason = "ZooKeeper's documentation defines the fields")]
-pub struct Stat {
-    pub czxid: i64,
-    pub mzxid: i64,
-    pub ctime: i64,
-    pub mtime: i64,
-    pub version: i32,
-    pub cversion: i32,
-    pub aversion: i32,
-    pub ephemeral_owner: i64,
-    pub data_length: i32,
-    pub num_children: i32,
-    pub pzxid: i64,
-}
 
 /// One entry of an ACL.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -229,27 +214,7 @@ fn put_acls(out: &mut Vec<u8>, acls: &[Acl]) {
     }
 }
 
-fn take_list<T>(body: &mut Bytes, take: fn(&mut Bytes) -> Option<T>) -> Option<Vec<T>> {
-    (0..body.try_get_i32().ok()?).map(|_| take(body)).collect()
-}
-
 fn take_acl(body: &mut Bytes) -> Option<Acl> {
     let permissions = body.try_get_i32().ok()?;
     Some(Acl { permissions, scheme: take_string(body)?, id: take_string(body)? })
-}
-
-fn take_stat(body: &mut Bytes) -> Option<Stat> {
-    Some(Stat {
-        czxid: body.try_get_i64().ok()?,
-        mzxid: body.try_get_i64().ok()?,
-        ctime: body.try_get_i64().ok()?,
-        mtime: body.try_get_i64().ok()?,
-        version: body.try_get_i32().ok()?,
-        cversion: body.try_get_i32().ok()?,
-        aversion: body.try_get_i32().ok()?,
-        ephemeral_owner: body.try_get_i64().ok()?,
-        data_length: body.try_get_i32().ok()?,
-        num_children: body.try_get_i32().ok()?,
-        pzxid: body.try_get_i64().ok()?,
-    })
 }
