@@ -4,14 +4,11 @@ use bytes::{Bytes, BytesMut};
 use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::{
     BatchBuilder, BatchHeader, BatchIter, EXPECTED_OFFSET_HEADER, Header, RecordIter, Records,
-    batch_crc, verify_crc,
+    TRANSACTIONAL, batch_crc, verify_crc,
 };
 
 use super::append_queue::Sequence;
 use crate::engine::read::MAX_DECOMPRESSED_BYTES;
-
-/// The attribute of a batch that belongs to a transaction.
-const TRANSACTIONAL: i16 = 0x10;
 
 /// Encodes a batch, with its sequence if it has one.
 pub(super) fn with_sequence(records: &Records, sequence: Option<Sequence>) -> Bytes {

@@ -8,14 +8,12 @@ use std::sync::Arc;
 use crc_fast::{CrcAlgorithm, Digest};
 use ottla_wire::base::Offset;
 use ottla_wire::record::{
-    Batch, BatchHeader, RecordError, RecordView, RecordViews, UnpackedBatch, ValidationRules,
-    legacy, verify_crc,
+    Batch, BatchHeader, CRC_START, RecordError, RecordView, RecordViews, UnpackedBatch,
+    ValidationRules, legacy, verify_crc,
 };
 
 use crate::storage::{DiskFile, Problem, SegmentInfo, SegmentSnapshot, StorageError};
 
-/// The position in a batch from which its checksum applies.
-const CRC_START: usize = 21;
 /// The buffer grows beyond this size only for a batch whose checksum has confirmed its length.
 const MAX_UNVERIFIED_BYTES: usize = 8 << 20;
 /// A chunk ends early once its batches have decompressed to this many bytes.

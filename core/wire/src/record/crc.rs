@@ -3,7 +3,7 @@
 use super::{BatchHeader, RecordError, legacy};
 
 /// The position at which the bytes covered by the checksum start: the attributes field.
-pub(super) const CRC_START: usize = 21;
+pub const CRC_START: usize = 21;
 
 /// The CRC-32C of `bytes`, using the CPU's carry-less multiplication where available.
 #[must_use]

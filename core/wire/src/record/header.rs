@@ -10,7 +10,7 @@ pub(super) const COMPRESSION_MASK: i16 = 0x07;
 /// Attribute bit 3: timestamps were set by the broker.
 pub(super) const LOG_APPEND_TIME: i16 = 0x08;
 /// Attribute bit 4: part of a transaction.
-pub(super) const TRANSACTIONAL: i16 = 0x10;
+pub const TRANSACTIONAL: i16 = 0x10;
 /// Attribute bit 5: control records.
 pub(super) const CONTROL: i16 = 0x20;
 /// Attribute bit 6: the base timestamp is the delete horizon (KIP-534).

@@ -4,15 +4,15 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use ottla_wire::record::{Batch, BatchHeader, ValidationRules, crc32c, legacy, verify_crc};
+use ottla_wire::record::{
+    Batch, BatchHeader, CRC_START, ValidationRules, crc32c, legacy, verify_crc,
+};
 
 use crate::storage::DiskFile;
 use crate::storage::error::Problem;
 
 /// The read size, small enough to stay in the CPU cache between reading and verifying.
 const CHUNK: usize = 256 * 1024;
-/// The position in a batch from which its checksum applies.
-const CRC_START: usize = 21;
 /// The length of a batch's prefix through the magic byte, enough to spot a possible batch start.
 pub(super) const PEEK: usize = 17;
 
