@@ -156,9 +156,11 @@ fn append_checked(
     actix_rt::spawn(async move {
         for (target, mut append) in appends {
             let spec = target.as_ref().ok().and_then(|it| node.partitions.spec(&it.partition));
-            let rules = spec.as_ref().map(|spec| Arc::clone(&spec.records.validation));
-            let set = MessageSet::of(&append.records, rules);
-            if let Some(set) = set.filter(|_| version < BATCHES_ONLY && target.is_ok()) {
+            let rules = || spec.as_ref().map(|spec| Arc::clone(&spec.records.validation));
+            if version < BATCHES_ONLY
+                && target.is_ok()
+                && let Some(set) = MessageSet::of(&append.records, rules())
+            {
                 let Some((records, _)) = convert(&node.budget, set).await else { continue };
                 append.records = records;
             } else if let Some(spec) = spec.filter(|_| needs_offload(&append)) {
