@@ -106,7 +106,8 @@ fn balance_spreads_each_topic_and_restores_its_leaders() {
     assert_says(&first, "topics --create --topic idle --partitions 8", "Created");
     cluster.join(&options, false);
     let balance = "cluster balance --sample 0 --execute";
-    assert_says(&first, balance, "Elected the preferred leader");
+    // Whether the plan also needs an election depends on the random first placement.
+    assert_says(&first, balance, "15 replicas");
     let is_even = |topic, name, each| (counts(&first, topic, name) == [each; 4]).then_some(());
     wait_for("even replicas", LIMIT, || is_even(TOPIC, "Replicas:", 9));
     wait_for("even leaders", LIMIT, || is_even(TOPIC, "Leader:", 3));
