@@ -163,6 +163,21 @@ pub fn old_java(release: &str, class: &str) -> Result<Command, Missing> {
     Ok(command)
 }
 
+/// Fetches the jars of a Kafka release that runs with ZooKeeper, and returns their directory.
+pub(crate) fn old_kafka_jars(kafka: &str, scala: &str) -> Result<PathBuf, Missing> {
+    require("java", "-version", "openjdk-17-jdk-headless")?;
+    require("mvn", "-version", "maven")?;
+    let pom = sources().join("old-kafka/pom.xml");
+    let dir = kit(&format!("kafka-{kafka}"), &[&pom], |dir| {
+        fs::copy(&pom, dir.join("pom.xml")).map_err(|e| io("copy the pom", &e))?;
+        let mut mvn = Command::new("mvn");
+        mvn.args(["-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=libs"]);
+        mvn.arg(format!("-Dkafka.version={kafka}")).arg(format!("-Dscala.version={scala}"));
+        run(mvn.current_dir(dir))
+    })?;
+    Ok(dir.join("libs"))
+}
+
 /// A command that runs a Python program of `integration/clients/old`. These have an environment of
 /// their own, because PyKafka needs an old kazoo.
 pub fn old_python(file: &str) -> Result<Command, Missing> {
@@ -211,7 +226,7 @@ pub fn or_skip<T>(kit: Result<T, Missing>) -> Option<T> {
     }
 }
 
-fn sources() -> PathBuf {
+pub(crate) fn sources() -> PathBuf {
     workspace_dir().join("integration/clients")
 }
 
