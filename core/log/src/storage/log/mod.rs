@@ -112,7 +112,7 @@ pub struct Log {
     log_start: Offset,
     next_offset: Offset,
     /// If the log's newest records were lost and the log end offset was moved past their offsets,
-    /// the offset at which the surviving records end.
+    /// the offset at which the surviving records end. Any append or truncation clears it.
     lost_from: Option<Offset>,
     /// The time of the last append since the log was opened.
     appended_ms: Option<u64>,
@@ -196,7 +196,7 @@ impl Log {
     /// nothing has been appended since.
     #[must_use]
     pub fn lost_tail_start(&self) -> Option<Offset> {
-        self.lost_from.filter(|from| *from < self.next_offset && self.active.size() == 0)
+        self.lost_from.filter(|from| *from < self.next_offset)
     }
 
     /// The partition that this log belongs to.

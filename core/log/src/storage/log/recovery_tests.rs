@@ -293,6 +293,34 @@ fn a_lost_end_is_known_until_something_is_written_behind_it() {
     assert_lost_end_is_known(true);
 }
 
+#[test]
+fn a_lost_end_is_forgotten_although_the_active_segment_is_empty_again() {
+    let changes: [fn(&mut Log); 2] = [
+        |log| {
+            append(log, 5000);
+            log.roll(Tick::at(1)).unwrap();
+        },
+        |log| {
+            log.truncate_fully(
+                Tick::at(1),
+                Offset(300),
+                crate::storage::TruncationReason::OutOfRange,
+            )
+            .unwrap()
+        },
+    ];
+    for change in changes {
+        let (fixture, log) = Fixture::new();
+        let last = log.base_offsets().last().unwrap();
+        drop(log);
+        RealDisk.remove_file(&fixture.segment(last, names::LOG)).unwrap();
+        let (mut log, _) = fixture.open_as(LogState { end: Offset(200), ..LogState::default() });
+        assert_eq!(log.lost_tail_start(), Some(last));
+        change(&mut log);
+        assert_eq!(log.lost_tail_start(), None);
+    }
+}
+
 fn assert_lost_end_is_known(compact: bool) {
     let (mut fixture, log) = Fixture::new();
     Arc::make_mut(&mut fixture.config).compact = compact;

@@ -203,6 +203,7 @@ impl Log {
 
     fn ended_at(&mut self, end: Offset) {
         self.next_offset = end;
+        self.lost_from = None;
         self.log_start = self.log_start.min(end);
         self.flush.truncated(end);
         self.check_offsets();
