@@ -87,7 +87,8 @@ pub(crate) struct ReplicaManager {
     accepts_delta: bool,
     /// Whether changes may have been missed, so that obsolete logs and offsets may remain.
     must_reconcile: bool,
-    /// Whether a leadership was withheld because this process had not registered.
+    /// Whether a leadership or a directory assignment may have been withheld because this process
+    /// had not registered.
     has_withheld: bool,
     reporter: LogReporter,
     assignments: Assignments,
@@ -126,7 +127,8 @@ impl ReplicaManager {
         self.reconfigure(&image, delta.as_ref());
         let mut plan = self.plan(&image, delta.as_ref());
         if !is_registered {
-            self.has_withheld |= plan.withhold_leadership(self.handles.broker_id);
+            self.has_withheld |= plan.has_replicated();
+            plan.withhold_leadership(self.handles.broker_id);
             // If the metadata was restored from a backup, the logs are newer than this image.
             plan.close.append(&mut plan.delete);
         }
@@ -141,7 +143,7 @@ impl ReplicaManager {
         let updates = self.assignments.apply(&self.handles, &image, &plan);
         let handles = Arc::clone(&self.handles);
         let applied = async move {
-            let directories = execute(&handles, plan, updates).await;
+            let directories = execute(&handles, plan, updates, is_registered).await;
             if reconciles {
                 reconcile_logs(&handles, &image).await;
                 handles.groups.reconcile_offsets(&handles.coordinator_host());
@@ -217,12 +219,17 @@ impl Handler<FetcherStarted> for ReplicaManager {
     }
 }
 
-/// Stops partitions, then starts and updates the others. Returns the log directories of the new
-/// replicas that the metadata does not place there yet.
+/// Stops partitions, then starts and updates the others. Returns the log directories of the
+/// replicas that the metadata does not place there.
+///
+/// A process that has not registered may be a duplicate of a running broker. So it does not claim
+/// a replicated partition for a log that it has only just created, and a registered process
+/// corrects whatever another one has recorded.
 async fn execute(
     handles: &ReplicaHandles,
     plan: Plan,
     updates: Updates,
+    is_registered: bool,
 ) -> Vec<DirectoryAssignment> {
     let partitions = &handles.partitions;
     let deleting = plan.delete.iter().map(|partition| partitions.stop(partition, true));
@@ -230,29 +237,33 @@ async fn execute(
     join_all(deleting.chain(closing)).await;
     let mut placement =
         Placement::new(&handles.storage, partitions.relocations(), &handles.lost_dirs);
-    let mut starting = Vec::new();
+    let (mut starting, mut chosen) = (Vec::new(), Vec::new());
     for Hosted { spec, directory } in plan.host {
-        if partitions.spec(&spec.partition).is_some() {
+        let (partition, topic_id) = (spec.partition.clone(), spec.topic_id);
+        let index = partition.partition;
+        let assignment = |actual: Uuid| {
+            let assignment = DirectoryAssignment { topic_id, partition: index, directory: actual };
+            Some(assignment).filter(|_| actual != directory)
+        };
+        if let Some(dir) = partitions.dir(&partition) {
+            let has_log = || matches!(dir.log_dir().has_partition_dir(&partition), Ok(true));
+            chosen.extend(assignment(dir.id()).filter(|_| is_registered && has_log()));
             partitions.update(spec);
             continue;
         }
-        let partition = spec.partition.clone();
         let Some(dir) = placement.choose(&partition, directory) else {
             tracing::error!(%partition, "cannot start the replica: its log directory is offline");
             continue;
         };
-        let choice = DirectoryAssignment {
-            topic_id: spec.topic_id,
-            partition: partition.partition,
-            directory: dir.id(),
-        };
-        let choice = Some(choice).filter(|_| dir.id() != directory);
+        let may_claim = is_registered
+            || spec.leadership.replicas.len() == 1
+            || handles.storage.dir_at_startup(&partition).is_some();
+        let choice = assignment(dir.id()).filter(|_| may_claim);
         let opened = partitions.start(spec, &dir);
         starting.push(async move { (partition, choice, opened.await) });
     }
     // The partitions must know their new leaders first, or they would reject their fetchers.
     updates.send(handles);
-    let mut chosen = Vec::new();
     for (partition, choice, opened) in join_all(starting).await {
         match opened {
             Ok(_) => chosen.extend(choice),

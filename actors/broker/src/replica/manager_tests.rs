@@ -12,16 +12,18 @@ use ottla_config::Settings;
 use ottla_log::storage::crash::{CrashDisk, Fault, Survival};
 use ottla_log::storage::{Disk, RealDisk};
 use ottla_metadata::{
-    MetadataRecord, PartitionRecord, ResourceAlteration, TopicRecord, read_incremental,
+    DirectoryAssignment, MetadataRecord, PartitionRecord, ResourceAlteration, TopicRecord,
+    read_incremental,
 };
 use ottla_runtime::{Child, LastResort, ReplyPort, tell};
 use ottla_wire::base::{LeaderEpoch, TopicPartition};
 use tempfile::TempDir;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use super::ReplicaManager;
 use crate::broker::{Broker, StartError};
-use crate::controller::ApplyImage;
+use crate::controller::{ApplyImage, BrokerRequest};
 use crate::node::Node;
 
 async fn start(dirs: &str) -> Broker {
@@ -117,6 +119,25 @@ async fn replicas_spread_over_directories_and_are_found_there_again() {
     let broker = start(&dirs).await;
     assert_eq!((dirs_of(a.path(), "t"), dirs_of(b.path(), "t")), (in_a, in_b));
     assert_eq!(broker.node().partitions.len(), 10);
+    broker.stop().await;
+}
+
+#[actix::test]
+async fn a_directory_that_another_process_has_recorded_is_corrected() {
+    let dir = TempDir::new().unwrap();
+    let broker = start(dir.path().to_str().unwrap()).await;
+    let node = Arc::clone(broker.node());
+    create(&node, "t", 1).await;
+    let topic_id = node.image.load().topic("t").unwrap().id;
+    let foreign = DirectoryAssignment { topic_id, partition: 0, directory: Uuid::from_u128(777) };
+    node.controller.request(BrokerRequest::AssignDirectories(vec![foreign])).await;
+    let recorded = || node.image.load().partition("t", 0).unwrap().directory_of(node.broker_id);
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while node.storage.dir(recorded()).is_none() {
+        assert!(Instant::now() < deadline, "the foreign directory stays in the metadata");
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
+    drop(node);
     broker.stop().await;
 }
 

@@ -26,17 +26,19 @@ pub(super) struct Plan {
 }
 
 impl Plan {
-    /// Treats the replicated partitions that `broker` leads as leaderless; returns whether there
-    /// are any. Until a process has registered, the leaderships are those of its predecessor, whose
-    /// records it may lack.
-    pub(super) fn withhold_leadership(&mut self, broker: BrokerId) -> bool {
-        let mut has_withheld = false;
+    /// Treats the replicated partitions that `broker` leads as leaderless. Until a process has
+    /// registered, the leaderships are those of its predecessor, whose records it may lack.
+    pub(super) fn withhold_leadership(&mut self, broker: BrokerId) {
         for leadership in self.host.iter_mut().map(|hosted| &mut hosted.spec.leadership) {
             if leadership.leader == broker && leadership.replicas.len() > 1 {
-                (leadership.leader, has_withheld) = (BrokerId(-1), true);
+                leadership.leader = BrokerId(-1);
             }
         }
-        has_withheld
+    }
+
+    /// Whether any of the partitions to host has several replicas.
+    pub(super) fn has_replicated(&self) -> bool {
+        self.host.iter().any(|hosted| hosted.spec.leadership.replicas.len() > 1)
     }
 
     /// Whether any of the partitions to host has no leader.
