@@ -397,8 +397,9 @@ impl RaftConsensus {
     }
 
     /// Whether there is a leader that no longer replicates to this node: it has removed the node
-    /// from the voters, or another process has acknowledged entries under its id.
-    pub async fn is_dropped_by_leader(&self) -> bool {
+    /// from the voters, or another process has acknowledged entries under its id. If this node
+    /// `has_waited` long for a leader, any leader counts: it looks for the node at another address.
+    pub async fn is_dropped_by_leader(&self, has_waited: bool) -> bool {
         let view = &self.node.view;
         let others = self.members().voters().into_iter().filter(|id| *id != view.me);
         let calls: Vec<_> =
@@ -408,7 +409,7 @@ impl RaftConsensus {
         let is_this_node = |voter: &super::wire::ReplicaProgress| {
             voter.id == view.me && voter.log_end_offset.unsigned_abs() <= own_end
         };
-        statuses.any(|it| it.leader >= 0 && !it.voters.iter().any(is_this_node))
+        statuses.any(|it| it.leader >= 0 && (has_waited || !it.voters.iter().any(is_this_node)))
     }
 
     /// Has the leader give `node` another role.

@@ -27,6 +27,9 @@ const REDIRECT_BACKOFF: Duration = Duration::from_millis(10);
 /// How often a voter checks that it still is one, and the pause after reaching another cluster.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// After how many such checks without a leader a voter stops waiting to be contacted.
+const MAX_LEADERLESS_CHECKS: u32 = 3;
+
 /// What the [`ObserverActor`] uses.
 pub(super) struct ObserverHandles {
     pub(super) identity: NodeIdentity,
@@ -45,6 +48,7 @@ pub(super) fn start(handles: ObserverHandles, supervisor: &Supervisor) {
         has_voted: Arc::clone(&has_voted),
         has_logged_removal: false,
         turn: 0,
+        leaderless_checks: 0,
         _exit_notice: exit_notice,
     };
     supervisor.start(Child::new("observer", CONTROL_CORE, LastResort::KeepTrying, factory));
@@ -62,6 +66,8 @@ struct ObserverActor {
     has_logged_removal: bool,
     /// Selects the next controller to try.
     turn: usize,
+    /// How many checks in a row have found this voter without a leader.
+    leaderless_checks: u32,
     _exit_notice: ExitNotice,
 }
 
@@ -96,7 +102,11 @@ impl ObserverActor {
         if !self.handles.must_poll(&consensus) {
             self.has_voted.store(true, Ordering::Relaxed);
             let handles = Arc::clone(&self.handles);
-            let check = async move { handles.check_dropped(&consensus).await };
+            let is_leaderless = consensus.leader().is_none();
+            self.leaderless_checks =
+                if is_leaderless { self.leaderless_checks.saturating_add(1) } else { 0 };
+            let has_waited = self.leaderless_checks > MAX_LEADERLESS_CHECKS;
+            let check = async move { handles.check_dropped(&consensus, has_waited).await };
             ctx.spawn(check.into_actor(self).map(|(), _, ctx| {
                 Self::poll_later(ctx, IDLE_INTERVAL, Next::Elsewhere(None));
             }));
@@ -163,8 +173,8 @@ impl ObserverHandles {
     }
 
     /// Finds out whether a voter hears no leader because it was removed or replaced meanwhile.
-    async fn check_dropped(&self, consensus: &RaftConsensus) {
-        if consensus.leader().is_none() && consensus.is_dropped_by_leader().await {
+    async fn check_dropped(&self, consensus: &RaftConsensus, has_waited: bool) {
+        if consensus.leader().is_none() && consensus.is_dropped_by_leader(has_waited).await {
             self.dropped_ms.store(monotonic_ms(), Ordering::Relaxed);
         }
     }
