@@ -67,11 +67,13 @@ pub enum Bug {
     AbortedRecordWinsKeyMap,
     /// The cleaner removes a tombstone before its delete horizon.
     TombstoneDroppedEarly,
+    /// A new bridge does not know which request from ZooKeeper its predecessor has executed.
+    BridgeRepeatsCommand,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 30] = [
+    pub const ALL: [Self; 31] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -102,6 +104,7 @@ impl Bug {
         Self::MarkerCountedAtAppend,
         Self::AbortedRecordWinsKeyMap,
         Self::TombstoneDroppedEarly,
+        Self::BridgeRepeatsCommand,
     ];
 
     /// Whether this bug is enabled on the current thread.
