@@ -9,14 +9,12 @@ use ottla_cluster::lifecycle::{Output, State};
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{
     Child, ExitNotice, FatalError, LastResort, Supervisor, monotonic_ms, run_interval, run_later,
-    tell,
 };
 use ottla_wire::base::BrokerId;
 
-use super::leader::replicated;
 use crate::controller::CONTROL_CORE;
 use crate::controller::cluster::Cluster;
-use crate::partition::{LeaseExpired, Partitions};
+use crate::partition::Partitions;
 
 /// How often the lease is renewed and checked.
 const TICK: Duration = Duration::from_millis(25);
@@ -83,13 +81,10 @@ impl LifecycleActor {
     }
 
     fn execute(&self, out: Vec<Output>) {
-        let set_lease_expired = |is_expired| {
-            replicated(&self.handles.partitions).for_each(|it| tell(&it, LeaseExpired(is_expired)));
-        };
         for output in out {
             match output {
-                Output::LeaseExpired => set_lease_expired(true),
-                Output::LeaseRenewed => set_lease_expired(false),
+                Output::LeaseExpired => self.handles.partitions.set_lease_expired(true),
+                Output::LeaseRenewed => self.handles.partitions.set_lease_expired(false),
                 Output::QuorumLost => tracing::warn!(
                     "controller quorum lost: a majority of voters is unreachable; until it is \
                      restored, this broker rejects writes to replicated partitions and consumer \

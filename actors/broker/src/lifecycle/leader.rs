@@ -51,9 +51,7 @@ pub(super) fn start(handles: LeaderHandles, supervisor: &Supervisor) {
 }
 
 /// The local partitions that have replicas on other brokers.
-pub(super) fn replicated(
-    partitions: &Partitions,
-) -> impl Iterator<Item = Arc<Addr<PartitionActor>>> {
+fn replicated(partitions: &Partitions) -> impl Iterator<Item = Arc<Addr<PartitionActor>>> {
     partitions.list().into_iter().filter_map(|partition| {
         let spec = partitions.spec(&partition)?;
         let route = partitions.route(&partition)?;

@@ -81,7 +81,7 @@ pub(crate) struct FollowerAbsent(pub(crate) BrokerId);
 /// (true), so another broker may be the leader, or it was renewed (false).
 #[derive(Message)]
 #[rtype(result = "()")]
-pub(crate) struct LeaseExpired(pub(crate) bool);
+pub(super) struct LeaseExpired(pub(super) bool);
 
 /// Sent by a replica fetcher to the partition actor: apply a command, such as an append or a
 /// truncation, to this follower's log. Replies when it is done and, if the topic's flush settings

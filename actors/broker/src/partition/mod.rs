@@ -37,7 +37,7 @@ use actix::{Actor, ActorContext, Addr, AsyncContext, Context};
 pub(crate) use follower_sessions::OpenSession;
 pub(crate) use following::{
     FindReadReplicas, FollowerAbsent, FollowerRead, FollowerWatch, IsrProposalCompleted,
-    IsrProposals, LeaseExpired, PendingIsrChange, Replicate, ShrinkIsr,
+    IsrProposals, PendingIsrChange, Replicate, ShrinkIsr,
 };
 use messages::{Append, OpenReply, Stop};
 use ottla_log::partition::{

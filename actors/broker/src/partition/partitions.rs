@@ -13,6 +13,7 @@ use ottla_runtime::{
 };
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, SeededState, TopicName, TopicPartition};
 
+use super::following::LeaseExpired;
 use super::messages::{
     Append, DeleteRecords, DescribeProducers, EpochEnd, ListBoundaries, ListOffset, OpenReply,
     Read, SpecChanged, Stop, Unwatch, Watch, WhenOpen,
@@ -242,6 +243,19 @@ impl Partitions {
         cell.spec.store(Arc::new(spec));
         if let Some(route) = self.routes.get(&partition) {
             tell(&route.addr, SpecChanged);
+        }
+    }
+
+    /// Tells the partitions that the metadata lease has expired or was renewed. One without other
+    /// replicas needs no lease, but it may have had some when the lease expired.
+    pub(crate) fn set_lease_expired(&self, is_expired: bool) {
+        for partition in self.list() {
+            let is_replicated = |spec: Arc<PartitionSpec>| spec.leadership.replicas.len() > 1;
+            if (!is_expired || self.spec(&partition).is_some_and(is_replicated))
+                && let Some(route) = self.route(&partition)
+            {
+                tell(&route.addr, LeaseExpired(is_expired));
+            }
         }
     }
 

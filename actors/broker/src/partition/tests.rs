@@ -471,3 +471,19 @@ fn old_segments_go_and_readers_hear_of_it() {
         assert!(rig.close().await);
     });
 }
+
+#[actix::test]
+async fn a_renewed_lease_reaches_a_partition_that_has_lost_its_other_replicas() {
+    let dir = tempfile::TempDir::new().unwrap();
+    let (rig, alone) = (Rig::real(dir.path()), spec("t", 0));
+    let (partition, mut replicated) = (alone.partition.clone(), alone.clone());
+    replicated.leadership.replicas.push(BrokerId(2));
+    replicated.leadership.isr.clone_from(&replicated.leadership.replicas);
+    rig.open(replicated).await;
+    rig.partitions.set_lease_expired(true);
+    assert!(rig.append(&partition, 1, batch(1)).await.is_err());
+    rig.partitions.update(alone);
+    rig.partitions.set_lease_expired(false);
+    assert!(rig.append(&partition, -1, batch(1)).await.is_ok());
+    rig.close().await;
+}
