@@ -569,6 +569,10 @@ impl<A, W> PartitionMachine<A, W> {
         // reader's log has diverged. It is not rejected here, because the log checks for divergence
         // first.
         let is_past_end = from > self.bounds.log_end && request.last_fetched_epoch.0 < 0;
+        if is_past_end && self.lease_expired {
+            // A newer leader may have the offset, and out of range would reset the consumer.
+            return Err(PartitionError::LEADER_UNKNOWN);
+        }
         if from < self.bounds.log_start || is_past_end {
             let log_start = self.bounds.log_start;
             return Err(PartitionError::OffsetOutOfRange { requested: from, log_start });

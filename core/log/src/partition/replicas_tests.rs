@@ -244,6 +244,20 @@ fn who_may_have_lost_the_lead_takes_nothing_until_it_knows() {
 }
 
 #[test]
+fn a_leader_without_its_lease_does_not_call_a_later_offset_out_of_range() {
+    let mut machine = opened(leadership(1, 3, &IDS), 2);
+    let read = |machine: &Machine, offset| {
+        machine.plan_read(&ReadRequest::at(Offset(offset), Isolation::ReadUncommitted)).err()
+    };
+    assert!(matches!(read(&machine, 11), Some(PartitionError::OffsetOutOfRange { .. })));
+    machine.set_lease_expired(true, &mut Vec::new());
+    assert_eq!(
+        (read(&machine, 10), read(&machine, 11)),
+        (None, Some(PartitionError::LEADER_UNKNOWN))
+    );
+}
+
+#[test]
 fn the_only_isr_member_outlives_its_lease_only_if_no_other_replica_may_lead() {
     let admits = |min_insync_replicas, unclean_election, is_expanding: bool| {
         let mut machine = opened(leadership(1, 3, &IDS[..1]), min_insync_replicas);
