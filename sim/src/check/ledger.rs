@@ -14,7 +14,7 @@ use ottla_wire::base::TopicPartition;
 
 use super::compaction::Keys;
 use super::transactions::{Outcome, TransactionId, Transactions};
-use crate::topics::{OUTPUT, is_compacted};
+use crate::topics::OUTPUT;
 use crate::trace::{elapsed_text, time_text};
 
 /// The record header that holds a write's id, which a tombstone has no other place for.
@@ -163,8 +163,6 @@ pub(crate) struct Ledger {
     partitions: BTreeMap<TopicPartition, Partition>,
     scans: Vec<Scan>,
     producers: u32,
-    /// Whether consumers of the compacted topic may have been led past a corrupt range.
-    has_corruption: bool,
     /// How long a tombstone must stay after it was sent.
     tombstone_ms: u64,
     violations: Vec<String>,
@@ -239,7 +237,7 @@ impl Ledger {
 
     /// Records that a consumer at the start of `offsets` next received the record at their end.
     pub(crate) fn skip(&mut self, partition: TopicPartition, offsets: Range<i64>, at: u64) {
-        if offsets.start != offsets.end && !(self.has_corruption && is_compacted(&partition)) {
+        if offsets.start != offsets.end {
             let gaps = &mut self.partitions.entry(partition).or_default().gaps;
             gaps.entry(Gap { from: offsets.start, to: offsets.end }).or_insert(at);
         }
@@ -256,12 +254,6 @@ impl Ledger {
     pub(crate) fn excuse(&mut self, partition: &TopicPartition, offsets: Range<i64>, at: u64) {
         let state = self.partitions.entry(partition.clone()).or_default();
         state.destroyed.push(Destroyed { offsets, at });
-    }
-
-    /// Records that a segment of the compacted topic is corrupt for a while. Only the reads after
-    /// its repair must then be complete.
-    pub(crate) fn allow_skipping_corruption(&mut self) {
-        self.has_corruption = true;
     }
 
     /// The number of acknowledged writes.

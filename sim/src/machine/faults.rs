@@ -141,13 +141,8 @@ impl Machine {
     /// Flips a bit in a closed segment, and restores it after stopping the broker. Nothing that the
     /// broker did in between may lose a record.
     async fn corrupt_segment(&mut self) -> io::Result<Result<(), String>> {
-        // A follower could pass over a corrupt range of a compacted log as if it were a gap.
-        let may_be_compacted =
-            self.env.config.runs(Workload::Compaction) && !self.env.topology.is_cluster();
+        let may_be_compacted = self.env.config.runs(Workload::Compaction);
         let topic = if may_be_compacted && random().is_multiple_of(2) { COMPACTED } else { TOPIC };
-        if topic == COMPACTED {
-            self.env.ledger.borrow_mut().allow_skipping_corruption();
-        }
         let logs = self.disk.segments(topic);
         let closed = logs.iter().flat_map(|log| log.split_last().map_or(&[][..], |(_, rest)| rest));
         let Some(file) = pick(closed) else { return Ok(Ok(())) };

@@ -47,11 +47,14 @@ impl Fixture {
     }
 
     fn append(&mut self, at: i64) {
+        self.append_at(at, self.log.log_end_offset());
+    }
+
+    fn append_at(&mut self, at: i64, base: Offset) {
         let mut builder = BatchBuilder::new();
         for record in 0..=at % 3 {
             builder.push(1_000 + at, Some(&record.to_be_bytes()), Some(&[7; 80]), &[]);
         }
-        let base = self.log.log_end_offset();
         let bytes = builder.build(base, LeaderEpoch(3), Compression::None);
         let meta = BatchMeta::from(&BatchHeader::parse(&bytes).unwrap());
         self.log.append(Tick::at(1), &bytes, &[meta]).unwrap();
@@ -405,4 +408,52 @@ proptest! {
         fixture.append(60);
         prop_assert!(fixture.consume().contains_key(&newest));
     }
+}
+
+/// Asserts that a read from `start` is refused, both before and after the scan that it causes.
+fn assert_not_skipped(it: &mut Fixture, start: Offset) {
+    let end = it.log.log_end_offset();
+    let error = it.log.read(start, 1_000, end, true).expect_err("the read skips records");
+    it.handle_read_error(&error);
+    let error = it.log.read(start, 1_000, end, true).expect_err("the read skips records");
+    assert!(
+        matches!(error, StorageError::Damaged { from, next, .. } if from <= start && start < next)
+    );
+}
+
+#[test]
+fn a_read_from_a_gap_does_not_skip_a_corrupt_batch_at_the_start_of_the_next_segment() {
+    let mut it = Fixture::new();
+    let gap = it.log.log_end_offset();
+    let base = gap.plus(5);
+    it.log.roll_at(Tick::at(1), base).unwrap();
+    it.append_at(0, base);
+    (1..30).for_each(|at| it.append(at));
+    // The magic byte.
+    it.flip(&it.file(base, names::LOG), 16, 0x40);
+    assert_not_skipped(&mut it, gap);
+}
+
+#[test]
+fn a_corrupt_last_offset_is_not_taken_for_a_gap() {
+    let mut it = Fixture::new();
+    // The third batch has the offsets 3 to 5. Its last offset delta becomes 0.
+    it.flip(
+        &it.file(Offset::ZERO, names::LOG),
+        it.batches[&0].len() + it.batches[&1].len() + 26,
+        2,
+    );
+    assert_not_skipped(&mut it, Offset(4));
+}
+
+#[test]
+fn a_corrupt_length_that_ends_at_a_later_batch_is_not_taken_for_a_gap() {
+    let mut it = Fixture::new();
+    let length = i32::try_from(it.batches[&0].len() + it.batches[&1].len() - 12).unwrap();
+    it.write(&it.file(Offset::ZERO, names::LOG), 8, &length.to_be_bytes());
+    let end = it.log.log_end_offset();
+    let error = it.log.read(Offset(1), 1_000, end, true).expect_err("the read skips a batch");
+    it.handle_read_error(&error);
+    let bytes = it.log.read(Offset(1), 1_000, end, true).unwrap().read_to_vec().unwrap();
+    assert!(bytes.starts_with(&it.batches[&1]));
 }

@@ -204,16 +204,17 @@ fn read_segment(
     segment: &mut Segment,
     range: &Range,
 ) -> Result<Option<LogSlice>, StorageError> {
-    if let Some(damage) = segment.corruption_at(range.start) {
+    // The read may have started in a gap at the end of an earlier segment.
+    if let Some(damage) = segment.corruption_at(range.start.max(segment.base_offset())) {
         return Err(StorageError::Damaged {
             path: location.path(segment.base_offset(), names::LOG),
             position: damage.position.into(),
             problem: damage.problem,
-            from: damage.from,
+            from: damage.from.min(range.start),
             next: damage.next.unwrap_or(range.next_base),
         });
     }
-    let Some(first) = segment.find(location, range.start)? else { return Ok(None) };
+    let Some(first) = segment.find_for_read(location, range.start)? else { return Ok(None) };
     if first.base_offset >= range.next_base {
         // The batch's base offset lies beyond this segment, so that field is corrupt. The checksum
         // does not cover it.

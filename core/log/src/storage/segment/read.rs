@@ -4,10 +4,19 @@ use std::sync::Arc;
 
 use ottla_wire::base::Offset;
 
+use super::reader::{Checked, Reader};
 use super::recent::Found;
+use super::walk::Stop;
 use super::{Corruption, Segment, Step, Walk};
 use crate::storage::index::{LogLocation, OffsetEntry};
 use crate::storage::{DiskFile, StorageError, names};
+
+/// The result of looking for an offset.
+struct Search {
+    found: Option<Found>,
+    /// If no batch contains the offset, the last one before it.
+    before_gap: Option<Step>,
+}
 
 impl Segment {
     /// The first batch that ends at or after `offset`; `None` if there is none in this segment.
@@ -16,15 +25,40 @@ impl Segment {
         location: LogLocation<'_>,
         offset: Offset,
     ) -> Result<Option<Found>, StorageError> {
-        if let Some(found) = self.recent.as_ref().and_then(|recent| recent.find(offset)) {
-            return Ok(Some(found));
-        }
-        if self.size == 0 {
-            return Ok(None);
+        Ok(self.search(location, offset)?.found)
+    }
+
+    /// Like [`Self::find`], for a reader that would never come back for what it skips. If `offset`
+    /// is in a gap, the batch before it is verified: a corrupt length or last offset in its header
+    /// looks the same as compaction.
+    pub(crate) fn find_for_read(
+        &mut self,
+        location: LogLocation<'_>,
+        offset: Offset,
+    ) -> Result<Option<Found>, StorageError> {
+        let Search { found, before_gap } = self.search(location, offset)?;
+        let Some(step) = before_gap else { return Ok(found) };
+        let checked = Reader::new(self.file(location)?, step.position, step.end()).next();
+        let stop = match checked {
+            Ok(Checked::Good(_) | Checked::End) => return Ok(found),
+            Ok(Checked::Bad(problem)) => Stop::Bad(step.position, problem),
+            Err(error) => Stop::Io(error),
+        };
+        Err(stop.at(location.path(self.base_offset, names::LOG)))
+    }
+
+    fn search(
+        &mut self,
+        location: LogLocation<'_>,
+        offset: Offset,
+    ) -> Result<Search, StorageError> {
+        let found = self.recent.as_ref().and_then(|recent| recent.find(offset));
+        if found.is_some() || self.size == 0 {
+            return Ok(Search { found, before_gap: None });
         }
         let start = self.offset_index.entry_before(location, self.base_offset, offset)?;
         let file = self.file(location)?;
-        let mut walk = self.walk(&*file, start, self.size);
+        let (mut walk, mut previous) = (self.walk(&*file, start, self.size), None);
         while let Some(step) = self.next_step(location, &mut walk)? {
             if step.last_offset >= offset {
                 if step.base_offset > offset || !step.is_dense {
@@ -33,10 +67,12 @@ impl Segment {
                     // too, which fails if its offsets contradict this batch's.
                     self.next_step(location, &mut walk)?;
                 }
-                return Ok(Some(step.found()));
+                let before_gap = previous.filter(|_| step.base_offset > offset && !step.is_wrapper);
+                return Ok(Search { found: Some(step.found()), before_gap });
             }
+            previous = Some(step);
         }
-        Ok(None)
+        Ok(Search { found: None, before_gap: previous })
     }
 
     /// One past the last offset of the last batch that lies wholly below `offset`.

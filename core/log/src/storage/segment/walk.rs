@@ -30,6 +30,8 @@ pub(crate) struct Step {
     pub(crate) is_dense: bool,
     /// Whether the batch has no records.
     pub(crate) is_empty: bool,
+    /// Whether it is a compressed message of format 0 or 1, whose first offset is unknown.
+    pub(crate) is_wrapper: bool,
 }
 
 impl Step {
@@ -178,5 +180,6 @@ fn parse(bytes: &[u8], position: u32) -> Result<Step, Problem> {
         max_timestamp: header.max_timestamp,
         is_dense: header.last_offset_delta.checked_add(1) == Some(header.records_count),
         is_empty: header.records_count == 0,
+        is_wrapper: header.is_wrapper(),
     })
 }
