@@ -33,7 +33,6 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
     let (groups, brokers) =
         (GroupsHandle::default(), BrokerClient::new(connector, supervisor.clone()));
     let transactions = TransactionsHandle::new(TransactionHost {
-        may_have_lost_writes: false,
         broker_id,
         dynamic: Arc::clone(&dynamic),
         image: Arc::clone(&image),

@@ -132,6 +132,10 @@ impl MetadataImage {
             MetadataRecord::ProducerIds { next_producer_id, .. } => {
                 self.next_producer_id = *next_producer_id;
             }
+            MetadataRecord::RetireProducerIds { below } => {
+                self.min_producer_id = *below;
+                self.next_producer_id = self.next_producer_id.max(*below);
+            }
             MetadataRecord::BrokerRegistrationChange(r) => {
                 self.change_broker(r)?;
                 delta.changed_brokers.insert(r.broker_id);

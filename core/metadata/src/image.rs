@@ -27,6 +27,7 @@ pub struct MetadataImage {
     pub(super) features: Arc<BTreeMap<String, i16>>,
     pub(super) quotas: Arc<BTreeMap<QuotaEntity, BTreeMap<String, f64>>>,
     pub(super) next_producer_id: ProducerId,
+    pub(super) min_producer_id: ProducerId,
     pub(super) elr: Arc<BTreeMap<PartitionKey, Vec<BrokerId>>>,
     pub(super) recoveries: Arc<BTreeMap<PartitionKey, ReplicaRecovery>>,
 }
@@ -342,6 +343,13 @@ impl MetadataImage {
     #[must_use]
     pub(crate) fn next_producer_id(&self) -> ProducerId {
         self.next_producer_id
+    }
+
+    /// The lowest id that a starting producer may get. Partitions may know later epochs of lower
+    /// ids than the transaction log does.
+    #[must_use]
+    pub fn min_producer_id(&self) -> ProducerId {
+        self.min_producer_id
     }
 }
 

@@ -30,6 +30,7 @@ mod nodes;
 mod partition_ref;
 mod pipeline;
 mod placement;
+mod producer_ids;
 mod reassignment;
 mod record;
 mod record_codec;
@@ -78,6 +79,7 @@ pub use names::{
 pub use nodes::{NodeDirectory, mark_controller_only_nodes};
 pub use pipeline::{Pipeline, PipelineOutput};
 pub use placement::RandomSource;
+pub use producer_ids::retire_ids_after_election;
 pub use reassignment::{PartitionAlteration, PartitionOperation, alter_partitions};
 pub use record::{
     BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, IsrExit,

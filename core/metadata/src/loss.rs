@@ -14,7 +14,9 @@ use super::decision::Draft;
 use super::image::MetadataImage;
 use super::leaders::remove_from_isr;
 use super::level::MetadataLevel;
+use super::names::TRANSACTION_STATE;
 use super::partition_ref::PartitionRef;
+use super::producer_ids::retire_ids;
 use super::record::{MetadataRecord, RegisterBrokerRecord};
 
 /// The condition of a replica's log when its broker starts, from best to worst.
@@ -96,6 +98,15 @@ pub fn register_with_losses(
         if let Some(record) = loss.demote(partition) {
             draft.push(record);
         }
+    }
+    // An only replica leads again without an election, whatever it has lost.
+    let is_behind = |partition: PartitionRef<'_>| {
+        *partition.topic.name == *TRANSACTION_STATE
+            && partition.replicas == [broker]
+            && losses.condition_of(partition) > LogCondition::Crashed
+    };
+    if unclean && image.partition_refs().any(is_behind) {
+        draft.records.extend(retire_ids(image));
     }
     let registered = register_broker(&draft.image, registration, unclean, min_insync_replicas);
     draft.records.into_iter().chain(registered).collect()

@@ -51,6 +51,11 @@ pub enum MetadataRecord {
         /// The first id of the next block.
         next_producer_id: ProducerId,
     },
+    /// The transaction log may have lost records (15, with a tagged field of Ottla).
+    RetireProducerIds {
+        /// The first id of the next block. No starting producer may get a lower one.
+        below: ProducerId,
+    },
     /// A broker's state changed (17).
     BrokerRegistrationChange(BrokerRegistrationChangeRecord),
     /// Nothing changed (20).

@@ -29,6 +29,10 @@ const ISR_EXITS_TAG: u32 = 10_000;
 /// extension.
 const RECOVERY_TAG: u32 = 10_001;
 
+/// The empty tagged field of a producer ids record that retires the ids allocated so far, an Ottla
+/// extension.
+const RETIRES_TAG: u32 = 10_000;
+
 /// Encodes `records` as consecutive frames.
 #[must_use]
 pub(crate) fn encode_records(records: &[MetadataRecord]) -> Vec<u8> {
@@ -107,6 +111,13 @@ fn encode(record: &MetadataRecord, w: &mut Writer) {
             w.i64(next_producer_id.0);
             w.no_tagged();
         }
+        MetadataRecord::RetireProducerIds { below } => {
+            head(w, 15, 0);
+            w.i32(-1);
+            w.i64(-1);
+            w.i64(below.0);
+            w.tagged(vec![(RETIRES_TAG, Writer::default())]);
+        }
         MetadataRecord::BrokerRegistrationChange(r) => encode_registration_change(r, w),
         MetadataRecord::NoOp => {
             head(w, 20, 0);
@@ -132,6 +143,7 @@ fn decode(api_key: u32, version: u32, r: &mut Reader<'_>) -> Result<MetadataReco
         3 => decode_partition(version, r)?,
         5 => decode_partition_change(r)?,
         14 => decode_client_quota(r)?,
+        15 => decode_producer_ids(r)?,
         17 => decode_registration_change(r)?,
         _ => {
             let record = decode_flat(api_key, r)?;
@@ -166,13 +178,21 @@ fn decode_flat(api_key: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, Codec
             }
             MetadataRecord::FeatureLevel { name, level }
         }
-        15 => MetadataRecord::ProducerIds {
-            broker_id: BrokerId(r.i32()?),
-            broker_epoch: r.i64()?,
-            next_producer_id: ProducerId(r.i64()?),
-        },
         _ => MetadataRecord::NoOp,
     })
+}
+
+fn decode_producer_ids(r: &mut Reader<'_>) -> Result<MetadataRecord, CodecError> {
+    let (broker_id, broker_epoch) = (BrokerId(r.i32()?), r.i64()?);
+    let next_producer_id = ProducerId(r.i64()?);
+    let mut record = MetadataRecord::ProducerIds { broker_id, broker_epoch, next_producer_id };
+    r.tagged(|tag, _| {
+        if tag == RETIRES_TAG {
+            record = MetadataRecord::RetireProducerIds { below: next_producer_id };
+        }
+        Ok(())
+    })?;
+    Ok(record)
 }
 
 fn brokers(w: &mut Writer, ids: &[BrokerId]) {

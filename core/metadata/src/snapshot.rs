@@ -45,6 +45,9 @@ impl MetadataImage {
                 })
             }));
         }
+        if self.min_producer_id() != ProducerId(0) {
+            out.push(MetadataRecord::RetireProducerIds { below: self.min_producer_id() });
+        }
         if self.next_producer_id() != ProducerId(0) {
             out.push(MetadataRecord::ProducerIds {
                 broker_id: BrokerId(-1),

@@ -294,7 +294,6 @@ fn make_node(
         partitions: Arc::clone(&partitions),
         groups: groups.clone(),
         brokers: brokers.clone(),
-        may_have_lost_writes: opened.dirs.iter().any(|dir| dir.may_have_lost_writes()),
     });
     Arc::new(Node {
         incarnation_id: ottla_runtime::new_id(),

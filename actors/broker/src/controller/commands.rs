@@ -11,8 +11,8 @@ use ottla_metadata::{
     ApiError, ConfigRecord, DecisionContext, MAX_PARTITIONS_PER_REQUEST, MetadataImage,
     MetadataRecord, PRODUCER_ID_BLOCK, ResourceType, allocate_producer_ids, alter_configs,
     alter_partitions, create_partitions, create_topics, delete_topics, import_metadata,
-    is_internal_topic, log_dirs_failed, register_with_losses, too_many_partitions,
-    unregister_broker, update_features,
+    is_internal_topic, log_dirs_failed, register_with_losses, retire_ids_after_election,
+    too_many_partitions, unregister_broker, update_features,
 };
 use ottla_runtime::now;
 use ottla_wire::base::{ProducerId, TopicName};
@@ -182,10 +182,11 @@ impl ControllerActor {
     /// Submits `records` to the pipeline; `waiter` learns the outcome.
     pub(super) fn submit(
         &mut self,
-        records: Vec<MetadataRecord>,
+        mut records: Vec<MetadataRecord>,
         waiter: Waiter,
         ctx: &mut Context<Self>,
     ) {
+        records.extend(retire_ids_after_election(self.pipeline.tip(), &records));
         let mut out = Vec::new();
         if let Err((error, waiter)) = self.pipeline.decided(records, waiter, &mut out) {
             tracing::error!(%error, "a decision conflicts with the metadata it was based on");

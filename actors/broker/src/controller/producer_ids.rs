@@ -17,16 +17,17 @@ struct Block {
 
 impl ProducerIds {
     /// Returns a unique producer id; requests a new block from the controller when the current one
-    /// is exhausted.
+    /// is exhausted or below `min`.
     ///
     /// # Errors
     /// The controller did not allocate a block.
     pub(crate) async fn next(
         &self,
         controller: &ControllerHandle,
+        min: ProducerId,
     ) -> Result<ProducerId, ControllerError> {
         let mut block = self.0.lock().await;
-        if block.next >= block.end {
+        if block.next >= block.end || block.next < min.0 {
             let fresh = controller.allocate_producer_ids().await?;
             *block = Block { next: fresh.first.0, end: fresh.first.0.saturating_add(fresh.count) };
         }

@@ -94,6 +94,13 @@ pub(super) async fn assess(node: &Node, previous: Arc<MetadataImage>) -> LossRep
     LossReport { logs, others, previous, running }
 }
 
+/// Judges the logs of a broker outside a cluster, which has only its directories to go by.
+pub(super) fn assess_standalone(node: &Node) -> LossReport {
+    let dirs = node.storage.dirs().iter();
+    let worst = dirs.map(|dir| DirEvidence::of(dir.log_dir()).condition(false)).max();
+    LossReport::uniform(worst.unwrap_or_default())
+}
+
 /// The nodes that the active controller has just heard from.
 async fn running_nodes(node: &Node) -> Vec<BrokerId> {
     let Some(cluster) = node.controller.cluster() else { return Vec::new() };

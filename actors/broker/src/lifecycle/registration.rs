@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_config::SecurityProtocol;
-use ottla_metadata::{BrokerEndpoint, LogCondition, LossReport, RegisterBrokerRecord};
+use ottla_metadata::{BrokerEndpoint, RegisterBrokerRecord};
 use ottla_runtime::blocking;
 use uuid::Uuid;
 
@@ -15,9 +15,7 @@ use crate::node::Node;
 pub(super) async fn register(node: &Node) -> Result<(), ControllerError> {
     let previous = node.previous_image.swap(None).unwrap_or_default();
     if node.controller.cluster().is_none() {
-        let was_clean = node.storage.dirs().iter().all(|dir| dir.log_dir().was_clean());
-        let condition = if was_clean { LogCondition::Intact } else { LogCondition::Crashed };
-        let losses = LossReport::uniform(condition);
+        let losses = loss::assess_standalone(node);
         return node.controller.register_broker(registration(node), losses).await;
     }
     // The logs are judged against all committed metadata, which this also opens.

@@ -147,7 +147,8 @@ impl TransactionsHandle {
     /// Returns a producer id that has never been used.
     pub(crate) async fn new_producer_id(&self) -> Result<ProducerId, ResponseError> {
         let Shared { producer_ids, host, .. } = &*self.0;
-        producer_ids.next(&host.controller).await.map_err(|error| match error.code() {
+        let min = host.image.load().min_producer_id();
+        producer_ids.next(&host.controller, min).await.map_err(|error| match error.code() {
             // Kafka's clients retry on this error.
             code if code.is_retriable() => ResponseError::CoordinatorNotAvailable,
             code => code,

@@ -53,8 +53,6 @@ pub(crate) struct TransactionHost {
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) groups: GroupsHandle,
     pub(crate) brokers: BrokerClient,
-    /// Whether writes of this broker's previous process may be missing from its logs.
-    pub(crate) may_have_lost_writes: bool,
 }
 
 impl TransactionHost {

@@ -29,7 +29,6 @@ pub(super) struct TransactionService {
     pub(super) backlog: Arc<Backlog>,
     pub(super) sender: SenderAddr,
     dynamic: Arc<ArcSwap<Settings>>,
-    may_have_lost_writes: bool,
 }
 
 impl TransactionService {
@@ -39,7 +38,6 @@ impl TransactionService {
             backlog: Arc::default(),
             sender: Arc::default(),
             dynamic: Arc::clone(&host.dynamic),
-            may_have_lost_writes: host.may_have_lost_writes,
         }
     }
 
@@ -81,7 +79,7 @@ impl Service for TransactionService {
             ),
             id_memory_bytes: memory.unwrap_or(usize::MAX) / partitions,
             max_batch_bytes: self.max_batch_bytes(&image),
-            may_have_lost_records: self.may_have_lost_writes,
+            min_producer_id: image.min_producer_id(),
         };
         TransactionCoordinator::new(settings, Arc::clone(&self.stats))
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::{Offset, Tick, TimerId, TimerWheel};
+use ottla_wire::base::{ProducerId, Tick, TimerId, TimerWheel};
 
 use super::parking::Parked;
 use super::stats::{TransactionStats, adjust};
@@ -42,8 +42,8 @@ pub struct TransactionSettings {
     pub id_memory_bytes: usize,
     /// The topic's `max.message.bytes`, which limits the partitions of a transaction.
     pub max_batch_bytes: usize,
-    /// Whether the log may have lost its last records, because this broker lost power.
-    pub may_have_lost_records: bool,
+    /// Producer ids below this one are retired, because the log may have lost their last epochs.
+    pub min_producer_id: ProducerId,
 }
 
 /// One transactional id.
@@ -54,8 +54,6 @@ pub(super) struct Entry {
     sequence: Sequence,
     /// The monotonic time of that record; `None` if it was loaded.
     pub(super) written_at: Option<u64>,
-    /// Whether partitions may know later epochs and transactions of the producer id than the log.
-    pub(super) may_be_behind: bool,
     /// The newest connection on which a transaction was ended; 0 if none.
     pub(super) end_connection: u64,
 }
@@ -202,7 +200,7 @@ impl Coordinator for TransactionCoordinator {
         TransactionRecord::decode(key, value.map(|value| &**value))
     }
 
-    fn replay(&mut self, origin: Origin, record: TransactionRecord) {
+    fn replay(&mut self, _: Origin, record: TransactionRecord) {
         let TransactionRecord { transactional_id: id, transaction } = record;
         let (ids, open) = (self.entries.len(), self.open.len());
         if transaction.as_ref().is_some_and(|it| it.state.is_open()) {
@@ -225,12 +223,10 @@ impl Coordinator for TransactionCoordinator {
                 self.id_bytes -= bytes;
             }
             (btree_map::Entry::Vacant(free), Some(transaction)) => {
-                let is_loaded = origin.offset != Offset::NONE;
                 free.insert(Entry {
                     transaction,
                     sequence: Sequence::default(),
                     written_at: None,
-                    may_be_behind: is_loaded && self.settings.may_have_lost_records,
                     end_connection: 0,
                 });
                 self.id_bytes += bytes;

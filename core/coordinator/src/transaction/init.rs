@@ -61,16 +61,17 @@ impl TransactionCoordinator {
         // Partitions that are ahead of the log would fence the next epochs, take their batches for
         // duplicates, or add them to a transaction that is still open there. The epoch goes on
         // under the new id, because Flink takes epoch 0 for the end of the ids that it has used.
-        let replaces_id =
-            init.current.is_none() && self.entries.get(id).is_some_and(|it| it.may_be_behind);
+        let retired = known
+            .map(|it| it.producer.id)
+            .filter(|id| init.current.is_none() && *id < self.settings.min_producer_id);
         let epoch = producer.map_or(0, |it| it.epoch.0);
         let fresh = fresh_id.map(|id| Producer::new(id.0, epoch));
-        let Some(producer) = producer.filter(|_| !replaces_id).or(fresh) else {
+        let Some(producer) = producer.filter(|_| retired.is_none()).or(fresh) else {
             return Ok(Step::Respond(Response::NeedsProducerId));
         };
         let transaction = Transaction {
             producer,
-            previous_id,
+            previous_id: retired.unwrap_or(previous_id),
             next_id: ProducerId::NONE,
             is_renewed: init.current.is_some() && known.is_some(),
             timeout_ms: init.timeout_ms,
@@ -80,7 +81,7 @@ impl TransactionCoordinator {
             updated_ms: now.wall_ms,
             started_ms: -1,
         };
-        self.store(now, id, transaction, out)?.may_be_behind &= !replaces_id;
+        self.store(now, id, transaction, out)?;
         Ok(Step::Respond(Response::Producer(producer)))
     }
 }

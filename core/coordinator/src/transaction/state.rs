@@ -121,7 +121,7 @@ impl TransactionState {
 pub struct Transaction {
     /// The current producer. While the transaction is completing, that of its markers.
     pub producer: Producer,
-    /// The producer id whose epochs were exhausted last, or none.
+    /// The producer id that was replaced last, being exhausted or retired; or none.
     pub previous_id: ProducerId,
     /// The producer id that takes over when the transaction completes, or none.
     pub next_id: ProducerId,
@@ -172,7 +172,9 @@ impl Transaction {
         let expected = self.successor();
         if producer == expected && producer.is_usable() {
             Ok(())
-        } else if [expected.id, self.producer.id].contains(&producer.id) {
+        } else if producer.id != ProducerId::NONE
+            && [expected.id, self.producer.id, self.previous_id].contains(&producer.id)
+        {
             Err(ResponseError::ProducerFenced)
         } else {
             Err(ResponseError::InvalidProducerIdMapping)

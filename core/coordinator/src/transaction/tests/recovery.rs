@@ -76,18 +76,22 @@ fn run(h: &mut Harness, first: Producer, is_stale: bool, action: &Action) {
 }
 
 #[test]
-fn after_a_power_loss_the_next_instance_gets_a_new_producer_id() {
-    let mut h = Harness::with(TransactionSettings { may_have_lost_records: true, ..settings() });
-    let first = h.producer(init(ID, None));
-    assert_eq!(h.ask(add(first, &[0], AddMode::Add(V2))), ADDED);
+fn a_retired_producer_id_is_replaced_once_by_whichever_coordinator_sees_the_next_instance() {
+    let first = Producer::new(7, 3);
+    let transaction = Some(stored(first, Empty));
+    let mut h = Harness::with(TransactionSettings { min_producer_id: ProducerId(8), ..settings() });
+    h.seed(&[TransactionRecord { transactional_id: ID.into(), transaction }.encode().unwrap()]);
     h.fail_over();
     // A producer that has survived can still commit and continue.
+    assert_eq!(h.ask(add(first, &[0], AddMode::Add(V2))), ADDED);
     let old = h.producer(end(first, true, V2));
     assert_eq!((old.id, h.write_markers().commit), (first.id, true));
+    h.fail_over();
     let new = h.producer(init(ID, None));
     assert_ne!(new.id, old.id);
     assert_eq!(new.epoch.0, old.epoch.0 + 1);
-    h.rejects(add(old, &[0], AddMode::Add(V2)), E::InvalidProducerIdMapping);
+    h.fail_over();
+    h.rejects(add(old, &[0], AddMode::Add(V2)), E::ProducerFenced);
     h.rejects(init(ID, Some(old)), E::ProducerFenced);
     assert_eq!(Some(h.producer(init(ID, None))), new.bumped());
 }
