@@ -310,7 +310,7 @@ fn a_lost_end_is_forgotten_although_the_active_segment_is_empty_again() {
         },
     ];
     for change in changes {
-        let (fixture, log) = Fixture::new();
+        let (mut fixture, log) = Fixture::new();
         let last = log.base_offsets().last().unwrap();
         drop(log);
         RealDisk.remove_file(&fixture.segment(last, names::LOG)).unwrap();
