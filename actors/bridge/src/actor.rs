@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use crate::client::{Ensemble, Session};
 use crate::command::Command;
 use crate::machine::{Bridge, Identity, Output, Request, Status};
+use crate::offsets::ConsumerOffsets;
 use crate::znode::ZkError;
 
 /// How often the machine is given the current metadata.
@@ -62,6 +63,7 @@ struct Shared {
     ensemble: Ensemble,
     host: Arc<dyn Host>,
     phase: watch::Sender<Phase>,
+    offsets: Arc<ConsumerOffsets>,
 }
 
 /// The handle on a node's bridge, which stays valid when its actor is restarted.
@@ -76,7 +78,8 @@ impl BridgeHandle {
         host: Arc<dyn Host>,
     ) -> Self {
         let phase = watch::Sender::new(Phase::Attaching);
-        let shared = Arc::new(Shared { identity, ensemble, host, phase });
+        let offsets = Arc::new(ConsumerOffsets::new());
+        let shared = Arc::new(Shared { identity, ensemble, host, phase, offsets });
         let own = Arc::clone(&shared);
         let factory = move |_: &mut Context<BridgeActor>, exit_notice| BridgeActor {
             shared: Arc::clone(&own),
@@ -84,6 +87,12 @@ impl BridgeHandle {
         };
         supervisor.start(Child::new("zookeeper bridge", 0, LastResort::KeepTrying, factory));
         Self(shared)
+    }
+
+    /// The offsets that old consumers keep in the ensemble.
+    #[must_use]
+    pub fn offsets(&self) -> Arc<ConsumerOffsets> {
+        Arc::clone(&self.0.offsets)
     }
 
     /// Waits briefly until the broker is registered, so that a tool that runs right after the start
@@ -134,7 +143,12 @@ impl Shared {
         let sessions = async {
             loop {
                 let session = current.insert(self.connect().await);
-                self.serve(session).await;
+                // The machine goes first: it withdraws what the last session knew about the tree.
+                tokio::select! {
+                    biased;
+                    () = self.serve(session) => {}
+                    () = self.offsets.serve(session) => {}
+                }
                 tracing::info!(zookeeper = self.ensemble.name(), "disconnected from ZooKeeper");
                 sleep(RECONNECT_BACKOFF).await;
             }
@@ -178,6 +192,7 @@ impl Shared {
                 bridge.on_event(&read);
             }
             let request = bridge.poll(now(), self.host.status(), &mut out);
+            self.offsets.set_owns_tree(bridge.owns_tree());
             out.drain(..).for_each(|output| self.report(output));
             match request {
                 Some(request) => self.perform(session, request, &mut bridge).await,

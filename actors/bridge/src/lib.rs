@@ -10,6 +10,7 @@
 //! | `machine` | The pure state machine that compares the znodes with the metadata |
 //! | `client` | The ZooKeeper client |
 //! | `discovery` | Finds the cluster for a node without metadata, and the brokers for a tool |
+//! | `offsets` | The offsets under `/consumers`, for version 0 of OffsetCommit and OffsetFetch |
 //! | `actor` | `BridgeActor`: runs the machine |
 
 mod actor;
@@ -18,6 +19,7 @@ mod command;
 mod discovery;
 pub mod layout;
 mod machine;
+mod offsets;
 mod znode;
 
 pub use actor::{BridgeHandle, Host};
@@ -25,4 +27,5 @@ pub use client::{Acl, CreateMode, Ensemble, RequestError, Session, Stat};
 pub use command::Command;
 pub use discovery::{find_brokers, survey};
 pub use machine::{Identity, Newcomer, Start, Status};
+pub use offsets::{ConsumerOffsets, OffsetAccess, OffsetResults};
 pub use znode::{Op, Read, Value, ZkError, Znode};

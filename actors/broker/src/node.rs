@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use kafka_protocol::error::ResponseError;
+use ottla_bridge::ConsumerOffsets;
 use ottla_config::Settings;
 use ottla_coordinator::group::{Caller, Request, Response};
 use ottla_coordinator::transaction::{
@@ -78,6 +79,8 @@ pub struct Node {
     pub requests: Option<Arc<RequestCounts>>,
     /// The listeners, set once they are bound.
     pub listeners: OnceLock<Vec<Arc<Listener>>>,
+    /// The offsets in ZooKeeper; set before clients are served, if the node uses ZooKeeper.
+    pub zookeeper_offsets: OnceLock<Arc<ConsumerOffsets>>,
 }
 
 impl Node {

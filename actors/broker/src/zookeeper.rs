@@ -48,7 +48,10 @@ pub(crate) fn start(
         settings: Arc::clone(&node.dynamic),
         controller: node.controller.clone(),
     });
-    Some(BridgeHandle::start(&node.supervisor, identity, ensemble(settings, transport), host))
+    let ensemble = ensemble(settings, transport);
+    let bridge = BridgeHandle::start(&node.supervisor, identity, ensemble, host);
+    node.zookeeper_offsets.get_or_init(|| bridge.offsets());
+    Some(bridge)
 }
 
 struct BridgeHost {

@@ -1,6 +1,6 @@
-"""Writes to the topic old-CODEC with PyKafka, and reads it with a simple and a managed consumer.
+"""Writes to the topic old-CODEC with PyKafka, and reads it with each kind of consumer.
 
-Usage: old_pykafka.py HOST:PORT BROKER_VERSION
+Usage: old_pykafka.py HOST:PORT BROKER_VERSION ZOOKEEPER
 """
 
 import sys
@@ -25,7 +25,8 @@ def read(consumer: Any, first: int, end: int) -> None:
 
 
 def main() -> None:
-    client = KafkaClient(hosts=sys.argv[1], broker_version=sys.argv[2])
+    client = KafkaClient(zookeeper_hosts=sys.argv[3], broker_version=sys.argv[2])
+    assert [f"{it.host.decode()}:{it.port}" for it in client.brokers.values()] == [sys.argv[1]]
     options = {
         "consumer_group": b"old",
         "auto_offset_reset": OffsetType.EARLIEST,
@@ -41,6 +42,8 @@ def main() -> None:
         # The second consumer resumes where the first has committed.
         if codec == "gzip" and sys.argv[2] != "0.8.2":
             read(topic.get_balanced_consumer(managed=True, **options), 75, RECORDS)
+        elif codec == "snappy":
+            read(topic.get_balanced_consumer(zookeeper_connect=sys.argv[3], **options), 75, RECORDS)
         else:
             read(topic.get_simple_consumer(**options), 75, RECORDS)
 

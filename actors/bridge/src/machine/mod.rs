@@ -372,6 +372,11 @@ impl Bridge {
         None
     }
 
+    /// Whether the tree is known to belong to this node's cluster.
+    pub(crate) fn owns_tree(&self) -> bool {
+        self.tree.is_some()
+    }
+
     fn on_registered(&mut self, term: Option<Term>, out: &mut Vec<Output>) {
         if !std::mem::replace(&mut self.is_registered, true) {
             out.push(Output::Registered);

@@ -319,6 +319,7 @@ fn make_node(
         budget: MemoryBudget::new(memory),
         requests,
         listeners: OnceLock::new(),
+        zookeeper_offsets: OnceLock::new(),
     })
 }
 

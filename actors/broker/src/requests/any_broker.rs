@@ -1,7 +1,7 @@
 //! Routes version 0 of OffsetCommit and OffsetFetch to the group's coordinator.
 //!
 //! That version predates coordinators: Kafka kept its offsets in ZooKeeper, so clients send it to
-//! any broker. Ottla keeps them with the group's other offsets.
+//! any broker. Without `zookeeper.connect`, Ottla keeps them with the group's other offsets.
 
 use std::time::Duration;
 

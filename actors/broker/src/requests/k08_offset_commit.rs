@@ -22,14 +22,19 @@ use ottla_runtime::monotonic_ms;
 use ottla_wire::base::HashMap;
 use uuid::Uuid;
 
-use super::{Request, any_broker, group_call};
+use super::{Request, any_broker, group_call, zookeeper_offsets};
 use crate::changes::Requester;
 
 /// Rejects unknown partitions and forwards the rest to the group coordinator.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<OffsetCommitRequest>() else { return };
     match request.header.version {
-        0 => any_broker::route(request, body.group_id.clone(), body, commit),
+        0 => match request.node.zookeeper_offsets.get().cloned() {
+            Some(offsets) => {
+                drop(actix_rt::spawn(zookeeper_offsets::commit(request, body, offsets)))
+            }
+            None => any_broker::route(request, body.group_id.clone(), body, commit),
+        },
         _ => commit(request, body),
     }
 }

@@ -24,7 +24,7 @@ use ottla_coordinator::group::{self, Response};
 use ottla_metadata::MetadataImage;
 use ottla_wire::base::{HashMap, HashSet};
 
-use super::{Request, any_broker, group_call};
+use super::{Request, any_broker, group_call, zookeeper_offsets};
 
 /// The first version whose request has several groups.
 const BATCHED: i16 = 8;
@@ -36,7 +36,12 @@ const TOP_LEVEL_ERROR: i16 = 2;
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<OffsetFetchRequest>() else { return };
     match request.header.version {
-        0 => any_broker::route(request, body.group_id.clone(), body, fetch),
+        0 => match request.node.zookeeper_offsets.get().cloned() {
+            Some(offsets) => {
+                drop(actix_rt::spawn(zookeeper_offsets::fetch(request, body, offsets)))
+            }
+            None => any_broker::route(request, body.group_id.clone(), body, fetch),
+        },
         _ => fetch(request, body),
     }
 }

@@ -66,6 +66,7 @@ mod table;
 mod targets;
 mod transaction_errors;
 mod voters;
+mod zookeeper_offsets;
 
 use std::fmt;
 use std::net::SocketAddr;

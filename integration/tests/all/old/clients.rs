@@ -9,11 +9,16 @@ use ottla_integration::child::ChildProcess;
 use ottla_integration::ottla::OttlaOptions;
 use ottla_integration::raw::RawClient;
 use ottla_integration::tools::{Missing, old_java, old_python, or_skip};
+use ottla_integration::zookeeper::ZooKeeperProcess;
 use ottla_wire::record::BatchIter;
 
 fn run(program: Result<Command, Missing>, arguments: &[&str]) {
+    run_with(OttlaOptions::default(), program, arguments);
+}
+
+fn run_with(options: OttlaOptions, program: Result<Command, Missing>, arguments: &[&str]) {
     let Some(mut command) = or_skip(program) else { return };
-    let options = OttlaOptions::default().set("group.initial.rebalance.delay.ms", 0);
+    let options = options.set("group.initial.rebalance.delay.ms", 0);
     let broker = options.set("offsets.topic.num.partitions", 1).start();
     command.arg(broker.bootstrap()).args(arguments);
     let dir = tempfile::tempdir().unwrap();
@@ -47,8 +52,17 @@ fn kafka_0_10() {
 #[test]
 fn pykafka() {
     for version in ["0.8.2", "0.9.0", "1.0.0"] {
-        run(old_python("old_pykafka.py"), &[version]);
+        let zookeeper = ZooKeeperProcess::start();
+        let options = OttlaOptions::default().set("zookeeper.connect", zookeeper.address());
+        run_with(options, old_python("old_pykafka.py"), &[version, &zookeeper.address()]);
     }
+}
+
+#[test]
+fn kafka_python_with_offsets_in_zookeeper() {
+    let zookeeper = ZooKeeperProcess::start();
+    let options = OttlaOptions::default().set("zookeeper.connect", zookeeper.address());
+    run_with(options, old_python("old_kafka_python.py"), &["0.8.1"]);
 }
 
 #[test]

@@ -4,3 +4,4 @@ mod clients;
 mod requests;
 mod segments;
 mod wire;
+mod zookeeper;
