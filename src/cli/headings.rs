@@ -43,6 +43,7 @@ const HEADINGS: [(&str, &[&str]); 6] = [
             "features",
             "reassign-partitions",
             "leader-election",
+            "preferred-replica-election",
             "replica-verification",
             "verifiable-consumer",
             "verifiable-producer",

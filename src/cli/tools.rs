@@ -4,9 +4,9 @@ use ottla_tools::cluster;
 use ottla_tools::kafka::{
     broker_api_versions, configs, console_consumer, console_producer, consumer_groups,
     consumer_perf_test, delete_records, dump_log, e2e_latency, features, get_offsets,
-    leader_election, log_dirs, metadata_quorum, producer_perf_test, reassign_partitions,
-    replica_verification, topics, transactions, verifiable_consumer, verifiable_producer,
-    zookeeper_shell,
+    leader_election, log_dirs, metadata_quorum, preferred_replica_election, producer_perf_test,
+    reassign_partitions, replica_verification, topics, transactions, verifiable_consumer,
+    verifiable_producer, zookeeper_shell,
 };
 use ottla_tools::kit::Tool;
 use ottla_tools::short::{consume, groups, produce, trim};
@@ -31,6 +31,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     leader_election::TOOL,
     log_dirs::TOOL,
     metadata_quorum::TOOL,
+    preferred_replica_election::TOOL,
     producer_perf_test::TOOL,
     reassign_partitions::TOOL,
     replica_verification::TOOL,

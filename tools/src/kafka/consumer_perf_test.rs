@@ -45,7 +45,10 @@ fn spec() -> Spec {
             "bytes",
             "No effect: the operating system sizes the socket buffers.",
         )
-        .default("2097152");
+        .default("2097152")
+        .obsolete("new-consumer", Kind::Flag)
+        .obsolete("threads", Kind::Integer)
+        .obsolete("num-fetch-threads", Kind::Integer);
     reporting(spec).command_config().command_property("Set a consumer property.").old_name(
         "consumer.config",
         Kind::File,

@@ -16,6 +16,9 @@ pub const TOOL: Tool = Tool {
 /// The options that select partitions. Exactly one must be given.
 const SELECTORS: [&str; 3] = ["topic", "all-topic-partitions", "path-to-json-file"];
 
+pub(super) const JSON_FILE_HELP: &str =
+    r#"The partitions, as JSON: {"partitions": [{"topic": "orders", "partition": 1}]}"#;
+
 fn spec() -> Spec {
     Spec::joptsimple()
         .example("--election-type preferred --all-topic-partitions")
@@ -32,13 +35,7 @@ fn spec() -> Spec {
         .flag("all-topic-partitions", "All partitions that need an election.")
         .value("topic", Kind::Text, "topic", "The topic; requires --partition.")
         .value("partition", Kind::Integer, "number", "The partition of --topic.")
-        .value(
-            "path-to-json-file",
-            Kind::File,
-            "file",
-            "The partitions, as JSON: {\"partitions\": [{\"topic\": \"orders\", \"partition\": \
-             1}]}",
-        )
+        .value("path-to-json-file", Kind::File, "file", JSON_FILE_HELP)
         .command_config()
         .old_name("admin.config", Kind::File, "command-config")
         .output()
@@ -60,10 +57,20 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         "UNCLEAN" => true,
         _ => return Err(given.usage("--election-type must be preferred or unclean")),
     };
-    let (partitions, output) = (selected_partitions(given)?, given.output()?);
+    elect(given, selected_partitions(given)?.as_deref(), unclean, out)
+}
+
+/// Elects the leaders of `partitions`, or of all, and prints the results.
+pub(super) fn elect(
+    given: &ParsedArgs,
+    partitions: Option<&[TopicPartition]>,
+    unclean: bool,
+    out: &mut Out,
+) -> Result<(), Stop> {
+    let (kind, output) = (if unclean { "UNCLEAN" } else { "PREFERRED" }, given.output()?);
     block_on(async {
         let admin = given.admin()?;
-        let results = admin.elect_leaders(partitions.as_deref(), unclean).await?;
+        let results = admin.elect_leaders(partitions, unclean).await?;
         let (mut done, mut needless, mut failed) = (Vec::new(), Vec::new(), Vec::new());
         for (at, result) in results {
             match result {
@@ -108,6 +115,11 @@ fn selected_partitions(given: &ParsedArgs) -> Result<Option<Vec<TopicPartition>>
         let partition = given.number("partition")?.unwrap_or_default();
         return Ok(Some(vec![TopicPartition::new(topic, partition)]));
     }
+    partitions_in_file(given)
+}
+
+/// Returns the partitions of `--path-to-json-file`, if it is given.
+pub(super) fn partitions_in_file(given: &ParsedArgs) -> Result<Option<Vec<TopicPartition>>, Stop> {
     let Some(path) = given.value("path-to-json-file")? else { return Ok(None) };
     read(&JsonFile::read(path)?).map(Some)
 }

@@ -14,6 +14,7 @@ pub mod get_offsets;
 pub mod leader_election;
 pub mod log_dirs;
 pub mod metadata_quorum;
+pub mod preferred_replica_election;
 pub mod producer_perf_test;
 pub mod reassign_partitions;
 pub mod replica_verification;

@@ -33,7 +33,7 @@ fn spec() -> Spec {
     Spec::joptsimple()
         .example("--execute --reassignment-json-file moves.json")
         .bootstrap()
-        .zookeeper()
+        .zookeeper_beside_bootstrap()
         .bootstrap_controller()
         .flag(
             "generate",

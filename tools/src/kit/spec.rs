@@ -159,6 +159,8 @@ pub struct Spec {
     pub address_is_enough: bool,
     /// Whether the first positional argument, if there is one, is the bootstrap server address.
     pub positional_address: bool,
+    /// Whether `--bootstrap-server` may accompany `--zookeeper`, which it then overrides.
+    pub allows_both_addresses: bool,
     /// The subcommands (argparse4j): name, description and spec.
     pub commands: Vec<(&'static str, &'static str, Spec)>,
     /// For `ottla NAME` only: the subcommand that runs if none is named.
@@ -184,6 +186,7 @@ impl Spec {
             is_verbatim_after_positional: false,
             address_is_enough: false,
             positional_address: false,
+            allows_both_addresses: false,
             commands: Vec::new(),
             default_command: None,
         }
@@ -312,6 +315,17 @@ impl Spec {
     pub(crate) fn zookeeper(self) -> Self {
         let about = "Find the brokers in this ZooKeeper, instead of --bootstrap-server.";
         self.value("zookeeper", Kind::Text, "host:port/chroot", about).ottla_only()
+    }
+
+    /// Like [`Self::zookeeper`], for a tool whose old releases took both addresses together.
+    pub(crate) fn zookeeper_beside_bootstrap(mut self) -> Self {
+        self.allows_both_addresses = true;
+        self.zookeeper()
+    }
+
+    /// Adds an option that Kafka has removed and that old command lines still pass.
+    pub(crate) fn obsolete(self, name: &'static str, kind: Kind) -> Self {
+        self.value(name, kind, "", "No effect; accepted for old scripts.").ottla_only()
     }
 
     /// Adds `--bootstrap-controller`, which the command must pass to

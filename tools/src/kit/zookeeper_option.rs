@@ -8,7 +8,8 @@ const BROKER_PORT: u16 = 9092;
 
 /// Sets `--bootstrap-server` to the brokers that are registered in the ZooKeeper of `--zookeeper`.
 pub(super) fn resolve(given: &mut ParsedArgs) -> Result<(), Stop> {
-    if !given.has("zookeeper") {
+    if !given.has("zookeeper") || given.spec.allows_both_addresses && given.has("bootstrap-server")
+    {
         return Ok(());
     }
     given.exclude("zookeeper", &["bootstrap-server"])?;

@@ -40,6 +40,7 @@ pub(super) fn spec() -> Spec {
         .command_property("Set a consumer property.")
         .old_name("consumer-property", Kind::Text, "command-property")
         .old_name("consumer.config", Kind::File, "command-config")
+        .obsolete("new-consumer", Kind::Flag)
 }
 
 /// Adds the options that select what to consume.

@@ -71,6 +71,7 @@ pub(super) fn spec() -> Spec {
         .bootstrap()
         .required()
         .zookeeper()
+        .obsolete("new-consumer", Kind::Flag)
         .command_config()
         .value("timeout", Kind::Long, "ms", "How long to wait for the brokers.")
         .default("30000")

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::error::ResponseError;
 use ottla_client::Admin;
-use ottla_client::admin::{NewTopic, Refusal};
+use ottla_client::admin::{ConfigChange, NewTopic, Refusal, ResourceKind};
 use ottla_config::{Settings, validate_topic};
 use serde_json::json;
 
@@ -108,6 +108,30 @@ fn assignment(given: &ParsedArgs) -> Result<Assignment, Stop> {
         all.push(brokers);
     }
     Ok(all)
+}
+
+/// Applies `--config` and `--delete-config`, and then `--partitions` if it is given too.
+pub(super) async fn alter_settings(
+    admin: &Admin,
+    given: &ParsedArgs,
+    out: &mut Out,
+) -> Result<(), Stop> {
+    let set = configs(given, &given.values("config"))?.into_iter();
+    let deleted = given.values("delete-config").into_iter();
+    let changes: Vec<_> = set
+        .map(|(key, value)| ConfigChange::Set(key, value))
+        .chain(deleted.map(|key| ConfigChange::Delete(key.trim().to_owned())))
+        .collect();
+    let names = existing(admin, given).await?;
+    for name in &names {
+        given.confirm_change(admin, &format!("Change the settings of {name}")).await?;
+        admin.alter_configs(ResourceKind::Topic, name, &changes).await??;
+        out.line(format!("Updated config for topic {name}."))?;
+    }
+    if given.has("partitions") {
+        return alter(admin, given, out).await;
+    }
+    given.output()?.print(&json!({"altered": names}), out).map(drop)
 }
 
 pub(super) async fn alter(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {

@@ -25,6 +25,8 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         let admin = Admin::start(config)?;
         if given.has("create") {
             change::create(&admin, given, out).await
+        } else if options::alters_settings(given) {
+            change::alter_settings(&admin, given, out).await
         } else if given.has("alter") {
             change::alter(&admin, given, out).await
         } else if given.has("delete") {

@@ -36,7 +36,7 @@ pub(super) fn spec() -> Spec {
     names.sort_unstable();
     let config = "With --create: a topic setting, such as retention.ms=86400000; repeatable.";
     let more = format!(
-        "Use `configs` to change the settings of an existing topic. Names: {}.",
+        "Use `configs`, or --alter with --zookeeper, to change an existing topic. Names: {}.",
         names.join(", ")
     );
     let spec = Spec::joptsimple()
@@ -73,7 +73,7 @@ pub(super) fn spec() -> Spec {
         .value("topic-id", Kind::Text, "id", "With --describe: select the topic by its id.")
         .value("config", Kind::Text, "name=value", config)
         .more(more)
-        .value("delete-config", Kind::Text, "name", "Has no effect; use `configs` instead.");
+        .value("delete-config", Kind::Text, "name", "With --alter --zookeeper: remove a setting.");
     reports(numbers(spec)).output().yes()
 }
 
@@ -132,11 +132,17 @@ pub(super) fn check(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     if ACTIONS.iter().filter(|action| given.has(action)).count() != 1 {
         return Err(given.usage(&format!("specify exactly one action: {}", dashed(&ACTIONS))));
     }
-    if given.has("delete-config") {
+    if given.has("delete-config") && !alters_settings(given) {
         eprintln!("Warning: --delete-config has no effect; remove settings with `configs`");
     }
     required(given, out)?;
     excluded(given)
+}
+
+/// Whether `--alter` changes settings, which Kafka's tool did only with `--zookeeper`.
+pub(super) fn alters_settings(given: &ParsedArgs) -> bool {
+    let has_settings = given.has("config") || given.has("delete-config");
+    given.has("alter") && given.has("zookeeper") && has_settings
 }
 
 fn required(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
@@ -155,7 +161,7 @@ fn required(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     if !given.has("list") && !given.has("describe") {
         given.require(&["topic"])?;
     }
-    if given.has("alter") {
+    if given.has("alter") && !alters_settings(given) {
         if given.has("config") {
             return Err(given.usage("--alter does not take --config: use the command `configs`"));
         }
