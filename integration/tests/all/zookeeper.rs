@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
 use ottla_integration::tools::{Python, or_skip};
-use ottla_integration::{OttlaProcess, binary};
+use ottla_integration::{OttlaProcess, binary, wait_for};
 use tempfile::TempDir;
 
 use crate::cli::ottla;
@@ -104,6 +104,45 @@ fn bad_clients_are_disconnected_and_the_server_goes_on() {
     assert_eq!(exchange(&address, b"ruok"), b"imok");
     assert!(sandbox.stop("TERM"));
     assert!(!sandbox.stop("TERM"));
+}
+
+#[test]
+fn a_client_may_hold_100_000_watches_and_they_end_with_its_connection() {
+    const WATCHES: usize = 100_000;
+    const EXISTS: u8 = 3;
+    let sandbox = Sandbox::new();
+    let address = sandbox.start();
+    // A connect request of 28 bytes, for a session of 65 seconds.
+    let mut requests = vec![0; 32];
+    (requests[3], requests[17]) = (28, 1);
+    for number in 0..WATCHES {
+        requests.extend([0, 0, 0, 20, 0, 0, 0, 1, 0, 0, 0, EXISTS, 0, 0, 0, 7]);
+        requests.extend(format!("/{number:06}\x01").bytes());
+    }
+    let socket = TcpStream::connect(&address).expect("a connection");
+    socket.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
+    std::thread::scope(|scope| {
+        scope.spawn(|| (&socket).write_all(&requests).expect("sent"));
+        (&socket).read_exact(&mut vec![0; 40 + 20 * WATCHES]).expect("all responses");
+    });
+    let has_watches = |count: usize| {
+        let status = String::from_utf8(exchange(&address, b"mntr")).expect("text");
+        status.contains(&format!("zk_watch_count\t{count}\n"))
+    };
+    assert!(has_watches(WATCHES));
+    assert_eq!(run(&format!("zookeeper-shell {address} create /000007"), "").0, 0);
+    assert!(has_watches(WATCHES - 1));
+    drop(socket);
+    wait_for("the watches to end", Duration::from_secs(60), || has_watches(0).then_some(()));
+}
+
+#[test]
+fn a_znode_of_2_mb_is_refused_and_changes_nothing() {
+    let sandbox = Sandbox::new();
+    let shell = format!("zookeeper-shell {}", sandbox.start());
+    let script = format!("create /a small\nset /a {}", "x".repeat(2_000_000));
+    assert_eq!(run(&shell, &script).0, 1);
+    assert!(run(&shell, "get /a").1.ends_with("\nsmall\n"));
 }
 
 #[test]
