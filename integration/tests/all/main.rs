@@ -69,3 +69,4 @@ mod transactions_from_kafka;
 mod upgrade;
 mod zookeeper;
 mod zookeeper_bridge;
+mod zookeeper_tutorial;
