@@ -63,6 +63,9 @@ impl Inbound {
         let (vote, commit) = (request.vote, request.leader_commit);
         let entries = request.entries.iter().map(|entry| entry.log_id);
         let ids: Vec<_> = request.prev_log_id.into_iter().chain(entries).collect();
+        if !has_majority {
+            self.voter.check_leader_without_majority(&vote)?;
+        }
         self.check_leader(&vote, &ids).await?;
         let response = self.raft.append_entries(request).await.map_err(stopped)?;
         if !matches!(response, AppendEntriesResponse::HigherVote(_)) {

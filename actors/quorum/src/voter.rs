@@ -212,6 +212,25 @@ impl Voter {
         (!voters.is_empty()).then_some(voters)
     }
 
+    /// Fails if this node is empty and knows no voters to ask. A leader without a majority may have
+    /// been deposed with this node's forgotten vote, and would regain a majority through it.
+    pub(super) fn check_leader_without_majority(&self, vote: &Vote<NodeId>) -> io::Result<()> {
+        let knows_nothing = self.trust() == LogTrust::Empty
+            && self.configured.is_empty()
+            && self.log.last_log_id().is_none();
+        if !knows_nothing {
+            return Ok(());
+        }
+        if self.unconfirmed_term.swap(term_of(vote), Ordering::Relaxed) != term_of(vote) {
+            tracing::warn!(
+                "this node has no metadata, and does not follow a quorum leader that lacks a \
+                 majority: start the voters that are down, or list all voters in \
+                 controller.quorum.voters"
+            );
+        }
+        Err(io::ErrorKind::NotConnected.into())
+    }
+
     /// Fails unless this node may accept entries from the leader with `vote`.
     pub(super) async fn confirm_leader(&self, vote: &Vote<NodeId>) -> io::Result<()> {
         let (term, me) = (term_of(vote), self.view.me);

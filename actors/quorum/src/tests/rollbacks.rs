@@ -4,6 +4,15 @@ use super::*;
 
 #[test]
 fn a_deposed_leader_and_a_voter_without_its_disk_are_no_majority() {
+    assert_deposed_leader_has_no_majority(Quorum::existing);
+}
+
+#[test]
+fn a_deposed_leader_and_an_emptied_voter_without_a_voter_list_are_no_majority() {
+    assert_deposed_leader_has_no_majority(|_, peers| Quorum::existing(Vec::new(), peers));
+}
+
+fn assert_deposed_leader_has_no_majority(quorum: fn(Vec<BrokerId>, Arc<dyn Peers>) -> Quorum) {
     simulate(1, async || {
         let mut cluster = Cluster::start(1_000).await;
         cluster.commit("first").await;
@@ -17,8 +26,11 @@ fn a_deposed_leader_and_a_voter_without_its_disk_are_no_majority() {
             cluster.kill(id, Survival::Written).await;
         }
         cluster.disks.insert(emptied, CrashDisk::new());
+        while cluster.running(old).leader().is_some() {
+            sleep(Duration::from_millis(10)).await;
+        }
         *cluster.wires.cut_off.lock() = None;
-        cluster.open_as(emptied, Quorum::existing).await;
+        cluster.open_as(emptied, quorum).await;
         let deposed = cluster.node(old).expect("the node is running");
         assert!(!propose(&deposed, "instead").await);
         let elected = deposed.node.view.metrics(|metrics| metrics.current_leader);
