@@ -46,6 +46,9 @@ pub trait Host: Send + Sync {
 
     /// Reports the `host:port` at which each running controller listens.
     fn set_peers(&self, peers: BTreeMap<BrokerId, String>);
+
+    /// Reports the broker that holds `/controller`.
+    fn set_controller(&self, id: BrokerId);
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -205,6 +208,7 @@ impl Shared {
         let zookeeper = self.ensemble.name();
         match output {
             Output::Peers(peers) => self.host.set_peers(peers),
+            Output::Controller(id) => self.host.set_controller(id),
             Output::Registered => {
                 tracing::info!(zookeeper, "registered in ZooKeeper");
                 self.settle();

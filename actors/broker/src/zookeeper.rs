@@ -87,4 +87,8 @@ impl Host for BridgeHost {
             cluster.set_published(&peers);
         }
     }
+
+    fn set_controller(&self, id: BrokerId) {
+        self.controller.set_elected(id);
+    }
 }

@@ -1,9 +1,15 @@
 //! The requests under `/admin` that name partitions. Deleting one tells the tool that it is done.
 
+use std::collections::BTreeMap;
+
+use ottla_metadata::validate_topic_name;
+
 use super::plan::{Inputs, Plan};
 use super::view::Blocked;
 use crate::command::Change;
-use crate::layout::{self, ADMIN, ELECTION, Listed, REASSIGNMENT, REASSIGNMENT_RECEIPT};
+use crate::layout::{
+    self, ADMIN, ELECTION, Listed, REASSIGNMENT, REASSIGNMENT_RECEIPT, TOPICS, child,
+};
 use crate::znode::{Op, Znode};
 
 fn remove(path: &str, request: &Znode) -> Plan {
@@ -14,6 +20,32 @@ fn remove_invalid(path: &str, request: &Znode) -> Plan {
     remove(path, request).warning(Some(format!("{path} does not hold valid JSON and is ignored")))
 }
 
+/// Executes `change`, unless one of its partitions is so far only in its topic's znode. Tools take
+/// such a partition to exist, so the request waits until it is created or refused.
+fn execute(
+    inputs: &Inputs<'_>,
+    request: &Znode,
+    all: Vec<Listed>,
+    change: fn(Vec<Listed>) -> Change,
+) -> Result<Plan, Blocked> {
+    let mut first_unknown = BTreeMap::<&str, usize>::new();
+    for it in all.iter().filter(|it| inputs.image.partition(&it.topic, it.partition).is_none()) {
+        // An invalid name may not be a valid path either.
+        if let (Ok(index), Ok(())) = (it.partition.try_into(), validate_topic_name(&it.topic)) {
+            let first = first_unknown.entry(&it.topic).or_insert(index);
+            *first = index.min(*first);
+        }
+    }
+    let znodes = inputs.view.get_all(first_unknown.keys().map(|name| child(TOPICS, name)))?;
+    let is_waiting = first_unknown.values().zip(znodes).any(|(index, znode)| {
+        znode.and_then(|it| layout::parse_assignment(&it.data)).is_some_and(|it| *index < it.len())
+    });
+    Ok(match is_waiting {
+        true => Plan { is_waiting, ..Plan::default() },
+        false => Plan::execute(change(all), vec![request.mzxid]),
+    })
+}
+
 pub(super) fn plan_election(inputs: &Inputs<'_>) -> Result<Plan, Blocked> {
     let Some(request) = inputs.view.get_listed(ADMIN, ELECTION)? else {
         return Ok(Plan::default());
@@ -21,7 +53,7 @@ pub(super) fn plan_election(inputs: &Inputs<'_>) -> Result<Plan, Blocked> {
     Ok(match layout::parse_partitions(&request.data) {
         None => remove_invalid(ELECTION, request),
         Some(_) if !inputs.is_request(request, None) => remove(ELECTION, request),
-        Some(all) => Plan::execute(Change::Elect(all), vec![request.mzxid]),
+        Some(all) => execute(inputs, request, all, Change::Elect)?,
     })
 }
 
@@ -37,7 +69,7 @@ pub(super) fn plan_reassignment(inputs: &Inputs<'_>) -> Result<Plan, Blocked> {
     Ok(match layout::parse_partitions(&request.data) {
         None => remove_invalid(REASSIGNMENT, request),
         Some(all) if inputs.is_request(request, receipt) => {
-            Plan::execute(Change::Reassign(all), vec![request.mzxid])
+            execute(inputs, request, all, Change::Reassign)?
         }
         Some(all) if !all.iter().any(is_moving) => remove(REASSIGNMENT, request),
         Some(_) if receipt.is_some_and(|it| request.mzxid <= it.mzxid) => Plan::default(),

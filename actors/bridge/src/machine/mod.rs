@@ -20,14 +20,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_metadata::{MetadataImage, ResourceType};
-use ottla_wire::base::{BrokerId, Tick};
+use ottla_wire::base::{BrokerId, Bug, Tick};
 pub use tree::{Newcomer, Start};
 pub(crate) use view::View;
 
 use self::plan::{Finding, Inputs, Plan, Subject, Term};
 use self::view::Blocked;
 use crate::command::{Command, Mark};
-use crate::layout::{CONTROLLER_EPOCH, DEFAULT_ENTITY};
+use crate::layout::{CONTROLLER_EPOCH, DEFAULT_ENTITY, SKELETON};
 use crate::znode::{Op, Read, Value, ZkError};
 
 /// The most subjects in one round.
@@ -87,6 +87,8 @@ pub(crate) enum Request {
 pub(crate) enum Output {
     Peers(BTreeMap<BrokerId, String>),
     Registered,
+    /// This broker holds `/controller`.
+    Controller(BrokerId),
     Elected {
         epoch: i32,
     },
@@ -105,8 +107,11 @@ pub(crate) struct Bridge {
     was_owner: bool,
     is_registered: bool,
     term: Option<Term>,
-    /// Whether the image has everything that earlier terms have committed.
+    /// Whether the image has everything that was committed in earlier terms, or before
+    /// `catch_up_zxid`. Only then are the bridge's subjects planned.
     is_caught_up: bool,
+    /// The latest write of a tool that a plan has wanted the image to catch up with.
+    catch_up_zxid: i64,
     /// When the next attempt to catch up may start.
     catch_up_ms: u64,
     /// The last mark whose outcome the znodes are known to show.
@@ -136,6 +141,7 @@ impl Bridge {
             is_registered: false,
             term: None,
             is_caught_up: false,
+            catch_up_zxid: 0,
             catch_up_ms: 0,
             settled: None,
             dirty: BTreeSet::from([Subject::Tree]),
@@ -164,6 +170,11 @@ impl Bridge {
                 // The read has set no watch, so only subjects outside the round can have missed
                 // a change.
                 let watchers = self.watchers.remove(&read).unwrap_or_default();
+                let (Read::Data(path) | Read::Children(path)) = &read;
+                if SKELETON.contains(&path.as_str()) {
+                    // A tool may create it again before the tree is found incomplete.
+                    self.deferred.extend(watchers.iter().cloned());
+                }
                 self.dirty.extend(watchers.into_iter().filter(|it| !self.round.contains(it)));
             }
             self.view.insert(read, value);
@@ -269,7 +280,8 @@ impl Bridge {
     }
 
     fn plan(&self, subject: &Subject, mark: &Mark, now: Tick) -> Result<Plan, Blocked> {
-        let is_marked = mark.subject == subject.name();
+        let is_marked = mark.subject == subject.name()
+            && !(Bug::BridgeRepeatsCommand.is_planted() && self.settled.is_none());
         let inputs = Inputs {
             view: &self.view,
             identity: &self.identity,
@@ -277,6 +289,7 @@ impl Bridge {
             image: &self.status.image,
             now,
             executed: plan::executed(mark, self.tree.filter(|_| is_marked)),
+            caught_up_zxid: self.catch_up_zxid,
             controller_epoch: self.term.map_or(0, |term| term.epoch),
             was_owner: self.was_owner,
         };
@@ -343,6 +356,12 @@ impl Bridge {
         out: &mut Vec<Output>,
     ) -> Option<Request> {
         self.dirty.extend(plan.wake.drain(..));
+        self.deferred.extend(plan.is_waiting.then(|| subject.clone()));
+        if let Some(zxid) = plan.catch_up_with {
+            (self.is_caught_up, self.catch_up_ms) = (false, 0);
+            self.catch_up_zxid = self.catch_up_zxid.max(zxid);
+            self.dirty.insert(subject.clone());
+        }
         match plan.warning.take() {
             Some(text) => self.warn(subject.clone(), text, out),
             None if plan.writes.is_empty() => drop(self.warned.remove(subject)),
@@ -365,7 +384,10 @@ impl Bridge {
                 return Some(Request::Claim(ops));
             }
             Some(Finding::Peers(peers)) => out.push(Output::Peers(peers)),
-            Some(Finding::Registered(term)) => self.on_registered(term, out),
+            Some(Finding::Registered { holder, term }) => {
+                out.push(Output::Controller(holder));
+                self.on_registered(term, out);
+            }
             None if *subject == Subject::Node => self.term = None,
             Some(Finding::Owned(_)) | None => {}
         }
@@ -385,6 +407,7 @@ impl Bridge {
         if let Some(term) = term.filter(|_| before != term) {
             out.push(Output::Elected { epoch: term.epoch });
             (self.is_caught_up, self.settled, self.catch_up_ms) = (false, None, 0);
+            self.catch_up_zxid = 0;
             self.dirty.extend(differences(&self.status.image, &MetadataImage::default()));
             self.dirty.extend([Subject::Brokers, Subject::Listings, Subject::Changes]);
             self.dirty.extend([Subject::Reassignment, Subject::Election]);

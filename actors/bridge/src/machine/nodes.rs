@@ -4,7 +4,6 @@
 //! broker are deleted by the others. A broker writes its own again whenever it is active.
 
 use ottla_metadata::BrokerEndpoint;
-use ottla_wire::base::BrokerId;
 
 use super::plan::{Finding, Inputs, Plan, Term};
 use super::tree;
@@ -59,15 +58,14 @@ pub(super) fn plan_own(inputs: &Inputs<'_>) -> Result<Plan, Blocked> {
         return Ok(Plan::write(ops));
     }
     let number = epoch.and_then(|it| layout::parse_number(&it.data)).unwrap_or(0);
-    let is_other = |id: BrokerId| id != own.id && inputs.image.is_alive(id);
-    match (holder, epoch) {
-        (Some(holder), Some(epoch)) if holder.is_own && holder.mzxid == epoch.mzxid => {
+    let other = holder.and_then(|it| layout::parse_controller(&it.data));
+    let other = other.filter(|id| *id != own.id && inputs.image.is_alive(*id));
+    match (holder, epoch, other) {
+        (Some(holder), Some(epoch), _) if holder.is_own && holder.mzxid == epoch.mzxid => {
             let term = Term { epoch: number, version: epoch.version };
-            Ok(Plan::found(Finding::Registered(Some(term))))
+            Ok(Plan::found(Finding::Registered { holder: own.id, term: Some(term) }))
         }
-        (Some(holder), _) if layout::parse_controller(&holder.data).is_some_and(is_other) => {
-            Ok(Plan::found(Finding::Registered(None)))
-        }
+        (_, _, Some(holder)) => Ok(Plan::found(Finding::Registered { holder, term: None })),
         _ => {
             let mut ops = Vec::from_iter(holder.map(|it| Op::delete(CONTROLLER, it)));
             ops.push(Op::ephemeral(CONTROLLER, layout::controller(own.id, inputs.now.wall_ms)));

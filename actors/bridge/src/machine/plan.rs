@@ -74,6 +74,8 @@ pub(super) struct Inputs<'a> {
     pub(super) now: Tick,
     /// The zxids of the writes that the last command has executed or refused.
     pub(super) executed: &'a [i64],
+    /// The image has all metadata that was committed before the write with this zxid.
+    pub(super) caught_up_zxid: i64,
     pub(super) controller_epoch: i32,
     /// Whether this machine has seen the tree belong to its cluster.
     pub(super) was_owner: bool,
@@ -96,8 +98,11 @@ pub(super) enum Finding {
     /// Nobody uses the tree; these operations claim it.
     Unclaimed(Vec<Op>),
     Peers(BTreeMap<BrokerId, String>),
-    /// The node is registered, and `/controller` is held by it (in this term) or by another.
-    Registered(Option<Term>),
+    /// The node is registered. It has a term if it is the holder of `/controller`.
+    Registered {
+        holder: BrokerId,
+        term: Option<Term>,
+    },
 }
 
 /// What to do about a subject. An empty plan means that znodes and metadata agree.
@@ -109,6 +114,10 @@ pub(super) struct Plan {
     pub(super) command: Option<(Change, Vec<i64>)>,
     /// Whether the writes only update partition states, which no tool writes.
     pub(super) is_only_states: bool,
+    /// Whether the subject waits for another, and must be planned again later.
+    pub(super) is_waiting: bool,
+    /// The zxid of a tool's write that can be judged only after the image has caught up with it.
+    pub(super) catch_up_with: Option<i64>,
     /// Other subjects to plan.
     pub(super) wake: Vec<Subject>,
     pub(super) warning: Option<String>,

@@ -73,7 +73,8 @@ pub(super) fn plan_broker(inputs: &Inputs<'_>, entity: &str) -> Result<Plan, Blo
         let unseen = Znode::default();
         let wanted = requested_config(znode, receipt.or(Some(&unseen)), &public);
         match wanted.filter(|wanted| wanted.keys().all(|key| is_public(key))) {
-            Some(wanted) if wanted == public => {}
+            // With a receipt the image may merely lag, and lack a change that the tool undoes.
+            Some(wanted) if wanted == public && receipt.is_none() => {}
             Some(wanted) => {
                 let config = secret.into_iter().chain(wanted).collect();
                 let change = Change::ConfigureBroker { name, config };

@@ -547,3 +547,70 @@ fn only_the_founder_forms_the_cluster_and_only_until_it_has_served() {
     world.settle();
     assert!(matches!(world.survey("first"), Start::Join { peers, .. } if peers.len() == 3));
 }
+
+#[test]
+fn a_reassignment_waits_for_the_topic_that_was_written_before_it() {
+    for (assignment, partitions) in [(ONE, Some(1)), (&ONE.replace("[0,1]", "[7]"), None)] {
+        let mut world = World::with_topic();
+        world.put(DELETION, "");
+        world.settle();
+        world.put(TOPIC, assignment);
+        world.put(REASSIGNMENT, MOVE);
+        world.settle();
+        assert_eq!((world.partitions(), world.data(REASSIGNMENT)), (partitions, None));
+        assert!(world.data(TOPIC).is_none_or(|it| it.contains("[1,0]")));
+    }
+}
+
+#[test]
+fn a_deletion_that_is_older_than_the_topic_is_dropped() {
+    let mut world = World::new();
+    world.put(DELETION, "");
+    world.put(TOPIC, ONE);
+    world.settle();
+    assert_eq!((world.partitions(), world.data(DELETION)), (Some(1), None));
+    assert_eq!(world.warnings.len(), 1, "{:?}", world.warnings);
+}
+
+#[test]
+fn settings_that_equal_a_lagging_image_undo_the_change_that_it_lacks() {
+    let mut world = World::with_topic();
+    let lagging = Arc::clone(&world.image);
+    let config = Some(retention("9"));
+    world.by_client(Change::Alter { name: "t".to_owned(), replicas: Vec::new(), config });
+    let current = std::mem::replace(&mut world.image, lagging);
+    world.put(CONFIG, SHORT);
+    assert!(world.step(0), "the bridge starts a round with the lagging image");
+    world.image = current;
+    world.settle();
+    assert_eq!(world.image.topic_config("t"), Arc::new(retention("5")));
+}
+
+#[test]
+fn a_parent_that_a_tool_creates_again_is_watched_again() {
+    let mut world = World::with_topic();
+    world.put(layout::child(layout::DELETIONS, "unknown").as_str(), "");
+    let Some(Request::Read(reads)) = world.poll(0) else { panic!("the bridge reads the lists") };
+    world.remove(layout::DELETIONS);
+    let values: Vec<_> = reads.iter().map(|read| Ok(world.read(0, read))).collect();
+    world.bridges.get_mut(&0).unwrap().on_read(reads.into_iter().zip(values));
+    world.put(layout::DELETIONS, "");
+    world.settle();
+    world.put(DELETION, "");
+    world.settle();
+    assert_eq!(world.partitions(), None);
+}
+
+#[test]
+fn a_creation_is_not_dropped_for_a_topic_that_only_a_lagging_image_has() {
+    let mut world = World::new();
+    world.by_client(creation(retention("9")));
+    let lagging = Arc::clone(&world.image);
+    world.delete_by_client();
+    let current = std::mem::replace(&mut world.image, lagging);
+    world.put(TOPIC, TWO);
+    assert!(world.step(0), "the bridge starts a round with the lagging image");
+    world.image = current;
+    world.settle();
+    assert_eq!(world.partitions(), Some(2));
+}

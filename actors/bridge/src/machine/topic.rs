@@ -121,7 +121,12 @@ impl<'a> Topic<'a> {
             if let Some(change) = self.alteration(image, &mut warning) {
                 return Ok(self.execute(change).warning(warning));
             }
-        } else if self.requested(self.assignment).is_some() && !self.has_receipt() {
+        } else if let Some(znode) = self.requested(self.assignment).filter(|_| !self.has_receipt())
+        {
+            if znode.czxid > self.inputs.caught_up_zxid {
+                // A client may have deleted the topic before the tool created it again.
+                return Ok(Plan { catch_up_with: Some(znode.czxid), ..Plan::default() });
+            }
             warning = Some(format!("topic {} exists already; its znodes are reset", self.name));
         }
         let config = layout::config(&self.inputs.image.topic_config(self.name));
@@ -143,9 +148,17 @@ impl<'a> Topic<'a> {
             false => ops.push(Op::put(&self.path(TOPIC_RECEIPTS), self.receipt, id)),
         }
         if let Some(deletion) = self.deletion {
-            let is_open = is_addressed && !self.inputs.executed.contains(&deletion.czxid);
+            let (name, is_executed) = (self.name, self.inputs.executed.contains(&deletion.czxid));
+            // A request that is older than the topic's znode was meant for an earlier topic.
+            let is_younger = self.assignment.is_some_and(|it| deletion.czxid > it.czxid);
+            let is_open = is_addressed && is_younger && !is_executed;
+            if !is_open && !is_executed {
+                warning = Some(format!(
+                    "topic {name} is kept, as the request to delete it may have been meant for an \
+                     earlier topic of that name; repeat the request"
+                ));
+            }
             if !self.inputs.status.may_delete_topics {
-                let name = self.name;
                 warning = Some(format!("topic {name} is kept, as delete.topic.enable is false"));
             }
             if !is_open || !self.inputs.status.may_delete_topics {
@@ -160,7 +173,8 @@ impl<'a> Topic<'a> {
         Ok(Plan { is_only_states, ..Plan::write(ops) }.warning(warning))
     }
 
-    /// The partitions and settings that a tool has asked for, if they differ from the metadata.
+    /// The new partitions and the settings that a tool has asked for. Settings that equal those of
+    /// the image count too, because it may lack a change that was made before the tool wrote.
     fn alteration(&self, image: &TopicImage, warning: &mut Option<String>) -> Option<Change> {
         let mut replicas = Vec::new();
         if let Some(znode) = self.requested(self.assignment) {
@@ -182,7 +196,6 @@ impl<'a> Topic<'a> {
                 *warning = self.invalid(TOPIC_CONFIGS);
             }
         }
-        let config = config.filter(|config| *config != *current);
         (config.is_some() || replicas.len() > image.partitions.len()).then(|| Change::Alter {
             name: self.name.to_owned(),
             replicas,

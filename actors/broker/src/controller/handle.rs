@@ -93,6 +93,8 @@ impl Failure {
 pub struct ControllerHandle {
     inbox: Arc<ArcSwapOption<Recipient<Command>>>,
     cluster: Arc<OnceLock<Arc<Cluster>>>,
+    /// The broker that was last seen to hold `/controller` in ZooKeeper.
+    elected: Arc<ArcSwapOption<BrokerId>>,
     fatal_error: FatalError,
     pub(crate) failure: Failure,
     pub(crate) event_counts: Arc<super::event_counts::EventCounts>,
@@ -320,6 +322,19 @@ impl ControllerHandle {
         limit: Duration,
     ) -> Result<(), ApiError> {
         self.ask_within(limit, |reply| Command::UnregisterBroker(broker, reply)).await?
+    }
+
+    /// Records the broker that holds `/controller` in ZooKeeper.
+    pub(crate) fn set_elected(&self, id: BrokerId) {
+        self.elected.store(Some(Arc::new(id)));
+    }
+
+    /// The controller id for clients; -1 without an unfenced broker. Any of them serves controller
+    /// requests, but tools that also read ZooKeeper expect the holder of `/controller`.
+    pub(crate) fn reported_id(&self, image: &ottla_metadata::MetadataImage) -> BrokerId {
+        let elected = self.elected.load().as_deref().and_then(|id| image.broker(*id));
+        let mut candidates = elected.into_iter().chain(image.brokers());
+        candidates.find(|it| !it.fenced).map_or(BrokerId(-1), |it| it.id)
     }
 
     /// Executes what a tool has written to ZooKeeper; see [`ottla_bridge::Command::decide`].

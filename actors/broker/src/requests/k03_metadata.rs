@@ -192,7 +192,7 @@ fn build_response(request: &Request, body: &MetadataRequest) -> MetadataResponse
     MetadataResponse::default()
         .with_brokers(view.brokers(with_recently_fenced))
         .with_cluster_id(Some(StrBytes::from_string(request.node.cluster_id.to_string())))
-        .with_controller_id(WireBroker(view.controller().0))
+        .with_controller_id(WireBroker(request.node.controller.reported_id(&image).0))
         .with_topics(topics)
         .with_cluster_authorized_operations(cluster_operations)
 }
@@ -232,13 +232,6 @@ impl View<'_> {
                 Some(broker)
             })
             .collect()
-    }
-
-    /// The controller id to report. Any unfenced broker will do, because it forwards controller
-    /// requests.
-    fn controller(&self) -> BrokerId {
-        let mut alive = self.image.brokers().filter(|broker| !broker.fenced);
-        alive.next().map_or(BrokerId(-1), |broker| broker.id)
     }
 
     fn all(&self) -> Vec<MetadataResponseTopic> {

@@ -61,7 +61,7 @@ fn build_response(request: &Request, body: &DescribeClusterRequest) -> DescribeC
             Some(described)
         })
         .collect();
-    let controller = image.brokers().find(|b| !b.fenced).map_or(-1, |b| b.id.0);
+    let controller = request.node.controller.reported_id(&image).0;
     let operations = match body.include_cluster_authorized_operations {
         true => ALL_CLUSTER_OPERATIONS,
         false => OPERATIONS_OMITTED,
