@@ -18,6 +18,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 use crate::check::wire::Wire;
 use crate::links::Links;
 use crate::net::HostId;
+use crate::topology::ZOOKEEPER;
 use crate::trace::{Trace, elapsed_text};
 
 /// The maximum bytes in flight in one direction. Beyond that, the writer blocks.
@@ -72,7 +73,8 @@ struct Connection {
     links: Arc<Links>,
     broken: bool,
     trace: Trace,
-    wire: Wire,
+    /// `None` for ZooKeeper, whose protocol is not Kafka's.
+    wire: Option<Wire>,
     monitor: Arc<Monitor>,
 }
 
@@ -80,9 +82,10 @@ impl Connection {
     /// Passes the bytes that the client (side 0) or the broker wrote to the check that each request
     /// gets one response, in order. `at` is their arrival time.
     fn check_bytes(&mut self, side: usize, bytes: &[u8], at: Instant) {
+        let Some(wire) = &mut self.wire else { return };
         if side == 0 {
-            self.wire.on_request_bytes(bytes, at);
-        } else if let Some(wrong) = self.wire.on_response_bytes(bytes) {
+            wire.on_request_bytes(bytes, at);
+        } else if let Some(wrong) = wire.on_response_bytes(bytes) {
             self.monitor.violations.lock().push(format!("{}: {wrong}", elapsed_text()));
         }
     }
@@ -92,7 +95,7 @@ impl Connection {
         let client_is_there =
             self.directions[0].ends.is_none() && !self.directions[1].reader_closed;
         let is_down = self.broken || self.monitor.is_down.load(Ordering::Relaxed);
-        let open = self.wire.pending();
+        let open = self.wire.as_ref().map_or(0, Wire::pending);
         if open > 0 && client_is_there && !is_down {
             let [from, to] = self.hosts;
             let violation = format!(
@@ -182,7 +185,8 @@ pub(crate) struct Parts {
 /// Creates a connection. Returns the client end, the server end and a fault handle.
 pub(crate) fn connection(parts: Parts) -> (End, End, Handle) {
     let Parts { hosts, delay, links, monitor, trace } = parts;
-    let (directions, wire) = ([Direction::default(), Direction::default()], Wire::default());
+    let directions = [Direction::default(), Direction::default()];
+    let wire = (hosts[1] != ZOOKEEPER).then(Wire::default);
     let conn = Connection { directions, hosts, delay, links, broken: false, trace, wire, monitor };
     let conn = Arc::new(Mutex::new(conn));
     let end = |side| End { connection: Arc::clone(&conn), side, sleep: None };

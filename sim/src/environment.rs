@@ -18,6 +18,7 @@ use crate::plan::Event;
 use crate::run_config::RunConfig;
 use crate::topology::Topology;
 use crate::trace::{Trace, elapsed_text};
+use crate::zookeeper::ZooKeeper;
 use crate::{Options, START_TIME};
 
 /// How long a fault may have effects: a slow disk lasts up to 30 seconds, and a silent connection
@@ -32,6 +33,7 @@ pub(crate) struct Environment {
     pub(crate) trace: Trace,
     pub(crate) config: RunConfig,
     pub(crate) topology: Topology,
+    pub(crate) zookeeper: Option<Rc<ZooKeeper>>,
     pub(crate) history: Rc<RefCell<History>>,
     pub(crate) ledger: RefCell<Ledger>,
     pub(crate) observer: RefCell<Observer>,
@@ -48,12 +50,13 @@ impl Environment {
         let trace = Trace::default();
         let world = Rc::new(SimulatedWorld::enter(seed, START_TIME));
         let config = RunConfig::draw(seed, plan, options);
-        let topology = Topology::new(seed, options.machines, plan);
+        let topology = Topology::new(seed, options, plan);
         let net = Network::new(Delay { min: 50, max: 2_000 }, trace.clone());
         net.links.set_quality(topology.links);
         Self {
             seed,
             world,
+            zookeeper: options.zookeeper.then(|| ZooKeeper::start(&net)),
             net,
             trace,
             history: Rc::new(RefCell::new(History::new(config.retention))),

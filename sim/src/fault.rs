@@ -86,6 +86,16 @@ pub enum Fault {
     SlowLink,
     /// The links of one node, or of all, have a round-trip time of 300 ms.
     DistantLink,
+    /// ZooKeeper is killed or loses power, and returns at once or after several seconds.
+    ZkDown,
+    /// A broker cannot reach ZooKeeper for about as long as its session lasts.
+    ZkExpire,
+    /// For a few seconds, ZooKeeper drops connections just before or just after a broker's write.
+    ZkLose,
+    /// ZooKeeper restarts without its data, or a tool removes a whole subtree.
+    ZkWipe,
+    /// The broker that runs the bridge is killed right after a tool has written a command.
+    KillBridge,
 }
 
 /// What a fault applies to, which decides how it is scheduled.
@@ -97,6 +107,8 @@ pub(crate) enum Scope {
     Operator,
     /// The layout of the cluster, for the whole run.
     Topology,
+    /// The ZooKeeper server or the bridge, in runs that have them.
+    ZooKeeper,
 }
 
 impl Fault {
@@ -106,9 +118,16 @@ impl Fault {
             Scope::Machine
         } else if self < Self::ControllerOnly {
             Scope::Operator
-        } else {
+        } else if self < Self::ZkDown {
             Scope::Topology
+        } else {
+            Scope::ZooKeeper
         }
+    }
+
+    /// Whether the fault hits only ZooKeeper, so that Kafka's clients must not notice it.
+    pub(crate) fn spares_brokers(self) -> bool {
+        self.scope() == Scope::ZooKeeper && self != Self::KillBridge
     }
 
     /// Whether this machine fault can lose the machine's unsynced records, or all of them.
@@ -123,7 +142,7 @@ impl Fault {
 }
 
 /// All faults, with their names.
-pub const FAULTS: [(&str, Fault); 39] = [
+pub const FAULTS: [(&str, Fault); 44] = [
     ("kill", Fault::Kill),
     ("power", Fault::Power),
     ("restart", Fault::Restart),
@@ -163,6 +182,11 @@ pub const FAULTS: [(&str, Fault); 39] = [
     ("late-names", Fault::LateNames),
     ("slow-link", Fault::SlowLink),
     ("distant-link", Fault::DistantLink),
+    ("zk-down", Fault::ZkDown),
+    ("zk-expire", Fault::ZkExpire),
+    ("zk-lose", Fault::ZkLose),
+    ("zk-wipe", Fault::ZkWipe),
+    ("kill-bridge", Fault::KillBridge),
 ];
 
 impl fmt::Display for Fault {

@@ -19,6 +19,7 @@
 //! | `operator` | procedures that span the cluster: outages, admin requests and work on disks |
 //! | `disk`, `net`, `connection`, `links`, `names` | the simulated disk and network |
 //! | `clients` | the producers, consumers and admin clients of each workload |
+//! | `zookeeper` | an optional ZooKeeper server, its faults, and the old tools that write to it |
 //! | `check` | the invariants |
 //! | `minimize` | reduces a failing fault schedule |
 
@@ -42,6 +43,7 @@ mod topics;
 mod topology;
 mod trace;
 mod workload;
+mod zookeeper;
 
 use std::time::Duration;
 
@@ -66,6 +68,8 @@ pub struct Options {
     pub machines: u8,
     /// The workloads to run.
     pub workloads: Vec<Workload>,
+    /// Whether the brokers find each other in ZooKeeper, and tools write commands there.
+    pub zookeeper: bool,
 }
 
 /// The result of one run.
@@ -84,6 +88,8 @@ pub struct Outcome {
     pub transactions: usize,
     /// The number of acknowledged records that compaction removed.
     pub compacted: usize,
+    /// The number of commands that tools wrote to ZooKeeper, and that were seen to take effect.
+    pub commands: usize,
     /// The injected faults, in order.
     pub plan: Vec<Event>,
     /// What the faults and the operator did, step by step, each with its simulated time.
@@ -129,6 +135,7 @@ fn run_plan(
         records: 0,
         transactions: 0,
         compacted: 0,
+        commands: 0,
         plan: known,
         actions: Vec::new(),
         violations: vec![why],
@@ -171,7 +178,19 @@ async fn simulate(seed: u64, options: &Options, plan: &[Event]) -> Outcome {
     violations.extend(ledger.check());
     let (trace, steps) = env.trace.sum();
     let (plan, actions) = (plan.to_vec(), env.actions.take());
-    Outcome { seed, trace, steps, records, transactions, compacted, plan, actions, violations }
+    let commands = env.zookeeper.as_ref().map_or(0, |it| it.commands.get());
+    Outcome {
+        seed,
+        trace,
+        steps,
+        records,
+        transactions,
+        compacted,
+        commands,
+        plan,
+        actions,
+        violations,
+    }
 }
 
 #[cfg(test)]

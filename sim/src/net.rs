@@ -13,6 +13,7 @@ use ottla_broker::protocol::{Listener, Server};
 use ottla_client::{ByteStream, Transport};
 use ottla_runtime::random;
 use parking_lot::Mutex;
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::connection::{Delay, End, Handle, Monitor, Parts, connection};
@@ -39,10 +40,23 @@ pub(crate) struct Network {
     trace: Trace,
 }
 
+/// A connection that a server has accepted.
+pub(crate) struct Accepted {
+    pub(crate) from: HostId,
+    pub(crate) end: End,
+}
+
+/// What listens on a port.
+#[derive(Clone)]
+enum Service {
+    Broker(Arc<Server>, Arc<Listener>),
+    Other(mpsc::UnboundedSender<Accepted>),
+}
+
 #[derive(Default)]
 struct State {
     /// The listening servers, by host and port.
-    servers: BTreeMap<(HostId, u16), (Arc<Server>, Arc<Listener>)>,
+    servers: BTreeMap<(HostId, u16), Service>,
     open: Vec<Handle>,
     /// The machines that are powered off.
     powered_off: BTreeSet<HostId>,
@@ -96,8 +110,13 @@ impl Network {
             state.count = state.count.wrapping_add(1);
             (client, end, server, SocketAddr::from(([10, 0, 1, from], state.count)))
         };
-        let (server, listener) = server;
-        server.connect(&listener, Box::new(end), peer).await;
+        match server {
+            Service::Broker(server, listener) => {
+                server.connect(&listener, Box::new(end), peer).await
+            }
+            // if nobody accepts, the client finds the connection closed
+            Service::Other(backlog) => drop(backlog.send(Accepted { from, end })),
+        }
         Ok(client)
     }
 }
@@ -117,6 +136,11 @@ impl Socket {
     /// Marks this host's broker as going down, so that it may leave requests without a response.
     pub(crate) fn mark_down(&self) {
         self.monitor().is_down.store(true, Ordering::Relaxed);
+    }
+
+    /// Listens on `port` for a server that is not a broker.
+    pub(crate) fn listen(&self, port: u16, backlog: mpsc::UnboundedSender<Accepted>) {
+        self.net.state.lock().servers.insert((self.host_id, port), Service::Other(backlog));
     }
 
     /// Stops listening on this host and resets its connections.
@@ -237,6 +261,10 @@ impl VirtualNetwork for Socket {
     fn serve(&self, server: &Arc<Server>, listener: &Arc<Listener>) {
         let at = (self.host_id, listener.bound.port());
         self.monitor().is_down.store(false, Ordering::Relaxed);
-        self.net.state.lock().servers.insert(at, (Arc::clone(server), Arc::clone(listener)));
+        self.net
+            .state
+            .lock()
+            .servers
+            .insert(at, Service::Broker(Arc::clone(server), Arc::clone(listener)));
     }
 }

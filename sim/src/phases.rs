@@ -1,8 +1,10 @@
 //! The phases of a run: form the cluster, inject faults under client load, heal, and verify.
 
+use std::pin::pin;
 use std::time::Duration;
 
-use futures_util::future::{try_join, try_join_all};
+use futures_util::FutureExt;
+use futures_util::future::{FusedFuture, try_join, try_join_all, try_join3};
 use ottla_runtime::random;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -15,6 +17,7 @@ use crate::net::HostId;
 use crate::operator::Operator;
 use crate::plan::Event;
 use crate::workload::Workload;
+use crate::zookeeper;
 
 /// The timeout for faults to end after their time, and for the clients to finish.
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -31,9 +34,19 @@ pub(crate) async fn run(
     plan: &[Event],
 ) -> Result<Logs, String> {
     let begun = Instant::now();
-    cluster.start().await?;
+    // the faults of ZooKeeper may hit while the cluster forms
+    let mut zookeeper_faults = pin!(zookeeper::inject_faults(cluster, begun, plan).fuse());
+    let mut start = Box::pin(cluster.start());
+    tokio::select! {
+        biased;
+        started = &mut start => started?,
+        ended = &mut zookeeper_faults => ended.and(start.await)?,
+    }
     let phases = async {
-        inject_under_load(cluster, begun, length, plan).await?;
+        let remaining_faults = async {
+            if zookeeper_faults.is_terminated() { Ok(()) } else { zookeeper_faults.await }
+        };
+        try_join(inject_under_load(cluster, begun, length, plan), remaining_faults).await?;
         verify(cluster).await
     };
     tokio::select! {
@@ -56,7 +69,8 @@ async fn inject_under_load(
 
     let machines = cluster.members().into_iter();
     let machines = try_join_all(machines.map(|id| inject_machine_faults(cluster, id, begun, plan)));
-    let faults = try_join(machines, Operator::new(cluster).run(begun, plan));
+    let tools = zookeeper::run_tools(cluster, begun + length);
+    let faults = try_join3(machines, Operator::new(cluster).run(begun, plan), tools);
     let ended = timeout(length * 2 + TIMEOUT, faults).await;
     ended.map_err(|_| "timed out waiting for a fault to end")??;
     sleep_until(begun + length).await;
@@ -81,6 +95,7 @@ async fn inject_machine_faults(
     // With machine faults alone, a run has one `NewDisks` and fixed voters, which any quorum of
     // three survives. Otherwise the fault waits for its turn, like a procedure of the operator.
     let takes_turns = cluster.env.topology.voters.len() < 3
+        || cluster.env.zookeeper.is_some()
         || plan.iter().any(|event| event.fault.scope() != Scope::Machine);
     for event in plan.iter().filter(|it| it.machine == id && it.fault.scope() == Scope::Machine) {
         sleep_until(begun + event.at).await;
@@ -132,6 +147,7 @@ async fn verify(cluster: &Cluster) -> Result<Logs, String> {
     } else {
         wait_for_memory(cluster).await?;
     }
+    zookeeper::wait_for_mirror(cluster).await?;
     verify_ledger(cluster).await?;
     // written records must survive both a clean restart and a kill
     let mut machines = cluster.hold_all(&cluster.members()).await;
@@ -145,6 +161,7 @@ async fn verify(cluster: &Cluster) -> Result<Logs, String> {
     env.history.borrow_mut().compare(&logs, &again);
     cluster.clients.read_all_committed("after the final restart").await?;
     cluster.clients.write_to_all().await?;
+    zookeeper::wait_for_mirror(cluster).await?;
     if env.config.runs(Workload::Transactions) {
         cluster.clients.commit_with_each_id().await?;
     }

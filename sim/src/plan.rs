@@ -38,7 +38,12 @@ pub(crate) fn draw(seed: u64, options: &Options) -> Vec<Event> {
     let mut plan = draw_machine_faults(seed, options);
     if options.machines > 1 {
         let mut rng = Rng::with_seed(seed ^ 0x746f_706f);
-        let topology = draw_topology(&mut rng, options);
+        let mut topology = draw_topology(&mut rng, options);
+        if options.zookeeper {
+            // these two are about the quorum settings that ZooKeeper replaces
+            topology
+                .retain(|it| !matches!(it.fault, Fault::ControllerOnly | Fault::BootstrapServers));
+        }
         if topology.iter().any(|event| event.fault == Fault::ControllerOnly) {
             // the first controller-only node gets its share of the machine faults
             for event in plan.iter_mut().filter(|_| rng.u8(..4) == 0) {
@@ -47,8 +52,11 @@ pub(crate) fn draw(seed: u64, options: &Options) -> Vec<Event> {
         }
         plan.extend(topology);
         plan.extend(draw_procedures(seed, options));
-        plan.sort_by_key(|event| event.at);
     }
+    if options.zookeeper {
+        plan.extend(draw_zookeeper_faults(seed, options));
+    }
+    plan.sort_by_key(|event| event.at);
     plan
 }
 
@@ -77,6 +85,23 @@ fn draw_procedures(seed: u64, options: &Options) -> Vec<Event> {
     {
         plan.push(Event { at, fault, machine: ALL_MACHINES });
         at += Duration::from_millis(rng.u64(2_000..18_000));
+    }
+    plan
+}
+
+/// Schedules about one fault of ZooKeeper every six seconds. In one run of three, the first hits
+/// while the cluster forms.
+fn draw_zookeeper_faults(seed: u64, options: &Options) -> Vec<Event> {
+    let faults = enabled(options, Scope::ZooKeeper);
+    let mut rng = Rng::with_seed(seed ^ 0x7a6f_6f6b);
+    let first_ms = if rng.u8(..3) == 0 { 30 } else { 6_000 };
+    let mut at = Duration::from_millis(rng.u64(..first_ms));
+    let mut plan = Vec::new();
+    while at < options.length
+        && let Some(&fault) = rng.choice(&faults)
+    {
+        plan.push(Event { at, fault, machine: ALL_MACHINES });
+        at += Duration::from_millis(rng.u64(500..12_000));
     }
     plan
 }

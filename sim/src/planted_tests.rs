@@ -59,6 +59,7 @@ fn options(bug: Bug) -> Options {
         Bug::BootIdTrusted => (3, &[Fault::LoseTail]),
         Bug::AbortedRecordWinsKeyMap | Bug::TombstoneDroppedEarly => (1, &[]),
         Bug::MarkerBeforeCommit | Bug::MarkerCountedAtAppend => (3, &[Fault::Cut]),
+        Bug::BridgeRepeatsCommand => (1, &[Fault::ZkLose]),
         _ => (3, &[Fault::Kill, Fault::Cut, Fault::Pause]),
     };
     let seconds = if faults.iter().any(|it| it.scope() == Scope::Operator) { 20 } else { 60 };
@@ -68,7 +69,8 @@ fn options(bug: Bug) -> Options {
         Bug::TombstoneDroppedEarly => vec![Workload::Compaction],
         _ => vec![Workload::Records],
     };
-    Options { length: Duration::from_secs(seconds), faults: faults.to_vec(), machines, workloads }
+    let (length, zookeeper) = (Duration::from_secs(seconds), bug == Bug::BridgeRepeatsCommand);
+    Options { length, faults: faults.to_vec(), machines, workloads, zookeeper }
 }
 
 fn search(bug: Bug) -> Option<(u64, String)> {
@@ -97,7 +99,6 @@ fn search(bug: Bug) -> Option<(u64, String)> {
 /// Searches for each bug whose runs `is_selected`, on two threads.
 fn assert_found(is_selected: fn(&Options) -> bool) {
     let bugs = Bug::ALL.into_iter().filter(|bug| is_selected(&options(*bug)));
-    let bugs = bugs.filter(|bug| *bug != Bug::BridgeRepeatsCommand);
     let (left, missed) = (Mutex::new(bugs), Mutex::new(Vec::new()));
     let work = || {
         while let Some(bug) = { left.lock().next() } {

@@ -8,7 +8,7 @@ const RECORDS: &[Workload] = &[Workload::Records];
 /// One minute of a single broker.
 pub(crate) fn options(faults: &[Fault], workloads: &[Workload]) -> Options {
     let (faults, workloads) = (faults.to_vec(), workloads.to_vec());
-    Options { length: Duration::from_secs(60), faults, machines: 1, workloads }
+    Options { length: Duration::from_secs(60), faults, machines: 1, workloads, zookeeper: false }
 }
 
 fn assert_no_violations(seed: u64, options: &Options) -> Outcome {
@@ -75,7 +75,8 @@ fn assert_short_run_holds(seed: u64, faults: &[Fault]) -> Outcome {
 
 #[test]
 fn each_procedure_of_the_operator_and_each_topology_holds() {
-    let faults = FAULTS.iter().filter(|(_, fault)| fault.scope() != fault::Scope::Machine);
+    let scopes = [fault::Scope::Operator, fault::Scope::Topology];
+    let faults = FAULTS.iter().filter(|(_, fault)| scopes.contains(&fault.scope()));
     for (seed, (name, fault)) in (0..).zip(faults) {
         let outcome = assert_short_run_holds(seed, &[*fault]);
         assert!(outcome.plan.iter().any(|event| event.fault == *fault), "{name} was not planned");
@@ -125,4 +126,29 @@ fn runs_that_once_left_a_node_stuck_recover() {
         let outcome = run(seed, &options);
         assert!(outcome.violations.is_empty(), "{outcome:#?}");
     }
+}
+
+/// Twenty seconds with ZooKeeper and the given faults.
+fn with_zookeeper(machines: u8, faults: &[Fault]) -> Options {
+    let length = Duration::from_secs(20);
+    Options { length, machines, zookeeper: true, ..options(faults, RECORDS) }
+}
+
+#[test]
+fn the_bridge_executes_each_command_once_under_the_faults_of_zookeeper() {
+    let mut faults = FAULTS.map(|(_, fault)| fault).to_vec();
+    faults.retain(|fault| fault.scope() == fault::Scope::ZooKeeper);
+    for (seed, fault) in (0..).zip(faults) {
+        let outcome = run(seed, &with_zookeeper(if seed == 0 { 1 } else { 3 }, &[fault]));
+        let is_exercised = outcome.commands > 0 && !outcome.plan.is_empty();
+        assert!(outcome.violations.is_empty() && is_exercised, "{outcome:#?}");
+    }
+}
+
+#[test]
+fn a_run_with_zookeeper_and_all_faults_holds_and_is_reproducible() {
+    let options = with_zookeeper(3, &FAULTS.map(|(_, fault)| fault));
+    let [first, second] = [(); 2].map(|()| run(1, &options));
+    assert!(first.violations.is_empty(), "{first:#?}");
+    assert_eq!((first.trace, first.actions), (second.trace, second.actions));
 }

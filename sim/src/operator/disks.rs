@@ -76,7 +76,7 @@ impl<'a> Operator<'a> {
         let _turn = self.cluster.quorum_change.lock().await;
         let mut members = self.members_from(node);
         // without a voter list, an emptied voter must be started while all others run
-        if self.env.topology.has_bootstrap_servers || self.rng.bool() {
+        if self.env.topology.discovers_voters || self.rng.bool() {
             members.truncate(1);
         }
         let mut machines = self.cluster.hold_all(&members).await;

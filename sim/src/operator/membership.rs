@@ -104,6 +104,11 @@ impl Operator<'_> {
     /// Decommissions a broker as the manual says, after adding another if too few would remain.
     /// The operator gives up if faults keep the broker from being drained.
     pub(super) async fn remove_broker(&mut self) -> Done {
+        // tools would go on placing replicas on the broker
+        let _alone = match &self.env.zookeeper {
+            Some(zookeeper) => Some(zookeeper.tools.write().await),
+            None => None,
+        };
         let broker = self.any_broker();
         if self.cluster.brokers().len() <= MIN_BROKERS {
             self.start_spare().await?;

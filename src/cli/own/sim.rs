@@ -40,12 +40,16 @@ pub(crate) struct Arguments {
     /// lose-tail, stop-all, kill-all, power-all, swapped-names, min-isr, reassign, delete-records,
     /// create-topics, delete-topics, voters, add-broker, remove-broker, restore-node, restore-logs,
     /// duplicate-id, wipe-disk, wipe-partition, controller-only, bootstrap-servers, metadata-dir,
-    /// late-names, slow-link and distant-link
+    /// late-names, slow-link and distant-link; with --zookeeper also zk-down, zk-expire, zk-lose,
+    /// zk-wipe and kill-bridge
     #[arg(long, value_name = "LIST", default_value = "all")]
     faults: Faults,
     /// The workloads to run: all, or a comma-separated list of records, compaction and transactions
     #[arg(long, value_name = "LIST", default_value = "all")]
     workloads: Workloads,
+    /// Form the cluster through a simulated ZooKeeper, and write commands there as old tools do
+    #[arg(long)]
+    zookeeper: bool,
     /// Write the brokers' logs at this level and above to stderr, with simulated timestamps
     #[arg(long, value_name = "LEVEL")]
     log: Option<String>,
@@ -133,7 +137,13 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     };
     let length = Duration::try_from_secs_f64(arguments.minutes * 60.0).unwrap_or_default();
     let (faults, workloads) = (arguments.faults.0.clone(), arguments.workloads.0.clone());
-    let options = Options { length, faults, machines: arguments.brokers, workloads };
+    let options = Options {
+        length,
+        faults,
+        machines: arguments.brokers,
+        workloads,
+        zookeeper: arguments.zookeeper,
+    };
     let begun = Instant::now();
     let (held, mut broken) = all(&seeds, &options, arguments);
     let took = begun.elapsed();
@@ -257,6 +267,7 @@ fn document(run: &Outcome, arguments: &Arguments) -> Value {
         "records": run.records,
         "transactions": run.transactions,
         "compacted": run.compacted,
+        "commands": run.commands,
         "faults": run.plan.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "actions": run.actions,
         "violations": run.violations,
@@ -281,6 +292,9 @@ fn command(seed: u64, arguments: &Arguments) -> String {
     }
     if *brokers > 1 {
         text += &format!(" --brokers {brokers}");
+    }
+    if arguments.zookeeper {
+        text += " --zookeeper";
     }
     text
 }
