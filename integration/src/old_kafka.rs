@@ -35,6 +35,11 @@ impl OldKafka {
         Ok(Self { jars: tools::old_kafka_jars("2.3.1", "2.12")? })
     }
 
+    /// Fetches only ZooKeeper 3.8.4, which Kafka 3.9 shipped, for [`ApacheZooKeeper`].
+    pub fn zookeeper_3_8() -> Result<Self, Missing> {
+        Ok(Self { jars: tools::maven_jars("zookeeper-3.8", "zookeeper/pom.xml", &[])? })
+    }
+
     /// A command that runs the tool behind one of Kafka's scripts, such as `kafka-topics.sh`.
     #[track_caller]
     pub fn tool(&self, script: &str) -> Command {
@@ -118,7 +123,7 @@ impl ApacheZooKeeper {
         let text = format!(
             "dataDir=.\nclientPortAddress=127.0.0.1\nclientPort={port}\nmaxClientCnxns=0\n\
              tickTime=1000\nmaxSessionTimeout=60000\ninitLimit=30\nsyncLimit=15\n\
-             preAllocSize=1024\n{members}"
+             preAllocSize=1024\nadmin.enableServer=false\n{members}"
         );
         fs::write(&file, text).expect("a file");
         fs::write(dir.path().join("myid"), id.to_string()).expect("a file");

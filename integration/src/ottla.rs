@@ -181,6 +181,11 @@ impl OttlaProcess {
         self.ready_after = ready_after;
     }
 
+    /// Sets a property for the next start.
+    pub fn set(&mut self, key: &str, value: impl ToString) {
+        self.options.overrides.push((key.to_owned(), value.to_string()));
+    }
+
     /// Selects the binary for the next start; `None` is the one under test.
     pub fn set_binary(&mut self, path: Option<PathBuf>) {
         self.options.binary = path;

@@ -165,15 +165,20 @@ pub fn old_java(release: &str, class: &str) -> Result<Command, Missing> {
 
 /// Fetches the jars of a Kafka release that runs with ZooKeeper, and returns their directory.
 pub(crate) fn old_kafka_jars(kafka: &str, scala: &str) -> Result<PathBuf, Missing> {
+    let versions = [format!("-Dkafka.version={kafka}"), format!("-Dscala.version={scala}")];
+    maven_jars(&format!("kafka-{kafka}"), "old-kafka/pom.xml", &versions)
+}
+
+/// Fetches the dependencies of a pom into the kit `name`, and returns their directory.
+pub(crate) fn maven_jars(name: &str, pom: &str, options: &[String]) -> Result<PathBuf, Missing> {
     require("java", "-version", "openjdk-17-jdk-headless")?;
     require("mvn", "-version", "maven")?;
-    let pom = sources().join("old-kafka/pom.xml");
-    let dir = kit(&format!("kafka-{kafka}"), &[&pom], |dir| {
+    let pom = sources().join(pom);
+    let dir = kit(name, &[&pom], |dir| {
         fs::copy(&pom, dir.join("pom.xml")).map_err(|e| io("copy the pom", &e))?;
         let mut mvn = Command::new("mvn");
         mvn.args(["-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=libs"]);
-        mvn.arg(format!("-Dkafka.version={kafka}")).arg(format!("-Dscala.version={scala}"));
-        run(mvn.current_dir(dir))
+        run(mvn.args(options).current_dir(dir))
     })?;
     Ok(dir.join("libs"))
 }

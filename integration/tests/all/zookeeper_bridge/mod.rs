@@ -1,13 +1,19 @@
 //! Brokers with `zookeeper.connect`, against Ottla's ZooKeeper server. The tests write the znodes
 //! that Kafka's old tools write.
 
+mod ensemble;
+mod latency;
+mod migration;
+
 use std::process::Command;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use ottla_bridge::{Ensemble, Op, Read, Session, Value, find_brokers};
+use kafka_protocol::messages::MetadataRequest;
+use ottla_bridge::{Ensemble, Op, Read, Session, Value, ZkError, find_brokers};
 use ottla_client::Tcp;
+use ottla_integration::raw::RawClient;
 use ottla_integration::{OttlaOptions, OttlaProcess, ZooKeeperProcess, binary, wait_for};
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -34,13 +40,20 @@ impl Tree {
         brokers
     }
 
-    fn with_session<T>(&self, work: impl AsyncFnOnce(&Session) -> T) -> T {
-        actix::System::new().block_on(async {
-            let ensemble = Ensemble::new(&self.0, LIMIT, Arc::new(Tcp));
-            let session = ensemble.connect().await.expect("a session");
+    /// Repeats `work` in a new session while ZooKeeper is unreachable, as during an election.
+    fn with_session<T>(
+        &self,
+        work: impl AsyncFn(&Session) -> Result<T, ZkError>,
+    ) -> Result<T, ZkError> {
+        let attempt = async || {
+            let session = Ensemble::new(&self.0, LIMIT, Arc::new(Tcp)).connect().await?;
             let result = work(&session).await;
             session.close().await;
             result
+        };
+        wait_for("a response from ZooKeeper", LIMIT, || {
+            let result = actix::System::new().block_on(attempt());
+            (!matches!(result, Err(ZkError::Unreachable))).then_some(result)
         })
     }
 
@@ -57,7 +70,8 @@ impl Tree {
             Some(_) => Op::Set { path: path.to_owned(), data: data.to_owned(), version: -1 },
             None => Op::create(path, data),
         };
-        self.with_session(async |it| it.write(&[op]).await).expect("the write succeeds");
+        self.with_session(async |it| it.write(std::slice::from_ref(&op)).await)
+            .expect("the write succeeds");
     }
 
     #[track_caller]
@@ -107,11 +121,21 @@ fn await_voters(broker: &OttlaProcess, count: usize) {
     });
 }
 
+#[track_caller]
+fn await_same_controller(tree: &Tree, broker: &OttlaProcess) {
+    wait_for("the holder of /controller in a Metadata response", LIMIT, || {
+        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
+        let response = RawClient::connect(broker.port()).ok()?.call(1, &request).ok()?;
+        (usize::try_from(response.controller_id.0) == Ok(tree.controller())).then_some(())
+    });
+}
+
 #[test]
 fn brokers_form_one_cluster_and_execute_what_tools_write() {
     let server = ZooKeeperProcess::start();
     let tree = Tree::of(&server);
     let brokers = tree.three_brokers();
+    brokers.iter().for_each(|broker| await_same_controller(&tree, broker));
     tree.put("/config/topics/t", r#"{"version":1,"config":{"retention.ms":"777777"}}"#);
     tree.put("/brokers/topics/t", THREE);
     tree.await_data("/brokers/topics/t/partitions/0/state", r#""isr":[0,1,2]"#);
@@ -157,6 +181,7 @@ fn failover_works_without_zookeeper_and_the_bridge_moves() {
     tree.await_data("/brokers/topics/u", "partitions");
     tree.await_removal(&format!("/brokers/ids/{dead}"));
     assert_ne!(tree.controller(), dead);
+    await_same_controller(&tree, &brokers[live]);
     await_output(&brokers[live], "topics", "--list", "t\nu\n");
 
     // The voters remember each other, so the whole cluster restarts without ZooKeeper.
