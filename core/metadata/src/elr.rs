@@ -69,12 +69,12 @@ impl<'a> PartitionRef<'a> {
     }
 
     /// Whether an out-of-sync replica may be elected when no other is alive, at the cost of data
-    /// loss.
+    /// loss. A broker that has yet to start after a takeover has not failed, so it is waited for.
     pub(super) fn unclean_election_enabled(&self) -> bool {
         let of = |resource| self.image.setting(&resource, "unclean.leader.election.enable");
         of(ConfigResource::topic(&self.topic.name))
             .or_else(|| of(ConfigResource::all_brokers()))
-            .unwrap_or(false)
+            .is_some_and(|is_enabled: bool| is_enabled && !self.awaits_takeover())
     }
 
     /// Puts `isr` and the ELR that follows from it into `record`, unless both are unchanged.

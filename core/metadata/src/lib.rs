@@ -38,6 +38,7 @@ mod recovery;
 mod rules;
 mod shared_map;
 mod snapshot;
+mod takeover;
 mod update_features;
 mod view;
 
@@ -92,6 +93,7 @@ pub use recovery::{
     AbsentReplica, LogReport, ReplicaRecovery, ReplicaReport, ReportRequest, recover_replicas,
 };
 pub use rules::{ConfigRules, EffectiveConfig, TopicDefaults};
+pub use takeover::{KafkaCluster, KafkaPartition, KafkaTopic, take_over};
 pub use update_features::{Feature, FeatureUpdate, FeatureUpdates, UpgradeType, update_features};
 pub use view::{ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS, OPERATIONS_OMITTED, PartitionView};
 

@@ -236,7 +236,8 @@ impl<'a> PartitionRef<'a> {
     /// below any candidate's log start offset were deleted on purpose and do not count.
     fn most_recent(&self, candidates: Vec<BrokerId>) -> Vec<BrokerId> {
         let reported = candidates.into_iter().filter_map(|id| Some((id, self.report_of(id)?)));
-        let reported: Vec<_> = reported.collect();
+        let mut reported: Vec<_> = reported.collect();
+        self.drop_stale_from_kafka(&mut reported);
         let Some(start) = reported.iter().map(|(_, log)| log.start).max() else {
             return Vec::new();
         };
