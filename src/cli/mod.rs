@@ -29,7 +29,7 @@ use ottla_tools::cat;
 
 use self::failure::Failure;
 use self::own::{bench, context, doctor, install_links, sim, top, version};
-use self::server::{logs, start, status, stop};
+use self::server::{dry_run, logs, start, status, stop};
 
 /// A message engine that speaks Kafka's protocol.
 #[derive(Debug, Parser)]
@@ -102,6 +102,7 @@ pub(crate) fn run(begun: Instant) -> ExitCode {
         Err(help) => return into_exit_code(output::print(&help.render().to_string()).map(done)),
     };
     let outcome = match cli.command {
+        Command::Start(arguments) if arguments.dry_run => dry_run::run(&arguments),
         Command::Start(arguments) => start::run(&arguments, begun).map(done),
         Command::Status(arguments) => status::run(&arguments),
         Command::Stop(arguments) => stop::run(&arguments),

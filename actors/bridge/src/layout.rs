@@ -65,15 +65,15 @@ pub fn child(parent: &str, name: impl std::fmt::Display) -> String {
     format!("{parent}/{name}")
 }
 
-fn parse(data: &[u8]) -> Option<Value> {
+pub(crate) fn parse(data: &[u8]) -> Option<Value> {
     serde_json::from_slice(data).ok()
 }
 
-fn int(value: &Value) -> Option<i32> {
+pub(crate) fn int(value: &Value) -> Option<i32> {
     value.as_i64()?.try_into().ok()
 }
 
-fn ids(value: &Value) -> Option<Vec<BrokerId>> {
+pub(crate) fn ids(value: &Value) -> Option<Vec<BrokerId>> {
     value.as_array()?.iter().map(|id| int(id).map(BrokerId)).collect()
 }
 

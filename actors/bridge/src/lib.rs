@@ -11,6 +11,7 @@
 //! | `client` | The ZooKeeper client |
 //! | `discovery` | Finds the cluster for a node without metadata, and the brokers for a tool |
 //! | `offsets` | The offsets under `/consumers`, for version 0 of OffsetCommit and OffsetFetch |
+//! | `takeover` | Reads the tree of a stopped Kafka cluster, and claims it |
 //! | `actor` | `BridgeActor`: runs the machine |
 
 mod actor;
@@ -20,6 +21,7 @@ mod discovery;
 pub mod layout;
 mod machine;
 mod offsets;
+mod takeover;
 mod znode;
 
 pub use actor::{BridgeHandle, Host};
@@ -28,4 +30,5 @@ pub use command::Command;
 pub use discovery::{find_brokers, survey};
 pub use machine::{Identity, Newcomer, Start, Status};
 pub use offsets::{ConsumerOffsets, OffsetAccess, OffsetResults};
+pub use takeover::{KafkaBroker, KafkaLog, Role, Takeover};
 pub use znode::{Op, Read, Value, ZkError, Znode};

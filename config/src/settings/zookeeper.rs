@@ -1,7 +1,5 @@
 //! The settings of a broker that registers in ZooKeeper.
 
-use std::net::IpAddr;
-
 use crate::error::SettingError;
 use crate::values::Values;
 
@@ -45,32 +43,11 @@ impl ZooKeeperSettings {
                 .find(is_on),
         }))
     }
-
-    /// Whether every server is named by a loopback address or as `localhost`.
-    #[must_use]
-    pub fn is_loopback(&self) -> bool {
-        let servers = self.connect.split('/').next().unwrap_or_default();
-        servers.split(',').map(str::trim).all(|server| {
-            let host = server.rsplit_once(':').map_or(server, |(host, _)| host);
-            let address = host.trim_matches(['[', ']']).parse::<IpAddr>();
-            host.eq_ignore_ascii_case("localhost") || address.is_ok_and(|it| it.is_loopback())
-        })
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use crate::Settings;
-
-    #[test]
-    fn only_local_servers_count_as_loopback() {
-        let is_loopback = |connect| {
-            let settings = Settings::with([("zookeeper.connect", connect)]).unwrap();
-            settings.zookeeper.unwrap().is_loopback()
-        };
-        assert!(["localhost", "127.0.0.2:1, [::1]:2/a/b"].into_iter().all(is_loopback));
-        assert!(!["zk:1", "localhost:1,zk:1", "/localhost"].into_iter().any(is_loopback));
-    }
 
     #[test]
     fn the_controller_listener_follows_the_inter_broker_listener() {

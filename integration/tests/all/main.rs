@@ -60,6 +60,7 @@ mod rolling;
 mod settings;
 mod start;
 mod start_errors;
+mod takeover;
 mod tidy;
 mod transaction_coordinator;
 mod transaction_tools;

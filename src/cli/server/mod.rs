@@ -2,6 +2,7 @@
 
 pub(super) mod code_pages;
 pub(super) mod daemon;
+pub(super) mod dry_run;
 pub(super) mod here;
 pub(super) mod logs;
 pub(super) mod process;

@@ -36,6 +36,10 @@ pub(crate) struct Arguments {
     /// listener, in the order of `listeners`
     #[arg(long, value_name = "F")]
     port_file: Option<PathBuf>,
+    /// Only say what taking over a Kafka broker's log directories would do; exit code 1 if it
+    /// would be refused
+    #[arg(long)]
+    pub(crate) dry_run: bool,
     /// The log file directory of a background broker, unless the settings name one
     #[arg(skip)]
     pub(crate) beside: Option<PathBuf>,
@@ -51,7 +55,7 @@ impl Arguments {
         beside: Option<PathBuf>,
     ) -> Self {
         let settings = crate::cli::settings::Arguments::new(file, overrides);
-        Self { settings, port: None, data: None, port_file, beside }
+        Self { settings, port: None, data: None, port_file, dry_run: false, beside }
     }
 
     /// Loads all settings layers as a process with this environment would. --port and --data are

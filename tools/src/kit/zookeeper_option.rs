@@ -1,6 +1,9 @@
 //! Handles `--zookeeper`, which many Kafka tutorials still use. Commands that had it in Kafka look
 //! up the brokers there; the others suggest the equivalent command.
 
+use ottla_bridge::Ensemble;
+use ottla_wire::base::host_and_port;
+
 use super::zookeeper::TIMEOUT;
 use super::{ParsedArgs, Stop};
 
@@ -62,15 +65,8 @@ fn suggest(why: &str, program: &str, words: &[String]) -> Option<Stop> {
 
 /// Converts `zk1:2181,zk2:2181/chroot` to broker addresses on the same hosts.
 fn translated(zookeeper: &str) -> String {
-    let hosts = zookeeper.split('/').next().unwrap_or_default();
-    let brokers: Vec<String> = hosts
-        .split(',')
-        .filter(|host| !host.is_empty())
-        .map(|server| {
-            server.rsplit_once(':').filter(|_| !server.ends_with(']')).unwrap_or((server, ""))
-        })
-        .map(|(host, _)| format!("{host}:{BROKER_PORT}"))
-        .collect();
+    let hosts = Ensemble::hosts(zookeeper).into_iter();
+    let brokers: Vec<_> = hosts.map(|host| host_and_port(host, BROKER_PORT)).collect();
     if brokers.is_empty() { format!("localhost:{BROKER_PORT}") } else { brokers.join(",") }
 }
 

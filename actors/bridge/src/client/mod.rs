@@ -9,6 +9,7 @@ mod codec;
 mod session;
 mod single;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,6 +47,23 @@ impl Ensemble {
     #[must_use]
     pub fn name(&self) -> &str {
         &self.connect
+    }
+
+    /// The hosts that `connect` names, without brackets; none if it is invalid.
+    #[must_use]
+    pub fn hosts(connect: &str) -> Vec<&str> {
+        parse(connect).into_iter().flat_map(|(servers, _)| servers).map(|(host, _)| host).collect()
+    }
+
+    /// Whether every server of `connect` is named by a loopback address or as `localhost`.
+    #[must_use]
+    pub fn is_loopback(connect: &str) -> bool {
+        let is_local = |host: &&str| {
+            host.eq_ignore_ascii_case("localhost")
+                || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
+        };
+        let hosts = Self::hosts(connect);
+        !hosts.is_empty() && hosts.iter().all(is_local)
     }
 
     /// Connects, trying each server once. Resumes the last session, with its ephemeral znodes but
@@ -95,7 +113,13 @@ fn parse(connect: &str) -> Option<(Vec<(&str, u16)>, &str)> {
 
 #[cfg(test)]
 mod tests {
-    use super::parse;
+    use super::{Ensemble, parse};
+
+    #[test]
+    fn only_local_servers_count_as_loopback() {
+        assert!(["localhost", "127.0.0.2:1, [::1]:2/a/b"].into_iter().all(Ensemble::is_loopback));
+        assert!(!["zk:1", "localhost:1,zk:1", "/localhost"].into_iter().any(Ensemble::is_loopback));
+    }
 
     #[test]
     fn a_connect_string_has_servers_and_a_chroot() {

@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use ottla_metadata::{MetadataImage, ResourceType};
 use ottla_wire::base::{BrokerId, Bug, Tick};
+pub(crate) use settings::is_public;
 pub use tree::{Newcomer, Start};
 pub(crate) use view::View;
 

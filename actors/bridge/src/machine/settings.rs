@@ -46,7 +46,7 @@ pub(super) fn plan_changes(inputs: &Inputs<'_>) -> Result<Plan, Blocked> {
 
 /// Whether a broker setting may be in a znode, which anyone can read. A key without a definition
 /// may hold a plug-in's secret, except for the throttles, which exist only as dynamic settings.
-fn is_public(key: &str) -> bool {
+pub(crate) fn is_public(key: &str) -> bool {
     const THROTTLES: [&str; 3] = [
         "leader.replication.throttled.rate",
         "follower.replication.throttled.rate",

@@ -132,8 +132,9 @@ impl Newcomer {
                 return Ok((Start::Form(self.cluster_id.clone()), ops));
             }
             Owner::Kafka(_) => Start::Wait(
-                "the znodes belong to a Kafka cluster, which an Ottla broker cannot join; add an \
-                 unused chroot to zookeeper.connect, such as /ottla"
+                "the znodes belong to a Kafka cluster: to take it over, stop it and start Ottla on \
+                 the log directories of one of its brokers; for a separate cluster, add an unused \
+                 chroot to zookeeper.connect, such as /ottla"
                     .to_owned(),
             ),
             Owner::Ottla(id) if self.is_bound && id != self.cluster_id => Start::Wait(format!(

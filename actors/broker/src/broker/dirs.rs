@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_bridge::{Role, Takeover};
 use ottla_config::{Layer, Settings};
 use ottla_log::storage::start::{
     DirLocation, Inventory, MissingLogsPolicy, Plan, StartupSettings, UnknownLogsPolicy, decide,
@@ -19,8 +20,9 @@ use ottla_runtime::{Clock, blocking, new_id};
 use ottla_wire::base::{BrokerId, Offset, ProducerId, TopicPartition};
 use uuid::Uuid;
 
-use super::StartError;
+use super::{StartError, takeover};
 use crate::controller::cluster::{FoundCluster, ProvisionalIds};
+use crate::lifecycle::Import;
 use crate::replica::LostDirs;
 use crate::storage::free_space_rules;
 
@@ -39,9 +41,8 @@ pub(super) struct Opened {
     pub(super) metadata_dir: PathBuf,
     /// Log directories that are permanently lost.
     pub(super) lost_dirs: Arc<LostDirs>,
-    /// State found on disk, such as topics, that is missing from the metadata and must be imported
-    /// into it again.
-    pub(super) imported: Option<MetadataImport>,
+    /// What the metadata lacks and the controller must import.
+    pub(super) imported: Option<Import>,
     /// The metadata image as of the last shutdown.
     pub(super) last_image: Arc<MetadataImage>,
 }
@@ -54,6 +55,8 @@ pub(super) struct Discovered {
     pub(super) scan: Option<Inventory>,
     /// The cluster that already exists, or that another voter is about to bootstrap.
     pub(super) cluster: Option<FoundCluster>,
+    /// The takeover that this node is part of, if its log directories are Kafka's.
+    pub(super) takeover: Option<Takeover>,
 }
 
 /// Extracts the settings that the startup checks of the log directories need.
@@ -73,6 +76,7 @@ pub fn startup_settings(settings: &Settings) -> StartupSettings {
             "make-anew" => MissingLogsPolicy::MakeAnew,
             _ => MissingLogsPolicy::Refuse,
         },
+        is_takeover: false,
     }
 }
 
@@ -128,9 +132,9 @@ fn open_blocking(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     clock: &Clock,
-    Discovered { scan, cluster }: Discovered,
+    Discovered { scan, cluster, takeover }: Discovered,
 ) -> Result<Opened, StartError> {
-    let asked = startup_settings(settings);
+    let asked = StartupSettings { is_takeover: takeover.is_some(), ..startup_settings(settings) };
     let scan = scan.map_or_else(|| inspect(&**disk, &asked), Ok).map_err(StartError::LogDir)?;
     let plan = decide(&asked, &scan).map_err(|refusal| StartError::LogDir(refusal.into()))?;
     let recorded = || super::cluster_id::read(&**disk, &plan.metadata_dir);
@@ -157,6 +161,9 @@ fn open_blocking(
         provisional.map_or(fresh.clone(), |ids| ids.make(&fresh))
     });
     let owner = Owner { node_id: settings.node_id, cluster_id: cluster_id.clone() };
+    if takeover.is_some() {
+        takeover::mark_dirs(&**disk, &scan).map_err(StartError::LogDir)?;
+    }
     let mut dirs = Vec::new();
     let mut failed = None;
     for path in &settings.log_dirs {
@@ -201,7 +208,13 @@ fn open_blocking(
         }
     }
     complete_interrupted_moves(&mut dirs, clock.now(), new_id).map_err(StartError::LogDir)?;
-    let taken_in = imported(&**disk, BrokerId(settings.node_id), &scan, &plan);
+    if let Some(takeover) = &takeover {
+        takeover::write_topic_ids(&**disk, &scan, takeover).map_err(StartError::LogDir)?;
+    }
+    let taken_in = match takeover.map(|it| it.role) {
+        Some(Role::Founder(kafka)) => Some(Import::Kafka(kafka)),
+        _ => imported(&**disk, BrokerId(settings.node_id), &scan, &plan).map(Import::Logs),
+    };
     apply_plan(&**disk, &scan, &plan, &mut dirs).map_err(StartError::LogDir)?;
     let last_image = scan.metadata.map(|metadata| metadata.image).unwrap_or_default();
     let Plan { metadata_dir, lost_dirs: ids, .. } = plan;

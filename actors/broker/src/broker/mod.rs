@@ -9,6 +9,7 @@ mod listen;
 mod newcomer;
 mod options;
 mod startup;
+mod takeover;
 mod watchdog;
 
 use std::net::SocketAddr;
@@ -25,6 +26,7 @@ use ottla_config::Settings;
 use ottla_log::storage::Disk;
 use ottla_runtime::{Clock, Cores, MemoryBudget, RestartPolicy, SideThread, Supervisor};
 use ottla_wire::base::{BrokerId, TopicPartition};
+pub use takeover::plan_takeover;
 
 use self::startup::Startup;
 use crate::controller::ControllerHandle;

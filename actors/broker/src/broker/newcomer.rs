@@ -1,14 +1,18 @@
-//! Finds the cluster of a node without metadata in ZooKeeper.
+//! Finds the cluster of a node without metadata in ZooKeeper, or takes over Kafka's.
 
 use std::time::Duration;
 
-use ottla_bridge::{Ensemble, Newcomer, Session, Start, ZkError, survey};
+use ottla_bridge::{
+    Ensemble, KafkaBroker, Newcomer, Role, Session, Start, Takeover, ZkError, survey,
+};
 use ottla_client::Transport;
-use ottla_config::{SettingError, ZooKeeperSettings};
+use ottla_config::{SettingError, Settings, ZooKeeperSettings};
 use ottla_runtime::{sleep, timeout};
+use ottla_wire::base::BrokerId;
 use tokio::time::Instant;
 
-use super::StartError;
+use super::dirs::Discovered;
+use super::{StartError, error, takeover};
 use crate::controller::cluster::{FoundCluster, StartupProgress, WaitLog, has_member};
 
 /// The pause between two looks at the znodes.
@@ -22,16 +26,21 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The search of one node.
 pub(super) struct Search<'a> {
+    pub(super) node: &'a Settings,
     pub(super) settings: &'a ZooKeeperSettings,
     pub(super) newcomer: Newcomer,
+    /// The node as Kafka left it, if its log directories are Kafka's.
+    pub(super) kafka: Option<KafkaBroker>,
+    /// The advertised `host:port` of the node's controller listener.
+    pub(super) controller: Option<String>,
     pub(super) ensemble: &'a Ensemble,
     pub(super) transport: &'a dyn Transport,
     pub(super) progress: &'a StartupProgress,
 }
 
 impl Search<'_> {
-    /// Returns the cluster to form or to join; `None` if the node starts alone.
-    pub(super) async fn run(&self) -> Result<Option<FoundCluster>, StartError> {
+    /// Returns the cluster to form or to join; none if the node starts alone.
+    pub(super) async fn run(&self) -> Result<Discovered, StartError> {
         if let Some(key) = self.settings.unsupported {
             let reason = "Ottla cannot secure its use of ZooKeeper; remove this setting, or \
                           replace zookeeper.connect with controller.quorum.bootstrap.servers";
@@ -43,23 +52,31 @@ impl Search<'_> {
         if let Some(session) = session {
             timeout(CLOSE_TIMEOUT, session.close()).await;
         }
-        Ok(found)
+        found
     }
 
-    async fn find(&self, session: &mut Option<Session>) -> Option<FoundCluster> {
+    async fn find(&self, session: &mut Option<Session>) -> Result<Discovered, StartError> {
         let (started, mut log, zookeeper) =
             (Instant::now(), WaitLog::default(), &self.settings.connect);
         let patience = Duration::from_millis(self.settings.connection_timeout_ms);
-        // Once a server has answered, the znodes may name a cluster.
-        let mut may_give_up = self.settings.is_loopback();
+        // Once a server has answered, the znodes may name a cluster. Kafka's logs have one.
+        let mut may_give_up = Ensemble::is_loopback(zookeeper)
+            && self.kafka.as_ref().is_none_or(|it| it.allows_unknown_logs);
+        let mut takeover = None;
         loop {
-            let step = self.look(session).await;
+            let step = self.look(session, &mut takeover).await;
             may_give_up &= session.is_none();
+            if let Some(refusal) = takeover.as_ref().and_then(takeover::refusal) {
+                return Err(refusal);
+            }
             let reason = match step {
-                Ok(Start::Form(id)) => return Some(FoundCluster { id, is_formed: false }),
+                Ok(Start::Form(id)) => {
+                    return Ok(found(FoundCluster { id, is_formed: false }, takeover));
+                }
                 Ok(Start::Join { id, peers }) => {
+                    self.reject_duplicate(peers.get(&BrokerId(self.node.node_id)), &id).await?;
                     if has_member(self.transport, peers.values(), &id).await {
-                        return Some(FoundCluster { id, is_formed: true });
+                        return Ok(found(FoundCluster { id, is_formed: true }, takeover));
                     }
                     format!(
                         "waiting for a broker of the cluster {id}, which owns the znodes; if all \
@@ -67,7 +84,9 @@ impl Search<'_> {
                     )
                 }
                 // The checks of the log directories decide about logs that belong to no cluster.
-                Ok(Start::Wait(_)) if !self.newcomer.is_empty => return None,
+                Ok(Start::Wait(_)) if !self.newcomer.is_empty && takeover.is_none() => {
+                    return Ok(Discovered::default());
+                }
                 Ok(Start::Wait(reason)) => reason,
                 Err(_) if may_give_up && started.elapsed() >= patience => {
                     tracing::warn!(
@@ -75,7 +94,7 @@ impl Search<'_> {
                         "ZooKeeper has not responded within zookeeper.connection.timeout.ms: \
                          starting alone as a new cluster, which registers once ZooKeeper is up"
                     );
-                    return None;
+                    return Ok(Discovered::default());
                 }
                 Err(error) => format!("waiting for ZooKeeper at {zookeeper}: {error}"),
             };
@@ -87,11 +106,68 @@ impl Search<'_> {
         }
     }
 
-    async fn look(&self, slot: &mut Option<Session>) -> Result<Start, ZkError> {
+    /// Looks at the znodes once. `takeover` keeps the plan for Kafka's logs, if one applies.
+    async fn look(
+        &self,
+        slot: &mut Option<Session>,
+        takeover: &mut Option<Takeover>,
+    ) -> Result<Start, ZkError> {
         let session = match slot.take().filter(|session| !session.is_lost()) {
             Some(session) => session,
             None => self.ensemble.connect().await?,
         };
-        survey(slot.insert(session), &self.newcomer).await
+        let session = &*slot.insert(session);
+        // The plan of a member is final, and reading the whole tree again would be expensive.
+        let is_member = takeover.as_ref().is_some_and(|it| it.role == Role::Member);
+        if let Some(kafka) = self.kafka.as_ref().filter(|_| !is_member) {
+            let plan = Takeover::plan(session, kafka).await?;
+            let applies = plan.role != Role::Unused || !plan.refusals.is_empty();
+            *takeover = applies.then_some(plan);
+        }
+        let Some(plan) = takeover else { return survey(session, &self.newcomer).await };
+        match &plan.role {
+            Role::Founder(_) => {
+                plan.claim(session).await.map(|()| Start::Form(plan.cluster_id.clone()))
+            }
+            Role::Waiting(reason) => Ok(Start::Wait(reason.clone())),
+            Role::Member | Role::Unused => {
+                // This broker may only join, also if the tree has been emptied since.
+                let (cluster_id, name) = (plan.cluster_id.clone(), String::new());
+                survey(session, &Newcomer { name, cluster_id, is_bound: true, is_empty: false })
+                    .await
+            }
+        }
     }
+
+    /// Fails if a member of the cluster responds at the address that is `published` for this node's
+    /// id. The znode of a killed predecessor outlives it, and may name this node's own listener.
+    async fn reject_duplicate(
+        &self,
+        published: Option<&String>,
+        cluster_id: &str,
+    ) -> Result<(), StartError> {
+        let Some(address) = published.filter(|it| Some(*it) != self.controller.as_ref()) else {
+            return Ok(());
+        };
+        if !has_member(self.transport, std::iter::once(address), cluster_id).await {
+            return Ok(());
+        }
+        Err(StartError::Setting(SettingError::Conflict {
+            key: error::key_of_id(self.node).to_owned(),
+            value: self.node.node_id.to_string(),
+            reason: format!(
+                "another node with this id is running at {address} and is registered in ZooKeeper: \
+                 give this node a different id"
+            ),
+        }))
+    }
+}
+
+/// Logs the takeover, if there is one, and returns the result of the search.
+fn found(cluster: FoundCluster, takeover: Option<Takeover>) -> Discovered {
+    if let Some(takeover) = &takeover {
+        takeover.summary.iter().for_each(|line| tracing::info!("takeover: {line}"));
+        takeover.warnings.iter().for_each(|line| tracing::warn!("takeover: {line}"));
+    }
+    Discovered { scan: None, cluster: Some(cluster), takeover }
 }

@@ -21,6 +21,7 @@ use super::newcomer::Search;
 use super::watchdog::{self, WatchdogHandles};
 use super::{
     Broker, CorePlacement, StartError, StartOptions, error, limits, make_node, start_server,
+    takeover,
 };
 use crate::controller::ControllerError;
 use crate::controller::cluster::{Announcement, Discoverer, StartupProgress};
@@ -99,7 +100,10 @@ impl Startup {
             return self.discover_in(zookeeper, clients).await;
         }
         if let scan @ Some(_) = dirs::find_metadata(&self.settings, &self.disk).await? {
-            return Ok((Discovered { scan, cluster: None }, self.bind_controllers().await?));
+            return Ok((
+                Discovered { scan, ..Discovered::default() },
+                self.bind_controllers().await?,
+            ));
         }
         self.progress.set("discovering the cluster");
         let (transport, announcement) = (self.options.network.transport(), Announcement::default());
@@ -109,7 +113,10 @@ impl Startup {
         // Listed voters respond only once they have a provisional cluster id.
         if !quorum.voters.is_empty() {
             let cluster = finding.await;
-            return Ok((Discovered { scan: None, cluster }, self.bind_controllers().await?));
+            return Ok((
+                Discovered { cluster, ..Discovered::default() },
+                self.bind_controllers().await?,
+            ));
         }
         let controllers = self.bind_controllers().await?;
         let announce = Responder::Controllers(announcement.clone());
@@ -118,7 +125,7 @@ impl Startup {
             cluster = finding => cluster,
             never = announce.serve(self.early_connections(controllers.as_ref())) => match never {},
         };
-        Ok((Discovered { scan: None, cluster }, controllers))
+        Ok((Discovered { cluster, ..Discovered::default() }, controllers))
     }
 
     /// Like [`Self::discover`], for a node that finds the other nodes in ZooKeeper. One that has
@@ -141,14 +148,18 @@ impl Startup {
             bound => bound,
         };
         if dirs::identifies_cluster(&scan) {
-            return Ok((Discovered { scan: Some(scan), cluster: None }, controllers));
+            return Ok((Discovered { scan: Some(scan), ..Discovered::default() }, controllers));
         }
-        let known = scan.dirs.iter().find_map(|dir| Some(dir.meta.as_ref()?.cluster_id.clone()));
-        let known = known.or_else(|| self.settings.ottla_cluster_id.clone());
-        let address = |it: &Arc<Listener>| host_and_port(&it.advertised_host, it.advertised_port);
-        let address = clients.listeners.first().map(address).unwrap_or_default();
+        let mut known = scan.dirs.iter().filter_map(|dir| Some(&dir.meta.as_ref()?.cluster_id));
+        let known = known.find(|id| !id.is_empty()).or(self.settings.ottla_cluster_id.as_ref());
+        let known = known.cloned();
+        let address_of =
+            |it: &Arc<Listener>| host_and_port(&it.advertised_host, it.advertised_port);
+        let address = clients.listeners.first().map(address_of).unwrap_or_default();
+        let name = format!("broker {node_id} at {address}");
+        let kafka = takeover::kafka_broker(&self.settings, &self.disk, &scan, name.clone()).await?;
         let newcomer = Newcomer {
-            name: format!("broker {node_id} at {address}"),
+            name,
             is_bound: known.is_some(),
             cluster_id: known.unwrap_or_else(|| base64_uuid(dirs::fresh_id())),
             is_empty: scan.dirs.iter().all(|dir| dir.partitions.is_empty()),
@@ -156,8 +167,11 @@ impl Startup {
         let transport = self.options.network.transport();
         let ensemble = zookeeper::ensemble(settings, Arc::clone(&transport));
         let (ensemble, transport, progress) = (&ensemble, &*transport, &self.progress);
-        let cluster = Search { settings, newcomer, ensemble, transport, progress }.run().await?;
-        Ok((Discovered { scan: None, cluster }, controllers))
+        let controller = controllers.as_ref().and_then(|it| it.listeners.first()).map(address_of);
+        let node = &self.settings;
+        let search =
+            Search { node, settings, newcomer, kafka, controller, ensemble, transport, progress };
+        Ok((search.run().await?, controllers))
     }
 
     async fn bind_controllers(&self) -> Result<Option<Bound>, StartError> {

@@ -11,7 +11,7 @@ use ottla_metadata::{
     ApiError, ConfigRecord, DecisionContext, MAX_PARTITIONS_PER_REQUEST, MetadataImage,
     MetadataRecord, PRODUCER_ID_BLOCK, ResourceType, allocate_producer_ids, alter_configs,
     alter_partitions, create_partitions, create_topics, delete_topics, import_metadata,
-    is_internal_topic, log_dirs_failed, register_with_losses, retire_ids_after_election,
+    is_internal_topic, log_dirs_failed, register_with_losses, retire_ids_after_election, take_over,
     too_many_partitions, unregister_broker, update_features,
 };
 use ottla_runtime::now;
@@ -62,6 +62,7 @@ impl Command {
             Self::Broker(..)
                 | Self::RegisterBroker(..)
                 | Self::TakeIn(..)
+                | Self::TakeOver(..)
                 | Self::LogDirsFailed(..)
         )
     }
@@ -150,15 +151,7 @@ impl ControllerActor {
                 let min_isr = rules.min_insync_replicas();
                 let Registration { record, losses } = &registration;
                 let mut records = register_with_losses(&image, record.clone(), losses, min_isr);
-                if image.features().is_empty() && rules.unclean_election_enabled() {
-                    // Like min.insync.replicas, this must not depend on which node decides.
-                    records.push(MetadataRecord::Config(ConfigRecord {
-                        resource_type: ResourceType::Broker.code(),
-                        resource_name: String::new(),
-                        name: "unclean.leader.election.enable".to_owned(),
-                        value: Some(true.to_string()),
-                    }));
-                }
+                records.extend(initial_unclean_election(&image, &*rules));
                 let retry = move |reply| Command::RegisterBroker(registration, reply);
                 (records, waiter(reply, (), retry))
             }
@@ -167,6 +160,13 @@ impl ControllerActor {
                 let broker = self.context.broker;
                 let records = import_metadata(&image, broker, &found, &configs, &mut self.rng);
                 (records, waiter(reply, (), move |reply| Command::TakeIn(found, reply)))
+            }
+            Command::TakeOver(kafka, reply) => {
+                // Kafka's dynamic settings come later, and so take precedence.
+                let mut records = Vec::from_iter(initial_unclean_election(&image, &*rules));
+                let (broker, min_isr) = (self.context.broker, rules.min_insync_replicas());
+                records.extend(take_over(&image, broker, &kafka, min_isr));
+                (records, waiter(reply, (), move |reply| Command::TakeOver(kafka, reply)))
             }
             Command::LogDirsFailed(broker, usable, reply) => {
                 let records = log_dirs_failed(&image, broker, usable.clone());
@@ -196,6 +196,22 @@ impl ControllerActor {
     }
 }
 
+/// The record that enables unclean elections in a new cluster, if the settings do. Like
+/// `min.insync.replicas`, this must not depend on which node decides.
+fn initial_unclean_election(
+    image: &MetadataImage,
+    rules: &dyn ControllerRules,
+) -> Option<MetadataRecord> {
+    (image.features().is_empty() && rules.unclean_election_enabled()).then(|| {
+        MetadataRecord::Config(ConfigRecord {
+            resource_type: ResourceType::Broker.code(),
+            resource_name: String::new(),
+            name: "unclean.leader.election.enable".to_owned(),
+            value: Some(true.to_string()),
+        })
+    })
+}
+
 /// Replies to `command` with `error`.
 pub(super) fn refuse(command: Command, error: ControllerError) {
     fn fail<T>(reply: Reply<T>, error: ControllerError) {
@@ -215,6 +231,7 @@ pub(super) fn refuse(command: Command, error: ControllerError) {
         Command::Broker(_, reply)
         | Command::RegisterBroker(_, reply)
         | Command::TakeIn(_, reply)
+        | Command::TakeOver(_, reply)
         | Command::LogDirsFailed(_, _, reply)
         | Command::Shutdown(reply) => fail(reply, error),
     }

@@ -13,7 +13,7 @@ use kafka_protocol::messages::{
 };
 use ottla_cluster::lifecycle::Lifecycle;
 use ottla_metadata::{
-    ApiError, FeatureUpdates, LossReport, MetadataImport, PartitionAlteration,
+    ApiError, FeatureUpdates, KafkaCluster, LossReport, MetadataImport, PartitionAlteration,
     RegisterBrokerRecord, ResourceAlteration,
 };
 use ottla_runtime::{FatalError, OfferError, offer_to, sleep, tell_to, timeout};
@@ -358,6 +358,11 @@ impl ControllerHandle {
     /// Imports state that was found on disk but is missing from the metadata.
     pub(crate) async fn take_in(&self, found: MetadataImport) -> Result<(), ControllerError> {
         self.ask(|reply| Command::TakeIn(Box::new(found), reply)).await
+    }
+
+    /// Initializes a new cluster with the metadata of a Kafka cluster.
+    pub(crate) async fn take_over(&self, kafka: KafkaCluster) -> Result<(), ControllerError> {
+        self.ask(|reply| Command::TakeOver(Box::new(kafka), reply)).await
     }
 
     /// Reports failed log directories; `usable` are the ids of the remaining ones.

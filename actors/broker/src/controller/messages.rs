@@ -8,8 +8,8 @@ use kafka_protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use ottla_metadata::{
-    ApiError, DirectoryAssignment, FeatureUpdates, ImageDelta, LossReport, MetadataImage,
-    MetadataImport, PartitionAlteration, RegisterBrokerRecord, ResourceAlteration,
+    ApiError, DirectoryAssignment, FeatureUpdates, ImageDelta, KafkaCluster, LossReport,
+    MetadataImage, MetadataImport, PartitionAlteration, RegisterBrokerRecord, ResourceAlteration,
 };
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{BrokerId, ProducerId, TopicName};
@@ -63,6 +63,8 @@ pub(crate) enum Command {
     RegisterBroker(Registration, Reply<()>),
     /// Import topics that were found on disk without metadata.
     TakeIn(Box<MetadataImport>, Reply<()>),
+    /// Initialize a new cluster with the metadata of a Kafka cluster.
+    TakeOver(Box<KafkaCluster>, Reply<()>),
     /// Record that log directories of a broker have failed; the listed ones remain.
     LogDirsFailed(BrokerId, Vec<Uuid>, Reply<()>),
     /// Close the metadata log, because the broker stops. Replies when it is closed.

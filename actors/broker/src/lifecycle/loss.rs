@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures_util::future::join_all;
+use futures_util::future::{Either, join_all};
 use ottla_log::storage::{Incarnation, LogDir};
 use ottla_metadata::{BrokerImage, LogCondition, LossReport, MetadataImage, MetadataLevel};
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicPartition};
@@ -64,6 +64,10 @@ fn has_registered_since(registered: &BrokerImage, remembered: Option<&BrokerImag
 /// image current. `previous` is the metadata that was on disk at the start.
 pub(super) async fn assess(node: &Node, previous: Arc<MetadataImage>) -> LossReport {
     let image = node.image.load_full();
+    let is_takeover = node.storage.dirs().iter().any(|dir| dir.log_dir().is_taken_over())
+        && image.broker(node.broker_id).is_none_or(|it| it.is_placeholder());
+    // Kafka's ISR is all that is known about the run before a takeover.
+    let previous = if is_takeover { Arc::clone(&image) } else { previous };
     let dirs = dir_conditions(node, &image, &previous);
     let mut has_lost_dirs = node.lost_dirs.is_fresh_start || !node.lost_dirs.ids.is_empty();
     let (mut judged, mut sole_replicas) = (Vec::new(), Vec::new());
@@ -76,7 +80,10 @@ pub(super) async fn assess(node: &Node, previous: Arc<MetadataImage>) -> LossRep
             if state.replicas.len() == 1 && assigned.is_some() {
                 sole_replicas.push(partition.clone());
             }
-            judged.push(log_condition(node, &dirs, partition, assigned));
+            judged.push(match is_takeover {
+                true => Either::Left(kafka_log_condition(node, partition, &state.isr)),
+                false => Either::Right(log_condition(node, &dirs, partition, assigned)),
+            });
         }
     }
     let others = match has_lost_dirs {
@@ -157,12 +164,36 @@ async fn log_condition(
         // An earlier start on the new disk created this log but did not get to register.
         condition = LogCondition::Lost;
     }
-    let reached = dir.log_dir().state_of(&partition).end;
-    let extent = node.partitions.extent(&partition, LeaderEpoch::NONE).await;
-    let is_torn = dir.log_dir().progress().has_truncated(&partition);
-    if is_torn || !extent.is_ok_and(|log| log.end >= reached) {
+    if has_lost_tail(node, dir.log_dir(), &partition).await {
         condition = condition.max(LogCondition::Incomplete);
     }
+    (partition, Some(condition))
+}
+
+async fn has_lost_tail(node: &Node, dir: &LogDir, partition: &TopicPartition) -> bool {
+    let reached = dir.state_of(partition).end;
+    let extent = node.partitions.extent(partition, LeaderEpoch::NONE).await;
+    dir.progress().has_truncated(partition) || !extent.is_ok_and(|log| log.end >= reached)
+}
+
+/// The condition of a log that Kafka should have left. If Kafka's `isr` has other members, the logs
+/// are compared as after a crash: one of them may have records that were written with `acks=1`.
+async fn kafka_log_condition(
+    node: &Node,
+    partition: TopicPartition,
+    isr: &[BrokerId],
+) -> (TopicPartition, Option<LogCondition>) {
+    let dir = node.storage.dir_at_startup(&partition).map(|dir| dir.log_dir());
+    let Some(dir) = dir.filter(|dir| dir.is_from_kafka(&partition)) else {
+        return (partition, Some(LogCondition::Lost));
+    };
+    let condition = if has_lost_tail(node, dir, &partition).await {
+        LogCondition::Incomplete
+    } else if dir.was_clean() && isr == [node.broker_id] {
+        LogCondition::Intact
+    } else {
+        LogCondition::Crashed
+    };
     (partition, Some(condition))
 }
 

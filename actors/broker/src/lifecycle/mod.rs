@@ -8,4 +8,4 @@ mod loss;
 mod registration;
 mod start;
 
-pub(crate) use start::{ClusterAccess, join_cluster, start};
+pub(crate) use start::{ClusterAccess, Import, join_cluster, start};

@@ -16,14 +16,26 @@ pub(super) async fn register(node: &Node) -> Result<(), ControllerError> {
     let previous = node.previous_image.swap(None).unwrap_or_default();
     if node.controller.cluster().is_none() {
         let losses = loss::assess_standalone(node);
-        return node.controller.register_broker(registration(node), losses).await;
+        node.controller.register_broker(registration(node), losses).await?;
+        finish_takeover(node).await;
+        return Ok(());
     }
     // The logs are judged against all committed metadata, which this also opens.
     node.controller.request(BrokerRequest::CatchUp).await;
     let losses = loss::assess(node, previous).await;
     node.controller.register_broker(registration(node), losses).await?;
     record_incarnation(node).await;
+    finish_takeover(node).await;
     Ok(())
+}
+
+async fn finish_takeover(node: &Node) {
+    for dir in node.storage.dirs().iter().filter(|dir| dir.log_dir().is_taken_over()) {
+        let dir = Arc::clone(dir.log_dir());
+        if let Ok(Err(error)) = blocking(move || dir.finish_takeover()).await {
+            tracing::warn!(%error, "cannot record that the takeover is complete");
+        }
+    }
 }
 
 /// Records in each log directory that the cluster now knows its condition.

@@ -7,7 +7,7 @@ use actix::Addr;
 use arc_swap::ArcSwapOption;
 use ottla_client::Transport;
 use ottla_log::storage::{DirHealth, LogEnv};
-use ottla_metadata::{CLUSTER_METADATA, MetadataImage, MetadataImport};
+use ottla_metadata::{CLUSTER_METADATA, KafkaCluster, MetadataImage, MetadataImport};
 use ottla_quorum::{LogLock, RaftSettings};
 use ottla_runtime::{Child, LastResort, Route, Supervisor, sleep, tell};
 
@@ -30,16 +30,21 @@ const ENTRIES_PER_SNAPSHOT: u64 = 2_000;
 /// How often a starting node checks whether its metadata is current.
 const METADATA_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// State that a starting broker adds to the metadata.
+pub(crate) enum Import {
+    /// Topics whose logs were found on disk.
+    Logs(MetadataImport),
+    /// The Kafka cluster that the broker takes over.
+    Kafka(KafkaCluster),
+}
+
 /// Starts the controller of `node`, waits until its metadata is applied (partitions are open,
-/// settings in effect), registers the broker, and imports the state `found` on disk. Listeners must
+/// settings in effect), registers the broker, and imports what it has `found`. Listeners must
 /// be bound.
 ///
 /// # Errors
 /// The metadata log cannot be used, or another process has the node id.
-pub(crate) async fn start(
-    node: &Arc<Node>,
-    found: Option<MetadataImport>,
-) -> Result<(), ControllerError> {
+pub(crate) async fn start(node: &Arc<Node>, found: Option<Import>) -> Result<(), ControllerError> {
     if let Some(cluster) = node.controller.cluster() {
         // A second process must not take part in elections either.
         reject_duplicate(cluster).await?;
@@ -85,6 +90,12 @@ pub(crate) async fn start(
         await_metadata(node, cluster).await?;
         reject_duplicate(cluster).await?;
     }
+    let found = match found {
+        // Kafka's logs are judged against its topics, so those come before the registration.
+        Some(Import::Kafka(kafka)) => node.controller.take_over(kafka).await.map(|()| None)?,
+        Some(Import::Logs(found)) => Some(found),
+        None => None,
+    };
     registration::register(node).await?;
     if let Some(cluster) = node.controller.cluster() {
         activate(node, cluster)?;

@@ -246,12 +246,14 @@ impl Handler<Replicate> for PartitionActor {
                     drop(in_flight);
                     reply.send(response);
                 });
+                let is_stale_from_kafka = self.cell.spec.load().is_stale_from_kafka;
                 self.tell_log(move |log| FollowLog {
                     log,
                     epoch,
                     action,
                     committed,
                     leader_start,
+                    is_stale_from_kafka,
                     reply,
                 });
             }

@@ -29,6 +29,8 @@ pub struct PartitionSpec {
     pub topic_id: TopicId,
     /// The leader, leader epoch, replicas and ISR.
     pub leadership: Leadership,
+    /// Whether this replica was outside Kafka's ISR at a takeover, and still is.
+    pub is_stale_from_kafka: bool,
     /// The settings for the partition's state machine.
     pub rules: PartitionRules,
     /// The segment and retention settings.
@@ -85,6 +87,7 @@ impl TopicSpec {
             partition,
             topic_id: self.topic_id,
             leadership,
+            is_stale_from_kafka: false,
             rules: self.rules,
             log: Arc::clone(&self.log),
             records: self.records.clone(),

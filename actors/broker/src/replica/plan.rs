@@ -138,6 +138,7 @@ impl Planner<'_> {
             isr: image.isr.clone(),
         };
         let mut spec = spec.partition(partition(topic, index), leadership);
+        spec.is_stale_from_kafka = image.is_stale_from_kafka(self.broker);
         if !image.adding_replicas.is_empty() {
             let present = image.replicas.iter().filter(|id| !image.adding_replicas.contains(id));
             let has_elr = !self.image.elr(topic.id, index).is_empty();

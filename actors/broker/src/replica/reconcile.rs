@@ -81,11 +81,12 @@ fn reconcile_dir(
     for log in &unused {
         match reconciler.judge(log, log.traces(&*handles.disk).epoch) {
             Disposition::Keep => {}
-            Disposition::Delete => {
+            // Kafka's leftovers are not known to be obsolete.
+            Disposition::Delete if !log_dir.is_from_kafka(&log.partition) => {
                 log_dir.delete_unopened(&log.partition, delay_ms, new_id(), now())?;
                 removed.deleted.add(|| log.partition.to_string());
             }
-            Disposition::Quarantine => {
+            Disposition::Delete | Disposition::Quarantine => {
                 log_dir.mark_stray(&log.partition, new_id())?;
                 removed.quarantined.add(|| log.partition.to_string());
             }

@@ -32,6 +32,11 @@ impl CommitEvidence {
         self.distrust_below(committed.min(end));
     }
 
+    /// Whether a leader has served this replica since its log was opened.
+    pub(super) fn has_replicated(&self) -> bool {
+        self.replicated_end > Offset::ZERO
+    }
+
     /// The log was truncated to `end`.
     pub(super) fn truncated(&mut self, end: Offset) {
         self.unconfirmed_end = self.unconfirmed_end.min(end);

@@ -29,6 +29,8 @@ pub(crate) struct FollowLog {
     pub(crate) action: FollowerAction,
     pub(crate) committed: Offset,
     pub(crate) leader_start: Offset,
+    /// Whether the replica was outside Kafka's ISR at a takeover, and still is.
+    pub(crate) is_stale_from_kafka: bool,
     pub(crate) reply: ReplyPort<ReplicateReply>,
 }
 
@@ -116,7 +118,7 @@ impl StorageActor {
         }
         // Truncation waits for fsyncs and may copy a segment, so every action that may truncate
         // runs on a worker thread.
-        if slot.may_truncate(&msg.action) || should_offload {
+        if slot.may_truncate(&msg) || should_offload {
             return self.offload(id, OffloadTask::Follow(Box::new(msg)));
         }
         let work = self.dir.slow_disk_detector().begin(now);
@@ -158,13 +160,20 @@ impl StorageActor {
 
 impl Slot {
     /// Whether applying a follower action may truncate the log.
-    pub(super) fn may_truncate(&self, action: &FollowerAction) -> bool {
-        let truncates = match action {
+    pub(super) fn may_truncate(&self, message: &FollowLog) -> bool {
+        let truncates = match &message.action {
             FollowerAction::Truncate(..) | FollowerAction::TruncateFullyAndStartAt(_) => true,
             FollowerAction::Append(records) => self.log.ends_inside(records).is_some(),
-            FollowerAction::ReportPosition => Bug::TruncateToHighWatermark.is_planted(),
+            FollowerAction::ReportPosition => self.distrusts_tail(message),
         };
         truncates || self.log.log().lost_tail_start().is_some()
+    }
+
+    /// Whether to truncate to the high watermark before fetching. Without leader epochs, that is
+    /// the only way to remove what a deposed Kafka leader wrote last (KIP-101).
+    fn distrusts_tail(&self, message: &FollowLog) -> bool {
+        message.is_stale_from_kafka && self.log.ends_without_epoch()
+            || Bug::TruncateToHighWatermark.is_planted()
     }
 
     /// Applies a follower action, on whichever thread holds the log.
@@ -176,7 +185,7 @@ impl Slot {
         let begun =
             lost_end.map_or(Ok(()), |end| self.truncate(dir, end, TruncationReason::LostTail));
         let result = begun.and_then(|()| match &message.action {
-            FollowerAction::ReportPosition if Bug::TruncateToHighWatermark.is_planted() => {
+            FollowerAction::ReportPosition if self.distrusts_tail(&message) => {
                 let mark = self.high_watermark.get().unwrap_or_default();
                 self.truncate(dir, mark, TruncationReason::Diverged)
             }
@@ -244,12 +253,16 @@ impl Slot {
     }
 
     fn position(&self) -> FollowerPosition {
+        // Records in old message formats precede every epoch. Given epoch 0, the leader checks that
+        // they end no later than its own do. What is fetched afterwards needs no such check.
+        let is_unchecked = self.log.ends_without_epoch() && !self.commits.has_replicated();
         FollowerPosition {
             start: self.log.log().log_start_offset(),
             end: self.log.log().log_end_offset(),
             last_epoch: self
                 .log
                 .last_epoch()
+                .or(is_unchecked.then_some(LeaderEpoch(0)))
                 .filter(|_| !Bug::KeepsDivergentRecords.is_planted())
                 .unwrap_or(LeaderEpoch::NONE),
         }

@@ -105,7 +105,7 @@ impl LogOp {
         match self {
             Self::Read(read) => read.start < range.end,
             Self::ReadWarmed(_, read) => read.start < range.end,
-            Self::Follow(follow) => slot.may_truncate(&follow.action),
+            Self::Follow(follow) => slot.may_truncate(follow),
             Self::Replace(_)
             | Self::Swap(_)
             | Self::Release { .. }

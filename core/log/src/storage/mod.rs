@@ -66,7 +66,7 @@ mod unsynced;
 
 pub use config::LogConfig;
 pub use dir::{
-    Checkpoint, CleanerState, Incarnation, LogDir, MetaProperties, Owner, base64_uuid,
+    Checkpoint, CleanerState, DirOrigin, Incarnation, LogDir, MetaProperties, Owner, base64_uuid,
     complete_interrupted_moves, create_dir_durably, parse_base64_uuid, read_partition_metadata,
     write_partition_metadata,
 };

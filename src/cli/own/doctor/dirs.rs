@@ -98,6 +98,7 @@ pub(super) fn check(dirs: &[PathBuf], node: Option<i32>, rules: FreeSpaceConfig)
 
 fn summary(checked: &CheckReport) -> String {
     let whose = match &checked.meta {
+        Some(meta) if meta.cluster_id.is_empty() => format!("Kafka's broker {}, ", meta.node_id),
         Some(meta) => format!("node {} of cluster {}, ", meta.node_id, meta.cluster_id),
         None => String::new(),
     };

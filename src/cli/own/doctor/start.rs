@@ -1,8 +1,8 @@
 //! Checks whether a broker would start on its log directories, using the startup code's own logic.
 
 use ottla_log::storage::check::Severity;
-use ottla_log::storage::start::{StartupSettings, decide, inspect};
-use ottla_log::storage::{RealDisk, StorageError};
+use ottla_log::storage::start::{StartupConflict, StartupSettings, decide, inspect};
+use ottla_log::storage::{DirOrigin, RealDisk, StorageError};
 
 use super::report::Section;
 
@@ -26,10 +26,21 @@ pub(super) fn check(asked: &StartupSettings) -> Section {
         Err(StorageError::Locked { .. }) => {
             section.summary = "a broker has the directories open".to_owned();
         }
+        Err(StorageError::Refused(it))
+            if matches!(*it, StartupConflict::Unknown { .. }) && is_kafkas(asked) =>
+        {
+            section.summary = "the directories are a Kafka broker's; `ottla start --dry-run` \
+                               checks their takeover"
+                .to_owned();
+        }
         Err(error) => {
             section.summary = "a broker would not start".to_owned();
             section.add(Severity::Error, "log.dirs", error.to_string(), "");
         }
     }
     section
+}
+
+fn is_kafkas(asked: &StartupSettings) -> bool {
+    asked.log_dirs.iter().any(|dir| DirOrigin::of(&RealDisk, dir) != DirOrigin::Other)
 }

@@ -9,7 +9,8 @@
 //! version=1
 //! ```
 //!
-//! Version 0, from ZooKeeper mode, has `broker.id` instead of `node.id` and no `directory.id`.
+//! Version 0, from ZooKeeper mode, has `broker.id` instead of `node.id`, usually no `directory.id`,
+//! and before Kafka 2.4 no `cluster.id`.
 
 use std::path::{Path, PathBuf};
 
@@ -27,7 +28,7 @@ const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwx
 /// The owner and id of a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetaProperties {
-    /// `cluster.id`.
+    /// `cluster.id`; empty if version 0 has none.
     pub cluster_id: String,
     /// `node.id`, or `broker.id` of version 0.
     pub node_id: i32,
@@ -97,8 +98,11 @@ pub(super) fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<MetaProperties>
     };
     let (line, id) = find(id_key).ok_or_else(|| malformed(lines.len(), expected))?;
     let node_id = id.parse().map_err(|_| malformed(line, expected))?;
-    let (_, cluster_id) =
-        find("cluster.id").ok_or_else(|| malformed(lines.len(), "cluster.id="))?;
+    let cluster_id = match find("cluster.id") {
+        Some((_, id)) => id,
+        None if id_key == "broker.id" => String::new(),
+        None => return Err(malformed(lines.len(), "cluster.id=")),
+    };
     let directory_id = match find("directory.id") {
         Some((line, id)) => parse_base64_uuid(&id)
             .ok_or_else(|| malformed(line, "directory.id= and an id in base64"))?,
@@ -107,9 +111,16 @@ pub(super) fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<MetaProperties>
     Ok(Some(MetaProperties { cluster_id, node_id, directory_id }))
 }
 
+/// Whether a directory's `meta.properties` is readable and of Kafka's ZooKeeper mode.
+pub(super) fn is_version_0(disk: &dyn Disk, dir: &Path) -> bool {
+    let lines = layout::read_lines(disk, &path(dir), MAX_FILE).unwrap_or_default();
+    let mut pairs = lines.iter().filter_map(|line| line.split_once('='));
+    pairs.any(|(key, value)| (key.trim(), value.trim()) == ("version", "0"))
+}
+
 /// Reads `meta.properties` and checks that it names `owner`. Writes a new file if it is missing,
-/// has no `directory.id` yet, or names another node of the same cluster while the directory holds
-/// no logs.
+/// is of version 0, has no `directory.id` yet, or names another node of the same cluster while the
+/// directory holds no logs.
 pub(super) fn load_or_create(
     disk: &dyn Disk,
     dir: &Path,
@@ -125,7 +136,7 @@ pub(super) fn load_or_create(
             found,
             expected,
         };
-        if meta.cluster_id != owner.cluster_id {
+        if !meta.cluster_id.is_empty() && meta.cluster_id != owner.cluster_id {
             let expected = owner.cluster_id.clone();
             return Err(wrong("cluster.id", meta.cluster_id.clone(), expected));
         }
@@ -134,14 +145,15 @@ pub(super) fn load_or_create(
             let expected = owner.node_id.to_string();
             return Err(wrong("node.id", meta.node_id.to_string(), expected));
         }
-        if is_its_own && !meta.directory_id.is_nil() {
+        if is_its_own && !meta.directory_id.is_nil() && !is_version_0(disk, dir) {
             return Ok(meta.clone());
         }
     }
+    let own = found.filter(|meta| meta.node_id == owner.node_id && !meta.directory_id.is_nil());
     let meta = MetaProperties {
         cluster_id: owner.cluster_id.clone(),
         node_id: owner.node_id,
-        directory_id: fresh_id,
+        directory_id: own.map_or(fresh_id, |meta| meta.directory_id),
     };
     let text = format!(
         "#\n#{}\ncluster.id={}\ndirectory.id={}\nnode.id={}\nversion=1\n",

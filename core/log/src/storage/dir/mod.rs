@@ -8,9 +8,10 @@ mod incarnation;
 mod layout;
 mod meta;
 mod moved;
+mod takeover;
 mod unconfirmed;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -27,6 +28,7 @@ pub use moved::complete_interrupted_moves;
 pub(super) use moved::read_move_target;
 use ottla_wire::base::{Bug, HashSet, Offset, Tick, TopicPartition};
 use parking_lot::Mutex;
+pub use takeover::DirOrigin;
 use uuid::Uuid;
 
 use super::disk::DirLock;
@@ -64,6 +66,9 @@ pub struct LogDir {
     /// Logs that need recovery and have not been opened yet.
     unopened: Mutex<HashSet<TopicPartition>>,
     partitions: Vec<TopicPartition>,
+    is_taken_over: bool,
+    /// The logs that Kafka left, if this process takes the directory over.
+    kafka_logs: BTreeSet<TopicPartition>,
     checkpoints: Mutex<Checkpoints>,
     /// The closed logs that have no committed record above their checkpointed high watermark.
     confirmed: Mutex<HashSet<TopicPartition>>,
@@ -156,7 +161,11 @@ impl LogDir {
         // After a clean shutdown there is nothing to recover.
         let unopened =
             if was_clean { HashSet::default() } else { partitions.iter().cloned().collect() };
-        let confirmed = match was_clean {
+        let is_taken_over = DirOrigin::of(&*disk, path) == DirOrigin::Takeover;
+        let kafka_logs =
+            if is_taken_over { takeover::read(&*disk, path)? } else { BTreeSet::new() };
+        // Kafka does not record whether its high watermarks lag.
+        let confirmed = match was_clean && !is_taken_over {
             true => unconfirmed::read_confirmed(&*disk, path, &partitions),
             false => HashSet::default(),
         };
@@ -173,6 +182,8 @@ impl LogDir {
             boot,
             unopened: Mutex::new(unopened),
             partitions,
+            is_taken_over,
+            kafka_logs,
             checkpoints: Mutex::new(checkpoints),
             confirmed: Mutex::new(confirmed),
             progress,

@@ -198,6 +198,12 @@ impl PartitionLog {
         (last >= self.log.log_start_offset()).then(|| self.epochs.epoch_for_offset(last)).flatten()
     }
 
+    /// Whether the last record is in an old message format, which has no leader epoch.
+    #[must_use]
+    pub fn ends_without_epoch(&self) -> bool {
+        self.log.log_end_offset() > self.log.log_start_offset() && self.last_epoch().is_none()
+    }
+
     /// The records that this log really has, for comparing it with other replicas. Offsets that
     /// were skipped because their records are lost do not count.
     #[must_use]

@@ -113,6 +113,11 @@ pub enum StartupConflict {
         /// The expected location of their logs.
         place: ExpectedLocation,
     },
+    /// The directories are a Kafka broker's, whose cluster cannot be taken over from ZooKeeper.
+    Takeover {
+        /// The reason and its remedy.
+        reason: String,
+    },
 }
 
 /// The expected location of missing partitions.
@@ -229,6 +234,7 @@ impl fmt::Display for StartupConflict {
                 f.write_str(": move the other one out of log.dirs")
             }
             Self::Missing { partitions, place: location } => missing(f, partitions, location),
+            Self::Takeover { reason } => write!(f, "cannot take over from Kafka: {reason}"),
         }
     }
 }

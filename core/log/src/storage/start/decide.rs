@@ -9,7 +9,7 @@ use super::{
     DirInventory, FoundLog, Inventory, Plan, StartupConflict, StartupSettings, UnknownLogsPolicy,
     lost,
 };
-use crate::storage::MetadataScan;
+use crate::storage::{DirOrigin, MetadataScan};
 
 /// Chooses the directory for the metadata log: the configured one, else the one that has it, else
 /// the first. `has_metadata` inspects a directory that is not in `log.dirs`.
@@ -122,10 +122,13 @@ fn owner(
 ) -> Result<Option<String>, StartupConflict> {
     let owned: Vec<_> =
         dirs.iter().filter_map(|dir| Some((&dir.path, dir.meta.as_ref()?))).collect();
-    let Some((first, theirs)) = owned.first() else { return Ok(None) };
-    let other = owned
-        .iter()
-        .find(|(_, meta)| (&meta.cluster_id, meta.node_id) != (&theirs.cluster_id, theirs.node_id));
+    // Before 2.4, Kafka stores no cluster id.
+    let named = owned.iter().find(|(_, meta)| !meta.cluster_id.is_empty());
+    let Some((first, theirs)) = named.or(owned.first()) else { return Ok(None) };
+    let other = owned.iter().find(|(_, meta)| {
+        meta.node_id != theirs.node_id
+            || !meta.cluster_id.is_empty() && meta.cluster_id != theirs.cluster_id
+    });
     if let Some((second, other)) = other {
         let whose = |meta: &crate::storage::MetaProperties| (meta.node_id, meta.cluster_id.clone());
         return Err(StartupConflict::Owners {
@@ -140,7 +143,7 @@ fn owner(
         let (found, settings) = (theirs.node_id, settings.node_id);
         return Err(StartupConflict::OtherNode { dir: (*first).clone(), found, asked: settings });
     }
-    Ok(Some(theirs.cluster_id.clone()))
+    Ok(Some(theirs.cluster_id.clone()).filter(|id| !id.is_empty()))
 }
 
 /// Finds logs of unknown topics, and partitions present in two directories.
@@ -174,6 +177,8 @@ fn sort_logs(
         }
     }
     match settings.unknown {
+        // The broker reconciles Kafka's logs with the cluster's metadata once it has registered.
+        _ if settings.is_takeover || resumes_takeover(seen) => {}
         UnknownLogsPolicy::Refuse if !unknown.is_empty() && !may_have_missed_deletions(seen) => {
             let metadata = seen.metadata.is_some().then(|| plan.metadata_dir.clone());
             return Err(StartupConflict::Unknown { logs: unknown, metadata });
@@ -188,6 +193,12 @@ fn sort_logs(
         UnknownLogsPolicy::SetAside => plan.abandon = unknown,
     }
     Ok(())
+}
+
+/// Whether an earlier start has obtained the metadata of a takeover, but has not registered.
+fn resumes_takeover(seen: &Inventory) -> bool {
+    seen.dirs.iter().any(|dir| dir.origin == DirOrigin::Takeover)
+        && seen.metadata.as_ref().is_some_and(|it| it.image.brokers().next().is_some())
 }
 
 /// Whether the node may have received a snapshot that lacks a topic, and stopped before it removed

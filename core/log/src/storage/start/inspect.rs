@@ -15,7 +15,7 @@ use crate::storage::dir::{CLEAN_SHUTDOWN, LOCK, read_checkpoint, read_move_targe
 use crate::storage::metadata::read_metadata;
 use crate::storage::names::{self, DirKind, FileKind, METADATA_LOG_DIR};
 use crate::storage::{
-    Checkpoint, Disk, LogDir, MetadataScan, StorageError, read_leader_epochs,
+    Checkpoint, DirOrigin, Disk, LogDir, MetadataScan, StorageError, read_leader_epochs,
     read_partition_metadata,
 };
 
@@ -30,9 +30,28 @@ const MAX_SNAPSHOT: usize = 256 << 20;
 /// Fails if another process has a directory open, the metadata cannot be found or read, or a
 /// directory is listed twice.
 pub fn inspect(disk: &dyn Disk, settings: &StartupSettings) -> Result<Inventory, StorageError> {
+    inspect_dirs(disk, settings, true)
+}
+
+/// Like [`inspect`], but also while another process has the directories open.
+///
+/// # Errors
+/// Fails if the metadata cannot be found or read, or a directory is listed twice.
+pub fn inspect_in_use(
+    disk: &dyn Disk,
+    settings: &StartupSettings,
+) -> Result<Inventory, StorageError> {
+    inspect_dirs(disk, settings, false)
+}
+
+fn inspect_dirs(
+    disk: &dyn Disk,
+    settings: &StartupSettings,
+    tests_locks: bool,
+) -> Result<Inventory, StorageError> {
     let mut dirs = Vec::new();
     for path in &settings.log_dirs {
-        dirs.push(dir(disk, path, settings)?);
+        dirs.push(dir(disk, path, settings, tests_locks)?);
     }
     let metadata_dir = choose_metadata_dir(settings, &dirs, &|dir| has_metadata(disk, dir));
     let metadata_dir = metadata_dir.map_err(|refusal| describe(disk, &dirs, refusal))?;
@@ -91,6 +110,7 @@ fn dir(
     disk: &dyn Disk,
     path: &Path,
     settings: &StartupSettings,
+    tests_lock: bool,
 ) -> Result<DirInventory, StorageError> {
     let mut seen = DirInventory {
         path: path.to_owned(),
@@ -118,7 +138,7 @@ fn dir(
             return Ok(seen);
         }
     };
-    if entries.iter().any(|entry| entry.name == LOCK) {
+    if tests_lock && entries.iter().any(|entry| entry.name == LOCK) {
         match disk.lock(&path.join(LOCK)) {
             Ok(Some(_)) => {}
             Ok(None) => return Err(StorageError::Locked { dir: path.to_owned() }),
@@ -130,6 +150,7 @@ fn dir(
         Err(error @ StorageError::Io { .. }) => seen.unusable = unusable(&error),
         Err(error) => return Err(error),
     }
+    seen.origin = DirOrigin::of(disk, path);
     seen.was_closed = entries.iter().any(|entry| entry.name == CLEAN_SHUTDOWN);
     seen.has_metadata = has_metadata(disk, path);
     for entry in entries.iter().filter(|entry| entry.is_dir) {

@@ -23,14 +23,14 @@ use std::path::PathBuf;
 pub use conflict::{ExpectedLocation, StartupConflict, summarize_partitions};
 pub(crate) use decide::choose_metadata_dir;
 pub use decide::decide;
-pub use inspect::inspect;
+pub use inspect::{inspect, inspect_in_use};
 pub(crate) use locations::read_dir_locations;
 pub use locations::{DirLocation, write_dir_locations};
 use ottla_wire::base::{LeaderEpoch, Offset, ProducerId, TopicId, TopicPartition};
 pub use reconcile::{Disposition, Reconciler, deleted_topics, unused_logs};
 use uuid::Uuid;
 
-use super::{MetaProperties, MetadataScan};
+use super::{DirOrigin, MetaProperties, MetadataScan};
 
 /// What to do with logs whose topics the metadata does not know (`ottla.unknown.logs`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -67,6 +67,8 @@ pub struct StartupSettings {
     pub unknown: UnknownLogsPolicy,
     /// `ottla.missing.logs`.
     pub missing: MissingLogsPolicy,
+    /// Whether the logs are Kafka's, and were checked against its topics in ZooKeeper.
+    pub is_takeover: bool,
 }
 
 /// The state in which an entry of `log.dirs` was found.
@@ -84,6 +86,8 @@ pub struct DirInventory {
     pub unusable: Option<String>,
     /// The directory's `meta.properties`, if present.
     pub meta: Option<MetaProperties>,
+    /// Which program last used the directory.
+    pub origin: DirOrigin,
     /// Whether the last shutdown was clean.
     pub was_closed: bool,
     /// Whether the directory contains a metadata log.

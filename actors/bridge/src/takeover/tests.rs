@@ -1,0 +1,239 @@
+//! Tests of the plans for Kafka's trees.
+
+use std::collections::BTreeSet;
+
+use kafka_protocol::error::ResponseError;
+use ottla_config::{Settings, validate_topic};
+use ottla_metadata::{ApiError, ConfigResource, EffectiveConfig, KafkaPartition, ResourceType};
+use ottla_wire::base::{LeaderEpoch, ProducerId};
+
+use super::*;
+use crate::layout::Config;
+use crate::znode::{Read, Value, Znode};
+
+const STATE: &str = "/brokers/topics/t/partitions/0/state";
+
+struct TopicRules;
+
+impl ConfigRules for TopicRules {
+    fn validate(&self, of: &ConfigResource, config: &Config, _: &Config) -> Result<(), ApiError> {
+        let invalid =
+            |error: &dyn ToString| ApiError::new(ResponseError::InvalidConfig, error.to_string());
+        match of.kind {
+            ResourceType::Topic => {
+                validate_topic(&Settings::defaults(), config).map_err(|error| invalid(&error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn is_list(&self, _: ResourceType, _: &str) -> bool {
+        false
+    }
+
+    fn default_value(&self, _: ResourceType, _: &str) -> Option<String> {
+        None
+    }
+
+    fn effective_topic_config(&self, _: &Config) -> Vec<EffectiveConfig> {
+        Vec::new()
+    }
+}
+
+/// The tree of a stopped Kafka 1.0 with one partition, and its broker 1.
+struct Kafka {
+    znodes: BTreeMap<String, String>,
+    broker: KafkaBroker,
+}
+
+impl Kafka {
+    fn new() -> Self {
+        let broker = KafkaBroker {
+            id: BrokerId(1),
+            name: "broker 1".to_owned(),
+            cluster_id: None,
+            logs: [(TopicPartition::new("t", 0), KafkaLog::default())].into(),
+            may_delete_topics: true,
+            allows_unknown_logs: false,
+            allows_missing_logs: false,
+            rules: Box::new(TopicRules),
+            new_id: ottla_runtime::new_id,
+        };
+        Self { znodes: BTreeMap::new(), broker }
+            .with("/cluster/id", r#"{"version":"1","id":"kafka"}"#)
+            .with("/latest_producer_id_block", r#"{"block_start":"2000","block_end":"2999"}"#)
+            .with("/brokers/topics/t", r#"{"version":1,"partitions":{"0":[2,1]}}"#)
+            .with(STATE, r#"{"leader":-1,"leader_epoch":4,"isr":[1]}"#)
+            .with("/config/topics/t", r#"{"version":1,"config":{}}"#)
+            .with("/kafka-acl/Topic", "")
+    }
+
+    fn with(mut self, path: &str, data: &str) -> Self {
+        self.znodes.insert(path.to_owned(), data.to_owned());
+        self
+    }
+
+    fn value(&self, read: &Read) -> Value {
+        match read {
+            Read::Data(path) => self.znodes.get(path).map_or(Value::Missing, |data| {
+                Value::Data(Znode { data: data.clone().into_bytes(), ..Znode::default() })
+            }),
+            Read::Children(path) => {
+                let below =
+                    self.znodes.keys().filter_map(|it| it.strip_prefix(&format!("{path}/")));
+                let names: BTreeSet<_> = below.filter_map(|it| it.split('/').next()).collect();
+                Value::Children(names.into_iter().map(str::to_owned).collect())
+            }
+        }
+    }
+
+    fn plan(&self) -> Takeover {
+        let mut tree = Snapshot::default();
+        while let Some(read) = tree.unread().pop() {
+            tree.0.insert(read.clone(), self.value(&read));
+        }
+        plan::plan(&tree, &self.broker)
+    }
+
+    #[track_caller]
+    fn import(&self) -> KafkaCluster {
+        let plan = self.plan();
+        assert_eq!(plan.refusals, [""; 0]);
+        let Role::Founder(cluster) = plan.role else { panic!("{plan:?}") };
+        cluster
+    }
+
+    #[track_caller]
+    fn assert_refused(&self, part: &str) {
+        let refusals = self.plan().refusals;
+        assert!(matches!(&refusals[..], [only] if only.contains(part)), "{part}: {refusals:?}");
+    }
+
+    fn claimed(mut self) -> Self {
+        for op in self.plan().claim.concat() {
+            if let Op::Create { path, data, .. } = op {
+                assert!(path.starts_with("/ottla_bridge"), "{path}");
+                assert_eq!(self.znodes.insert(path, data), None);
+            }
+        }
+        self
+    }
+}
+
+fn ids(ids: &[i32]) -> Vec<BrokerId> {
+    ids.iter().copied().map(BrokerId).collect()
+}
+
+#[test]
+fn topics_keep_their_ids_states_and_reassignments() {
+    let assignment = r#"{"partitions":{"0":[3,1,2]},"topic_id":"AAAAAAAAAAAAAAAAAAAABw",
+        "adding_replicas":{"0":[3]},"removing_replicas":{"0":[2]},"version":3}"#;
+    let moved = r#"{"partitions":[{"topic":"t","partition":0,"replicas":[3,1]}]}"#;
+    let expected = [KafkaPartition {
+        replicas: ids(&[3, 1, 2]),
+        adding: ids(&[3]),
+        removing: ids(&[2]),
+        isr: ids(&[1]),
+        leader_epoch: LeaderEpoch(4),
+    }];
+    let new = Kafka::new().with("/brokers/topics/t", assignment).import();
+    assert_eq!((new.topics[0].id.as_u128(), new.next_producer_id), (7, ProducerId(3_000)));
+    assert_eq!(new.topics[0].partitions, expected);
+    let old = Kafka::new().with("/admin/reassign_partitions", moved).import();
+    assert_eq!(old.topics[0].partitions, expected);
+}
+
+#[test]
+fn a_pending_deletion_is_completed_only_if_deletion_is_enabled() {
+    let mut kafka = Kafka::new().with("/admin/delete_topics/t", "");
+    assert_eq!(kafka.import().topics, []);
+    kafka.broker.may_delete_topics = false;
+    assert_eq!(kafka.import().topics.len(), 1);
+}
+
+#[test]
+fn settings_are_translated_and_emptied_znodes_delete_nothing() {
+    let settings = |kafka: Kafka| {
+        let configs = kafka.import().configs.into_values().flatten();
+        configs.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ")
+    };
+    let old = r#"{"config":{"message.format.version":"0.10.0","segment.bytes":"100",
+        "message.timestamp.difference.max.ms":"5"}}"#;
+    assert_eq!(
+        settings(Kafka::new().with("/config/topics/t", old)),
+        "message.timestamp.after.max.ms=5 message.timestamp.before.max.ms=5 segment.bytes=1048576"
+    );
+    let secret = r#"{"config":{"log.retention.ms":"-1","ssl.key.password":"encoded"}}"#;
+    assert_eq!(
+        settings(Kafka::new().with("/config/brokers/<default>", secret)),
+        "log.retention.ms=-1"
+    );
+    assert_eq!(
+        settings(Kafka::new().with("/config/topics/t", "")),
+        "cleanup.policy=delete retention.bytes=-1 retention.ms=-1"
+    );
+    let cluster = Kafka::new().with(STATE, "").with("/latest_producer_id_block", "").import();
+    let partition = &cluster.topics[0].partitions[0];
+    assert!(partition.isr.is_empty() && partition.leader_epoch > LeaderEpoch(4));
+    assert!(cluster.next_producer_id > ProducerId(3_000));
+}
+
+#[test]
+fn what_cannot_be_taken_over_safely_is_refused() {
+    for (path, data, part) in [
+        ("/brokers/ids/2", "{}", "still registered"),
+        ("/migration", "{}", "migration to KRaft"),
+        ("/kafka-acl/Topic/t", "{}", "ACLs in /kafka-acl/Topic/t"),
+        ("/kafka-acl-extended/prefixed/Group/g", "{}", "ACLs"),
+        ("/config/users/u", r#"{"config":{"SCRAM-SHA-256":"salt=1"}}"#, "SCRAM"),
+        ("/delegation_token/tokens/1", "{}", "delegation tokens"),
+        ("/brokers/topics/t", "", "not describe a valid topic"),
+        ("/brokers/topics/t", r#"{"partitions":{"0":[1,1]}}"#, "not describe a valid topic"),
+        ("/config/topics/t", r#"{"config":{"retention.ms":"-2"}}"#, "retention.ms"),
+        ("/config/topics/t", r#"{"config":{"remote.storage.enable":"true"}}"#, "tiered"),
+        ("/config/brokers/1", "", "retention settings"),
+    ] {
+        Kafka::new().with(path, data).assert_refused(part);
+    }
+}
+
+#[test]
+fn the_logs_of_another_cluster_are_refused() {
+    let mut kafka = Kafka::new();
+    kafka.broker.cluster_id = Some("other".to_owned());
+    kafka.assert_refused("belong to the cluster other");
+
+    let mut kafka = Kafka::new();
+    kafka.broker.logs.values_mut().for_each(|log| log.hints.epoch = LeaderEpoch(5));
+    kafka.assert_refused("later leader epoch");
+    kafka.with(STATE, "").import();
+
+    let mut kafka = Kafka::new();
+    kafka.broker.logs.clear();
+    kafka.assert_refused("only in-sync replica of t-0");
+    kafka.broker.allows_missing_logs = true;
+    kafka.broker.logs.insert(TopicPartition::new("u", 0), KafkaLog::default());
+    kafka.assert_refused("do not know u-0");
+    kafka.broker.allows_unknown_logs = true;
+    kafka.import();
+
+    let mut kafka = Kafka::new();
+    kafka.znodes.clear();
+    kafka.assert_refused("not in ZooKeeper");
+}
+
+#[test]
+fn the_founder_may_try_again_and_the_others_join_with_its_topic_ids() {
+    let mut kafka = Kafka::new().claimed().claimed();
+    kafka.import();
+    kafka.broker.name = "broker 2".to_owned();
+    assert!(matches!(kafka.plan().role, Role::Waiting(_)));
+
+    // The topic is deleted before a late broker starts.
+    kafka.znodes.retain(|path, _| !path.ends_with("founder") && !path.starts_with("/brokers"));
+    let plan = kafka.plan();
+    assert_eq!((plan.role, plan.refusals), (Role::Member, vec![]));
+    assert_eq!(plan.topic_ids["t"].to_string(), kafka.znodes["/ottla_bridge/topics/t"]);
+    kafka.broker.logs.insert(TopicPartition::new("u", 0), KafkaLog::default());
+    kafka.assert_refused("do not know u-0");
+}

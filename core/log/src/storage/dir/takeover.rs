@@ -1,0 +1,99 @@
+//! `ottla.takeover`: the partitions that a Kafka broker left in a log directory, one per line.
+//!
+//! The file is written before anything else in the directory changes, and removed once the broker
+//! has registered. A start that is interrupted in between can therefore still tell Kafka's logs
+//! from the empty ones that it has created.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::path::Path;
+
+use ottla_wire::base::TopicPartition;
+
+use super::{LogDir, layout, meta};
+use crate::storage::names::{self, DirKind};
+use crate::storage::{Disk, StorageError};
+
+const FILE: &str = "ottla.takeover";
+/// The size limit, in bytes, for reading the file.
+const MAX_FILE: usize = 256 << 20;
+
+/// Which program last used a log directory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DirOrigin {
+    /// Ottla, Kafka in KRaft mode, or none.
+    #[default]
+    Other,
+    /// Kafka in ZooKeeper mode.
+    ZooKeeperMode,
+    /// Ottla, which has begun to take it over from Kafka and has not registered yet.
+    Takeover,
+}
+
+impl DirOrigin {
+    /// Inspects a directory. An unreadable one is reported when it is opened.
+    pub fn of(disk: &dyn Disk, dir: &Path) -> Self {
+        if disk.exists(&dir.join(FILE)).unwrap_or(false) {
+            Self::Takeover
+        } else if meta::is_version_0(disk, dir) {
+            Self::ZooKeeperMode
+        } else {
+            Self::Other
+        }
+    }
+}
+
+/// Reads the file; empty if there is none.
+pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<BTreeSet<TopicPartition>, StorageError> {
+    let text = layout::read_text(disk, &dir.join(FILE), MAX_FILE)?;
+    let partition = |line| match names::classify_dir(line) {
+        DirKind::Partition(partition) => Some(partition),
+        _ => None,
+    };
+    Ok(text.lines().filter_map(partition).collect())
+}
+
+impl LogDir {
+    /// Durably records that Kafka left `partitions` in a directory that is not open yet. The record
+    /// of an interrupted takeover stays, unless Kafka could still use the directory afterwards.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be written.
+    pub fn begin_takeover<'a>(
+        disk: &dyn Disk,
+        dir: &Path,
+        partitions: impl Iterator<Item = &'a TopicPartition>,
+    ) -> Result<(), StorageError> {
+        if DirOrigin::of(disk, dir) == DirOrigin::Takeover && !meta::is_version_0(disk, dir) {
+            return Ok(());
+        }
+        let text: String = partitions.map(|partition| partition.dir_name() + "\n").collect();
+        layout::write_atomically(disk, &dir.join(FILE), text.as_bytes())
+    }
+
+    /// Whether this process has taken over the partition's log from Kafka.
+    #[must_use]
+    pub fn is_from_kafka(&self, partition: &TopicPartition) -> bool {
+        self.kafka_logs.contains(partition)
+    }
+
+    /// Whether this process takes over the directory from Kafka.
+    #[must_use]
+    pub fn is_taken_over(&self) -> bool {
+        self.is_taken_over
+    }
+
+    /// Records that the cluster knows the condition of Kafka's logs. Blocks on fsync.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be removed.
+    pub fn finish_takeover(&self) -> Result<(), StorageError> {
+        let (disk, path) = (&self.env.disk, self.path.join(FILE));
+        match disk.remove_file(&path).and_then(|()| disk.sync_dir(&self.path)) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(StorageError::io("delete", &path, error))
+            }
+            _ => Ok(()),
+        }
+    }
+}
