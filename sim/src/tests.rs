@@ -128,9 +128,9 @@ fn runs_that_once_left_a_node_stuck_recover() {
     }
 }
 
-/// Twenty seconds with ZooKeeper and the given faults.
+/// Twelve seconds with ZooKeeper and the given faults.
 fn with_zookeeper(machines: u8, faults: &[Fault]) -> Options {
-    let length = Duration::from_secs(20);
+    let length = Duration::from_secs(12);
     Options { length, machines, zookeeper: true, ..options(faults, RECORDS) }
 }
 

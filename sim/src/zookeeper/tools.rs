@@ -11,7 +11,7 @@ use ottla_wire::base::BrokerId;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::mirror::newest_image;
+use super::mirror::{newest_image, wait_for_znodes};
 use super::{SESSION_TIMEOUT_MS, ZooKeeper, connect_string, one_of, pause, topics, until};
 use crate::cluster::Cluster;
 use crate::topics::TOPIC;
@@ -28,6 +28,7 @@ const THROTTLE: &str = "leader.replication.throttled.rate";
 /// A violation that ends the run.
 pub(crate) async fn run_tools(cluster: &Cluster, end: Instant) -> Result<(), String> {
     let Some(zookeeper) = &cluster.env.zookeeper else { return Ok(()) };
+    wait_for_znodes(cluster, zookeeper).await?;
     let tool = Tool { cluster, zookeeper };
     let topics = try_join_all((0..TOPICS).map(|_| topics::run(tool, end)));
     try_join3(topics, tool.damage_znodes(end), tool.configure_brokers(end)).await.map(drop)
@@ -135,9 +136,7 @@ impl Tool<'_> {
             let topic = image.topic(TOPIC).map(|it| (it.id, it.partitions.len()));
             (topic, image.topic_config(TOPIC).get("segment.ms").cloned())
         };
-        let before =
-            until(|| Some(state()).filter(|it| it.0.is_some()).ok_or("no topic".to_owned()));
-        let before = before.await?;
+        let before = state();
         while Instant::now() < end {
             pause(6_000).await;
             let broker = one_of(&self.cluster.brokers());

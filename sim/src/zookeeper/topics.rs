@@ -323,13 +323,16 @@ impl Topic<'_> {
         let cluster = self.tool.cluster;
         let running: Vec<_> = cluster.env.observer.borrow().running.keys().copied().collect();
         let brokers = cluster.brokers();
-        let host = address(one_of(if running.is_empty() { &brokers } else { &running }));
+        let broker = one_of(if running.is_empty() { &brokers } else { &running });
+        let host = address(broker);
         let call = async {
             let net = &cluster.clients.net;
             let connecting = Connection::connect(net, &host, CLIENT_PORT, "tool", REQUEST_TIMEOUT);
             connecting.await?.call(version, request, REQUEST_TIMEOUT).await
         };
-        timeout(REQUEST_TIMEOUT, call).await.ok()?.ok()
+        let response = timeout(REQUEST_TIMEOUT, call).await.ok()?.ok()?;
+        // the checks do not see the metadata of a broker that serves before its start has returned
+        cluster.env.observer.borrow().running.contains_key(&broker).then_some(response)
     }
 }
 
