@@ -451,9 +451,5 @@ fn a_corrupt_length_that_ends_at_a_later_batch_is_not_taken_for_a_gap() {
     let mut it = Fixture::new();
     let length = i32::try_from(it.batches[&0].len() + it.batches[&1].len() - 12).unwrap();
     it.write(&it.file(Offset::ZERO, names::LOG), 8, &length.to_be_bytes());
-    let end = it.log.log_end_offset();
-    let error = it.log.read(Offset(1), 1_000, end, true).expect_err("the read skips a batch");
-    it.handle_read_error(&error);
-    let bytes = it.log.read(Offset(1), 1_000, end, true).unwrap().read_to_vec().unwrap();
-    assert!(bytes.starts_with(&it.batches[&1]));
+    assert_not_skipped(&mut it, Offset(1));
 }
