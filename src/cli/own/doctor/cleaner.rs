@@ -31,8 +31,8 @@ fn judge(report: &CleanerReport, place: &str, section: &mut Section) {
         let what = format!("cannot be compacted, so it keeps growing: {}", it.reason);
         let advice = format!(
             "on that broker, `ottla doctor --data {}` finds corrupt segments and a full disk; \
-             replace a corrupt replica by reassigning it away and back. The cleaner tries again \
-             within an hour, and after a restart",
+             replace a corrupt replica by reassigning the partition to its other replicas only, \
+             and then back. The cleaner tries again within an hour, and after a restart",
             it.log_dir
         );
         section.add(Severity::Error, format!("{place} {}", it.partition), what, advice);
