@@ -1,4 +1,4 @@
-"""Exercises a ZooKeeper server with kazoo. It passes against Apache ZooKeeper too.
+"""Exercises a ZooKeeper server with kazoo. It also passes against Apache ZooKeeper 3.8.4.
 
 Usage: zookeeper_recipes.py ADDRESS. The script prints "restart", and then expects the server to be
 killed and started again.
