@@ -172,7 +172,6 @@ impl ApacheZooKeeper {
 #[derive(Debug)]
 pub struct OldBroker {
     child: ChildProcess,
-    kafka: OldKafka,
     port: u16,
     dir: TempDir,
 }
@@ -197,17 +196,12 @@ impl OldBroker {
             dir.path().join("data").display()
         );
         fs::write(&file, text).expect("a file");
-        Self { child: Self::launch(kafka, &file), kafka: kafka.clone(), port, dir }
-    }
-
-    #[track_caller]
-    fn launch(kafka: &OldKafka, file: &Path) -> ChildProcess {
-        let mut child = kafka.spawn("kafka.Kafka", file);
+        let mut child = kafka.spawn("kafka.Kafka", &file);
         wait_for("Kafka to start", TIMEOUT, || {
             assert!(child.exit_status().is_none(), "{}", child.tail());
             child.output().find("] started (kafka.server.KafkaServer)")
         });
-        child
+        Self { child, port, dir }
     }
 
     /// The bootstrap address, `127.0.0.1:port`.
@@ -229,16 +223,5 @@ impl OldBroker {
     #[track_caller]
     pub fn stop(&mut self) {
         self.child.stop(TIMEOUT);
-    }
-
-    /// Sends SIGKILL. The data stays.
-    pub fn kill(&mut self) {
-        self.child.kill();
-    }
-
-    /// Starts the broker again with the same files, and waits until it is ready.
-    #[track_caller]
-    pub fn start_again(&mut self) {
-        self.child = Self::launch(&self.kafka, &self.properties());
     }
 }
