@@ -1,12 +1,12 @@
 //! The command lines that books on Kafka 1.0 to 2.3 print, in the layout of an unpacked archive.
-//! Only ports and directories differ from the archive's files.
+//! Only ports and directories differ, and one timeout of the Java producer.
 //!
 //! Each set of tools meets both cluster sizes and both ZooKeeper servers, in two runs. With
 //! `OTTLA_TEST_WHOLE_MATRIX` set it meets all four combinations.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, Output};
 use std::time::Duration;
 
 use ottla_integration::cluster::free_ports;
@@ -98,6 +98,10 @@ impl Archive {
             }
         };
         command.args(arguments.split(' ')).current_dir(self.dir.path());
+        if self.tools.is_some() && script.ends_with("producer.sh") {
+            // After its default of 1.5 seconds on a busy machine, it would send duplicates.
+            command.args(["--request-timeout-ms", "60000"]);
+        }
         command
     }
 
@@ -106,12 +110,17 @@ impl Archive {
         ChildProcess::start(line, &mut self.command(line), &log).expect("the script runs")
     }
 
-    /// Runs a line that must succeed, with [`RECORDS`] as its input, and returns its output.
-    #[track_caller]
-    fn run(&self, line: &str) -> String {
+    /// Runs a line with [`RECORDS`] as its input.
+    fn output(&self, line: &str) -> Output {
         fs::write(self.path("input"), RECORDS).expect("a file");
         let input = File::open(self.path("input")).expect("a file");
-        let output = self.command(line).stdin(input).output().expect("the script runs");
+        self.command(line).stdin(input).output().expect("the script runs")
+    }
+
+    /// Runs a line that must succeed, and returns what it has printed.
+    #[track_caller]
+    fn run(&self, line: &str) -> String {
+        let output = self.output(line);
         assert!(output.status.success(), "{line}: {output:?}");
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
@@ -120,13 +129,13 @@ impl Archive {
     /// brokers to carry out a change.
     #[track_caller]
     fn until(&self, line: &str, is_expected: impl Fn(&str) -> bool) -> String {
-        let mut output = String::new();
+        let mut last = None;
         let found = poll_until(LIMIT, || {
-            output = self.run(line);
-            is_expected(&output).then_some(())
+            let output = last.insert(self.output(line));
+            let text = String::from_utf8_lossy(&output.stdout).into_owned();
+            (output.status.success() && is_expected(&text)).then_some(text)
         });
-        assert!(found.is_some(), "{line}: {output}");
-        output
+        found.unwrap_or_else(|| panic!("{line}: {last:?}"))
     }
 
     /// Runs a consumer until it has printed the records, and stops it.
@@ -167,7 +176,8 @@ fn follow_the_book(archive: &Archive, has_old_consumer: bool) {
     );
     if has_old_consumer {
         archive.consume(
-            "bin/kafka-console-consumer.sh --zookeeper localhost:2181 --from-beginning --topic test",
+            "bin/kafka-console-consumer.sh --zookeeper localhost:2181 --from-beginning \
+             --topic test",
         );
     }
     archive.run(
@@ -194,8 +204,10 @@ fn replicate_and_elect(archive: &Archive, leader: usize) {
     archive.until(&format!("{reassign} --bootstrap-server localhost:9092 --verify"), |it| {
         it.contains(" completed")
     });
-    archive.run("bin/kafka-preferred-replica-election.sh --zookeeper localhost:2181");
-    archive.until(DESCRIBE, |it| leaders(it) == [Some(replicas[0])]);
+    // A broker that has not seen the end of the reassignment yet finds nothing to elect.
+    archive.until("bin/kafka-preferred-replica-election.sh --zookeeper localhost:2181", |_| {
+        leaders(&archive.run(DESCRIBE)) == [Some(replicas[0])]
+    });
 }
 
 /// Follows the book on one broker with `alone`, and on three with the other server.
