@@ -207,6 +207,10 @@ fn try_set_replicas(
     if !target.contains(&partition.leader) {
         let next = target.iter().find(|id| isr.contains(id) && partition.image.is_alive(**id));
         record.leader = Some(next.copied().unwrap_or(BrokerId(-1)));
+    } else if partition.replicas.iter().any(|id| !target.contains(id)) {
+        // A new leader epoch fences the fetches of a removed replica. If it is added again, they
+        // would be taken for those of its new, empty log.
+        record.leader = Some(partition.leader);
     }
     set_replicas(partition, &mut record, target);
     partition.set_isr(&mut record, &isr, &[]);

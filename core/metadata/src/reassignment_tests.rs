@@ -72,6 +72,23 @@ fn a_partition_moves_when_its_new_brokers_have_everything() {
 }
 
 #[test]
+fn removing_a_follower_starts_a_new_leader_epoch() {
+    let change = |image: &MetadataImage, target: Option<&[BrokerId]>| {
+        after(image, &reassign(image, "t", 0, target, false).expect("allowed"))
+    };
+    let leadership = |image: &MetadataImage| {
+        let partition = partition(image);
+        (partition.leader.0, partition.leader_epoch.0)
+    };
+    assert_eq!(leadership(&change(&image(), Some(&ids(&[1])))), (1, 1));
+    assert_eq!(leadership(&change(&image(), Some(&ids(&[2, 1])))), (1, 0), "none is removed");
+    let moving = change(&image(), Some(&ids(&[1, 3])));
+    assert_eq!(leadership(&moving), (1, 0));
+    assert_eq!(leadership(&change(&moving, None)), (1, 1), "cancelled");
+    assert_eq!(leadership(&with_isr(&moving, &[1, 2, 3])), (1, 1), "completed");
+}
+
+#[test]
 fn what_cannot_be_moved_is_refused() {
     let code =
         |target: Option<&[BrokerId]>| reassign(&image(), "t", 0, target, false).unwrap_err().code;
