@@ -55,6 +55,19 @@ fn old_messages_are_compacted_together_with_batches() {
 }
 
 #[test]
+fn recovery_from_an_index_entry_keeps_the_old_message_there() {
+    for (format, codec) in formats_and_codecs() {
+        let mut it = Fixture::new();
+        it.codec = codec;
+        (0..10).for_each(|_| replicate(&mut it, format, "a=1 b=1 c=1"));
+        it.roll();
+        let before = it.text();
+        it.restart(Survival::Written);
+        assert_eq!(it.text(), before, "{format:?} {codec:?}");
+    }
+}
+
+#[test]
 fn recovery_keeps_old_messages_and_truncates_only_a_torn_one() {
     for (format, codec) in formats_and_codecs() {
         let mut it = Fixture::new();

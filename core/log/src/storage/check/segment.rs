@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use ottla_wire::base::Offset;
+use ottla_wire::record::BatchHeader;
 
 use super::{CheckReport, Context, FindingKind, Severity};
 use crate::storage::index::{IndexFile, LogLocation, OffsetEntry, TimeEntry};
@@ -52,7 +53,7 @@ pub(super) fn check(
     loop {
         match scanner.next() {
             Ok(Some(Part::Batch(batch))) => {
-                entries.see(base, batch.position, batch.header.last_offset());
+                entries.see(base, batch.position, &batch.header);
                 checked.batches += 1;
                 checked.bytes += batch.header.size_in_bytes() as u64;
                 seen.report_progress(context, batch.position);
@@ -181,12 +182,13 @@ impl OffsetEntries {
         found
     }
 
-    /// Checks the index entries up to `position` against the batch that starts there and has the
-    /// last offset `last`, and remembers the first mismatch.
-    fn see(&mut self, base: Offset, position: u32, last: Offset) {
+    /// Checks the index entries up to `position` against the batch that starts there, and
+    /// remembers the first mismatch. Up to Kafka 1.0, an entry has the batch's first offset.
+    fn see(&mut self, base: Offset, position: u32, header: &BatchHeader) {
         while let Some(entry) = self.entries.get(self.next).filter(|e| e.position <= position) {
-            let leads_here =
-                entry.position == position && base.plus(i64::from(entry.relative_offset)) == last;
+            let named = base.plus(i64::from(entry.relative_offset));
+            let leads_here = entry.position == position
+                && [header.base_offset, header.last_offset()].contains(&named);
             if !leads_here && self.wrong.is_none() {
                 self.wrong = Some(self.next);
             }

@@ -125,6 +125,30 @@ fn check(log: &mut Log, end: i64) {
 }
 
 #[test]
+fn an_index_of_first_offsets_as_kafka_1_0_wrote_it_needs_no_rebuild() {
+    let (mut fixture, mut log) = Fixture::new();
+    let bases: Vec<_> = log.base_offsets().collect();
+    log.take_flush_job(Tick::at(1), Offset(200)).unwrap().unwrap().run().unwrap();
+    drop(log);
+    drop(fixture.open(0, false));
+    for path in bases.into_iter().map(|base| fixture.segment(base, names::INDEX)) {
+        let entries = fixture.read(&path);
+        assert!(!entries.is_empty());
+        for (at, entry) in entries.chunks(8).enumerate() {
+            let first = u32::from_be_bytes(entry[..4].try_into().unwrap()) - 1;
+            fixture.write(&path, 8 * at, &first.to_be_bytes());
+        }
+    }
+    let (mut log, recovery) = fixture.open(200, true);
+    assert_eq!(recovery, Recovery::default());
+    for offset in 0..200 {
+        let slice = log.read(Offset(offset), 1, Offset(200), true).unwrap();
+        let header = BatchHeader::parse(&slice.read_to_vec().unwrap()).unwrap();
+        assert_eq!(header.base_offset.0, offset / 2 * 2);
+    }
+}
+
+#[test]
 fn a_killed_log_is_scanned_from_its_recovery_point_only() {
     let (mut fixture, mut log) = Fixture::new();
     let middle = log.active_base_offset();

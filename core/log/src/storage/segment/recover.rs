@@ -158,8 +158,10 @@ impl Segment {
         let file = self.file(location).ok()?;
         let mut walk = super::Walk::new(&*file, entry.position, self.size);
         let step = walk.next().ok().flatten()?;
+        // A scan needs the batch's first offset, which a wrapper's header lacks.
         let matches = step.last_offset == base.plus(i64::from(entry.relative_offset))
-            && step.base_offset > base;
+            && step.base_offset > base
+            && !step.is_wrapper;
         matches.then_some((entry, step))
     }
 

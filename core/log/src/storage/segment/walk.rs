@@ -99,7 +99,7 @@ impl<'a> Walk<'a> {
     /// Requires the first batch to end at or before `last_offset`, the offset in the index entry
     /// that points to it. A later batch would mean a corrupt index, which would make a reader miss
     /// batches. An earlier one is valid: older Kafka versions wrote one entry per set of batches,
-    /// pointing at the set's start.
+    /// pointing at the set's start. Up to Kafka 1.0, an entry has the batch's first offset instead.
     pub(super) fn expect_last_offset(self, last_offset: Offset) -> Self {
         Self { ceiling: last_offset, ..self }
     }
@@ -120,7 +120,7 @@ impl<'a> Walk<'a> {
         if step.base_offset < self.floor {
             return Err(Stop::Bad(at, Problem::Offsets));
         }
-        if step.last_offset > self.ceiling {
+        if step.last_offset > self.ceiling && !(step.is_dense && step.base_offset == self.ceiling) {
             return Err(Stop::Bad(at, Problem::Index));
         }
         self.ceiling = Offset(i64::MAX);
