@@ -111,7 +111,7 @@ fn from_settings(loaded: Result<Loaded, Failure>) -> Vec<Section> {
     let (section, loaded) = settings::check(loaded);
     let mut sections = vec![section];
     if let Some(settings) = loaded {
-        let node = settings.get("node.id").and_then(|id| id.parse().ok()).filter(|id| *id >= 0);
+        let node = Some(settings.node_id).filter(|id| *id >= 0);
         sections.extend(dirs::check(&settings.log_dirs, node, free_space_rules(&settings)));
         sections.push(start::check(&ottla_broker::broker::startup_settings(&settings)));
         if let Some(address) = LocalBroker::with(settings).ok().and_then(|it| it.client_address()) {
