@@ -215,9 +215,11 @@ fn detail(event: Event, old: &PartitionImage, new: &PartitionImage) -> String {
 fn log_broker(before: Option<&BrokerImage>, after: Option<&BrokerImage>, is_active: bool) {
     match (before, after) {
         (Some(was), None) => report!(is_active, info, broker = was.id.0, "broker unregistered"),
+        (_, Some(now)) if now.is_placeholder() => {}
         (_, Some(now)) if before.is_none_or(|was| was.epoch != now.epoch) => {
             let reason = match before {
                 None => "joined the cluster",
+                Some(was) if was.is_placeholder() => "replaces a Kafka broker",
                 Some(was) if was.incarnation_id != now.incarnation_id => "restarted",
                 Some(_) => "was fenced while running",
             };
