@@ -179,6 +179,8 @@ impl Machine {
     /// Ends the broker process.
     pub(crate) async fn shut_down(&mut self, how: Shutdown) {
         self.env.disturb();
+        // the checker must judge the new disk by what recovery keeps of it
+        self.env.observer.borrow_mut().on_stopping(self.host_id);
         // cut off the disk first, so that in-flight I/O does not complete
         match how {
             Shutdown::Clean => return self.stop().await,
