@@ -95,7 +95,8 @@ fn a_kafka_1_0_cluster_is_taken_over_and_its_consumers_resume() {
     let server = ApacheZooKeeper::start(&kafka);
     let zookeeper = format!("{}/kafka", server.address());
     let tool = |script, words: &str| run(kafka.tool(script), words, "").expect("the tool succeeds");
-    let start = |id| OldBroker::start(&kafka, id, &zookeeper, "offsets.topic.replication.factor=3");
+    let properties = "offsets.topic.replication.factor=3\ncontrolled.shutdown.retry.backoff.ms=100";
+    let start = |id| OldBroker::start(&kafka, id, &zookeeper, properties);
     let mut brokers = thread::scope(|scope| {
         [0, 1, 2].map(|id| scope.spawn(move || start(id))).map(|it| it.join().expect("a broker"))
     });
@@ -111,23 +112,21 @@ fn a_kafka_1_0_cluster_is_taken_over_and_its_consumers_resume() {
         for topic in ["new", "old"] {
             let words = format!(
                 "--broker-list {last} --topic {topic} --request-required-acks -1 \
-                 --message-send-max-retries 100"
+                 --message-send-max-retries 100 --request-timeout-ms 60000"
             );
             run(kafka.tool("kafka-console-producer.sh"), &words, &input).expect("produced");
         }
     };
     let consumers = [
-        format!("--bootstrap-server {last} --topic new --from-beginning"),
-        format!(
-            "--zookeeper {zookeeper} --topic old --consumer-property auto.offset.reset=smallest"
-        ),
+        format!("--bootstrap-server {last} --topic new"),
+        format!("--zookeeper {zookeeper} --topic old"),
     ];
-    let consume = |count: u32| {
-        let limits = format!("--group g --max-messages {count} --timeout-ms 60000");
-        consumers.each_ref().map(|it| tool("kafka-console-consumer.sh", &format!("{it} {limits}")))
+    let consume = |options: &str| {
+        let words = |it| format!("{it} --group g --timeout-ms 60000 {options}");
+        consumers.each_ref().map(|it| tool("kafka-console-consumer.sh", &words(it)))
     };
     produce(0..10);
-    let before = consume(10);
+    let before = consume("--from-beginning --max-messages 10");
 
     // Broker 0 misses the last records, and is the first to start as Ottla.
     brokers[0].stop();
@@ -146,7 +145,7 @@ fn a_kafka_1_0_cluster_is_taken_over_and_its_consumers_resume() {
     }
 
     produce(20..30);
-    for (before, after) in before.iter().zip(consume(20)) {
+    for (before, after) in before.iter().zip(consume("--max-messages 20")) {
         let mut all = [numbers(before), numbers(&after)].concat();
         all.sort_unstable();
         assert_eq!(all, Vec::from_iter(0..30), "{before}\n{after}");
