@@ -266,18 +266,19 @@ impl Handler<LogFollowed> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: LogFollowed, ctx: &mut Context<Self>) {
-        let LogFollowed { epoch, committed, unstable, result, reply } = msg;
+        let LogFollowed { epoch, committed, unstable, position, result, reply } = msg;
         self.machine.set_unstable_offsets(unstable);
-        // The write has happened, but this broker may have become the leader in the meantime.
-        let result = result.and_then(|position| {
-            self.machine.check_following(epoch)?;
+        let result = result.and_then(|()| self.machine.check_following(epoch));
+        // The bounds must follow the log even if the leader has changed meanwhile, because a later
+        // promotion starts from them. A promotion since the action has attached to the log again.
+        if self.machine.check_following(self.machine.leader_epoch()).is_ok() {
+            let committed = if result.is_ok() { committed } else { Offset::NONE };
             let progress =
                 ReplicaProgress { log_start: position.start, log_end: position.end, committed };
             self.machine.on_replicated(progress, &mut self.out);
-            Ok(position)
-        });
+        }
         self.run(ctx);
-        reply.send(result);
+        reply.send(result.map(|()| position));
     }
 }
 

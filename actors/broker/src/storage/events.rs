@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use actix::{Actor, Addr, Context, Handler, Message};
-use ottla_log::partition::{LogBounds, UnstableOffsets};
+use ottla_log::follower::FollowerPosition;
+use ottla_log::partition::{LogBounds, PartitionError, UnstableOffsets};
 use ottla_runtime::{ReplyPort, tell};
 use ottla_wire::base::{LeaderEpoch, Offset};
 
@@ -100,7 +101,9 @@ pub(crate) struct LogFollowed {
     pub(crate) epoch: LeaderEpoch,
     pub(crate) committed: Offset,
     pub(crate) unstable: UnstableOffsets,
-    pub(crate) result: ReplicateReply,
+    /// Where the log is now. An action that failed may have changed it too.
+    pub(crate) position: FollowerPosition,
+    pub(crate) result: Result<(), PartitionError>,
     pub(crate) reply: ReplyPort<ReplicateReply>,
 }
 

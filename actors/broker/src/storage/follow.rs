@@ -142,10 +142,16 @@ impl StorageActor {
         };
         let Some(slot) = self.slots.get_mut(id) else { return message.reply.send(Err(NOT_OPEN)) };
         let FollowLog { epoch, committed, reply, .. } = message;
-        let result = result.map(|()| slot.position());
+        let position = slot.position();
         let unstable = slot.log.unstable_offsets(slot.high_watermark.get());
-        let answer =
-            WriteReply::Followed(LogFollowed { epoch, committed, unstable, result, reply });
+        let answer = WriteReply::Followed(LogFollowed {
+            epoch,
+            committed,
+            unstable,
+            position,
+            result,
+            reply,
+        });
         let end = slot.log.log().log_end_offset();
         let flush = slot.respond_when_synced(end, answer) || rolled;
         self.sweep.touched(id, slot);

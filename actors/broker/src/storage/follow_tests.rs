@@ -105,6 +105,23 @@ fn a_running_follower_keeps_a_tail_that_reaches_below_its_high_watermark() {
 }
 
 #[test]
+fn the_bounds_follow_a_truncation_that_a_leader_change_has_overtaken() {
+    run(async |path| {
+        let rig = Rig::real(path);
+        fill(&rig, END).await;
+        let truncated = replicate(&rig, diverge_at(7), 0);
+        let mut next = led_by(BrokerId(2));
+        next.leadership.epoch = LeaderEpoch(EPOCH.0 + 1);
+        rig.partitions.update(next.clone());
+        // The fetcher is told of the new epoch, unless the truncation was quicker.
+        _ = truncated.await;
+        let bounds = rig.open(next).await;
+        assert_eq!((bounds.high_watermark, bounds.log_end), (Offset(7), Offset(7)));
+        assert!(rig.close().await);
+    });
+}
+
+#[test]
 fn doubt_about_the_high_watermark_outlasts_a_crash_and_a_clean_restart() {
     for clean_restarts in 0..2 {
         run(async |path| {
