@@ -45,7 +45,6 @@ impl Cluster {
         let record = RegisterBrokerRecord { broker_id: BrokerId(id), ..Default::default() };
         let losses = LossReport { previous: Arc::clone(&self.0), ..LossReport::uniform(condition) };
         self.decide(register_with_losses(&self.0, record, &losses, 1));
-        self.decide(elect_preferred_leaders(&self.0));
     }
 
     /// Reports a log in an old message format, which has no epochs.
@@ -55,6 +54,7 @@ impl Cluster {
         let log = Some(LogExtent { end, high_watermark, ..LogExtent::default() });
         let reports = [LogReport { request, log }];
         self.decide(recover_replicas(&self.0, BrokerId(id), Uuid::nil(), &reports));
+        self.decide(elect_preferred_leaders(&self.0));
     }
 
     fn partition(&self) -> &PartitionImage {

@@ -217,8 +217,7 @@ impl Stopped {
         write(".kafka_cleanshutdown", b"");
         write(SEGMENT, segment);
         let text = format!(
-            "broker.id={id}\nlisteners=PLAINTEXT://{}\nlog.dirs={}\nzookeeper.connect={}\n\
-             unclean.leader.election.enable=true\n",
+            "broker.id={id}\nlisteners=PLAINTEXT://{}\nlog.dirs={}\nzookeeper.connect={}\n",
             self.address(id),
             data.display(),
             self.server.address()
