@@ -120,8 +120,9 @@ impl ApacheZooKeeper {
     fn spawn(kafka: &OldKafka, id: usize, members: &str) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let (file, port) = (dir.path().join(Self::FILE), free_ports(1)[0]);
+        let data = dir.path().display();
         let text = format!(
-            "dataDir=.\nclientPortAddress=127.0.0.1\nclientPort={port}\nmaxClientCnxns=0\n\
+            "dataDir={data}\nclientPortAddress=127.0.0.1\nclientPort={port}\nmaxClientCnxns=0\n\
              tickTime=1000\nmaxSessionTimeout=60000\ninitLimit=30\nsyncLimit=15\n\
              preAllocSize=1024\nadmin.enableServer=false\n{members}"
         );
