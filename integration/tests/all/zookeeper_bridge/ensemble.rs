@@ -12,7 +12,7 @@ use ottla_integration::tools::or_skip;
 use ottla_integration::{ApacheZooKeeper, OldKafka, OttlaProcess, wait_for};
 use serde_json::Value;
 
-use super::{LIMIT, THREE, Tree, await_output, await_same_controller, run};
+use super::{LIMIT, THREE, Tree, await_fencing, await_output, await_same_controller, run};
 
 const LOAD_STATE: &str = "/brokers/topics/load/partitions/0/state";
 
@@ -90,6 +90,7 @@ fn kill_during_deletion(tree: &Tree, brokers: &mut [OttlaProcess], topic: &str, 
     });
     written.expect("the request is written");
     let live = &brokers[(dead + 1) % 3];
+    await_fencing(live);
     let is_listed = || run(live, "topics", "--list").map(|all| all.lines().any(|it| it == topic));
     wait_for("the deletion", LIMIT, || (is_listed() == Some(false)).then_some(()));
     let create = "--create --if-not-exists --replication-factor 2 --config retention.ms=777777";
@@ -128,6 +129,7 @@ fn survive_outages(jars: &OldKafka) {
     let leader = usize::try_from(leader).expect("an index");
     servers.iter_mut().for_each(ApacheZooKeeper::kill);
     brokers[leader].kill();
+    await_fencing(&brokers[(leader + 1) % 3]);
     load.await_progress();
     let create = "--create --if-not-exists --topic u --replication-factor 2";
     wait_for("a topic without ZooKeeper", LIMIT, || {

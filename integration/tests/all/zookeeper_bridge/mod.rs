@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use kafka_protocol::messages::MetadataRequest;
+use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use ottla_bridge::{Ensemble, Op, Read, Session, Value, ZkError, find_brokers};
 use ottla_client::Tcp;
 use ottla_integration::raw::RawClient;
@@ -121,11 +121,21 @@ fn await_voters(broker: &OttlaProcess, count: usize) {
     });
 }
 
+fn metadata(broker: &OttlaProcess) -> Option<MetadataResponse> {
+    let request = MetadataRequest::default().with_topics(Some(Vec::new()));
+    RawClient::connect(broker.port()).ok()?.call(1, &request).ok()
+}
+
+/// Waits until `live` lists only two brokers, so that it sends no tool to the dead one.
+#[track_caller]
+fn await_fencing(live: &OttlaProcess) {
+    wait_for("the fencing", LIMIT, || (metadata(live)?.brokers.len() == 2).then_some(()));
+}
+
 #[track_caller]
 fn await_same_controller(tree: &Tree, broker: &OttlaProcess) {
     wait_for("the holder of /controller in a Metadata response", LIMIT, || {
-        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
-        let response = RawClient::connect(broker.port()).ok()?.call(1, &request).ok()?;
+        let response = metadata(broker)?;
         (usize::try_from(response.controller_id.0) == Ok(tree.controller())).then_some(())
     });
 }
@@ -175,6 +185,7 @@ fn failover_works_without_zookeeper_and_the_bridge_moves() {
     tree.put("/brokers/topics/t", THREE);
     brokers[dead].kill();
     server.kill();
+    await_fencing(&brokers[live]);
     let create = "--create --if-not-exists --topic u --replication-factor 2";
     wait_for("a topic without ZooKeeper", LIMIT, || run(&brokers[live], "topics", create));
     server.start_again();
