@@ -330,14 +330,15 @@ impl Cluster {
         error.is_retriable() && !(is_connect_error && no_broker_known())
     }
 
-    /// Invalidates the cached leader or coordinator of a route that led to the wrong broker.
+    /// Invalidates the cached broker of a route that led to the wrong one.
     pub(crate) fn invalidate(&self, route: &Route) {
         match route {
             Route::Leader(partition) => self.metadata.borrow_mut().forget(&partition.topic),
             Route::Coordinator(group) => {
                 self.coordinators.borrow_mut().remove(&(KeyType::Group, group.clone()));
             }
-            Route::Controller | Route::Any | Route::Broker(_) => {}
+            Route::Controller => self.metadata.borrow_mut().forget_controller(),
+            Route::Any | Route::Broker(_) => {}
         }
     }
 }

@@ -51,6 +51,28 @@ fn three_nodes_serve_and_fail_over_at_300_ms_of_round_trip() {
     });
 }
 
+#[test]
+fn an_admin_client_finds_the_controller_again_after_its_broker_has_died() {
+    with_cluster(Fault::Kill, ALL_MACHINES, async |cluster| {
+        let admin = cluster.admin()?;
+        let create = async |name: String| {
+            let mut topic = NewTopic::new(&name, 1);
+            topic.replication_factor = 1;
+            let results = admin.create_topics(&[topic], false).await;
+            assert!(matches!(results.as_deref(), Ok([(_, Ok(()))])), "{name}: {results:?}");
+        };
+        create("first".to_owned()).await;
+        for id in cluster.members() {
+            let mut machine = cluster.hold(id).await;
+            machine.shut_down(Shutdown::Kill).await;
+            sleep(Duration::from_secs(3)).await;
+            create(format!("without{id}")).await;
+            machine.boot().await?;
+        }
+        Ok(())
+    });
+}
+
 async fn wait_for_recovery(cluster: &Cluster) -> Result<(), String> {
     tokio::select! {
         biased;

@@ -154,6 +154,11 @@ impl Metadata {
         self.topics.remove(topic);
     }
 
+    /// Evicts the controller, so that it is looked up again.
+    pub(crate) fn forget_controller(&mut self) {
+        self.controller = None;
+    }
+
     /// The cached metadata of a topic.
     #[must_use]
     pub(crate) fn topic(&self, name: &str) -> Option<&TopicMetadata> {
