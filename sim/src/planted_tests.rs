@@ -131,7 +131,12 @@ fn bugs_of_compaction_and_transactions_are_found() {
 
 #[test]
 fn bugs_of_a_single_broker_are_found() {
-    assert_found(|options| options.machines == 1 && is_plain(options));
+    assert_found(|options| options.machines == 1 && is_plain(options) && !options.zookeeper);
+}
+
+#[test]
+fn the_bug_of_the_bridge_is_found() {
+    assert_found(|options| options.zookeeper);
 }
 
 #[test]

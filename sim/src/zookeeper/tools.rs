@@ -9,7 +9,7 @@ use ottla_metadata::ConfigResource;
 use ottla_runtime::{random, serial};
 use ottla_wire::base::BrokerId;
 use serde_json::json;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::mirror::{newest_image, wait_for_znodes};
 use super::{SESSION_TIMEOUT_MS, ZooKeeper, connect_string, one_of, pause, topics, until};
@@ -20,6 +20,8 @@ use crate::topics::TOPIC;
 const TOPICS: usize = 2;
 /// Data that no znode may hold.
 pub(super) const INVALID: [&str; 4] = ["", "{", "[]", r#"{"version":1,"partitions":{"7":[1]}}"#];
+/// Far more metadata records than lie between two commands while no broker fails.
+const MAX_RECORDS_PER_COMMAND: i64 = 200;
 const THROTTLE: &str = "leader.replication.throttled.rate";
 
 /// Runs the tools until `end`, and then until their last commands have been checked.
@@ -31,7 +33,12 @@ pub(crate) async fn run_tools(cluster: &Cluster, end: Instant) -> Result<(), Str
     wait_for_znodes(cluster, zookeeper).await?;
     let tool = Tool { cluster, zookeeper };
     let topics = try_join_all((0..TOPICS).map(|_| topics::run(tool, end)));
-    try_join3(topics, tool.damage_znodes(end), tool.configure_brokers(end)).await.map(drop)
+    let all = try_join3(topics, tool.damage_znodes(end), tool.configure_brokers(end));
+    tokio::select! {
+        biased;
+        ended = all => ended.map(drop),
+        violation = tool.watch_for_loop(), if cluster.clients.is_fault_free => Err(violation),
+    }
 }
 
 /// Returns a value for a setting that no other command has, and that is too large to matter.
@@ -161,6 +168,20 @@ impl Tool<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns when the metadata keeps growing although no command completes. Otherwise a bridge
+    /// that repeats one command would be noticed only after a long and costly timeout.
+    async fn watch_for_loop(self) -> String {
+        let offset = || newest_image(self.cluster).offset().0;
+        let (mut commands, mut start) = (self.zookeeper.commands.get(), offset());
+        while offset() - start <= MAX_RECORDS_PER_COMMAND {
+            sleep(Duration::from_millis(500)).await;
+            if commands != self.zookeeper.commands.get() {
+                (commands, start) = (self.zookeeper.commands.get(), offset());
+            }
+        }
+        "the bridge writes metadata in a loop".to_owned()
     }
 
     /// Sets throttles, and checks that each takes effect.
