@@ -271,7 +271,7 @@ impl Handler<LogFollowed> for PartitionActor {
         let result = result.and_then(|()| self.machine.check_following(epoch));
         // The bounds must follow the log even if the leader has changed meanwhile, because a later
         // promotion starts from them. A promotion since the action has attached to the log again.
-        if self.machine.check_following(self.machine.leader_epoch()).is_ok() {
+        if self.machine.accepts_replicated() {
             let committed = if result.is_ok() { committed } else { Offset::NONE };
             let progress =
                 ReplicaProgress { log_start: position.start, log_end: position.end, committed };

@@ -106,11 +106,16 @@ fn a_running_follower_keeps_a_tail_that_reaches_below_its_high_watermark() {
 
 #[test]
 fn the_bounds_follow_a_truncation_that_a_leader_change_has_overtaken() {
+    assert_bounds_follow_truncation(BrokerId(2));
+    assert_bounds_follow_truncation(BrokerId(-1));
+}
+
+fn assert_bounds_follow_truncation(next_leader: BrokerId) {
     run(async |path| {
         let rig = Rig::real(path);
         fill(&rig, END).await;
         let truncated = replicate(&rig, diverge_at(7), 0);
-        let mut next = led_by(BrokerId(2));
+        let mut next = led_by(next_leader);
         next.leadership.epoch = LeaderEpoch(EPOCH.0 + 1);
         rig.partitions.update(next.clone());
         // The fetcher is told of the new epoch, unless the truncation was quicker.

@@ -32,12 +32,18 @@ impl<A, W> PartitionMachine<A, W> {
         }
     }
 
-    /// Whether `leadership` promotes this follower to leader. If so, the caller must read the log
+    /// Whether the bounds follow replicated writes and truncations. These may finish after the
+    /// leader has changed, or when there is none.
+    #[must_use]
+    pub fn accepts_replicated(&self) -> bool {
+        !self.is_leader() && self.log == LogState::Ready
+    }
+
+    /// Whether `leadership` promotes this replica to leader. If so, the caller must read the log
     /// end offset again once any replicated writes or truncations still in flight have finished.
     #[must_use]
     pub fn is_promoted_by(&self, leadership: &Leadership) -> bool {
-        matches!(self.role, Role::Following)
-            && self.log == LogState::Ready
+        self.accepts_replicated()
             && leadership.leader == self.local
             && leadership.epoch >= self.leadership.epoch
     }
