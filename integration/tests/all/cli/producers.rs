@@ -86,7 +86,10 @@ pub(super) fn shape(text: &str) -> String {
 /// Asserts that both outputs match, except for numbers and the wording of sentences.
 #[track_caller]
 pub(super) fn same_shape(call: &str, wanted: &Outcome, found: &Outcome) {
-    let [wanted, found] = [wanted, found].map(|outcome| shape(&outcome.out));
+    // A run that takes several seconds also prints its progress.
+    let progress =
+        "# records sent, # records/sec (# MB/sec), # ms avg latency, # ms max latency.\n";
+    let [wanted, found] = [wanted, found].map(|outcome| shape(&outcome.out).replace(progress, ""));
     assert!(Sentences::about(&[]).same(&wanted, &found), "{call}:\n{wanted}\nottla\n{found}");
 }
 
