@@ -2,7 +2,7 @@
 //! request may fail permanently.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ottla_integration::tools::{self, Go, Java, Node, Python, or_skip};
 use ottla_integration::{ClientProgram, OttlaCluster, OttlaOptions, binary};
@@ -110,11 +110,13 @@ fn clients_of_all_libraries_go_through_a_rolling_restart() {
             cluster.wait_for_isr(name, 3);
         }
     }
-    let begun = Instant::now();
     let wanted = usize::try_from(RECORDS).expect("fits");
     for Pair { name, producer, member } in &mut pairs {
-        let left = TIMEOUT.saturating_sub(begun.elapsed());
-        let told = producer.next_event(left).expect("the producer ends");
+        // Some libraries await each send, so their total time depends on the machine's load.
+        for reached in (0..wanted).step_by(wanted / 5) {
+            poll_members_until(name, member, |all| union(all).len() >= reached);
+        }
+        let told = producer.next_event(TIMEOUT).unwrap_or_else(|| panic!("{name} does not end"));
         assert_eq!(told["acked"], RECORDS, "{name}: {told}");
         let mut stored = stored(&bootstrap, name);
         // kafka-go has no idempotent producer, so its retries may write duplicates
