@@ -55,7 +55,7 @@ fn replicated(partitions: &Partitions) -> impl Iterator<Item = Arc<Addr<Partitio
     partitions.list().into_iter().filter_map(|partition| {
         let spec = partitions.spec(&partition)?;
         let route = partitions.route(&partition)?;
-        (spec.leadership.replicas.len() > 1).then(|| Arc::clone(&route.addr))
+        spec.leadership.is_replicated().then(|| Arc::clone(&route.addr))
     })
 }
 

@@ -250,7 +250,7 @@ impl Partitions {
     /// replicas needs no lease, but it may have had some when the lease expired.
     pub(crate) fn set_lease_expired(&self, is_expired: bool) {
         for partition in self.list() {
-            let is_replicated = |spec: Arc<PartitionSpec>| spec.leadership.replicas.len() > 1;
+            let is_replicated = |spec: Arc<PartitionSpec>| spec.leadership.is_replicated();
             if (!is_expired || self.spec(&partition).is_some_and(is_replicated))
                 && let Some(route) = self.route(&partition)
             {

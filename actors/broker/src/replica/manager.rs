@@ -256,7 +256,7 @@ async fn execute(
             continue;
         };
         let may_claim = is_registered
-            || spec.leadership.replicas.len() == 1
+            || !spec.leadership.is_replicated()
             || handles.storage.dir_at_startup(&partition).is_some();
         let choice = assignment(dir.id()).filter(|_| may_claim);
         let opened = partitions.start(spec, &dir);

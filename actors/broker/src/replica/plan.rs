@@ -30,7 +30,7 @@ impl Plan {
     /// registered, the leaderships are those of its predecessor, whose records it may lack.
     pub(super) fn withhold_leadership(&mut self, broker: BrokerId) {
         for leadership in self.host.iter_mut().map(|hosted| &mut hosted.spec.leadership) {
-            if leadership.leader == broker && leadership.replicas.len() > 1 {
+            if leadership.leader == broker && leadership.is_replicated() {
                 leadership.leader = BrokerId(-1);
             }
         }
@@ -38,7 +38,7 @@ impl Plan {
 
     /// Whether any of the partitions to host has several replicas.
     pub(super) fn has_replicated(&self) -> bool {
-        self.host.iter().any(|hosted| hosted.spec.leadership.replicas.len() > 1)
+        self.host.iter().any(|hosted| hosted.spec.leadership.is_replicated())
     }
 
     /// Whether any of the partitions to host has no leader.

@@ -110,6 +110,12 @@ pub struct Leadership {
 }
 
 impl Leadership {
+    /// Whether the partition has replicas on several brokers.
+    #[must_use]
+    pub fn is_replicated(&self) -> bool {
+        self.replicas.len() > 1
+    }
+
     /// Whether the leader, if there is one, is in the ISR, and the ISR is within the replicas.
     #[must_use]
     pub fn is_consistent(&self) -> bool {
