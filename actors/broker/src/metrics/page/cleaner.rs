@@ -14,7 +14,7 @@ impl Page<'_> {
                     std::path::absolute(&it.log_dir).is_ok_and(|path| path == dir.path)
                 };
                 let sum = broker.cleaner.uncleanable.iter().filter(is_here).map(value).sum::<u64>();
-                ([("logDirectory", dir.path.display().to_string())], sum)
+                ([("dir", dir.path.display().to_string())], sum)
             })
         };
         self.gauges(
