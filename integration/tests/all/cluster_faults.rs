@@ -246,12 +246,14 @@ fn a_voter_that_moved_in_its_own_file_alone_holds_nobody_up() {
     let (data, dir) = (cluster.node(1).data_dir(), tempfile::tempdir().expect("a directory"));
     let options = cluster.node(1).options().clone().data_dir(data);
     let elsewhere = options.set("listeners", format!("{ANY_PORT},CONTROLLER://127.0.0.1:0"));
-    let _moved = elsewhere.spawn(dir.path());
+    let moved = elsewhere.spawn(dir.path());
     cluster.start_again(&[2, 3]);
     wait_for_line("cannot reach a controller voter=1@", || {
         cluster.node(2).log() + &cluster.node(3).log()
     });
     assert_still_serves(&mut cluster);
+    wait_for_line("the active controller cannot connect to this voter", || moved.output());
+    cluster.wait_for_isr(TOPIC, 3);
 }
 
 /// While node 3 is down, the leader deletes all records that node 3 has, and the metadata that node

@@ -1,5 +1,5 @@
 //! The actor that polls the quorum leader for the metadata log while this node is not a voter, or
-//! is one whose new address the others do not know yet.
+//! is one that the leader cannot connect to.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -49,6 +49,7 @@ pub(super) fn start(handles: ObserverHandles, supervisor: &Supervisor) {
         has_logged_removal: false,
         turn: 0,
         leaderless_checks: 0,
+        polled_lease_ms: None,
         _exit_notice: exit_notice,
     };
     supervisor.start(Child::new("observer", CONTROL_CORE, LastResort::KeepTrying, factory));
@@ -68,6 +69,8 @@ struct ObserverActor {
     turn: usize,
     /// How many checks in a row have found this voter without a leader.
     leaderless_checks: u32,
+    /// The latest renewal of the lease that came through a poll.
+    polled_lease_ms: Option<u64>,
     _exit_notice: ExitNotice,
 }
 
@@ -115,16 +118,27 @@ impl ObserverActor {
         let wish = self.wish(&consensus);
         self.turn = self.turn.wrapping_add(1);
         let (handles, turn) = (Arc::clone(&self.handles), self.turn);
+        // If the leader has not reached this voter since it last polled, it would be fenced again
+        // as soon as it stopped, and its replicas would never get to report their logs.
+        let lease_ms = consensus.lease_renewed_ms();
+        let is_unreached = self.polled_lease_ms == Some(lease_ms)
+            && handles.is_dropped(&consensus)
+            && consensus.members().is_voter();
+        let polled = Arc::clone(&consensus);
         let polling = async move {
             let address = match next {
                 Next::At(address) => address,
                 Next::Elsewhere(failed) => handles.pick(turn, failed.as_ref()).await?,
             };
-            Some((handles.poll_at(&consensus, &address, wish).await, address))
+            Some((handles.poll_at(&polled, &address, wish, is_unreached).await, address))
         };
-        ctx.spawn(polling.into_actor(self).map(|ended, actor, ctx| match ended {
-            Some((ended, address)) => actor.on_ended(ended, address, ctx),
-            None => Self::poll_later(ctx, BACKOFF, Next::Elsewhere(None)),
+        ctx.spawn(polling.into_actor(self).map(move |ended, actor, ctx| {
+            let renewed_ms = Some(consensus.lease_renewed_ms()).filter(|it| *it != lease_ms);
+            actor.polled_lease_ms = renewed_ms.or(actor.polled_lease_ms);
+            match ended {
+                Some((ended, address)) => actor.on_ended(ended, address, ctx),
+                None => Self::poll_later(ctx, BACKOFF, Next::Elsewhere(None)),
+            }
         }));
     }
 
@@ -165,9 +179,12 @@ impl ObserverActor {
 }
 
 impl ObserverHandles {
+    fn is_dropped(&self, consensus: &RaftConsensus) -> bool {
+        self.dropped_ms.load(Ordering::Relaxed) > consensus.lease_renewed_ms()
+    }
+
     fn must_poll(&self, consensus: &RaftConsensus) -> bool {
-        let is_outdated = self.dropped_ms.load(Ordering::Relaxed) > consensus.lease_renewed_ms();
-        let is_voter = consensus.members().is_voter() && !is_outdated;
+        let is_voter = consensus.members().is_voter() && !self.is_dropped(consensus);
         let is_reached = is_voter && self.directory.is_reachable();
         !is_reached && consensus.leader() != Some(self.identity.node_id)
     }
@@ -188,12 +205,14 @@ impl ObserverHandles {
         nodes.get(turn / known.len() % nodes.len()).cloned()
     }
 
-    /// Polls one controller for as long as it leads.
+    /// Polls one controller for as long as it leads. A voter stops once it is up to date, unless
+    /// it `is_unreached` by the leader's own connections.
     async fn poll_at(
         &self,
         consensus: &Arc<RaftConsensus>,
         address: &Address,
         wish: Wish,
+        is_unreached: bool,
     ) -> Ended {
         let Ok(connection) = PeerConnection::open(&*self.transport, address).await else {
             return Ended::Closed;
@@ -203,6 +222,7 @@ impl ObserverHandles {
             return Ended::Closed;
         }
         let mut poll = Poll { wish, response: None };
+        let mut has_warned = false;
         loop {
             let Ok(response) = connection.call(&self.identity.envelope(poll.encode())).await else {
                 return Ended::Closed;
@@ -226,8 +246,17 @@ impl ObserverHandles {
             };
             // While it replays the log, a node may see a membership that is no longer in effect.
             let is_current = data.is_empty() || consensus.lease_renewed_ms() > 0;
-            if is_current && !self.must_poll(consensus) {
+            if !is_current || self.must_poll(consensus) {
+                continue;
+            }
+            if !is_unreached || consensus.leader() == Some(self.identity.node_id) {
                 poll.wish = Wish::Leave;
+            } else if !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(
+                    controller = %address,
+                    "the active controller cannot connect to this voter, which polls it instead; \
+                     check this node's address in controller.quorum.voters on the other nodes"
+                );
             }
         }
     }
