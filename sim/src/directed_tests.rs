@@ -2,17 +2,27 @@
 
 use std::path::Path;
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::{join, join_all, try_join_all};
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::{OffsetCommitRequest, OffsetFetchRequest};
+use kafka_protocol::protocol::StrBytes;
+use ottla_client::Connection;
 use ottla_client::admin::NewTopic;
 use ottla_log::storage::crash::Survival;
-use ottla_wire::base::TopicPartition;
+use ottla_wire::base::{Offset, TopicPartition};
 use tokio::time::{Instant, sleep};
 
 use super::*;
 use crate::check::recovery;
 use crate::machine::Shutdown;
+use crate::net::{CLIENTS, HostId};
 use crate::plan::ALL_MACHINES;
-use crate::topology::SPARE;
+use crate::topology::{CLIENT_PORT, SPARE};
+
+const LIMIT: Duration = Duration::from_secs(10);
 
 /// Runs `test` on three started nodes that are configured for `fault` on `machine`.
 fn with_cluster(
@@ -138,6 +148,68 @@ fn a_new_metadata_directory_survives_a_power_loss() {
         machine.kill().await;
         let synced = machine.disk().restart(Survival::Synced);
         assert!(synced.has_metadata(&Path::new(disk::ROOT).join("metadata")));
+        Ok(())
+    });
+}
+
+async fn connect(cluster: &Cluster, id: HostId) -> Connection {
+    let (net, host) = (cluster.env.net.at(CLIENTS), names::address(id).to_string());
+    Connection::connect(&net, &host, CLIENT_PORT, "test", LIMIT).await.expect("it listens")
+}
+
+/// Commits an offset for the first partition, at whichever of `brokers` accepts it.
+async fn commit(cluster: &Cluster, brokers: &[HostId], group: &'static str, offset: i64) -> HostId {
+    let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
+    let topic = OffsetCommitRequestTopic::default()
+        .with_name(StrBytes::from(topics::TOPIC).into())
+        .with_partitions(vec![partition]);
+    let request = OffsetCommitRequest::default()
+        .with_group_id(StrBytes::from(group).into())
+        .with_topics(vec![topic]);
+    for id in brokers.iter().cycle().take(200) {
+        let response = connect(cluster, *id).await.call(8, &request, LIMIT).await;
+        if response.expect("a response").topics[0].partitions[0].error_code == 0 {
+            return *id;
+        }
+    }
+    panic!("no coordinator among {brokers:?}");
+}
+
+#[test]
+fn a_replaced_coordinator_returns_no_outdated_stable_offset() {
+    with_cluster(Fault::Kill, ALL_MACHINES, async |cluster| {
+        cluster.clients.create_topics().await?;
+        let (admin, all) = (cluster.admin()?, cluster.members());
+        let offsets = [(TopicPartition::new(topics::TOPIC, 0), Offset(0))].into();
+        admin.alter_group_offsets("a", &offsets).await.expect("the offsets topic is created");
+        sleep(Duration::from_secs(1)).await;
+        let controller = admin.describe_quorum().await.expect("a quorum");
+        let controller = controller.topics[0].partitions[0].leader_id.0;
+        // The two groups have different coordinators. The active controller is never behind.
+        let (group, old) = match commit(cluster, &all, "a", 1).await {
+            id if i32::from(id) == controller => ("b", commit(cluster, &all, "b", 1).await),
+            id => ("a", id),
+        };
+        assert_ne!(i32::from(old), controller);
+        let connection = connect(cluster, old).await;
+        // The coordinator hands over its partitions, but hears nothing for most of its lease.
+        let others: Vec<_> = all.into_iter().filter(|id| *id != old).collect();
+        let heard_again = Instant::now() + Duration::from_millis(1_200);
+        others.iter().for_each(|id| cluster.env.net.links.block(*id, old, heard_again));
+        let read = async {
+            commit(cluster, &others, group, 2).await;
+            assert!(Instant::now() < heard_again, "the successor took too long");
+            let request = OffsetFetchRequest::default()
+                .with_group_id(StrBytes::from(group).into())
+                .with_topics(None)
+                .with_require_stable(true);
+            connection.call(7, &request, LIMIT).await
+        };
+        let mut machine = cluster.hold(old).await;
+        let ((), response) = join(machine.shut_down(Shutdown::Clean), read).await;
+        // The broker may close the connection instead, because it stops.
+        let is_refused = |code| code == ResponseError::NotCoordinator.code();
+        assert!(response.iter().all(|it| is_refused(it.error_code)), "{response:?}");
         Ok(())
     });
 }

@@ -259,11 +259,15 @@ impl Group {
     }
 
     pub(super) async fn call_once(&self, request: Request) -> Result<Response, EngineError> {
-        self.shared.node()?;
+        let node = self.shared.node()?;
         if let Some(router) = self.shared.router()
             && let Some(coordinator) = router.remote_coordinator(&self.id)
         {
             return router.call_coordinator(coordinator, request).await;
+        }
+        let is_stable_read = matches!(request, Request::Fetch { stable: true, .. });
+        if is_stable_read && !node.confirm_coordinators().await {
+            return Ok(request.error_response(ResponseError::NotCoordinator));
         }
         let (sender, receiver) = oneshot::channel();
         // The caller may be gone; the request took effect regardless.

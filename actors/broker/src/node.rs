@@ -104,6 +104,14 @@ impl Node {
         self.controller.cluster().is_none_or(|cluster| cluster.has_lease())
     }
 
+    /// Stops the coordinators that other brokers have taken over by now, so that a read that
+    /// follows sees every completed write; returns false if the quorum cannot confirm that. A write
+    /// needs no such check, because a replaced leader cannot commit it.
+    pub async fn confirm_coordinators(&self) -> bool {
+        self.controller.cluster().is_none()
+            || self.may_coordinate() && self.controller.catch_up().await
+    }
+
     /// Returns the broker that coordinates the transactional id, creating the transaction topic if
     /// necessary.
     ///

@@ -31,6 +31,9 @@ const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(6);
 /// How often a controlled shutdown checks that there is still a quorum to wait for.
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
+/// How long a client's read waits for this broker to catch up with the metadata.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The pause before a failed command is retried.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
 
@@ -145,6 +148,13 @@ impl ControllerHandle {
             sleep(RETRY_BACKOFF).await;
         }
         true
+    }
+
+    /// Waits until this broker has applied all metadata that was committed before the call; returns
+    /// whether it did so in time. The lease alone allows a broker to be seconds behind.
+    pub(crate) async fn catch_up(&self) -> bool {
+        let confirmed = self.ask(|reply| Command::Broker(BrokerRequest::CatchUp, reply));
+        timeout(CATCH_UP_TIMEOUT, confirmed).await == Some(Ok(()))
     }
 
     /// Transfers this broker's leaderships before it stops.

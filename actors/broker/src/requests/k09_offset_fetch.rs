@@ -56,8 +56,17 @@ fn fetch(request: Request, body: OffsetFetchRequest) {
 
 async fn serve(request: Request, groups: Vec<OffsetFetchRequestGroup>, stable: bool) {
     let calls = groups.iter().map(|group| group::Request::Fetch { group: group.clone(), stable });
-    let Some((request, responses)) = group_call::query_each(request, calls).await else { return };
-    let fetched = responses.filter_map(|response| match response {
+    // An outdated offset would make an exactly-once application process records again.
+    let (request, responses): (_, Vec<_>) = if stable && !request.node.confirm_coordinators().await
+    {
+        (request, calls.map(|call| call.error_response(ResponseError::NotCoordinator)).collect())
+    } else {
+        let Some((request, responses)) = group_call::query_each(request, calls).await else {
+            return;
+        };
+        (request, responses.collect())
+    };
+    let fetched = responses.into_iter().filter_map(|response| match response {
         Response::Fetch(group) => Some(group),
         _ => None,
     });
