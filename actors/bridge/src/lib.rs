@@ -22,6 +22,8 @@ pub mod layout;
 mod machine;
 mod offsets;
 mod takeover;
+#[cfg(test)]
+mod test_kit;
 mod znode;
 
 pub use actor::{BridgeHandle, Host};

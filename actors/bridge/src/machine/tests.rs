@@ -4,15 +4,15 @@
 use kafka_protocol::messages::DeleteTopicsRequest;
 use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::{
-    ApiError, ConfigRecord, ConfigResource, ConfigRules, DecisionContext, EffectiveConfig,
-    MetadataRecord, RandomSource, RegisterBrokerRecord, TopicDefaults, delete_topics,
-    fence_brokers,
+    ConfigRecord, ConfigResource, DecisionContext, MetadataRecord, RandomSource,
+    RegisterBrokerRecord, TopicDefaults, delete_topics, fence_brokers,
 };
 use ottla_wire::base::TopicId;
 
 use super::*;
 use crate::command::Change;
 use crate::layout::{self, CONTROLLER, Config, ELECTION, OWNER, REASSIGNMENT};
+use crate::test_kit::TopicRules;
 use crate::znode::Znode;
 
 const TOPIC: &str = "/brokers/topics/t";
@@ -25,23 +25,6 @@ const LONG: &str = r#"{"version":1,"config":{"retention.ms":"9"}}"#;
 const MOVE: &str = r#"{"partitions":[{"topic":"t","partition":0,"replicas":[1,0]}]}"#;
 /// The session of the tools; a node's is its id.
 const TOOL: usize = 9;
-
-struct AnyConfig;
-
-impl ConfigRules for AnyConfig {
-    fn validate(&self, _: &ConfigResource, _: &Config, _: &Config) -> Result<(), ApiError> {
-        Ok(())
-    }
-    fn is_list(&self, _: ResourceType, _: &str) -> bool {
-        false
-    }
-    fn default_value(&self, _: ResourceType, _: &str) -> Option<String> {
-        None
-    }
-    fn effective_topic_config(&self, _: &Config) -> Vec<EffectiveConfig> {
-        Vec::new()
-    }
-}
 
 #[derive(Default)]
 struct Ids(u128);
@@ -120,7 +103,7 @@ impl World {
         let decision = command.decide(&mut DecisionContext {
             image: &self.image,
             broker: BrokerId(0),
-            rules: &AnyConfig,
+            rules: &TopicRules,
             defaults: TopicDefaults { partitions: 1, replication_factor: 1 },
             rng: &mut self.ids,
         });

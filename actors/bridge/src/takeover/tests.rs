@@ -2,43 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use kafka_protocol::error::ResponseError;
-use ottla_config::{Settings, validate_topic};
-use ottla_metadata::{ApiError, ConfigResource, EffectiveConfig, KafkaPartition, ResourceType};
+use ottla_metadata::KafkaPartition;
 use ottla_wire::base::{LeaderEpoch, ProducerId};
 
 use super::*;
-use crate::layout::Config;
+use crate::test_kit::TopicRules;
 use crate::znode::{Read, Value, Znode};
 
 const STATE: &str = "/brokers/topics/t/partitions/0/state";
-
-struct TopicRules;
-
-impl ConfigRules for TopicRules {
-    fn validate(&self, of: &ConfigResource, config: &Config, _: &Config) -> Result<(), ApiError> {
-        let invalid =
-            |error: &dyn ToString| ApiError::new(ResponseError::InvalidConfig, error.to_string());
-        match of.kind {
-            ResourceType::Topic => {
-                validate_topic(&Settings::defaults(), config).map_err(|error| invalid(&error))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn is_list(&self, _: ResourceType, _: &str) -> bool {
-        false
-    }
-
-    fn default_value(&self, _: ResourceType, _: &str) -> Option<String> {
-        None
-    }
-
-    fn effective_topic_config(&self, _: &Config) -> Vec<EffectiveConfig> {
-        Vec::new()
-    }
-}
 
 /// The tree of a stopped Kafka 1.0 with one partition, and its broker 1.
 struct Kafka {

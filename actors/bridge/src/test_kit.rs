@@ -1,0 +1,35 @@
+//! What the tests of several modules share.
+
+use kafka_protocol::error::ResponseError;
+use ottla_config::{Settings, validate_topic};
+use ottla_metadata::{ApiError, ConfigResource, ConfigRules, EffectiveConfig, ResourceType};
+
+use crate::layout::Config;
+
+/// Validates the settings of topics, and accepts all others.
+pub(crate) struct TopicRules;
+
+impl ConfigRules for TopicRules {
+    fn validate(&self, of: &ConfigResource, config: &Config, _: &Config) -> Result<(), ApiError> {
+        let invalid =
+            |error: &dyn ToString| ApiError::new(ResponseError::InvalidConfig, error.to_string());
+        match of.kind {
+            ResourceType::Topic => {
+                validate_topic(&Settings::defaults(), config).map_err(|error| invalid(&error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn is_list(&self, _: ResourceType, _: &str) -> bool {
+        false
+    }
+
+    fn default_value(&self, _: ResourceType, _: &str) -> Option<String> {
+        None
+    }
+
+    fn effective_topic_config(&self, _: &Config) -> Vec<EffectiveConfig> {
+        Vec::new()
+    }
+}
