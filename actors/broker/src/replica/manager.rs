@@ -259,6 +259,7 @@ async fn execute(
             || !spec.leadership.is_replicated()
             || handles.storage.dir_at_startup(&partition).is_some();
         let choice = assignment(dir.id()).filter(|_| may_claim);
+        handles.storage.sync_removals(&partition, dir.id()).await;
         let opened = partitions.start(spec, &dir);
         starting.push(async move { (partition, choice, opened.await) });
     }

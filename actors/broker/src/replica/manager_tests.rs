@@ -189,9 +189,30 @@ async fn a_deleted_topics_directory_that_came_back_is_quarantined() {
     broker.stop().await;
 }
 
+#[actix::test]
+async fn a_log_is_durably_removed_before_its_name_is_used_in_another_directory() {
+    let disk = CrashDisk::new();
+    let broker = start_in("/a,/b", disk.clone(), "refuse").await.unwrap();
+    let has = |disk: &CrashDisk, path: &str| disk.exists(Path::new(path)).unwrap();
+    create(broker.node(), "first", 1).await;
+    create(broker.node(), "t", 1).await;
+    assert!(has(&disk, "/b/t-0"));
+    disk.sync_dir(Path::new("/b")).unwrap();
+    delete(broker.node(), "first").await;
+    delete(broker.node(), "t").await;
+    create(broker.node(), "t", 1).await;
+    assert!(has(&disk, "/a/t-0"));
+    assert!(!has(&disk.copy(Survival::Synced), "/b/t-0"));
+    broker.stop().await;
+}
+
 async fn start_on(disk: CrashDisk, unknown: &str) -> Result<Broker, StartError> {
+    start_in("/logs", disk, unknown).await
+}
+
+async fn start_in(dirs: &str, disk: CrashDisk, unknown: &str) -> Result<Broker, StartError> {
     let pairs = [
-        ("log.dirs", "/logs"),
+        ("log.dirs", dirs),
         ("listeners", "PLAINTEXT://127.0.0.1:0"),
         ("ottla.cores", "1"),
         ("ottla.unknown.logs", unknown),

@@ -118,6 +118,18 @@ impl Storage {
         self.dirs.iter().find(|dir| dir.log_dir().partitions().binary_search(partition).is_ok())
     }
 
+    /// Makes the removal of earlier logs of `partition` durable in all directories but `target`, so
+    /// that a power loss cannot leave the partition in two of them.
+    pub(crate) async fn sync_removals(&self, partition: &TopicPartition, target: Uuid) {
+        for dir in self.dirs.iter().filter(|dir| dir.id() != target && dir.is_online()) {
+            if dir.log_dir().has_unsynced_removal(partition) {
+                let dir = Arc::clone(dir.log_dir());
+                // A failed fsync is logged, and takes the directory offline.
+                drop(blocking(move || dir.sync_removals()).await);
+            }
+        }
+    }
+
     /// Sets the callback for when a directory goes offline.
     pub(crate) fn watch(&self, watch: &OfflineWatch) {
         for dir in &self.dirs {

@@ -8,6 +8,7 @@ mod incarnation;
 mod layout;
 mod meta;
 mod moved;
+mod removals;
 mod takeover;
 mod unconfirmed;
 
@@ -78,6 +79,8 @@ pub struct LogDir {
     futures: Mutex<Vec<(TopicPartition, PathBuf)>>,
     /// Deleted partitions' directories, each with the monotonic time at which it may be removed.
     deletions: Mutex<Vec<(u64, PathBuf)>>,
+    /// The logs whose removal a power loss may still undo.
+    unsynced_removals: Mutex<HashSet<TopicPartition>>,
     /// Held while checkpoint files are written, because two writers would share the temporary file.
     writing: Mutex<()>,
     lock: Box<dyn DirLock>,
@@ -190,6 +193,7 @@ impl LogDir {
             stale: Mutex::new(stale),
             futures: Mutex::new(futures),
             deletions: Mutex::new(Vec::new()),
+            unsynced_removals: Mutex::default(),
             writing: Mutex::new(()),
             lock,
         })
@@ -498,8 +502,7 @@ impl LogDir {
     ) -> Result<PathBuf, StorageError> {
         let to = self.mark_stray(partition, unique)?;
         self.partitions.retain(|found| found != partition);
-        let synced = self.env.disk.sync_dir(&self.path);
-        synced.map_err(|e| self.env.health.fail(StorageError::io("sync", &self.path, e)))?;
+        self.sync_removals()?;
         Ok(to)
     }
 
@@ -530,6 +533,7 @@ impl LogDir {
         let to = self.path.join(name);
         let renamed = self.env.disk.rename(&from, &to);
         renamed.map_err(|e| self.env.health.handle_error(StorageError::io("rename", &from, e)))?;
+        self.record_removal(partition);
         Ok(to)
     }
 
