@@ -153,7 +153,7 @@ fn sort_logs(
     plan: &mut Plan,
 ) -> Result<(), StartupConflict> {
     let mut unknown = Vec::new();
-    let mut homes = BTreeMap::new();
+    let is_takeover = settings.is_takeover || resumes_takeover(seen);
     for dir in &seen.dirs {
         for (partition, topic_id) in &dir.partitions {
             let (partition, topic_id) = (partition.clone(), *topic_id);
@@ -161,29 +161,23 @@ fn sort_logs(
             match claim(seen.metadata.as_ref(), &log) {
                 Claim::Deleted => plan.deleted_logs.push(log),
                 Claim::None => unknown.push(log),
+                Claim::Topic if !is_takeover && is_superseded(seen, &log) => {
+                    plan.deleted_logs.push(log);
+                }
                 Claim::Topic => {}
-            }
-        }
-    }
-    for dir in &seen.dirs {
-        for partition in dir.partitions.keys() {
-            let here = |log: &FoundLog| log.dir == dir.path && log.partition == *partition;
-            if plan.deleted_logs.iter().any(here) {
-                continue;
-            }
-            if let Some(first) = homes.insert(partition.clone(), &dir.path) {
-                return duplicate_partition(seen, partition, first, &dir.path);
             }
         }
     }
     match settings.unknown {
         // The broker reconciles Kafka's logs with the cluster's metadata once it has registered.
-        _ if settings.is_takeover || resumes_takeover(seen) => {}
+        _ if is_takeover => {}
         UnknownLogsPolicy::Refuse if !unknown.is_empty() && !may_have_missed_deletions(seen) => {
             let metadata = seen.metadata.is_some().then(|| plan.metadata_dir.clone());
             return Err(StartupConflict::Unknown { logs: unknown, metadata });
         }
-        UnknownLogsPolicy::Refuse => {}
+        UnknownLogsPolicy::Refuse => {
+            plan.deleted_logs.extend(unknown.into_iter().filter(|log| is_superseded(seen, log)));
+        }
         UnknownLogsPolicy::TakeIn => {
             if let Some(logs) = name_conflicts(seen.metadata.as_ref(), &unknown) {
                 return Err(StartupConflict::Namesakes { logs });
@@ -191,6 +185,35 @@ fn sort_logs(
             plan.import = unknown;
         }
         UnknownLogsPolicy::SetAside => plan.abandon = unknown,
+    }
+    check_duplicates(seen, plan)
+}
+
+/// Whether `log` is the leftover of an earlier topic of the same name, whose successor has its log
+/// in another directory. A log with the current topic id never is, and one without a topic id only
+/// if the metadata assigns the partition to that other directory.
+fn is_superseded(seen: &Inventory, log: &FoundLog) -> bool {
+    let FoundLog { partition, topic_id, .. } = log;
+    let Some(image) = seen.metadata.as_ref().map(|metadata| &metadata.image) else { return false };
+    let Some(topic) = image.topic(&partition.topic) else { return false };
+    let Some(state) = image.partition(&partition.topic, partition.partition) else { return false };
+    let is_successor = |dir: &DirInventory| {
+        let found = dir.partitions.get(partition);
+        let is_assigned = dir.id().is_some_and(|id| state.directories.contains(&id));
+        found.is_some_and(|id| id.is_none_or(|id| id == topic.id))
+            && (topic_id.is_some() || is_assigned)
+    };
+    *topic_id != Some(topic.id)
+        && seen.dirs.iter().any(|dir| dir.path != log.dir && is_successor(dir))
+}
+
+/// Checks that no partition remains in two directories once the plan is applied.
+fn check_duplicates(seen: &Inventory, plan: &Plan) -> Result<(), StartupConflict> {
+    let mut homes = BTreeMap::new();
+    for (dir, partition) in plan.remaining_logs(seen) {
+        if let Some(first) = homes.insert(partition, dir) {
+            return duplicate_partition(seen, partition, first, dir);
+        }
     }
     Ok(())
 }

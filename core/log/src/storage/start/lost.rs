@@ -11,8 +11,8 @@ use super::{
 };
 use crate::storage::MetadataScan;
 
-/// Finds the missing partitions. They are recreated if their disk was replaced by an empty one or
-/// if they never had a directory; any other loss prevents the start.
+/// Finds the missing partitions. They are recreated if their disk was replaced by an empty one, or
+/// if they never had a directory on this node; any other loss prevents the start.
 ///
 /// # Errors
 /// Fails if logs are missing and nothing indicates that this is intended.
@@ -33,6 +33,11 @@ pub(super) fn find(
             }
             None if seen.dirs.iter().any(|dir| dir.unusable.is_some() && dir.meta.is_none()) => {
                 continue;
+            }
+            None if is_on_another_node(settings, seen, metadata, assigned)
+                && partitions.iter().all(|partition| is_replicated(metadata, partition)) =>
+            {
+                None
             }
             None => elsewhere(seen, metadata, assigned),
         };
@@ -55,11 +60,9 @@ fn missing(
     metadata: &MetadataScan,
     plan: &Plan,
 ) -> BTreeMap<Uuid, Vec<TopicPartition>> {
-    let mut found: BTreeSet<&TopicPartition> =
-        seen.dirs.iter().flat_map(|dir| dir.partitions.keys()).collect();
-    for log in &plan.abandon {
-        found.remove(&log.partition);
-    }
+    let remaining = plan.remaining_logs(seen).into_iter().map(|(_, partition)| partition);
+    let found: BTreeSet<&TopicPartition> =
+        remaining.chain(plan.deleted_logs.iter().map(|log| &log.partition)).collect();
     let mut missing: BTreeMap<Uuid, Vec<TopicPartition>> = BTreeMap::new();
     for topic in metadata.image.topics() {
         for (image, index) in topic.partitions.iter().zip(0..) {
@@ -100,6 +103,28 @@ fn in_place(
     let had = |partition| dir.checkpointed.get(partition).is_some_and(|at| *at > Offset::ZERO);
     let stopped = dir.was_closed || !had_failed && home.is_some_and(|home| home.was_closed);
     (stopped || partitions.iter().any(had)).then(|| ExpectedLocation::Inside(dir.path.clone()))
+}
+
+/// Whether the directory `assigned` belongs to another node that has registered with this node's
+/// id: this node has never seen it, and has none of the other directories of that registration.
+fn is_on_another_node(
+    settings: &StartupSettings,
+    seen: &Inventory,
+    metadata: &MetadataScan,
+    assigned: Uuid,
+) -> bool {
+    let Some(broker) = metadata.image.broker(BrokerId(settings.node_id)) else { return false };
+    let notes = &seen.dir_locations;
+    let mut own = notes.iter().map(|it| it.id).chain(seen.dirs.iter().filter_map(DirInventory::id));
+    // Without recorded locations, `log.dirs` may just name the wrong directories.
+    !notes.is_empty()
+        && broker.log_dirs.contains(&assigned)
+        && !own.any(|id| broker.log_dirs.contains(&id))
+}
+
+fn is_replicated(metadata: &MetadataScan, partition: &TopicPartition) -> bool {
+    let state = metadata.image.partition(&partition.topic, partition.partition);
+    state.is_some_and(|state| state.replicas.len() > 1)
 }
 
 /// Handles partitions whose assigned directory id is not present. Returns `None` if an empty disk

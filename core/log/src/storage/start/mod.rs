@@ -18,7 +18,7 @@ mod reconcile;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 pub use conflict::{ExpectedLocation, StartupConflict, summarize_partitions};
 pub(crate) use decide::choose_metadata_dir;
@@ -158,6 +158,20 @@ pub struct Plan {
     pub lost_dirs: BTreeSet<Uuid>,
     /// Partitions to recreate empty.
     pub recreate: Vec<TopicPartition>,
+}
+
+impl Plan {
+    /// The logs that the plan does not rename, each with its log directory.
+    fn remaining_logs<'a>(&self, seen: &'a Inventory) -> Vec<(&'a Path, &'a TopicPartition)> {
+        let renamed = self.deleted_logs.iter().chain(&self.abandon);
+        let renamed: BTreeSet<_> = renamed.map(|log| (log.dir.as_path(), &log.partition)).collect();
+        let mut logs = Vec::new();
+        for dir in &seen.dirs {
+            let all = dir.partitions.keys().map(|partition| (dir.path.as_path(), partition));
+            logs.extend(all.filter(|log| !renamed.contains(log)));
+        }
+        logs
+    }
 }
 
 /// Everything that the startup inspection found.

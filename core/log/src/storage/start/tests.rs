@@ -23,6 +23,11 @@ fn topic_id(topic: u128) -> TopicId {
 /// Builds metadata for topics `t0`, `t1` …, with their partitions assigned to the given
 /// directories.
 fn metadata(topics: &[&[Uuid]]) -> MetadataScan {
+    replicated(topics, 1)
+}
+
+/// Like [`metadata`], with replicas on brokers 1 to `replicas`.
+fn replicated(topics: &[&[Uuid]], replicas: i32) -> MetadataScan {
     let mut records = Vec::new();
     for (topic, directories) in (0..).zip(topics) {
         let topic_id = topic_id(topic);
@@ -32,7 +37,7 @@ fn metadata(topics: &[&[Uuid]]) -> MetadataScan {
             records.push(MetadataRecord::Partition(PartitionRecord {
                 partition_id,
                 topic_id,
-                replicas: vec![BrokerId(1)],
+                replicas: (1..=replicas).map(BrokerId).collect(),
                 isr: vec![BrokerId(1)],
                 elr: Vec::new(),
                 isr_exits: Vec::new(),
@@ -43,7 +48,9 @@ fn metadata(topics: &[&[Uuid]]) -> MetadataScan {
                 leader_recovery_state: 0,
                 leader_epoch: LeaderEpoch(0),
                 partition_epoch: 0,
-                directories: vec![*directory],
+                directories: (1..=replicas)
+                    .map(|id| if id == 1 { *directory } else { Uuid::nil() })
+                    .collect(),
             }));
         }
     }
@@ -164,6 +171,70 @@ fn a_deletion_that_a_snapshot_may_hide_does_not_stop_a_cluster_node() {
         assert_eq!(plan.is_ok(), starts, "{plan:?}");
         assert!(plan.iter().all(|plan| plan.abandon.is_empty() && plan.deleted_logs.is_empty()));
     }
+}
+
+/// Adds the registration of a broker with these log directories.
+fn registered(known: &MetadataScan, broker: i32, log_dirs: &[Uuid]) -> MetadataScan {
+    let record = MetadataRecord::RegisterBroker(RegisterBrokerRecord {
+        broker_id: BrokerId(broker),
+        log_dirs: log_dirs.to_vec(),
+        ..RegisterBrokerRecord::default()
+    });
+    MetadataScan { image: known.image.apply(&[record]).unwrap().0, ..MetadataScan::default() }
+}
+
+#[test]
+fn a_second_copy_is_set_aside_only_if_it_is_of_an_earlier_topic() {
+    let (current, other) = (Some(topic_id(0)), Some(topic_id(9)));
+    let set_aside = |asked: &StartupSettings, in_a, in_b, has_snapshot| {
+        let with = |dir, id| DirInventory { partitions: [(partition(0, 0), id)].into(), ..dir };
+        let known = registered(&registered(&metadata(&[&[A]]), 1, &[A, B]), 2, &[]);
+        let seen = Inventory {
+            dirs: vec![with(dir("/a", A, &[]), in_a), with(dir("/b", B, &[]), in_b)],
+            metadata: Some(known),
+            has_snapshot,
+            ..Inventory::default()
+        };
+        let plan = decide(asked, &seen).ok()?;
+        assert!(plan.recreate.is_empty(), "{plan:?}");
+        Some(plan.deleted_logs.into_iter().chain(plan.abandon).map(|log| log.dir).collect())
+    };
+    let only = |dir: &str| Some(vec![PathBuf::from(dir)]);
+    let cases = [
+        (current, None, only("/b")),
+        (None, None, only("/b")),
+        (current, other, only("/b")),
+        (None, other, only("/b")),
+        (other, current, only("/a")),
+        (current, current, None),
+        (None, current, None),
+        (other, other, None),
+    ];
+    for (in_a, in_b, expected) in cases {
+        assert_eq!(set_aside(&asked(), in_a, in_b, true), expected, "{in_a:?}, {in_b:?}");
+    }
+    // Unless a snapshot may hide the other topic's deletion, the operator decides.
+    assert_eq!(set_aside(&asked(), current, other, false), None);
+    let abandon = StartupSettings { unknown: UnknownLogsPolicy::SetAside, ..asked() };
+    assert_eq!(set_aside(&abandon, current, other, false), only("/b"));
+    // Before 2.8, Kafka's logs have no topic id.
+    let takeover = StartupSettings { is_takeover: true, ..asked() };
+    assert_eq!(set_aside(&takeover, None, None, true), None);
+}
+
+#[test]
+fn replicas_created_on_a_node_that_took_this_id_are_recreated() {
+    let theirs = Uuid::from_u128(0xc);
+    let recreated = |assigned, log_dirs: &[Uuid], replicas| {
+        let known = registered(&replicated(&[&[A, assigned]], replicas), 1, log_dirs);
+        let plan = start(&asked(), vec![home_of(dir("/a", A, &[(0, 0)]))], known).ok()?;
+        assert_eq!(plan.lost_dirs, BTreeSet::from([assigned]));
+        Some(plan.recreate)
+    };
+    assert_eq!(recreated(theirs, &[theirs], 3), Some(vec![partition(0, 1)]));
+    assert_eq!(recreated(theirs, &[theirs], 1), None, "the other node has the only copy");
+    assert_eq!(recreated(theirs, &[A, theirs], 3), None, "a directory of this node");
+    assert_eq!(recreated(B, &[B], 3), None, "a directory that this node has had");
 }
 
 #[test]
