@@ -201,7 +201,8 @@ pub fn old_python(file: &str) -> Result<Command, Missing> {
 
 /// kcat, from the system's packages.
 pub fn kcat() -> Result<Command, Missing> {
-    require("kcat", "-V", "kcat")?;
+    static FOUND: OnceLock<Result<(), Missing>> = OnceLock::new();
+    FOUND.get_or_init(|| require("kcat", "-V", "kcat")).clone()?;
     Ok(Command::new("kcat"))
 }
 

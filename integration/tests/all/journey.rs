@@ -131,9 +131,12 @@ impl Member {
         self.assigned
     }
 
-    /// Processes the events that the member has reported so far.
-    fn poll_events(&mut self) {
+    /// Processes the events that the member has reported so far, and returns whether there were
+    /// any.
+    fn poll_events(&mut self) -> bool {
+        let mut has_news = false;
         while let Some(event) = self.program.next_event(Duration::ZERO) {
+            has_news = true;
             match event["event"].as_str() {
                 Some("assigned") => {
                     self.first_offsets.clear();
@@ -150,6 +153,7 @@ impl Member {
                 other => panic!("a member said {other:?}: {event}"),
             }
         }
+        has_news
     }
 
     fn take(&mut self, event: &Value) {
@@ -183,9 +187,13 @@ pub(crate) fn poll_members_until(
     done: impl Fn(&[Member]) -> bool,
 ) {
     let started = Instant::now();
+    let mut has_news = true;
     loop {
-        members.iter_mut().for_each(Member::poll_events);
-        if done(members) {
+        for member in members.iter_mut() {
+            has_news |= member.poll_events();
+        }
+        // `done` may go through 100,000 ids, and only an event changes its result.
+        if std::mem::take(&mut has_news) && done(members) {
             return;
         }
         let counts: Vec<usize> = members.iter().map(|m| m.delivered.len()).collect();
