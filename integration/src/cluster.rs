@@ -24,9 +24,9 @@ pub struct OttlaCluster {
 }
 
 /// Returns ports that are free now and that no other test gets, in this process or another. Binding
-/// port 0 is not an option, because every voter's address must be configured before any voter
-/// starts. The ports lie below the ephemeral range, so the OS does not hand them out before the
-/// brokers bind them.
+/// port 0 is not an option for a voter, whose address is configured before it starts, or for a
+/// server that restarts on its port. The ports lie below the ephemeral range, so the OS does not
+/// hand them out while their server is down.
 pub fn free_ports(count: usize) -> Vec<u16> {
     static CLAIMED: Mutex<ClaimedPorts> =
         Mutex::new(ClaimedPorts { locks: Vec::new(), unused: 0..0 });

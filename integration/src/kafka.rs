@@ -1,13 +1,14 @@
 //! Apache Kafka as a reference to compare with: one process that is both broker and controller.
 
 use std::fs;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tempfile::TempDir;
 
 use crate::child::ChildProcess;
+use crate::cluster::free_ports;
 use crate::tools::Java;
 use crate::wait::poll_until;
 
@@ -30,7 +31,7 @@ impl KafkaProcess {
     pub fn start(java: &Java, properties: &[(&str, &str)]) -> Self {
         let dir =
             tempfile::Builder::new().prefix("kafka-").tempdir().expect("a temporary directory");
-        let [port, controller] = free_ports();
+        let (port, controller) = (free_ports(1)[0], free_ports(1)[0]);
         let file = dir.path().join("server.properties");
         let text = server_properties(dir.path(), port, controller, properties);
         fs::write(&file, text).expect("the temporary directory takes a file");
@@ -116,10 +117,4 @@ fn server_properties(dir: &Path, port: u16, controller: u16, more: &[(&str, &str
         text.push_str(&format!("{key}={value}\n"));
     }
     text
-}
-
-/// Picks two free ports, since Kafka cannot report which ports it was assigned.
-fn free_ports() -> [u16; 2] {
-    let bound = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
-    bound.map(|listener| listener.local_addr().expect("a bound listener has an address").port())
 }

@@ -9,6 +9,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::child::ChildProcess;
+use crate::cluster::free_ports;
 use crate::wait::poll_until;
 use crate::{binary, broker};
 
@@ -99,7 +100,7 @@ impl OttlaProcess {
     fn start(options: OttlaOptions) -> Self {
         let dir =
             tempfile::Builder::new().prefix("ottla-").tempdir().expect("a temporary directory");
-        let (child, port, ready_after) = launch(&options, dir.path(), 0);
+        let (child, port, ready_after) = launch(&options, dir.path(), free_ports(1)[0]);
         Self { child, options, port, ready_after, dir }
     }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::child::ChildProcess;
+use crate::cluster::free_ports;
 use crate::{binary, wait_for};
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -24,7 +25,7 @@ impl ZooKeeperProcess {
     #[track_caller]
     pub fn start() -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let (child, port) = launch(&dir, 0);
+        let (child, port) = launch(&dir, free_ports(1)[0]);
         Self { child, port, dir }
     }
 

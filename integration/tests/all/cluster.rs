@@ -210,7 +210,8 @@ fn a_partition_moves_to_other_brokers() {
 #[test]
 fn a_cluster_for_trying_things_out_starts_and_stops() {
     let dir = tempfile::tempdir().expect("a directory");
-    let port = (21_000..32_000).step_by(7).find(|port| {
+    // No other test uses this range.
+    let port = (10_000..10_800).step_by(7).find(|port| {
         let all = (*port..port + 3).chain(port + 100..port + 103);
         all.map(|port| TcpListener::bind(("127.0.0.1", port))).all(|bound| bound.is_ok())
     });
@@ -331,7 +332,8 @@ fn consumers_read_in_their_own_rack() {
 #[test]
 fn one_command_starts_all_hosts_of_a_list() {
     let dir = tempfile::tempdir().expect("a directory");
-    let port = (22_000..32_000).step_by(9).find(|port| {
+    // No other test uses this range.
+    let port = (11_000..11_900).step_by(9).find(|port| {
         let mut all = *port..port + 6;
         all.all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok())
     });
