@@ -10,6 +10,9 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::wait::poll_until;
 
+/// How long a process may take to act on SIGSTOP.
+const PAUSE_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// A started process. Dropping it kills it, and prints the end of its log if the test is failing.
 #[derive(Debug)]
 pub struct ChildProcess {
@@ -46,7 +49,8 @@ impl ChildProcess {
         self.over
     }
 
-    /// Sends `signal` unless the process has ended.
+    /// Sends `signal` unless the process has ended. After SIGSTOP it waits until the process is
+    /// paused, because all threads go on until one of them has been scheduled to take the signal.
     pub fn signal(&mut self, signal: Signal) {
         if self.exit_status().is_none()
             && let Ok(raw) = i32::try_from(self.child.id())
@@ -55,7 +59,19 @@ impl ChildProcess {
             // Even if the process has just exited, it is not reaped yet, so its id cannot be
             // reused.
             let _ = kill_process(pid, signal);
+            if signal == Signal::STOP {
+                poll_until(PAUSE_TIMEOUT, || self.is_paused().then_some(()));
+            }
         }
+    }
+
+    /// Whether a thread is stopped, after which no other returns from the kernel.
+    fn is_paused(&self) -> bool {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.id())).into_iter().flatten();
+        threads.flatten().any(|thread| {
+            let status = fs::read_to_string(thread.path().join("status"));
+            status.is_ok_and(|text| text.contains("State:\tT"))
+        })
     }
 
     /// Sends SIGKILL and waits for the process to exit.

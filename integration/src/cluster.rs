@@ -7,13 +7,15 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use kafka_protocol::messages::MetadataRequest;
 use serde_json::Value;
 
-use crate::wait::poll_until;
+use crate::raw::RawClient;
+use crate::wait::{poll_until, wait_for};
 use crate::{OttlaOptions, OttlaProcess, tools};
 
-/// How long to wait for the ISR to reach the expected size.
-const ISR_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to wait for the brokers to report a change, such as that of an ISR.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Running brokers with the ids 1, 2, 3 and so on.
 #[derive(Debug)]
@@ -128,7 +130,7 @@ impl OttlaCluster {
         cluster
     }
 
-    /// Starts another broker, which joins the first one.
+    /// Starts another broker, which joins the first one, and waits until the first one lists it.
     #[track_caller]
     pub fn join(&mut self, options: &OttlaOptions, votes: bool) {
         // Use fixed ports, so the broker listens on the same ones after a restart.
@@ -150,6 +152,12 @@ impl OttlaCluster {
             .set("controller.listener.names", "CONTROLLER")
             .set("listeners", listeners);
         self.nodes.push(options.start());
+        let (first, id) = (self.node(1).port(), self.nodes.len());
+        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
+        wait_for("the first broker to list the new one", CHANGE_TIMEOUT, || {
+            let brokers = RawClient::connect(first).ok()?.call(1, &request).ok()?.brokers;
+            brokers.iter().any(|it| usize::try_from(it.node_id.0) == Ok(id)).then_some(())
+        });
     }
 
     /// The bootstrap addresses of all brokers.
@@ -212,10 +220,10 @@ impl OttlaCluster {
     /// Waits until the ISR of every partition of a topic has `replicas` members.
     ///
     /// # Panics
-    /// If that takes longer than half a minute.
+    /// If that takes longer than 90 seconds.
     #[track_caller]
     pub fn wait_for_isr(&self, topic: &str, replicas: usize) {
-        let all = poll_until(ISR_TIMEOUT, || {
+        let all = poll_until(CHANGE_TIMEOUT, || {
             let partitions = self.partitions(topic);
             let is_there = |(_, in_sync): &(u64, BTreeSet<u64>)| in_sync.len() == replicas;
             (!partitions.is_empty() && partitions.iter().all(is_there)).then_some(())

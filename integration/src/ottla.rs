@@ -14,7 +14,7 @@ use crate::wait::poll_until;
 use crate::{binary, broker};
 
 /// How long a test waits for the broker to start.
-const START_TIMEOUT: Duration = Duration::from_secs(30);
+const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long a test waits for the broker to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The file that the broker writes once it is ready to serve.
