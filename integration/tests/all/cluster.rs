@@ -75,6 +75,12 @@ pub(crate) fn replicated() -> OttlaOptions {
     OttlaOptions::default().set("default.replication.factor", 3).set("min.insync.replicas", 2)
 }
 
+/// Keeps a broker that a busy machine stalls from being fenced, for tests that rely on who leads or
+/// is in an ISR. A killed broker is still fenced at once, because it refuses connections.
+pub(crate) fn stall_tolerant(options: OttlaOptions) -> OttlaOptions {
+    options.set("broker.session.timeout.ms", 20_000)
+}
+
 #[test]
 fn a_client_goes_on_while_brokers_die_and_come_back() {
     let options = OttlaOptions::default()

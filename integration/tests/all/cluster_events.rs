@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ottla_integration::{OttlaCluster, poll_until};
 
-use crate::cluster::{ottla, replicated};
+use crate::cluster::{ottla, replicated, stall_tolerant};
 
 /// Waits for a line, in the log of any of the three nodes, that contains all of `parts`.
 #[track_caller]
@@ -25,12 +25,13 @@ fn run(cluster: &OttlaCluster, line: &str) {
 
 #[test]
 fn each_event_is_logged_with_its_broker_and_cause() {
-    let mut cluster = OttlaCluster::start(3, &replicated());
+    let options = stall_tolerant(replicated());
+    let mut cluster = OttlaCluster::start(3, &options);
     grep(&mut cluster, &["active controller elected", "controller=", "epoch="]);
-    grep(&mut cluster, &["broker registered broker=3", "PLAINTEXT://", "joined the cluster"]);
     // Use a fourth broker that is not a quorum voter. It is never the active controller, so events
     // about it are always logged by one of the three nodes that `grep` searches.
-    cluster.join(&replicated(), false);
+    cluster.join(&options, false);
+    grep(&mut cluster, &["broker registered broker=4", "PLAINTEXT://", "joined the cluster"]);
     run(&cluster, "topics --create --topic orders --replica-assignment 4:1:2");
     cluster.wait_for_isr("orders", 3);
 

@@ -19,7 +19,7 @@ use ottla_integration::raw::{self, RawClient};
 use ottla_integration::{OttlaCluster, OttlaOptions, OttlaProcess, poll_until, tools, wait_for};
 use ottla_wire::record::{BatchIter, RecordIter};
 
-use crate::cluster::{ottla, replicated};
+use crate::cluster::{ottla, replicated, stall_tolerant};
 use crate::cluster_faults::{command_output, wait_for_line};
 use crate::released_data::unpack;
 
@@ -174,7 +174,7 @@ fn three_replicas_are_compacted_and_a_new_one_copies_the_result() {
 
 #[test]
 fn replicas_at_different_stages_of_compaction_pass_every_check() {
-    let compacting = quick(replicated());
+    let compacting = quick(stall_tolerant(replicated()));
     let paused = compacting.clone().set("log.cleaner.threads", 0);
     let mut cluster = OttlaCluster::start_each(&[compacting.clone(), compacting, paused]);
     let bootstrap = cluster.node(1).bootstrap();

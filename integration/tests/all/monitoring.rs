@@ -8,6 +8,7 @@ use ottla_integration::metrics::{Page, sum};
 use ottla_integration::{OttlaCluster, OttlaOptions, binary, poll_until};
 use serde_json::Value;
 
+use crate::cluster::stall_tolerant;
 use crate::cluster_faults::wait_for_line;
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -34,7 +35,7 @@ pub(crate) fn run(words: &str, bootstrap: &str, input: &str) -> Done {
 }
 
 pub(crate) fn monitored() -> OttlaOptions {
-    OttlaOptions::default()
+    stall_tolerant(OttlaOptions::default())
         .set("ottla.metrics.listener", "127.0.0.1:0")
         .set("offsets.topic.num.partitions", 1)
         .set("group.initial.rebalance.delay.ms", 0)

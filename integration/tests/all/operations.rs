@@ -13,7 +13,7 @@ use ottla_integration::{ChildProcess, OttlaCluster, binary, wait_for};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-use crate::cluster::{LINES, assert_has, replicated, send};
+use crate::cluster::{LINES, assert_has, replicated, send, stall_tolerant};
 use crate::cluster_faults::{TOPIC, cluster_with_records, command_output, wait_for_line};
 use crate::tidy::root;
 
@@ -45,11 +45,12 @@ fn wait_until_fenced(bootstrap: &str) {
 
 #[test]
 fn a_running_voter_is_drained_demoted_and_unregistered() {
-    let mut cluster = cluster_with_records(&replicated());
+    let options = stall_tolerant(replicated());
+    let mut cluster = cluster_with_records(&options);
     let (first, third) = (cluster.node(1).bootstrap(), cluster.node(3).bootstrap());
     assert_says(&first, "cluster decommission 3", "too few brokers");
     assert_says(&first, "cluster unregister --id 3", "`ottla cluster decommission 3`");
-    cluster.join(&replicated(), true);
+    cluster.join(&options, true);
     let drain = "cluster decommission 3 --throttle 1000000 --no-wait";
     assert_says(&first, drain, "Broker 3 has no replicas");
     assert!(!command_output("configs --describe --topic kept", &first).contains("throttled"));
@@ -70,8 +71,9 @@ fn a_running_voter_is_drained_demoted_and_unregistered() {
 
 #[test]
 fn a_dead_broker_is_replaced_unless_it_has_the_only_copy() {
-    let mut cluster = OttlaCluster::start(3, &replicated());
-    cluster.join(&replicated(), false);
+    let options = stall_tolerant(replicated());
+    let mut cluster = OttlaCluster::start(3, &options);
+    cluster.join(&options, false);
     let first = cluster.node(1).bootstrap();
     for (topic, replicas) in [(TOPIC, "4:1:2"), ("only", "4"), ("other", "1:4")] {
         let create = format!("topics --create --topic {topic} --replica-assignment {replicas}");
@@ -100,7 +102,7 @@ fn a_dead_broker_is_replaced_unless_it_has_the_only_copy() {
 
 #[test]
 fn balance_spreads_each_topic_and_restores_its_leaders() {
-    let options = replicated().set("num.partitions", 12);
+    let options = stall_tolerant(replicated()).set("num.partitions", 12);
     let mut cluster = cluster_with_records(&options);
     let first = cluster.node(1).bootstrap();
     assert_says(&first, "topics --create --topic idle --partitions 8", "Created");

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use ottla_integration::raw::{RawClient, batch};
 use ottla_integration::{ChildProcess, OttlaCluster, binary, tools, wait_for};
 
-use crate::cluster::{LINES, assert_has, ottla, replicated, send};
+use crate::cluster::{LINES, assert_has, ottla, replicated, send, stall_tolerant};
 
 const TOPIC: &str = "copied";
 const LIMIT: Duration = Duration::from_secs(90);
@@ -28,7 +28,8 @@ fn segments(data: &Path) -> BTreeMap<OsString, Vec<u8>> {
 /// batches one by one and the other all at once after a restart.
 #[test]
 fn followers_begin_segments_where_their_leader_did() {
-    let mut cluster = OttlaCluster::start(3, &replicated().set("log.segment.bytes", 1 << 20));
+    let options = stall_tolerant(replicated()).set("log.segment.bytes", 1 << 20);
+    let mut cluster = OttlaCluster::start(3, &options);
     send(&mut cluster, TOPIC, 0, |_| {});
     let leader = cluster.partitions(TOPIC)[0].0;
     let late = leader % 3 + 1;

@@ -20,6 +20,7 @@ use ottla_integration::{OttlaCluster, OttlaOptions, OttlaProcess};
 use ottla_wire::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use ottla_wire::record::{BatchBuilder, Compression};
 
+use crate::cluster::stall_tolerant;
 use crate::cluster_faults::{command_output, wait_for_line};
 
 const STATE: &str = "__transaction_state";
@@ -305,7 +306,7 @@ fn a_transaction_survives_a_crash_and_the_deletion_of_one_of_its_topics() {
 
 #[test]
 fn a_new_coordinator_sends_the_markers_of_a_topic_that_grew_from_one_replica() {
-    let options = options();
+    let options = stall_tolerant(options());
     let mut cluster = OttlaCluster::start_single(&options);
     let mut producer = Producer::init(cluster.node(1).port(), "tx");
     cluster.join(&options, true);
@@ -337,7 +338,7 @@ fn a_new_coordinator_sends_the_markers_of_a_topic_that_grew_from_one_replica() {
 /// Without verification, a write outside a transaction leaves what a lost marker would.
 #[test]
 fn hanging_transactions_are_aborted_and_long_ones_are_not() {
-    let options = options().set("transaction.partition.verification.enable", false);
+    let options = stall_tolerant(options()).set("transaction.partition.verification.enable", false);
     let mut cluster = OttlaCluster::start(3, &options);
     let (port, bootstrap) = (cluster.node(1).port(), cluster.node(1).bootstrap());
     create_on(1, "long", &bootstrap);
