@@ -41,7 +41,20 @@ fn connect(port: u16) -> RawClient {
 }
 
 fn is_retriable(code: i16) -> bool {
-    E::try_from_code(code).is_some_and(|error| error.is_retriable())
+    is_coordinator_unready(code) || E::try_from_code(code).is_some_and(|error| error.is_retriable())
+}
+
+/// Whether the coordinator is moving, loading, or still ending the previous transaction.
+fn is_coordinator_unready(code: i16) -> bool {
+    matches!(
+        E::try_from_code(code),
+        Some(
+            E::NotCoordinator
+                | E::CoordinatorNotAvailable
+                | E::CoordinatorLoadInProgress
+                | E::ConcurrentTransactions
+        )
+    )
 }
 
 /// A transactional producer that sends each request to the current coordinator.
@@ -96,9 +109,14 @@ impl Producer {
             .with_v3_and_below_producer_id(self.id.into())
             .with_v3_and_below_producer_epoch(self.epoch)
             .with_v3_and_below_topics(topics.collect());
-        let response = self.coordinator().call(version, &request).expect("a response");
-        let topics = response.results_by_topic_v3_and_below.iter();
-        topics.map(|topic| topic.results_by_partition[0].partition_error_code).collect()
+        wait_for("a final result", LIMIT, || {
+            let response = self.coordinator().call(version, &request).expect("a response");
+            let topics = response.results_by_topic_v3_and_below.iter();
+            let codes: Vec<i16> =
+                topics.map(|topic| topic.results_by_partition[0].partition_error_code).collect();
+            let is_final = !codes.iter().copied().any(is_coordinator_unready);
+            is_final.then_some(codes)
+        })
     }
 
     fn add_offsets(&self, version: i16) -> i16 {
@@ -354,7 +372,10 @@ fn hanging_transactions_are_aborted_and_long_ones_are_not() {
     assert_eq!(stable_offset(port, "long"), 0);
     for producer in hanging {
         assert_eq!(producer.add(3, &["hanging"]), [E::ProducerFenced.code()]);
-        let renewed = producer.coordinator().call(5, &producer.init_request()).expect("a response");
+        let renewed = wait_for("a final result", LIMIT, || {
+            let response = producer.coordinator().call(5, &producer.init_request());
+            response.ok().filter(|it| !is_coordinator_unready(it.error_code))
+        });
         assert_eq!((renewed.error_code, renewed.producer_epoch), (0, producer.epoch + 1));
     }
     assert_eq!(long.map(|mut it| it.commit(5)), [0; 3]);

@@ -11,7 +11,7 @@ use tempfile::TempDir;
 /// A transaction timeout that no test reaches.
 const LONG_MS: u32 = 600_000;
 /// A transaction timeout that leaves time for one write on a busy machine.
-const SHORT_MS: u32 = 5_000;
+const SHORT_MS: u32 = 10_000;
 
 /// A client program with named transactional producers. All topics have one partition.
 pub(crate) struct Client {
