@@ -15,6 +15,7 @@ use ottla_integration::{OttlaCluster, OttlaOptions, binary, poll_until, tools, w
 use rustix::process::Signal;
 
 use crate::cluster::{LINES, assert_has, ottla, replicated, send};
+use crate::operations::wait_until_fenced;
 
 pub(crate) const TOPIC: &str = "kept";
 const LIMIT: Duration = Duration::from_secs(60);
@@ -187,6 +188,7 @@ fn balance_says_when_no_broker_can_stand_in_for_a_forgotten_one() {
     let mut cluster = cluster_with_records(&replicated());
     let bootstrap = cluster.node(1).bootstrap();
     cluster.node(3).stop();
+    wait_until_fenced(&bootstrap);
     command_output("cluster unregister --id 3", &bootstrap);
     wait_for_line("an unregistered broker in 1 partition", || {
         command_output("cluster balance", &bootstrap)
@@ -411,7 +413,11 @@ fn librdkafka_hears_of_new_leaders_before_the_old_one_leaves_the_list() {
         String::from_utf8_lossy(&told.stdout).into_owned()
     };
     cluster.node(3).kill();
-    let moved = |told: &String| told.contains("leader") && !told.contains("leader 3");
+    // Broker 3 may never have led, so only the ISR shows that it is fenced.
+    let moved = |told: &String| {
+        let has_left = told.split_once("isrs:").is_some_and(|(_, isr)| !isr.contains('3'));
+        has_left && !told.contains("leader 3")
+    };
     let told = poll_until(LIMIT, || Some(listed(&["-t", TOPIC])).filter(moved)).expect("moved");
     assert!(told.contains("broker 3 at"), "{told}");
     assert!(listed(&[]).contains("2 brokers"));

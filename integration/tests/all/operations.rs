@@ -38,7 +38,8 @@ fn counts(bootstrap: &str, topic: &str, name: &str) -> [usize; 4] {
     [1, 2, 3, 4].map(|broker| ids.iter().filter(|id| **id == broker).count())
 }
 
-fn wait_until_fenced(bootstrap: &str) {
+#[track_caller]
+pub(crate) fn wait_until_fenced(bootstrap: &str) {
     let list = "cluster list-endpoints --include-fenced-brokers";
     wait_for_line(" fenced", || command_output(list, bootstrap));
 }
@@ -264,6 +265,7 @@ fn a_voter_that_was_removed_while_it_was_down_returns_as_a_broker() {
     let mut cluster = cluster_with_records(&replicated());
     let bootstrap = cluster.node(1).bootstrap();
     cluster.node(3).stop();
+    wait_until_fenced(&bootstrap);
     assert_says(&bootstrap, "cluster unregister --id 3", "no longer registered");
     cluster.node(3).start_again();
     cluster.wait_for_isr(TOPIC, 3);
