@@ -182,7 +182,7 @@ fn a_static_member_comes_back_to_its_own() {
         one.subscribe(&["t"]).unwrap();
         two.subscribe(&["t"]).unwrap();
         await_assignment(&[&one, &two], |counts| {
-            counts.iter().sum::<usize>() == 3 && counts[0] > 0
+            counts.iter().sum::<usize>() == 3 && !counts.contains(&0)
         })
         .await;
         let before = (one.assignment(), one.group_metadata().unwrap().generation);
@@ -190,7 +190,7 @@ fn a_static_member_comes_back_to_its_own() {
         let one = member(&address, named("one"));
         one.subscribe(&["t"]).unwrap();
         await_assignment(&[&one, &two], |counts| {
-            counts.iter().sum::<usize>() == 3 && counts[0] > 0
+            counts.iter().sum::<usize>() == 3 && !counts.contains(&0)
         })
         .await;
         assert_eq!((one.assignment(), one.group_metadata().unwrap().generation), before);

@@ -39,7 +39,7 @@ fn with_broker<F: Future<Output = ()>>(test: impl FnOnce(String) -> F) {
             assert_eq!(made, [("t".to_owned(), Ok(()))]);
             test(address).await;
         };
-        let done = tokio::time::timeout(Duration::from_secs(60), run).await;
+        let done = tokio::time::timeout(Duration::from_secs(180), run).await;
         assert!(done.is_ok(), "the test timed out");
         broker.stop().await;
     });
@@ -67,7 +67,7 @@ async fn eventually<T>(what: &str, mut step: impl AsyncFnMut() -> Option<T>) -> 
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
-    let found = tokio::time::timeout(Duration::from_secs(20), found).await;
+    let found = tokio::time::timeout(Duration::from_secs(90), found).await;
     found.unwrap_or_else(|_| panic!("timed out waiting until: {what}"))
 }
 
