@@ -35,6 +35,7 @@ fn a_cluster_with_a_voter_list_gains_and_loses_zookeeper() {
         assert_serves(broker, &format!("b{id}"));
         tree.await_removal(&format!("/brokers/ids/{id}"));
     }
+    await_output(cluster.node(3), "topics", "--list", "b3\n");
     let topics = run(cluster.node(3), "topics", "--list");
     assert_eq!(topics.as_deref(), Some("b1\nb2\nb3\n"));
 }

@@ -16,7 +16,10 @@ use ottla_client::Tcp;
 use ottla_integration::raw::RawClient;
 use ottla_integration::{OttlaOptions, OttlaProcess, ZooKeeperProcess, binary, wait_for};
 
-const LIMIT: Duration = Duration::from_secs(30);
+/// Some waits include the expiry of a killed broker's session, or the start of an ensemble.
+const LIMIT: Duration = Duration::from_secs(120);
+/// The session timeout of the test's own connections to ZooKeeper.
+const SESSION: Duration = Duration::from_secs(30);
 const THREE: &str = r#"{"version":1,"partitions":{"0":[0,1,2]}}"#;
 
 /// A tree under a chroot.
@@ -46,7 +49,7 @@ impl Tree {
         work: impl AsyncFn(&Session) -> Result<T, ZkError>,
     ) -> Result<T, ZkError> {
         let attempt = async || {
-            let session = Ensemble::new(&self.0, LIMIT, Arc::new(Tcp)).connect().await?;
+            let session = Ensemble::new(&self.0, SESSION, Arc::new(Tcp)).connect().await?;
             let result = work(&session).await;
             session.close().await;
             result
@@ -66,12 +69,18 @@ impl Tree {
     }
 
     fn put(&self, path: &str, data: &str) {
-        let op = match self.get(path) {
-            Some(_) => Op::Set { path: path.to_owned(), data: data.to_owned(), version: -1 },
-            None => Op::create(path, data),
-        };
-        self.with_session(async |it| it.write(std::slice::from_ref(&op)).await)
-            .expect("the write succeeds");
+        let read = Read::Data(path.to_owned());
+        // Each attempt reads again, because a creation without a response may have been applied.
+        let written = self.with_session(async |it| {
+            let op = match it.read(&read, false).await? {
+                Value::Data(_) => {
+                    Op::Set { path: path.to_owned(), data: data.to_owned(), version: -1 }
+                }
+                _ => Op::create(path, data),
+            };
+            it.write(std::slice::from_ref(&op)).await
+        });
+        written.expect("the write succeeds");
     }
 
     #[track_caller]
@@ -87,7 +96,7 @@ impl Tree {
     }
 
     fn brokers(&self) -> Vec<String> {
-        actix::System::new().block_on(find_brokers(&self.0, LIMIT)).expect("a response")
+        actix::System::new().block_on(find_brokers(&self.0, SESSION)).expect("a response")
     }
 
     fn controller(&self) -> usize {
