@@ -2,10 +2,10 @@
 
 use std::io::Write;
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_integration::metrics::{Page, sum};
-use ottla_integration::{OttlaCluster, OttlaOptions, binary, poll_until};
+use ottla_integration::{OttlaCluster, OttlaOptions, OttlaProcess, binary, poll_until, wait_for};
 use serde_json::Value;
 
 use crate::cluster::stall_tolerant;
@@ -14,6 +14,8 @@ use crate::cluster_faults::wait_for_line;
 const LIMIT: Duration = Duration::from_secs(60);
 /// The pause between two scrapes while a test waits for a metric.
 const SCRAPE_INTERVAL: Duration = Duration::from_millis(50);
+/// The shortest of the timeouts after which a broker leaves a value out of its page.
+const SLOW_SCRAPE: Duration = Duration::from_millis(500);
 
 /// The outcome of a command.
 #[derive(Debug)]
@@ -39,6 +41,18 @@ pub(crate) fn monitored() -> OttlaOptions {
         .set("ottla.metrics.listener", "127.0.0.1:0")
         .set("offsets.topic.num.partitions", 1)
         .set("group.initial.rebalance.delay.ms", 0)
+}
+
+/// Scrapes a broker, a few more times while the page is so slow that it may be incomplete.
+fn scrape_in_time(broker: &mut OttlaProcess) -> Option<Page> {
+    for _ in 0..3 {
+        let started = Instant::now();
+        let page = Page::scrape(broker);
+        if started.elapsed() < SLOW_SCRAPE {
+            return page;
+        }
+    }
+    Page::scrape(broker)
 }
 
 /// A cluster with metrics. Commands go to its first node.
@@ -90,7 +104,7 @@ impl Observed {
     }
 
     pub(crate) fn scrape(&mut self) -> Vec<Option<Page>> {
-        (1..=self.count).map(|id| Page::scrape(self.nodes.node(id))).collect()
+        (1..=self.count).map(|id| scrape_in_time(self.nodes.node(id))).collect()
     }
 
     pub(crate) fn metric(&mut self, prefix: &str) -> Option<f64> {
@@ -150,7 +164,8 @@ fn a_healthy_cluster_shows_no_problem_and_a_broken_one_does() {
     cluster.succeed("topics create single --replica-assignment 1", "");
     cluster.succeed("produce single", "a\n");
     for name in PROBLEMS {
-        assert_eq!(cluster.metric(name), Some(0.0), "{name}");
+        // No node reports the controller's metrics during an election.
+        assert_eq!(wait_for(name, LIMIT, || cluster.metric(name)), 0.0, "{name}");
     }
     assert_eq!(cluster.metric("ottla_partition_trouble"), None);
     let errors = "kafka_network_requestmetrics_errors_total{request=\"Envelope\"";
@@ -198,7 +213,7 @@ fn without_a_quorum_nothing_looks_healthy() {
             "topics --describe --under-replicated-partitions",
             "topics --describe --unavailable-partitions --output json",
             "cluster list-endpoints",
-            "groups --timeout 1000",
+            "groups --timeout 3000",
             "cat -L",
             "top --once",
             "doctor",
