@@ -93,7 +93,7 @@ fn start_on(file: &Path, dir: &Path, zookeeper: Option<String>) -> String {
     let mut command = ottla();
     command.arg("start").arg(file).arg("--port-file").arg(&port_file).current_dir(dir);
     command.env("KAFKA_LOG_DIRS", dir.join("data"));
-    if let Some(connect) = zookeeper {
+    if let Some(connect) = &zookeeper {
         command.arg("--override").arg(format!("zookeeper.connect={connect}"));
     }
     for address in ["listeners", "advertised.listeners"] {
@@ -106,6 +106,10 @@ fn start_on(file: &Path, dir: &Path, zookeeper: Option<String>) -> String {
     });
     let ports = ports.expect("a port file");
     assert!(ports.starts_with("PLAINTEXT 127.0.0.1:"), "{ports}");
+    if zookeeper.is_some() {
+        // The start waits only briefly for the registration.
+        crate::cluster_faults::wait_for_line("ZooKeeper", || child.output());
+    }
     child.signal(Signal::TERM);
     let ended = poll_until(LIMIT, || child.exit_status());
     assert_eq!(ended.and_then(|status| status.code()), Some(0), "{}", child.output());

@@ -329,7 +329,8 @@ fn a_second_broker_with_a_registered_id_is_told_so() {
     let server = ZooKeeperProcess::start();
     let options =
         OttlaOptions::default().set("broker.id", 0).set("zookeeper.connect", server.address());
-    let _first = options.clone().start();
+    let first = options.clone().start();
+    wait_for("the registration", LIMIT, || first.log().find("registered in ZooKeeper"));
     let dir = tempfile::tempdir().expect("a directory");
     let mut second = options.spawn(dir.path());
     assert!(!second.wait_for_exit(LIMIT).success());

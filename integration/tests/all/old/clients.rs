@@ -12,6 +12,8 @@ use ottla_integration::tools::{Missing, old_java, old_python, or_skip};
 use ottla_integration::zookeeper::ZooKeeperProcess;
 use ottla_wire::record::BatchIter;
 
+use crate::cluster_faults::wait_for_line;
+
 fn run(program: Result<Command, Missing>, arguments: &[&str]) {
     run_with(OttlaOptions::default(), program, arguments);
 }
@@ -20,6 +22,9 @@ fn run_with(options: OttlaOptions, program: Result<Command, Missing>, arguments:
     let Some(mut command) = or_skip(program) else { return };
     let options = options.set("group.initial.rebalance.delay.ms", 0);
     let broker = options.set("offsets.topic.num.partitions", 1).start();
+    if broker.options().get("zookeeper.connect").is_some() {
+        wait_for_line("registered in ZooKeeper", || broker.log());
+    }
     command.arg(broker.bootstrap()).args(arguments);
     let dir = tempfile::tempdir().unwrap();
     let mut child = ChildProcess::start("client", &mut command, &dir.path().join("log")).unwrap();

@@ -161,8 +161,10 @@ fn brokers_form_one_cluster_and_execute_what_tools_write() {
     await_output(&brokers[2], "topics", "--describe --topic t", "retention.ms=777777");
 
     let mut fourth = tree.broker(3).start();
-    tree.await_data("/brokers/ids/3", &fourth.bootstrap());
     let all: Vec<_> = brokers.iter().chain([&fourth]).map(OttlaProcess::bootstrap).collect();
+    for (id, address) in all.iter().enumerate() {
+        tree.await_data(&format!("/brokers/ids/{id}"), address);
+    }
     assert_eq!(tree.brokers(), all);
     let moved = r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[3,0,1]}]}"#;
     tree.put("/admin/reassign_partitions", moved);
@@ -253,5 +255,6 @@ fn an_empty_broker_waits_then_starts_alone_and_attaches_later() {
     run(&broker, "topics", "--create --topic t").expect("created");
     server.start_again();
     tree.await_data("/brokers/topics/t/partitions/0/state", r#""leader":0"#);
+    tree.await_data("/brokers/ids/0", &broker.bootstrap());
     assert_eq!(tree.brokers(), [broker.bootstrap()]);
 }
