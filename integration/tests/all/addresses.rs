@@ -2,7 +2,6 @@
 //! and with an unreachable advertised address.
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -76,8 +75,7 @@ fn text(bytes: &[u8]) -> String {
 /// Returns currently free ports. Port 0 will not do, since the settings under test must name the
 /// ports before the broker binds them.
 fn free_ports() -> [u16; 2] {
-    let bound = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a free port"));
-    bound.map(|listener| listener.local_addr().expect("it is bound").port())
+    [(); 2].map(|()| ottla_integration::cluster::free_ports(1)[0])
 }
 
 /// Uses the example settings of Confluent's images, which do not set `listeners`.

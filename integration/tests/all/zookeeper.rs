@@ -6,6 +6,7 @@ use std::net::TcpStream;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
+use ottla_integration::cluster::free_ports;
 use ottla_integration::tools::{Python, or_skip};
 use ottla_integration::{OttlaProcess, binary, wait_for};
 use tempfile::TempDir;
@@ -75,13 +76,13 @@ fn exchange(address: &str, bytes: &[u8]) -> Vec<u8> {
 fn kazoo_locks_elects_and_keeps_its_session_across_a_kill() {
     let Some(python) = or_skip(Python::fetch()) else { return };
     let sandbox = Sandbox::new();
+    sandbox.configure(&format!("clientPort={}", free_ports(1)[0]));
     let address = sandbox.start();
     let mut client = python.program("zookeeper_recipes.py");
     let mut client = client.arg(&address).stdout(Stdio::piped()).spawn().expect("Python runs");
     let mut lines = BufReader::new(client.stdout.take().expect("a pipe")).lines();
     if lines.next().is_some() {
         assert!(sandbox.stop("KILL"));
-        sandbox.configure(&address.replace("127.0.0.1:", "clientPort="));
         sandbox.start();
     }
     assert!(client.wait().expect("Python ends").success());
