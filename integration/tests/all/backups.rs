@@ -3,8 +3,9 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
-use ottla_integration::{OttlaCluster, OttlaOptions};
+use ottla_integration::{OttlaCluster, OttlaOptions, wait_for};
 use rustix::process::Signal;
 
 use crate::cluster::{LINES, assert_has, replicated, send};
@@ -21,9 +22,10 @@ pub(crate) fn copy(from: &Path, to: &Path) {
 }
 
 fn quorum_leader(cluster: &OttlaCluster) -> u64 {
-    let table = command_output("metadata-quorum describe --status", &cluster.bootstrap());
-    let leader = table.lines().find_map(|line| line.strip_prefix("LeaderId:")?.trim().parse().ok());
-    leader.expect("a leader")
+    wait_for("a leader", Duration::from_secs(60), || {
+        let table = command_output("metadata-quorum describe --status", &cluster.bootstrap());
+        table.lines().find_map(|line| line.strip_prefix("LeaderId:")?.trim().parse().ok())
+    })
 }
 
 #[test]
@@ -109,7 +111,7 @@ fn the_data_of_a_former_cluster_with_the_same_settings_is_kept_out() {
         std::fs::remove_dir_all(cluster.node(id).data_dir()).expect("its data");
     }
     // The first voter starts after the others have already chosen a provisional cluster id.
-    cluster.start_late(&[2, 3], &[1], std::time::Duration::from_secs(3));
+    cluster.start_late(&[2, 3], &[1], Duration::from_secs(3));
     assert_ne!(cluster_id(&data), cluster_id(&former));
     send(&mut cluster, "fresh", 0, |_| {});
 
