@@ -99,6 +99,13 @@ impl MetadataImage {
         self.partition_refs().filter(|it| it.expects_report(broker)).map(request).collect()
     }
 
+    /// Whether a partition is leaderless and one of its live replicas has yet to report.
+    #[must_use]
+    pub fn lacks_report(&self, topic: &str, partition: i32) -> bool {
+        let partition = self.topic(topic).and_then(|it| self.partition_ref(it.id, partition));
+        partition.is_some_and(|it| it.replicas.iter().any(|id| it.expects_report(*id)))
+    }
+
     /// Whether any leaderless partition has recovery state.
     #[must_use]
     pub fn has_recovery(&self) -> bool {

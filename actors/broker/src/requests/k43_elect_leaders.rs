@@ -6,22 +6,38 @@
 //! | 2 | flexible |
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use ottla_metadata::{PartitionAlteration, PartitionOperation};
+use ottla_runtime::{sleep, timeout};
 
 use super::Request;
 use super::admin::{message, request_timeout};
+use crate::node::Node;
 
 /// The approximate memory in bytes for the election and the result of one partition.
 const PARTITION_BYTES: usize = 256;
 
+/// How long an unclean election waits for live replicas to report their logs.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const REPORT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Waits for the reports that let an unclean election pick the most recent log. Without them it
+/// goes by when the replicas left the ISR, and may lose more records than it must.
+async fn wait_for_reports(node: &Node, elections: &[PartitionAlteration]) {
+    while elections.iter().any(|it| node.image.load().lacks_report(&it.topic, it.partition)) {
+        sleep(REPORT_POLL_INTERVAL).await;
+    }
+}
+
 /// Runs an election for each listed partition, or for all partitions if the list is null.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<ElectLeadersRequest>() else { return };
-    let operation = PartitionOperation::ElectLeader { unclean: body.election_type == 1 };
+    let unclean = body.election_type == 1;
+    let operation = PartitionOperation::ElectLeader { unclean };
     let is_for_all = body.topic_partitions.is_none();
     let image = request.node.image.load_full();
     let unlisted = image.topics().filter(|_| is_for_all).map(|topic| topic.partitions.len());
@@ -55,6 +71,10 @@ pub(crate) fn handle(mut request: Request) {
     };
     actix_rt::spawn(async move {
         let limit = request_timeout(body.timeout_ms);
+        if unclean {
+            timeout(REPORT_TIMEOUT.min(limit / 2), wait_for_reports(&request.node, &elections))
+                .await;
+        }
         let done = request.node.controller.alter_partitions(&elections, limit).await;
         let mut response = ElectLeadersResponse::default();
         let results = done.unwrap_or_else(|refusal| {
