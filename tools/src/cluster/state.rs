@@ -1,6 +1,7 @@
 //! A snapshot of the brokers, partitions and metadata quorum, for commands that change a cluster.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use ottla_client::Admin;
 use ottla_client::messages::DescribeQuorumResponse;
@@ -12,6 +13,22 @@ use crate::reassignment::spread::{Placement, Planner};
 
 /// A quorum member that the active controller has not heard from for this long counts as down.
 pub(super) const SESSION_TIMEOUT_MS: i64 = 2_000;
+
+/// How often, and after what pause, a cluster without a quorum leader is asked again, so that an
+/// election does not fail a command.
+const QUORUM_RETRIES: u32 = 10;
+const QUORUM_RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// Describes the quorum, waiting out an election.
+async fn describe_quorum(admin: &Admin) -> Result<DescribeQuorumResponse, Stop> {
+    for _ in 0..QUORUM_RETRIES {
+        match admin.describe_quorum().await {
+            Err(error) if is_without_quorum(&error) => tokio::time::sleep(QUORUM_RETRY_PAUSE).await,
+            described => return Ok(described?),
+        }
+    }
+    Err(Stop::error(NO_QUORUM))
+}
 
 /// A registered broker.
 #[derive(Clone, Debug, Default)]
@@ -62,9 +79,7 @@ pub(super) struct ClusterState {
 impl ClusterState {
     /// Reads the state. Fails without a quorum, because the brokers' metadata is then stale.
     pub(super) async fn fetch(admin: &Admin) -> Result<Self, Stop> {
-        let quorum = admin.describe_quorum().await.map_err(|error| {
-            if is_without_quorum(&error) { Stop::error(NO_QUORUM) } else { error.into() }
-        })?;
+        let quorum = describe_quorum(admin).await?;
         let mut state = Self::default();
         for broker in admin.describe_cluster_with(true).await?.brokers {
             let rack = broker.rack.as_ref().map(|rack| rack.as_str().to_owned());
