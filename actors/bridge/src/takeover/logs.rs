@@ -39,7 +39,26 @@ pub(super) fn check_as_member(broker: &KafkaBroker, topics: &[KafkaTopic], plan:
         let unknown = broker.logs.keys().filter(|it| !plan.topic_ids.contains_key(&*it.topic));
         check_unknown(broker, &unknown.collect::<Vec<_>>(), plan);
     }
+    check_topic_ids(broker, plan);
     check_missing(broker, &partitions(topics), plan);
+}
+
+/// Checks that no log has another id than its topic had at the takeover, as after an old tool has
+/// dropped the id from the topic's znode. Such a log would be replaced by an empty one.
+fn check_topic_ids(broker: &KafkaBroker, plan: &mut Takeover) {
+    let others = broker.logs.iter().filter(|(partition, log)| {
+        log.topic_id.zip(plan.topic_ids.get(&*partition.topic)).is_some_and(|(own, id)| own != *id)
+    });
+    let logs = listed(others.map(|(partition, _)| partition));
+    match (logs.is_empty(), broker.allows_unknown_logs) {
+        (true, _) => {}
+        (false, true) => plan.warnings.push(format!("{logs}: another topic's, and not served")),
+        (false, false) => plan.refusals.push(format!(
+            "the topic id in the log(s) of {logs} differs from the cluster's: to keep the records, \
+             delete partition.metadata in each; if they are leftovers of an earlier topic, start \
+             once with --override ottla.unknown.logs=set-aside to rename them"
+        )),
+    }
 }
 
 pub(super) fn check_as_founder(broker: &KafkaBroker, topics: &[KafkaTopic], plan: &mut Takeover) {

@@ -208,3 +208,19 @@ fn the_founder_may_try_again_and_the_others_join_with_its_topic_ids() {
     kafka.broker.logs.insert(TopicPartition::new("u", 0), KafkaLog::default());
     kafka.assert_refused("do not know u-0");
 }
+
+#[test]
+fn a_member_does_not_give_up_a_log_with_another_topic_id_by_itself() {
+    let mut kafka = Kafka::new().claimed();
+    kafka.znodes.retain(|path, _| !path.ends_with("founder"));
+    let (own, other) = (kafka.plan().topic_ids["t"], TopicId::from_u128(9));
+    for (topic_id, allows_unknown_logs) in [(Some(own), false), (None, false), (Some(other), true)]
+    {
+        kafka.broker.logs.values_mut().for_each(|log| log.topic_id = topic_id);
+        kafka.broker.allows_unknown_logs = allows_unknown_logs;
+        let plan = kafka.plan();
+        assert_eq!((plan.role, plan.refusals), (Role::Member, vec![]));
+    }
+    kafka.broker.allows_unknown_logs = false;
+    kafka.assert_refused("the topic id in the log(s) of t-0 differs");
+}
