@@ -100,8 +100,17 @@ impl ChildProcess {
 
     /// Resident memory in bytes, from `/proc`.
     pub fn resident_bytes(&self) -> u64 {
+        self.status_bytes("VmRSS:")
+    }
+
+    /// The part of the resident memory that is not mapped from files, such as the program's code.
+    pub fn anonymous_bytes(&self) -> u64 {
+        self.status_bytes("RssAnon:")
+    }
+
+    fn status_bytes(&self, field: &str) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.id())).unwrap_or_default();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+        let line = status.lines().find_map(|line| line.strip_prefix(field));
         let kib = line.and_then(|rest| rest.trim().trim_end_matches("kB").trim().parse().ok());
         kib.unwrap_or(0_u64) * 1024
     }

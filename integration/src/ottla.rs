@@ -134,6 +134,11 @@ impl OttlaProcess {
         self.child.resident_bytes()
     }
 
+    /// Resident memory in bytes, without the program's code.
+    pub fn anonymous_bytes(&self) -> u64 {
+        self.child.anonymous_bytes()
+    }
+
     /// The CPU time used by all threads of the process.
     pub fn cpu_time(&self) -> Duration {
         self.child.cpu_time()

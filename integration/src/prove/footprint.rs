@@ -19,20 +19,24 @@ pub fn binary_size() -> Finding {
 }
 
 /// Measures an idle broker: startup time (the median of five starts) and resident memory. A debug
-/// build may use twice the memory, since its code is twice as large.
+/// build is judged without its code, of which the kernel maps between 35 and 55 MiB, depending on
+/// how the file got into the page cache.
 pub fn idle() -> Vec<Finding> {
     let mut ready: Vec<f64> = Vec::new();
     let mut resident = 0;
+    let (what, most, measure): (_, _, fn(&OttlaProcess) -> u64) = match cfg!(debug_assertions) {
+        true => ("resident without code, idle", 15.0, OttlaProcess::anonymous_bytes),
+        false => ("resident, idle", 30.0, OttlaProcess::resident_bytes),
+    };
     for _ in 0..5 {
         let broker = OttlaProcess::with_defaults();
         ready.push(broker.ready_after().as_secs_f64() * 1000.0);
-        resident = resident.max(broker.resident_bytes());
+        resident = resident.max(measure(&broker));
     }
-    let most = if cfg!(debug_assertions) { 60.0 } else { 30.0 };
     ready.sort_by(f64::total_cmp);
     vec![
         Finding::new("ready after its start", ready[ready.len() / 2], Limit::Below(100.0), "ms"),
-        Finding::new("resident, idle", mebibytes(resident), Limit::Below(most), "MiB"),
+        Finding::new(what, mebibytes(resident), Limit::Below(most), "MiB"),
     ]
 }
 
