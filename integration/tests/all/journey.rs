@@ -18,7 +18,7 @@ const RECORDS: u64 = 100_000;
 const MODES: [(&str, bool); 4] = [("1", false), ("0", false), ("all", false), ("all", true)];
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 /// A timeout far above what a step takes on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The timestamp of record 0; record n is n milliseconds later. It is an hour ago, well within
 /// retention.

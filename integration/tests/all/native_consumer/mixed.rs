@@ -2,7 +2,7 @@
 //! the group leader, all must agree on the assignment.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::describe_groups_response::DescribedGroup;
 use ottla_client::admin::Admin;
@@ -171,6 +171,7 @@ impl Mixed<'_> {
     /// the range assignor, also asserts that the assignment is the one that Ottla's client
     /// computes.
     async fn wait_until_stable(&mut self, members: usize, stock: &mut [ClientProgram]) {
+        let started = Instant::now();
         loop {
             self.listen(stock).await;
             // The group does not exist until a member has joined.
@@ -189,6 +190,7 @@ impl Mixed<'_> {
             // first, and the new owners get them in a second rebalance.
             if !settled || !knows {
                 assert!(self.assignor.is_cooperative() || settled, "{found:?}");
+                assert!(started.elapsed() < LIMIT, "{found:?}, of which {id} has {native:?}");
                 continue;
             }
             let shares: BTreeSet<_> = found.values().flatten().collect();
@@ -227,7 +229,16 @@ impl Mixed<'_> {
         for partition in 0..PARTITIONS {
             left.extend((0..to).map(|offset| (partition, offset)));
         }
-        while !left.is_empty() {
+        let started = Instant::now();
+        while let Some(first) = left.first() {
+            if started.elapsed() > LIMIT {
+                let described = self.admin.describe_group(&self.name).await.expect("a group");
+                panic!(
+                    "{first:?} to {:?} is unread: {:?}",
+                    left.last(),
+                    self.assignment(&described)
+                );
+            }
             self.listen(stock).await;
             let read = |(partition, offset): &(i32, i64)| {
                 let native: Option<&BTreeSet<i64>> = self.read.get(partition);
