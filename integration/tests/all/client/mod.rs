@@ -28,6 +28,8 @@ fn with_broker<F: Future<Output = ()>>(test: impl FnOnce(String) -> F) {
         ("ottla.cores", "1"),
         ("auto.create.topics.enable", "false"),
         ("group.initial.rebalance.delay.ms", "0"),
+        // Some records are dated 1970.
+        ("log.retention.ms", "-1"),
     ];
     let settings = Arc::new(Settings::with(settings).unwrap());
     actix_rt::System::new().block_on(async {

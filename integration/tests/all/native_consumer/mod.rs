@@ -59,7 +59,10 @@ async fn within<T>(what: &str, step: impl Future<Output = T>) -> T {
 }
 
 async fn make(admin: &Admin, topic: &str) {
-    let made = admin.create_topics(&[NewTopic::new(topic, PARTITIONS)], false).await;
+    // The records are dated 1970, so the first retention check would delete them.
+    let mut new = NewTopic::new(topic, PARTITIONS);
+    new.configs.insert("retention.ms".to_owned(), "-1".to_owned());
+    let made = admin.create_topics(&[new], false).await;
     assert_eq!(made.expect("an answer")[0].1, Ok(()), "{topic}");
 }
 
