@@ -30,8 +30,6 @@ fn the_native_consumer_is_a_kafka_consumer() {
         ("auto.create.topics.enable", "false"),
         ("group.initial.rebalance.delay.ms", "0"),
         ("group.min.session.timeout.ms", "100"),
-        // Disable retention, since the records have timestamps in 1970.
-        ("log.retention.ms", "-1"),
     ]);
     let bootstrap = broker.bootstrap();
     actix::System::new().block_on(async {
