@@ -23,6 +23,9 @@ pub(super) struct Queue<W> {
     /// Whether the leader's record of this producer's sequences differs from the producer's own. If
     /// so, the producer epoch must be bumped once no batch of this partition is in flight.
     pub(super) needs_epoch_bump: bool,
+    /// Whether a batch of the current epoch has been acknowledged, so that the leader knows which
+    /// sequence comes next.
+    pub(super) is_known_to_leader: bool,
 }
 
 impl<W> Default for Queue<W> {
@@ -33,6 +36,7 @@ impl<W> Default for Queue<W> {
             next: None,
             next_send_index: 0,
             needs_epoch_bump: false,
+            is_known_to_leader: false,
         }
     }
 }
@@ -104,9 +108,9 @@ impl<W> Queue<W> {
         // A retried batch may already be in the log. The leader detects a duplicate only among the
         // producer's last five batches, so no new batch is sent while a retry is in flight.
         let is_retry = |sent: &Batch<W>| sent.sequence.is_some() && sent.attempts > 1;
-        // The batch with sequence 0 is sent alone. A leader that has not seen this producer yet
-        // accepts any sequence, so it would write a later batch that arrived first, out of order.
-        let first = |sent: &Batch<W>| sent.sequence.is_some_and(|sequence| sequence.base == 0);
+        // Batches are sent alone until one is acknowledged. A leader that has not seen this
+        // producer accepts any sequence, so it would write a later batch ahead of a rejected one.
+        let first = |sent: &Batch<W>| sent.sequence.is_some() && !self.is_known_to_leader;
         // A conditional batch is sent alone, so that its sequence can be reused if it is rejected.
         let alone =
             |(_, sent): &(u64, Batch<W>)| is_retry(sent) || first(sent) || sent.is_conditional;
@@ -199,6 +203,7 @@ impl<W> Queue<W> {
     /// exhausted.
     pub(super) fn bump_epoch(&mut self) -> bool {
         self.needs_epoch_bump = false;
+        self.is_known_to_leader = false;
         for batch in &mut self.waiting {
             batch.sequence = None;
         }

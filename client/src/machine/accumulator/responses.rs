@@ -128,13 +128,14 @@ impl<W> Accumulator<W> {
         result: Result<&PartitionResponse, Option<ResponseError>>,
         out: &mut Outputs<W>,
     ) {
-        let queue = self.partitions.get_mut(partition);
-        let Some(batch) = queue.and_then(|queue| queue.take_sent(request)) else { return };
+        let Some(queue) = self.partitions.get_mut(partition) else { return };
+        let Some(batch) = queue.take_sent(request) else { return };
         let result = match result {
             Ok(response) => Ok((response.base_offset, response.log_append_time)),
             Err(None) => Ok((Offset::NONE, -1)),
             Err(Some(error)) => Err(ProduceError::Refused(error)),
         };
+        queue.is_known_to_leader |= result.is_ok();
         self.complete_batch(partition, batch, result, out);
     }
 

@@ -250,6 +250,19 @@ fn an_order_that_is_lost_begins_anew_under_a_higher_epoch() {
 }
 
 #[test]
+fn batches_are_sent_alone_until_one_is_acknowledged() {
+    let mut bench = Bench::new(AccumulatorConfig { linger_ms: 0, ..Default::default() });
+    bench.record("a", 0);
+    bench.lost(0);
+    assert_eq!(results(&bench.after(120_000)), [(0, -2)]);
+    // The leader may never have seen sequence 0, and would then accept "c" without "b".
+    assert_eq!(sent(&bench.record("b", 1)), [(1, 1, 1)]);
+    assert_eq!(sent(&bench.record("c", 2)), []);
+    assert_eq!(sent(&bench.respond(1, 0, 0)), [(2, 1, 2)]);
+    assert_eq!(sent(&bench.record("d", 3)), [(3, 1, 3)]);
+}
+
+#[test]
 fn exhausted_epochs_hold_back_batches_until_there_is_a_new_producer_id() {
     let producers = |outputs: Outputs<u32>| -> Vec<(i32, i64, i32)> {
         let batches = outputs.into_iter().flat_map(|output| match output {
