@@ -35,6 +35,9 @@ pub(super) struct Batch<W> {
     pub(super) sequence: Option<Sequence>,
     /// The batch's position in the order in which its partition's batches were first sent.
     pub(super) send_index: u64,
+    /// Whether the batch may be in the log under its current sequence: it has been sent, and the
+    /// leader has not rejected that sequence since.
+    pub(super) may_be_written: bool,
     pub(super) attempts: u32,
     pub(super) retry_at: u64,
     pub(super) last_error: Option<ResponseError>,
@@ -53,6 +56,7 @@ impl<W> Batch<W> {
             is_open: true,
             sequence: None,
             send_index: 0,
+            may_be_written: false,
             attempts: 0,
             retry_at: 0,
             last_error: None,
@@ -141,6 +145,7 @@ impl<W> Batch<W> {
             is_open: false,
             sequence: self.sequence.map(|sequence| after(sequence, skipped)),
             send_index: self.send_index,
+            may_be_written: self.may_be_written,
             attempts: self.attempts,
             retry_at: 0,
             last_error: self.last_error,

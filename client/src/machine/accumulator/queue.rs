@@ -21,7 +21,7 @@ pub(super) struct Queue<W> {
     /// The number of distinct batches sent so far, not counting retries.
     next_send_index: u64,
     /// Whether the leader's record of this producer's sequences differs from the producer's own. If
-    /// so, the producer epoch must be bumped once no batch of this partition is in flight.
+    /// so, the producer epoch must be bumped once no batch of this partition is in doubt.
     pub(super) needs_epoch_bump: bool,
     /// Whether a batch of the current epoch has been acknowledged, so that the leader knows which
     /// sequence comes next.
@@ -47,12 +47,29 @@ impl<W> Queue<W> {
         self.waiting.len()
     }
 
-    pub(super) fn in_flight(&self) -> usize {
-        self.sent.len()
+    /// Whether a batch is in flight, or waits for a retry although it may be in the log.
+    pub(super) fn has_batch_in_doubt(&self) -> bool {
+        !self.sent.is_empty() || self.waiting.iter().any(|batch| batch.may_be_written)
     }
 
-    pub(super) fn head(&self) -> Option<&Batch<W>> {
+    /// The waiting batch that expires first.
+    pub(super) fn oldest(&self) -> Option<&Batch<W>> {
         self.waiting.front()
+    }
+
+    /// The batch to send next.
+    pub(super) fn head(&self) -> Option<&Batch<W>> {
+        self.waiting.get(self.head_index())
+    }
+
+    /// The oldest batch is next, except before an epoch bump. The leader detects no duplicate
+    /// across epochs, so each batch that may be in the log is first retried with its old sequence.
+    fn head_index(&self) -> usize {
+        if self.needs_epoch_bump {
+            self.waiting.iter().position(|batch| batch.may_be_written).unwrap_or(0)
+        } else {
+            0
+        }
     }
 
     /// Whether the last batch is open and can take a record of `weight` bytes without exceeding
@@ -95,10 +112,10 @@ impl<W> Queue<W> {
         }
     }
 
-    /// Whether the oldest waiting batch can be sent now, given the batches in flight, without
+    /// Whether the next waiting batch can be sent now, given the batches in flight, without
     /// risking reordered or duplicate records.
     pub(super) fn in_order(&self, max_in_flight: usize) -> bool {
-        let Some(head) = self.waiting.front() else { return false };
+        let Some(head) = self.head() else { return false };
         if self.sent.is_empty() {
             return true;
         }
@@ -126,10 +143,11 @@ impl<W> Queue<W> {
         !self.needs_epoch_bump && self.sent.len() < max_in_flight && (oldest || may_follow)
     }
 
-    /// Moves the oldest batch into request `id`, assigning its sequence if the producer is
+    /// Moves the next batch into request `id`, assigning its sequence if the producer is
     /// idempotent.
     pub(super) fn send(&mut self, id: u64, identity: Option<(ProducerId, ProducerEpoch)>) {
-        let Some(mut batch) = self.waiting.pop_front() else { return };
+        let index = self.head_index();
+        let Some(mut batch) = self.waiting.remove(index) else { return };
         batch.is_open = false;
         batch.attempts += 1;
         if let Some(identity) = identity
@@ -140,6 +158,7 @@ impl<W> Queue<W> {
             batch.send_index = self.next_send_index;
             self.next_send_index += 1;
         }
+        batch.may_be_written = batch.sequence.is_some();
         self.sent.push((id, batch));
     }
 
@@ -186,9 +205,10 @@ impl<W> Queue<W> {
         self.waiting.insert(index, batch);
     }
 
-    /// Clears the retry backoff of the oldest batch.
+    /// Clears the retry backoff of the next batch.
     pub(super) fn clear_backoff(&mut self, now_ms: u64) {
-        if let Some(head) = self.waiting.front_mut() {
+        let index = self.head_index();
+        if let Some(head) = self.waiting.get_mut(index) {
             head.retry_at = now_ms;
         }
     }

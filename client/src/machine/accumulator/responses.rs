@@ -153,7 +153,8 @@ impl<W> Accumulator<W> {
     ) {
         let is_transactional = self.is_transactional();
         let Some(queue) = self.partitions.get_mut(partition) else { return };
-        let Some(batch) = queue.take_sent(request) else { return };
+        let Some(mut batch) = queue.take_sent(request) else { return };
+        batch.may_be_written = false;
         let is_oldest = queue.is_oldest(&batch);
         // Only the coordinator can bump a transactional producer's epoch, which ends the
         // transaction.
@@ -218,7 +219,7 @@ impl<W> Accumulator<W> {
         }
     }
 
-    /// Skips the retry backoff of a partition's oldest batch.
+    /// Skips the retry backoff of a partition's next batch.
     fn retry_now(&mut self, now: Tick, partition: &TopicPartition) {
         if let Some(queue) = self.partitions.get_mut(partition) {
             queue.clear_backoff(now.monotonic_ms);

@@ -59,7 +59,7 @@ impl<W> Accumulator<W> {
         let queues = self.busy.iter().filter_map(|partition| self.partitions.get(partition));
         let batches = queues.filter_map(|queue| {
             let head = queue.head()?;
-            let expiry = head.created_ms.saturating_add(self.config.delivery_timeout_ms);
+            let expiry = queue.oldest()?.created_ms.saturating_add(self.config.delivery_timeout_ms);
             let ready = self.ready_at(queue.len(), head);
             // A batch that was ready at the last poll but not sent is waiting for a producer id, a
             // leader, or room under the in-flight limit. Only its delivery timeout needs a timer.
@@ -113,12 +113,12 @@ impl<W> Accumulator<W> {
         self.finish_flushes(out);
     }
 
-    /// Bumps the epoch of partitions that need it and have nothing in flight. If one has no higher
+    /// Bumps the epoch of partitions that need it and have no batch in doubt. If one has no higher
     /// epoch left, a new producer id is needed.
     fn maybe_bump_epochs(&mut self) {
         for queue in self.partitions.values_mut() {
             let is_exhausted =
-                queue.needs_epoch_bump && queue.in_flight() == 0 && !queue.bump_epoch();
+                queue.needs_epoch_bump && !queue.has_batch_in_doubt() && !queue.bump_epoch();
             if is_exhausted && self.identity != ProducerIdState::Requested {
                 self.identity = ProducerIdState::Missing;
             }

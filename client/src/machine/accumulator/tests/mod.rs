@@ -263,6 +263,29 @@ fn batches_are_sent_alone_until_one_is_acknowledged() {
 }
 
 #[test]
+fn a_batch_that_may_be_written_is_retried_before_the_epoch_is_bumped() {
+    let mut bench = Bench::known();
+    for waiter in 0..3 {
+        bench.record("a", waiter);
+    }
+    // A leader that has lost its producer state rejects the first batch and writes the second.
+    bench.respond(1, ResponseError::NotLeaderOrFollower.code(), -1);
+    bench.lost(2);
+    bench.lost(3);
+    assert_eq!(sent(&bench.after(1_000)), [(4, 1, 1)]);
+    let out_of_order = ResponseError::OutOfOrderSequenceNumber.code();
+    assert_eq!(sent(&bench.respond(4, out_of_order, -1)), [(5, 1, 2)]);
+    let outputs = bench.respond(5, 0, 40);
+    assert_eq!((results(&outputs), sent(&outputs)), (vec![(1, 40)], vec![(6, 1, 3)]));
+    assert_eq!(sent(&bench.respond(6, out_of_order, -1)), []);
+    // Only the two rejected batches are sent in the new epoch.
+    assert_eq!(sent(&bench.after(1_000)), [(7, 1, 0)]);
+    assert_eq!(sent(&bench.respond(7, 0, 41)), [(8, 1, 1)]);
+    assert_eq!(results(&bench.respond(8, 0, 42)), [(2, 42)]);
+    assert!(bench.machine.is_idle());
+}
+
+#[test]
 fn exhausted_epochs_hold_back_batches_until_there_is_a_new_producer_id() {
     let producers = |outputs: Outputs<u32>| -> Vec<(i32, i64, i32)> {
         let batches = outputs.into_iter().flat_map(|output| match output {
