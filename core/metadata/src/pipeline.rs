@@ -89,6 +89,14 @@ impl<W> Pipeline<W> {
         &self.tip
     }
 
+    /// Whether the log has an entry that [`tip`](Self::tip) may lack, because this node's own
+    /// proposal is still in flight. A decision that finds nothing to change must then be submitted
+    /// nevertheless, so that it is made again if that proposal turns out to be stale.
+    #[must_use]
+    pub fn is_behind_log(&self) -> bool {
+        self.newer.as_ref().is_some_and(|image| image.offset() > self.base)
+    }
+
     /// Submits the `records` of a decision; `waiter` gets its response once they are applied. If
     /// there are no records, `waiter` still waits for the pending entries that the decision was
     /// based on.

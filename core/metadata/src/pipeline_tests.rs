@@ -125,3 +125,20 @@ fn a_shared_pipeline_responds_only_after_its_first_image_is_applied() {
     pipeline.applied(Offset(0), &mut out);
     assert_eq!(out, [PipelineOutput::Release("a")]);
 }
+
+#[test]
+fn an_empty_decision_on_a_tip_behind_the_log_fails_with_the_stale_proposal() {
+    let first = cluster(1);
+    let second = Arc::new(cluster(1).at(first.offset().plus(1), first.epoch()));
+    let mut pipeline = Pipeline::shared(Arc::new(first));
+    decide(&mut pipeline, feature("a"), "a");
+    assert!(!pipeline.is_behind_log());
+    pipeline.arrived(&second);
+    assert!(pipeline.is_behind_log());
+    assert!(decide(&mut pipeline, Vec::new(), "b").is_empty());
+
+    let mut out = Vec::new();
+    pipeline.failed(second, &mut out);
+    assert_eq!(out, [PipelineOutput::Fail("a"), PipelineOutput::Fail("b")]);
+    assert!(!pipeline.is_behind_log());
+}

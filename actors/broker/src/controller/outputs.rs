@@ -178,7 +178,9 @@ impl ControllerActor {
     fn record_directories(&mut self, carried: ImageApplied, ctx: &mut Context<Self>) {
         let records: OwnRecords =
             assign_directories(self.pipeline.tip(), self.context.broker, &carried.directories);
-        if !records.is_empty() {
+        // The replica manager may have seen an assignment that the tip lacks, and reports it once.
+        let may_differ = !carried.directories.is_empty() && self.pipeline.is_behind_log();
+        if !records.is_empty() || may_differ {
             let retry =
                 |outcome| (outcome == Outcome::Stale).then_some(Retry::Directories(carried));
             self.submit(records, Waiter::new(retry), ctx);
