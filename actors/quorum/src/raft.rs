@@ -379,6 +379,11 @@ impl RaftConsensus {
         leads && self.members().is_voter() && self.members().voters().contains(&node)
     }
 
+    /// Whether this node's log may have been rolled back, and has not caught up with a leader yet.
+    pub fn is_restored(&self) -> bool {
+        self.node.voter.trust() == LogTrust::Restored
+    }
+
     /// The latest time on the monotonic clock, in milliseconds, at which this node's metadata is
     /// known to have been current; 0 if never.
     pub fn lease_renewed_ms(&self) -> u64 {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use futures_util::future::join_all;
 use ottla_client::Transport;
 use ottla_cluster::timing::CONNECT_MS;
 use ottla_config::{QuorumSettings, Voter};
@@ -13,8 +14,10 @@ use ottla_metadata::MetadataImage;
 use ottla_quorum::Consensus;
 use ottla_runtime::timeout;
 use ottla_wire::base::BrokerId;
+use parking_lot::Mutex;
 
 use super::ConsensusSlot;
+use super::connection::PeerConnection;
 use super::wire::Address;
 use crate::protocol::Listener;
 
@@ -33,6 +36,8 @@ pub(super) struct Directory {
     pub(super) consensus: ConsensusSlot,
     /// The addresses that running controllers have published in ZooKeeper.
     pub(super) published: ArcSwap<BTreeMap<BrokerId, Address>>,
+    /// The bootstrap servers at which voters have responded after their registered address failed.
+    pub(super) discovered: Mutex<BTreeMap<BrokerId, Address>>,
 }
 
 /// Parses `host:port`, with brackets around an IPv6 host.
@@ -73,9 +78,33 @@ impl Directory {
         self.consensus.load().as_ref()?.leader().is_none().then_some(address)
     }
 
+    /// Whether `id` may have moved without this node's knowledge. A restored log is updated only
+    /// after the other voters have confirmed the leader, so it cannot be the only way to find them.
+    pub(super) fn may_have_moved(&self, id: BrokerId) -> bool {
+        !self.settings.bootstrap.is_empty()
+            && self.configured(id).is_none()
+            && self.consensus.load().as_ref().is_some_and(|it| it.is_restored())
+    }
+
+    /// Looks for `id` among the bootstrap servers, and remembers the outcome.
+    pub(super) async fn discover(&self, transport: &dyn Transport, cluster_id: &str, id: BrokerId) {
+        let found = find_node(transport, &self.settings.bootstrap, cluster_id, id).await;
+        let mut discovered = self.discovered.lock();
+        match found {
+            Some(address) => discovered.insert(id, address),
+            None => discovered.remove(&id),
+        };
+    }
+
+    fn discovered_while_restored(&self, id: BrokerId) -> Option<Address> {
+        let address = self.discovered.lock().get(&id).cloned()?;
+        self.may_have_moved(id).then_some(address)
+    }
+
     pub(super) fn address_of(&self, id: BrokerId) -> Option<Address> {
         self.configured(id)
             .or_else(|| self.published_without_leader(id))
+            .or_else(|| self.discovered_while_restored(id))
             .or_else(|| self.registered(&*self.newest()?, id))
             .or_else(|| self.registered(self.remembered.as_ref()?, id))
     }
@@ -118,6 +147,24 @@ impl Directory {
         all.dedup();
         all
     }
+}
+
+/// The address behind `servers` at which node `id` of this cluster responds.
+pub(super) async fn find_node(
+    transport: &dyn Transport,
+    servers: &[(String, u16)],
+    cluster_id: &str,
+    id: BrokerId,
+) -> Option<Address> {
+    let expanded = servers.iter().map(|(host, port)| async move {
+        let name = Address { host: host.clone(), port: *port };
+        expand(&name, &resolve(transport, host).await)
+    });
+    let checks = join_all(expanded).await.into_iter().flatten().map(|address| async move {
+        let connection = PeerConnection::open(transport, &address).await.ok()?;
+        connection.peer.as_ref()?.mismatch(cluster_id, id).is_none().then_some(address)
+    });
+    join_all(checks).await.into_iter().flatten().next()
 }
 
 /// The IP addresses of `host`, sorted; empty if it does not resolve.

@@ -128,6 +128,7 @@ impl Cluster {
             remembered: parts.remembered,
             consensus: Arc::clone(&voter),
             published: Default::default(),
+            discovered: Default::default(),
         });
         let handles = PeerHandles {
             identity: identity.clone(),

@@ -27,6 +27,9 @@ pub(super) const MAX_IN_FLIGHT: usize = 64;
 /// How long a voter may be unreachable before that is a warning. An orderly restart is shorter.
 const WARN_AFTER_MS: u64 = 60_000;
 
+/// The pause between two searches for a voter among the bootstrap servers.
+const SEARCH_BACKOFF_MS: u64 = 1_000;
+
 /// Sent by the quorum to a peer actor or an observer's session: deliver this message. Replies with
 /// the node's response.
 #[derive(Message)]
@@ -69,6 +72,8 @@ pub(super) struct PeerActor {
     handles: PeerHandles,
     link: Option<Link>,
     outage: Option<Outage>,
+    /// The earliest time of the next search for the voter.
+    next_search_ms: u64,
     _exit_notice: ExitNotice,
 }
 
@@ -88,7 +93,14 @@ struct Outage {
 
 impl PeerActor {
     pub(super) fn new(node: BrokerId, handles: PeerHandles, exit_notice: ExitNotice) -> Self {
-        Self { node, handles, link: None, outage: None, _exit_notice: exit_notice }
+        Self {
+            node,
+            handles,
+            link: None,
+            outage: None,
+            next_search_ms: 0,
+            _exit_notice: exit_notice,
+        }
     }
 
     /// Connects, and then sends `request`. Further requests wait in the mailbox meanwhile.
@@ -107,7 +119,27 @@ impl PeerActor {
                 }
             }
             // Dropping the request fails it.
-            Err(error) => actor.on_failed(&address, error),
+            Err(error) => {
+                actor.on_failed(&address, error);
+                actor.search(ctx);
+            }
+        }));
+    }
+
+    /// Looks for a voter that may have moved, so that a later request finds it.
+    fn search(&self, ctx: &mut Context<Self>) {
+        if !self.handles.directory.may_have_moved(self.node) || monotonic_ms() < self.next_search_ms
+        {
+            return;
+        }
+        let (handles, node) = (self.handles.clone(), self.node);
+        let search = async move {
+            let cluster_id = &handles.identity.cluster_id;
+            handles.directory.discover(&*handles.transport, cluster_id, node).await;
+        };
+        // A spawned future would not be polled while further connection attempts time out.
+        ctx.wait(search.into_actor(self).map(|(), actor, _| {
+            actor.next_search_ms = monotonic_ms() + SEARCH_BACKOFF_MS;
         }));
     }
 

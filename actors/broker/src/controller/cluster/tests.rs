@@ -143,6 +143,14 @@ async fn a_connection_must_reach_the_expected_node_of_this_cluster() {
     let foreign = NodeIdentity { cluster_id: "foreign".into(), ..other };
     assert!(trouble(foreign, 1).await.contains("another cluster"));
 
+    // The search for a voter that has moved accepts only the same node.
+    let (servers, cluster_id) = ([(host.clone(), port)], &*cluster.identity.cluster_id);
+    let found = directory::find_node(&Tcp, &servers, cluster_id, BrokerId(1)).await;
+    assert_eq!(found, Some(address(&host, port)));
+    assert_eq!(directory::find_node(&Tcp, &servers, cluster_id, BrokerId(2)).await, None);
+    assert_eq!(directory::find_node(&Tcp, &servers, "foreign", BrokerId(1)).await, None);
+    assert!(!cluster.directory.may_have_moved(BrokerId(2)), "this node's log is not restored");
+
     let (port, limit) = (broker.listeners()[0].bound.port(), Duration::from_secs(60));
     let connection = Connection::connect(&Tcp, "127.0.0.1", port, "test", limit).await.unwrap();
     assert!(cluster.verify_broker(&connection, BrokerId(1)).is_ok());
