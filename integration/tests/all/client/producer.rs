@@ -209,9 +209,8 @@ fn what_nobody_acknowledges_is_on_its_way_before_a_close_ends() {
             drop(producer.send(record(Some(0), &value)).await.unwrap());
         }
         producer.close(Duration::from_secs(50)).await;
-        while end(&address, 0).await < 3 {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
+        let are_written = async || (end(&address, 0).await >= 3).then_some(());
+        eventually("the records are written", are_written).await;
     });
 }
 
