@@ -28,7 +28,9 @@ pub use files::{line_of, read_properties, read_text};
 pub use listener::{Listener, ProtocolMap, SecurityProtocol};
 pub use load::{Beside, LoadError, Loaded, Notice, Sources, closest};
 pub use log_level::{log_filter, log_level};
-pub use settings::{QuorumSettings, Settings, Voter, ZooKeeperSettings, definition_of};
+pub use settings::{
+    AuthorizerSettings, QuorumSettings, Settings, Voter, ZooKeeperSettings, definition_of,
+};
 pub use table::{broker, definitions, lookup, resource_definitions, topic, topic_definitions};
 pub use topic::{
     CleanupPolicy, CompressionType, TimestampType, TopicConfig, topic_config, validate_topic,

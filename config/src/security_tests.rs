@@ -49,7 +49,7 @@ fn load(via: Via, settings: &str) -> Result<Loaded, LoadError> {
 /// Configurations that ask for security that Ottla lacks, and must be rejected. In each, the first
 /// key is the one that the error must name.
 const REJECTED: [&str; 14] = [
-    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "authorizer.class.name=com.example.Authorizer",
     "principal.builder.class=com.example.Builder",
     "listener.name.plaintext.principal.builder.class=com.example.Builder",
     "create.topic.policy.class.name=com.example.Policy",

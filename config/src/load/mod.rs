@@ -16,7 +16,8 @@ use crate::error::SettingError;
 use crate::files::{line_of, read_settings};
 use crate::layers::Source;
 use crate::settings::{
-    Settings, definition_of, derive_listeners, invalid_values, unsupported_security,
+    Settings, definition_of, derive_listeners, invalid_values, unapplied_authorizer,
+    unsupported_security,
 };
 use crate::values::{Layer, Values};
 
@@ -176,7 +177,9 @@ impl StaticLayers {
                 None => LoadError::of(error, &values, file),
             }
         };
-        unsupported_security(&values).map(locate).collect()
+        let layers = [self.file.clone(), self.environment.clone()];
+        let authorizer = unapplied_authorizer(&values, &Values::of(layers, self.overrides.clone()));
+        authorizer.into_iter().chain(unsupported_security(&values)).map(locate).collect()
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use super::authorizer::AuthorizerSettings;
 use super::listeners;
 use super::quorum::{ClientListeners, ControllerListeners, QuorumSettings};
 use super::zookeeper::ZooKeeperSettings;
@@ -19,6 +20,7 @@ pub(super) struct Derived {
     pub(super) spare_listeners: Vec<Listener>,
     pub(super) controller_listeners: Vec<String>,
     pub(super) quorum: Option<QuorumSettings>,
+    pub(super) authorizer: Option<AuthorizerSettings>,
     pub(super) zookeeper: Option<ZooKeeperSettings>,
     pub(super) advertised_listeners: Vec<Listener>,
     pub(super) metrics_listener: Option<Listener>,
@@ -62,6 +64,7 @@ impl Derived {
             listeners: addresses.listeners,
             controller_listeners: closed.map(ToString::to_string).collect(),
             quorum,
+            authorizer: AuthorizerSettings::of(values)?,
             zookeeper,
             advertised_listeners: addresses.advertised,
             metrics_listener: metrics_listener(values)?,

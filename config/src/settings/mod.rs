@@ -2,6 +2,7 @@
 //!
 //! A [`Settings`] is immutable: a dynamic update builds a new one, which replaces it as a whole.
 
+mod authorizer;
 mod derive;
 mod listeners;
 mod quorum;
@@ -11,6 +12,8 @@ mod zookeeper;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+pub use authorizer::AuthorizerSettings;
+pub(crate) use authorizer::unapplied_authorizer;
 use derive::Derived;
 pub(crate) use listeners::derive_listeners;
 pub use quorum::{QuorumSettings, Voter};
@@ -73,6 +76,8 @@ settings! {
         compression_zstd_level: i32 = "compression.zstd.level",
         connections_max_idle_ms: i64 = "connections.max.idle.ms",
         controlled_shutdown_enable: bool = "controlled.shutdown.enable",
+        controller_quota_window_num: i32 = "controller.quota.window.num",
+        controller_quota_window_size_seconds: i32 = "controller.quota.window.size.seconds",
         default_replication_factor: i32 = "default.replication.factor",
         delete_topic_enable: bool = "delete.topic.enable",
         fetch_max_bytes: i32 = "fetch.max.bytes",
@@ -146,6 +151,8 @@ settings! {
         producer_id_expiration_ms: i32 = "producer.id.expiration.ms",
         queued_max_request_bytes: i64 = "queued.max.request.bytes",
         queued_max_requests: i32 = "queued.max.requests",
+        quota_window_num: i32 = "quota.window.num",
+        quota_window_size_seconds: i32 = "quota.window.size.seconds",
         replica_fetch_max_bytes: i32 = "replica.fetch.max.bytes",
         replica_fetch_response_max_bytes: i32 = "replica.fetch.response.max.bytes",
         replica_fetch_wait_max_ms: i32 = "replica.fetch.wait.max.ms",
@@ -189,6 +196,8 @@ settings! {
         controller_listeners: Vec<String>,
         /// The controller quorum settings; `None` for a standalone node.
         quorum: Option<QuorumSettings>,
+        /// The authorizer, if `authorizer.class.name` is set.
+        authorizer: Option<AuthorizerSettings>,
         /// The ZooKeeper ensemble, if `zookeeper.connect` is set.
         zookeeper: Option<ZooKeeperSettings>,
         /// The addresses advertised to clients, one per listener, with the hosts as configured. An
@@ -376,7 +385,8 @@ pub(crate) fn invalid_values(values: &Values) -> impl Iterator<Item = SettingErr
             let reason = "placeholders are resolved only in the settings that a node starts with";
             SettingError::conflict(key, text, reason)
         });
-    unresolved.chain(malformed).chain(unsupported_security(values))
+    let authorizers = authorizer::unsupported_authorizers(values);
+    unresolved.chain(malformed).chain(authorizers).chain(unsupported_security(values))
 }
 
 /// Looks up a key that may have a listener prefix. Returns the listener name, if any, and the

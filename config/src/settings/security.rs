@@ -28,7 +28,7 @@ const LISTENER_KEYS: [&str; 5] = [
     "control.plane.listener.name",
 ];
 
-/// A key that turns on a security feature that Ottla lacks, such as an authorizer.
+/// A key that turns on a security feature that Ottla lacks, such as a topic policy.
 struct Protection {
     key: &'static str,
     /// The values that leave the security feature off. An empty value always does.
@@ -37,17 +37,12 @@ struct Protection {
     expected: &'static str,
 }
 
-const PROTECTIONS: [Protection; 5] = [
+const PROTECTIONS: [Protection; 4] = [
     Protection {
         key: "alter.config.policy.class.name",
         off: &[],
         expected: "no value: Ottla runs no Java classes, so every configuration change would be \
                    allowed",
-    },
-    Protection {
-        key: "authorizer.class.name",
-        off: &[],
-        expected: "no value: Ottla has no authorizer yet, so every client would have full access",
     },
     Protection {
         key: "create.topic.policy.class.name",

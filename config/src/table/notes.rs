@@ -15,7 +15,6 @@ pub(super) const ONE_VOTER: &str =
 pub(super) const NO_REPORTERS: &str = "no effect yet; metrics reporters are not supported.";
 pub(super) const OWN_SNAPSHOTS: &str =
     "no effect; Ottla snapshots the metadata log on its own schedule.";
-pub(super) const NO_QUOTAS: &str = "no effect yet; client quotas are not supported.";
 pub(crate) const NO_JAVA: &str = "no effect; Ottla runs no Java classes.";
 pub(super) const ONE_THREAD_A_CORE: &str =
     "no effect; Ottla runs one thread per core, see ottla.cores.";

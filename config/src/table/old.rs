@@ -199,18 +199,6 @@ pub(super) static KEYS: &[Definition] = &[
         "Whether unstable metadata versions could be used.",
         "no effect; Ottla has no unstable metadata versions.",
     ),
-    old(
-        "super.users",
-        Kind::String,
-        "Principals that an authorizer grants full access.",
-        "no effect yet; there is no authorizer, so every client has full access.",
-    ),
-    old(
-        "allow.everyone.if.no.acl.found",
-        Kind::Boolean,
-        "Whether an authorizer allows access where no ACL applies.",
-        "no effect yet; there is no authorizer, so every client has full access.",
-    ),
 ];
 
 macro_rules! zookeeper_keys {

@@ -114,4 +114,11 @@ pub(super) static KEYS: &[Definition] = &[
     )
     .default("refuse")
     .rule(Rule::OneOf(&["refuse", "take-in", "set-aside"])),
+    key(
+        "ottla.zookeeper.allow.unauthorized.writes",
+        Kind::Boolean,
+        "Whether zookeeper.connect may be set together with an authorizer. Changes that tools \
+         write to ZooKeeper are then applied without any check of the ACLs.",
+    )
+    .default("false"),
 ];

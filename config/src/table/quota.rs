@@ -1,6 +1,6 @@
 //! Keys about quotas and metrics.
 
-use super::notes::{NO_JAVA, NO_QUOTAS, NO_REPORTERS, NO_SAMPLES};
+use super::notes::{NO_JAVA, NO_REPORTERS, NO_SAMPLES};
 use crate::definition::{Definition, Kind, MayBeEmpty, Rule, key};
 
 pub(super) static KEYS: &[&[Definition]] = &[
@@ -30,12 +30,11 @@ pub(super) static KEYS: &[&[Definition]] = &[
         .at_least(1)
         .low(),
     ),
-    noted!(
-        NO_QUOTAS,
+    &[
         key(
             "controller.quota.window.num",
             Kind::Int,
-            "Sample count for the controller mutation quota.",
+            "How many windows' worth of its controller mutation quota a client may use at once.",
         )
         .default("11")
         .at_least(1)
@@ -43,20 +42,30 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "controller.quota.window.size.seconds",
             Kind::Int,
-            "Sample length for the controller mutation quota."
+            "The length of a window of the controller mutation quota.",
         )
         .default("1")
         .at_least(1)
         .low(),
-        key("quota.window.num", Kind::Int, "Sample count for client quotas.")
-            .default("11")
-            .at_least(1)
-            .low(),
-        key("quota.window.size.seconds", Kind::Int, "Sample length for client quotas.")
-            .default("1")
-            .at_least(1)
-            .low(),
-    ),
+        key(
+            "quota.window.num",
+            Kind::Int,
+            "A fetch response is limited to this many windows' worth of the client's quota, \
+             less one.",
+        )
+        .default("11")
+        .at_least(1)
+        .low(),
+        key(
+            "quota.window.size.seconds",
+            Kind::Int,
+            "The length of a window of the byte rate and request quotas. A client that was idle \
+             may use one window's worth at once.",
+        )
+        .default("1")
+        .at_least(1)
+        .low(),
+    ],
     noted!(
         NO_REPORTERS,
         key(

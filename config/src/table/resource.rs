@@ -1,33 +1,29 @@
 //! Keys of groups, clients, addresses, metrics subscriptions, and replication quotas.
 
-use super::notes::{CLASSIC_GROUPS, NO_QUOTAS, NO_REPORTERS, NO_SHARE_GROUPS};
+use super::notes::{CLASSIC_GROUPS, NO_REPORTERS, NO_SHARE_GROUPS};
 use crate::definition::{Definition, Kind, MayBeEmpty, Rule, Scope, key, same};
 
 pub(super) static KEYS: &[Definition] = &[
     key("consumer_byte_rate", Kind::Long, "The client's fetch quota, in bytes per second.")
         .default("9223372036854775807")
-        .scope(Scope::Client)
-        .noted(NO_QUOTAS),
+        .scope(Scope::Client),
     key(
         "controller_mutation_rate",
         Kind::Double,
         "How many partitions per second the client may create or delete.",
     )
     .default("2.147483647E9")
-    .scope(Scope::Client)
-    .noted(NO_QUOTAS),
+    .scope(Scope::Client),
     key("producer_byte_rate", Kind::Long, "The client's produce quota, in bytes per second.")
         .default("9223372036854775807")
-        .scope(Scope::Client)
-        .noted(NO_QUOTAS),
+        .scope(Scope::Client),
     key(
         "request_percentage",
         Kind::Double,
         "The percentage of a thread's time that the client's requests may use.",
     )
     .default("2.147483647E9")
-    .scope(Scope::Client)
-    .noted(NO_QUOTAS),
+    .scope(Scope::Client),
     key(
         "connection_creation_rate",
         Kind::Int,
@@ -36,7 +32,7 @@ pub(super) static KEYS: &[Definition] = &[
     .default("2147483647")
     .at_least(0)
     .scope(Scope::Ip)
-    .noted(NO_QUOTAS),
+    .noted("no effect yet; connection rates are not limited."),
     key(
         "follower.replication.throttled.rate",
         Kind::Long,

@@ -5,10 +5,25 @@ use crate::definition::{Definition, Kind, Rule, key};
 
 pub(super) static KEYS: &[&[Definition]] = &[
     &[
-        key("authorizer.class.name", Kind::String, "The Java class that authorizes requests.")
-            .default("")
-            .low()
-            .noted("no effect yet; there is no authorizer, and naming one stops the start."),
+        key(
+            "authorizer.class.name",
+            Kind::String,
+            "Set to org.apache.kafka.metadata.authorizer.StandardAuthorizer to check every \
+             request against the ACLs. If not set: every client has full access.",
+        )
+        .default("")
+        .low(),
+        key(
+            "allow.everyone.if.no.acl.found",
+            Kind::Boolean,
+            "Whether the authorizer allows all access to a resource that no ACL matches.",
+        )
+        .default("false"),
+        key(
+            "super.users",
+            Kind::String,
+            "The principals that the authorizer allows everything, separated by semicolons.",
+        ),
         key(
             "security.inter.broker.protocol",
             Kind::String,

@@ -23,7 +23,7 @@ key(
 key("early.start.listeners", Kind::List, "Listeners opened before the authorizer is ready.")
         .rule(Rule::Members(&[], MayBeEmpty::Yes))
         .high()
-        .noted("no effect; there is no authorizer to wait for."),
+        .noted("no effect; only the controller listener is served before the ACLs are loaded."),
 key(
         "inter.broker.listener.name",
         Kind::String,

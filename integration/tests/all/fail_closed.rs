@@ -89,10 +89,13 @@ fn start_config_and_doctor_name_the_unsupported_security_setting() {
 fn a_running_broker_rejects_an_unsupported_security_setting() {
     let (home, broker) = (Home::new(), OttlaProcess::with_defaults());
     let configs = format!("configs --bootstrap-server {} --broker 1", broker.bootstrap());
-    for key in ["principal.builder.class", "authorizer.class.name"] {
+    for (key, why) in [
+        ("principal.builder.class", "so every client would"),
+        ("authorizer.class.name", "requires a restart"),
+    ] {
         let line = format!("{configs} --alter --add-config {key}=com.example.A");
         home.fails(&line, &[], key);
-        home.fails(&line, &[], "so every client would");
+        home.fails(&line, &[], why);
     }
     assert!(!home.succeeds(&format!("{configs} --describe")).contains("com.example.A"));
 }
