@@ -22,7 +22,7 @@ const fn api(key: ApiKey, name: &'static str, min: i16, max: i16) -> Api {
 }
 
 /// Every API of the broker, by key.
-pub const TABLE: [Api; 46] = [
+pub const TABLE: [Api; 51] = [
     api(ApiKey::Produce, "Produce", 3, 13),
     api(ApiKey::Fetch, "Fetch", 4, 18),
     api(ApiKey::ListOffsets, "ListOffsets", 1, 10),
@@ -47,6 +47,9 @@ pub const TABLE: [Api; 46] = [
     api(ApiKey::EndTxn, "EndTxn", 0, 5),
     api(ApiKey::WriteTxnMarkers, "WriteTxnMarkers", 1, 1),
     api(ApiKey::TxnOffsetCommit, "TxnOffsetCommit", 0, 5),
+    api(ApiKey::DescribeAcls, "DescribeAcls", 1, 3),
+    api(ApiKey::CreateAcls, "CreateAcls", 1, 3),
+    api(ApiKey::DeleteAcls, "DeleteAcls", 1, 3),
     api(ApiKey::DescribeConfigs, "DescribeConfigs", 1, 4),
     api(ApiKey::AlterConfigs, "AlterConfigs", 0, 2),
     api(ApiKey::AlterReplicaLogDirs, "AlterReplicaLogDirs", 1, 2),
@@ -58,6 +61,8 @@ pub const TABLE: [Api; 46] = [
     api(ApiKey::AlterPartitionReassignments, "AlterPartitionReassignments", 0, 1),
     api(ApiKey::ListPartitionReassignments, "ListPartitionReassignments", 0, 0),
     api(ApiKey::OffsetDelete, "OffsetDelete", 0, 0),
+    api(ApiKey::DescribeClientQuotas, "DescribeClientQuotas", 0, 1),
+    api(ApiKey::AlterClientQuotas, "AlterClientQuotas", 0, 1),
     api(ApiKey::DescribeQuorum, "DescribeQuorum", 0, 2),
     api(ApiKey::UpdateFeatures, "UpdateFeatures", 0, 2),
     api(ApiKey::DescribeCluster, "DescribeCluster", 0, 2),

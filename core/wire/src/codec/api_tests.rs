@@ -5,7 +5,7 @@ use kafka_protocol::messages::ApiKey;
 use super::{Api, TABLE};
 
 /// Kafka 4.3's ApiVersions response: key, min version, max version.
-const KAFKA_4_3: [(i16, i16, i16); 46] = [
+const KAFKA_4_3: [(i16, i16, i16); 51] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 11),
@@ -30,6 +30,9 @@ const KAFKA_4_3: [(i16, i16, i16); 46] = [
     (26, 0, 5),
     (27, 1, 2),
     (28, 0, 5),
+    (29, 1, 3),
+    (30, 1, 3),
+    (31, 1, 3),
     (32, 1, 4),
     (33, 0, 2),
     (34, 1, 2),
@@ -41,6 +44,8 @@ const KAFKA_4_3: [(i16, i16, i16); 46] = [
     (45, 0, 1),
     (46, 0, 0),
     (47, 0, 0),
+    (48, 0, 1),
+    (49, 0, 1),
     (55, 0, 2),
     (57, 0, 2),
     (60, 0, 2),

@@ -28,6 +28,9 @@ pub(super) fn of(key: ApiKey) -> Option<&'static Layout> {
         ApiKey::DeleteTopics => &DELETE_TOPICS,
         ApiKey::OffsetForLeaderEpoch => &OFFSET_FOR_LEADER_EPOCH,
         ApiKey::WriteTxnMarkers => &WRITE_TXN_MARKERS,
+        ApiKey::DescribeAcls => &DESCRIBE_ACLS,
+        ApiKey::CreateAcls => &CREATE_ACLS,
+        ApiKey::DeleteAcls => &DELETE_ACLS,
         ApiKey::DescribeConfigs => &DESCRIBE_CONFIGS,
         ApiKey::AlterReplicaLogDirs => &ALTER_REPLICA_LOG_DIRS,
         ApiKey::DescribeLogDirs => &DESCRIBE_LOG_DIRS,
@@ -143,6 +146,39 @@ static WRITE_TXN_MARKERS: Layout = Layout {
     request: &[Structs(&[INT64, INT16, INT8, PARTITIONS, INT32])],
     response: Some(&[Structs(&[INT64, PARTITION_ERRORS])]),
 };
+
+/// Version 1 of the ACL requests added the pattern type; before, all patterns were literal.
+const PATTERN_TYPE: Field = Since(1, &INT8, &[3]);
+const ACL: &[Field] = &[INT8, Text, PATTERN_TYPE, Text, Text, INT8, INT8];
+
+static DESCRIBE_ACLS: Layout = Layout {
+    base: 1,
+    is_base_flexible: false,
+    request: ACL,
+    response: Some(&[
+        INT32,
+        INT16,
+        Text,
+        Structs(&[INT8, Text, PATTERN_TYPE, Structs(&[Text, Text, INT8, INT8])]),
+    ]),
+};
+
+static CREATE_ACLS: Layout = Layout {
+    base: 1,
+    is_base_flexible: false,
+    request: &[Structs(ACL)],
+    response: Some(&[INT32, Structs(&[INT16, Text])]),
+};
+
+static DELETE_ACLS: Layout = Layout {
+    base: 1,
+    is_base_flexible: false,
+    request: &[Structs(ACL)],
+    response: Some(&[INT32, Structs(&[INT16, Text, DELETED_ACLS])]),
+};
+
+const DELETED_ACLS: Field =
+    Structs(&[INT16, Text, INT8, Text, PATTERN_TYPE, Text, Text, INT8, INT8]);
 
 /// Version 1 added the source and the synonyms of each setting.
 static DESCRIBE_CONFIGS: Layout = Layout {
