@@ -30,8 +30,10 @@ impl MetadataLevel {
     /// Adds transactions and log compaction. They need no new metadata record, but every replica
     /// must understand transaction markers and compacted logs.
     pub const TRANSACTIONS: Self = Self(3);
+    /// Adds the records for ACLs, SCRAM credentials and client quotas.
+    pub const SECURITY: Self = Self(4);
     /// The highest level that this build reads and writes.
-    pub const LATEST: Self = Self::TRANSACTIONS;
+    pub const LATEST: Self = Self::SECURITY;
 
     /// The record that finalizes this level.
     pub(super) fn record(self) -> MetadataRecord {

@@ -125,7 +125,7 @@ fn a_cluster_is_upgraded_node_by_node_under_load() {
     make_changes(&mut cluster, 1, "one-new", [2, 3]);
     make_changes(&mut cluster, 3, "two-old", [3, 1]);
     let status = wait_for_status(&bootstrap, |it| it["status"] == "healthy");
-    assert_eq!(of_nodes(&status, "supportedLevel"), json!([3, 1, 1]));
+    assert_eq!(of_nodes(&status, "supportedLevel"), json!([4, 1, 1]));
     let refused = command_output("features upgrade --feature ottla.metadata.level=2", &first);
     assert!(refused.contains("not supported by node 2, 3"), "{refused}");
 
@@ -151,7 +151,7 @@ fn a_cluster_is_upgraded_node_by_node_under_load() {
     assert_eq!(metadata_level(&first), "1");
 
     replace_binary(&mut cluster, 3, None);
-    wait_for_status(&bootstrap, |it| it["status"] == "healthy" && it["metadataLevel"] == 3);
+    wait_for_status(&bootstrap, |it| it["status"] == "healthy" && it["metadataLevel"] == 4);
     let count = load.finish();
     assert_has(&cluster, LOADED, 0..count);
     assert_has(&cluster, MOVED, 0..LINES);
@@ -162,7 +162,7 @@ fn a_cluster_is_upgraded_node_by_node_under_load() {
         assert!(settings.contains("retention.ms=123456789"), "{settings}");
     }
 
-    // At level 3 the previous release refuses to start, and leaves the data usable.
+    // At level 4 the previous release refuses to start, and leaves the data usable.
     cluster.node(3).stop();
     let data = cluster.node(3).data_dir();
     let old = cluster.node(3).options().clone().data_dir(data).binary(previous_release());

@@ -412,7 +412,11 @@ impl Drop for Connection {
             Some(reason) if reason.is_routine() => {
                 tracing::debug!(%peer, listener, %reason, "connection closed");
             }
-            Some(reason) => tracing::warn!(%peer, listener, %reason, "connection closed"),
+            Some(reason) => {
+                let principal = Some(self.info.principal()).filter(|it| !it.is_anonymous());
+                let principal = principal.map(tracing::field::display);
+                tracing::warn!(%peer, listener, principal, %reason, "connection closed");
+            }
             None => tracing::debug!(%peer, listener, "connection dropped"),
         }
         if let Some(host) = self.host.upgrade() {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use ottla_runtime::{MemoryBudget, serial};
+use ottla_wire::base::Principal;
 
 use super::Listener;
 use crate::changes::ManualCommitLimiter;
@@ -40,6 +41,8 @@ pub(crate) struct ConnectionInfo {
     pub listener: Arc<Listener>,
     /// The client library, once the client has reported it in ApiVersions.
     pub software: OnceLock<ClientSoftware>,
+    /// Who the peer has authenticated as.
+    principal: OnceLock<Principal>,
     /// The memory budget that replaces the clients' budget on this connection, if any.
     budget: OnceLock<Arc<MemoryBudget>>,
     /// Whether the next request must wait for the response to the one just started.
@@ -68,10 +71,25 @@ impl ConnectionInfo {
             warned: AtomicBool::new(false),
             listener,
             software: OnceLock::new(),
+            principal: OnceLock::new(),
             budget: OnceLock::new(),
             holds: AtomicBool::new(false),
             set_by_hand: ManualCommitLimiter::default(),
         }
+    }
+
+    /// Who the peer is: anonymous until it has authenticated.
+    pub(crate) fn principal(&self) -> &Principal {
+        static ANONYMOUS: Principal = Principal::ANONYMOUS;
+        self.principal.get().unwrap_or(&ANONYMOUS)
+    }
+
+    /// Records who the peer has authenticated as. Returns false, and changes nothing, if it has
+    /// authenticated as somebody else before.
+    #[must_use]
+    #[allow(dead_code, reason = "called once a listener authenticates")]
+    pub(crate) fn authenticate(&self, principal: &Principal) -> bool {
+        self.principal.get_or_init(|| principal.clone()) == principal
     }
 
     /// Counts this connection's later requests against `budget`.

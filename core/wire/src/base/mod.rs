@@ -6,6 +6,7 @@ pub mod fields;
 mod hash;
 mod ids;
 mod planted;
+mod principal;
 mod retriable;
 mod thread;
 mod tick;
@@ -20,6 +21,7 @@ pub use ids::{
 pub use planted::Bug;
 #[cfg(debug_assertions)]
 pub use planted::plant;
+pub use principal::Principal;
 pub use retriable::Retriable;
 pub use thread::{allow_blocking, may_block, without_blocking};
 pub use tick::Tick;
