@@ -76,11 +76,11 @@ pub enum SettingError {
 
 impl SettingError {
     pub(crate) fn invalid(key: &str, value: &str, allowed: impl Into<String>) -> Self {
-        Self::Invalid { key: key.into(), value: value.into(), allowed: allowed.into() }
+        Self::Invalid { key: key.into(), value: shown(key, value.into()), allowed: allowed.into() }
     }
 
     pub(crate) fn conflict(key: &str, value: impl Into<String>, reason: impl Into<String>) -> Self {
-        Self::Conflict { key: key.into(), value: value.into(), reason: reason.into() }
+        Self::Conflict { key: key.into(), value: shown(key, value.into()), reason: reason.into() }
     }
 
     /// The property name at fault, where there is one.
@@ -96,6 +96,12 @@ impl SettingError {
             Self::Override { .. } | Self::File { .. } | Self::Syntax { .. } => None,
         }
     }
+}
+
+/// The value of `key` as an error may quote it.
+pub(crate) fn shown(key: &str, value: String) -> String {
+    let is_secret = crate::definition_of(key).is_some_and(|(_, definition)| definition.sensitive());
+    if is_secret { "[hidden]".to_owned() } else { value }
 }
 
 impl fmt::Display for SettingError {

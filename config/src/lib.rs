@@ -26,7 +26,7 @@ pub use definition::{
 pub use error::SettingError;
 pub use files::{line_of, read_properties, read_text};
 pub use listener::{Listener, ProtocolMap, SecurityProtocol};
-pub use load::{Beside, LoadError, Loaded, Notice, Sources, closest};
+pub use load::{Beside, LoadError, Loaded, Notice, Sources, closest, jaas_file};
 pub use log_level::{log_filter, log_level};
 pub use settings::{
     AuthorizerSettings, QuorumSettings, Settings, Voter, ZooKeeperSettings, definition_of,

@@ -59,6 +59,27 @@ fn the_environment_is_read_as_kafkas_image_reads_it() {
 }
 
 #[test]
+fn kafka_opts_names_the_jaas_file() {
+    for options in [
+        "-Djava.security.auth.login.config=/etc/jaas.conf",
+        "-Xmx1g -Djava.security.auth.login.config==file:/etc/jaas.conf -Dx=y",
+        "-Djava.security.auth.login.config=/a -Djava.security.auth.login.config='/etc/jaas.conf'",
+    ] {
+        let loaded = load("", &[("KAFKA_OPTS", options)], &[]).expect("valid");
+        assert_eq!(loaded.settings.get("ottla.jaas.file"), Some("/etc/jaas.conf"), "{options}");
+    }
+}
+
+#[test]
+fn neither_errors_nor_debug_output_show_a_password() {
+    let key = "listener.name.a.plain.sasl.jaas.config";
+    let settings = Settings::with([(key, "s3cret"), ("plugin.token", "s3cret")]).expect("valid");
+    assert!(!format!("{settings:?}").contains("s3cret"));
+    let error = Settings::with([(key, "s3cret${file:x}")]).expect_err("a placeholder");
+    assert!(!format!("{error} {error:?}").contains("s3cret"), "{error}");
+}
+
+#[test]
 fn underscores_become_dots_underscores_and_hyphens() {
     let pairs = [("KAFKA_A_B__C___D".to_owned(), "1".to_owned())];
     assert_eq!(environment::read(&pairs).settings, [("a.b_c-d".to_owned(), "1".to_owned())]);

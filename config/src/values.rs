@@ -1,6 +1,7 @@
 //! The configured values of each layer, and the effective value of each key.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use crate::definition::Definition;
 use crate::error::SettingError;
@@ -60,7 +61,7 @@ pub struct Given {
 }
 
 /// All configured values, static and dynamic.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Values {
     /// The static settings (those read at startup), including the keys derived from them.
     start: Source,
@@ -77,6 +78,16 @@ pub struct Values {
     broker: BTreeMap<String, String>,
     /// The effective values: all layers merged over the defaults.
     effective: Source,
+}
+
+/// Hides passwords, and the values of unknown keys, which may be passwords too.
+impl fmt::Debug for Values {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let is_public =
+            |key: &str| crate::definition_of(key).is_some_and(|(_, it)| !it.sensitive());
+        let shown = |(key, text)| (key, if is_public(key) { text } else { "[hidden]" });
+        f.debug_map().entries(self.every().map(shown)).finish()
+    }
 }
 
 impl Default for Values {
@@ -167,7 +178,7 @@ impl Values {
         if let Invalid { key, value, .. } | Conflict { key, value, .. } = &mut error
             && let Some(written) = self.resolved.get(key.as_str())
         {
-            value.clone_from(written);
+            *value = crate::error::shown(key, written.clone());
         }
         error
     }

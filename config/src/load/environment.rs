@@ -1,5 +1,6 @@
 //! Settings from the environment: `KAFKA_*` variables, mapped to keys as Kafka's container image
-//! does, `CLUSTER_ID`, and `OTTLA_*` variables, which take precedence over both.
+//! does, `CLUSTER_ID`, the JAAS file in `KAFKA_OPTS`, and `OTTLA_*` variables, which take
+//! precedence over all of these.
 //!
 //! Other software sets variables with these names too: Kubernetes and Docker do for a service
 //! called `kafka`, and sidecar programs for their client settings. A variable that is not clearly
@@ -74,6 +75,8 @@ pub(super) fn read(variables: &[(String, String)]) -> Environment {
     for (name, value) in &sorted {
         if name == "CLUSTER_ID" || name == "KAFKA_CLUSTER_ID" {
             environment.take(name, "ottla.cluster.id".to_owned(), value);
+        } else if let Some(path) = jaas_file(value).filter(|_| name == "KAFKA_OPTS") {
+            environment.take(name, "ottla.jaas.file".to_owned(), path);
         }
     }
     for (name, value) in &sorted {
@@ -112,6 +115,20 @@ impl Environment {
             self.settings.push((key, value.to_owned()));
         }
     }
+}
+
+/// The JAAS file that these options of the JVM name. As in Java, the last one counts, and it may be
+/// a `file:` URL or follow a second `=`.
+#[doc(hidden)]
+#[must_use]
+pub fn jaas_file(options: &str) -> Option<&str> {
+    const QUOTES: [char; 2] = ['"', '\''];
+    let path = options.split_whitespace().rev().find_map(|option| {
+        option.trim_start_matches(QUOTES).strip_prefix("-Djava.security.auth.login.config=")
+    })?;
+    let path = path.trim_start_matches('=').trim_matches(QUOTES);
+    let path = path.strip_prefix("file://").or_else(|| path.strip_prefix("file:")).unwrap_or(path);
+    Some(path).filter(|path| !path.is_empty())
 }
 
 /// Whether Kubernetes sets this variable to describe a service (`KAFKA_SERVICE_HOST`,

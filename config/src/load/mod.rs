@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+pub use environment::jaas_file;
 pub use notice::{Notice, closest};
 
 use self::environment::Variable;

@@ -63,7 +63,9 @@ impl Definition {
     /// Whether a dynamic update of this broker key takes effect in a running broker.
     #[must_use]
     pub fn applies_while_running(&self) -> bool {
-        !self.read_only() && !READ_AT_STARTUP.contains(&self.name)
+        !self.read_only()
+            && !READ_AT_STARTUP.contains(&self.name)
+            && !self.name.starts_with("sasl.")
     }
 }
 

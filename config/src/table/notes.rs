@@ -3,7 +3,12 @@
 
 pub(super) const NO_SHARE_GROUPS: &str =
     "no effect yet; share groups and streams groups are not supported.";
-pub(super) const NO_SASL: &str = "no effect yet; SASL listeners are not supported.";
+pub(super) const NO_KERBEROS: &str = "no effect yet; Kerberos (GSSAPI) is not supported.";
+pub(super) const NO_ASSERTIONS: &str =
+    "no effect yet; tokens are requested with a client secret, not with an assertion.";
+pub(super) const NO_SCOPES: &str = "no effect; rights come from ACLs, not from a token's scope.";
+pub(super) const OWN_TOKEN_TIMING: &str =
+    "no effect; a token is requested when a login needs one, within the connection's timeout.";
 pub(super) const NO_TIERED_STORAGE: &str =
     "no effect yet; tiered storage is not supported, segments stay in log.dirs.";
 pub(super) const ONE_BROKER: &str = "no effect yet; Ottla's brokers do not use it in a cluster.";
@@ -21,8 +26,7 @@ pub(super) const ONE_THREAD_A_CORE: &str =
 pub(super) const TWO_MOVES: &str = "no effect; two replicas are copied at a time.";
 pub(super) const NO_SAMPLES: &str =
     "no effect; the limit is enforced continuously, without sampling.";
-pub(super) const NO_TOKENS: &str =
-    "no effect yet; delegation tokens need SASL, which is not supported.";
+pub(super) const NO_TOKENS: &str = "no effect yet; delegation tokens are not supported.";
 pub(super) const NOTHING_TO_SWEEP: &str = "no effect; completed requests leave nothing to purge.";
 pub(super) const FINISHED: &str = "no effect; only stable versions are offered.";
 pub(super) const GROWING_FILES: &str = "no effect yet; segment files grow as they are written.";

@@ -35,6 +35,13 @@ pub(super) static KEYS: &[Definition] = &[
     .default("8388608")
     .at_least(0),
     key(
+        "ottla.jaas.file",
+        Kind::String,
+        "The JAAS file for SASL listeners that have no sasl.jaas.config. The option \
+         -Djava.security.auth.login.config in KAFKA_OPTS also sets it.",
+    )
+    .rule(Rule::NonEmptyText),
+    key(
         "ottla.log.dir",
         Kind::String,
         "Directory where the broker also writes its own log, one file per day. If not set: no \
@@ -97,6 +104,13 @@ pub(super) static KEYS: &[Definition] = &[
     )
     .default("268435456")
     .at_least(1_048_576),
+    key(
+        "ottla.scram.bootstrap.file",
+        Kind::String,
+        "A file with hashed SCRAM credentials, which are created at startup if the cluster has \
+         never had any. If not set: the file that ottla storage format --add-scram writes.",
+    )
+    .rule(Rule::NonEmptyText),
     key(
         "ottla.transactional.id.memory.bytes",
         Kind::Long,

@@ -1,6 +1,6 @@
 //! Keys about authentication and authorization.
 
-use super::notes::{NO_JAVA, NO_SASL, NO_TOKENS};
+use super::notes::{NO_JAVA, NO_TOKENS};
 use crate::definition::{Definition, Kind, Rule, key};
 
 pub(super) static KEYS: &[&[Definition]] = &[
@@ -33,8 +33,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         .default("PLAINTEXT")
         .rule(Rule::OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])),
     ],
-    noted!(
-        NO_SASL,
+    &[
         key(
             "connection.failed.authentication.delay.ms",
             Kind::Int,
@@ -49,7 +48,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
             "How long a SASL session lasts before it must re-authenticate.",
         )
         .default("0"),
-    ),
+    ],
     noted!(
         NO_TOKENS,
         key(
