@@ -22,7 +22,7 @@ const fn api(key: ApiKey, name: &'static str, min: i16, max: i16) -> Api {
 }
 
 /// Every API of the broker, by key.
-pub const TABLE: [Api; 51] = [
+pub const TABLE: [Api; 55] = [
     api(ApiKey::Produce, "Produce", 3, 13),
     api(ApiKey::Fetch, "Fetch", 4, 18),
     api(ApiKey::ListOffsets, "ListOffsets", 1, 10),
@@ -36,6 +36,7 @@ pub const TABLE: [Api; 51] = [
     api(ApiKey::SyncGroup, "SyncGroup", 0, 5),
     api(ApiKey::DescribeGroups, "DescribeGroups", 0, 6),
     api(ApiKey::ListGroups, "ListGroups", 0, 5),
+    api(ApiKey::SaslHandshake, "SaslHandshake", 0, 1),
     api(ApiKey::ApiVersions, "ApiVersions", 0, 4),
     api(ApiKey::CreateTopics, "CreateTopics", 2, 7),
     api(ApiKey::DeleteTopics, "DeleteTopics", 1, 6),
@@ -54,6 +55,7 @@ pub const TABLE: [Api; 51] = [
     api(ApiKey::AlterConfigs, "AlterConfigs", 0, 2),
     api(ApiKey::AlterReplicaLogDirs, "AlterReplicaLogDirs", 1, 2),
     api(ApiKey::DescribeLogDirs, "DescribeLogDirs", 1, 4),
+    api(ApiKey::SaslAuthenticate, "SaslAuthenticate", 0, 2),
     api(ApiKey::CreatePartitions, "CreatePartitions", 0, 3),
     api(ApiKey::DeleteGroups, "DeleteGroups", 0, 2),
     api(ApiKey::ElectLeaders, "ElectLeaders", 0, 2),
@@ -63,6 +65,8 @@ pub const TABLE: [Api; 51] = [
     api(ApiKey::OffsetDelete, "OffsetDelete", 0, 0),
     api(ApiKey::DescribeClientQuotas, "DescribeClientQuotas", 0, 1),
     api(ApiKey::AlterClientQuotas, "AlterClientQuotas", 0, 1),
+    api(ApiKey::DescribeUserScramCredentials, "DescribeUserScramCredentials", 0, 0),
+    api(ApiKey::AlterUserScramCredentials, "AlterUserScramCredentials", 0, 0),
     api(ApiKey::DescribeQuorum, "DescribeQuorum", 0, 2),
     api(ApiKey::UpdateFeatures, "UpdateFeatures", 0, 2),
     api(ApiKey::DescribeCluster, "DescribeCluster", 0, 2),

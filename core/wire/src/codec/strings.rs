@@ -13,7 +13,8 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 use kafka_protocol::messages::{
-    EnvelopeRequest, JoinGroupRequest, ProduceRequest, SyncGroupRequest,
+    AlterUserScramCredentialsRequest, EnvelopeRequest, JoinGroupRequest, ProduceRequest,
+    SaslAuthenticateRequest, SyncGroupRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -23,7 +24,7 @@ use crate::base::HashMap;
 /// The maximum length of a string in a request, a response or the metadata, in bytes.
 pub const LONGEST_TEXT: usize = i16::MAX as usize;
 
-/// Visits the bytes fields of a request. Only these four of the supported requests have any.
+/// Visits the bytes fields of a request. Only these of the supported requests have any.
 fn each_byte_field(message: &mut dyn Any, mut visit: impl FnMut(&mut Bytes)) {
     if let Some(request) = message.downcast_mut::<ProduceRequest>() {
         let partitions = request.topic_data.iter_mut().flat_map(|topic| &mut topic.partition_data);
@@ -36,6 +37,13 @@ fn each_byte_field(message: &mut dyn Any, mut visit: impl FnMut(&mut Bytes)) {
         visit(&mut request.request_data);
         request.request_principal.iter_mut().for_each(&mut visit);
         visit(&mut request.client_host_address);
+    } else if let Some(request) = message.downcast_mut::<SaslAuthenticateRequest>() {
+        visit(&mut request.auth_bytes);
+    } else if let Some(request) = message.downcast_mut::<AlterUserScramCredentialsRequest>() {
+        for upsertion in &mut request.upsertions {
+            visit(&mut upsertion.salt);
+            visit(&mut upsertion.salted_password);
+        }
     }
 }
 
