@@ -117,6 +117,7 @@ impl MetadataImage {
             MetadataRecord::Config(r) => self.set_config(r, delta)?,
             MetadataRecord::PartitionChange(r) => self.change_partition(r, delta)?,
             MetadataRecord::RemoveTopic { topic_id } => self.remove_topic(*topic_id, delta)?,
+            MetadataRecord::Scram(change) => self.apply_scram(change),
             MetadataRecord::FeatureLevel { name, level } => {
                 delta.features_changed = true;
                 let features = Arc::make_mut(&mut self.features);

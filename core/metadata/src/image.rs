@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::record::{BrokerEndpoint, CONTROLLER_ONLY, IsrExit};
 use super::recovery::ReplicaRecovery;
+use super::scram::ScramUser;
 use super::shared_map::SharedMap;
 
 /// The state built from the metadata log up to one offset.
@@ -22,6 +23,7 @@ pub struct MetadataImage {
     pub(super) topic_names: SharedMap<TopicId, TopicName>,
     pub(super) collisions: SharedMap<Arc<str>, Vec<TopicName>>,
     pub(super) partition_count: usize,
+    pub(super) scram_users: Arc<BTreeMap<Arc<str>, Arc<ScramUser>>>,
     pub(super) configs: Arc<BTreeMap<ConfigResource, Arc<BTreeMap<String, String>>>>,
     pub(super) brokers: Arc<BTreeMap<BrokerId, Arc<BrokerImage>>>,
     pub(super) features: Arc<BTreeMap<String, i16>>,

@@ -36,6 +36,7 @@ mod record;
 mod record_codec;
 mod recovery;
 mod rules;
+mod scram;
 mod shared_map;
 mod snapshot;
 mod takeover;
@@ -93,6 +94,7 @@ pub use recovery::{
     AbsentReplica, LogReport, ReplicaRecovery, ReplicaReport, ReportRequest, recover_replicas,
 };
 pub use rules::{ConfigRules, EffectiveConfig, TopicDefaults};
+pub use scram::{ScramChange, ScramUser, StoredCredential, alter_scram, bootstrap_scram};
 pub use takeover::{KafkaCluster, KafkaPartition, KafkaTopic, take_over};
 pub use update_features::{Feature, FeatureUpdate, FeatureUpdates, UpgradeType, update_features};
 pub use view::{ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS, OPERATIONS_OMITTED, PartitionView};

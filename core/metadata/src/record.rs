@@ -7,6 +7,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicName};
 use uuid::Uuid;
 
 use super::recovery::ReplicaRecovery;
+use super::scram::ScramChange;
 
 /// A record of the metadata log. The numbers are Kafka's record types.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,6 +34,8 @@ pub enum MetadataRecord {
         /// The topic's id.
         topic_id: TopicId,
     },
+    /// A user's SCRAM credential was set (11) or removed (22).
+    Scram(ScramChange),
     /// A feature's level for the whole cluster (12).
     FeatureLevel {
         /// The feature name, such as `metadata.version`.

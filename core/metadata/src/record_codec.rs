@@ -18,6 +18,7 @@ use super::record::{
     MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
 };
 use super::recovery::{ReplicaRecovery, ReplicaReport};
+use super::scram::ScramChange;
 
 const FRAME_VERSION: u32 = 1;
 
@@ -95,6 +96,10 @@ fn encode(record: &MetadataRecord, w: &mut Writer) {
             w.uuid(*topic_id);
             w.no_tagged();
         }
+        MetadataRecord::Scram(change) => {
+            head(w, if change.credential.is_some() { 11 } else { 22 }, 0);
+            change.encode(w);
+        }
         MetadataRecord::FeatureLevel { name, level } => {
             // Version 1 has the layout of version 0. It stops the first release, which ignores
             // levels, from misreading the records that follow.
@@ -132,6 +137,7 @@ fn decode(api_key: u32, version: u32, r: &mut Reader<'_>) -> Result<MetadataReco
         3 | 5 => 2,
         17 => 3,
         12 => 1,
+        11 | 22 => 0,
         1 | 2 | 4 | 9 | 14 | 15 | 20 => 0,
         _ => return Err(CodecError::UnknownRecord(api_key)),
     };
@@ -142,6 +148,7 @@ fn decode(api_key: u32, version: u32, r: &mut Reader<'_>) -> Result<MetadataReco
         0 => decode_register_broker(version, r)?,
         3 => decode_partition(version, r)?,
         5 => decode_partition_change(r)?,
+        11 | 22 => MetadataRecord::Scram(ScramChange::decode(r, api_key == 11)?),
         14 => decode_client_quota(r)?,
         15 => decode_producer_ids(r)?,
         17 => decode_registration_change(r)?,

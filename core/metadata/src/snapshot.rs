@@ -20,6 +20,7 @@ impl MetadataImage {
         out.extend(
             self.brokers().map(|broker| MetadataRecord::RegisterBroker(broker.registration())),
         );
+        out.extend(self.scram_records());
         let mut topics: Vec<_> = self.topics().collect();
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         for topic in topics {

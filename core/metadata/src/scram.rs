@@ -1,0 +1,217 @@
+//! The SCRAM credentials of users (KIP-554): their records, their part of the image, and the
+//! decisions that change them. Passwords are hashed before they get here.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+
+use super::api_error::ApiError;
+use super::codec::{CodecError, Reader, Writer};
+use super::decision::Decision;
+use super::image::MetadataImage;
+use super::level::MetadataLevel;
+use super::record::MetadataRecord;
+
+/// The feature that is set with a cluster's first credential. A bootstrap file is ignored from then
+/// on, so that a restart does not bring a deleted user back.
+const INITIALIZED_FEATURE: &str = "ottla.scram.initialized";
+
+/// A user's credentials, by Kafka's code of the mechanism.
+pub type ScramUser = BTreeMap<i8, StoredCredential>;
+
+/// What is stored of a password.
+#[derive(Clone, PartialEq, Eq)]
+pub struct StoredCredential {
+    /// The salt.
+    pub salt: Vec<u8>,
+    /// The key that verifies a client's proof.
+    pub stored_key: Vec<u8>,
+    /// The key with which a broker proves itself.
+    pub server_key: Vec<u8>,
+    /// The iteration count.
+    pub iterations: i32,
+}
+
+/// Hides the keys, which allow guessing the password offline.
+impl fmt::Debug for StoredCredential {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StoredCredential").finish_non_exhaustive()
+    }
+}
+
+/// A change of one credential.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScramChange {
+    /// The user name.
+    pub user: String,
+    /// Kafka's code of the mechanism: 1 is SCRAM-SHA-256, 2 is SCRAM-SHA-512.
+    pub mechanism: i8,
+    /// The new credential; `None` removes it.
+    pub credential: Option<StoredCredential>,
+}
+
+impl ScramChange {
+    pub(super) fn encode(&self, w: &mut Writer) {
+        w.string(&self.user);
+        w.i8(self.mechanism);
+        if let Some(credential) = &self.credential {
+            w.bytes(&credential.salt);
+            w.bytes(&credential.stored_key);
+            w.bytes(&credential.server_key);
+            w.i32(credential.iterations);
+        }
+        w.no_tagged();
+    }
+
+    pub(super) fn decode(r: &mut Reader<'_>, has_credential: bool) -> Result<Self, CodecError> {
+        let mut change = Self { user: r.string()?, mechanism: r.i8()?, credential: None };
+        if has_credential {
+            let (salt, stored_key, server_key) = (bytes(r)?, bytes(r)?, bytes(r)?);
+            let iterations = r.i32()?;
+            change.credential = Some(StoredCredential { salt, stored_key, server_key, iterations });
+        }
+        r.no_tagged()?;
+        Ok(change)
+    }
+}
+
+fn bytes(r: &mut Reader<'_>) -> Result<Vec<u8>, CodecError> {
+    let length = r.length()?.ok_or(CodecError::UnexpectedNull)?;
+    Ok(r.take(length)?.to_vec())
+}
+
+impl MetadataImage {
+    /// The credentials of `user`, if it has any.
+    #[must_use]
+    pub fn scram_user(&self, user: &str) -> Option<&ScramUser> {
+        self.scram_users.get(user).map(|credentials| &**credentials)
+    }
+
+    /// The users that have a credential, sorted by name.
+    #[must_use]
+    pub fn scram_users(&self) -> impl Iterator<Item = (&str, &ScramUser)> {
+        self.scram_users.iter().map(|(user, credentials)| (&**user, &**credentials))
+    }
+
+    pub(super) fn apply_scram(&mut self, change: &ScramChange) {
+        let users = Arc::make_mut(&mut self.scram_users);
+        let mut user = Arc::unwrap_or_clone(users.remove(change.user.as_str()).unwrap_or_default());
+        match &change.credential {
+            Some(credential) => user.insert(change.mechanism, credential.clone()),
+            None => user.remove(&change.mechanism),
+        };
+        if !user.is_empty() {
+            users.insert(change.user.as_str().into(), Arc::new(user));
+        }
+    }
+
+    pub(super) fn scram_records(&self) -> impl Iterator<Item = MetadataRecord> {
+        self.scram_users().flat_map(|(user, credentials)| {
+            credentials.iter().map(move |(mechanism, credential)| {
+                let (user, credential) = (user.to_owned(), Some(credential.clone()));
+                MetadataRecord::Scram(ScramChange { user, mechanism: *mechanism, credential })
+            })
+        })
+    }
+}
+
+/// Decides valid changes, at most one per credential. The results are in the order of `changes`.
+#[must_use]
+pub fn alter_scram(
+    image: &MetadataImage,
+    changes: &[ScramChange],
+) -> Decision<Vec<Result<(), ApiError>>> {
+    let check = |change: &ScramChange| {
+        if image.metadata_level() < MetadataLevel::SECURITY {
+            let text = format!(
+                "SCRAM users need metadata level {}: upgrade all nodes, and see ottla features",
+                MetadataLevel::SECURITY
+            );
+            return Err(ApiError::new(ResponseError::UnsupportedVersion, text));
+        }
+        let user = image.scram_user(&change.user);
+        if change.credential.is_none() && user.is_none_or(|it| !it.contains_key(&change.mechanism))
+        {
+            let text = "the user has no credential for this mechanism";
+            return Err(ApiError::new(ResponseError::ResourceNotFound, text));
+        }
+        Ok(())
+    };
+    let response: Vec<_> = changes.iter().map(check).collect();
+    let accepted = changes.iter().zip(&response).filter(|(_, result)| result.is_ok());
+    let mut records: Vec<_> = accepted.map(|(it, _)| MetadataRecord::Scram(it.clone())).collect();
+    if !records.is_empty() && !image.features.contains_key(INITIALIZED_FEATURE) {
+        records.push(MetadataRecord::FeatureLevel { name: INITIALIZED_FEATURE.into(), level: 1 });
+    }
+    Decision { records, response }
+}
+
+/// The records that create the first users of a cluster. There are none if the cluster has had
+/// users before, or cannot store them yet.
+#[must_use]
+pub fn bootstrap_scram(image: &MetadataImage, users: &[ScramChange]) -> Vec<MetadataRecord> {
+    if image.features.contains_key(INITIALIZED_FEATURE) {
+        return Vec::new();
+    }
+    alter_scram(image, users).records
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{decode_records, encode_records};
+
+    fn set(user: &str, mechanism: i8) -> ScramChange {
+        let (salt, stored_key, server_key) = (vec![1], vec![2], vec![3]);
+        let credential = Some(StoredCredential { salt, stored_key, server_key, iterations: 4096 });
+        ScramChange { user: user.to_owned(), mechanism, credential }
+    }
+
+    fn remove(user: &str, mechanism: i8) -> ScramChange {
+        ScramChange { credential: None, ..set(user, mechanism) }
+    }
+
+    fn after(image: &MetadataImage, records: &[MetadataRecord]) -> MetadataImage {
+        image.apply(&decode_records(&encode_records(records)).unwrap()).unwrap().0
+    }
+
+    fn upgraded() -> MetadataImage {
+        after(&MetadataImage::default(), &[MetadataLevel::SECURITY.record()])
+    }
+
+    #[test]
+    fn records_have_kafkas_layout() {
+        let bytes = encode_records(&[set("a", 2), remove("a", 2)].map(MetadataRecord::Scram));
+        let expected =
+            b"\x01\x0b\0\x02a\x02\x02\x01\x02\x02\x02\x03\0\0\x10\0\0\x01\x16\0\x02a\x02\0";
+        assert_eq!(bytes, expected);
+    }
+
+    #[test]
+    fn a_removal_leaves_all_other_credentials_also_in_a_snapshot() {
+        let first = bootstrap_scram(&upgraded(), &[set("a", 1), set("a", 2), set("b", 1)]);
+        let image = after(&upgraded(), &first);
+        let decision = alter_scram(&image, &[remove("a", 1), remove("b", 2)]);
+        let codes: Vec<_> =
+            decision.response.into_iter().map(|it| it.map_err(|e| e.code)).collect();
+        assert_eq!(codes, [Ok(()), Err(ResponseError::ResourceNotFound)]);
+        let image = after(&image, &decision.records);
+        let restored = after(&MetadataImage::default(), &image.to_records());
+        assert_eq!(restored, image);
+        let left: Vec<_> = restored.scram_records().collect();
+        assert_eq!(left, [set("a", 2), set("b", 1)].map(MetadataRecord::Scram));
+    }
+
+    #[test]
+    fn the_bootstrap_waits_for_the_level_and_never_restores_a_deleted_user() {
+        let users = [set("a", 1)];
+        assert_eq!(bootstrap_scram(&MetadataImage::default(), &users), []);
+        let image = after(&upgraded(), &bootstrap_scram(&upgraded(), &users));
+        assert!(image.scram_user("a").is_some());
+        let image = after(&image, &alter_scram(&image, &[remove("a", 1)]).records);
+        assert_eq!(image.scram_users().count(), 0);
+        assert_eq!(bootstrap_scram(&after(&upgraded(), &image.to_records()), &users), []);
+    }
+}
