@@ -9,9 +9,10 @@ use crate::packages::cargo;
 use crate::tidy::{fail_on, rust_sources};
 
 /// The workspace's crates in dependency order: each may depend only on those before it.
-const CRATES: [&str; 17] = [
+const CRATES: [&str; 18] = [
     "ottla-config",
     "ottla-wire",
+    "ottla-sasl",
     "ottla-metadata",
     "ottla-cluster",
     "ottla-log",
@@ -33,9 +34,10 @@ const CRATES: [&str; 17] = [
 const PUBLIC: [&str; 2] = ["ottla", "ottla-config"];
 
 /// The crates without a runtime, a socket or a clock.
-const PURE: [&str; 6] = [
+const PURE: [&str; 7] = [
     "ottla-config",
     "ottla-wire",
+    "ottla-sasl",
     "ottla-metadata",
     "ottla-cluster",
     "ottla-log",

@@ -1,0 +1,93 @@
+//! Tests of token validation.
+
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
+use proptest::prelude::*;
+use ring::rand::SystemRandom;
+use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as P256, EcdsaKeyPair, KeyPair};
+use serde_json::{Value, json};
+
+use super::*;
+use crate::testing::{claims, key_set, sign};
+
+fn validate_with(keys: &KeySet, token: &str) -> Result<Claims, TokenError> {
+    let rules = TokenRules {
+        issuer: "idp".into(),
+        audiences: vec!["other".into(), "kafka".into()],
+        subject_claim: "sub".into(),
+        clock_skew_ms: 30_000,
+    };
+    rules.validate(token, keys, 100_000)
+}
+
+fn with(name: &str, value: Value) -> Result<u64, TokenError> {
+    let mut claims = claims();
+    claims[name] = value;
+    let token = sign(&json!({"alg": "EdDSA", "kid": "k"}), &claims);
+    validate_with(&key_set(), &token).map(|claims| claims.lifetime_ms)
+}
+
+#[test]
+fn every_claim_is_checked() {
+    assert_eq!(with("aud", json!(["x", "kafka"])), Ok(100_000));
+    assert_eq!(with("aud", json!("x")), Err(TokenError::Audience));
+    assert_eq!(with("aud", Value::Null), Err(TokenError::Audience));
+    assert_eq!(with("iss", json!("idp2")), Err(TokenError::Issuer));
+    assert_eq!(with("exp", json!(80)), Ok(10_000));
+    assert_eq!(with("exp", json!(70)), Err(TokenError::Expired));
+    assert_eq!(with("exp", json!(-1e300)), Err(TokenError::Expired));
+    assert_eq!(with("exp", Value::Null), Err(TokenError::Missing("exp")));
+    assert_eq!(with("nbf", json!(130)), Ok(100_000));
+    assert_eq!(with("nbf", json!(131)), Err(TokenError::NotYetValid));
+    assert_eq!(with("sub", json!(" ")), Err(TokenError::Missing("subject")));
+}
+
+#[test]
+fn a_token_cannot_choose_how_it_is_verified() {
+    for (header, error) in [
+        (json!({"alg": "none"}), TokenError::Unsigned),
+        (json!({"alg": "HS256", "kid": "k"}), TokenError::Signature),
+        (json!({"alg": "EdDSA", "kid": "other"}), TokenError::UnknownKey),
+        (json!({"alg": "EdDSA", "crit": ["x"]}), TokenError::Malformed),
+    ] {
+        assert_eq!(validate_with(&key_set(), &sign(&header, &claims())), Err(error), "{header}");
+    }
+    let token = sign(&json!({"alg": "EdDSA"}), &claims());
+    validate_with(&key_set(), &token).unwrap();
+    let forged = token.replace(token.split('.').nth(1).unwrap(), &BASE64.encode("{}"));
+    assert_eq!(validate_with(&key_set(), &forged), Err(TokenError::Signature));
+}
+
+#[test]
+fn an_ecdsa_key_verifies_unless_it_is_for_encryption() {
+    let random = SystemRandom::new();
+    let document = EcdsaKeyPair::generate_pkcs8(&P256, &random).unwrap();
+    let pair = EcdsaKeyPair::from_pkcs8(&P256, document.as_ref(), &random).unwrap();
+    let (x, y) = pair.public_key().as_ref()[1..].split_at(32);
+    let keys = |purpose: &str| {
+        let (x, y) = (BASE64.encode(x), BASE64.encode(y));
+        let key = json!({"kty": "EC", "crv": "P-256", "use": purpose, "x": x, "y": y});
+        KeySet::parse(json!({"keys": [key]}).to_string().as_bytes())
+    };
+    let signed = [json!({"alg": "ES256"}), claims()].map(|it| BASE64.encode(it.to_string()));
+    let signed = signed.join(".");
+    let signature = BASE64.encode(pair.sign(&random, signed.as_bytes()).unwrap());
+    let valid = validate_with(&keys("sig").unwrap(), &format!("{signed}.{signature}"));
+    assert_eq!(valid.unwrap().user, "alice");
+    keys("enc").unwrap_err();
+}
+
+#[test]
+fn a_client_keeps_a_token_for_half_of_its_lifetime() {
+    let body = json!({"access_token": sign(&json!({}), &claims())}).to_string();
+    assert_eq!(Token::from_response(body.as_bytes(), 100_000).unwrap().stale_at_ms, 150_000);
+    assert_eq!(Token::new("opaque\n", 7).stale_at_ms, 7);
+}
+
+proptest! {
+    #[test]
+    fn noise_is_never_a_token(noise in "([.,= \x01aü]|e30|n,|auth=Bearer ){0,16}") {
+        _ = Message::parse(&noise);
+        prop_assert!(validate_with(&key_set(), &noise).is_err());
+    }
+}

@@ -1,0 +1,143 @@
+//! JSON web tokens (RFC 7519): a server validates them, and a client keeps one until it gets old.
+
+use std::fmt;
+
+use serde_json::Value;
+
+use super::keys::{KeySet, decode};
+use crate::Secret;
+
+/// What a token must satisfy besides its signature.
+#[derive(Clone, Debug)]
+pub(crate) struct TokenRules {
+    pub(crate) issuer: String,
+    /// The token must be meant for at least one of these.
+    pub(crate) audiences: Vec<String>,
+    /// The claim that holds the user name.
+    pub(crate) subject_claim: String,
+    pub(crate) clock_skew_ms: i64,
+}
+
+/// The claims of a valid token.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Claims {
+    pub(crate) user: String,
+    /// The time until the token expires; positive.
+    pub(crate) lifetime_ms: u64,
+}
+
+/// Why a token is rejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TokenError {
+    Malformed,
+    Unsigned,
+    UnknownKey,
+    Signature,
+    Missing(&'static str),
+    Expired,
+    NotYetValid,
+    Issuer,
+    Audience,
+}
+
+impl fmt::Display for TokenError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Malformed => "the token is not a signed JSON web token",
+            Self::Unsigned => "the token is unsigned",
+            Self::UnknownKey => "the token's key id is not in the key set",
+            Self::Signature => "the token's signature is invalid",
+            Self::Missing(claim) => return write!(f, "the token has no {claim} claim"),
+            Self::Expired => "the token has expired",
+            Self::NotYetValid => "the token is not valid yet",
+            Self::Issuer => "the token's issuer is not sasl.oauthbearer.expected.issuer",
+            Self::Audience => "the token's audience is not in sasl.oauthbearer.expected.audience",
+        })
+    }
+}
+
+impl TokenRules {
+    /// Validates `token` at the wall clock time `now_ms`.
+    pub(crate) fn validate(
+        &self,
+        token: &str,
+        keys: &KeySet,
+        now_ms: i64,
+    ) -> Result<Claims, TokenError> {
+        let (signed, signature) = token.rsplit_once('.').ok_or(TokenError::Malformed)?;
+        let (header, claims) = signed.split_once('.').ok_or(TokenError::Malformed)?;
+        // `crit` lists extensions that must be understood, and none is.
+        let header = json(header).filter(|header| header.get("crit").is_none());
+        let (header, signature) = header.zip(decode(signature)).ok_or(TokenError::Malformed)?;
+        keys.verify(&header, signed.as_bytes(), &signature)?;
+        self.check(&json(claims).ok_or(TokenError::Malformed)?, now_ms)
+    }
+
+    fn check(&self, claims: &Value, now_ms: i64) -> Result<Claims, TokenError> {
+        let left_ms = time_ms(claims, "exp").ok_or(TokenError::Missing("exp"))?;
+        let left_ms = left_ms.saturating_sub(now_ms);
+        // A token that is valid only thanks to the skew lasts until the skew is used up.
+        let left_ms =
+            if left_ms > 0 { left_ms } else { left_ms.saturating_add(self.clock_skew_ms) };
+        if left_ms <= 0 {
+            return Err(TokenError::Expired);
+        }
+        time_ms(claims, "iat").ok_or(TokenError::Missing("iat"))?;
+        let has_begun = |start_ms| start_ms <= now_ms.saturating_add(self.clock_skew_ms);
+        if claims.get("nbf").is_some() && !time_ms(claims, "nbf").is_some_and(has_begun) {
+            return Err(TokenError::NotYetValid);
+        }
+        if claims.get("iss").and_then(Value::as_str) != Some(&self.issuer) {
+            return Err(TokenError::Issuer);
+        }
+        let audiences = match claims.get("aud") {
+            Some(Value::Array(several)) => several.as_slice(),
+            one => one.map_or(&[][..], std::slice::from_ref),
+        };
+        let is_expected = |audience: &str| self.audiences.iter().any(|it| it == audience);
+        if !audiences.iter().filter_map(Value::as_str).any(is_expected) {
+            return Err(TokenError::Audience);
+        }
+        let user = claims.get(&self.subject_claim).and_then(Value::as_str).map(str::trim);
+        let user = user.filter(|user| !user.is_empty()).ok_or(TokenError::Missing("subject"))?;
+        Ok(Claims { user: user.to_owned(), lifetime_ms: left_ms.unsigned_abs() })
+    }
+}
+
+/// A token that a client has obtained.
+#[derive(Clone, Debug)]
+pub struct Token {
+    /// The token.
+    pub value: Secret,
+    /// The wall clock time from which a login should ask for a new token.
+    pub stale_at_ms: i64,
+}
+
+impl Token {
+    /// Wraps a token that was obtained at `now_ms`. It is reused for half of its lifetime, so that
+    /// a re-authentication, which comes later than that, gets a new one.
+    #[must_use]
+    pub fn new(text: &str, now_ms: i64) -> Self {
+        let claims = text.split('.').nth(1).and_then(json);
+        let expires_ms = claims.and_then(|claims| time_ms(&claims, "exp")).unwrap_or(now_ms);
+        Self { value: Secret::new(text.trim()), stale_at_ms: now_ms.midpoint(expires_ms) }
+    }
+
+    /// Reads the response of a token endpoint (RFC 6749, 5.1).
+    #[must_use]
+    pub fn from_response(body: &[u8], now_ms: i64) -> Option<Self> {
+        let response: Value = serde_json::from_slice(body).ok()?;
+        let token = response.get("access_token").or_else(|| response.get("id_token"))?;
+        Some(Self::new(token.as_str()?, now_ms))
+    }
+}
+
+fn json(encoded: &str) -> Option<Value> {
+    serde_json::from_slice(&decode(encoded)?).ok()
+}
+
+/// A claim in seconds since the epoch, which may have a fraction, in milliseconds.
+fn time_ms(claims: &Value, name: &str) -> Option<i64> {
+    // The conversion saturates.
+    Some((claims.get(name)?.as_f64()? * 1000.0) as i64)
+}
