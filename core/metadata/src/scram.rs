@@ -90,7 +90,6 @@ impl MetadataImage {
     }
 
     /// The users that have a credential, sorted by name.
-    #[must_use]
     pub fn scram_users(&self) -> impl Iterator<Item = (&str, &ScramUser)> {
         self.scram_users.iter().map(|(user, credentials)| (&**user, &**credentials))
     }
