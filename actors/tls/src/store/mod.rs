@@ -1,0 +1,103 @@
+//! Key stores and trust stores. The format is recognised by content, because `keytool` writes
+//! PKCS#12 even into a file named `.jks`, and Kafka then reads it as type JKS.
+
+mod encryption;
+mod jks;
+pub(crate) mod pem;
+mod pkcs12;
+
+use std::fmt;
+
+use crate::certificate::Certificate;
+use crate::der;
+
+/// The passwords of a store.
+#[derive(Clone, Copy, Default)]
+pub struct Passwords<'a> {
+    /// The password of the file. As in Java, its integrity is not checked without one.
+    pub store: Option<&'a str>,
+    /// The password of the private keys; `None` skips the keys, as for a trust store.
+    pub key: Option<&'a str>,
+}
+
+/// Why a store cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StoreError {
+    /// The store's password is wrong or missing.
+    StorePassword,
+    /// A private key's password is wrong or missing.
+    KeyPassword,
+    /// The contents are cut short or are not a store.
+    Malformed,
+    /// The store uses a format or cipher that Ottla lacks; says which, and what to do.
+    Unsupported(String),
+}
+
+impl fmt::Display for StoreError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::StorePassword => "the store's password is wrong or missing",
+            Self::KeyPassword => "the private key's password is wrong or missing",
+            Self::Malformed => "it is not a complete JKS, PKCS12 or PEM store",
+            Self::Unsupported(reason) => reason,
+        })
+    }
+}
+
+impl std::error::Error for StoreError {}
+
+/// The decrypted contents of a store.
+#[derive(Default)]
+pub struct Store {
+    /// The private keys in DER: PKCS#8, PKCS#1 or SEC 1.
+    pub(crate) keys: Vec<Vec<u8>>,
+    /// All certificates, in the order of the file.
+    pub(crate) certificates: Vec<Certificate>,
+    /// The certificates that count when the store is used as a trust store. As in Java, those that
+    /// only complete a key's chain do not.
+    pub(crate) trusted: Vec<Certificate>,
+}
+
+impl Store {
+    /// Reads a store in JKS, PKCS#12 or PEM format, or a single certificate in DER.
+    ///
+    /// # Errors
+    /// A password is wrong, or the contents cannot be used.
+    pub fn read(bytes: &[u8], passwords: Passwords<'_>) -> Result<Self, StoreError> {
+        if bytes.starts_with(&jks::MAGIC) {
+            return jks::read(bytes, passwords);
+        }
+        if bytes.starts_with(&jks::JCEKS_MAGIC) {
+            let reason = "JCEKS is not supported: convert the store with `keytool -importkeystore \
+                          -deststoretype PKCS12`";
+            return Err(StoreError::Unsupported(reason.to_owned()));
+        }
+        // Text can start with the tag of a sequence, the digit 0, but not continue with a long
+        // length.
+        if !matches!(bytes, [der::SEQUENCE, 0x80..=0x84, ..]) {
+            return pem::read(&String::from_utf8_lossy(bytes), passwords);
+        }
+        let mut store = Self::default();
+        match store.add_certificate(bytes, true) {
+            Ok(()) => Ok(store),
+            Err(_) => pkcs12::read(bytes, passwords),
+        }
+    }
+
+    fn add_certificate(&mut self, bytes: &[u8], is_trusted: bool) -> Result<(), StoreError> {
+        let certificate = Certificate::parse(bytes).ok_or(StoreError::Malformed)?;
+        if is_trusted {
+            self.trusted.push(certificate.clone());
+        }
+        self.certificates.push(certificate);
+        Ok(())
+    }
+}
+
+/// A password as UTF-16 code units, big-endian, which is how JKS and PKCS#12 hash it.
+fn utf16(password: &str) -> Vec<u8> {
+    password.encode_utf16().flat_map(u16::to_be_bytes).collect()
+}
+
+#[cfg(test)]
+mod tests;
