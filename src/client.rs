@@ -41,7 +41,8 @@ pub use ottla_client::{
     Acks, Admin, AppendAtError, ByteStream, ClientConfig, ClientError, Compression, Consumer,
     ConsumerConfig, ConsumerError, ConsumerRecord, Delivery, FetchError, GroupOffsets, Header,
     Identity, IsolationLevel, MembershipConfig, NewRecord, Offset, Partitions, Position,
-    ProduceError, Producer, ProducerConfig, RecordMetadata, ResetPolicy, Route, SeekTo, Tcp,
-    TopicPartition, TransactionCause, TransactionConfig, TransactionError, TransactionInput,
-    TransactionalProducer, Transport, admin, consumer, messages, producer,
+    ProduceError, Producer, ProducerConfig, RecordMetadata, ResetPolicy, Route, Security,
+    SecurityError, SeekTo, Tcp, TopicPartition, TransactionCause, TransactionConfig,
+    TransactionError, TransactionInput, TransactionalProducer, Transport, admin, consumer,
+    messages, producer,
 };

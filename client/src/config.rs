@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::security::Security;
 use super::transport::{Tcp, Transport};
 use crate::machine::Endpoint;
 
@@ -51,6 +52,13 @@ impl ClientConfig {
             api_timeout: Duration::from_secs(60),
             transport: Arc::new(Tcp),
         }
+    }
+
+    /// Protects the connections of the current transport with TLS or SASL.
+    #[must_use]
+    pub fn with_security(mut self, security: &Security) -> Self {
+        self.transport = security.over(self.transport);
+        self
     }
 
     /// The bootstrap addresses that parse as `host:port`. An IPv6 host is written in brackets.

@@ -10,6 +10,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -53,6 +54,8 @@ struct Pending {
     ended: Rc<Notify>,
     /// When the broker's latest throttle time ends.
     throttled_until: Option<Instant>,
+    /// The TLS error that ended the connection, if any.
+    tls_failure: Option<io::Error>,
 }
 
 /// A frame to write, with an optional channel that is notified once it is written.
@@ -102,25 +105,23 @@ impl Connection {
         timeout: Duration,
     ) -> Result<Self, ClientError> {
         let stream = transport.connect(host, port).await;
-        let stream = stream.map_err(|error| ClientError::Connect {
-            address: host_and_port(host, port),
-            kind: error.kind(),
+        let failed = |error| ClientError::connect(host_and_port(host, port), &error);
+        let mut connection = Self::start(stream.map_err(failed)?, client_id);
+        // In TLS 1.3, a rejected client certificate shows only when the first response is read.
+        connection.versions = connection.negotiate_versions(timeout).await.map_err(|error| {
+            connection.pending.borrow_mut().tls_failure.take().map_or(error, failed)
         })?;
-        Self::open(stream, client_id, timeout).await
+        Ok(connection)
     }
 
-    /// Negotiates API versions over an open stream (KIP-511).
-    pub(crate) async fn open(
-        stream: Box<dyn ByteStream>,
-        client_id: &str,
-        timeout: Duration,
-    ) -> Result<Self, ClientError> {
+    /// Starts the tasks that read and write `stream`.
+    fn start(stream: Box<dyn ByteStream>, client_id: &str) -> Self {
         let (reader, writer) = tokio::io::split(stream);
         let pending = Rc::new(RefCell::new(Pending::default()));
         let (frames, queue) = mpsc::channel(WRITE_QUEUE);
         let read = actix_rt::spawn(read(reader, Rc::clone(&pending)));
         let write = actix_rt::spawn(write(writer, queue, Rc::clone(&pending)));
-        let mut connection = Self {
+        Self {
             client_id: StrBytes::from_string(client_id.to_owned()),
             frames,
             pending,
@@ -129,11 +130,10 @@ impl Connection {
             transaction_version: 0,
             correlation: Cell::new(0),
             tasks: [read, write],
-        };
-        connection.versions = connection.negotiate_versions(timeout).await?;
-        Ok(connection)
+        }
     }
 
+    /// Asks the broker for its API versions (KIP-511).
     async fn negotiate_versions(&mut self, timeout: Duration) -> Result<Versions, ClientError> {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("ottla"))
@@ -318,7 +318,7 @@ fn skip_header(body: &mut Bytes, version: i16) -> Result<(), ClientError> {
 }
 
 async fn read(mut reader: ReadHalf<Box<dyn ByteStream>>, pending: Rc<RefCell<Pending>>) {
-    while let Some((correlation, body)) = read_frame(&mut reader).await {
+    while let Some((correlation, body)) = read_frame(&mut reader, &pending).await {
         let waiting = pending.borrow_mut().waiting.pop_front();
         match waiting {
             // The send fails harmlessly if the caller was cancelled.
@@ -329,8 +329,18 @@ async fn read(mut reader: ReadHalf<Box<dyn ByteStream>>, pending: Rc<RefCell<Pen
     close(&pending);
 }
 
-async fn read_frame(reader: &mut ReadHalf<Box<dyn ByteStream>>) -> Option<(i32, Bytes)> {
-    let length = u64::from(reader.read_u32().await.ok()?);
+async fn read_frame(
+    reader: &mut ReadHalf<Box<dyn ByteStream>>,
+    pending: &RefCell<Pending>,
+) -> Option<(i32, Bytes)> {
+    let length = match reader.read_u32().await {
+        Ok(length) => u64::from(length),
+        Err(error) => {
+            let is_tls = error.kind() == io::ErrorKind::InvalidData;
+            pending.borrow_mut().tls_failure = is_tls.then_some(error);
+            return None;
+        }
+    };
     if !(4..=MAX_RESPONSE_BYTES).contains(&length) {
         return None;
     }
@@ -356,7 +366,8 @@ async fn write(
         while let Some(until) = throttled_until(&pending) {
             tokio::time::sleep_until(until).await;
         }
-        if writer.write_all(&frame).await.is_err() {
+        // An encrypted stream buffers what the socket does not take at once.
+        if writer.write_all(&frame).await.is_err() || writer.flush().await.is_err() {
             break;
         }
         // Ignore a failed notification: the caller that waited for the write may have been

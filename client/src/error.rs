@@ -10,9 +10,10 @@ use ottla_wire::codec::{WireError, reason};
 pub enum ClientError {
     /// The connection could not be established.
     Connect {
-        /// The broker address, as `host:port`.
+        /// The broker address, as `host:port`. If TLS failed, the reason follows it.
         address: String,
-        /// The I/O error kind; `NotFound` if the host name cannot be resolved.
+        /// The I/O error kind; `NotFound` if the host name cannot be resolved, `InvalidData` if TLS
+        /// failed.
         kind: io::ErrorKind,
     },
     /// `bootstrap.servers` contains no usable address.
@@ -47,6 +48,18 @@ impl ClientError {
         ResponseError::try_from_code(code).map_or(Ok(()), |error| Err(Self::Refused(error)))
     }
 
+    /// The error for a connection to `address` that failed with `error`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn connect(address: String, error: &io::Error) -> Self {
+        match error.kind() {
+            kind @ io::ErrorKind::InvalidData => {
+                Self::Connect { address: format!("{address}: TLS handshake failed: {error}"), kind }
+            }
+            kind => Self::Connect { address, kind },
+        }
+    }
+
     /// Whether a retry of the same request may succeed.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
@@ -63,6 +76,9 @@ impl fmt::Display for ClientError {
         match self {
             Self::Connect { address, kind: io::ErrorKind::NotFound } => {
                 write!(f, "cannot connect to {address}: cannot resolve host")
+            }
+            Self::Connect { address, kind: io::ErrorKind::InvalidData } => {
+                write!(f, "cannot connect to {address}")
             }
             Self::Connect { address, kind } => write!(f, "cannot connect to {address}: {kind}"),
             Self::NoAddress => f.write_str("bootstrap.servers contains no usable host:port"),

@@ -18,6 +18,7 @@ pub mod consumer;
 mod error;
 pub mod machine;
 pub mod producer;
+mod security;
 mod throttle;
 mod transport;
 
@@ -40,6 +41,7 @@ pub use ottla_wire::record::{Compression, Header};
 pub use producer::{
     Acks, AppendAtError, Delivery, Producer, ProducerConfig, TransactionalProducer,
 };
+pub use security::{Security, SecurityError};
 pub use transport::{ByteStream, Tcp, Transport};
 
 pub use crate::machine::accumulator::{NewRecord, ProduceError, RecordMetadata};

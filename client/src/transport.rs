@@ -32,6 +32,12 @@ pub trait Transport: Send + Sync {
         self.connect(host, port)
     }
 
+    /// Checks that an address accepts connections, without a handshake.
+    #[doc(hidden)]
+    fn probe<'a>(&'a self, host: &'a str, port: u16) -> LocalBoxFuture<'a, io::Result<()>> {
+        Box::pin(async move { self.connect(host, port).await.map(drop) })
+    }
+
     /// Resolves a host name to all of its addresses. A node uses this to find its controllers. The
     /// default asks the system's resolver.
     fn resolve<'a>(&'a self, host: &'a str) -> LocalBoxFuture<'a, io::Result<Vec<IpAddr>>> {
