@@ -30,6 +30,12 @@ impl SecurityProtocol {
         }
     }
 
+    /// Whether connections are encrypted with TLS.
+    #[must_use]
+    pub fn uses_tls(self) -> bool {
+        matches!(self, Self::Ssl | Self::SaslSsl)
+    }
+
     /// Looks up a protocol by name, ignoring case.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {

@@ -369,7 +369,7 @@ fn the_file_that_ottla_ships_holds_the_defaults() {
 fn only_what_somebody_may_miss_is_a_warning() {
     let file = "num.io.threads=8\nprocess.roles=broker,controller\n\
                 client.quota.callback.class=Quotas\nlog.preallocate=true\n\
-                ssl.client.auth=none\n";
+                remote.log.storage.system.enable=false\n";
     let loaded = load(file, &[], &[]).expect("valid");
     let idle: Vec<&str> = loaded.notices.iter().filter_map(Notice::not_needed).collect();
     assert_eq!(idle, ["num.io.threads", "process.roles"]);

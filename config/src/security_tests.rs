@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::{LoadError, Loaded, Settings, Sources, definitions};
+use crate::{LoadError, Loaded, SecurityProtocol, Settings, Sources, definitions};
+
+const MAP: &str = "listener.security.protocol.map";
 
 /// The ways to pass settings to `Settings::load`.
 #[derive(Clone, Copy, Debug)]
@@ -57,18 +59,17 @@ const REJECTED: [&str; 14] = [
     "security.inter.broker.protocol=SSL",
     "security.inter.broker.protocol=SASL_PLAINTEXT",
     "listeners=PLAINTEXT://:1,sasl_ssl://:2",
-    "advertised.listeners=SASL_PLAINTEXT://a:1",
+    "advertised.listeners=SASL_SSL://a:1",
     "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,plaintext:ssl",
-    // A secured controller listener is rejected on a quorum voter, and also on a standalone node,
-    // which would not even open it.
+    // A controller listener without a certificate is rejected on a quorum voter, and also on a
+    // standalone node, which would not even open it.
     "listeners=PLAINTEXT://:1,C://:2 controller.listener.names=C controller.quorum.voters=1@a:2 \
      listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:SSL",
     "listeners=PLAINTEXT://:1,SASL_SSL://:2 controller.listener.names=SASL_SSL",
-    // A secured controller listener is also rejected on brokers that only connect to it.
-    "controller.listener.names=C process.roles=broker controller.quorum.voters=2@a:2 \
-     listener.security.protocol.map=PLAINTEXT:PLAINTEXT,C:SASL_SSL",
-    "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL process.roles=broker \
-     controller.quorum.bootstrap.servers=a:2",
+    "ssl.engine.factory.class=com.example.Factory",
+    // The listener named SSL would carry the traffic between brokers in the clear.
+    "security.inter.broker.protocol=SSL listeners=SSL://:1 \
+     listener.security.protocol.map=SSL:PLAINTEXT",
 ];
 
 #[test]
@@ -161,4 +162,44 @@ fn a_kafka_cfg_variable_does_not_hide_another_layer() {
 fn every_protection_is_a_key_in_the_table() {
     let known = definitions().filter(|it| it.is_unsupported_protection());
     assert_eq!(known.count(), PROTECTIONS.len());
+}
+
+#[test]
+fn security_in_kafka_cfg_variables_is_rejected_because_it_is_not_applied() {
+    let secured = "listeners=SSL://:1 ssl.keystore.location=k";
+    for (applied, unapplied) in [
+        ("", secured),
+        ("", "listeners=SASL_PLAINTEXT://:1"),
+        (secured, "ssl.client.auth=required"),
+        (secured, "listener.name.ssl.ssl.key.password=secret"),
+    ] {
+        let mut environment = variables("KAFKA_", applied);
+        environment.extend(variables("KAFKA_CFG_", unapplied));
+        let error = Settings::load(&Sources { environment, ..Sources::default() });
+        let error = error.expect_err(unapplied).to_string();
+        assert!(error.contains("remove CFG_") && !error.contains("secret"), "{error}");
+    }
+}
+
+#[test]
+fn a_listener_has_its_own_value_or_the_common_one() {
+    let settings = "listeners=SSL://:1 ssl.keystore.location=common zookeeper.connect=a:1 \
+                    listener.name.ssl.ssl.keystore.location=own";
+    let settings = Settings::with(pairs(settings)).expect("valid");
+    let location = |listener| settings.for_listener(listener, "ssl.keystore.location");
+    let own = Some(("listener.name.ssl.ssl.keystore.location".to_owned(), "own"));
+    assert_eq!(location("SSL"), own);
+    assert_eq!(location("OTHER"), Some(("ssl.keystore.location".to_owned(), "common")));
+    // With ZooKeeper, the controller listener is derived from the inter-broker listener.
+    assert_eq!(settings.controller_protocol(), Some(("CONTROLLER", SecurityProtocol::Ssl)));
+    assert_eq!(location("CONTROLLER"), own);
+}
+
+#[test]
+fn a_broker_connects_to_the_controllers_with_the_mapped_protocol() {
+    let settings = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL \
+                    process.roles=broker controller.quorum.bootstrap.servers=a:2";
+    let settings = Settings::with(pairs(settings)).expect("valid");
+    assert_eq!(settings.controller_protocol(), Some(("CONTROLLER", SecurityProtocol::Ssl)));
+    assert_eq!(settings.inter_broker_protocol(), SecurityProtocol::Plaintext);
 }

@@ -58,9 +58,9 @@ fn what_does_not_go_together_is_refused() {
             ],
             "may only use names from listeners",
         ),
-        (&[("advertised.listeners", "SSL://a:1")], "does not support yet: only PLAINTEXT"),
-        (&[("listeners", "SSL://:9093")], "does not support yet: only PLAINTEXT"),
-        (&[("listeners", "PLAINTEXT://:1,SASL_PLAINTEXT://:2")], "listener SASL_PLAINTEXT uses"),
+        (&[("advertised.listeners", "SSL://a:1")], "has no certificate: set ssl.keystore.location"),
+        (&[("listeners", "SSL://:9093")], "has no certificate: set ssl.keystore.location"),
+        (&[("listeners", "PLAINTEXT://:1,SASL_SSL://:2")], "listener SASL_SSL uses"),
         (&[("listeners", "FOO://:1")], "listener.security.protocol.map has no protocol for FOO"),
         (
             &[("inter.broker.listener.name", "X")],

@@ -22,6 +22,7 @@ pub mod replica;
 pub mod requests;
 pub mod storage;
 mod throttle;
+pub mod tls;
 pub mod transaction;
 mod zookeeper;
 

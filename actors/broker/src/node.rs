@@ -29,6 +29,7 @@ use crate::protocol::{Listener, RequestCounts};
 use crate::replica::relocate::RelocationHandles;
 use crate::replica::{LostDirs, ReplicaHandles};
 use crate::storage::Storage;
+use crate::tls::Tls;
 use crate::transaction::TransactionsHandle;
 
 /// One broker, as seen by its request handlers and actors.
@@ -77,6 +78,8 @@ pub struct Node {
     pub budget: Arc<MemoryBudget>,
     /// Request metrics; `None` unless metrics are enabled.
     pub requests: Option<Arc<RequestCounts>>,
+    /// The certificates and trust stores of the listeners that use TLS.
+    pub tls: Arc<Tls>,
     /// The listeners, set once they are bound.
     pub listeners: OnceLock<Vec<Arc<Listener>>>,
     /// The offsets in ZooKeeper; set before clients are served, if the node uses ZooKeeper.

@@ -65,6 +65,7 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
         transactions,
         budget: MemoryBudget::new(memory),
         requests: None,
+        tls: Arc::default(),
         listeners: OnceLock::new(),
         zookeeper_offsets: OnceLock::new(),
     })

@@ -18,7 +18,7 @@ use crate::files::{line_of, read_settings};
 use crate::layers::Source;
 use crate::settings::{
     Settings, definition_of, derive_listeners, invalid_values, unapplied_authorizer,
-    unsupported_security,
+    unapplied_security,
 };
 use crate::values::{Layer, Values};
 
@@ -156,9 +156,8 @@ struct StaticLayers {
 }
 
 impl StaticLayers {
-    /// The errors for unsupported security settings that the configuration would have if the
-    /// `KAFKA_CFG_*` variables were applied. Ottla does not apply those variables, but an operator
-    /// who set them expects the security that they ask for.
+    /// The errors for security settings in the `KAFKA_CFG_*` variables. Ottla does not apply those
+    /// variables, but an operator who set them expects the security that they ask for.
     fn check_unapplied(&self, variables: &[Variable], file: Option<&Path>) -> Vec<LoadError> {
         if variables.is_empty() {
             return Vec::new();
@@ -178,9 +177,13 @@ impl StaticLayers {
                 None => LoadError::of(error, &values, file),
             }
         };
-        let layers = [self.file.clone(), self.environment.clone()];
-        let authorizer = unapplied_authorizer(&values, &Values::of(layers, self.overrides.clone()));
-        authorizer.into_iter().chain(unsupported_security(&values)).map(locate).collect()
+        let effective =
+            Values::of([self.file.clone(), self.environment.clone()], self.overrides.clone());
+        let mut errors = unapplied_authorizer(&values, &effective);
+        errors.extend(unapplied_security(&effective, &values));
+        let mut reported = BTreeSet::new();
+        errors.retain(|error| reported.insert(error.key().map(str::to_owned)));
+        errors.into_iter().map(locate).collect()
     }
 }
 

@@ -205,12 +205,17 @@ fn metrics_listener(values: &Values) -> Result<Option<Listener>, SettingError> {
     if text.trim().is_empty() {
         return Ok(None);
     }
-    let (host, port) = listener::parse_address(&text).ok_or_else(|| {
-        SettingError::invalid(key, &text, "host:port, or :port for all interfaces")
+    let (protocol, address) = match text.trim().strip_prefix("https://") {
+        Some(address) => (SecurityProtocol::Ssl, address),
+        None => (SecurityProtocol::Plaintext, text.as_str()),
+    };
+    let (host, port) = listener::parse_address(address).ok_or_else(|| {
+        let allowed = "host:port, or :port for all interfaces, after https:// for TLS";
+        SettingError::invalid(key, &text, allowed)
     })?;
     Ok(Some(Listener {
         name: "METRICS".to_owned(),
-        protocol: SecurityProtocol::Plaintext,
+        protocol,
         host,
         port,
         max_connections: i32::MAX,

@@ -6,6 +6,7 @@ mod authorizer;
 mod derive;
 mod listeners;
 mod quorum;
+mod secured_listeners;
 mod security;
 mod zookeeper;
 
@@ -17,7 +18,8 @@ pub(crate) use authorizer::unapplied_authorizer;
 use derive::Derived;
 pub(crate) use listeners::derive_listeners;
 pub use quorum::{QuorumSettings, Voter};
-pub(crate) use security::unsupported_security;
+pub(crate) use security::unapplied_security;
+use security::unsupported_security;
 pub use zookeeper::ZooKeeperSettings;
 
 use crate::definition::Definition;

@@ -9,24 +9,10 @@
 //! The checks read raw text and skip what they cannot parse, because they also run on variables
 //! that are not otherwise validated (`KAFKA_CFG_*`).
 
+use super::secured_listeners::{self, INTER_BROKER_PROTOCOL};
 use crate::definition::Definition;
 use crate::error::SettingError;
-use crate::listener::SecurityProtocol;
 use crate::values::Values;
-
-const MAP: &str = "listener.security.protocol.map";
-const CONTROLLER_NAMES: &str = "controller.listener.names";
-
-/// The keys that name listeners that are actually in use. An entry in
-/// `listener.security.protocol.map` alone does not count as use, because Kafka's stock file maps
-/// all four protocols.
-const LISTENER_KEYS: [&str; 5] = [
-    "listeners",
-    "advertised.listeners",
-    CONTROLLER_NAMES,
-    "inter.broker.listener.name",
-    "control.plane.listener.name",
-];
 
 /// A key that turns on a security feature that Ottla lacks, such as a topic policy.
 struct Protection {
@@ -59,10 +45,10 @@ const PROTECTIONS: [Protection; 4] = [
         expected: "the default: Ottla runs no Java classes, so every client would be anonymous",
     },
     Protection {
-        key: "security.inter.broker.protocol",
-        off: &["PLAINTEXT"],
-        expected: "PLAINTEXT: Ottla supports neither TLS nor SASL yet, so traffic between brokers \
-                   would be unprotected",
+        key: "ssl.engine.factory.class",
+        off: &["org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"],
+        expected: "no value: Ottla runs no Java classes, so the checks of that class would not \
+                   be made",
     },
 ];
 
@@ -79,60 +65,35 @@ fn protection(definition: &Definition) -> Option<&'static Protection> {
     PROTECTIONS.iter().find(|protection| protection.key == definition.name)
 }
 
-/// An error for each key that turns on a security feature that Ottla lacks, and one for the first
-/// listener in use that needs TLS or SASL.
+/// An error for each key that turns on a security feature that Ottla lacks, and for listeners that
+/// cannot be secured as the settings ask.
 pub(crate) fn unsupported_security(values: &Values) -> impl Iterator<Item = SettingError> {
     let protections = values.every().filter_map(|(key, text)| {
         let protection = protection(super::definition_of(key)?.1)?;
         let is_off = text.trim().is_empty() || protection.off.contains(&text.trim());
         (!is_off).then(|| SettingError::invalid(key, text, protection.expected))
     });
-    protections.chain(secured_listener(values))
+    protections.chain(secured_listeners::errors(values))
 }
 
-/// Finds a listener that this node would open, advertise or connect to, and that is not PLAINTEXT.
-fn secured_listener(values: &Values) -> Option<SettingError> {
-    let named = LISTENER_KEYS.into_iter().flat_map(|key| {
-        let items = values.text(key).unwrap_or_default().split(',');
-        items.map(move |item| (key, item.trim()))
+/// An error for each security setting that `wanted` has and the effective `values` lack. `wanted`
+/// includes the `KAFKA_CFG_*` variables, which Ottla does not apply.
+pub(crate) fn unapplied_security(values: &Values, wanted: &Values) -> Vec<SettingError> {
+    const WHY: &str = "but Ottla does not apply KAFKA_CFG_ variables: remove CFG_ from their names";
+    let is_secured = secured_listeners::any(values);
+    let keys = wanted.every().filter(|(key, text)| {
+        let Some((_, definition)) = super::definition_of(key) else { return false };
+        let matters = match definition.name {
+            INTER_BROKER_PROTOCOL => text.trim() != "PLAINTEXT",
+            name => is_secured && (name.starts_with("ssl.") || name.starts_with("sasl.")),
+        };
+        matters && values.text(key) != Some(*text)
     });
-    // If `controller.listener.names` is not set, the nodes of a cluster use the listener name
-    // `CONTROLLER`, so check that name too.
-    let has = |key| values.text(key).is_some_and(|text| !text.trim().is_empty());
-    let in_cluster = has(super::quorum::VOTERS) || has(super::quorum::SERVERS);
-    let implied = (in_cluster && !has(CONTROLLER_NAMES))
-        .then_some((CONTROLLER_NAMES, super::quorum::DEFAULT_LISTENER_NAME));
-    named.chain(implied).find_map(|(key, item)| check_listener(values, key, item).err())
-}
-
-/// Fails if one item of the list `key`, a listener name or `NAME://host:port`, refers to a listener
-/// that uses TLS or SASL.
-fn check_listener(values: &Values, key: &str, item: &str) -> Result<(), SettingError> {
-    let name = item.split_once("://").map_or(item, |(name, _)| name).trim().to_ascii_uppercase();
-    let map = values.text(MAP).unwrap_or_default();
-    // The last entry for a name wins, as in the parsed map.
-    let mapped = map
-        .rsplit(',')
-        .filter_map(|pair| pair.rsplit_once(':'))
-        .find_map(|pair| pair.0.trim().eq_ignore_ascii_case(&name).then_some(pair.1.trim()));
-    let protocol = match SecurityProtocol::from_name(mapped.unwrap_or(&name)) {
-        None | Some(SecurityProtocol::Plaintext) => return Ok(()),
-        Some(secured) => secured.name(),
-    };
-    let is_by_map = name != protocol;
-    let source = if is_by_map { format!(" according to {MAP}") } else { String::new() };
-    let reason = format!(
-        "listener {name} uses {protocol}{source}, which Ottla does not support yet: only \
-         PLAINTEXT listeners can be opened or connected to"
-    );
-    // Name the protocol map in the error if it secures the listener and was set in a configuration
-    // layer of higher precedence than `key`: the map is then the change that caused the error.
-    // Otherwise name `key`.
-    let layer = |key| values.given(key).map(|(_, layer)| layer);
-    Err(match is_by_map && layer(MAP) > layer(key) {
-        true => SettingError::conflict(MAP, map, reason),
-        false => SettingError::conflict(key, item, reason),
-    })
+    // The value is left out, because it may be a password.
+    let reason = format!("this is a security setting, {WHY}");
+    let keys = keys.map(|(key, _)| SettingError::conflict(key, "[hidden]", reason.clone()));
+    let listener = secured_listeners::unapplied(values, wanted, WHY);
+    keys.chain(listener).chain(unsupported_security(wanted)).collect()
 }
 
 #[cfg(test)]

@@ -12,7 +12,6 @@ pub(super) const OWN_TOKEN_TIMING: &str =
 pub(super) const NO_TIERED_STORAGE: &str =
     "no effect yet; tiered storage is not supported, segments stay in log.dirs.";
 pub(super) const ONE_BROKER: &str = "no effect yet; Ottla's brokers do not use it in a cluster.";
-pub(super) const NO_TLS: &str = "no effect yet; TLS listeners are not supported.";
 pub(super) const CLASSIC_GROUPS: &str =
     "no effect yet; groups use the classic protocol (KIP-848 is not supported).";
 pub(super) const ONE_VOTER: &str =

@@ -11,6 +11,13 @@ pub(super) static KEYS: &[Definition] = &[
     )
     .rule(Rule::NonEmptyText),
     key(
+        "ottla.controller.plaintext.fallback",
+        Kind::Boolean,
+        "Whether a controller listener that uses SSL also accepts and makes PLAINTEXT \
+         connections. Set it only while a running cluster changes to TLS.",
+    )
+    .default("false"),
+    key(
         "ottla.cores",
         Kind::Int,
         "How many CPU cores the broker uses, with one thread each; 0 means all available cores.",
@@ -76,8 +83,9 @@ pub(super) static KEYS: &[Definition] = &[
     key(
         "ottla.metrics.listener",
         Kind::String,
-        "HTTP address for Prometheus metrics and health checks, as host:port or :port. If not \
-         set: disabled. Anyone who can reach it can read topic and group names.",
+        "HTTP address for Prometheus metrics and health checks, as host:port or :port; with \
+         https:// in front it uses TLS, as the listener METRICS. If not set: disabled. Anyone who \
+         can connect can read topic and group names.",
     ),
     key(
         "ottla.metrics.partitions",

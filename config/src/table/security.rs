@@ -27,8 +27,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "security.inter.broker.protocol",
             Kind::String,
-            "The inter-broker security protocol, if inter.broker.listener.name is not set. Only \
-             PLAINTEXT is supported yet.",
+            "The inter-broker security protocol, if inter.broker.listener.name is not set.",
         )
         .default("PLAINTEXT")
         .rule(Rule::OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])),

@@ -51,7 +51,7 @@ fn a_wrong_setting_stops_the_start_with_one_line() {
     let environment = [("KAFKA_DELETE_TOPIC_ENABLE", "yes")];
     assert_eq!(refused(&["start"], &environment), (expected.to_owned(), 2));
     let (error, code) = refused(&["start", "--override", "listeners=SSL://:9093"], &[]);
-    assert!(error.contains("only PLAINTEXT listeners can be opened"), "{error}");
+    assert!(error.contains("has no certificate: set ssl.keystore.location"), "{error}");
     assert_eq!((error.lines().count(), code), (1, 2));
     assert_eq!(refused(&["start", "/no/such/file"], &[]).1, 2);
     assert_eq!(refused(&["start", "--no-such-flag"], &[]).1, 2);

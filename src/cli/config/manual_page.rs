@@ -26,8 +26,7 @@ Ottla reads and checks them, so that a file written for Kafka can be used as it 
 `ottla config --all` says for each why it does nothing.
 ";
 const UNSUPPORTED: &str = "\
-These turn on a protection that Ottla lacks. Any value but the default stops the start, as does a \
-listener that uses TLS or SASL.
+These turn on a protection that Ottla lacks. Any value but the default stops the start.
 ";
 
 /// Renders the page. It depends only on this release, not on any configuration.

@@ -5,21 +5,25 @@
 //! at most two small responses within a time limit.
 
 use std::convert::Infallible;
-use std::net::TcpListener;
+use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, LocalBoxStream};
 use kafka_protocol::messages::{ApiKey, ApiVersionsResponse, EnvelopeRequest};
-use ottla_client::{ByteStream, STARTUP_PROBE_CLIENT_ID, STARTUP_TAG};
+use ottla_client::{STARTUP_PROBE_CLIENT_ID, STARTUP_TAG};
 use ottla_wire::codec::{decode, decode_header};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 
+use super::listen::Bound;
 use crate::controller::cluster::{Announcement, StartupProgress};
 use crate::requests::encode;
+use crate::tls::{BoxedStream, ListenerTls, Tls};
 
 const MAX_CONNECTIONS: usize = 64;
 const MAX_REQUEST_BYTES: usize = 4_096;
@@ -27,7 +31,22 @@ const CONNECTION_LIMIT: Duration = Duration::from_secs(3);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The connections that arrive at a listener.
-pub(super) type Connections = LocalBoxStream<'static, Box<dyn ByteStream + Send>>;
+pub(super) type Connections = LocalBoxStream<'static, Arrival>;
+
+/// A connection before its handshake.
+pub(super) struct Arrival {
+    pub(super) stream: BoxedStream,
+    pub(super) peer: SocketAddr,
+    /// The listener's TLS state, if it uses TLS.
+    pub(super) tls: Option<Arc<ListenerTls>>,
+}
+
+impl Arrival {
+    async fn decrypt(self) -> Option<BoxedStream> {
+        let Some(tls) = self.tls else { return Some(self.stream) };
+        Some(tls.slot().await.accept(self.stream, self.peer, async || ()).await?.stream)
+    }
+}
 
 /// What is said on a listener.
 pub(super) enum Responder {
@@ -38,22 +57,27 @@ pub(super) enum Responder {
     Controllers(Announcement),
 }
 
-/// Accepts on duplicates of `sockets`, from the first poll on. A socket that cannot be duplicated
+/// Accepts on duplicates of the sockets, from the first poll on. A socket that cannot be duplicated
 /// keeps its connections in the backlog.
-pub(super) fn accept_on(sockets: &[TcpListener]) -> Connections {
-    let accept = |socket: tokio::net::TcpListener| async move {
+pub(super) fn accept_on(bound: &Bound, tls: &Tls) -> Connections {
+    let accept = |socket: TcpListener| async move {
         loop {
             match socket.accept().await {
-                Ok((stream, _)) => {
-                    return Some((Box::new(stream) as Box<dyn ByteStream + Send>, socket));
-                }
+                Ok(accepted) => return Some((accepted, socket)),
                 Err(_) => sleep(ACCEPT_BACKOFF).await,
             }
         }
     };
-    let duplicate = |it: &TcpListener| tokio::net::TcpListener::from_std(it.try_clone().ok()?).ok();
-    let each =
-        sockets.iter().filter_map(duplicate).map(|it| stream::unfold(it, accept).boxed_local());
+    let each = bound.sockets.iter().zip(&bound.listeners).filter_map(|(socket, listener)| {
+        let duplicate = TcpListener::from_std(socket.try_clone().ok()?).ok()?;
+        let tls = tls.listener(&listener.name).cloned();
+        let arrivals = stream::unfold(duplicate, accept).map(move |(stream, peer)| Arrival {
+            stream: Box::new(stream),
+            peer,
+            tls: tls.clone(),
+        });
+        Some(arrivals.boxed_local())
+    });
     stream::select_all(each).boxed_local()
 }
 
@@ -61,23 +85,25 @@ impl Responder {
     /// Responds until the future is dropped. Connections that are open then still complete.
     pub(super) async fn serve(self, mut connections: Connections) -> Infallible {
         let responder = Rc::new(self);
-        while let Some(stream) = connections.next().await {
+        while let Some(arrival) = connections.next().await {
             if Rc::strong_count(&responder) <= MAX_CONNECTIONS {
                 let responder = Rc::clone(&responder);
                 actix_rt::spawn(async move {
-                    _ = timeout(CONNECTION_LIMIT, responder.converse(stream)).await;
+                    _ = timeout(CONNECTION_LIMIT, responder.converse(arrival)).await;
                 });
             }
         }
         std::future::pending().await
     }
 
-    async fn converse(&self, mut stream: Box<dyn ByteStream + Send>) -> Option<()> {
+    async fn converse(&self, arrival: Arrival) -> Option<()> {
+        let mut stream = arrival.decrypt().await?;
         for _ in 0..2 {
             let length = usize::try_from(stream.read_u32().await.ok()?).ok();
             let mut frame = vec![0; length.filter(|length| *length <= MAX_REQUEST_BYTES)?];
             stream.read_exact(&mut frame).await.ok()?;
             stream.write_all(&self.respond(frame.into())?).await.ok()?;
+            stream.flush().await.ok()?;
         }
         stream.shutdown().await.ok()
     }

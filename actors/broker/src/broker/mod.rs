@@ -8,8 +8,10 @@ mod limits;
 mod listen;
 mod newcomer;
 mod options;
+mod security;
 mod startup;
 mod takeover;
+mod transports;
 mod watchdog;
 
 use std::net::SocketAddr;
@@ -29,6 +31,7 @@ use ottla_wire::base::{BrokerId, TopicPartition};
 pub use takeover::plan_takeover;
 
 use self::startup::Startup;
+use self::transports::Transports;
 use crate::controller::ControllerHandle;
 use crate::group::GroupsHandle;
 use crate::interbroker::{BrokerClient, Connector};
@@ -42,6 +45,7 @@ use crate::protocol::{
 use crate::replica::relocate;
 use crate::requests;
 use crate::storage::{Storage, StorageOptions};
+use crate::tls::Tls;
 use crate::transaction::{TransactionHost, TransactionsHandle};
 
 /// How long in-flight requests may take to finish at shutdown.
@@ -82,7 +86,10 @@ impl Broker {
         disk: Arc<dyn Disk>,
         options: StartOptions,
     ) -> Result<Self, StartError> {
-        let startup = Startup { settings, disk, options, progress: Default::default() };
+        let tls = security::load_tls(&settings, &disk).await?;
+        let transports = Transports::new(&settings, &tls, &options.network.transport())?;
+        let progress = Default::default();
+        let startup = Startup { settings, disk, options, tls, transports, progress };
         loop {
             match Box::pin(startup.attempt()).await? {
                 Some(broker) => return Ok(broker),
@@ -224,6 +231,7 @@ pub(crate) fn start_server(
         budget: Arc::clone(&node.budget),
         requests: node.requests.clone(),
         dispatchers: requests::dispatchers(node),
+        tls: Arc::clone(&node.tls),
     };
     let quotas = ConnectionQuotas::new(Arc::clone(&node.dynamic));
     Server::start(&node.supervisor, handles, quotas, sockets, rules)
@@ -267,6 +275,7 @@ fn make_node(
     opened: dirs::Opened,
     files: usize,
     cores: Arc<Cores>,
+    tls: Arc<Tls>,
 ) -> Arc<Node> {
     let memory = u64::try_from(settings.request_memory_bytes()).unwrap_or(u64::MAX);
     let supervisor = Supervisor::new(Arc::clone(&cores), RestartPolicy::default());
@@ -320,6 +329,7 @@ fn make_node(
         transactions,
         budget: MemoryBudget::new(memory),
         requests,
+        tls,
         listeners: OnceLock::new(),
         zookeeper_offsets: OnceLock::new(),
     })

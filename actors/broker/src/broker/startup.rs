@@ -1,6 +1,7 @@
 //! The steps of a start: bind, find the cluster, open the log directories, register, serve.
 
 use std::future::pending;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,19 +10,21 @@ use futures_util::StreamExt;
 use ottla_bridge::Newcomer;
 use ottla_config::{SettingError, Settings, ZooKeeperSettings};
 use ottla_log::storage::{Disk, StorageError, base64_uuid};
+use ottla_metadata::MetadataImage;
 use ottla_runtime::{SideThread, log_panics};
 use ottla_wire::base::{BrokerId, host_and_port};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::dirs::{self, Discovered};
-use super::early::{Connections, Responder, accept_on};
+use super::early::{Arrival, Connections, Responder, accept_on};
 use super::listen::{self, Bound};
 use super::newcomer::Search;
+use super::transports::Transports;
 use super::watchdog::{self, WatchdogHandles};
 use super::{
-    Broker, CorePlacement, StartError, StartOptions, error, limits, make_node, start_server,
-    takeover,
+    Broker, CorePlacement, StartError, StartOptions, error, limits, make_node, security,
+    start_server, takeover,
 };
 use crate::controller::ControllerError;
 use crate::controller::cluster::{Announcement, Discoverer, StartupProgress};
@@ -29,6 +32,7 @@ use crate::lifecycle::{self, ClusterAccess};
 use crate::metrics::Metrics;
 use crate::node::Node;
 use crate::protocol::{ConnectionQuotas, Listener, Server};
+use crate::tls::{Tls, start_watcher};
 use crate::zookeeper;
 
 /// For how long the clients of a starting cluster node wait in the backlog before they are turned
@@ -43,6 +47,8 @@ pub(super) struct Startup {
     pub(super) settings: Arc<Settings>,
     pub(super) disk: Arc<dyn Disk>,
     pub(super) options: StartOptions,
+    pub(super) tls: Arc<Tls>,
+    pub(super) transports: Transports,
     pub(super) progress: StartupProgress,
 }
 
@@ -61,8 +67,11 @@ impl Startup {
         let (settings, is_simulated) = (&self.settings, self.options.network.simulated().is_some());
         // Bind first, so that a port in use is reported before anything else is touched.
         let socket = if is_simulated { None } else { listen::bind_metrics(settings).await? };
-        let start =
-            |socket| Metrics::start(socket, self.options.clock.clone(), self.progress.clone());
+        let https = settings.metrics_listener.as_ref().filter(|it| it.protocol.uses_tls());
+        let https = https.and_then(|it| self.tls.listener(&it.name)).cloned();
+        let start = |socket| {
+            Metrics::start(socket, https, self.options.clock.clone(), self.progress.clone())
+        };
         let metrics = socket.map(start).transpose().map_err(StartError::Cores)?;
         if self.options.in_process_only {
             let endpoints = Endpoints { clients: None, controllers: None, metrics };
@@ -72,7 +81,7 @@ impl Startup {
             true => listen::without_sockets(&settings.listeners, settings).await,
             false => listen::bind_all(settings).await?,
         };
-        let early = settings.quorum.as_ref().map(|_| accept_on(&clients.sockets));
+        let early = settings.quorum.as_ref().map(|_| accept_on(&clients, &self.tls));
         let explain = async {
             let Some(connections) = early else { return pending().await };
             tokio::time::sleep(CLIENT_GRACE).await;
@@ -106,9 +115,8 @@ impl Startup {
             ));
         }
         self.progress.set("discovering the cluster");
-        let (transport, announcement) = (self.options.network.transport(), Announcement::default());
-        let discoverer =
-            Discoverer { settings: quorum, node_id: self.settings.node_id, transport: &*transport };
+        let (transport, announcement) = (&*self.transports.controllers, Announcement::default());
+        let discoverer = Discoverer { settings: quorum, node_id: self.settings.node_id, transport };
         let finding = discoverer.find_cluster(&announcement, &self.progress);
         // Listed voters respond only once they have a provisional cluster id.
         if !quorum.voters.is_empty() {
@@ -164,9 +172,8 @@ impl Startup {
             cluster_id: known.unwrap_or_else(|| base64_uuid(dirs::fresh_id())),
             is_empty: scan.dirs.iter().all(|dir| dir.partitions.is_empty()),
         };
-        let transport = self.options.network.transport();
-        let ensemble = zookeeper::ensemble(settings, Arc::clone(&transport));
-        let (ensemble, transport, progress) = (&ensemble, &*transport, &self.progress);
+        let ensemble = &zookeeper::ensemble(settings, self.options.network.transport());
+        let (transport, progress) = (&*self.transports.controllers, &self.progress);
         let controller = controllers.as_ref().and_then(|it| it.listeners.first()).map(address_of);
         let node = &self.settings;
         let search =
@@ -186,14 +193,18 @@ impl Startup {
 
     /// The connections that arrive at `bound` before it is served.
     fn early_connections(&self, bound: Option<&Bound>) -> Connections {
-        let Some((network, bound)) = self.options.network.simulated().zip(bound) else {
-            return accept_on(bound.map_or(&[], |bound| &bound.sockets));
+        let Some(bound) = bound else { return futures_util::stream::empty().boxed_local() };
+        let Some(network) = self.options.network.simulated() else {
+            return accept_on(bound, &self.tls);
         };
         let (sender, mut receiver) = mpsc::channel(SIMULATED_BACKLOG);
         let quotas = ConnectionQuotas::new(Arc::new(ArcSwap::new(Arc::clone(&self.settings))));
         let server = Arc::new(Server::forwarding(quotas, sender));
         bound.listeners.iter().for_each(|listener| network.serve(&server, listener));
-        futures_util::stream::poll_fn(move |cx| receiver.poll_recv(cx)).boxed_local()
+        let tls = bound.listeners.first().and_then(|it| self.tls.listener(&it.name)).cloned();
+        let peer = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
+        let streams = futures_util::stream::poll_fn(move |cx| receiver.poll_recv(cx));
+        streams.map(move |stream| Arrival { stream, peer, tls: tls.clone() }).boxed_local()
     }
 
     async fn assemble(
@@ -213,7 +224,8 @@ impl Startup {
         let mut opened = opened.await?;
         let remembered = (!joins).then(|| Arc::clone(&opened.last_image));
         let (imported, is_provisional) = (opened.imported.take(), opened.is_provisional);
-        let node = make_node(settings, disk, opened, files, placement.start(clock)?);
+        let (cores, tls) = (placement.start(clock)?, Arc::clone(&self.tls));
+        let node = make_node(settings, disk, opened, files, cores, tls);
         if let Some(metrics) = &metrics {
             metrics.watch(&node);
         }
@@ -225,9 +237,11 @@ impl Startup {
         let is_observer = node.settings.quorum.as_ref().is_some_and(|it| !it.votes());
         if controllers.is_some() || is_observer && clients.is_some() {
             let listener = controllers.as_ref().and_then(|it| it.listeners.first()).cloned();
-            let (transport, progress) = (self.options.network.transport(), self.progress.clone());
-            let access = ClusterAccess { remembered, transport, listener, progress };
-            lifecycle::join_cluster(&node, access);
+            lifecycle::join_cluster(&node, self.cluster_access(remembered, listener));
+        }
+        if self.options.network.simulated().is_none() {
+            let all = clients.iter().chain(&controllers).flat_map(|bound| &bound.listeners);
+            security::warn_of_open_listeners(all, &self.tls);
         }
         // Other nodes may need this one for their quorum before it has the metadata itself.
         let controllers = controllers.map(|bound| self.serve(&node, bound));
@@ -254,16 +268,35 @@ impl Startup {
                 return Ok(None);
             }
         }
+        self.begin_serving(&mut broker, clients).await;
+        broker.ready_after = started_at.elapsed();
+        Ok(Some(broker))
+    }
+
+    fn cluster_access(
+        &self,
+        remembered: Option<Arc<MetadataImage>>,
+        listener: Option<Arc<Listener>>,
+    ) -> ClusterAccess {
+        let transport = Arc::clone(&self.transports.controllers);
+        let broker_transport = Arc::clone(&self.transports.brokers);
+        let progress = self.progress.clone();
+        ClusterAccess { remembered, transport, broker_transport, listener, progress }
+    }
+
+    /// The last steps, once the node has registered.
+    async fn begin_serving(&self, broker: &mut Broker, clients: Option<Bound>) {
+        // Dynamic TLS settings may have changed while the node was down.
+        self.tls.reload(&broker.node.dynamic).await;
+        start_watcher(&self.tls, &broker.node.dynamic, &broker.node.supervisor);
         broker.server = clients.map(|bound| self.serve(&broker.node, bound));
-        broker.watchdog = self.start_watchdog(&broker);
+        broker.watchdog = self.start_watchdog(broker);
         if let Some(bridge) = broker.bridge.as_ref().filter(|_| !broker.listeners().is_empty()) {
             bridge.registered().await;
         }
         if let Some(metrics) = &broker.metrics {
             metrics.serving(broker.server.as_ref());
         }
-        broker.ready_after = started_at.elapsed();
-        Ok(Some(broker))
     }
 
     /// Starts a server on these listeners.

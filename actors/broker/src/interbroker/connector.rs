@@ -93,7 +93,7 @@ impl Connector {
     fn transport(&self) -> Result<&dyn Transport, ClientError> {
         match (&self.transport, self.controller.cluster()) {
             (Some(transport), _) => Ok(&**transport),
-            (None, Some(cluster)) => Ok(cluster.transport()),
+            (None, Some(cluster)) => Ok(cluster.broker_transport()),
             (None, None) => Err(ClientError::NotKnown),
         }
     }

@@ -179,7 +179,10 @@ fn compare_min_in_sync(node: &Node) {
 pub(crate) struct ClusterAccess {
     /// The metadata found on disk; `None` if the node joins a cluster that has already formed.
     pub(crate) remembered: Option<Arc<MetadataImage>>,
+    /// The transport to controller listeners.
     pub(crate) transport: Arc<dyn Transport>,
+    /// The transport to inter-broker listeners.
+    pub(crate) broker_transport: Arc<dyn Transport>,
     /// The controller listener, if the node has one.
     pub(crate) listener: Option<Arc<Listener>>,
     pub(crate) progress: StartupProgress,
@@ -189,9 +192,17 @@ pub(crate) struct ClusterAccess {
 /// and before the controller listener is served.
 pub(crate) fn join_cluster(node: &Node, access: ClusterAccess) {
     let Some(settings) = node.settings.quorum.clone() else { return };
-    let ClusterAccess { remembered, transport, listener, progress } = access;
+    let ClusterAccess { remembered, transport, broker_transport, listener, progress } = access;
     let identity = node.identity();
-    let parts = ClusterParts { identity, settings, remembered, transport, listener, progress };
+    let parts = ClusterParts {
+        identity,
+        settings,
+        remembered,
+        transport,
+        broker_transport,
+        listener,
+        progress,
+    };
     let cluster = Cluster::start(parts, &node.supervisor);
     node.controller.join(Arc::clone(&cluster));
     let handles = LifecycleHandles {

@@ -22,6 +22,7 @@ use crate::controller::EventTotals;
 use crate::node::Node;
 use crate::partition::{PartitionView, Totals};
 use crate::storage::{ListLogs, LogSize};
+use crate::tls::TlsView;
 use crate::transaction::TransactionsView;
 
 /// The timeout for actor queries; late results are omitted.
@@ -36,6 +37,7 @@ const LATE_TRANSACTION_GRACE_MS: i64 = 5 * 60_000;
 pub(super) struct MetricsSnapshot {
     pub(super) ready: bool,
     pub(super) process: Process,
+    pub(super) tls: Vec<TlsView>,
     /// The broker's metrics; `None` until startup has created the `Node`, and while the broker is
     /// stopping.
     pub(super) broker: Option<Broker>,
@@ -210,7 +212,8 @@ pub(super) async fn snapshot(monitored: &Monitored, state: &mut ScrapeState) -> 
         }
         _ => None,
     };
-    MetricsSnapshot { ready, process: Process::sample(), broker }
+    let tls = monitored.node.get().map(|node| node.tls.views()).unwrap_or_default();
+    MetricsSnapshot { ready, process: Process::sample(), tls, broker }
 }
 
 async fn snapshot_broker(monitored: &Monitored, node: &Node, state: &mut ScrapeState) -> Broker {

@@ -1,7 +1,7 @@
 //! A small HTTP server: one request per connection, few connections, short timeouts.
 
 use std::convert::Infallible;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::net::TcpStream;
 use tokio::sync::{Mutex, Semaphore};
 
 use super::gather::ScrapeState;
 use super::{Monitored, gather, health, page};
+use crate::tls::{BoxedStream, ListenerTls};
 
 /// The maximum number of concurrent connections; others wait in the accept queue.
 const MAX_CONNECTIONS: usize = 32;
@@ -35,27 +35,32 @@ const PLAIN: &str = "text/plain; charset=utf-8";
 
 /// The state shared by all connections. The lock serializes scrapes.
 struct Shared {
+    tls: Option<Arc<ListenerTls>>,
     watched: Arc<Monitored>,
     state: Mutex<ScrapeState>,
 }
 
-/// Serves HTTP on `socket` forever.
-pub(super) async fn serve(socket: TcpListener, monitored: Arc<Monitored>) {
+/// Serves HTTP, or HTTPS with `tls`, on `socket` forever.
+pub(super) async fn serve(
+    socket: TcpListener,
+    tls: Option<Arc<ListenerTls>>,
+    monitored: Arc<Monitored>,
+) {
     let socket = match tokio::net::TcpListener::from_std(socket) {
         Ok(socket) => socket,
         Err(error) => return tracing::error!(%error, "cannot serve metrics"),
     };
-    let shared = Rc::new(Shared { watched: monitored, state: Mutex::new(ScrapeState::new()) });
+    let shared = Rc::new(Shared { tls, watched: monitored, state: Mutex::new(ScrapeState::new()) });
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
         let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
         match socket.accept().await {
-            Ok((stream, _)) => {
+            Ok((stream, peer)) => {
                 let shared = Rc::clone(&shared);
                 actix_rt::spawn(async move {
+                    let served = handle_connection(Box::new(stream), peer, shared);
                     // A client that times out is disconnected without a response.
-                    _ = tokio::time::timeout(CONNECTION_TIMEOUT, handle_connection(stream, shared))
-                        .await;
+                    _ = tokio::time::timeout(CONNECTION_TIMEOUT, served).await;
                     drop(permit);
                 });
             }
@@ -67,7 +72,12 @@ pub(super) async fn serve(socket: TcpListener, monitored: Arc<Monitored>) {
     }
 }
 
-async fn handle_connection(stream: TcpStream, shared: Rc<Shared>) {
+async fn handle_connection(mut stream: BoxedStream, peer: SocketAddr, shared: Rc<Shared>) {
+    if let Some(tls) = &shared.tls {
+        let slot = tls.slot().await;
+        let Some(accepted) = slot.accept(stream, peer, async || ()).await else { return };
+        stream = accepted.stream;
+    }
     let service = service_fn(move |request| {
         let shared = Rc::clone(&shared);
         async move { Ok::<_, Infallible>(respond(&request, &shared).await) }

@@ -37,6 +37,7 @@ use parking_lot::Mutex;
 use crate::controller::cluster::StartupProgress;
 use crate::node::Node;
 use crate::protocol::Server;
+use crate::tls::ListenerTls;
 
 /// The broker's lifecycle phase, as far as it affects clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +68,7 @@ impl Metrics {
     /// Starts serving on `socket` immediately, so that health checks work during startup.
     pub(crate) fn start(
         socket: TcpListener,
+        tls: Option<Arc<ListenerTls>>,
         clock: Clock,
         progress: StartupProgress,
     ) -> std::io::Result<Self> {
@@ -79,8 +81,9 @@ impl Metrics {
         });
         let thread = SideThread::start("ottla-metrics", clock)?;
         let seen = Arc::clone(&monitored);
-        thread.run(move || drop(actix_rt::spawn(http::serve(socket, seen))));
-        tracing::info!("metrics at http://{address}/metrics");
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        thread.run(move || drop(actix_rt::spawn(http::serve(socket, tls, seen))));
+        tracing::info!("metrics at {scheme}://{address}/metrics");
         Ok(Self { thread, address, watched: monitored })
     }
 

@@ -94,7 +94,12 @@ fn large() -> MetricsSnapshot {
         cores: Vec::new(),
         actor_latencies: Vec::new(),
     };
-    MetricsSnapshot { ready: true, process: Process::default(), broker: Some(broker) }
+    MetricsSnapshot {
+        ready: true,
+        process: Process::default(),
+        tls: Vec::new(),
+        broker: Some(broker),
+    }
 }
 
 #[test]

@@ -22,6 +22,7 @@ use super::messages::{Adopt, StopAccepting};
 use super::quotas::{ConnectionPermit, ConnectionQuotas};
 use super::transport::Incoming;
 use super::{ConnectionInfo, Hosts, Listener, fd_reserve};
+use crate::tls::{HandshakeSlot, ListenerTls};
 
 /// The backoff after the first of a series of failed accepts; doubles up to [`MAX_BACKOFF`].
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
@@ -89,6 +90,8 @@ pub(crate) struct AcceptorParts {
     pub quotas: Arc<ConnectionQuotas>,
     /// The actors, one per core, that accepted sockets are handed to.
     pub hosts: Arc<Hosts>,
+    /// The listener's TLS state, if it uses TLS.
+    pub tls: Option<Arc<ListenerTls>>,
 }
 
 impl AcceptorParts {
@@ -156,6 +159,10 @@ async fn accept_all(parts: &AcceptorParts) -> io::Result<()> {
             warn_limit_reached(parts, &mut warned_ms);
             parts.quotas.capacity_available(&parts.listener).await;
         }
+        let handshake = match &parts.tls {
+            Some(tls) => Some(tls.slot().await),
+            None => None,
+        };
         let mut accepting = pin!(socket.async_io(Interest::READABLE, accept));
         let accepted = poll_fn(|cx| {
             let polled = accepting.as_mut().poll(cx);
@@ -174,7 +181,7 @@ async fn accept_all(parts: &AcceptorParts) -> io::Result<()> {
                     fd_reserve::log_rejection(listener, None);
                     continue;
                 }
-                hand_over(parts, stream, peer, in_a_row > LOCAL_ACCEPT_BURST);
+                hand_over(parts, stream, peer, handshake, in_a_row > LOCAL_ACCEPT_BURST);
                 if let Some(wait) = parts.quotas.throttle(monotonic_ms()) {
                     sleep(wait).await;
                 }
@@ -265,10 +272,17 @@ pub(super) fn admit(
 }
 
 /// Hands a socket to this core's `ConnectionHost`, which avoids waking another core. If `many`
-/// connections are arriving, picks the next core round-robin instead.
-fn hand_over(parts: &AcceptorParts, socket: std::net::TcpStream, peer: SocketAddr, many: bool) {
+/// connections are arriving, or the connection could not move later because it uses TLS, picks the
+/// next core round-robin instead.
+fn hand_over(
+    parts: &AcceptorParts,
+    socket: std::net::TcpStream,
+    peer: SocketAddr,
+    handshake: Option<HandshakeSlot>,
+    many: bool,
+) {
     let Some((info, permit)) = admit(&parts.quotas, &parts.listener, peer) else { return };
-    let here = Cores::here().filter(|_| !many);
+    let here = Cores::here().filter(|_| !many && handshake.is_none());
     let (core, assigned) = match here {
         Some(core) => (core, false),
         None => (parts.hosts.next_core(), true),
@@ -278,6 +292,6 @@ fn hand_over(parts: &AcceptorParts, socket: std::net::TcpStream, peer: SocketAdd
     if let Some(host) = parts.hosts.get(core) {
         let incoming = Incoming::Tcp(Arc::new(socket));
         parts.hosts.gate.register_incoming(&incoming);
-        tell(&host.addr, Adopt { incoming, info, permit, moves: 0, assigned, pending_input: None });
+        tell(&host.addr, Adopt { assigned, handshake, ..Adopt::assigned(incoming, info, permit) });
     }
 }

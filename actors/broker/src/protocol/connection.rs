@@ -280,7 +280,7 @@ impl Connection {
         self.hosts.gate.register_incoming(&incoming);
         let pending_input = Some(self.intake.take_rest());
         let info = Arc::clone(&self.info);
-        tell(&host.addr, Adopt { incoming, info, permit, moves, assigned: true, pending_input });
+        tell(&host.addr, Adopt { moves, pending_input, ..Adopt::assigned(incoming, info, permit) });
         Err(CloseReason::Moved)
     }
 

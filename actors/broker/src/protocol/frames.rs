@@ -49,9 +49,10 @@ impl fmt::Display for FrameError {
                 write!(f, "received an HTTP request on a Kafka protocol port")
             }
             // A TLS record starts with 0x16 (handshake) and 0x03 (the protocol's major version).
-            Self::TooLong { length, .. } if length >> 16 == 0x1603 => {
-                write!(f, "received a TLS handshake on a PLAINTEXT listener")
-            }
+            Self::TooLong { length, .. } if length >> 16 == 0x1603 => f.write_str(
+                "received a TLS handshake on a listener without TLS: check the client's \
+                     security.protocol and port",
+            ),
             Self::TooLong { length, limit } => {
                 write!(f, "request length {length} exceeds socket.request.max.bytes ({limit})")
             }

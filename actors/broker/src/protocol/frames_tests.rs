@@ -198,6 +198,6 @@ fn other_protocols_are_named() {
         FrameError::TooLong { length: i32::from_be_bytes(first), limit: 100 }.to_string()
     };
     assert_eq!(said(*b"GET "), "received an HTTP request on a Kafka protocol port");
-    assert_eq!(said([0x16, 3, 1, 2]), "received a TLS handshake on a PLAINTEXT listener");
+    assert!(said([0x16, 3, 1, 2]).starts_with("received a TLS handshake on a listener without"));
     assert!(said([0x16, 4, 1, 2]).contains("socket.request.max.bytes (100)"));
 }

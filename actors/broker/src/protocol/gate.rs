@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
+use socket2::SockRef;
 
 use super::transport::{Incoming, Transport};
 
@@ -25,6 +26,13 @@ impl Disconnect for TcpStream {
     fn disconnect(&self) {
         // If this fails, the connection has ended already.
         _ = self.shutdown(Shutdown::Both);
+    }
+}
+
+impl Disconnect for tokio::net::TcpStream {
+    fn disconnect(&self) {
+        // If this fails, the connection has ended already.
+        _ = SockRef::from(self).shutdown(Shutdown::Both);
     }
 }
 

@@ -2,6 +2,7 @@
 //! shutdown.
 
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,10 +15,14 @@ use ottla_wire::base::HashMap;
 
 use super::affinity::CoreAffinity;
 use super::connection::{CloseReason, Connection, Parts};
+use super::handshake::{Handshake, HandshakeParts};
 use super::messages::{Adopt, Close, Closed, Drain, DrainAll};
 use super::outbox::Outbox;
-use super::transport::Transport;
+use super::socket::SharedSocket;
+use super::transport::{Incoming, Transport};
+use super::writer::fit_to_peer;
 use super::{ConnectionId, Dispatchers, Hosts, RequestCounts, buffers};
+use crate::tls::{BoxedStream, Tls};
 
 /// The maximum interval between sweeps, the periodic checks that close idle and slow connections.
 const SWEEP_MS: u64 = 5_000;
@@ -48,6 +53,8 @@ pub(crate) struct ConnectionHandles {
     pub requests: Option<Arc<RequestCounts>>,
     /// Creates each connection's dispatcher, which passes its requests to their handlers.
     pub dispatchers: Dispatchers,
+    /// The TLS state of the listeners.
+    pub tls: Arc<Tls>,
 }
 
 struct OpenConnection {
@@ -67,6 +74,8 @@ pub(crate) struct ConnectionHost {
     hosts: Arc<Hosts>,
     rules: ConnectionRules,
     connections: HashMap<ConnectionId, OpenConnection>,
+    /// Makes the TLS handshakes of this core take turns.
+    handshake_turn: Rc<tokio::sync::Mutex<()>>,
     sweep: Option<SpawnHandle>,
     /// Whether another check for slow connections that hold memory is scheduled.
     recheck_scheduled: bool,
@@ -91,6 +100,7 @@ impl ConnectionHost {
             hosts,
             rules,
             connections: HashMap::default(),
+            handshake_turn: Rc::default(),
             sweep: None,
             recheck_scheduled: false,
             draining: false,
@@ -99,7 +109,34 @@ impl ConnectionHost {
         }
     }
 
+    /// Starts a TLS handshake, after which the connection arrives here again.
+    fn start_handshake(&self, adopt: Adopt, ctx: &mut Context<Self>) -> std::io::Result<()> {
+        let Adopt { incoming, info, permit, handshake, .. } = adopt;
+        let slot =
+            handshake.ok_or_else(|| std::io::Error::other("the listener has no key store"))?;
+        let (stream, socket): (BoxedStream, _) = match incoming {
+            Incoming::Tcp(socket) => {
+                let socket = Arc::new(super::transport::register(socket)?);
+                self.hosts.gate.register(&socket);
+                if self.rules.fit_send_buffer {
+                    fit_to_peer(&socket);
+                }
+                (Box::new(SharedSocket(Arc::clone(&socket))), Some(socket))
+            }
+            Incoming::Stream(stream) | Incoming::Encrypted(stream) => (stream, None),
+        };
+        let (host, turn) = (ctx.address().downgrade(), Rc::clone(&self.handshake_turn));
+        let name = format!("handshake {}", info.peer);
+        let parts = HandshakeParts { stream, socket, slot, info, permit, host, turn };
+        start_here(name, Handshake::new(parts));
+        Ok(())
+    }
+
     fn adopt(&mut self, adopt: Adopt, ctx: &mut Context<Self>) -> std::io::Result<()> {
+        let is_encrypted = matches!(adopt.incoming, Incoming::Encrypted(_));
+        if adopt.info.listener.protocol.uses_tls() && !is_encrypted {
+            return self.start_handshake(adopt, ctx);
+        }
         let transport = Arc::new(Transport::new(adopt.incoming)?);
         self.hosts.gate.register(&transport);
         let (id, peer) = (adopt.info.id, adopt.info.peer);

@@ -87,7 +87,6 @@ impl ConnectionInfo {
     /// Records who the peer has authenticated as. Returns false, and changes nothing, if it has
     /// authenticated as somebody else before.
     #[must_use]
-    #[allow(dead_code, reason = "called once a listener authenticates")]
     pub(crate) fn authenticate(&self, principal: &Principal) -> bool {
         self.principal.get_or_init(|| principal.clone()) == principal
     }

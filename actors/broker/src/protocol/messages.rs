@@ -10,9 +10,10 @@ use super::connection::CloseReason;
 use super::quotas::ConnectionPermit;
 use super::transport::Incoming;
 use super::{ConnectionId, ConnectionInfo};
+use crate::tls::HandshakeSlot;
 
-/// Asks a core's `ConnectionHost` to serve this connection. Sent by an acceptor, by the server, or
-/// by a connection that moves to that core. There is no reply.
+/// Asks a core's `ConnectionHost` to serve this connection. Sent by an acceptor, by the server, by
+/// a handshake, or by a connection that moves to that core. There is no reply.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Adopt {
@@ -25,6 +26,20 @@ pub(super) struct Adopt {
     pub(super) assigned: bool,
     /// The input already read from the connection.
     pub(super) pending_input: Option<PendingInput>,
+    /// Set for a new connection to a listener with TLS.
+    pub(super) handshake: Option<HandshakeSlot>,
+}
+
+impl Adopt {
+    /// A connection without any input yet, for the core that it is assigned to.
+    pub(super) fn assigned(
+        incoming: Incoming,
+        info: Arc<ConnectionInfo>,
+        permit: ConnectionPermit,
+    ) -> Self {
+        let (pending_input, handshake) = (None, None);
+        Self { incoming, info, permit, moves: 0, assigned: true, pending_input, handshake }
+    }
 }
 
 /// Unprocessed request bytes that a connection takes along to another core, with the memory

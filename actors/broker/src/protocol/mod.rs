@@ -16,7 +16,8 @@
 //!
 //! A connection works over any byte stream (`Server::connect`). If the stream is not a plain TCP
 //! socket, the connection's own task writes every response, file ranges are copied through memory,
-//! and the connection never changes core.
+//! and the connection never changes core. On a listener with TLS, a `Handshake` actor first turns
+//! the socket into such a stream. Its core is assigned at once, which spreads the encryption.
 
 mod acceptor;
 mod affinity;
@@ -27,6 +28,7 @@ mod dispatch;
 mod fd_reserve;
 mod frames;
 mod gate;
+mod handshake;
 mod host;
 mod hosts;
 mod info;

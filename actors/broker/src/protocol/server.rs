@@ -16,6 +16,7 @@ use super::messages::{Adopt, DrainAll, StopAccepting};
 use super::quotas::ConnectionQuotas;
 use super::transport::Incoming;
 use super::{ConnectionHandles, Hosts, Listener};
+use crate::tls::Tls;
 
 /// Holds the address of a listener's acceptor actor, which the supervisor updates at every restart.
 type AcceptorSlot = Arc<Mutex<Option<Arc<Addr<Acceptor>>>>>;
@@ -25,6 +26,7 @@ pub struct Server {
     acceptors: Vec<AcceptorSlot>,
     hosts: Arc<Hosts>,
     quotas: Arc<ConnectionQuotas>,
+    tls: Arc<Tls>,
     /// The listening sockets, which close with their acceptors.
     listening: Vec<Weak<AcceptorParts>>,
     /// Takes all streams, if this server only forwards them.
@@ -41,11 +43,13 @@ impl Server {
         sockets: Vec<(std::net::TcpListener, Arc<Listener>)>,
         rules: ConnectionRules,
     ) -> Self {
+        let tls = Arc::clone(&handles.tls);
         let hosts = start_hosts(supervisor, &Arc::new(handles), rules);
         let mut listening = Vec::new();
         let acceptors = sockets.into_iter().map(|(socket, listener)| {
             let parts = AcceptorParts {
                 socket,
+                tls: tls.listener(&listener.name).cloned(),
                 listener,
                 quotas: Arc::clone(&quotas),
                 hosts: Arc::clone(&hosts),
@@ -55,7 +59,7 @@ impl Server {
             start_acceptor(supervisor, parts)
         });
         let acceptors = acceptors.collect();
-        Self { acceptors, hosts, quotas, listening, forward: None }
+        Self { acceptors, hosts, quotas, tls, listening, forward: None }
     }
 
     /// A server without actors that passes each stream of [`connect`](Self::connect) to `forward`.
@@ -65,7 +69,7 @@ impl Server {
         forward: mpsc::Sender<Box<dyn ByteStream + Send>>,
     ) -> Self {
         let (acceptors, listening, forward) = (Vec::new(), Vec::new(), Some(forward));
-        Self { acceptors, hosts: Arc::default(), quotas, listening, forward }
+        Self { acceptors, hosts: Arc::default(), quotas, tls: Arc::default(), listening, forward }
     }
 
     /// Closes all connections and rejects new ones, or accepts connections again. Needs no core.
@@ -96,7 +100,10 @@ impl Server {
         let incoming = Incoming::Stream(stream);
         // Only a TCP socket can move to another core later, so this stream's core is assigned right
         // away.
-        let adopt = Adopt { incoming, info, permit, moves: 0, assigned: true, pending_input: None };
+        let mut adopt = Adopt::assigned(incoming, info, permit);
+        if let Some(tls) = self.tls.listener(&listener.name) {
+            adopt.handshake = Some(tls.slot().await);
+        }
         if let Some(host) = self.hosts.get(self.hosts.next_core()) {
             tell(&host.addr, adopt);
         }

@@ -21,6 +21,8 @@ pub(super) struct AnyStream {
     inner: Mutex<Inner>,
     /// Whether the peer has closed its sending side or disconnected.
     ended: watch::Sender<bool>,
+    /// Whether each write becomes at least one TLS record and one system call.
+    pub(super) is_encrypted: bool,
 }
 
 struct Inner {
@@ -32,7 +34,11 @@ struct Inner {
 impl AnyStream {
     pub(super) fn new(stream: Box<dyn ByteStream + Send>) -> Self {
         let inner = Mutex::new(Inner { stream, ahead: Vec::new() });
-        Self { inner, ended: watch::Sender::new(false) }
+        Self { inner, ended: watch::Sender::new(false), is_encrypted: false }
+    }
+
+    pub(super) fn encrypted(stream: Box<dyn ByteStream + Send>) -> Self {
+        Self { is_encrypted: true, ..Self::new(stream) }
     }
 
     /// Reads ahead and returns the number of bytes buffered. Unless [`BASE_ALLOWANCE`] bytes are

@@ -18,6 +18,13 @@ pub(super) enum Incoming {
     /// Shared only so that the gate can hold a weak reference.
     Tcp(Arc<std::net::TcpStream>),
     Stream(Box<dyn ByteStream + Send>),
+    /// A stream whose TLS handshake is complete.
+    Encrypted(Box<dyn ByteStream + Send>),
+}
+
+/// Registers a socket with the event loop of the current core.
+pub(super) fn register(socket: Arc<std::net::TcpStream>) -> io::Result<TcpStream> {
+    TcpStream::from_std(Arc::try_unwrap(socket).or_else(|shared| shared.try_clone())?)
 }
 
 /// The server's end of a connection.
@@ -33,10 +40,8 @@ impl Transport {
     /// Must be called on the core that serves the connection.
     pub(super) fn new(incoming: Incoming) -> io::Result<Self> {
         Ok(match incoming {
-            Incoming::Tcp(socket) => {
-                let socket = Arc::try_unwrap(socket).or_else(|shared| shared.try_clone())?;
-                Self::Tcp(TcpStream::from_std(socket)?)
-            }
+            Incoming::Tcp(socket) => Self::Tcp(register(socket)?),
+            Incoming::Encrypted(stream) => Self::Stream(AnyStream::encrypted(stream)),
             Incoming::Stream(stream) => Self::Stream(AnyStream::new(stream)),
         })
     }

@@ -5,7 +5,7 @@
 //! written, and the memory reserved for its request is released after its last byte. A peer that
 //! never reads therefore keeps that memory reserved, and its connection stops reading requests.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
@@ -42,6 +42,11 @@ const CALLS: usize = 16;
 
 /// The largest response that the thread that produces it writes to the socket itself.
 const SMALL: usize = 16 * 1024;
+
+thread_local! {
+    /// The bytes that are about to be encrypted; empty on a core that serves no TLS.
+    static PLAINTEXT: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
 
 /// Whether a response is small enough for the thread that produces it to write it to the socket
 /// itself.
@@ -272,6 +277,9 @@ impl Writer {
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         self.unflushed = true;
+        if stream.is_encrypted {
+            return self.poll_encrypt(stream, cx);
+        }
         if !is_file {
             let mut slots = [IoSlice::new(&[]); VECTOR];
             return stream.poll_write(self.gather(&mut slots).0, cx);
@@ -282,6 +290,29 @@ impl Writer {
         let sent = ready!(stream.poll_write(&[IoSlice::new(&self.copied)], cx))?;
         self.copied.advance(sent);
         Poll::Ready(Ok(sent))
+    }
+
+    /// Writes to a TLS stream. Memory segments and file ranges are first joined in one buffer, so
+    /// that a response with many partitions still takes few records and system calls.
+    fn poll_encrypt(&self, stream: &AnyStream, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        // An empty stream accepts the whole buffer, so no file data is read twice.
+        ready!(stream.poll_flush(cx))?;
+        PLAINTEXT.with_borrow_mut(|buffer| {
+            buffer.resize(ottla_tls::WRITE_BYTES, 0);
+            let mut room = buffer.as_mut_slice();
+            for segment in self.unsent() {
+                let count = segment.len().min(room.len());
+                let Some(target) = room.split_off_mut(..count).filter(|it| !it.is_empty()) else {
+                    break;
+                };
+                match segment {
+                    Segment::Bytes(bytes) => bytes.as_ref().copy_to_slice(target),
+                    Segment::File(slice) => slice.read_into(target)?,
+                }
+            }
+            let filled = ottla_tls::WRITE_BYTES - room.len();
+            stream.poll_write(&[IoSlice::new(buffer.get(..filled).unwrap_or_default())], cx)
+        })
     }
 
     /// Advances past `sent` bytes of the unsent data.
@@ -312,9 +343,13 @@ impl Writer {
 
 /// Limits the send buffer, once, if the peer is on the same machine.
 fn fit_buffer(to_do: &Cell<bool>, stream: &TcpStream) {
-    if !to_do.take() {
-        return;
+    if to_do.take() {
+        fit_to_peer(stream);
     }
+}
+
+/// Limits the send buffer if the peer is on the same machine.
+pub(super) fn fit_to_peer(stream: &TcpStream) {
     let (Ok(own), Ok(peer)) = (stream.local_addr(), stream.peer_addr()) else { return };
     if own.ip() == peer.ip() {
         // On failure, the OS default size works too.

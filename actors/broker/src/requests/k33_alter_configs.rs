@@ -7,6 +7,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::{ApiError, ResourceAlteration, read_replace};
 
 use super::Request;
+use super::tls_changes::alter_configs;
 use crate::changes::setting;
 
 /// Forwards the request to the controller.
@@ -23,7 +24,7 @@ pub(crate) fn handle(mut request: Request) {
     let resources: Vec<_> = resources.collect();
     actix::spawn(async move {
         let requested = resources.len();
-        let outcome = request.node.controller.alter_configs(resources, body.validate_only).await;
+        let outcome = alter_configs(&request.node, resources, body.validate_only).await;
         let results = outcome.unwrap_or_else(|error| {
             vec![Err(ApiError::new(error.code(), error.to_string())); requested]
         });

@@ -13,6 +13,7 @@ use ottla_metadata::{ApiError, ResourceAlteration, ResourceType, read_incrementa
 use ottla_runtime::{LOGGERS, LogLevels, ROOT_LOGGER, log_levels};
 
 use super::Request;
+use super::tls_changes::alter_configs;
 use crate::changes::setting;
 
 /// Kafka's codes for operations on a setting.
@@ -30,7 +31,7 @@ pub(crate) fn handle(mut request: Request) {
         let requested = others.len();
         let outcome = match requested {
             0 => Ok(Vec::new()),
-            _ => request.node.controller.alter_configs(others, body.validate_only).await,
+            _ => alter_configs(&request.node, others, body.validate_only).await,
         };
         let others = outcome.unwrap_or_else(|error| {
             vec![Err(ApiError::new(error.code(), error.to_string())); requested]

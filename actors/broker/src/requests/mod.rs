@@ -64,6 +64,7 @@ mod message_sets;
 mod offload;
 mod table;
 mod targets;
+mod tls_changes;
 mod transaction_errors;
 mod voters;
 mod zookeeper_offsets;

@@ -51,7 +51,7 @@ impl LogSlice {
         Ok(bytes)
     }
 
-    /// Copies the bytes into `buf`, which must be as long as the slice.
+    /// Fills `buf`, which must not be longer than the slice, from the start of the slice.
     pub fn read_into(&self, buf: &mut [u8]) -> io::Result<()> {
         if self.file.read_at(buf, self.position)? < buf.len() {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof));

@@ -92,8 +92,8 @@ impl PeerConnection {
 
 /// Checks that an address accepts connections.
 pub(super) async fn probe(transport: &dyn Transport, address: &Address) -> io::Result<()> {
-    let connected = timeout(CONNECT, transport.connect(&address.host, address.port)).await;
-    connected.ok_or(io::ErrorKind::TimedOut)?.map(drop)
+    let connected = timeout(CONNECT, transport.probe(&address.host, address.port)).await;
+    connected.ok_or(io::ErrorKind::TimedOut)?
 }
 
 /// A transport whose streams count the bytes that they receive.

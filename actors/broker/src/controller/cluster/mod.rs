@@ -80,6 +80,7 @@ const HOW_TO_JOIN: &str = "a node can join a cluster only with empty log directo
 pub(crate) struct Cluster {
     identity: NodeIdentity,
     transport: Arc<dyn Transport>,
+    broker_transport: Arc<dyn Transport>,
     directory: Arc<Directory>,
     peers: Arc<PeerSet>,
     inbound: Inbound,
@@ -106,7 +107,10 @@ pub(crate) struct ClusterParts {
     pub(crate) settings: QuorumSettings,
     /// The metadata found on disk; `None` if the node joins a cluster that has already formed.
     pub(crate) remembered: Option<Arc<MetadataImage>>,
+    /// The transport to controller listeners.
     pub(crate) transport: Arc<dyn Transport>,
+    /// The transport to inter-broker listeners.
+    pub(crate) broker_transport: Arc<dyn Transport>,
     /// The controller listener, if the node has one.
     pub(crate) listener: Option<Arc<Listener>>,
     pub(crate) progress: StartupProgress,
@@ -115,7 +119,7 @@ pub(crate) struct ClusterParts {
 impl Cluster {
     /// Wires the parts together and starts their actors.
     pub(crate) fn start(parts: ClusterParts, supervisor: &Supervisor) -> Arc<Self> {
-        let ClusterParts { identity, settings, transport, .. } = parts;
+        let ClusterParts { identity, settings, transport, broker_transport, .. } = parts;
         let node_id = identity.node_id;
         let voter = ConsensusSlot::default();
         let contacts = Arc::new(Contacts::new(node_id, settings.session_timeout_ms));
@@ -158,6 +162,7 @@ impl Cluster {
         Arc::new(Self {
             identity,
             transport,
+            broker_transport,
             directory,
             peers,
             inbound,
@@ -279,9 +284,9 @@ impl Cluster {
         self.contacts.update(|liveness, _| liveness.session_ms())
     }
 
-    /// How this node reaches the others.
-    pub(crate) fn transport(&self) -> &dyn Transport {
-        &*self.transport
+    /// How this node reaches the inter-broker listeners of the others.
+    pub(crate) fn broker_transport(&self) -> &dyn Transport {
+        &*self.broker_transport
     }
 
     /// Whether `listener` is this node's controller listener.

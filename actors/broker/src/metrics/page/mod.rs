@@ -6,6 +6,7 @@ mod broker;
 mod cleaner;
 mod groups;
 mod replication;
+mod tls;
 mod topics;
 mod transactions;
 
@@ -39,6 +40,7 @@ impl Collector for MetricsSnapshot {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut page = Page(encoder);
         page.process(self)?;
+        page.tls(&self.tls)?;
         let Some(broker) = &self.broker else { return Ok(()) };
         page.groups(broker)?;
         page.topics(broker)?;

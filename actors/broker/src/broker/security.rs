@@ -1,0 +1,72 @@
+//! The security steps of a start: loading the TLS stores, and the warning about open listeners.
+
+use std::sync::Arc;
+
+use ottla_config::{SecurityProtocol, SettingError, Settings};
+use ottla_log::storage::Disk;
+use ottla_runtime::blocking;
+use ottla_wire::base::BrokerId;
+
+use super::{StartError, dirs};
+use crate::controller::settings_under;
+use crate::protocol::Listener;
+use crate::tls::Tls;
+
+/// Loads the TLS stores, before any listener is bound.
+///
+/// # Errors
+/// A setting or a store cannot be used.
+pub(super) async fn load_tls(
+    settings: &Arc<Settings>,
+    disk: &Arc<dyn Disk>,
+) -> Result<Arc<Tls>, StartError> {
+    reject_sasl(settings)?;
+    if !Tls::is_used(settings) {
+        return Ok(Arc::default());
+    }
+    // A dynamic setting may have replaced a store that has since expired or been removed. If the
+    // directories cannot be read, a later step of the start says so.
+    let metadata = dirs::scan(settings, disk).await.ok().and_then(|scan| scan.metadata);
+    let settings = match metadata {
+        Some(it) => Arc::new(settings_under(settings, &it.image, BrokerId(settings.node_id))),
+        None => Arc::clone(settings),
+    };
+    let loaded = blocking(move || Tls::load(&settings)).await;
+    loaded.map_err(|_| StartError::Interrupted)?.map(Arc::new).map_err(StartError::Setting)
+}
+
+fn reject_sasl(settings: &Settings) -> Result<(), StartError> {
+    let clients = settings.listeners.iter().map(|it| (it.name.as_str(), it.protocol));
+    let mut all = clients.chain(settings.controller_protocol());
+    let is_sasl = |it| matches!(it, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl);
+    let Some((name, _)) = all.find(|(_, protocol)| is_sasl(*protocol)) else { return Ok(()) };
+    let (key, reason) = ("listeners".to_owned(), "SASL is not supported".to_owned());
+    Err(StartError::Setting(SettingError::Conflict { key, value: name.to_owned(), reason }))
+}
+
+/// Logs one warning if other machines can use any of these listeners without authenticating.
+pub(super) fn warn_of_open_listeners<'a>(
+    listeners: impl Iterator<Item = &'a Arc<Listener>>,
+    tls: &Tls,
+) {
+    let mut open: Vec<_> = listeners.filter(|it| is_open(it, tls)).map(|it| &*it.name).collect();
+    open.dedup();
+    if !open.is_empty() {
+        tracing::warn!(
+            "other machines can connect to {} without authentication: listen on 127.0.0.1, or see \
+             `ottla init --secure`",
+            open.join(", ")
+        );
+    }
+}
+
+fn is_open(listener: &Listener, tls: &Tls) -> bool {
+    let authenticates = match listener.protocol {
+        SecurityProtocol::Plaintext => false,
+        SecurityProtocol::Ssl => {
+            tls.listener(&listener.name).is_some_and(|it| it.requires_certificate())
+        }
+        SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl => true,
+    };
+    !authenticates && !listener.bound.ip().to_canonical().is_loopback()
+}

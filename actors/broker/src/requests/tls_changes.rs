@@ -1,0 +1,85 @@
+//! The part of both AlterConfigs requests that concerns this broker's TLS stores. As in Kafka, a
+//! change is refused if the stores could not be loaded with it, and is in force when the response
+//! leaves. Setting a store's location to its current value reloads the store.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use ottla_metadata::{
+    ApiError, ConfigAlteration, ConfigOperation, ConfigResource, ResourceAlteration, ResourceType,
+};
+use ottla_runtime::blocking;
+
+use crate::controller::ControllerError;
+use crate::node::Node;
+
+/// Has the controller alter configs, with the checks and the reload that TLS needs.
+pub(super) async fn alter_configs(
+    node: &Node,
+    mut resources: Vec<ResourceAlteration>,
+    validate_only: bool,
+) -> Result<Vec<Result<(), ApiError>>, ControllerError> {
+    let is_own = |it: &&mut ResourceAlteration| {
+        it.kind == ResourceType::Broker.code() && it.name.parse() == Ok(node.broker_id.0)
+    };
+    // The controller refuses a resource that is named twice, so checking the first is enough.
+    let own = resources.iter_mut().find(is_own).filter(|_| !node.tls.is_empty());
+    let mut reloads = false;
+    if let Some(own) = own
+        && let Ok(alteration) = &own.alteration
+    {
+        match check(node, alteration).await {
+            Ok(()) => reloads = !validate_only,
+            Err(error) => own.alteration = Err(error),
+        }
+    }
+    let results = node.controller.alter_configs(resources, validate_only).await;
+    if reloads {
+        node.tls.reload(&node.dynamic).await;
+    }
+    results
+}
+
+async fn check(node: &Node, alteration: &ConfigAlteration) -> Result<(), ApiError> {
+    let image = node.image.load_full();
+    let of = |resource| image.config(&resource).cloned().unwrap_or_default();
+    let before = of(ConfigResource::broker(node.broker_id));
+    let is_tls = |key: &String| key.starts_with("ssl.") || key.contains(".ssl.");
+    let (after, concerns_tls) = match alteration {
+        ConfigAlteration::Replace(all) => {
+            (all.clone(), all.keys().chain(before.keys()).any(is_tls))
+        }
+        ConfigAlteration::Incremental(changes) => {
+            let mut after = BTreeMap::clone(&before);
+            changes.iter().for_each(|(key, operation)| apply(&mut after, key, operation));
+            (after, changes.iter().any(|(key, _)| is_tls(key)))
+        }
+    };
+    // The controller reports invalid values.
+    let settings = node.settings.with_dynamic(&of(ConfigResource::all_brokers()), &after);
+    let Some(settings) = settings.ok().filter(|_| concerns_tls) else { return Ok(()) };
+    let tls = Arc::clone(&node.tls);
+    match blocking(move || tls.check(&settings)).await {
+        Ok(checked) => {
+            checked.map_err(|it| ApiError::new(ResponseError::InvalidRequest, it.to_string()))
+        }
+        Err(error) => Err(ApiError::new(ResponseError::UnknownServerError, error.to_string())),
+    }
+}
+
+/// Applies one operation as the controller will.
+fn apply(settings: &mut BTreeMap<String, String>, key: &str, operation: &ConfigOperation) {
+    let default = || ottla_config::definition_of(key)?.1.default.map(str::to_owned);
+    let list = settings.remove(key).or_else(default).unwrap_or_default();
+    let items = list.split(',').filter(|item| !item.is_empty());
+    let value = match operation {
+        ConfigOperation::Delete => return,
+        ConfigOperation::Set(value) => value.clone(),
+        ConfigOperation::Append(more) => Vec::from_iter(items.chain([more.as_str()])).join(","),
+        ConfigOperation::Subtract(less) => {
+            Vec::from_iter(items.filter(|item| !less.split(',').any(|it| it == *item))).join(",")
+        }
+    };
+    settings.insert(key.to_owned(), value);
+}
