@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use actix::prelude::*;
-use tokio::io::AsyncWriteExt;
 
 use crate::batch;
 use crate::clock::{SECOND, Window, now};
@@ -136,7 +135,7 @@ impl Tail {
         while self.expects_more() {
             let positions = std::iter::once((partition, self.next));
             wire::fetch_request(&mut request, self.version, &self.topic, positions, &limits);
-            let written = stream.write.write_all(&request).await;
+            let written = stream.send(&request).await;
             written.map_err(|source| BenchError::ConnectionLost { what: "Fetch", source })?;
             let before = self.next;
             stream.read_response(self.version, &mut |fetched| self.on_fetched(fetched)).await?;

@@ -11,7 +11,6 @@ pub(crate) enum Protocol {
 }
 
 /// A connection of either protocol that has completed its handshake.
-#[derive(Debug)]
 pub(crate) enum AnyClient {
     Kafka(wire::Client),
     Nats(nats::Client),

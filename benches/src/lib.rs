@@ -39,6 +39,7 @@ mod paths;
 mod produce;
 mod report;
 mod run;
+mod security;
 mod stalls;
 mod startup;
 mod stop;
@@ -179,6 +180,11 @@ impl Bench {
         stop: &Stop,
         embedder: Option<&dyn Embedder>,
     ) -> Result<Report, BenchError> {
+        let file = self.common().command_config.as_deref();
+        if file.is_some() && matches!(self, Self::Nats(_)) {
+            return Err(BenchError::options("--command-config applies only to Kafka's protocol"));
+        }
+        security::configure(file)?;
         let mut report = match self {
             Self::Produce(options) => produce::run(options, stop, embedder).await,
             Self::Consume(options) => consume::run(options, stop).await,

@@ -13,6 +13,9 @@ pub struct Common {
     /// Address of the broker
     #[arg(long, value_name = "HOST:PORT", default_value = "localhost:9092")]
     pub bootstrap_server: String,
+    /// Client property file whose security.protocol, ssl.* and sasl.* settings are used
+    #[arg(long, value_name = "FILE")]
+    pub command_config: Option<PathBuf>,
     /// Process id of a local broker, to measure its CPU and memory usage
     #[arg(long, value_name = "PID")]
     pub pid: Option<u32>,

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use actix::prelude::*;
-use tokio::io::AsyncWriteExt;
 
 use crate::clock::{Window, now};
 use crate::error::BenchError;
@@ -125,7 +124,7 @@ async fn read(
         let positions = ranges.iter().map(|range| (range.partition, range.next));
         wire::fetch_request(&mut request, plan.version, &plan.topic, positions, &plan.limits);
         let begun = now();
-        let written = stream.write.write_all(&request).await;
+        let written = stream.send(&request).await;
         written.map_err(|source| BenchError::ConnectionLost { what: WHAT, source })?;
         let (mut messages, mut bytes) = (0, 0);
         let wire = stream

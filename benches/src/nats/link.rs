@@ -100,7 +100,7 @@ pub(super) struct Link {
 impl Link {
     /// Connects and performs the handshake.
     pub(super) async fn open(address: &str, capacity: usize) -> Result<Self, BenchError> {
-        let stream = wire::connect(address).await?;
+        let stream = wire::connect_tcp(address).await?;
         let mut link = Self { stream, inbox: Inbox::new(capacity) };
         let greeted = async {
             let Operation::Info(info) = link.next().await? else { return Err(MALFORMED) };

@@ -11,7 +11,6 @@ use std::task::{Context as TaskContext, Poll};
 use actix::prelude::*;
 use bytes::Buf;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 
 use super::plan::{Plan, Share};
 use crate::clock::{Pacer, now};
@@ -82,7 +81,7 @@ struct QueuedRequest {
 
 /// A connection and its in-flight requests.
 struct Pipe {
-    stream: TcpStream,
+    stream: wire::Stream,
     plan: Arc<Plan>,
     share: Arc<Share>,
     recorder: SharedRecorder,
@@ -101,7 +100,7 @@ struct Pipe {
 
 impl Pipe {
     fn new(
-        stream: TcpStream,
+        stream: wire::Stream,
         plan: Arc<Plan>,
         share: Arc<Share>,
         recorder: SharedRecorder,
@@ -133,8 +132,11 @@ impl Pipe {
         loop {
             self.receive(cx)?;
             self.send(cx)?;
+            let flushed = Pin::new(&mut self.stream).poll_flush(cx);
+            let flushed =
+                flushed.map_err(|source| BenchError::ConnectionLost { what: WHAT, source })?;
             let over = now() >= self.plan.window.end() || self.sent >= self.share.quota;
-            if over && self.out.is_empty() && self.in_flight.is_empty() {
+            if over && flushed.is_ready() && self.out.is_empty() && self.in_flight.is_empty() {
                 return Poll::Ready(Ok(()));
             }
             if over || !self.has_capacity() {

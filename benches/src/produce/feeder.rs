@@ -54,7 +54,8 @@ impl Sink {
             Self::Engine(appender) => Ok(OpenSink::Engine(appender)),
             Self::Client(client) => {
                 let mut config = ProducerConfig::new(&client.bootstrap);
-                config.client = ClientConfig::new(&client.bootstrap);
+                config.client =
+                    ClientConfig::new(&client.bootstrap).with_security(&crate::security::current());
                 config.acks = match client.acks {
                     0 => Acks::None,
                     1 => Acks::Leader,

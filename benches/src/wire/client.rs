@@ -2,9 +2,12 @@
 //! CreateTopics, with one request in flight.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BufMut;
+use ottla_client::{ByteStream, Security, Tcp};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -25,22 +28,46 @@ const EXISTS: i16 = 36;
 /// Error codes that are transient for a new topic: unknown topic or partition, or no leader yet.
 const RETRIABLE: [i16; 4] = [3, 5, 6, 9];
 
-/// Opens a connection with `TCP_NODELAY` set.
-pub(crate) async fn connect(address: &str) -> Result<TcpStream, BenchError> {
-    let unreachable = |source| BenchError::Unreachable { address: address.to_owned(), source };
-    let opened = tokio::time::timeout(REQUEST_TIMEOUT, TcpStream::connect(address)).await;
-    let stream = match opened {
-        Ok(stream) => stream.map_err(unreachable)?,
-        Err(_) => return Err(unreachable(std::io::ErrorKind::TimedOut.into())),
+/// A connection after its handshake. With TLS, what is written must be flushed.
+pub(crate) type Stream = Box<dyn ByteStream>;
+
+/// Opens a connection under the benchmark's security protocol.
+pub(crate) async fn connect(address: &str) -> Result<Stream, BenchError> {
+    let security = crate::security::current();
+    if security.is_plaintext() {
+        return Ok(Box::new(connect_tcp(address).await?));
+    }
+    within_timeout(address, open(address, &security)).await
+}
+
+/// Opens a plain connection with `TCP_NODELAY` set.
+pub(crate) async fn connect_tcp(address: &str) -> Result<TcpStream, BenchError> {
+    let opening = async {
+        let stream = TcpStream::connect(address).await?;
+        stream.set_nodelay(true).map(|()| stream)
     };
-    stream.set_nodelay(true).map_err(unreachable)?;
-    Ok(stream)
+    within_timeout(address, opening).await
+}
+
+async fn within_timeout<T>(
+    address: &str,
+    opening: impl Future<Output = io::Result<T>>,
+) -> Result<T, BenchError> {
+    let opened = tokio::time::timeout(REQUEST_TIMEOUT, opening).await;
+    let opened = opened.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    opened.map_err(|source| BenchError::Unreachable { address: address.to_owned(), source })
+}
+
+async fn open(address: &str, security: &Security) -> io::Result<Stream> {
+    let (host, port) = address.rsplit_once(':').ok_or(io::ErrorKind::InvalidInput)?;
+    let port = port.parse().map_err(|_| io::ErrorKind::InvalidInput)?;
+    let transport = security.over(Arc::new(Tcp));
+    transport.connect(host.trim_matches(['[', ']']), port).await
 }
 
 /// A connection to a broker whose API versions are known.
-#[derive(Debug)]
 pub(crate) struct Client {
-    stream: TcpStream,
+    stream: Stream,
     address: String,
     correlation: i32,
     versions: Versions,
@@ -74,6 +101,7 @@ impl Client {
         let lost = |source| BenchError::ConnectionLost { what: api, source };
         let exchange = async {
             self.stream.write_all(frame).await.map_err(lost)?;
+            self.stream.flush().await.map_err(lost)?;
             let length = self.stream.read_i32().await.map_err(lost)?;
             let length =
                 usize::try_from(length).ok().filter(|length| *length <= MAX_RESPONSE_BYTES);

@@ -3,10 +3,9 @@
 
 use bytes::BufMut;
 use ottla_wire::record::{BatchHeader, crc32c};
-use tokio::io::AsyncReadExt;
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::Stream;
 use super::fields::{close_frame, put_header, put_length, put_string};
 use super::messages::Api;
 use crate::error::BenchError;
@@ -79,10 +78,8 @@ pub(crate) enum Fetched {
 }
 
 /// A connection for fetch requests.
-#[derive(Debug)]
 pub(crate) struct FetchStream {
-    read: OwnedReadHalf,
-    pub(crate) write: OwnedWriteHalf,
+    stream: Stream,
     buffer: Box<[u8]>,
     /// The range of the buffer that has been received but not consumed.
     begin: usize,
@@ -97,10 +94,15 @@ const MALFORMED: BenchError = BenchError::Malformed { api: Api::FETCH.name };
 impl FetchStream {
     /// Creates a stream with a buffer of `capacity` bytes. With `verify`, each batch's checksum is
     /// verified.
-    pub(crate) fn new(stream: TcpStream, capacity: usize, verify: bool) -> Self {
-        let (read, write) = stream.into_split();
+    pub(crate) fn new(stream: Stream, capacity: usize, verify: bool) -> Self {
         let buffer = vec![0; capacity.max(1024)].into();
-        Self { read, write, buffer, begin: 0, end: 0, left: 0, verify }
+        Self { stream, buffer, begin: 0, end: 0, left: 0, verify }
+    }
+
+    /// Sends a request.
+    pub(crate) async fn send(&mut self, request: &[u8]) -> std::io::Result<()> {
+        self.stream.write_all(request).await?;
+        self.stream.flush().await
     }
 
     async fn fill(&mut self) -> Result<(), BenchError> {
@@ -111,7 +113,7 @@ impl FetchStream {
             (self.begin, self.end) = (0, self.end - self.begin);
         }
         let room = self.buffer.get_mut(self.end..).unwrap_or_default();
-        let read = self.read.read(room).await;
+        let read = self.stream.read(room).await;
         match read.map_err(|source| BenchError::ConnectionLost { what: Api::FETCH.name, source })? {
             0 => Err(BenchError::Closed { what: Api::FETCH.name }),
             length => {
