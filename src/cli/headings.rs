@@ -15,6 +15,7 @@ const HEADINGS: [(&str, &[&str]); 6] = [
             "stop",
             "logs",
             "config",
+            "init",
             "cluster",
             "server-start",
             "server-stop",

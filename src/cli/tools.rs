@@ -9,6 +9,7 @@ use ottla_tools::kafka::{
     verifiable_producer, zookeeper_shell,
 };
 use ottla_tools::kit::Tool;
+use ottla_tools::secure::init;
 use ottla_tools::short::{consume, groups, produce, trim};
 
 use super::called::Invocation;
@@ -47,7 +48,8 @@ pub(crate) const TOOLS: &[Tool] = &[
 ];
 
 /// Shorthands for everyday tasks. They wrap the other commands and have no `kafka-` name.
-pub(crate) const SHORT: &[Tool] = &[consume::TOOL, groups::TOOL, produce::TOOL, trim::TOOL];
+pub(crate) const SHORT: &[Tool] =
+    &[consume::TOOL, groups::TOOL, init::TOOL, produce::TOOL, trim::TOOL];
 
 /// Returns the command that this invocation names.
 pub(crate) fn find(call: &Invocation) -> Option<&'static Tool> {

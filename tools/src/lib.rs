@@ -9,4 +9,5 @@ pub mod cluster;
 pub mod kafka;
 pub mod kit;
 mod reassignment;
+pub mod secure;
 pub mod short;

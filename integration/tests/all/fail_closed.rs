@@ -117,20 +117,24 @@ fn commands_use_the_address_in_their_client_settings() {
 fn commands_do_not_connect_in_the_clear_when_asked_for_tls() {
     let home = Home::new();
     let address = home.decoy.local_addr().expect("an address");
-    home.write("tls", "security.protocol=SSL");
+    // The trust store is missed only if the protocol is seen.
+    home.write("tls", "security.protocol=SSL\nssl.truststore.location=absent");
     home.write("other", "client.id=other");
     home.succeeds(&format!("context add tls {address} --command-config tls"));
     for line in [
-        "consume t --command-property security.protocol=SSL",
+        "consume t --command-property security.protocol=SSL \
+         --command-property ssl.truststore.location=absent",
         "consume t --consumer.config tls",
         "e2e-latency --context tls --topic t --num-records 1 --producer-acks 1 --record-size 1",
         &format!("cat -L -b {address} --context tls"),
         "top --once --context tls",
+        "top --once --command-config tls",
+        &format!("bench produce --bootstrap-server {address} --command-config tls"),
     ] {
-        home.fails(line, &[], "security.protocol=SSL");
+        home.fails(line, &[], "cannot read absent");
     }
     assert!(home.decoy.accept().is_err(), "a command connected");
     // Check `doctor` only after the assertion above, because it connects to test that the port is
-    // open before it reads client settings.
-    home.fails("doctor --context tls --command-config other", &[], "security.protocol=SSL");
+    // open even if it cannot use its client settings.
+    home.fails("doctor --context tls --command-config other", &[], "cannot read absent");
 }

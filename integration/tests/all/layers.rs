@@ -9,7 +9,7 @@ use crate::packages::cargo;
 use crate::tidy::{fail_on, rust_sources};
 
 /// The workspace's crates in dependency order: each may depend only on those before it.
-const CRATES: [&str; 18] = [
+const CRATES: [&str; 19] = [
     "ottla-config",
     "ottla-wire",
     "ottla-sasl",
@@ -18,6 +18,7 @@ const CRATES: [&str; 18] = [
     "ottla-log",
     "ottla-coordinator",
     "ottla-runtime",
+    "ottla-tls",
     "ottla-client",
     "ottla-quorum",
     "ottla-zookeeper",
@@ -68,6 +69,7 @@ const MODULES: [Layers; 5] = [
             "throttle",
             "storage",
             "partition",
+            "tls",
             "protocol",
             "controller",
             "interbroker",
@@ -87,7 +89,7 @@ const MODULES: [Layers; 5] = [
     Layers {
         folder: "tools/src/",
         path: "crate::",
-        modules: &["kit", "clients", "reassignment", "kafka", "cluster", "short", "cat"],
+        modules: &["kit", "clients", "reassignment", "kafka", "secure", "cluster", "short", "cat"],
     },
     Layers {
         folder: "src/cli/",

@@ -6,7 +6,7 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use ottla_config::Settings;
+use ottla_config::{SecurityProtocol, Settings};
 use ottla_tools::kit::{absolute, listed};
 use ottla_wire::base::host_and_port;
 
@@ -68,13 +68,14 @@ impl LocalBroker {
     }
 
     /// Returns the address at which clients on this machine reach the running broker. `None` if no
-    /// broker runs, or it has no client listener with a fixed port.
+    /// broker runs, or it has no PLAINTEXT client listener with a fixed port.
     pub(crate) fn client_address(&self) -> Option<String> {
         let Holder::Broker(process) = &self.holder else { return None };
         // The broker's own command line may set the port, which this command was not told.
         let loaded = process.settings().ok();
         let settings = loaded.as_ref().map_or(&self.settings, |loaded| &loaded.settings);
-        let listener = settings.listeners.iter().find(|listener| listener.port != 0)?;
+        let mut all = settings.listeners.iter();
+        let listener = all.find(|it| it.port != 0 && it.protocol == SecurityProtocol::Plaintext)?;
         let host = match listener.host.as_str() {
             "" | "0.0.0.0" | "::" => "localhost",
             host => host,

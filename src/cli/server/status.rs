@@ -7,7 +7,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ottla_client::{Admin, ClientConfig};
+use ottla_client::{Admin, ClientConfig, Tcp};
+use ottla_config::Loaded;
 use ottla_tools::kit;
 use serde_json::json;
 
@@ -56,8 +57,16 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
 /// What the broker waits for, if it is a cluster node that is still starting.
 fn startup_delay(broker: &Process) -> Option<String> {
     // Linux connects to the local host if an address is unspecified.
-    let addresses: Vec<_> = broker.addresses().iter().map(ToString::to_string).collect();
-    let probes = addresses.iter().map(|address| kit::startup_delay(address));
+    let mut addresses = broker.addresses();
+    // A listener with TLS would log the probe as a failed handshake.
+    if let Ok(Loaded { settings, .. }) = broker.settings() {
+        let controllers = settings.quorum.iter().filter_map(|quorum| quorum.listener.as_ref());
+        let all = settings.listeners.iter().chain(controllers).chain(&settings.metrics_listener);
+        let tls: Vec<_> = all.filter(|it| it.protocol.uses_tls()).map(|it| it.port).collect();
+        addresses.retain(|address| !tls.contains(&address.port()));
+    }
+    let addresses: Vec<_> = addresses.iter().map(ToString::to_string).collect();
+    let probes = addresses.iter().map(|address| kit::startup_delay(&Tcp, address));
     kit::block_on(async { join_all(probes).await }).into_iter().flatten().next()
 }
 

@@ -41,16 +41,17 @@ fn addresses_have_the_same_precedence_as_in_other_commands() {
 }
 
 #[test]
-fn a_secured_protocol_is_rejected_from_every_source() {
-    let secured = "security.protocol=ssl";
+fn the_security_protocol_is_read_from_every_source() {
+    // The file is missed only if the protocol is seen.
+    let secured = "security.protocol=ssl\nssl.ca.location=absent";
     for result in [
-        resolved("-L -b a:1 -X security.protocol=ssl", "", None),
+        resolved("-L -b a:1 -X security.protocol=ssl -X ssl.ca.location=absent", "", None),
         resolved("-L -b a:1", secured, None),
         resolved("-L", "", Some(secured)),
         resolved("-L -b a:1 --context p", "", Some(secured)),
     ] {
         let stop = result.expect_err("rejected");
-        assert!(stop.message().is_some_and(|said| said.starts_with(secured)), "{stop:?}");
+        assert!(stop.message().is_some_and(|said| said.contains("cannot read absent")), "{stop:?}");
     }
     assert_eq!(
         resolved("-L -b a:1 -X security.protocol=plaintext", "", None).as_deref(),

@@ -103,8 +103,22 @@ pub(super) const NAMES: &[Name] = &[
     same("request.timeout.ms", Integer(1, 900_000)),
     name("retries", "retries", "message.send.max.retries", Integer(0, MAX)),
     same("retry.backoff.ms", Integer(1, 300_000)),
+    same("sasl.mechanism", Text),
+    name("sasl.mechanisms", "sasl.mechanism", "sasl.mechanisms", Text),
+    same("sasl.password", Text),
+    same("sasl.username", Text),
     same("security.protocol", PROTOCOLS),
     same("session.timeout.ms", Integer(1, 3_600_000)),
+    same("ssl.ca.location", Text),
+    same("ssl.ca.pem", Text),
+    same("ssl.certificate.location", Text),
+    same("ssl.certificate.pem", Text),
+    same("ssl.endpoint.identification.algorithm", Text),
+    same("ssl.key.location", Text),
+    same("ssl.key.password", Text),
+    same("ssl.key.pem", Text),
+    same("ssl.keystore.location", Text),
+    same("ssl.keystore.password", Text),
 ];
 
 const IN_FLIGHT: &str = "max.in.flight.requests.per.connection";

@@ -55,6 +55,8 @@ pub(super) fn dump(properties: &Properties) -> String {
     let mut lines = String::from("# Global config\n");
     for name in BTreeSet::from_iter(NAMES.iter().map(|name| name.kafka_name)) {
         if let Some(value) = properties.get(name) {
+            let is_secret = name.ends_with(".password") || name == "ssl.key.pem";
+            let value = if is_secret { "[redacted]" } else { value };
             lines.push_str(&format!("{name} = {value}\n"));
         }
     }
@@ -145,6 +147,7 @@ mod tests {
         }
         let found = properties(&options).expect("all are known");
         assert!(dump(&found).contains("\nlinger.ms = 1000\n"));
+        assert!(dump(&found).contains("\nssl.key.password = [redacted]\n"));
     }
 
     #[test]

@@ -34,6 +34,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     block_on(async {
         let admin = Admin::start(config)?;
         let cluster = admin.describe_cluster().await.map_err(|error| match error {
+            ClientError::Connect { kind: std::io::ErrorKind::InvalidData, .. } => error.into(),
             ClientError::Connect { .. } | ClientError::TimedOut => {
                 Stop::error(format!("no broker is reachable at {}", bootstrap.join(", ")))
             }

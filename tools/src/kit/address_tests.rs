@@ -124,22 +124,22 @@ fn the_default_does_not_replace_an_address_that_cannot_be_used() {
 }
 
 #[test]
-fn a_secured_protocol_is_rejected_from_every_source() {
+fn the_security_protocol_is_read_from_every_source() {
     let rejected = |given: Result<ParsedArgs, Stop>| {
         let said = error(given.and_then(|given| given.client()));
-        assert!(said.starts_with("security.protocol=SSL: "), "{said}");
+        assert!(said.starts_with("security.protocol: expected"), "{said}");
     };
-    for_each_carrier("security.protocol=SSL", |tool, line| {
+    for_each_carrier("security.protocol=TLS", |tool, line| {
         rejected(filled("ottla tool", tool, line, None));
     });
-    let secured = file("security.protocol=SSL");
+    let secured = file("security.protocol=TLS");
     for line in ["", "--context prod", "--context prod --bootstrap-server a:1"] {
         rejected(filled("ottla tool", &topics::TOOL, line, Some(context(Some(&secured)))));
     }
     // The settings must also be seen when the file is a pipe, as from `<(...)`, which yields its
     // contents only once.
     let (reader, mut writer) = std::io::pipe().expect("a pipe");
-    writer.write_all(b"bootstrap.servers=a:1\nsecurity.protocol=SSL\n").expect("written");
+    writer.write_all(b"bootstrap.servers=a:1\nsecurity.protocol=TLS\n").expect("written");
     drop(writer);
     let line = format!("--command-config /dev/fd/{}", reader.as_raw_fd());
     rejected(filled("ottla tool", &topics::TOOL, &line, None));

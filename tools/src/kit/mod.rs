@@ -72,6 +72,7 @@
 mod address;
 mod argparse;
 mod clap;
+pub(crate) mod client_files;
 mod client_settings;
 pub mod contexts;
 pub mod exception;

@@ -1,14 +1,15 @@
 //! Translates Kafka client properties, from files and `key=value` arguments, into this client's
 //! configuration.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_client::machine::Strategy;
-use ottla_client::{Acks, ClientConfig, ProducerConfig};
+use ottla_client::{Acks, ClientConfig, ProducerConfig, Security, Tcp};
 use ottla_wire::record::Compression;
 
 use super::Stop;
@@ -20,6 +21,8 @@ pub struct Properties {
     /// The file that each value came from, if any.
     files: BTreeMap<String, String>,
     used: RefCell<BTreeSet<String>>,
+    /// What the security settings among `values` amount to.
+    security: OnceCell<Security>,
 }
 
 impl Properties {
@@ -45,12 +48,14 @@ impl Properties {
 
     /// Sets a property.
     pub(crate) fn set(&mut self, key: &str, value: &str) {
+        self.security.take();
         self.files.remove(key);
         self.values.insert(key.to_owned(), value.to_owned());
     }
 
     /// Merges in `other`, whose values take precedence.
-    pub(crate) fn extend(&mut self, other: Self) {
+    pub fn extend(&mut self, other: Self) {
+        self.security.take();
         self.files.retain(|key, _| !other.values.contains_key(key));
         self.files.extend(other.files);
         self.values.extend(other.values);
@@ -128,18 +133,28 @@ impl Properties {
         Ok(())
     }
 
+    /// Returns the security protocol with its settings. Stores are read and decrypted only once.
+    fn security(&self) -> Result<&Security, Stop> {
+        let protocol = self.get("security.protocol").unwrap_or_default().to_ascii_uppercase();
+        let is_used = |key: &&String| {
+            protocol.ends_with("SSL") && (key.starts_with("ssl.") || key.starts_with("enable.ssl."))
+                || protocol.starts_with("SASL") && key.starts_with("sasl.")
+        };
+        self.used.borrow_mut().extend(self.values.keys().filter(is_used).cloned());
+        if let Some(security) = self.security.get() {
+            return Ok(security);
+        }
+        let security = Security::from_properties(&self.values)
+            .map_err(|error| Stop::error(format!("{error}{}", self.origin(&error.key))))?;
+        Ok(self.security.get_or_init(|| security))
+    }
+
     /// Applies the settings common to all clients. The caller handles `bootstrap.servers`.
     ///
     /// # Errors
     /// Fails if a value is invalid or requests an unsupported feature.
     pub fn client(&self, config: &mut ClientConfig) -> Result<(), Stop> {
-        let protocol = self.get("security.protocol").unwrap_or("PLAINTEXT");
-        if !protocol.eq_ignore_ascii_case("PLAINTEXT") {
-            let origin = self.origin("security.protocol");
-            return Err(Stop::error(format!(
-                "security.protocol={protocol}: Ottla's commands support only PLAINTEXT{origin}"
-            )));
-        }
+        config.transport = self.security()?.over(Arc::new(Tcp));
         if let Some(id) = self.get("client.id") {
             config.client_id = id.to_owned();
         }

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use ottla_client::{
-    Admin, ClientConfig, ClientError, Connection, STARTUP_PROBE_CLIENT_ID, STARTUP_TAG, Tcp,
+    Admin, ClientConfig, ClientError, Connection, STARTUP_PROBE_CLIENT_ID, STARTUP_TAG, Transport,
 };
 use ottla_wire::base::host_and_port;
 use tokio::net::TcpStream;
@@ -44,7 +44,8 @@ pub(super) async fn explain() {
     config.request_timeout = PROBE_TIMEOUT;
     config.connect_timeout = PROBE_TIMEOUT;
     let addresses = config.bootstrap.join(",");
-    let delays = join_all(config.bootstrap.iter().map(|address| startup_delay(address))).await;
+    let probes = config.bootstrap.iter().map(|address| startup_delay(&*config.transport, address));
+    let delays = join_all(probes).await;
     for (address, delay) in config.bootstrap.iter().zip(&delays) {
         if let Some(delay) = delay {
             eprintln!("WARN {address} is starting: {delay}; still trying");
@@ -56,6 +57,9 @@ pub(super) async fn explain() {
         Err(_) if delays.iter().any(Option::is_some) => return,
         Err(ClientError::TimedOut | ClientError::Disconnected) => {
             return eprintln!("WARN {addresses} {NO_BROKER}; still trying");
+        }
+        Err(error @ ClientError::Connect { kind: ErrorKind::InvalidData, .. }) => {
+            return eprintln!("WARN {error}; still trying");
         }
         // The command itself reports a cluster that cannot be reached at all.
         Err(_) => return,
@@ -71,19 +75,19 @@ pub(super) async fn explain() {
 }
 
 /// What the node at this client address waits for, if it is an Ottla node that is still starting.
-pub async fn startup_delay(address: &str) -> Option<String> {
+pub async fn startup_delay(transport: &dyn Transport, address: &str) -> Option<String> {
     let (host, port) = address.rsplit_once(':')?;
     let (host, port) = (host.trim_matches(['[', ']']), port.parse().ok()?);
     let limit = STARTUP_PROBE_TIMEOUT;
-    let probe = Connection::connect(&Tcp, host, port, STARTUP_PROBE_CLIENT_ID, limit);
+    let probe = Connection::connect(transport, host, port, STARTUP_PROBE_CLIENT_ID, limit);
     let connection = timeout(limit, probe).await.ok()?.ok()?;
     let text = String::from_utf8_lossy(connection.tagged_field(STARTUP_TAG)?);
     Some(text.replace(char::is_control, " "))
 }
 
 /// The warning for an address at which some other service may be listening.
-const NO_BROKER: &str =
-    "does not respond like a broker: it hangs, or the port is not a PLAINTEXT client listener";
+const NO_BROKER: &str = "does not respond like a broker: it hangs, the port is not a client \
+                         listener, or it needs another security.protocol";
 
 /// The message for a cluster whose metadata quorum has no majority.
 pub const NO_QUORUM: &str =

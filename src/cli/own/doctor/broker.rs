@@ -58,12 +58,12 @@ const NEEDED: [ApiKey; 12] = [
 /// ones override earlier ones.
 pub(super) fn check(bootstrap: &str, files: &[&str]) -> Vec<Section> {
     block_on(async {
-        let (mut reach, reached) = addresses(bootstrap).await;
+        let config = client(bootstrap, files);
+        let (mut reach, reached) = addresses(bootstrap, config.as_ref().ok()).await;
         if reached == 0 {
             return vec![reach];
         }
-        let started =
-            client(bootstrap, files).and_then(|config| Ok((Admin::start(config.clone())?, config)));
+        let started = config.and_then(|config| Ok((Admin::start(config.clone())?, config)));
         let (admin, config) = match started {
             Ok(started) => started,
             Err(stop) => {
@@ -101,22 +101,25 @@ fn client(bootstrap: &str, files: &[&str]) -> Result<ClientConfig, Stop> {
     config.connect_timeout = CONNECT_TIMEOUT;
     config.request_timeout = REQUEST_TIMEOUT;
     config.api_timeout = REQUEST_TIMEOUT;
+    let mut properties = Properties::default();
     for path in files {
-        let properties = Properties::file(path)?;
-        properties.client(&mut config)?;
-        properties.warn_of_unused();
+        properties.extend(Properties::file(path)?);
     }
+    properties.client(&mut config)?;
+    properties.warn_of_unused();
     Ok(config)
 }
 
 /// Checks that each bootstrap address accepts connections. Also returns how many do.
-async fn addresses(bootstrap: &str) -> (Section, usize) {
+async fn addresses(bootstrap: &str, config: Option<&ClientConfig>) -> (Section, usize) {
+    let startup_delay =
+        async |address: &str| kit::startup_delay(&*config?.transport, address).await;
     let mut section = Section::new("bootstrap-server");
     let all: Vec<&str> = bootstrap.split(',').map(str::trim).collect();
     let mut reached = 0;
     for address in &all {
         match connect(address).await {
-            Ok(()) => match kit::startup_delay(address).await {
+            Ok(()) => match startup_delay(address).await {
                 None => reached += 1,
                 Some(delay) => {
                     let advice = "start the controllers that are down; the node's log has details";

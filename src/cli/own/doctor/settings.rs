@@ -2,6 +2,7 @@
 
 use std::iter;
 
+use ottla_broker::tls::Tls;
 use ottla_config::{Loaded, Notice, Settings};
 use ottla_log::storage::check::Severity;
 
@@ -33,7 +34,23 @@ pub(super) fn check(loaded: Result<Loaded, Failure>) -> (Section, Option<Setting
     section.summary = format!("{given} set, the rest are defaults");
     note(&loaded.notices, &mut section);
     replication(&loaded.settings, &mut section);
+    tls(&loaded.settings, &mut section);
     (section, Some(loaded.settings))
+}
+
+/// Reports TLS stores that a broker could not load, and certificates that expire soon.
+fn tls(settings: &Settings, section: &mut Section) {
+    let views = match Tls::load(settings) {
+        Ok(tls) => tls.views(),
+        Err(error) => return section.add(Severity::Error, "TLS", error.to_string(), ""),
+    };
+    for view in views {
+        if let Some(days) = view.expires_soon() {
+            let what = format!("its certificate expires in {} days", days.floor());
+            let advice = "replace the key store file; a running broker reloads it";
+            section.add(Severity::Warning, format!("listener {}", view.listener), what, advice);
+        }
+    }
 }
 
 fn note(notices: &[Notice], section: &mut Section) {

@@ -16,6 +16,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use ottla_client::{Admin, ClientConfig, ClientError};
+use ottla_tools::kit::Properties;
 use ottla_tools::kit::{block_on, contexts, interrupted, remember_cluster};
 
 use self::rates::{History, View};
@@ -35,6 +36,9 @@ pub(crate) struct Arguments {
     /// The cluster to connect to, as named in `ottla context list`
     #[arg(long, value_name = "NAME")]
     context: Option<String>,
+    /// A properties file for the client that connects to the brokers
+    #[arg(long, value_name = "FILE")]
+    command_config: Option<String>,
     /// Seconds between samples
     #[arg(long, value_name = "SECONDS", default_value_t = 1.0, value_parser = seconds)]
     interval: f64,
@@ -102,14 +106,13 @@ fn client(arguments: &Arguments) -> Result<ClientConfig, Failure> {
     };
     let address = given.or(context.as_ref().map(|(_, context)| &*context.bootstrap_server));
     let mut config = ClientConfig::new(address.unwrap_or(contexts::DEFAULT_ADDRESS));
-    if let Some((_, context)) = context {
-        let properties = context.properties().and_then(|all| all.client(&mut config));
-        properties.map_err(|stop| {
-            Failure::Context(
-                stop.message().unwrap_or("the context's properties file is invalid").to_owned(),
-            )
-        })?;
-    }
+    let of_context = context.and_then(|(_, context)| context.command_config);
+    let mut properties = Properties::default();
+    let mut files = of_context.iter().chain(&arguments.command_config);
+    let read = files.try_for_each(|path| Properties::file(path).map(|it| properties.extend(it)));
+    read.and_then(|()| properties.client(&mut config)).map_err(|stop| {
+        Failure::Context(stop.message().unwrap_or("a properties file is invalid").to_owned())
+    })?;
     Ok(config)
 }
 

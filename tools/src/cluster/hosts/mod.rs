@@ -8,18 +8,20 @@ mod file;
 mod properties;
 mod remote;
 mod restart;
+mod security;
 
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ottla_client::{Admin, ClientConfig};
+use ottla_client::{Admin, ClientConfig, ClientError};
 use ottla_config::read_text;
 use serde_json::json;
 
 use self::file::Host;
 use self::remote::{Binary, Installation, Remote};
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, block_on};
+use crate::secure::Secrets;
 
 /// How long to wait for all brokers to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -51,14 +53,25 @@ pub(crate) fn spec() -> Spec {
         .example("--hosts hosts.txt")
 }
 
+/// The options of the commands that install nodes and wait for them.
+fn install_spec() -> Spec {
+    spec()
+        .value("binary", Kind::File, "file", "The binary to install, instead of this one.")
+        .command_config()
+}
+
 /// The options of `start`.
 pub(crate) fn start_spec() -> Spec {
-    spec().value("binary", Kind::File, "file", "The binary to install, instead of this one.")
+    install_spec().flag(
+        "secure",
+        "Give a new cluster TLS, SCRAM and the authorizer. Its CA and the administrator's client \
+         files go to a directory beside the hosts file.",
+    )
 }
 
 /// The options of `restart`.
 pub(crate) fn restart_spec() -> Spec {
-    start_spec()
+    install_spec()
         .value("timeout", Kind::Integer, "seconds", "How long each node may take to catch up.")
         .default("600")
 }
@@ -121,16 +134,26 @@ struct Node<'a> {
     properties: String,
 }
 
+/// The nodes of a cluster, and how to reach and configure them.
+struct Plan<'a> {
+    nodes: Vec<Node<'a>>,
+    /// `None` unless the cluster is secure.
+    secrets: Option<Secrets>,
+    client: ClientConfig,
+}
+
 /// Inspects the hosts and derives their properties files. Fails, before anything is changed, if the
 /// hosts file contradicts the installations.
-fn inspect<'a>(remote: &Remote, hosts: &'a [Host]) -> Result<Vec<Node<'a>>, Stop> {
+fn inspect<'a>(remote: &Remote, hosts: &'a [Host], given: &ParsedArgs) -> Result<Plan<'a>, Stop> {
     let found = in_parallel(hosts, |host| remote.inspect(host));
+    let secrets = security::secrets(hosts, &found, given)?;
+    let client = security::client(hosts, secrets.as_ref(), given)?;
     let existing = found.iter().map(|it| it.as_ref().map_or("", |it| it.properties.as_str()));
-    let files = properties::generate(hosts, &existing.collect::<Vec<_>>())
+    let files = properties::generate(hosts, &existing.collect::<Vec<_>>(), secrets.is_some())
         .map_err(|why| Stop::error(format!("{why}; nothing was changed")))?;
     let nodes = hosts.iter().zip(found).zip(files);
     let node = |((host, installation), properties)| Node { host, installation, properties };
-    Ok(nodes.map(node).collect())
+    Ok(Plan { nodes: nodes.map(node).collect(), secrets, client })
 }
 
 /// The client addresses of the brokers among `hosts`.
@@ -141,35 +164,40 @@ fn bootstrap_servers(hosts: &[Host]) -> String {
 
 fn start(remote: &Remote, hosts: &[Host], given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     let binary = Binary::of(given)?;
-    let outcomes = in_parallel(&inspect(remote, hosts)?, |node| {
+    let Plan { nodes, secrets, client } = inspect(remote, hosts, given)?;
+    let outcomes = in_parallel(&nodes, |node| {
         let installation = node.installation.as_ref().map_err(String::clone)?;
         if installation.is_running {
             return Ok("runs already".to_owned());
         }
         remote.install(node.host, installation, &binary)?;
-        remote.configure(node.host, &node.properties)?;
+        remote.configure(node.host, &node.properties, secrets.as_ref())?;
         remote.start(node.host)
     });
     report(hosts, &outcomes, given, out)?;
-    block_on(wait_for_brokers(hosts))?;
-    out.line(format!("All brokers are ready: --bootstrap-server {}", bootstrap_servers(hosts)))
+    block_on(wait_for_brokers(hosts, client))?;
+    let login = secrets.map(|it| format!(" --command-config {}", it.admin_file().display()));
+    let (servers, login) = (bootstrap_servers(hosts), login.unwrap_or_default());
+    out.line(format!("All brokers are ready: --bootstrap-server {servers}{login}"))
 }
 
 /// Waits until all brokers have joined the cluster.
-async fn wait_for_brokers(hosts: &[Host]) -> Result<(), Stop> {
+async fn wait_for_brokers(hosts: &[Host], client: ClientConfig) -> Result<(), Stop> {
     let begun = Instant::now();
-    let admin = Admin::start(ClientConfig::new(&bootstrap_servers(hosts)))?;
+    let admin = Admin::start(client)?;
     let ids: Vec<i32> = hosts.iter().filter(|host| host.is_broker()).map(|it| it.id).collect();
     loop {
         let found = tokio::time::timeout(START_TIMEOUT, admin.describe_cluster()).await;
-        let brokers = found.ok().and_then(Result::ok).map(|it| it.brokers).unwrap_or_default();
+        let found = found.unwrap_or(Err(ClientError::TimedOut));
+        let why = found.as_ref().err().map(|error| format!(" ({error})")).unwrap_or_default();
+        let brokers = found.map(|it| it.brokers).unwrap_or_default();
         let ready = brokers.iter().filter(|broker| ids.contains(&broker.broker_id.0)).count();
         if ready == ids.len() {
             return Ok(());
         }
         if begun.elapsed() > START_TIMEOUT {
             return Err(Stop::error(format!(
-                "only {ready} of {} brokers are ready; see ottla.log on the other hosts",
+                "only {ready} of {} brokers are ready{why}; see ottla.log on the other hosts",
                 ids.len()
             )));
         }

@@ -5,6 +5,7 @@
 //! not renumber its nodes, drop voters, lower its replication defaults or abandon data.
 
 use super::file::Host;
+use crate::secure::{NODE_KEYSTORE, common_settings};
 
 const VOTERS: &str = "controller.quorum.voters";
 
@@ -12,6 +13,31 @@ const VOTERS: &str = "controller.quorum.voters";
 fn value<'a>(file: &'a str, key: &str) -> Option<&'a str> {
     let pairs = file.lines().filter_map(|line| line.split_once('='));
     pairs.filter(|(other, _)| other.trim() == key).map(|(_, value)| value.trim()).next_back()
+}
+
+/// Whether [`generate`] wrote this file for a secure cluster.
+pub(super) fn is_secure(file: &str) -> bool {
+    value(file, "ssl.keystore.location") == Some(NODE_KEYSTORE)
+        && value(file, "ottla.scram.bootstrap.file").is_some()
+}
+
+/// The listeners of a broker at `address`. In a secure cluster, clients log in with SCRAM, and
+/// other brokers present their certificates on a listener of their own.
+fn broker_listeners(address: &str, port: u16, is_secure: bool) -> String {
+    match is_secure {
+        true => format!("SASL_SSL://{address}:{port},BROKER://{address}:{}", u32::from(port) + 2),
+        false => format!("PLAINTEXT://{address}:{port}"),
+    }
+}
+
+fn security_settings(host: &Host) -> Vec<(&'static str, String)> {
+    let mut settings = common_settings(str::to_owned);
+    let map = "SASL_SSL:SASL_SSL,BROKER:SSL,CONTROLLER:SSL";
+    settings.push(("listener.security.protocol.map", map.to_owned()));
+    // On a listener with SASL, this common setting has no effect.
+    settings.push(("ssl.client.auth", "required".to_owned()));
+    settings.extend(host.is_broker().then(|| ("inter.broker.listener.name", "BROKER".to_owned())));
+    settings
 }
 
 /// The host's entry in the voter list.
@@ -33,12 +59,16 @@ fn initial_voters(hosts: &[Host]) -> Vec<String> {
 
 /// Returns the properties file of each host. `existing` has the file that is installed on each, or
 /// an empty text.
-pub(super) fn generate(hosts: &[Host], existing: &[&str]) -> Result<Vec<String>, String> {
+pub(super) fn generate(
+    hosts: &[Host],
+    existing: &[&str],
+    is_secure: bool,
+) -> Result<Vec<String>, String> {
     // A new host follows the cluster that exists on the others.
     let first = existing.iter().copied().find(|file| !file.is_empty()).unwrap_or_default();
     let files = hosts.iter().zip(existing).map(|(host, own)| {
         check_identity(host, own)?;
-        render(host, hosts, if own.is_empty() { first } else { own })
+        render(host, hosts, if own.is_empty() { first } else { own }, is_secure)
     });
     files.collect()
 }
@@ -65,7 +95,7 @@ fn check_identity(host: &Host, installed: &str) -> Result<(), String> {
 }
 
 /// Returns the properties file of one host. `cluster` is a file of the existing cluster, or empty.
-fn render(host: &Host, hosts: &[Host], cluster: &str) -> Result<String, String> {
+fn render(host: &Host, hosts: &[Host], cluster: &str, is_secure: bool) -> Result<String, String> {
     let initial = initial_voters(hosts);
     // A cluster may gain voters through the hosts file, but not lose any: only its metadata
     // decides that, and a node that is left out of the list would not start as a controller.
@@ -91,7 +121,7 @@ fn render(host: &Host, hosts: &[Host], cluster: &str) -> Result<String, String> 
     };
     let (address, port) = (host.address(), host.port);
     let listeners = [
-        host.is_broker().then(|| format!("PLAINTEXT://:{port}")),
+        host.is_broker().then(|| broker_listeners("", port, is_secure)),
         votes.then(|| format!("CONTROLLER://:{}", port + 1)),
     ];
     let replicas = hosts.iter().filter(|host| host.is_broker()).count().clamp(1, 3);
@@ -111,7 +141,10 @@ fn render(host: &Host, hosts: &[Host], cluster: &str) -> Result<String, String> 
         at_least("min.insync.replicas", replicas.div_ceil(2)),
     ];
     if host.is_broker() {
-        own.push(("advertised.listeners", format!("PLAINTEXT://{address}:{port}")));
+        own.push(("advertised.listeners", broker_listeners(address, port, is_secure)));
+    }
+    if is_secure {
+        own.extend(security_settings(host));
     }
     let own = own.iter().filter(|(key, _)| host.setting(key).is_none());
     let own = own.map(|(key, value)| format!("{key}={value}\n"));
@@ -127,12 +160,12 @@ mod tests {
     /// The files for the hosts file `now`, where `before` was installed earlier.
     fn edited(before: &str, now: &str) -> Result<Vec<String>, String> {
         let (before, now) = (parse(before).unwrap(), parse(now).unwrap());
-        let files = generate(&before, &vec![""; before.len()]).unwrap();
+        let files = generate(&before, &vec![""; before.len()], false).unwrap();
         let installed = |host: &Host| {
             let at = before.iter().position(|old| old.name == host.name);
             at.map_or("", |at| files[at].as_str())
         };
-        generate(&now, &now.iter().map(installed).collect::<Vec<_>>())
+        generate(&now, &now.iter().map(installed).collect::<Vec<_>>(), false)
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::process::{Command, Output, Stdio};
 use super::Outcome;
 use super::file::Host;
 use crate::kit::{ParsedArgs, Stop};
+use crate::secure::Secrets;
 
 /// Options that keep ssh from prompting or waiting long.
 const SSH_OPTIONS: [&str; 4] = ["-o", "BatchMode=yes", "-o", "ConnectTimeout=10"];
@@ -62,6 +63,8 @@ pub(super) struct Installation {
     pub(super) is_running: bool,
     /// The contents of `server.properties`; empty if there is none.
     pub(super) properties: String,
+    /// The contents of `ca.crt`; empty if there is none.
+    pub(super) ca_certificate: String,
     architecture: String,
     /// The SHA-256 hash of the binary; `None` without a binary, and empty without `sha256sum`.
     hash: Option<String>,
@@ -127,6 +130,7 @@ impl Remote {
             cd "$dir" || exit 1
             if running; then echo 'running yes'; fi
             if [ -f ottla ]; then echo "binary $(sha256sum ottla 2>/dev/null)."; fi
+            if [ -f ca.crt ]; then sed 's/^/ca /' ca.crt; fi
             if [ -f server.properties ]; then sed 's/^/property /' server.properties; fi"#;
         let mut found = Installation::default();
         // Each line has a label, so that output of the remote shell's profile is ignored.
@@ -140,6 +144,7 @@ impl Remote {
                     found.hash = Some(sum.chars().take_while(char::is_ascii_hexdigit).collect());
                 }
                 Some(("property", text)) => found.properties += &format!("{text}\n"),
+                Some(("ca", text)) => found.ca_certificate += &format!("{text}\n"),
                 _ => {}
             }
         }
@@ -180,8 +185,24 @@ impl Remote {
         self.run(host, &script, &binary.bytes).map(|_| true)
     }
 
-    /// Replaces `server.properties`, provided that the installed binary accepts the new file.
-    pub(super) fn configure(&self, host: &Host, properties: &str) -> Result<(), String> {
+    /// Replaces `server.properties`, provided that the installed binary accepts the new file. A
+    /// node of a secure cluster first gets a new certificate.
+    pub(super) fn configure(
+        &self,
+        host: &Host,
+        properties: &str,
+        secrets: Option<&Secrets>,
+    ) -> Result<(), String> {
+        let files = secrets.map(|secrets| secrets.node_files(host.address())).transpose();
+        let files = files.map_err(|stop| stop.reason().unwrap_or_default().to_owned())?;
+        for (name, contents) in files.into_iter().flatten() {
+            let script = format!(
+                r#"cd "$dir" && umask 077 && cat > {name}.new &&
+                [ $(wc -c < {name}.new) -eq {} ] && mv {name}.new {name}"#,
+                contents.len()
+            );
+            self.run(host, &script, contents.as_bytes())?;
+        }
         let script = r#"cd "$dir" && cat > server.properties.new || exit 1
             ./ottla config server.properties.new > /dev/null ||
               { rm server.properties.new; exit 1; }

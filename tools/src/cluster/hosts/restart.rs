@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::file::Host;
 use super::remote::{Binary, Remote};
-use super::{Node, POLL_INTERVAL, bootstrap_servers, inspect};
+use super::{Node, POLL_INTERVAL, Plan, inspect};
 use crate::cluster::moves::elect_preferred_leaders;
 use crate::cluster::state::{ClusterState, Partition, SESSION_TIMEOUT_MS};
 use crate::kit::{Out, ParsedArgs, Stop, block_on, counted};
@@ -30,10 +30,11 @@ pub(super) fn run(
 ) -> Result<(), Stop> {
     let timeout = Duration::from_secs(given.number::<u32>("timeout")?.unwrap_or(0).into());
     let binary = Binary::of(given)?;
-    let mut nodes = inspect(remote, hosts)?;
+    let Plan { mut nodes, secrets, mut client } = inspect(remote, hosts, given)?;
+    client.api_timeout = REQUEST_TIMEOUT;
     let refusal = |why: String| Stop::error(format!("{why}; nothing was restarted"));
     nodes.iter().try_for_each(check_running).map_err(refusal)?;
-    let mut state = block_on(wait_until_healthy(hosts, GRACE)).map_err(refusal)?;
+    let mut state = block_on(wait_until_healthy(hosts, &client, GRACE)).map_err(refusal)?;
     warn_of_downtime(&state, hosts);
     let mut rows = Vec::new();
     while let Some(Node { host, installation, properties }) = take_next(&mut nodes, &state) {
@@ -41,9 +42,9 @@ pub(super) fn run(
         let failure = |why: String| Stop::error(format!("{host}: {why}; {left} left as before"));
         let is_new =
             remote.install(host, &installation.map_err(failure)?, &binary).map_err(failure)?;
-        remote.configure(host, &properties).map_err(failure)?;
+        remote.configure(host, &properties, secrets.as_ref()).map_err(failure)?;
         // The upload may have taken long.
-        block_on(wait_until_healthy(hosts, timeout)).map_err(failure)?;
+        block_on(wait_until_healthy(hosts, &client, timeout)).map_err(failure)?;
         out.line(format!("{host}: restarting{}", if is_new { " with a new binary" } else { "" }))?;
         out.flush()?;
         remote.stop(host).and_then(|_| remote.start(host)).map_err(failure)?;
@@ -53,11 +54,11 @@ pub(super) fn run(
             let session = Duration::from_millis(SESSION_TIMEOUT_MS.unsigned_abs());
             block_on(async { tokio::time::sleep(session).await });
         }
-        state = block_on(wait_until_healthy(hosts, timeout)).map_err(failure)?;
+        state = block_on(wait_until_healthy(hosts, &client, timeout)).map_err(failure)?;
         out.line(format!("{host}: restarted and in sync"))?;
         rows.push(json!({"id": host.id, "host": host.name, "state": "restarted", "error": null}));
     }
-    block_on(async { elect_preferred_leaders(&connect(hosts)?, out).await })?;
+    block_on(async { elect_preferred_leaders(&Admin::start(client)?, out).await })?;
     given.report(&rows.into(), "All nodes have been restarted.", out)
 }
 
@@ -88,16 +89,15 @@ fn warn_of_downtime(state: &ClusterState, hosts: &[Host]) {
     }
 }
 
-fn connect(hosts: &[Host]) -> Result<Admin, Stop> {
-    let mut config = ClientConfig::new(&bootstrap_servers(hosts));
-    config.api_timeout = REQUEST_TIMEOUT;
-    Ok(Admin::start(config)?)
-}
-
 /// Waits until any one node can be stopped safely. After `timeout`, returns what stands in the way.
-async fn wait_until_healthy(hosts: &[Host], timeout: Duration) -> Result<ClusterState, String> {
+async fn wait_until_healthy(
+    hosts: &[Host],
+    client: &ClientConfig,
+    timeout: Duration,
+) -> Result<ClusterState, String> {
     let reason = |error: Stop| error.reason().unwrap_or_default().to_owned();
-    let (begun, admin) = (Instant::now(), connect(hosts).map_err(reason)?);
+    let (begun, admin) =
+        (Instant::now(), Admin::start(client.clone()).map_err(|error| error.to_string())?);
     loop {
         let checked = async {
             let state = ClusterState::fetch(&admin).await.map_err(reason)?;

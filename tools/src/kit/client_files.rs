@@ -1,0 +1,104 @@
+//! Writes a user's client files, and other files that hold secrets.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use super::Stop;
+
+/// What a client needs to log in with SCRAM-SHA-512 over TLS.
+pub(crate) struct ClientFiles<'a> {
+    pub(crate) bootstrap: &'a str,
+    pub(crate) user: &'a str,
+    pub(crate) password: &'a str,
+    /// The CA's certificate in PEM.
+    pub(crate) ca_certificate: &'a str,
+    /// The absolute path of a file with that certificate. librdkafka's files have one line per
+    /// setting, which PEM does not fit in.
+    pub(crate) ca_path: &'a Path,
+}
+
+impl ClientFiles<'_> {
+    /// Writes `USER.properties`, for Java and Ottla, and `USER.conf`, for librdkafka. Returns their
+    /// paths in that order.
+    ///
+    /// # Errors
+    /// A file cannot be written.
+    pub(crate) fn write(&self, dir: &Path) -> Result<[PathBuf; 2], Stop> {
+        let Self { bootstrap, user, password, .. } = self;
+        let java = properties_text(&[
+            ("bootstrap.servers", bootstrap),
+            ("security.protocol", "SASL_SSL"),
+            ("sasl.mechanism", "SCRAM-SHA-512"),
+            ("sasl.jaas.config", &ottla_sasl::scram_jaas_config(user, password)),
+            ("ssl.truststore.type", "PEM"),
+            ("ssl.truststore.certificates", self.ca_certificate),
+        ]);
+        let librdkafka = format!(
+            "bootstrap.servers={bootstrap}\nsecurity.protocol=sasl_ssl\n\
+             sasl.mechanisms=SCRAM-SHA-512\nsasl.username={user}\nsasl.password={password}\n\
+             ssl.ca.location={}\n",
+            self.ca_path.display()
+        );
+        let paths = ["properties", "conf"].map(|extension| dir.join(format!("{user}.{extension}")));
+        paths.iter().zip([java, librdkafka]).try_for_each(|(to, text)| write_private(to, &text))?;
+        Ok(paths)
+    }
+}
+
+/// A password with 122 random bits, from the operating system's generator.
+pub(crate) fn new_password() -> String {
+    uuid::Uuid::new_v4().simple().to_string()
+}
+
+/// Formats a Java property file, which is ASCII.
+pub(crate) fn properties_text(pairs: &[(&str, &str)]) -> String {
+    let escape = |unit: u16| match u8::try_from(unit) {
+        Ok(b'\\') => "\\\\".to_owned(),
+        Ok(b'\n') => "\\n".to_owned(),
+        Ok(byte @ b' '..=b'~') => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    let line = |(key, value): &(&str, &str)| {
+        format!("{key}={}\n", value.encode_utf16().map(escape).collect::<String>())
+    };
+    pairs.iter().map(line).collect()
+}
+
+/// Creates or replaces a file that only its owner can read. A reader sees the old or the new file,
+/// never a part.
+///
+/// # Errors
+/// The file cannot be written.
+pub(crate) fn write_private(path: &Path, text: &str) -> Result<(), Stop> {
+    let unfinished = path.with_added_extension(uuid::Uuid::new_v4().simple().to_string());
+    let write = || -> io::Result<()> {
+        let mut file =
+            File::options().write(true).create_new(true).mode(0o600).open(&unfinished)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&unfinished, path)
+    };
+    write().map_err(|error| {
+        // It may never have been created.
+        _ = fs::remove_file(&unfinished);
+        Stop::error(format!("cannot write {}: {error}", path.display()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn a_property_file_is_private_and_reads_back() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, value) = (dir.path().join("a.properties"), "a\\b \"c\"\nü€#=");
+        write_private(&path, &properties_text(&[("key", value)])).unwrap();
+        assert_eq!(ottla_config::read_properties(&path).unwrap(), [("key".into(), value.into())]);
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+    }
+}
