@@ -62,6 +62,8 @@ mod start;
 mod start_errors;
 mod takeover;
 mod tidy;
+#[cfg(test)]
+mod tls;
 mod transaction_coordinator;
 mod transaction_tools;
 mod transactions;

@@ -1,0 +1,108 @@
+//! TLS between the nodes of a cluster.
+
+use ottla_integration::OttlaCluster;
+use ottla_integration::cluster::free_ports;
+
+use super::*;
+
+const CREATE: &str =
+    "topics --create --topic t --replication-factor 3 --config min.insync.replicas=2";
+
+#[track_caller]
+fn wait_for_isr(pki: &Pki, bootstrap: &str, size: usize) {
+    wait_for("the ISR", LIMIT, || {
+        let described = pki.as_user(bootstrap, "topics --describe --topic t", "");
+        let isr = described.split_once("Isr: ")?.1.split_whitespace().next()?;
+        (isr.split(',').count() == size).then_some(())
+    });
+}
+
+#[test]
+fn nodes_replicate_renew_their_certificates_and_fail_over() {
+    let pki = Pki::new();
+    let authorizing = pki
+        .node()
+        .set("authorizer.class.name", ottla_config::AuthorizerSettings::CLASS_NAME)
+        .set("super.users", "User:CN=ann");
+    let mut cluster = OttlaCluster::start_by_addresses(3, &authorizing);
+    let (all, records) = (cluster.bootstrap(), lines(5_000));
+    pki.as_user(&all, CREATE, "");
+    pki.issue_node("node.pem", 70);
+    let mut rounds = 0;
+    wait_for("the reload under load", LIMIT, || {
+        pki.as_user(&all, "produce t --command-property retries=1", &records);
+        rounds += 1;
+        (1..=3).all(|id| cluster.node(id).log().matches("reloaded").count() == 2).then_some(())
+    });
+    for id in 1..=3 {
+        cluster.node(id).kill();
+        wait_for_isr(&pki, &all, 2);
+        pki.as_user(&all, "produce t", &records);
+        cluster.start_again(&[id]);
+        wait_for_isr(&pki, &all, 3);
+    }
+    let consume = format!("consume t --from-beginning --max-messages {}", (rounds + 3) * 5_000);
+    assert!(pki.as_user(&all, &consume, "") == records.repeat(rounds + 3));
+}
+
+#[test]
+fn a_node_with_a_certificate_from_another_ca_stays_out() {
+    let (pki, other) = (Pki::new(), Pki::new());
+    let mut cluster = OttlaCluster::start_single(&pki.node());
+    let both = [&pki, &other].map(|it| fs::read_to_string(it.path("ca.crt")).unwrap());
+    other.write("ca.crt", &both.concat());
+    let key = "controller.quorum.bootstrap.servers";
+    let outsider = other
+        .node()
+        .set("node.id", 2)
+        .set("process.roles", "broker")
+        .set("listeners", format!("PLAINTEXT://127.0.0.1:{}", free_ports(1)[0]))
+        .set(key, cluster.node(1).options().get(key).unwrap());
+    let _outsider = outsider.spawn(other.dir.path());
+    wait_for_log(cluster.node(1), "CN=node is not from a trusted CA");
+    let endpoints = pki.as_user(&cluster.bootstrap(), "cluster list-endpoints", "");
+    assert_eq!(endpoints.matches("127.0.0.1").count(), 1, "{endpoints}");
+}
+
+/// Follows the steps of the manual.
+#[test]
+fn a_running_cluster_changes_to_tls_one_node_at_a_time() {
+    const MAP: &str = "listener.security.protocol.map";
+    const FALLBACK: &str = "ottla.controller.plaintext.fallback";
+    let pki = Pki::new();
+    let plain = pki.node().set(MAP, "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT");
+    let mut cluster = OttlaCluster::start(3, &plain);
+    let (old, ports, records) = (cluster.bootstrap(), free_ports(3), lines(100));
+    let secure = |id: u64| format!("127.0.0.1:{}", ports[id as usize - 1]);
+    let mut bootstrap = old.clone();
+    pki.write("client", "");
+    pki.as_user(&old, CREATE, "");
+    for step in 1..=3 {
+        if step == 3 {
+            pki.write_client("client", "ssl.keystore.location=ann.pem");
+            bootstrap = [1, 2, 3].map(secure).join(",");
+        }
+        for id in 1..=3 {
+            let node = cluster.node(id);
+            let listeners = node.options().get("listeners").unwrap().to_owned();
+            match step {
+                1 => {
+                    node.set("listeners", format!("{listeners},SSL://{}", secure(id)));
+                    node.set(MAP, "PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:SSL");
+                    node.set(FALLBACK, true);
+                }
+                2 => {
+                    node.set("inter.broker.listener.name", "SSL");
+                    node.set(FALLBACK, false);
+                }
+                _ => node.set("listeners", listeners.split_once(',').unwrap().1),
+            }
+            node.stop();
+            pki.as_user(&bootstrap, "produce t", &records);
+            cluster.start_again(&[id]);
+            wait_for_isr(&pki, &bootstrap, 3);
+        }
+    }
+    let read = pki.as_user(&bootstrap, "consume t --from-beginning --max-messages 900", "");
+    assert!(read == records.repeat(9));
+}

@@ -1,0 +1,92 @@
+//! Replacing the certificate of a running broker, as seen in its metrics, which use TLS too.
+
+use std::sync::Arc;
+
+use ottla_client::{Connection, Security, Tcp, Transport};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::*;
+
+const DAYS: &str = "ottla_tls_certificate_expiry_days{listener=\"PLAINTEXT\"}";
+const FAILED: &str = "ottla_tls_reload_failed{listener=\"PLAINTEXT\"}";
+
+fn start(pki: &Pki) -> OttlaProcess {
+    pki.node().set("ottla.metrics.listener", "https://127.0.0.1:0").start()
+}
+
+fn transport(pki: &Pki) -> Arc<dyn Transport> {
+    let security = Security::from_properties([
+        ("security.protocol", "SSL"),
+        ("ssl.truststore.location", &pki.path("ca.crt")),
+        ("ssl.keystore.location", &pki.path("ann.pem")),
+    ]);
+    security.unwrap().over(Arc::new(Tcp))
+}
+
+/// The value of one series, rounded.
+async fn metric(pki: &Pki, broker: &OttlaProcess, series: &str) -> f64 {
+    let log = broker.log();
+    let (_, rest) = log.rsplit_once("metrics at https://127.0.0.1:").unwrap();
+    let port = rest.split_once('/').unwrap().0.parse().unwrap();
+    let mut stream = transport(pki).connect("127.0.0.1", port).await.unwrap();
+    stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: test\r\n\r\n").await.unwrap();
+    let mut page = String::new();
+    stream.read_to_string(&mut page).await.unwrap();
+    let value = page.lines().find_map(|line| line.strip_prefix(series)).expect(series);
+    value.trim().parse::<f64>().unwrap().round()
+}
+
+#[actix::test]
+async fn a_changed_file_is_reloaded_unless_it_is_unusable_and_connections_stay() {
+    let pki = Pki::new();
+    let broker = start(&pki);
+    let open =
+        Connection::connect(&*transport(&pki), "127.0.0.1", broker.port(), "old", LIMIT).await;
+    assert_eq!(metric(&pki, &broker, DAYS).await, 50.0);
+
+    pki.write("node.pem", "half a file");
+    wait_for_log(&broker, "cannot reload TLS stores, keeping the old listener=\"PLAINTEXT\"");
+    assert_eq!(metric(&pki, &broker, FAILED).await, 1.0);
+    pki.as_user(&broker.bootstrap(), "topics --list", "");
+
+    pki.issue_node("node.pem", 70);
+    wait_for_log(&broker, "TLS stores reloaded listener=\"PLAINTEXT\"");
+    assert_eq!(metric(&pki, &broker, DAYS).await, 70.0);
+    assert_eq!(metric(&pki, &broker, FAILED).await, 0.0);
+    let request = ottla_client::messages::ApiVersionsRequest::default();
+    open.unwrap().call(0, &request, LIMIT).await.unwrap();
+}
+
+#[actix::test]
+async fn alter_configs_replaces_a_store_or_refuses_and_outlasts_a_restart() {
+    let pki = Pki::new();
+    let mut broker = start(&pki);
+    let address = broker.bootstrap();
+    let alter = |settings: &str| {
+        let line =
+            format!("configs --bootstrap-server {address} --command-config client --broker 1");
+        pki.ottla(&format!("{line} --alter --add-config {settings}"), "")
+    };
+    let key = "listener.name.plaintext.ssl.keystore";
+    let wrong = format!("{key}.location={},{key}.password=a-secret", fixture("server.jks"));
+    assert_fails(alter(&wrong), &["password is wrong"]);
+    pki.issue("renamed.pem", &subject("other", &["127.0.0.1".to_owned()], 70));
+    let renamed = format!("{key}.location={}", pki.path("renamed.pem"));
+    assert_fails(alter(&renamed), &["ssl.allow.dn.changes"]);
+    assert_eq!(metric(&pki, &broker, DAYS).await, 50.0);
+
+    let next = format!("{key}.location={}", pki.path("next.pem"));
+    for days in [70, 80] {
+        pki.issue_node("next.pem", days);
+        alter(&next).unwrap();
+        assert_eq!(metric(&pki, &broker, DAYS).await, f64::from(days));
+    }
+    assert!(!broker.log().contains("a-secret"));
+
+    // The store that the static settings name is no longer needed.
+    broker.set("listener.name.metrics.ssl.keystore.location", pki.path("next.pem"));
+    broker.stop();
+    fs::remove_file(pki.path("node.pem")).unwrap();
+    broker.start_again();
+    assert_eq!(metric(&pki, &broker, DAYS).await, 80.0);
+}
