@@ -85,10 +85,13 @@ fn pem_is_read_from_one_line() {
     }
 }
 
+/// Stores whose certificates can be reached without a password.
+const UNENCRYPTED: [&str; 4] = ["server.jks", "trust.jks", "server-plain.p12", "ca.der"];
+
 proptest! {
     #[test]
     fn a_damaged_store_never_panics(
-        name in prop::sample::select(&["server.jks", "trust.jks", "server-plain.p12", "ca.der"][..]),
+        name in prop::sample::select(&UNENCRYPTED[..]),
         changes in prop::collection::vec(any::<(prop::sample::Index, u8)>(), 1..4),
     ) {
         let mut bytes = fixture(name);
