@@ -262,7 +262,14 @@ impl Cluster {
             // Metadata requests before version 4 lack the `allow_auto_topic_creation` field.
             if version >= 4 { request.with_allow_auto_topic_creation(create) } else { request }
         };
-        let response = self.call_any(12, build).await?;
+        let response = match (self.call_any(12, build).await, topics) {
+            // Producers and consumers repeat a failed refresh, but report the error of a topic. So
+            // a failed login reaches the application at once, not as a timeout.
+            (Err(ClientError::Refused(code)), Some(named @ [_, ..])) => {
+                return Ok(named.iter().map(|topic| (topic.clone(), code.code())).collect());
+            }
+            (response, _) => response?,
+        };
         Ok(self.metadata.borrow_mut().update(&response, topics.is_none()))
     }
 

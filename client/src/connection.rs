@@ -8,6 +8,8 @@
 //! connection for that long (KIP-219). Writing pauses meanwhile, and the time does not count
 //! towards any request's timeout.
 
+mod session;
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -26,6 +28,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
+use self::session::Session;
 use super::error::ClientError;
 use super::throttle;
 use super::transport::{ByteStream, Transport};
@@ -77,6 +80,8 @@ pub struct Connection {
     /// The cluster's finalized `transaction.version` when the connection was opened.
     transaction_version: i16,
     correlation: Cell<i32>,
+    /// The SASL login, if it must be renewed.
+    session: Option<Box<Session>>,
     tasks: [JoinHandle<()>; 2],
 }
 
@@ -96,7 +101,8 @@ fn close(pending: &RefCell<Pending>) {
 }
 
 impl Connection {
-    /// Connects to a listener and negotiates API versions with the broker.
+    /// Connects to a listener, negotiates API versions with the broker, and logs in if the
+    /// transport has credentials.
     pub async fn connect(
         transport: &dyn Transport,
         host: &str,
@@ -111,6 +117,10 @@ impl Connection {
         connection.versions = connection.negotiate_versions(timeout).await.map_err(|error| {
             connection.pending.borrow_mut().tls_failure.take().map_or(error, failed)
         })?;
+        // A probe reads only the ApiVersions response, and a starting node serves nothing else.
+        if let Some(login) = transport.login().filter(|_| client_id != STARTUP_PROBE_CLIENT_ID) {
+            connection.session = Box::pin(Session::open(&connection, login, timeout)).await?;
+        }
         Ok(connection)
     }
 
@@ -129,6 +139,7 @@ impl Connection {
             tagged_fields: BTreeMap::new(),
             transaction_version: 0,
             correlation: Cell::new(0),
+            session: None,
             tasks: [read, write],
         }
     }
@@ -243,10 +254,12 @@ impl Connection {
         version: i16,
         request: &R,
     ) -> Result<(), ClientError> {
+        let turn = self.turn().await?;
         let frame = self.frame(version, request)?;
         let (written, done) = oneshot::channel();
         let outgoing = Outgoing { frame, written: Some(written) };
         self.frames.send(outgoing).await.map_err(|_| ClientError::Disconnected)?;
+        drop(turn);
         done.await.map_err(|_| ClientError::Disconnected)
     }
 
@@ -258,19 +271,9 @@ impl Connection {
         timeout: Duration,
     ) -> Result<Bytes, ClientError> {
         let asked = async {
-            // Reserve space in the write queue first. No `await` then separates queuing the frame
-            // from queuing its response channel, so both queues keep the same order.
-            let permit = self.frames.reserve().await.map_err(|_| ClientError::Disconnected)?;
-            let frame = self.frame(version, request)?;
-            let (sender, response) = oneshot::channel();
-            {
-                let mut pending = self.pending.borrow_mut();
-                if pending.closed {
-                    return Err(ClientError::Disconnected);
-                }
-                pending.waiting.push_back((self.correlation.get(), sender));
-            }
-            permit.send(Outgoing { frame, written: None });
+            let turn = self.turn().await?;
+            let response = self.enqueue(version, request).await?;
+            drop(turn);
             response.await.map_err(|_| ClientError::Disconnected)
         };
         let Some(response) = self.await_response(timeout, asked).await else {
@@ -280,6 +283,28 @@ impl Connection {
         let mut body = response?;
         skip_header(&mut body, R::Response::header_version(schema_version::<R>(version)))?;
         Ok(body)
+    }
+
+    /// Queues a request for writing, and returns the channel of its response.
+    async fn enqueue<R: Request>(
+        &self,
+        version: i16,
+        request: &R,
+    ) -> Result<oneshot::Receiver<Bytes>, ClientError> {
+        // Reserve space in the write queue first. No `await` then separates queuing the frame
+        // from queuing its response channel, so both queues keep the same order.
+        let permit = self.frames.reserve().await.map_err(|_| ClientError::Disconnected)?;
+        let frame = self.frame(version, request)?;
+        let (sender, response) = oneshot::channel();
+        {
+            let mut pending = self.pending.borrow_mut();
+            if pending.closed {
+                return Err(ClientError::Disconnected);
+            }
+            pending.waiting.push_back((self.correlation.get(), sender));
+        }
+        permit.send(Outgoing { frame, written: None });
+        Ok(response)
     }
 
     /// Encodes the length, header and body of a request with the next correlation id.

@@ -16,6 +16,8 @@ mod config;
 mod connection;
 pub mod consumer;
 mod error;
+mod http;
+mod login;
 pub mod machine;
 pub mod producer;
 mod security;
@@ -35,7 +37,9 @@ pub use connection::{
 };
 pub use consumer::{Consumer, ConsumerConfig, ConsumerError, TransactionInput};
 pub use error::ClientError;
+pub use http::HttpEndpoint;
 pub use kafka_protocol::messages;
+pub use login::{Login, log_in};
 pub use ottla_wire::base::{Offset, TopicPartition};
 pub use ottla_wire::record::{Compression, Header};
 pub use producer::{

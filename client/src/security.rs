@@ -9,9 +9,11 @@ use std::{fmt, io};
 
 use futures_util::future::LocalBoxFuture;
 use ottla_config::SecurityProtocol;
+use ottla_sasl::Credentials;
 use ottla_tls::{ConfigError, Connector, HandshakeError, TlsSettings};
 use parking_lot::Mutex;
 
+use crate::login::{Login, jaas_file_of_environment};
 use crate::transport::{ByteStream, Transport};
 
 const PROTOCOL: &str = "security.protocol";
@@ -27,6 +29,7 @@ type TlsSource = Arc<dyn Fn() -> Connector + Send + Sync>;
 #[derive(Clone, Default)]
 pub struct Security {
     tls: Option<TlsSource>,
+    login: Option<Arc<Login>>,
 }
 
 /// Why security settings cannot be used. It never contains a password or a key.
@@ -91,10 +94,12 @@ impl Security {
             let reason = format!("expected PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL, not {name}");
             SecurityError::new(PROTOCOL, reason)
         })?;
-        if matches!(protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl) {
-            return Err(SecurityError::new(PROTOCOL, "SASL is not supported"));
-        }
         let mut security = Self::default();
+        if matches!(protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl) {
+            let get = |key: &str| properties.get(key).map(|value| (*value).to_owned());
+            let credentials = Credentials::from_properties(&get, jaas_file_of_environment)?;
+            security = security.with_login(credentials)?;
+        }
         if protocol.uses_tls() {
             let settings =
                 TlsSettings::collect(|key| Some((key.to_owned(), *properties.get(key)?)));
@@ -112,13 +117,24 @@ impl Security {
         self
     }
 
+    /// Logs in with `credentials`.
+    ///
+    /// # Errors
+    /// The settings of their token endpoint are invalid.
+    #[doc(hidden)]
+    pub fn with_login(mut self, credentials: Credentials) -> Result<Self, SecurityError> {
+        self.login = Some(Arc::new(Login::new(credentials)?));
+        Ok(self)
+    }
+
     /// Whether connections are neither encrypted nor authenticated.
     #[must_use]
     pub fn is_plaintext(&self) -> bool {
-        self.tls.is_none()
+        self.tls.is_none() && self.login.is_none()
     }
 
-    /// Returns a transport that protects the connections of `inner`.
+    /// Returns a transport that protects the connections of `inner`. Use it as it is: a transport
+    /// of your own around it would not log in.
     #[must_use]
     pub fn over(&self, inner: Arc<dyn Transport>) -> Arc<dyn Transport> {
         if self.is_plaintext() {
@@ -130,7 +146,10 @@ impl Security {
 
 impl fmt::Debug for Security {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Security").field("tls", &self.tls.is_some()).finish_non_exhaustive()
+        f.debug_struct("Security")
+            .field("tls", &self.tls.is_some())
+            .field("sasl", &self.login.is_some())
+            .finish_non_exhaustive()
     }
 }
 
@@ -164,6 +183,10 @@ impl Secured {
 }
 
 impl Transport for Secured {
+    fn login(&self) -> Option<&Arc<Login>> {
+        self.security.login.as_ref()
+    }
+
     fn connect<'a>(
         &'a self,
         host: &'a str,

@@ -2,10 +2,13 @@
 
 use std::io;
 use std::net::{IpAddr, UdpSocket};
+use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+
+use crate::login::Login;
 
 /// A bidirectional byte stream.
 pub trait ByteStream: AsyncRead + AsyncWrite + Unpin {}
@@ -30,6 +33,12 @@ pub trait Transport: Send + Sync {
         port: u16,
     ) -> LocalBoxFuture<'a, io::Result<Box<dyn ByteStream>>> {
         self.connect(host, port)
+    }
+
+    /// The credentials with which connections log in, if they must.
+    #[doc(hidden)]
+    fn login(&self) -> Option<&Arc<Login>> {
+        None
     }
 
     /// Checks that an address accepts connections, without a handshake.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BufMut;
-use ottla_client::{ByteStream, Security, Tcp};
+use ottla_client::{ByteStream, Security, Tcp, log_in};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -62,7 +62,9 @@ async fn open(address: &str, security: &Security) -> io::Result<Stream> {
     let (host, port) = address.rsplit_once(':').ok_or(io::ErrorKind::InvalidInput)?;
     let port = port.parse().map_err(|_| io::ErrorKind::InvalidInput)?;
     let transport = security.over(Arc::new(Tcp));
-    transport.connect(host.trim_matches(['[', ']']), port).await
+    let mut stream = transport.connect(host.trim_matches(['[', ']']), port).await?;
+    log_in(&mut *stream, &*transport).await.map_err(io::Error::other)?;
+    Ok(stream)
 }
 
 /// A connection to a broker whose API versions are known.

@@ -1,15 +1,20 @@
 //! Admin calls for client quotas and SCRAM credentials.
 
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::alter_client_quotas_request::{
     EntityData as AlteredEntity, EntryData as AlteredEntry, OpData,
 };
-use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
+use kafka_protocol::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
 use kafka_protocol::messages::{
     AlterClientQuotasRequest, AlterUserScramCredentialsRequest, DescribeClientQuotasRequest,
     DescribeUserScramCredentialsRequest,
 };
+use ottla_runtime::new_id;
+use ottla_sasl::{ITERATIONS, SaltedPassword, ScramMechanism};
 
 use super::{Admin, Refusal, owned, text};
 use crate::{ClientError, Route};
@@ -132,6 +137,40 @@ impl Admin {
         Ok(Ok(users.collect()))
     }
 
+    /// Creates or replaces a user's SCRAM credential for one mechanism (1 is SHA-256, 2 is
+    /// SHA-512), with 4,096 to 16,384 iterations. The password is hashed on the calling thread,
+    /// which takes some milliseconds. The hash suffices to log in, so send it only over TLS or a
+    /// trusted network.
+    ///
+    /// # Errors
+    /// No response was received. The inner error is the rejection of the change.
+    pub async fn set_scram(
+        &self,
+        user: &str,
+        mechanism: i8,
+        password: &str,
+        iterations: i32,
+    ) -> Result<Result<(), Refusal>, ClientError> {
+        let invalid = |error| Ok(Err(Refusal { error, message: None }));
+        let Some(hash) = ScramMechanism::from_code(mechanism) else {
+            return invalid(ResponseError::UnsupportedSaslMechanism);
+        };
+        if password.is_empty() || !ITERATIONS.contains(&iterations) {
+            return invalid(ResponseError::UnacceptableCredential);
+        }
+        let salted = SaltedPassword::new(hash, password, new_id().as_bytes(), iterations);
+        let upsertion = ScramCredentialUpsertion::default()
+            .with_name(text(user))
+            .with_mechanism(mechanism)
+            .with_iterations(iterations)
+            .with_salt(salted.salt.into())
+            .with_salted_password(salted.hash.into());
+        self.alter_scram(
+            AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion]),
+        )
+        .await
+    }
+
     /// Deletes a user's SCRAM credentials for these mechanisms.
     ///
     /// # Errors
@@ -146,6 +185,13 @@ impl Admin {
         });
         let request =
             AlterUserScramCredentialsRequest::default().with_deletions(deletions.collect());
+        self.alter_scram(request).await
+    }
+
+    async fn alter_scram(
+        &self,
+        request: AlterUserScramCredentialsRequest,
+    ) -> Result<Result<(), Refusal>, ClientError> {
         let response = self.ask(Route::Controller, request).await?;
         let mut results = response.results.iter();
         Ok(results.try_for_each(|one| Refusal::check(one.error_code, one.error_message.as_ref())))

@@ -1,4 +1,4 @@
-//! SCRAM credentials as commands take them, and the file that holds the first users of a cluster.
+//! The first SCRAM users of a cluster: the values of `--add-scram`, and the file that holds them.
 
 use std::collections::BTreeMap;
 
@@ -100,25 +100,6 @@ impl BootstrapUsers {
     }
 }
 
-/// Hashes the password in a value of `configs --add-config`, such as `iterations=8192,password=a`.
-/// As in Kafka, everything after `password=` is the password. `salt` must be random.
-///
-/// # Errors
-/// What is wrong with the value, without quoting it.
-pub fn parse_add_config(
-    mechanism: ScramMechanism,
-    value: &str,
-    salt: &[u8],
-) -> Result<SaltedPassword, String> {
-    let (count, rest) = match value.strip_prefix("iterations=").and_then(|it| it.split_once(',')) {
-        Some((count, rest)) => (Some(count), rest),
-        None => (None, value),
-    };
-    let password = rest.strip_prefix("password=").filter(|password| !password.is_empty());
-    let password = password.ok_or("expected [password=…] or [iterations=…,password=…]")?;
-    Ok(SaltedPassword::new(mechanism, password, salt, iterations(count)?))
-}
-
 fn iterations(text: Option<&str>) -> Result<i32, String> {
     let (least, most) = (*ITERATIONS.start(), *ITERATIONS.end());
     let count = text.map_or(Some(least), |text| text.parse().ok());
@@ -156,8 +137,7 @@ mod tests {
 
     #[test]
     fn a_password_and_its_hash_give_the_same_file() {
-        let salted =
-            parse_add_config(ScramMechanism::Sha512, "password=s3,cret=", b"salt").unwrap();
+        let salted = SaltedPassword::new(ScramMechanism::Sha512, "s3,cret=", b"salt", 4096);
         let hash = BASE64_STANDARD.encode(&salted.hash);
         let plain = users(r#"SCRAM-SHA-512=[name="a b",password="s3,cret="]"#).unwrap();
         let hashed = format!(r#"SCRAM-SHA-512=[saltedpassword="{hash}",name=a b,salt=c2FsdA==]"#);

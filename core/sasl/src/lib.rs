@@ -18,7 +18,7 @@ mod scram;
 mod secret;
 mod session;
 
-pub use bootstrap::{BootstrapUsers, parse_add_config};
+pub use bootstrap::BootstrapUsers;
 pub use credentials::{Credentials, TokenEndpoint, TokenSource};
 pub use error::{ConfigError, Failure, FailureKind};
 pub use exchange::Exchange;

@@ -78,6 +78,28 @@ fn an_ecdsa_key_verifies_unless_it_is_for_encryption() {
 }
 
 #[test]
+fn a_token_that_openssl_signed_is_valid_unless_the_key_is_for_another_algorithm() {
+    // The modulus has a leading zero byte, as from Java.
+    const MODULUS: &str = "\
+        ALHH1QJTecly0OZXqxVumnB-y_-tc15Z9a_Qlw_Suq_46WgMlVbXxW5uv-WnccAXtdpKjaQEHgU9lkIsjkN-kitP\
+        pi0f8moxiHu4wtF-S00OMTsgoJkdJeoIlceP1tzZ-dTkGAHIIn2DqyHZKb6NeXCbXcY7zYNZpFgjcVTv87FyZK9j\
+        EnIaMT3x9BZ8Ephf5X6zRRl_IGoaAut0dJ2npbwC9nKmhO49CBKvzSm7HvV-R9MMp_8gaJ0XxuzFif0l16qX6HN4\
+        Ru2sU9JrldE1h9zsimqCMt_DhLW5UulR9yEopJv8g6UFscHl7YPXfTI9wSPfdQVoYSAl3cIKQO093HM";
+    const TOKEN: &str = "\
+        eyJhbGciOiJSUzI1NiJ9.eyJzdWIiOiJhbGljZSIsImlzcyI6ImlkcCIsImF1ZCI6ImthZmthIiwiaWF0IjowLCJ\
+        leHAiOjIwMH0.k7t3CnlruINEEMz-xwkdFYhe0g_IqhJcV31ckkW9fNxmncc_g9OQ22Iko0ykAeFXE2hkwVRKXha\
+        gaY3lOl4D5cKmiHdZM6CJPZtoXkNpFE2Bl11S4bkh_WbM5DiwFXnEfaoG3R9KMTD8djhjmNeEhADPpQUgrDAyg7h\
+        CGp8kaXsa8lkN6ZZMtceq6kl-bUO6lpATLxDZACDzE6YlmAuH4WXeFxwirpo9goRhvthVGAkDTvANQGlND91xaoz\
+        pPrMtbUz-znmwKpG5IIuim-HhCDGHZW_xwHZXpzk2OBPJpMo1erf_agMG3hzOros6n3VZYfA5lMwIR3etzuC1Z7x\
+        mLQ";
+    for (algorithm, is_valid) in [("RS256", true), ("PS256", false)] {
+        let set = json!({"keys": [{"kty": "RSA", "alg": algorithm, "n": MODULUS, "e": "AQAB"}]});
+        let keys = KeySet::parse(set.to_string().as_bytes()).unwrap();
+        assert_eq!(validate_with(&keys, TOKEN).is_ok(), is_valid);
+    }
+}
+
+#[test]
 fn a_client_keeps_a_token_for_half_of_its_lifetime() {
     let body = json!({"access_token": sign(&json!({}), &claims())}).to_string();
     assert_eq!(Token::from_response(body.as_bytes(), 100_000).unwrap().stale_at_ms, 150_000);

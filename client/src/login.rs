@@ -1,0 +1,201 @@
+//! A client's SASL login: it carries the tokens of [`Exchange`] in SaslHandshake and
+//! SaslAuthenticate requests, and obtains OAuth tokens.
+
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::{RequestHeader, SaslAuthenticateRequest, SaslHandshakeRequest};
+use kafka_protocol::protocol::{Encodable, Request, StrBytes};
+use ottla_runtime::{blocking, monotonic_ms, new_id, now};
+use ottla_sasl::{Credentials, Exchange, JaasFile, Secret, Token, TokenSource};
+use ottla_wire::codec::{WireError, decode_response};
+use parking_lot::Mutex;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::error::ClientError;
+use crate::http::HttpEndpoint;
+use crate::security::SecurityError;
+use crate::transport::{ByteStream, Transport};
+
+/// The version of SaslAuthenticate to use: the first that reports the session's lifetime.
+pub(crate) const AUTHENTICATE_VERSION: i16 = 1;
+/// The shortest interval between two warnings about the failed logins of one client.
+const WARNING_INTERVAL_MS: u64 = 10_000;
+/// The size limit for a response on a stream without a `Connection`.
+const MAX_RESPONSE_BYTES: u32 = 64 * 1024;
+
+/// The credentials that the connections of a transport log in with.
+#[doc(hidden)]
+pub struct Login {
+    credentials: Credentials,
+    token_endpoint: Option<HttpEndpoint>,
+    /// The latest token from `token_endpoint`.
+    token: Mutex<Option<Token>>,
+    quiet_until_ms: AtomicU64,
+}
+
+/// Sends the requests of a login, while no other request is sent.
+pub(crate) trait Channel {
+    async fn exchange<R: Request>(
+        &mut self,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response, ClientError>;
+}
+
+impl From<ottla_sasl::ConfigError> for SecurityError {
+    fn from(error: ottla_sasl::ConfigError) -> Self {
+        Self::new(error.key, error.reason)
+    }
+}
+
+impl Login {
+    /// # Errors
+    /// The settings of the token endpoint are invalid.
+    pub(crate) fn new(credentials: Credentials) -> Result<Self, SecurityError> {
+        let token_endpoint = match credentials.token_source() {
+            Some(TokenSource::Endpoint(it)) => {
+                Some(HttpEndpoint::new("sasl.oauthbearer.token.endpoint.url", &it.url, &it.tls)?)
+            }
+            _ => None,
+        };
+        let (token, quiet_until_ms) = Default::default();
+        Ok(Self { credentials, token_endpoint, token, quiet_until_ms })
+    }
+
+    /// Logs in, and returns the time within which the broker expects another login, if it does.
+    pub(crate) async fn authenticate(
+        &self,
+        channel: &mut impl Channel,
+        version: i16,
+    ) -> Result<Option<Duration>, ClientError> {
+        let bearer = self.bearer().await?;
+        let mechanism = StrBytes::from_static_str(self.credentials.mechanism().name());
+        let handshake = SaslHandshakeRequest::default().with_mechanism(mechanism);
+        let response = channel.exchange(1, &handshake).await?;
+        if let Some(code) = ResponseError::try_from_code(response.error_code) {
+            let enabled: Vec<&str> = response.mechanisms.iter().map(StrBytes::as_str).collect();
+            return Err(self.failed(code, &format!("the listener's mechanisms are {enabled:?}")));
+        }
+        let nonce = new_id().simple().to_string();
+        let (mut exchange, mut token) = Exchange::start(&self.credentials, &nonce, bearer.as_ref());
+        loop {
+            let request = SaslAuthenticateRequest::default().with_auth_bytes(token.into());
+            let response = channel.exchange(version, &request).await?;
+            if let Some(code) = ResponseError::try_from_code(response.error_code) {
+                return Err(self.failed(code, response.error_message.as_deref().unwrap_or("")));
+            }
+            let next = exchange.on_token(&response.auth_bytes).map_err(|failure| {
+                self.failed(ResponseError::SaslAuthenticationFailed, &failure.cause)
+            })?;
+            let Some(next) = next else {
+                let lifetime_ms = u64::try_from(response.session_lifetime_ms).ok();
+                return Ok(lifetime_ms.filter(|ms| *ms > 0).map(Duration::from_millis));
+            };
+            token = next;
+        }
+    }
+
+    /// Logs `reason`, for which [`ClientError`] has no room.
+    fn failed(&self, code: ResponseError, reason: &str) -> ClientError {
+        *self.token.lock() = None;
+        let now_ms = monotonic_ms();
+        if self.quiet_until_ms.load(Ordering::Relaxed) <= now_ms {
+            self.quiet_until_ms.store(now_ms + WARNING_INTERVAL_MS, Ordering::Relaxed);
+            let (mechanism, user) = (self.credentials.mechanism().name(), self.credentials.user());
+            tracing::warn!(mechanism, user, reason, "a broker or controller rejected the login");
+        }
+        ClientError::Refused(code)
+    }
+
+    /// The OAuth token for the next login, if the mechanism needs one.
+    async fn bearer(&self) -> Result<Option<Secret>, ClientError> {
+        let Some(source) = self.credentials.token_source() else { return Ok(None) };
+        let now_ms = now().wall_ms;
+        let known = self.token.lock().clone();
+        if let Some(token) = known.filter(|token| now_ms < token.stale_at_ms) {
+            return Ok(Some(token.value));
+        }
+        let token = self.obtain_token(source, now_ms).await.map_err(|why| {
+            let address = format!("the source of OAuth tokens: {why}");
+            ClientError::Connect { address, kind: io::ErrorKind::InvalidData }
+        })?;
+        Ok(Some(token.value))
+    }
+
+    async fn obtain_token(&self, source: &TokenSource, now_ms: i64) -> Result<Token, String> {
+        match (source, &self.token_endpoint) {
+            // A file is read for each login, because another program may have renewed it.
+            (TokenSource::File(path), _) => {
+                let owned = path.clone();
+                let read = blocking(move || ottla_config::read_text(owned.as_ref())).await;
+                let text = read.map_err(|error| error.to_string())?;
+                Ok(Token::new(&text.map_err(|error| format!("{path}: {error}"))?, now_ms))
+            }
+            (TokenSource::Endpoint(client), Some(endpoint)) => {
+                let failed = |why: &str| format!("{}: {why}", client.url);
+                let body = endpoint.request_token(client).await.map_err(|why| failed(&why))?;
+                let token = Token::from_response(&body, now_ms);
+                let token = token.ok_or_else(|| failed("the response has no access_token"))?;
+                Ok(self.token.lock().insert(token).clone())
+            }
+            (TokenSource::Endpoint(_), None) => unreachable!("`new` prepares the endpoint"),
+        }
+    }
+}
+
+/// The JAAS file that `KAFKA_OPTS` names, in which Kafka's tools look for their credentials last.
+pub(crate) fn jaas_file_of_environment() -> Result<Option<JaasFile>, ottla_sasl::ConfigError> {
+    const VARIABLE: &str = "KAFKA_OPTS";
+    let options = std::env::var(VARIABLE).unwrap_or_default();
+    let Some(path) = ottla_config::jaas_file(&options) else { return Ok(None) };
+    let text = ottla_config::read_text(path.as_ref()).map_err(|error| ottla_sasl::ConfigError {
+        key: VARIABLE.to_owned(),
+        reason: format!("cannot read {path}: {error}"),
+    })?;
+    JaasFile::parse(VARIABLE, path, &text).map(Some)
+}
+
+/// Logs in on a stream that `transport` has just opened, if the transport has credentials. The
+/// login is not renewed.
+///
+/// # Errors
+/// The connection fails, or the broker rejects the login.
+#[doc(hidden)]
+pub async fn log_in(
+    mut stream: &mut dyn ByteStream,
+    transport: &dyn Transport,
+) -> Result<(), ClientError> {
+    let Some(login) = transport.login() else { return Ok(()) };
+    login.authenticate(&mut stream, AUTHENTICATE_VERSION).await.map(drop)
+}
+
+/// Only for versions with classic headers, as those of a login are.
+impl Channel for &mut dyn ByteStream {
+    async fn exchange<R: Request>(
+        &mut self,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        let header =
+            RequestHeader::default().with_request_api_key(R::KEY).with_request_api_version(version);
+        let mut frame = BytesMut::new();
+        let encoded =
+            header.encode(&mut frame, 1).and_then(|()| request.encode(&mut frame, version));
+        let length = encoded.ok().and_then(|()| u32::try_from(frame.len()).ok());
+        let length = length.ok_or(WireError::Body { version })?;
+        let round_trip = async {
+            self.write_all(&[&length.to_be_bytes(), &frame[..]].concat()).await.ok()?;
+            self.flush().await.ok()?;
+            let length = self.read_u32().await.ok().filter(|it| *it <= MAX_RESPONSE_BYTES)?;
+            let mut response = vec![0; length as usize];
+            self.read_exact(&mut response).await.ok().map(|_| Bytes::from(response))
+        };
+        let mut body = round_trip.await.ok_or(ClientError::Disconnected)?;
+        let _correlation_id = body.try_get_i32().map_err(|_| WireError::Header)?;
+        Ok(decode_response::<R>(&mut body, version)?)
+    }
+}
