@@ -10,7 +10,8 @@ use kafka_protocol::messages::{
     OffsetCommitResponse, OffsetDeleteResponse,
 };
 use ottla_config::{Definition, Scope, definition_of, lookup};
-use ottla_metadata::ResourceType;
+use ottla_metadata::{ResourceType, ScramChange};
+use ottla_sasl::ScramMechanism;
 
 use crate::capped_list::CappedList;
 
@@ -186,6 +187,19 @@ impl Requester {
         });
         if let Some(of) = summarize(parts) {
             tracing::info!(%group, of, client, %address, "offsets of a group deleted");
+        }
+    }
+
+    /// Logs which SCRAM credentials were set or removed.
+    pub(crate) fn changed_credentials<'a>(&self, changes: impl Iterator<Item = &'a ScramChange>) {
+        let describe = |change: &ScramChange| {
+            let mechanism = ScramMechanism::from_code(change.mechanism).map_or("", |it| it.name());
+            let verb = if change.credential.is_some() { "set" } else { "removed" };
+            format!("{} {mechanism} {verb}", change.user)
+        };
+        if let Some(credentials) = summarize(changes.map(describe)) {
+            let Self { client, address } = self;
+            tracing::info!(credentials, client, %address, "SCRAM credentials changed");
         }
     }
 

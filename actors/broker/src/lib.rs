@@ -14,6 +14,7 @@ pub mod coordinator;
 pub mod group;
 pub mod interbroker;
 mod lifecycle;
+pub mod login;
 pub mod metrics;
 pub mod node;
 pub mod partition;

@@ -23,6 +23,7 @@ use crate::controller::ControllerHandle;
 use crate::controller::cluster::NodeIdentity;
 use crate::group::GroupsHandle;
 use crate::interbroker::BrokerClient;
+use crate::login::Logins;
 use crate::partition::messages::AppendConditions;
 use crate::partition::{FetchSessionCache, Partitions};
 use crate::protocol::{Listener, RequestCounts};
@@ -74,6 +75,8 @@ pub struct Node {
     pub controller: ControllerHandle,
     /// The client for requests to other brokers.
     pub brokers: BrokerClient,
+    /// The SASL configuration.
+    pub(crate) logins: Arc<Logins>,
     /// The memory budget for requests and responses.
     pub budget: Arc<MemoryBudget>,
     /// Request metrics; `None` unless metrics are enabled.

@@ -31,18 +31,22 @@ const LISTENER_KEYS: [&str; 5] = [
 impl Settings {
     /// The value of `key` for one listener, and the key that supplies it:
     /// `listener.name.<listener>.<key>` if that is set, otherwise `key` or its default.
-    ///
-    /// The controller listener that a broker with ZooKeeper opens by itself has the settings of the
-    /// inter-broker listener.
     #[must_use]
     pub fn for_listener(&self, listener: &str, key: &str) -> Option<(String, &str)> {
+        for_listener(&self.values, self.settings_listener(listener), key)
+    }
+
+    /// The listener whose settings apply to `listener`. That is the listener itself, except that
+    /// the controller listener that a broker with ZooKeeper opens by itself has the settings of the
+    /// inter-broker listener.
+    #[must_use]
+    pub fn settings_listener<'a>(&'a self, listener: &'a str) -> &'a str {
         let is_implied = self.quorum.as_ref().is_some_and(|quorum| {
             quorum.uses_zookeeper()
                 && quorum.name == listener
                 && !items(&self.values, LISTENERS).any(|item| name_of(item) == listener)
         });
-        let listener = if is_implied { &self.inter_broker_listener_name } else { listener };
-        for_listener(&self.values, listener, key)
+        if is_implied { &self.inter_broker_listener_name } else { listener }
     }
 
     /// The name and protocol of the listener on which this node reaches the controllers; `None` for

@@ -70,6 +70,7 @@ const MODULES: [Layers; 5] = [
             "storage",
             "partition",
             "tls",
+            "login",
             "protocol",
             "controller",
             "interbroker",

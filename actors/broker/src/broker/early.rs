@@ -2,7 +2,7 @@
 //! controllers without metadata learn that of each other.
 //!
 //! This runs inside the start-up future, because the cores may not exist yet. Each connection gets
-//! at most two small responses within a time limit.
+//! at most two small responses, besides those of a login, within a time limit.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -22,6 +22,8 @@ use tokio::time::{sleep, timeout};
 
 use super::listen::Bound;
 use crate::controller::cluster::{Announcement, StartupProgress};
+use crate::login::{Logins, Verdict};
+use crate::protocol::Listener;
 use crate::requests::encode;
 use crate::tls::{BoxedStream, ListenerTls, Tls};
 
@@ -54,7 +56,12 @@ pub(super) enum Responder {
     /// tries another broker or retries.
     Clients(StartupProgress),
     /// Other controllers learn that this node has no metadata.
-    Controllers(Announcement),
+    Controllers {
+        announcement: Announcement,
+        /// The controller listener, which may require a login.
+        listener: Option<Arc<Listener>>,
+        logins: Arc<Logins>,
+    },
 }
 
 /// Accepts on duplicates of the sockets, from the first poll on. A socket that cannot be duplicated
@@ -97,12 +104,33 @@ impl Responder {
     }
 
     async fn converse(&self, arrival: Arrival) -> Option<()> {
-        let mut stream = arrival.decrypt().await?;
-        for _ in 0..2 {
+        // Without metadata there are no SCRAM users, but other nodes have this node's password.
+        let mut login = match self {
+            Self::Controllers { listener: Some(listener), logins, .. } => {
+                logins.begin(&listener.name, listener.protocol, &Arc::default())
+            }
+            _ => None,
+        };
+        let (peer, mut stream, mut left) = (arrival.peer, arrival.decrypt().await?, 2);
+        while left > 0 {
+            let limit = login.as_ref().and_then(|login| login.session.max_request_bytes());
             let length = usize::try_from(stream.read_u32().await.ok()?).ok();
-            let mut frame = vec![0; length.filter(|length| *length <= MAX_REQUEST_BYTES)?];
+            let mut frame = vec![0; length.filter(|it| *it <= limit.unwrap_or(MAX_REQUEST_BYTES))?];
             stream.read_exact(&mut frame).await.ok()?;
-            stream.write_all(&self.respond(frame.into())?).await.ok()?;
+            let frame = Bytes::from(frame);
+            let response = match login.as_mut().map_or(Verdict::Serve, |it| it.on_frame(&frame)) {
+                Verdict::Serve => {
+                    left -= 1;
+                    self.respond(frame)?
+                }
+                Verdict::Respond { response, .. } => response,
+                Verdict::Close { response, cause, .. } => {
+                    login.as_ref()?.log_failure(peer, &cause);
+                    left = 0;
+                    response
+                }
+            };
+            stream.write_all(&response).await.ok()?;
             stream.flush().await.ok()?;
         }
         stream.shutdown().await.ok()
@@ -119,8 +147,10 @@ impl Responder {
                     versions.with_unknown_tagged_field(STARTUP_TAG, progress.get().into());
                 encode(key, version, id, &response).ok()
             }
-            (Self::Controllers(_), ApiKey::ApiVersions) => encode(key, version, id, &versions).ok(),
-            (Self::Controllers(announcement), ApiKey::Envelope) => {
+            (Self::Controllers { .. }, ApiKey::ApiVersions) => {
+                encode(key, version, id, &versions).ok()
+            }
+            (Self::Controllers { announcement, .. }, ApiKey::Envelope) => {
                 let request: EnvelopeRequest = decode(&mut frame, version).ok()?;
                 encode(key, version, id, &announcement.respond(&request)).ok()
             }

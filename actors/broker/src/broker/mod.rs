@@ -35,6 +35,7 @@ use self::transports::Transports;
 use crate::controller::ControllerHandle;
 use crate::group::GroupsHandle;
 use crate::interbroker::{BrokerClient, Connector};
+use crate::login::Logins;
 use crate::metrics::{Metrics, Phase};
 use crate::node::Node;
 use crate::partition::{FetchSessionCache, Partitions};
@@ -87,9 +88,10 @@ impl Broker {
         options: StartOptions,
     ) -> Result<Self, StartError> {
         let tls = security::load_tls(&settings, &disk).await?;
-        let transports = Transports::new(&settings, &tls, &options.network.transport())?;
+        let logins = Arc::new(Logins::load(&settings).await.map_err(StartError::Setting)?);
+        let transports = Transports::new(&settings, &tls, &logins, &options.network.transport())?;
         let progress = Default::default();
-        let startup = Startup { settings, disk, options, tls, transports, progress };
+        let startup = Startup { settings, disk, options, tls, logins, transports, progress };
         loop {
             match Box::pin(startup.attempt()).await? {
                 Some(broker) => return Ok(broker),
@@ -232,6 +234,8 @@ pub(crate) fn start_server(
         requests: node.requests.clone(),
         dispatchers: requests::dispatchers(node),
         tls: Arc::clone(&node.tls),
+        logins: Arc::clone(&node.logins),
+        image: Arc::clone(&node.image),
     };
     let quotas = ConnectionQuotas::new(Arc::clone(&node.dynamic));
     Server::start(&node.supervisor, handles, quotas, sockets, rules)
@@ -276,6 +280,7 @@ fn make_node(
     files: usize,
     cores: Arc<Cores>,
     tls: Arc<Tls>,
+    logins: Arc<Logins>,
 ) -> Arc<Node> {
     let memory = u64::try_from(settings.request_memory_bytes()).unwrap_or(u64::MAX);
     let supervisor = Supervisor::new(Arc::clone(&cores), RestartPolicy::default());
@@ -330,6 +335,7 @@ fn make_node(
         budget: MemoryBudget::new(memory),
         requests,
         tls,
+        logins,
         listeners: OnceLock::new(),
         zookeeper_offsets: OnceLock::new(),
     })

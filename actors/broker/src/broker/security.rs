@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_config::{SecurityProtocol, SettingError, Settings};
+use ottla_config::{SecurityProtocol, Settings};
 use ottla_log::storage::Disk;
 use ottla_runtime::blocking;
 use ottla_wire::base::BrokerId;
@@ -20,7 +20,6 @@ pub(super) async fn load_tls(
     settings: &Arc<Settings>,
     disk: &Arc<dyn Disk>,
 ) -> Result<Arc<Tls>, StartError> {
-    reject_sasl(settings)?;
     if !Tls::is_used(settings) {
         return Ok(Arc::default());
     }
@@ -33,15 +32,6 @@ pub(super) async fn load_tls(
     };
     let loaded = blocking(move || Tls::load(&settings)).await;
     loaded.map_err(|_| StartError::Interrupted)?.map(Arc::new).map_err(StartError::Setting)
-}
-
-fn reject_sasl(settings: &Settings) -> Result<(), StartError> {
-    let clients = settings.listeners.iter().map(|it| (it.name.as_str(), it.protocol));
-    let mut all = clients.chain(settings.controller_protocol());
-    let is_sasl = |it| matches!(it, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl);
-    let Some((name, _)) = all.find(|(_, protocol)| is_sasl(*protocol)) else { return Ok(()) };
-    let (key, reason) = ("listeners".to_owned(), "SASL is not supported".to_owned());
-    Err(StartError::Setting(SettingError::Conflict { key, value: name.to_owned(), reason }))
 }
 
 /// Logs one warning if other machines can use any of these listeners without authenticating.

@@ -29,6 +29,7 @@ use super::{
 use crate::controller::ControllerError;
 use crate::controller::cluster::{Announcement, Discoverer, StartupProgress};
 use crate::lifecycle::{self, ClusterAccess};
+use crate::login::Logins;
 use crate::metrics::Metrics;
 use crate::node::Node;
 use crate::protocol::{ConnectionQuotas, Listener, Server};
@@ -48,6 +49,7 @@ pub(super) struct Startup {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) options: StartOptions,
     pub(super) tls: Arc<Tls>,
+    pub(super) logins: Arc<Logins>,
     pub(super) transports: Transports,
     pub(super) progress: StartupProgress,
 }
@@ -127,7 +129,10 @@ impl Startup {
             ));
         }
         let controllers = self.bind_controllers().await?;
-        let announce = Responder::Controllers(announcement.clone());
+        let listener = controllers.as_ref().and_then(|it| it.listeners.first()).cloned();
+        let logins = Arc::clone(&self.logins);
+        let announce =
+            Responder::Controllers { announcement: announcement.clone(), listener, logins };
         let cluster = tokio::select! {
             biased;
             cluster = finding => cluster,
@@ -225,7 +230,8 @@ impl Startup {
         let remembered = (!joins).then(|| Arc::clone(&opened.last_image));
         let (imported, is_provisional) = (opened.imported.take(), opened.is_provisional);
         let (cores, tls) = (placement.start(clock)?, Arc::clone(&self.tls));
-        let node = make_node(settings, disk, opened, files, cores, tls);
+        let node = make_node(settings, disk, opened, files, cores, tls, Arc::clone(&self.logins));
+        self.logins.start_key_refresh(&node.supervisor);
         if let Some(metrics) = &metrics {
             metrics.watch(&node);
         }

@@ -11,6 +11,7 @@ use ottla_config::{SecurityProtocol, SettingError, Settings};
 use ottla_tls::HandshakeError;
 
 use super::StartError;
+use crate::login::Logins;
 use crate::tls::{FALLBACK, Tls, falls_back};
 
 /// How a node reaches the others.
@@ -27,13 +28,14 @@ impl Transports {
     pub(super) fn new(
         settings: &Settings,
         tls: &Tls,
+        logins: &Logins,
         network: &Arc<dyn Transport>,
     ) -> Result<Self, StartError> {
         let (controllers, brokers) = (Arc::clone(network), Arc::clone(network));
         let Some((name, protocol)) = settings.controller_protocol() else {
             return Ok(Self { controllers, brokers });
         };
-        let mut controllers = node_security(name, tls).over(controllers);
+        let mut controllers = node_security(name, tls, logins)?.over(controllers);
         if falls_back(settings) {
             if protocol != SecurityProtocol::Ssl {
                 let reason = format!("it needs SSL on the controller listener {name}");
@@ -43,16 +45,22 @@ impl Transports {
             tracing::warn!("the controller listener allows PLAINTEXT until {FALLBACK} is removed");
             controllers = Arc::new(Fallback { secured: controllers, plain: Arc::clone(network) });
         }
-        let brokers = node_security(&settings.inter_broker_listener_name, tls).over(brokers);
+        let brokers =
+            node_security(&settings.inter_broker_listener_name, tls, logins)?.over(brokers);
         Ok(Self { controllers, brokers })
     }
 }
 
-fn node_security(listener: &str, tls: &Tls) -> Security {
-    match tls.listener(listener).and_then(|listener| listener.connector()) {
+fn node_security(listener: &str, tls: &Tls, logins: &Logins) -> Result<Security, StartError> {
+    let security = match tls.listener(listener).and_then(|listener| listener.connector()) {
         Some(source) => Security::default().with_tls(source),
         None => Security::default(),
-    }
+    };
+    let Some(credentials) = logins.own(listener) else { return Ok(security) };
+    security.with_login(credentials.clone()).map_err(|error| {
+        let (key, value, reason) = (error.key, "[hidden]".to_owned(), error.reason);
+        StartError::Setting(SettingError::Conflict { key, value, reason })
+    })
 }
 
 /// Uses TLS, and PLAINTEXT with a node that does not respond to TLS.

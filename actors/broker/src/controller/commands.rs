@@ -10,9 +10,9 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::{
     ApiError, ConfigRecord, DecisionContext, MAX_PARTITIONS_PER_REQUEST, MetadataImage,
     MetadataRecord, PRODUCER_ID_BLOCK, ResourceType, allocate_producer_ids, alter_configs,
-    alter_partitions, create_partitions, create_topics, delete_topics, import_metadata,
-    is_internal_topic, log_dirs_failed, register_with_losses, retire_ids_after_election, take_over,
-    too_many_partitions, unregister_broker, update_features,
+    alter_partitions, alter_scram, create_partitions, create_topics, delete_topics,
+    import_metadata, is_internal_topic, log_dirs_failed, register_with_losses,
+    retire_ids_after_election, take_over, too_many_partitions, unregister_broker, update_features,
 };
 use ottla_runtime::now;
 use ottla_wire::base::{ProducerId, TopicName};
@@ -118,6 +118,11 @@ impl ControllerActor {
             Command::AlterPartitions(alterations, reply) => {
                 let decision = alter_partitions(&image, &alterations);
                 let retry = move |reply| Command::AlterPartitions(alterations, reply);
+                (decision.records, waiter(reply, decision.response, retry))
+            }
+            Command::AlterScram(changes, reply) => {
+                let decision = alter_scram(&image, &changes);
+                let retry = move |reply| Command::AlterScram(changes, reply);
                 (decision.records, waiter(reply, decision.response, retry))
             }
             Command::UpdateFeatures(updates, reply) => {
@@ -226,6 +231,7 @@ pub(super) fn refuse(command: Command, error: ControllerError) {
         Command::UnregisterBroker(_, reply) | Command::UpdateFeatures(_, reply) => {
             fail(reply, error)
         }
+        Command::AlterScram(_, reply) => fail(reply, error),
         Command::Bridge(_, reply) => fail(reply, error),
         Command::AllocateProducerIds(reply) => fail(reply, error),
         Command::Broker(_, reply)

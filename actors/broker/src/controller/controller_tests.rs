@@ -52,6 +52,7 @@ pub(super) fn context(
     let published = Arc::clone(image);
     let rules = SettingsRules { settings: Arc::default(), dynamic: Arc::default() };
     ControllerContext {
+        bootstrap_users: Arc::default(),
         broker: BrokerId(1),
         raft: RaftSettings {
             node: BrokerId(1),

@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
 use ottla_cluster::lifecycle::Lifecycle;
 use ottla_metadata::{
     ApiError, FeatureUpdates, KafkaCluster, LossReport, MetadataImport, PartitionAlteration,
-    RegisterBrokerRecord, ResourceAlteration,
+    RegisterBrokerRecord, ResourceAlteration, ScramChange,
 };
 use ottla_runtime::{FatalError, OfferError, offer_to, sleep, tell_to, timeout};
 use ottla_wire::base::{BrokerId, TopicName};
@@ -314,6 +314,15 @@ impl ControllerHandle {
     ) -> Result<Vec<Result<(), ApiError>>, ApiError> {
         self.ask_within(limit, |reply| Command::AlterPartitions(Arc::clone(alterations), reply))
             .await
+    }
+
+    /// Sets and removes SCRAM credentials; the results are in the order of `changes`.
+    pub(crate) async fn alter_scram(
+        &self,
+        changes: &Arc<[ScramChange]>,
+        limit: Duration,
+    ) -> Result<Vec<Result<(), ApiError>>, ApiError> {
+        self.ask_within(limit, |reply| Command::AlterScram(Arc::clone(changes), reply)).await
     }
 
     /// Changes the finalized levels of features.

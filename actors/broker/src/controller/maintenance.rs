@@ -1,12 +1,14 @@
 //! Metadata changes that the controller makes without a request: it raises the metadata level,
-//! adds replicas to the internal topics, and corrects registrations of the first release.
+//! adds replicas to the internal topics, creates the first SCRAM users, and corrects registrations
+//! of the first release.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::Context;
 use ottla_metadata::{
-    MetadataImage, MetadataRecord, grow_internal_topic, mark_controller_only_nodes, upgrade_level,
+    MetadataImage, MetadataRecord, bootstrap_scram, grow_internal_topic,
+    mark_controller_only_nodes, upgrade_level,
 };
 use ottla_runtime::run_interval;
 use ottla_wire::base::BrokerId;
@@ -39,6 +41,11 @@ impl ControllerActor {
                 controller.submit_once(upgrade.into_iter().collect(), ctx);
                 controller.warn_of_missing_replicas(&mut reported);
             }
+            // Any node may be the only one that was given the users.
+            if leader.is_some() {
+                let users = &controller.context.bootstrap_users;
+                controller.submit_once(bootstrap_scram(controller.pipeline.tip(), users), ctx);
+            }
         });
     }
 
@@ -67,7 +74,11 @@ impl ControllerActor {
                 records.extend(grow_internal_topic(&image, topic.name, topic.replicas, broker));
             }
         }
-        records.extend(self.level_upgrade(&image));
+        let upgrade = self.level_upgrade(&image);
+        if let Ok((upgraded, _)) = image.apply(&upgrade) {
+            records.extend(upgrade);
+            records.extend(bootstrap_scram(&upgraded, &self.context.bootstrap_users));
+        }
     }
 
     /// The voters of the metadata quorum; `None` while this node does not know them.

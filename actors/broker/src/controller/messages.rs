@@ -10,6 +10,7 @@ use kafka_protocol::messages::{
 use ottla_metadata::{
     ApiError, DirectoryAssignment, FeatureUpdates, ImageDelta, KafkaCluster, LossReport,
     MetadataImage, MetadataImport, PartitionAlteration, RegisterBrokerRecord, ResourceAlteration,
+    ScramChange,
 };
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{BrokerId, ProducerId, TopicName};
@@ -49,6 +50,8 @@ pub(crate) enum Command {
     AlterConfigs(ConfigChange, Reply<Vec<Result<(), ApiError>>>),
     /// Elect leaders of partitions, or start or cancel their reassignment.
     AlterPartitions(Arc<[PartitionAlteration]>, Reply<Vec<Result<(), ApiError>>>),
+    /// Set and remove SCRAM credentials.
+    AlterScram(Arc<[ScramChange]>, Reply<Vec<Result<(), ApiError>>>),
     /// Change the finalized levels of features.
     UpdateFeatures(FeatureUpdates, Reply<Result<(), ApiError>>),
     /// Remove the registration of a decommissioned broker.

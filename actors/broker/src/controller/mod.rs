@@ -106,6 +106,8 @@ pub(crate) struct ControllerContext {
     pub raft: RaftSettings,
     /// Settings and their definitions.
     pub rules: Arc<dyn ControllerRules>,
+    /// The first SCRAM users of a cluster that has never had any.
+    pub bootstrap_users: Arc<[ottla_metadata::ScramChange]>,
     /// Publishes the newest image.
     pub publish: Arc<dyn Fn(Arc<MetadataImage>) + Send + Sync>,
     /// Sends an image to the current replica manager.

@@ -207,7 +207,11 @@ fn validate_broker(
         let alone = Settings::with([(*key, value.as_str())]);
         alone.map_err(|error| refusal(ResponseError::InvalidRequest, &error))?;
     }
-    let read_only = named(Update::ReadOnly);
+    // Kafka accepts changes of SASL settings, and applies them only to listeners that it adds
+    // later. A removed user would keep its access, and the passwords would be in the metadata log.
+    let sasl = known.iter().filter(|(.., it)| it.name.starts_with("sasl.") && !it.read_only());
+    let read_only: Vec<_> =
+        named(Update::ReadOnly).into_iter().chain(sasl.map(|it| it.0)).collect();
     if !read_only.is_empty() {
         let keys = read_only.join(", ");
         return Err(invalid_request(format!("changing {keys} requires a restart")));

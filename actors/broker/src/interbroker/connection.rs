@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use kafka_protocol::protocol::Request;
-use ottla_client::{ByteStream, ClientError, Connection, Transport};
+use ottla_client::{ByteStream, ClientError, Connection, Login, Transport};
 use ottla_runtime::timeout_with_grace;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -73,6 +73,10 @@ impl<T> Observed<T> {
 }
 
 impl Transport for Observed<&dyn Transport> {
+    fn login(&self) -> Option<&Arc<Login>> {
+        self.inner.login()
+    }
+
     fn connect<'a>(
         &'a self,
         host: &'a str,

@@ -66,6 +66,7 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<Import>) -> Result<(),
             settings: Arc::clone(&node.settings),
             dynamic: Arc::clone(&node.dynamic),
         }),
+        bootstrap_users: node.logins.bootstrap_users(),
         publish: {
             let current = Arc::clone(&node.image);
             Arc::new(move |image| current.store(image))

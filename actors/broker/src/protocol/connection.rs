@@ -1,5 +1,7 @@
 //! The connection actor, whose single spawned future reads requests and writes responses.
 
+mod login;
+
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll};
@@ -22,6 +24,7 @@ use super::writer::{Writer, Written};
 use super::{
     ConnectionHandles, ConnectionHost, ConnectionInfo, Dispatcher, Hosts, RequestError, Stage,
 };
+use crate::login::ConnectionLogin;
 
 /// The bytes of unsent responses in memory above which a connection stops reading requests.
 const UNSENT_BYTES: usize = 1024 * 1024;
@@ -44,6 +47,8 @@ pub(crate) enum CloseReason {
     Frame(FrameError),
     /// A request failed in a way that Kafka handles by closing the connection.
     Request(RequestError),
+    /// The peer did not log in, or its login has expired; holds the cause.
+    Login(String),
     /// A request handler died without responding.
     Unanswered(ApiKey),
     /// The connection held memory that other connections were waiting for, and its peer sent or
@@ -80,6 +85,7 @@ impl fmt::Display for CloseReason {
             Self::Failed(kind) => write!(f, "network error: {kind}"),
             Self::Frame(error) => error.fmt(f),
             Self::Request(error) => error.fmt(f),
+            Self::Login(cause) => f.write_str(cause),
             Self::Unanswered(key) => write!(f, "handler of {key:?} sent no response"),
             Self::TooSlow => f.write_str("too slow while other connections wait for memory"),
             Self::Idle => f.write_str("idle"),
@@ -103,6 +109,8 @@ pub(super) struct Connection {
     host: WeakAddr<ConnectionHost>,
     hosts: Arc<Hosts>,
     transport: Arc<Transport>,
+    /// The SASL state, for as long as a login is or may become due.
+    login: Option<Box<ConnectionLogin>>,
     intake: Intake,
     outbox: Arc<Outbox>,
     writer: Writer,
@@ -149,8 +157,16 @@ pub(super) struct Parts {
 }
 
 impl Connection {
-    pub(super) fn new(parts: Parts) -> Self {
+    pub(super) fn new(mut parts: Parts) -> Self {
+        let (handles, listener) = (&parts.handles, &parts.info.listener);
+        let login = match &mut parts.pending_input {
+            Some(moved) if moved.login.is_some() || parts.info.has_authenticated() => {
+                moved.login.take()
+            }
+            _ => handles.logins.begin(&listener.name, listener.protocol, &handles.image),
+        };
         Self {
+            login,
             intake: Intake::new(parts.max_frame, &parts.handles.budget, parts.pending_input),
             unsent: parts.handles.budget.permit(),
             dispatcher: (parts.handles.dispatchers)(&parts.info.listener),
@@ -278,7 +294,8 @@ impl Connection {
             permit.record_move();
         }
         self.hosts.gate.register_incoming(&incoming);
-        let pending_input = Some(self.intake.take_rest());
+        let login = self.login.take();
+        let pending_input = Some(PendingInput { login, ..self.intake.take_rest() });
         let info = Arc::clone(&self.info);
         tell(&host.addr, Adopt { moves, pending_input, ..Adopt::assigned(incoming, info, permit) });
         Err(CloseReason::Moved)
@@ -344,7 +361,7 @@ impl Connection {
     fn start_requests(&mut self) -> Result<bool, CloseReason> {
         let mut started = false;
         while self.may_start() {
-            let next = self.intake.next().map_err(CloseReason::Frame)?;
+            let next = self.intake.next().map_err(|error| self.frame_error(error))?;
             let Some((frame, memory)) = next else { break };
             self.start(frame, memory)?;
             started = true;
@@ -354,6 +371,7 @@ impl Connection {
 
     fn start(&mut self, frame: Bytes, memory: MemoryPermit) -> Result<(), CloseReason> {
         self.done = true;
+        let Some(memory) = self.pass_login(&frame, memory) else { return Ok(()) };
         let request = self.dispatcher.route(frame).map_err(CloseReason::Request)?;
         if request.stage == Stage::AfterResponse {
             self.barrier = Some(self.outbox.next_number());
@@ -396,6 +414,7 @@ impl Actor for Connection {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
+        self.await_login(ctx);
         ctx.spawn(IoFuture);
     }
 }
@@ -409,6 +428,7 @@ impl Drop for Connection {
         let peer = self.info.peer;
         let listener = &*self.info.listener.name;
         match &self.close {
+            _ if self.log_failed_login() => {}
             Some(reason) if reason.is_routine() => {
                 tracing::debug!(%peer, listener, %reason, "connection closed");
             }
@@ -459,7 +479,8 @@ impl ActorFuture<Connection> for IoFuture {
         match connection.poll_io(cx) {
             Ok(()) => Poll::Pending,
             Err(reason) => {
-                connection.close = Some(reason);
+                // After a failed login, the reason is set already.
+                connection.close.get_or_insert(reason);
                 ctx.stop();
                 Poll::Ready(())
             }

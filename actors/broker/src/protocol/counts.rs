@@ -71,6 +71,7 @@ impl RequestCounts {
             Some(CloseReason::Failed(_)) => "network",
             Some(CloseReason::Frame(_)) => "bad frame",
             Some(CloseReason::Request(_)) => "bad request",
+            Some(CloseReason::Login(_)) => "authentication",
             Some(CloseReason::Unanswered(_)) => "unanswered",
             Some(CloseReason::TooSlow) => "too slow",
             Some(CloseReason::Idle) => "idle",

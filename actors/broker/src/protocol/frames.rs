@@ -82,7 +82,8 @@ pub(super) struct Frames {
     /// The size of the last frame that did not fit one read, including its length prefix. The next
     /// frame is likely to be as long, so its buffer gets this size.
     last_long: usize,
-    limit: usize,
+    /// The length of the longest frame that is accepted.
+    pub(super) limit: usize,
     /// Whether the memory budget is tight. If so, longer partial frames are also copied to a buffer
     /// of their own length, so that less spare capacity is held.
     pub(super) low_memory: bool,

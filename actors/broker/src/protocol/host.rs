@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
+use arc_swap::ArcSwap;
+use ottla_metadata::MetadataImage;
 use ottla_runtime::{
     Cores, ExitNotice, MemoryBudget, ReplyPort, monotonic_ms, run_interval, run_later, start_here,
     tell,
@@ -22,6 +24,7 @@ use super::socket::SharedSocket;
 use super::transport::{Incoming, Transport};
 use super::writer::fit_to_peer;
 use super::{ConnectionId, Dispatchers, Hosts, RequestCounts, buffers};
+use crate::login::Logins;
 use crate::tls::{BoxedStream, Tls};
 
 /// The maximum interval between sweeps, the periodic checks that close idle and slow connections.
@@ -55,6 +58,10 @@ pub(crate) struct ConnectionHandles {
     pub dispatchers: Dispatchers,
     /// The TLS state of the listeners.
     pub tls: Arc<Tls>,
+    /// The SASL configuration of the listeners.
+    pub logins: Arc<Logins>,
+    /// The metadata, which has the SCRAM users.
+    pub image: Arc<ArcSwap<MetadataImage>>,
 }
 
 struct OpenConnection {

@@ -84,6 +84,11 @@ impl ConnectionInfo {
         self.principal.get().unwrap_or(&ANONYMOUS)
     }
 
+    /// Whether [`Self::authenticate`] has been called.
+    pub(super) fn has_authenticated(&self) -> bool {
+        self.principal.get().is_some()
+    }
+
     /// Records who the peer has authenticated as. Returns false, and changes nothing, if it has
     /// authenticated as somebody else before.
     #[must_use]

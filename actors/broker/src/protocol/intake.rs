@@ -35,6 +35,10 @@ pub(super) struct Intake {
     /// Whether the socket's readiness was cleared while data was still unread, so that the next
     /// read must ask the socket instead of waiting for the event loop.
     readiness_cleared: bool,
+    /// The limit for a frame of a peer that has logged in, or need not.
+    max_frame: usize,
+    /// The limit for one read.
+    max_read: usize,
 }
 
 impl Intake {
@@ -58,7 +62,21 @@ impl Intake {
             grant: None,
             awaits_memory: false,
             readiness_cleared: false,
+            max_frame,
+            max_read: usize::MAX,
         }
+    }
+
+    /// Limits frames and reads to about `bytes` until a peer has logged in; `None` lifts the limit.
+    pub(super) fn restrict(&mut self, bytes: Option<usize>) {
+        self.frames.limit = bytes.map_or(self.max_frame, |bytes| bytes.min(self.max_frame));
+        self.max_read = bytes.map_or(usize::MAX, |bytes| bytes.max(1));
+    }
+
+    /// Whether `error` is only due to [`Self::restrict`].
+    pub(super) fn is_restriction(&self, error: FrameError) -> bool {
+        let fits = |length| usize::try_from(length).is_ok_and(|length| length <= self.max_frame);
+        matches!(error, FrameError::TooLong { length, .. } if fits(length))
     }
 
     /// Counts buffered and later input against `budget`.
@@ -73,7 +91,7 @@ impl Intake {
     pub(super) fn take_rest(&mut self) -> PendingInput {
         self.grant = None;
         let memory = std::mem::replace(&mut self.permit, self.budget.permit());
-        PendingInput { bytes: self.frames.take_rest(), memory }
+        PendingInput { bytes: self.frames.take_rest(), memory, login: None }
     }
 
     /// Returns the next complete frame and its memory permit.
@@ -105,6 +123,7 @@ impl Intake {
         if max != usize::MAX && !self.is_between_frames() {
             self.frames.reserve();
         }
+        let max = max.min(self.max_read);
         match transport {
             Transport::Tcp(stream) => {
                 let mut end = ReadEnd { stream, readiness_cleared: &mut self.readiness_cleared };

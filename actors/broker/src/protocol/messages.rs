@@ -10,6 +10,7 @@ use super::connection::CloseReason;
 use super::quotas::ConnectionPermit;
 use super::transport::Incoming;
 use super::{ConnectionId, ConnectionInfo};
+use crate::login::ConnectionLogin;
 use crate::tls::HandshakeSlot;
 
 /// Asks a core's `ConnectionHost` to serve this connection. Sent by an acceptor, by the server, by
@@ -42,12 +43,14 @@ impl Adopt {
     }
 }
 
-/// Unprocessed request bytes that a connection takes along to another core, with the memory
-/// reserved for them.
+/// What a connection takes along to another core: its unprocessed request bytes, the memory
+/// reserved for them, and the state of its login.
 #[derive(Debug)]
 pub(super) struct PendingInput {
     pub(super) bytes: Bytes,
     pub(super) memory: MemoryPermit,
+    /// `None` if the connection needs no further login.
+    pub(super) login: Option<Box<ConnectionLogin>>,
 }
 
 /// Tells a `ConnectionHost` that one of its connections has closed. There is no reply.

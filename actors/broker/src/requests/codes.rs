@@ -16,6 +16,10 @@ use kafka_protocol::messages::{
     ProduceResponse, RemoveRaftVoterResponse, SyncGroupResponse, TxnOffsetCommitResponse,
     UnregisterBrokerResponse, UpdateFeaturesResponse, WriteTxnMarkersResponse,
 };
+use kafka_protocol::messages::{
+    AlterUserScramCredentialsResponse, DescribeUserScramCredentialsResponse,
+    SaslAuthenticateResponse, SaslHandshakeResponse,
+};
 
 /// A response whose error codes can be enumerated.
 pub(crate) trait Codes {
@@ -63,6 +67,7 @@ codes! {
     AlterConfigsResponse: [responses error_code];
     AlterPartitionReassignmentsResponse: [error_code] [responses partitions error_code];
     AlterReplicaLogDirsResponse: [results partitions error_code];
+    AlterUserScramCredentialsResponse: [results error_code];
     ApiVersionsResponse: [error_code];
     ConsumerGroupHeartbeatResponse: [error_code];
     CreatePartitionsResponse: [results error_code];
@@ -78,6 +83,7 @@ codes! {
     DescribeQuorumResponse: [error_code] [topics partitions error_code];
     DescribeTopicPartitionsResponse: [topics error_code] [topics partitions error_code];
     DescribeTransactionsResponse: [transaction_states error_code];
+    DescribeUserScramCredentialsResponse: [error_code] [results error_code];
     ElectLeadersResponse: [error_code] [replica_election_results partition_result error_code];
     EndTxnResponse: [error_code];
     FindCoordinatorResponse: [error_code] [coordinators error_code];
@@ -99,6 +105,8 @@ codes! {
     OffsetForLeaderEpochResponse: [topics partitions error_code];
     ProduceResponse: [responses partition_responses error_code];
     RemoveRaftVoterResponse: [error_code];
+    SaslAuthenticateResponse: [error_code];
+    SaslHandshakeResponse: [error_code];
     SyncGroupResponse: [error_code];
     TxnOffsetCommitResponse: [topics partitions error_code];
     UnregisterBrokerResponse: [error_code];

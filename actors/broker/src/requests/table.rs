@@ -22,6 +22,10 @@ use super::{
     k66_list_transactions, k68_consumer_group_heartbeat, k74_list_config_resources,
     k75_describe_topic_partitions, k80_add_raft_voter, k81_remove_raft_voter,
 };
+use super::{
+    k17_sasl_handshake, k36_sasl_authenticate, k50_describe_user_scram_credentials,
+    k51_alter_user_scram_credentials,
+};
 use crate::node::Node;
 use crate::protocol::{
     ConnectionInfo, Dispatcher, Dispatchers, Listener, ReplySlot, RequestError, Routed, Stage,
@@ -86,6 +90,7 @@ static TABLE: &[Entry] = &[
         k15_describe_groups::handle,
     ),
     row(ApiKey::ListGroups, Cost::Flat, k16_list_groups::handle),
+    row(ApiKey::SaslHandshake, Cost::Flat, k17_sasl_handshake::handle),
     row(ApiKey::ApiVersions, Cost::Flat, k18_api_versions::handle),
     row(
         ApiKey::CreateTopics,
@@ -145,6 +150,7 @@ static TABLE: &[Entry] = &[
         Cost::per_field::<wire::DescribeLogDirsRequest>(96),
         k35_describe_log_dirs::handle,
     ),
+    row(ApiKey::SaslAuthenticate, Cost::Flat, k36_sasl_authenticate::handle),
     row(
         ApiKey::CreatePartitions,
         Cost::per_field::<wire::CreatePartitionsRequest>(256),
@@ -179,6 +185,16 @@ static TABLE: &[Entry] = &[
         ApiKey::OffsetDelete,
         Cost::per_field::<wire::OffsetDeleteRequest>(128),
         k47_offset_delete::handle,
+    ),
+    row(
+        ApiKey::DescribeUserScramCredentials,
+        Cost::per_field::<wire::DescribeUserScramCredentialsRequest>(256),
+        k50_describe_user_scram_credentials::handle,
+    ),
+    row(
+        ApiKey::AlterUserScramCredentials,
+        Cost::per_field::<wire::AlterUserScramCredentialsRequest>(256),
+        k51_alter_user_scram_credentials::handle,
     ),
     row(
         ApiKey::DescribeQuorum,
@@ -220,7 +236,9 @@ static TABLE: &[Entry] = &[
 
 /// The APIs served on the controller listener.
 static CONTROLLERS: &[Entry] = &[
+    row(ApiKey::SaslHandshake, Cost::Flat, k17_sasl_handshake::handle),
     row(ApiKey::ApiVersions, Cost::Flat, k18_api_versions::handle),
+    row(ApiKey::SaslAuthenticate, Cost::Flat, k36_sasl_authenticate::handle),
     pipelined(ApiKey::Envelope, k58_envelope::handle),
 ];
 

@@ -2,6 +2,7 @@
 
 use std::iter;
 
+use ottla_broker::login::Logins;
 use ottla_broker::tls::Tls;
 use ottla_config::{Loaded, Notice, Settings};
 use ottla_log::storage::check::Severity;
@@ -33,6 +34,9 @@ pub(super) fn check(loaded: Result<Loaded, Failure>) -> (Section, Option<Setting
     let given = loaded.settings.values().fixed().count();
     section.summary = format!("{given} set, the rest are defaults");
     note(&loaded.notices, &mut section);
+    if let Err(error) = Logins::check(&loaded.settings) {
+        section.add(Severity::Error, "settings", error.to_string(), "");
+    }
     replication(&loaded.settings, &mut section);
     tls(&loaded.settings, &mut section);
     (section, Some(loaded.settings))

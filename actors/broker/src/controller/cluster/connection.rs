@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
 use kafka_protocol::messages::{EnvelopeRequest, EnvelopeResponse};
-use ottla_client::{ByteStream, ClientError, Connection, Transport};
+use ottla_client::{ByteStream, ClientError, Connection, Login, Transport};
 use ottla_cluster::timing::{CONNECT_MS, response_timeout_ms};
 use ottla_runtime::{timeout, timeout_with_grace};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -103,6 +103,10 @@ struct Counted<'a> {
 }
 
 impl Transport for Counted<'_> {
+    fn login(&self) -> Option<&Arc<Login>> {
+        self.transport.login()
+    }
+
     fn connect<'a>(
         &'a self,
         host: &'a str,

@@ -1,0 +1,190 @@
+//! Translates between a connection's frames and its SASL [`Session`]: it responds to the requests
+//! of a login itself, and decides whether any other request may be served.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::{
+    ApiKey, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+    SaslHandshakeResponse,
+};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
+use ottla_metadata::MetadataImage;
+use ottla_runtime::{monotonic_ms, new_id, now};
+use ottla_sasl::{
+    Authority, Failure, FailureKind, Identity, KeySet, ScramCredential, ScramMechanism, Session,
+};
+use ottla_wire::base::Principal;
+use ottla_wire::codec::api::Api;
+use ottla_wire::codec::{RequestHeader, decode, decode_header, encode_response};
+
+use super::{ListenerLogin, from_stored};
+
+/// How long a new connection may take to log in.
+pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What to do with a frame.
+pub(crate) enum Verdict {
+    /// Pass it to the dispatcher.
+    Serve,
+    /// Send this response; `principal` is set if it completes a login.
+    Respond { key: ApiKey, response: Bytes, principal: Option<Principal> },
+    /// Send the response, which may be empty, after the listener's delay, and close the connection.
+    Close { key: ApiKey, response: Bytes, cause: String },
+}
+
+/// The login state of one connection.
+pub(crate) struct ConnectionLogin {
+    pub(crate) session: Session,
+    sources: Sources,
+}
+
+struct Sources {
+    listener: Arc<ListenerLogin>,
+    image: Arc<ArcSwap<MetadataImage>>,
+}
+
+impl ConnectionLogin {
+    pub(super) fn new(listener: Arc<ListenerLogin>, image: Arc<ArcSwap<MetadataImage>>) -> Self {
+        let session = Session::new(Arc::clone(&listener.config));
+        Self { session, sources: Sources { listener, image } }
+    }
+
+    pub(crate) fn on_frame(&mut self, frame: &Bytes) -> Verdict {
+        const HANDSHAKE: i16 = ApiKey::SaslHandshake as i16;
+        const AUTHENTICATE: i16 = ApiKey::SaslAuthenticate as i16;
+        if self.session.expects_bare_token() {
+            return self.on_bare_token(frame);
+        }
+        let verdict = match frame.first_chunk().map(|key| i16::from_be_bytes(*key)) {
+            Some(HANDSHAKE) => self.on_handshake(frame),
+            Some(AUTHENTICATE) if !self.session.is_authenticated() => self.on_authenticate(frame),
+            key => {
+                let is_api_versions = key == Some(ApiKey::ApiVersions as i16);
+                Some(match self.session.on_request(monotonic_ms(), is_api_versions) {
+                    Ok(()) => Verdict::Serve,
+                    Err(failure) => close(failure.cause),
+                })
+            }
+        };
+        verdict.unwrap_or_else(|| close("a SASL request is malformed".to_owned()))
+    }
+
+    /// Logs why the connection ends without a valid login.
+    pub(crate) fn log_failure(&self, peer: SocketAddr, reason: &dyn fmt::Display) {
+        let ListenerLogin { name, failures, .. } = &*self.sources.listener;
+        failures.log(peer, name, reason);
+    }
+
+    fn on_handshake(&mut self, frame: &Bytes) -> Option<Verdict> {
+        let (header, request) = parse::<SaslHandshakeRequest>(frame)?;
+        let failure = self.session.on_handshake(&request.mechanism, header.version).err();
+        let names = self.session.config().mechanisms();
+        let response = SaslHandshakeResponse::default()
+            .with_error_code(failure.as_ref().map_or(0, code))
+            .with_mechanisms(names.map(|it| StrBytes::from_static_str(it.name())).collect());
+        respond(&header, &response, failure.map_or(Ok(None), Err))
+    }
+
+    fn on_authenticate(&mut self, frame: &Bytes) -> Option<Verdict> {
+        let (header, request) = parse::<SaslAuthenticateRequest>(frame)?;
+        let response = SaslAuthenticateResponse::default().with_error_message(None);
+        match self.session.on_token(now(), &request.auth_bytes, &self.sources) {
+            Ok(step) => {
+                let response = response
+                    .with_auth_bytes(step.token.into())
+                    .with_session_lifetime_ms(i64::try_from(step.lifetime_ms).unwrap_or(i64::MAX));
+                respond(&header, &response, Ok(step.identity))
+            }
+            Err(failure) => {
+                let message = Some(StrBytes::from_string(failure.message.clone()));
+                let response = response.with_error_code(code(&failure)).with_error_message(message);
+                respond(&header, &response, Err(failure))
+            }
+        }
+    }
+
+    /// After version 0 of the handshake, tokens have only a length, and a failure has no response.
+    fn on_bare_token(&mut self, token: &[u8]) -> Verdict {
+        match self.session.on_token(now(), token, &self.sources) {
+            Ok(step) => {
+                let length = u32::try_from(step.token.len()).unwrap_or(u32::MAX).to_be_bytes();
+                let response = [&length, step.token.as_bytes()].concat().into();
+                let principal = step.identity.map(principal);
+                Verdict::Respond { key: ApiKey::SaslAuthenticate, response, principal }
+            }
+            Err(failure) => close(failure.cause),
+        }
+    }
+}
+
+impl fmt::Debug for ConnectionLogin {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ConnectionLogin")
+    }
+}
+
+impl Authority for Sources {
+    fn scram_credential(&self, mechanism: ScramMechanism, user: &str) -> Option<ScramCredential> {
+        self.image.load().scram_user(user)?.get(&mechanism.code()).cloned().map(from_stored)
+    }
+
+    fn keys(&self) -> Option<Arc<KeySet>> {
+        self.listener.keys.as_ref().map(|keys| keys.current())
+    }
+
+    fn on_unknown_key(&self) {
+        self.listener.keys.iter().for_each(|keys| keys.request_refresh());
+    }
+
+    fn nonce(&self) -> String {
+        new_id().simple().to_string()
+    }
+}
+
+fn parse<T: Decodable + HeaderVersion + 'static>(frame: &Bytes) -> Option<(RequestHeader, T)> {
+    let mut body = frame.clone();
+    let header = decode_header(&mut body).ok()?;
+    Api::find(header.api_key).filter(|api| api.serves(header.version))?;
+    let request = decode(&mut body, header.version).ok()?;
+    Some((header, request))
+}
+
+fn respond(
+    header: &RequestHeader,
+    response: &impl Encodable,
+    outcome: Result<Option<Identity>, Failure>,
+) -> Option<Verdict> {
+    let (key, version) = (header.api_key, header.version);
+    let header_version = key.response_header_version(version);
+    let response = encode_response(header_version, header.correlation_id, response, version);
+    let response = response.ok()?.freeze();
+    Some(match outcome {
+        Ok(identity) => Verdict::Respond { key, response, principal: identity.map(principal) },
+        Err(failure) => Verdict::Close { key, response, cause: failure.cause },
+    })
+}
+
+fn close(cause: String) -> Verdict {
+    Verdict::Close { key: ApiKey::SaslAuthenticate, response: Bytes::new(), cause }
+}
+
+fn code(failure: &Failure) -> i16 {
+    let error = match failure.kind {
+        FailureKind::UnsupportedMechanism => ResponseError::UnsupportedSaslMechanism,
+        FailureKind::IllegalState => ResponseError::IllegalSaslState,
+        FailureKind::Rejected => ResponseError::SaslAuthenticationFailed,
+    };
+    error.code()
+}
+
+fn principal(identity: Identity) -> Principal {
+    let user = Principal::user(&identity.user);
+    // Peers that have not authenticated have this name too, so it never stands for a node.
+    if identity.is_node && !user.is_anonymous() { user.into_node() } else { user }
+}

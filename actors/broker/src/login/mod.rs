@@ -1,0 +1,97 @@
+//! SASL on this node's listeners. The mechanisms and the state machine are in `ottla-sasl`.
+//!
+//! | file | provides |
+//! |---|---|
+//! | `load` | [`Logins`] from the settings and the files that they name |
+//! | `frames` | [`ConnectionLogin`]: sees each frame of a connection before the dispatcher does |
+//! | `keys` | an identity provider's public keys, and the actor that keeps them current |
+//! | `failures` | the rate-limited log of failed logins |
+
+mod failures;
+mod frames;
+mod keys;
+mod load;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+pub(crate) use frames::{ConnectionLogin, LOGIN_TIMEOUT, Verdict};
+use ottla_config::SecurityProtocol;
+use ottla_metadata::{MetadataImage, ScramChange, StoredCredential};
+use ottla_runtime::Supervisor;
+use ottla_sasl::{Credentials, ListenerConfig, ScramCredential};
+
+use self::failures::FailureLog;
+use self::keys::Keys;
+
+/// The SASL configuration of a node. It is empty if no listener uses SASL.
+#[derive(Default)]
+pub struct Logins {
+    /// The SASL listeners that this node opens, by name.
+    listeners: BTreeMap<String, Arc<ListenerLogin>>,
+    /// What this node logs in with at other nodes, by the name of their listener.
+    own: BTreeMap<String, Credentials>,
+    /// The first SCRAM users of a cluster that has never had any.
+    bootstrap_users: Arc<[ScramChange]>,
+}
+
+/// What the connections of one listener share.
+#[derive(Default)]
+struct ListenerLogin {
+    name: String,
+    config: Arc<ListenerConfig>,
+    /// Present if OAUTHBEARER is enabled.
+    keys: Option<Arc<Keys>>,
+    failures: FailureLog,
+}
+
+impl Logins {
+    /// The login state for a new connection, if its listener uses SASL. `image` has the SCRAM
+    /// users.
+    pub(crate) fn begin(
+        &self,
+        listener: &str,
+        protocol: SecurityProtocol,
+        image: &Arc<ArcSwap<MetadataImage>>,
+    ) -> Option<Box<ConnectionLogin>> {
+        uses_sasl(protocol).then(|| {
+            // The default admits nobody, so an unknown listener is not left open.
+            let listener = self.listeners.get(listener).cloned().unwrap_or_default();
+            Box::new(ConnectionLogin::new(listener, Arc::clone(image)))
+        })
+    }
+
+    /// What this node logs in with at the listener of this name on other nodes, if it uses SASL.
+    pub(crate) fn own(&self, listener: &str) -> Option<&Credentials> {
+        self.own.get(listener)
+    }
+
+    pub(crate) fn bootstrap_users(&self) -> Arc<[ScramChange]> {
+        Arc::clone(&self.bootstrap_users)
+    }
+
+    /// Starts an actor for each listener that needs an identity provider's keys.
+    pub(crate) fn start_key_refresh(&self, supervisor: &Supervisor) {
+        for (name, listener) in &self.listeners {
+            if let Some(keys) = &listener.keys {
+                keys::start_refresh(supervisor, name, keys);
+            }
+        }
+    }
+}
+
+fn uses_sasl(protocol: SecurityProtocol) -> bool {
+    matches!(protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
+}
+
+/// Converts a credential for the metadata log.
+pub(crate) fn to_stored(credential: ScramCredential) -> StoredCredential {
+    let ScramCredential { salt, stored_key, server_key, iterations } = credential;
+    StoredCredential { salt, stored_key, server_key, iterations }
+}
+
+fn from_stored(credential: StoredCredential) -> ScramCredential {
+    let StoredCredential { salt, stored_key, server_key, iterations } = credential;
+    ScramCredential { salt, stored_key, server_key, iterations }
+}
