@@ -42,6 +42,7 @@ const HEADINGS: [(&str, &[&str]); 6] = [
             "broker-api-versions",
             "metadata-quorum",
             "features",
+            "storage",
             "reassign-partitions",
             "leader-election",
             "preferred-replica-election",

@@ -12,13 +12,12 @@ const USAGE_ERROR: u8 = 2;
 
 /// Kafka's tools that Ottla lacks, each with the reason. Suggesting a command with a similar name
 /// would mislead.
-const ABSENT: [(&str, &str); 7] = [
+const ABSENT: [(&str, &str); 6] = [
     ("acls", "ACLs are not supported yet"),
     ("client-metrics", "use `ottla configs --entity-type client-metrics`"),
     ("delegation-tokens", "delegation tokens are not supported yet"),
     ("mirror-maker", "run Kafka's MirrorMaker 2 against the cluster"),
     ("share-groups", "share groups are not supported yet"),
-    ("storage", "no format step is needed: `ottla start` initializes empty log directories"),
     ("streams-groups", "streams groups are not supported yet"),
 ];
 

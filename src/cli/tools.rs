@@ -5,7 +5,7 @@ use ottla_tools::kafka::{
     broker_api_versions, configs, console_consumer, console_producer, consumer_groups,
     consumer_perf_test, delete_records, dump_log, e2e_latency, features, get_offsets,
     leader_election, log_dirs, metadata_quorum, preferred_replica_election, producer_perf_test,
-    reassign_partitions, replica_verification, topics, transactions, verifiable_consumer,
+    reassign_partitions, replica_verification, storage, topics, transactions, verifiable_consumer,
     verifiable_producer, zookeeper_shell,
 };
 use ottla_tools::kit::Tool;
@@ -38,6 +38,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     replica_verification::TOOL,
     server_start::TOOL,
     server_stop::TOOL,
+    storage::TOOL,
     topics::TOOL,
     transactions::TOOL,
     verifiable_consumer::TOOL,

@@ -333,7 +333,7 @@ fn topic_settings_take_durations_and_compaction_is_no_problem() {
 fn commands_with_nothing_to_do_say_why() {
     for (words, expected) in [
         ("acls --list", "ACLs are not supported yet"),
-        ("storage format", "no format step is needed"),
+        ("delegation-tokens", "delegation tokens are not supported"),
         ("config --changed", "every setting has its default"),
     ] {
         let done = Command::new(binary::ottla()).args(words.split(' ')).env_clear().output();

@@ -5,44 +5,54 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use ottla_sasl::{ScramMechanism, scram_jaas_config};
+
 use super::Stop;
 
-/// What a client needs to log in with SCRAM-SHA-512 over TLS.
+/// What a client needs to log in with SCRAM.
 pub(crate) struct ClientFiles<'a> {
     pub(crate) bootstrap: &'a str,
+    /// `SASL_SSL` or `SASL_PLAINTEXT`.
+    pub(crate) protocol: &'a str,
+    pub(crate) mechanism: ScramMechanism,
     pub(crate) user: &'a str,
     pub(crate) password: &'a str,
-    /// The CA's certificate in PEM.
-    pub(crate) ca_certificate: &'a str,
-    /// The absolute path of a file with that certificate. librdkafka's files have one line per
-    /// setting, which PEM does not fit in.
-    pub(crate) ca_path: &'a Path,
+    /// The `ssl.truststore.*` settings; none if the system's authorities are trusted.
+    pub(crate) java_trust: &'a [(&'static str, String)],
+    /// The absolute path of a PEM file with the CA's certificate. librdkafka's files have one line
+    /// per setting, which PEM does not fit in.
+    pub(crate) ca_path: Option<&'a Path>,
 }
 
 impl ClientFiles<'_> {
-    /// Writes `USER.properties`, for Java and Ottla, and `USER.conf`, for librdkafka. Returns their
-    /// paths in that order.
+    /// The paths of `USER.properties`, for Java and Ottla, and `USER.conf`, for librdkafka.
+    pub(crate) fn paths(&self, dir: &Path) -> [PathBuf; 2] {
+        ["properties", "conf"].map(|extension| dir.join(format!("{}.{extension}", self.user)))
+    }
+
+    /// Writes both files and returns their [paths](Self::paths).
     ///
     /// # Errors
     /// A file cannot be written.
     pub(crate) fn write(&self, dir: &Path) -> Result<[PathBuf; 2], Stop> {
-        let Self { bootstrap, user, password, .. } = self;
-        let java = properties_text(&[
+        let Self { bootstrap, protocol, user, password, .. } = *self;
+        let (mechanism, jaas) = (self.mechanism.name(), scram_jaas_config(user, password));
+        let mut java = vec![
             ("bootstrap.servers", bootstrap),
-            ("security.protocol", "SASL_SSL"),
-            ("sasl.mechanism", "SCRAM-SHA-512"),
-            ("sasl.jaas.config", &ottla_sasl::scram_jaas_config(user, password)),
-            ("ssl.truststore.type", "PEM"),
-            ("ssl.truststore.certificates", self.ca_certificate),
-        ]);
+            ("security.protocol", protocol),
+            ("sasl.mechanism", mechanism),
+            ("sasl.jaas.config", jaas.as_str()),
+        ];
+        java.extend(self.java_trust.iter().map(|(key, value)| (*key, value.as_str())));
+        let trust = self.ca_path.map(|path| format!("ssl.ca.location={}\n", path.display()));
         let librdkafka = format!(
-            "bootstrap.servers={bootstrap}\nsecurity.protocol=sasl_ssl\n\
-             sasl.mechanisms=SCRAM-SHA-512\nsasl.username={user}\nsasl.password={password}\n\
-             ssl.ca.location={}\n",
-            self.ca_path.display()
+            "bootstrap.servers={bootstrap}\nsecurity.protocol={}\nsasl.mechanisms={mechanism}\n\
+             sasl.username={user}\nsasl.password={password}\n{}",
+            protocol.to_ascii_lowercase(),
+            trust.unwrap_or_default()
         );
-        let paths = ["properties", "conf"].map(|extension| dir.join(format!("{user}.{extension}")));
-        paths.iter().zip([java, librdkafka]).try_for_each(|(to, text)| write_private(to, &text))?;
+        let (paths, texts) = (self.paths(dir), [properties_text(&java), librdkafka]);
+        paths.iter().zip(texts).try_for_each(|(to, text)| write_private(to, &text))?;
         Ok(paths)
     }
 }

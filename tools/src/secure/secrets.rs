@@ -68,8 +68,19 @@ impl Secrets {
         let mut users = BootstrapUsers::default();
         users.add(ADMIN, mechanism, credential);
         write_private(&secrets.path(USERS), &users.to_text())?;
-        let ca_certificate = &own.certificate;
-        ClientFiles { bootstrap, user: ADMIN, password, ca_certificate, ca_path }.write(dir)?;
+        let files = ClientFiles {
+            bootstrap,
+            protocol: "SASL_SSL",
+            mechanism,
+            user: ADMIN,
+            password,
+            java_trust: &[
+                ("ssl.truststore.type", "PEM".to_owned()),
+                ("ssl.truststore.certificates", own.certificate.clone()),
+            ],
+            ca_path: Some(ca_path),
+        };
+        files.write(dir)?;
         Ok(secrets)
     }
 

@@ -57,6 +57,8 @@ fn pairs(text: &str) -> Result<Added, Stop> {
     for piece in pieces {
         let (key, value) = pair(&piece).ok_or_else(|| {
             let wanted = "write key=value, or key=[a,b] if the value has commas";
+            let is_secret = ["password", "jaas", "secret"].iter().any(|word| text.contains(word));
+            let piece = if is_secret { "[hidden]" } else { &piece };
             Stop::error(format!("--add-config: invalid entry '{piece}'; {wanted}"))
         })?;
         added.insert(key, value);

@@ -4,6 +4,7 @@ mod change;
 mod describe;
 mod options;
 mod quotas;
+mod scram;
 
 use change::{Added, added, deleted, warn_of_unknown, with_origin};
 use options::Entities;

@@ -154,7 +154,7 @@ pub(super) async fn alter(
         (true, true) => {
             Err(Stop::error("quotas and SCRAM credentials must be changed in separate commands"))
         }
-        (false, true) => alter_scram(call, admin, add, delete).await,
+        (false, true) => super::scram::alter(call, admin, add, delete).await,
     }
 }
 
@@ -192,26 +192,6 @@ async fn alter_quotas(
     let entity: Vec<_> = kinds.zip(names).collect();
     let done = admin.alter_quotas(&entity, &changes).await.map_err(|error| call.failed(&error))?;
     done.map_err(|refusal| refused(call, &refusal))
-}
-
-async fn alter_scram(
-    call: &ConfigsCommand<'_>,
-    admin: &Admin,
-    add: &Added,
-    delete: &[String],
-) -> Result<(), Stop> {
-    if let Some(mechanism) = add.keys().next() {
-        return Err(Stop::error(format!(
-            "{mechanism}: this command can only delete credentials, not create them"
-        )));
-    }
-    let mechanisms: Vec<i8> = SCRAM
-        .iter()
-        .filter(|(_, name)| delete.iter().any(|key| key == name))
-        .map(|(code, _)| *code)
-        .collect();
-    let done = admin.delete_scram(call.name(), &mechanisms).await;
-    done.map_err(|error| call.failed(&error))?.map_err(|refusal| refused(call, &refusal))
 }
 
 #[cfg(test)]

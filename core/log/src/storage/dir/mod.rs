@@ -207,11 +207,21 @@ impl LogDir {
 
     /// Reads a directory's `meta.properties` without opening the directory; `None` if there is no
     /// such file yet. At startup, the first directory that has the file determines the cluster id.
-    pub(crate) fn peek(
+    pub fn peek(disk: &dyn Disk, path: &Path) -> Result<Option<MetaProperties>, StorageError> {
+        meta::load(disk, path)
+    }
+
+    /// Creates a directory that is not open, if it is missing, and gives it a `meta.properties`.
+    pub fn format(
         disk: &dyn Disk,
         path: &Path,
-    ) -> Result<Option<MetaProperties>, StorageError> {
-        meta::load(disk, path)
+        owner: &Owner,
+        fresh_id: Uuid,
+        wall_ms: i64,
+    ) -> Result<(), StorageError> {
+        create_dir_durably(disk, path)
+            .map_err(|error| StorageError::io("create directory", path, error))?;
+        meta::load_or_create(disk, path, owner, fresh_id, wall_ms).map(drop)
     }
 
     /// Removes `meta.properties` from a directory that is not open and holds no records, so that it
