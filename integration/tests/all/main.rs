@@ -57,6 +57,7 @@ mod replication;
 mod resource_limits;
 mod restored_voter;
 mod rolling;
+mod sasl;
 mod settings;
 mod start;
 mod start_errors;

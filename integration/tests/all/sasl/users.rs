@@ -1,0 +1,105 @@
+//! SCRAM users: how they are created and deleted, and real clients that log in as them.
+
+use std::os::unix::fs::PermissionsExt;
+
+use ottla_integration::OttlaProcess;
+use ottla_integration::tools::{Java, kcat, or_skip};
+
+use super::{Home, SECRET, login, options};
+
+const MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
+
+/// Starts a broker on which `admin` can log in with every mechanism.
+fn formatted(home: &Home) -> OttlaProcess {
+    home.write("server", "log.dirs=data");
+    let id = home.ottla("storage random-uuid").unwrap();
+    let users = MECHANISMS[1..].iter().map(|it| format!("-S {it}=[name=admin,password={SECRET}] "));
+    let users: String = users.collect();
+    home.ottla(&format!("storage format -c server -t {id} {users} --standalone")).unwrap();
+    let broker = options(&MECHANISMS.join(",")).data_dir(home.0.path().join("data")).start();
+    let meta = std::fs::read_to_string(broker.data_dir().join("meta.properties")).unwrap();
+    assert!(meta.contains(&format!("cluster.id={id}")), "{meta}");
+    broker
+}
+
+#[test]
+fn users_are_created_changed_and_stay_deleted() {
+    let home = Home::new();
+    let mut broker = formatted(&home);
+    let file = broker.data_dir().join("ottla.scram-bootstrap");
+    assert_eq!(file.metadata().unwrap().permissions().mode() & 0o077, 0);
+    let bootstrap = broker.bootstrap();
+    let client = |user: &str, password: &str| {
+        home.client(user, &bootstrap, &login("SCRAM-SHA-512", user, password))
+    };
+    let logs_in = |user: &str, password: &str| {
+        let result = home.ottla(&format!("topics --list {}", client(user, password)));
+        result.inspect_err(|said| assert!(said.contains("password is wrong"), "{said}")).is_ok()
+    };
+    let alter = |change: &str| {
+        home.ottla(&format!("configs --alter {change} {}", client("admin", SECRET))).unwrap()
+    };
+    assert!(!logs_in("bob", SECRET));
+    alter("--user bob --add-config SCRAM-SHA-512=[password=old],SCRAM-SHA-256=[password=old]");
+    alter(&format!("--user bob --add-config SCRAM-SHA-512=[iterations=8192,password={SECRET}]"));
+    assert!(!logs_in("bob", "old"));
+    let described = home.ottla(&format!("configs --describe --user bob {}", client("bob", SECRET)));
+    let expected = "SCRAM-SHA-256=iterations=4096, SCRAM-SHA-512=iterations=8192";
+    assert!(described.unwrap().contains(expected));
+
+    alter("--user admin --delete-config SCRAM-SHA-512");
+    broker.restart();
+    assert!(logs_in("bob", SECRET) && !logs_in("admin", SECRET));
+    assert!(!broker.log().contains(SECRET));
+}
+
+#[test]
+fn formatting_never_changes_a_formatted_node() {
+    let home = Home::new();
+    home.write("server", "log.dirs=a,b");
+    let format = "storage format --config server --cluster-id";
+    home.ottla(&format!("{format} one --add-scram SCRAM-SHA-256=[password={SECRET}]")).unwrap_err();
+    assert!(!home.0.path().join("a").exists());
+    home.ottla(&format!("{format} one")).unwrap();
+    let again = format!("{format} one --add-scram SCRAM-SHA-256=[name=a,password={SECRET}]");
+    assert!(home.ottla(&again).unwrap_err().contains("already formatted"));
+    assert!(home.ottla(&format!("{again} --ignore-formatted")).unwrap().contains("no effect"));
+    assert!(home.ottla(&format!("{format} two -g")).unwrap_err().contains("cluster one"));
+    assert!(!home.0.path().join("a/ottla.scram-bootstrap").exists());
+}
+
+#[test]
+fn librdkafka_logs_in_with_each_mechanism() {
+    let home = Home::new();
+    let broker = formatted(&home);
+    for mechanism in MECHANISMS {
+        for (password, is_valid) in [(SECRET, true), ("wrong", false)] {
+            let Some(mut kcat) = or_skip(kcat()) else { return };
+            let line = format!(
+                "-L -m {} -b {} -X security.protocol=SASL_PLAINTEXT -X sasl.mechanism={mechanism} \
+                 -X sasl.username=admin -X sasl.password={password}",
+                if is_valid { 30 } else { 1 },
+                broker.bootstrap()
+            );
+            let result = home.execute(kcat.args(line.split_whitespace()));
+            assert_eq!(result.is_ok(), is_valid, "{mechanism}: {result:?}");
+        }
+    }
+}
+
+#[test]
+fn kafkas_tool_creates_a_user_that_logs_in() {
+    let Some(java) = or_skip(Java::fetch()) else { return };
+    let home = Home::new();
+    let broker = formatted(&home);
+    let run = |mechanism: &str, user: &str, line: &str| {
+        let client = home.client("client", &broker.bootstrap(), &login(mechanism, user, SECRET));
+        let line = format!("{client} --entity-type users {line}");
+        home.execute(java.program("kafka.admin.ConfigCommand").args(line.split_whitespace()))
+    };
+    let add = |mechanism: &str| format!("--alter --add-config {mechanism}=[password={SECRET}]");
+    run("PLAIN", "admin", &format!("{} --entity-name a=b,c", add("SCRAM-SHA-256"))).unwrap();
+    run("SCRAM-SHA-256", "a=b,c", &format!("{} --entity-name bob", add("SCRAM-SHA-512"))).unwrap();
+    let all = run("SCRAM-SHA-512", "bob", "--describe").unwrap();
+    assert!(all.contains("'bob' are SCRAM-SHA-512=iterations=4096"), "{all}");
+}
