@@ -66,6 +66,7 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
         budget: MemoryBudget::new(memory),
         requests: None,
         tls: Arc::default(),
+        logins: Arc::default(),
         listeners: OnceLock::new(),
         zookeeper_offsets: OnceLock::new(),
     })
