@@ -141,6 +141,10 @@ impl MetadataImage {
                 self.change_broker(r)?;
                 delta.changed_brokers.insert(r.broker_id);
             }
+            MetadataRecord::Acl { id, acl } => {
+                Arc::make_mut(&mut self.acls).insert(*id, Arc::clone(acl));
+            }
+            MetadataRecord::RemoveAcl { id } => Arc::make_mut(&mut self.acls).remove(*id),
             MetadataRecord::NoOp => {}
         }
         Ok(())

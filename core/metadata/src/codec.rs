@@ -35,6 +35,8 @@ pub enum CodecError {
         /// The version found.
         version: u32,
     },
+    /// An ACL has an unknown resource type, pattern type, operation or permission.
+    UnknownAclCode(i8),
     /// The record finalizes a metadata level that this build does not support.
     UnsupportedLevel(MetadataLevel),
 }
@@ -53,6 +55,7 @@ impl fmt::Display for CodecError {
             Self::UnknownVersion { api_key, version } => {
                 write!(f, "unknown version {version} of metadata record {api_key}")
             }
+            Self::UnknownAclCode(code) => write!(f, "unknown code {code} in an ACL record"),
             Self::UnsupportedLevel(level) => write!(
                 f,
                 "the cluster is at metadata level {level}, but this version of Ottla supports \

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId, TopicName};
 use uuid::Uuid;
 
+use super::acl::Acls;
 use super::record::{BrokerEndpoint, CONTROLLER_ONLY, IsrExit};
 use super::recovery::ReplicaRecovery;
 use super::scram::ScramUser;
@@ -28,6 +29,7 @@ pub struct MetadataImage {
     pub(super) brokers: Arc<BTreeMap<BrokerId, Arc<BrokerImage>>>,
     pub(super) features: Arc<BTreeMap<String, i16>>,
     pub(super) quotas: Arc<BTreeMap<QuotaEntity, BTreeMap<String, f64>>>,
+    pub(super) acls: Arc<Acls>,
     pub(super) next_producer_id: ProducerId,
     pub(super) min_producer_id: ProducerId,
     pub(super) elr: Arc<BTreeMap<PartitionKey, Vec<BrokerId>>>,
@@ -43,7 +45,7 @@ pub(super) struct PartitionKey {
 }
 
 /// The entity of a client quota: pairs of type and name, sorted by type. No name means the default.
-pub(crate) type QuotaEntity = Vec<(String, Option<String>)>;
+pub type QuotaEntity = Vec<(String, Option<String>)>;
 
 /// The metadata of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -288,7 +290,7 @@ impl MetadataImage {
     /// Returns a topic whose metric name would collide with `name`: metrics treat `.` and `_`
     /// alike.
     #[must_use]
-    pub(crate) fn colliding_topic(&self, name: &str) -> Option<&TopicName> {
+    pub fn colliding_topic(&self, name: &str) -> Option<&TopicName> {
         let key = collision_key(name)?;
         self.collisions.get(key.as_str())?.iter().min()
     }
@@ -335,9 +337,15 @@ impl MetadataImage {
         &self.features
     }
 
-    /// The client quotas, by entity.
+    /// The ACLs.
     #[must_use]
-    pub(crate) fn quotas(&self) -> &BTreeMap<QuotaEntity, BTreeMap<String, f64>> {
+    pub fn acls(&self) -> &Acls {
+        &self.acls
+    }
+
+    /// The client quotas, by entity. Images share the allocation until a quota changes.
+    #[must_use]
+    pub fn quotas(&self) -> &Arc<BTreeMap<QuotaEntity, BTreeMap<String, f64>>> {
         &self.quotas
     }
 

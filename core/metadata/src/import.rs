@@ -8,6 +8,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicName};
 use uuid::Uuid;
 
 use super::image::{MetadataImage, ResourceType, TopicImage};
+use super::level::MetadataLevel;
 use super::placement::RandomSource;
 use super::record::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
 
@@ -29,7 +30,8 @@ pub struct ImportedTopic {
 pub struct MetadataImport {
     /// The topics to import.
     pub topics: Vec<ImportedTopic>,
-    /// Non-topic records from the lost metadata log: quotas and the settings of other resources.
+    /// Non-topic records from the lost metadata log: ACLs, quotas and the settings of other
+    /// resources.
     pub others: Vec<MetadataRecord>,
     /// The first producer id that is certain to be unused.
     pub producer_id: ProducerId,
@@ -51,6 +53,7 @@ impl MetadataImport {
         });
         let others = image.to_records().into_iter().filter(|record| match record {
             MetadataRecord::Config(config) => config.resource_type != ResourceType::Topic.code(),
+            MetadataRecord::Acl { .. } => true,
             MetadataRecord::ClientQuota(_) => true,
             _ => false,
         });
@@ -85,6 +88,11 @@ pub fn import_metadata(
     rng: &mut dyn RandomSource,
 ) -> Vec<MetadataRecord> {
     let mut records = imported.others.clone();
+    // Dropping the ACLs could open resources to everybody, so they raise a level that is held back.
+    let has_acls = records.iter().any(|record| matches!(record, MetadataRecord::Acl { .. }));
+    if has_acls && image.metadata_level() < MetadataLevel::SECURITY {
+        records.insert(0, MetadataLevel::SECURITY.record());
+    }
     for topic in &imported.topics {
         let existing = image.topic(&topic.name);
         let topic_id = match existing {

@@ -6,8 +6,10 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use kafka_protocol::error::ResponseError;
 use ottla_wire::base::BrokerId;
 
+use super::ApiError;
 use super::image::{BrokerImage, MetadataImage};
 use super::record::{MetadataRecord, RegisterBrokerRecord};
 
@@ -59,6 +61,19 @@ impl MetadataImage {
     #[must_use]
     pub fn supports_transactions(&self) -> bool {
         self.metadata_level() >= MetadataLevel::TRANSACTIONS
+    }
+
+    /// Fails unless every node reads and enforces `what`, which level 4 has added.
+    pub(super) fn require_security_level(&self, what: &str) -> Result<(), ApiError> {
+        let (level, needed) = (self.metadata_level(), MetadataLevel::SECURITY);
+        if level >= needed {
+            return Ok(());
+        }
+        let text = format!(
+            "{what} need metadata level {needed}, but the cluster is at {level}: upgrade all \
+             nodes, then run `ottla features upgrade --feature {METADATA_LEVEL_FEATURE}={needed}`"
+        );
+        Err(ApiError::new(ResponseError::UnsupportedVersion, text))
     }
 
     /// The nodes that may be unable to read `level`. A fenced node counts, because it may return,

@@ -4,6 +4,7 @@
 //! records into state, both live and on replay. Requests are validated against an image, and the
 //! resulting decision is a list of records.
 
+pub mod acl;
 mod alter_configs;
 mod api_error;
 mod apply;
@@ -31,6 +32,7 @@ mod partition_ref;
 mod pipeline;
 mod placement;
 mod producer_ids;
+pub mod quota;
 mod reassignment;
 mod record;
 mod record_codec;
@@ -64,7 +66,8 @@ pub use entry::{
     encode_snapshot,
 };
 pub use image::{
-    BrokerImage, ConfigResource, MetadataImage, PartitionImage, ResourceType, TopicImage,
+    BrokerImage, ConfigResource, MetadataImage, PartitionImage, QuotaEntity, ResourceType,
+    TopicImage,
 };
 pub use import::{ImportedTopic, MetadataImport, import_metadata};
 pub use internal_topics::grow_internal_topic;

@@ -3,9 +3,12 @@
 //! Every change of cluster state is one of these records; [`super::MetadataImage::apply`] is the
 //! only code that applies them. The byte layout is in `record_codec.rs`.
 
+use std::sync::Arc;
+
 use ottla_wire::base::{BrokerId, LeaderEpoch, ProducerId, TopicId, TopicName};
 use uuid::Uuid;
 
+use super::acl::Acl;
 use super::recovery::ReplicaRecovery;
 use super::scram::ScramChange;
 
@@ -61,6 +64,18 @@ pub enum MetadataRecord {
     },
     /// A broker's state changed (17).
     BrokerRegistrationChange(BrokerRegistrationChangeRecord),
+    /// An ACL was created (18).
+    Acl {
+        /// The id by which it is removed.
+        id: Uuid,
+        /// The ACL.
+        acl: Arc<Acl>,
+    },
+    /// An ACL was deleted (19).
+    RemoveAcl {
+        /// The ACL's id.
+        id: Uuid,
+    },
     /// Nothing changed (20).
     NoOp,
 }

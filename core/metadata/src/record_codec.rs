@@ -10,6 +10,7 @@
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, ProducerId};
 use uuid::Uuid;
 
+use super::acl::{Acl, Operation, PatternType, Permission, ResourceKind};
 use super::codec::{CodecError, Reader, Writer};
 use super::level::{METADATA_LEVEL_FEATURE, MetadataLevel};
 use super::log_extent::{EpochStart, LogExtent};
@@ -124,6 +125,12 @@ fn encode(record: &MetadataRecord, w: &mut Writer) {
             w.tagged(vec![(RETIRES_TAG, Writer::default())]);
         }
         MetadataRecord::BrokerRegistrationChange(r) => encode_registration_change(r, w),
+        MetadataRecord::Acl { id, acl } => encode_acl(*id, acl, w),
+        MetadataRecord::RemoveAcl { id } => {
+            head(w, 19, 0);
+            w.uuid(*id);
+            w.no_tagged();
+        }
         MetadataRecord::NoOp => {
             head(w, 20, 0);
             w.no_tagged();
@@ -138,7 +145,7 @@ fn decode(api_key: u32, version: u32, r: &mut Reader<'_>) -> Result<MetadataReco
         17 => 3,
         12 => 1,
         11 | 22 => 0,
-        1 | 2 | 4 | 9 | 14 | 15 | 20 => 0,
+        1 | 2 | 4 | 9 | 14 | 15 | 18 | 19 | 20 => 0,
         _ => return Err(CodecError::UnknownRecord(api_key)),
     };
     if version > highest {
@@ -185,7 +192,38 @@ fn decode_flat(api_key: u32, r: &mut Reader<'_>) -> Result<MetadataRecord, Codec
             }
             MetadataRecord::FeatureLevel { name, level }
         }
+        18 => MetadataRecord::Acl { id: r.uuid()?, acl: decode_acl(r)?.into() },
+        19 => MetadataRecord::RemoveAcl { id: r.uuid()? },
         _ => MetadataRecord::NoOp,
+    })
+}
+
+fn encode_acl(id: Uuid, acl: &Acl, w: &mut Writer) {
+    head(w, 18, 0);
+    w.uuid(id);
+    w.i8(acl.kind.code());
+    w.string(&acl.name);
+    w.i8(acl.pattern.code());
+    w.string(&acl.principal);
+    w.string(&acl.host);
+    w.i8(acl.operation.code());
+    w.i8(acl.permission.code());
+    w.no_tagged();
+}
+
+fn decode_acl(r: &mut Reader<'_>) -> Result<Acl, CodecError> {
+    fn term<T>(r: &mut Reader<'_>, read: fn(i8) -> Option<T>) -> Result<T, CodecError> {
+        let code = r.i8()?;
+        read(code).ok_or(CodecError::UnknownAclCode(code))
+    }
+    Ok(Acl {
+        kind: term(r, ResourceKind::from_code)?,
+        name: r.string()?,
+        pattern: term(r, PatternType::from_code)?,
+        principal: r.string()?,
+        host: r.string()?,
+        operation: term(r, Operation::from_code)?,
+        permission: term(r, Permission::from_code)?,
     })
 }
 

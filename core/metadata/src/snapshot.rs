@@ -36,7 +36,9 @@ impl MetadataImage {
                 })
             }));
         }
-        for (entity, keys) in self.quotas() {
+        let acls = self.acls().sorted().into_iter();
+        out.extend(acls.map(|(id, acl)| MetadataRecord::Acl { id, acl: acl.clone() }));
+        for (entity, keys) in self.quotas().iter() {
             out.extend(keys.iter().map(|(key, value)| {
                 MetadataRecord::ClientQuota(ClientQuotaRecord {
                     entity: entity.clone(),

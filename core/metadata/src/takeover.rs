@@ -9,9 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId, TopicName};
 use uuid::Uuid;
 
+use super::acl::Acl;
 use super::brokers::register_broker;
 use super::decision::Draft;
 use super::image::{BrokerImage, ConfigResource, MetadataImage, PartitionImage};
+use super::level::MetadataLevel;
 use super::log_extent::LogExtent;
 use super::partition_ref::PartitionRef;
 use super::record::{
@@ -32,6 +34,8 @@ pub struct KafkaCluster {
     pub topics: Vec<KafkaTopic>,
     /// The dynamic settings of topics and brokers.
     pub configs: BTreeMap<ConfigResource, BTreeMap<String, String>>,
+    /// The ACLs, each under a new id.
+    pub acls: BTreeMap<Uuid, Acl>,
     /// The first producer id that Kafka has not allocated.
     pub next_producer_id: ProducerId,
 }
@@ -140,6 +144,11 @@ pub fn take_over(
             })
         }));
     }
+    if !kafka.acls.is_empty() {
+        records.push(MetadataLevel::SECURITY.record());
+    }
+    let acls = kafka.acls.iter();
+    records.extend(acls.map(|(id, acl)| MetadataRecord::Acl { id: *id, acl: acl.clone().into() }));
     records.push(MetadataRecord::ProducerIds {
         broker_id: founder,
         broker_epoch: -1,

@@ -26,6 +26,7 @@ impl Cluster {
             topics: vec![topic],
             configs: [(ConfigResource::topic("t"), unclean.into())].into(),
             next_producer_id: ProducerId(3_000),
+            ..KafkaCluster::default()
         };
         let mut this = Self(Arc::default());
         this.decide(take_over(&this.0, BrokerId(1), &kafka, 1));

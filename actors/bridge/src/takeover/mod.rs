@@ -10,8 +10,10 @@
 //! | `plan` | Who owns the tree, and the reasons to refuse |
 //! | `topics` | Assignments, partition states and reassignments |
 //! | `settings` | The settings of topics and brokers |
+//! | `acls` | The ACLs |
 //! | `logs` | Compares the broker's logs with the tree |
 
+mod acls;
 mod logs;
 mod plan;
 mod settings;
@@ -46,6 +48,8 @@ pub struct KafkaBroker {
     pub allows_unknown_logs: bool,
     /// Whether `ottla.missing.logs` lets it start without some of its logs.
     pub allows_missing_logs: bool,
+    /// Whether `authorizer.class.name` is set.
+    pub has_authorizer: bool,
     /// Validates settings.
     pub rules: Box<dyn ConfigRules + Send>,
     /// Makes the ids that Kafka lacks.

@@ -6,10 +6,8 @@ use ottla_log::storage::{base64_uuid, parse_base64_uuid};
 use ottla_metadata::KafkaCluster;
 use ottla_wire::base::ProducerId;
 
-use super::snapshot::{
-    ACLS, KAFKA_TOPICS, MIGRATION, PRODUCER_IDS, QUOTAS, Snapshot, TOKENS, USERS,
-};
-use super::{KafkaBroker, Role, Takeover, logs, settings, topics};
+use super::snapshot::{KAFKA_TOPICS, MIGRATION, PRODUCER_IDS, QUOTAS, Snapshot, TOKENS, USERS};
+use super::{KafkaBroker, Role, Takeover, acls, logs, settings, topics};
 use crate::layout::{
     self, BROKER_CONFIGS, BROKER_IDS, BROKER_RECEIPTS, CLUSTER_ID, CONTROLLER_EPOCH, FOUNDER,
     OWNER, REASSIGNMENT, REASSIGNMENT_RECEIPT, TOPIC_CONFIGS, TOPIC_RECEIPTS, TOPICS, child,
@@ -89,7 +87,8 @@ fn found(tree: &Snapshot, broker: &KafkaBroker, name: &str, plan: &mut Takeover)
     let topics = topics::read(tree, broker, plan);
     let configs = settings::read(tree, broker, &topics, plan);
     let next_producer_id = next_producer_id(tree, broker);
-    let cluster = KafkaCluster { topics, configs, next_producer_id };
+    let acls = acls::read(tree, broker, plan);
+    let cluster = KafkaCluster { topics, configs, acls, next_producer_id };
     let partitions: usize = cluster.topics.iter().map(|it| it.partitions.len()).sum();
     plan.summary.push(format!(
         "This broker takes over the Kafka cluster {}: {} topic(s) with {partitions} partition(s) \
@@ -130,8 +129,6 @@ fn check_security(tree: &Snapshot, plan: &mut Takeover) {
             ));
         }
     };
-    let types = ACLS.into_iter().flat_map(|root| tree.paths(root));
-    refuse("ACLs", types.flat_map(|it| tree.paths(&it)).collect(), "kafka-acls.sh");
     let keys = |path: &str| tree.data(path).and_then(layout::parse_config).unwrap_or_default();
     let has_password = |path: &String| keys(path).keys().any(|key| key.starts_with("SCRAM-"));
     let users = tree.paths(USERS).into_iter().filter(has_password);
@@ -139,7 +136,10 @@ fn check_security(tree: &Snapshot, plan: &mut Takeover) {
     refuse("delegation tokens", tree.paths(TOKENS), "kafka-delegation-tokens.sh");
     let quotas: Vec<_> = QUOTAS.into_iter().flat_map(|parent| tree.paths(parent)).collect();
     if !quotas.is_empty() {
-        plan.warnings.push(format!("the quotas in {} will have no effect", listed(quotas)));
+        plan.warnings.push(format!(
+            "the quotas in {} will have no effect: set them again with `ottla configs`",
+            listed(quotas)
+        ));
     }
 }
 

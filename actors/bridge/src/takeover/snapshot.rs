@@ -16,7 +16,7 @@ pub(super) const KAFKA_TOPICS: &str = "/ottla_bridge/kafka_topics";
 pub(super) const PRODUCER_IDS: &str = "/latest_producer_id_block";
 /// Exists once a KRaft controller has begun to migrate the cluster (KIP-866).
 pub(super) const MIGRATION: &str = "/migration";
-/// The parents of the resource types, whose children hold the ACLs.
+/// The parents of the resource types, whose children hold the literal and the prefixed ACLs.
 pub(super) const ACLS: [&str; 2] = ["/kafka-acl", "/kafka-acl-extended/prefixed"];
 pub(super) const TOKENS: &str = "/delegation_token/tokens";
 pub(super) const USERS: &str = "/config/users";
@@ -71,6 +71,8 @@ impl Snapshot {
             data.push(child(TOPIC_CONFIGS, name));
             data.extend((0..replicas.map_or(0, |it| it.len())).map(|at| state_path(name, at)));
         }
+        let acl_types = ACLS.into_iter().flat_map(|root| self.paths(root));
+        data.extend(acl_types.flat_map(|parent| self.paths(&parent)));
         let lists = [BROKER_IDS, TOPICS, DELETIONS, BROKER_CONFIGS, TOKENS].into_iter();
         let lists = lists.chain([OWNER, KAFKA_TOPICS, TOPIC_RECEIPTS, BROKER_RECEIPTS]);
         let lists = lists.chain(ACLS).chain(QUOTAS).map(str::to_owned);

@@ -27,6 +27,7 @@ impl Kafka {
             may_delete_topics: true,
             allows_unknown_logs: false,
             allows_missing_logs: false,
+            has_authorizer: false,
             rules: Box::new(TopicRules),
             new_id: ottla_runtime::new_id,
         };
@@ -166,6 +167,22 @@ fn what_cannot_be_taken_over_safely_is_refused() {
     ] {
         Kafka::new().with(path, data).assert_refused(part);
     }
+}
+
+#[test]
+fn a_broker_with_an_authorizer_imports_every_acl_or_is_refused() {
+    let entry = |operation: &str| {
+        let who = r#""principal":"User:a","host":"*","permissionType":"Deny""#;
+        format!(r#"{{"version":1,"acls":[{{{who},"operation":"{operation}"}}]}}"#)
+    };
+    let mut kafka = Kafka::new()
+        .with("/kafka-acl/Topic/t", &entry("DescribeConfigs"))
+        .with("/kafka-acl-extended/prefixed/TransactionalId/x", &entry("Write"));
+    kafka.broker.has_authorizer = true;
+    let acls: BTreeSet<_> = kafka.import().acls.values().map(ToString::to_string).collect();
+    let expected = ["DescribeConfigs Topic t", "Write TransactionalId prefix x"];
+    assert_eq!(acls, expected.map(|it| format!("Deny User:a from host * to {it}")).into());
+    kafka.with("/kafka-acl/Group/g", &entry("Fly")).assert_refused("/kafka-acl/Group/g");
 }
 
 #[test]

@@ -54,6 +54,7 @@ pub(super) async fn kafka_broker(
         may_delete_topics: settings.delete_topic_enable,
         allows_unknown_logs: asked.unknown != UnknownLogsPolicy::Refuse,
         allows_missing_logs: asked.missing != MissingLogsPolicy::Refuse,
+        has_authorizer: settings.authorizer.is_some(),
         rules: Box::new(SettingsRules { settings: Arc::clone(settings), dynamic }),
         new_id: fresh_id,
     }))

@@ -1,0 +1,123 @@
+//! Decides whether a principal may perform an operation on a resource.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use ottla_wire::base::Principal;
+
+use super::binding::{Acl, Resource};
+use super::store::{Acls, Rule, Rules};
+use super::terms::{Operation, PatternType, Permission, ResourceKind};
+
+/// In an ACL, matches every principal.
+const EVERYBODY: &str = "User:*";
+
+/// Who asks for access.
+#[derive(Clone, Copy, Debug)]
+pub struct Subject<'a> {
+    /// The authenticated identity.
+    pub principal: &'a Principal,
+    /// The client's address.
+    pub host: IpAddr,
+}
+
+impl Subject<'_> {
+    /// Those of `rules` that apply to this subject.
+    fn select(self, rules: &Rules) -> impl Iterator<Item = &Rule> {
+        let lists = [self.principal.as_str(), EVERYBODY].map(|name| rules.get(name));
+        let host = self.host;
+        let all = lists.into_iter().flatten().flat_map(|list| list.iter());
+        all.filter(move |rule| rule.hosts.contain(host))
+    }
+}
+
+/// A decision, as its reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict<'a> {
+    /// Allowed: the principal is a node or a super user.
+    Privileged,
+    /// This ACL allows or denies the operation.
+    ByAcl(&'a Acl),
+    /// Allowed: the resource has no ACL, and `allow.everyone.if.no.acl.found` is true.
+    Unprotected,
+    /// Denied: no ACL allows the operation.
+    NotGranted,
+}
+
+impl Verdict<'_> {
+    /// Whether access is allowed.
+    #[must_use]
+    pub fn is_allowed(self) -> bool {
+        match self {
+            Self::Privileged | Self::Unprotected => true,
+            Self::ByAcl(acl) => acl.permission == Permission::Allow,
+            Self::NotGranted => false,
+        }
+    }
+}
+
+/// The part of the access rules that comes from a broker's settings.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Authorizer {
+    /// `super.users`.
+    pub super_users: BTreeSet<String>,
+    /// `allow.everyone.if.no.acl.found`.
+    pub allow_if_no_acl: bool,
+}
+
+impl Authorizer {
+    /// Decides in this order: node or super user, any denying ACL, any allowing ACL, the default.
+    #[must_use]
+    pub fn decide<'a>(
+        &self,
+        acls: &'a Acls,
+        subject: Subject<'_>,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Verdict<'a> {
+        if subject.principal.is_node() || self.super_users.contains(subject.principal.as_str()) {
+            return Verdict::Privileged;
+        }
+        let (mut allowed_by, mut is_protected) = (None, false);
+        for rules in acls.covering(resource) {
+            is_protected = true;
+            for Rule { acl, .. } in subject.select(rules) {
+                let is_named = acl.operation == operation || acl.operation == Operation::All;
+                match acl.permission {
+                    Permission::Deny if is_named => return Verdict::ByAcl(acl),
+                    Permission::Allow if is_named || acl.operation.implies(operation) => {
+                        allowed_by = allowed_by.or(Some(&**acl));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        match allowed_by {
+            Some(acl) => Verdict::ByAcl(acl),
+            None if self.allow_if_no_acl && !is_protected => Verdict::Unprotected,
+            None => Verdict::NotGranted,
+        }
+    }
+
+    /// Whether the operation is allowed on some name of this type, existing or not (KIP-679).
+    #[must_use]
+    pub fn allows_on_any(
+        &self,
+        acls: &Acls,
+        subject: Subject<'_>,
+        operation: Operation,
+        kind: ResourceKind,
+    ) -> bool {
+        /// Appended to a prefix, gives a name to which no longer pattern applies.
+        const OTHER: &str = "\0";
+        let allows = |name: &str| {
+            self.decide(acls, subject, operation, Resource { kind, name }).is_allowed()
+        };
+        let mut own = acls.of_kind(kind).flat_map(|rules| subject.select(rules));
+        allows(OTHER)
+            || own.any(|Rule { acl, .. }| match acl.pattern {
+                PatternType::Literal => allows(&acl.name),
+                PatternType::Prefixed => allows(&format!("{}{OTHER}", acl.name)),
+            })
+    }
+}

@@ -1,0 +1,237 @@
+//! Tests of decisions, filters, changes and the denial log.
+
+use std::sync::Arc;
+
+use ottla_wire::base::Principal;
+use proptest::prelude::*;
+use uuid::Uuid;
+
+use super::*;
+use crate::testing::{FixedRng, bytes};
+use crate::{
+    MetadataImage, MetadataImport, MetadataLevel, MetadataRecord, decode_records, encode_records,
+    import_metadata,
+};
+
+/// Parses `Allow User:a * Read orders`; a name that ends in `+` is a prefix.
+fn acl(text: &str) -> Acl {
+    let [permission, principal, host, operation, name] = Vec::from_iter(text.split(' '))[..] else {
+        panic!("{text}")
+    };
+    Acl {
+        kind: ResourceKind::Topic,
+        name: name.trim_end_matches('+').to_owned(),
+        pattern: if name.ends_with('+') { PatternType::Prefixed } else { PatternType::Literal },
+        principal: principal.to_owned(),
+        host: host.to_owned(),
+        operation: Operation::from_name(operation).unwrap(),
+        permission: Permission::from_name(permission).unwrap(),
+    }
+}
+
+fn acls(texts: &str) -> Acls {
+    texts.split_terminator("; ").map(acl).collect()
+}
+
+fn subject(principal: &Principal) -> Subject<'_> {
+    Subject { principal, host: "::ffff:10.0.0.7".parse().unwrap() }
+}
+
+fn allows(authorizer: &Authorizer, rules: &str, operation: Operation) -> bool {
+    let (acls, user) = (acls(rules), Principal::user("a"));
+    authorizer.decide(&acls, subject(&user), operation, Resource::topic("orders")).is_allowed()
+}
+
+fn secure_image() -> MetadataImage {
+    MetadataImage::default().apply([&MetadataLevel::SECURITY.record()]).unwrap().0
+}
+
+fn created(image: &MetadataImage, acls: &[Acl]) -> MetadataImage {
+    image.apply(&create_acls(image, acls, &mut FixedRng::default()).records).unwrap().0
+}
+
+#[test]
+fn a_denial_wins_and_only_an_allowance_implies_other_operations() {
+    use Operation::{Describe, DescribeConfigs, Read};
+    for (rules, operation, expected) in [
+        ("", Read, false),
+        ("Allow User:a * Read orders", Read, true),
+        ("Allow User:b * Read orders", Read, false),
+        ("Allow User:* * All *", Read, true),
+        ("Allow User:a* * Read orders; Allow User:a * Read ord*", Read, false),
+        ("Allow User:a * Read *+", Read, false),
+        ("Allow User:a * Read orders+", Read, true),
+        ("Allow User:a * Read orders2+; Allow User:a * Read ord", Read, false),
+        ("Allow User:a * All orders; Deny User:* * Read o+", Read, false),
+        ("Allow User:a * Read orders; Deny User:a * All *", Read, false),
+        ("Allow User:a * Write orders; Deny User:a * Read orders", Describe, true),
+        ("Allow User:a * Create orders", Describe, false),
+        ("Allow User:a * Describe orders", Read, false),
+        ("Allow User:a * AlterConfigs orders", DescribeConfigs, true),
+        ("Allow User:a * Alter orders", DescribeConfigs, false),
+        ("Allow User:a 10.0.0.7 Read orders", Read, true),
+        ("Allow User:a 10.0.0.8 Read orders; Allow User:a localhost Read orders", Read, false),
+        ("Allow User:a * Read orders; Deny User:a 10.0.0.0/29 Read orders", Read, false),
+        ("Allow User:a * Read orders; Deny User:a 10.0.0.0/30 Read orders", Read, true),
+    ] {
+        assert_eq!(allows(&Authorizer::default(), rules, operation), expected, "{rules}");
+    }
+}
+
+#[test]
+fn the_default_ends_with_any_acl_for_the_resource() {
+    let open = Authorizer { allow_if_no_acl: true, ..Authorizer::default() };
+    assert!(allows(&open, "Deny User:a * All other", Operation::Read));
+    assert!(!allows(&open, "Deny User:b * Write o+", Operation::Read));
+}
+
+#[test]
+fn no_acl_restricts_a_super_user_or_a_node() {
+    const LOCKED: &str = "Deny User:* * All *";
+    let authorizer = Authorizer { super_users: ["User:a".into()].into(), ..Authorizer::default() };
+    assert!(allows(&authorizer, LOCKED, Operation::Read));
+    let (node, acls) = (Principal::user("b").into_node(), acls(LOCKED));
+    let verdict = authorizer.decide(&acls, subject(&node), Operation::Read, Resource::topic("t"));
+    assert_eq!(verdict, Verdict::Privileged);
+}
+
+#[test]
+fn write_on_any_topic_needs_a_name_that_no_denial_covers() {
+    for (rules, expected) in [
+        ("Allow User:a * Read t; Allow User:b * Write t", false),
+        ("Allow User:a * Write t", true),
+        ("Allow User:a * Write t; Deny User:a * Write t+", false),
+        ("Allow User:a * Write t+; Deny User:a * Write t", true),
+        ("Allow User:a * Write *; Deny User:a * Write t+", true),
+        ("Allow User:a * Write t+; Deny User:* * All *", false),
+    ] {
+        let (user, kind) = (Principal::user("a"), ResourceKind::Topic);
+        let found = Authorizer::default().allows_on_any(
+            &acls(rules),
+            subject(&user),
+            Operation::Write,
+            kind,
+        );
+        assert_eq!(found, expected, "{rules}");
+    }
+}
+
+#[test]
+fn a_decision_looks_only_at_the_patterns_of_its_resource() {
+    let many = (0..5_000).flat_map(|n| {
+        [format!("Allow User:u{n} * Read t{n}"), format!("Allow User:u{n} * Read p{n}-+")]
+    });
+    let acls: Acls = many.map(|text| acl(&text)).collect();
+    assert_eq!(acls.covering(Resource::topic("t77")).count(), 1);
+    assert_eq!(acls.covering(Resource::topic("p77-é")).count(), 1);
+    assert_eq!(acls.candidates(&AclFilter::exactly(&acl("Allow User:u7 * Read t7"))).len(), 1);
+}
+
+#[test]
+fn filters_compare_names_by_their_pattern_type() {
+    let acls = acls("Allow User:a * Read ab; Allow User:a * Read ab+; Deny User:b * All *");
+    let count = |name: &str, pattern| {
+        acls.matching(&AclFilter { name: Some(name.into()), pattern, ..AclFilter::default() }).len()
+    };
+    let literal = PatternFilter::Only(PatternType::Literal);
+    assert_eq!([count("ab", literal), count("ab", PatternFilter::Any)], [1, 2]);
+    assert_eq!([count("ab", PatternFilter::Match), count("abc", PatternFilter::Match)], [3, 2]);
+    let all = AclFilter { operation: Some(Operation::All), ..AclFilter::default() };
+    assert_eq!(acls.matching(&all).len(), 1);
+}
+
+#[test]
+fn changes_are_idempotent_bounded_and_gated_by_the_level() {
+    let (one, rng) = (acl("Allow User:a * Read t"), &mut FixedRng::default());
+    let twice = [one.clone(), one];
+    let early = create_acls(&MetadataImage::default(), &twice, rng);
+    assert!(early.records.is_empty() && early.response.is_err());
+    let image = created(&secure_image(), &twice);
+    assert_eq!((image.acls().count(), create_acls(&image, &twice, rng).records.len()), (1, 0));
+
+    let deleted = delete_acls(&image, &[AclFilter::default(), AclFilter::exactly(&twice[0])]);
+    assert_eq!((deleted.records.len(), deleted.response.unwrap().concat().len()), (1, 2));
+    assert_eq!(image.apply(&deleted.records).unwrap().0, secure_image());
+
+    let many: Vec<_> = (0..10_001).map(|n| acl(&format!("Allow User:a * Read t{n}"))).collect();
+    assert!(create_acls(&image, &many, rng).response.is_err());
+    let refused = delete_acls(&image, &vec![AclFilter::default(); 10_001]);
+    assert!(refused.records.is_empty() && refused.response.is_err());
+}
+
+#[test]
+fn records_have_kafkas_layout() {
+    let id = "00000000000000000000000000000007";
+    let golden = bytes(&format!("011200{id}0202740407557365723a61022a030300011300{id}00"));
+    let (id, acl) = (Uuid::from_u128(7), Arc::new(acl("Allow User:a * Read t+")));
+    let records = [MetadataRecord::Acl { id, acl }, MetadataRecord::RemoveAcl { id }];
+    assert_eq!(encode_records(&records), golden);
+    assert_eq!(decode_records(&golden).unwrap(), records);
+}
+
+#[test]
+fn an_imported_metadata_log_keeps_its_acls() {
+    let (id, acl) = (Uuid::from_u128(7), Arc::new(acl("Deny User:a * Read t")));
+    let kafka = MetadataImage::default().apply([&MetadataRecord::Acl { id, acl }]).unwrap().0;
+    let (new, broker) = (MetadataImage::default(), 1.into());
+    let import = MetadataImport::from_image(&kafka, broker);
+    let records = import_metadata(&new, broker, &import, &|_| Vec::new(), &mut FixedRng::default());
+    let image = new.apply(&records).unwrap().0;
+    assert_eq!((image.acls(), image.metadata_level()), (kafka.acls(), MetadataLevel::SECURITY));
+}
+
+fn denial<'a>(principal: &'a Principal, name: &'a str) -> Denial<'a> {
+    let (operation, verdict) = (Operation::Read, Verdict::NotGranted);
+    Denial { principal, operation, resource: Resource::group(name), verdict }
+}
+
+#[test]
+fn a_remedy_is_safe_to_paste() {
+    let user = Principal::user("CN=a b");
+    assert_eq!(
+        denial(&user, "it's").remedy().unwrap(),
+        "ottla acls --add --allow-principal 'User:CN=a b' --operation Read --group 'it'\\''s'"
+    );
+    for name in ["*", " *", "", "a\nb", &"x".repeat(301)] {
+        assert_eq!(denial(&user, name).remedy(), None);
+        assert!(!denial(&user, name).to_string().contains('\n'));
+    }
+    assert_eq!(denial(&Principal::user("*"), "g").remedy(), None);
+}
+
+#[test]
+fn one_principal_cannot_fill_the_log_or_hide_another() {
+    let (mut limiter, [loud, quiet]) = (DenialLimiter::default(), ["a", "b"].map(Principal::user));
+    let logged = (0..1_000).filter_map(|n| limiter.on_denial(5, &denial(&loud, &n.to_string())));
+    assert_eq!(logged.count(), 20);
+    assert_eq!(limiter.on_denial(6, &denial(&quiet, "g")), Some(980));
+    assert_eq!(limiter.on_denial(7, &denial(&quiet, "g")), None);
+    assert_eq!(limiter.on_denial(60_005, &denial(&quiet, "g")), Some(1));
+}
+
+proptest! {
+    #[test]
+    fn the_index_agrees_with_a_scan_and_survives_a_snapshot(
+        texts in prop::collection::vec(
+            "(Allow|Deny) User:[ab*] \\* (Read|All) (\\*|[xy]{1,3}\\+?)", 0..20),
+        removed in "User:[ab]",
+        name in "[xy]{1,4}",
+    ) {
+        let mut all: Vec<Acl> = texts.iter().map(|text| acl(text)).collect();
+        let image = created(&secure_image(), &all);
+        let filter = AclFilter { principal: Some(removed), ..AclFilter::default() };
+        all.retain(|acl| !filter.matches(acl));
+        let image = image.apply(&delete_acls(&image, &[filter]).records).unwrap().0;
+        let snapshot = decode_records(&encode_records(&image.to_records())).unwrap();
+        prop_assert_eq!(&MetadataImage::default().apply(&snapshot).unwrap().0, &image);
+
+        let (user, resource) = (Principal::user("a"), Resource::topic(&name));
+        let pattern = PatternFilter::Match;
+        let covering = AclFilter { name: Some(name.clone()), pattern, ..AclFilter::default() };
+        all.retain(|acl| covering.matches(acl) && acl.principal != "User:b");
+        let expected = !all.is_empty() && all.iter().all(|it| it.permission == Permission::Allow);
+        let verdict =
+            Authorizer::default().decide(image.acls(), subject(&user), Operation::Read, resource);
+        prop_assert_eq!(verdict.is_allowed(), expected);
+    }
+}
