@@ -12,6 +12,7 @@ use kafka_protocol::messages::{
 use ottla_config::{Definition, Scope, definition_of, lookup};
 use ottla_metadata::{ResourceType, ScramChange};
 use ottla_sasl::ScramMechanism;
+use ottla_wire::base::Principal;
 
 use crate::capped_list::CappedList;
 
@@ -145,6 +146,19 @@ impl Requester {
             None => name.to_owned(),
         };
         tracing::info!(of, settings, client, %address, "settings changed");
+    }
+
+    /// Logs changed ACLs or quotas.
+    pub(crate) fn changed_access<T: Display>(
+        &self,
+        what: &str,
+        principal: &Principal,
+        changes: impl IntoIterator<Item = T>,
+    ) {
+        let Self { client, address } = self;
+        if let Some(changes) = summarize(changes) {
+            tracing::info!(changes, principal = principal.as_str(), client, %address, "{what}");
+        }
     }
 
     /// Logs a record deletion with the new log start offset of each partition.

@@ -5,10 +5,12 @@
 //! has one file per API key. A module with one kind of actor usually has `mod.rs` (the actor),
 //! `messages.rs`, `handlers.rs` and `outputs.rs`. ARCHITECTURE.md gives the import order.
 
+pub mod access;
 pub mod broker;
 mod capped_list;
 pub mod changes;
 pub mod cleaner;
+pub mod client_quotas;
 pub mod controller;
 pub mod coordinator;
 pub mod group;

@@ -18,7 +18,9 @@ use ottla_metadata::{ApiError, MetadataImage};
 use ottla_runtime::{Cores, MemoryBudget, Supervisor};
 use ottla_wire::base::BrokerId;
 
+use crate::access::AccessControl;
 use crate::cleaner::{CleanerHandle, CleanerHandles};
+use crate::client_quotas::QuotaBuckets;
 use crate::controller::ControllerHandle;
 use crate::controller::cluster::NodeIdentity;
 use crate::group::GroupsHandle;
@@ -79,6 +81,10 @@ pub struct Node {
     pub(crate) logins: Arc<Logins>,
     /// The memory budget for requests and responses.
     pub budget: Arc<MemoryBudget>,
+    /// The authorizer; `None` if every client has full access.
+    pub access: Option<AccessControl>,
+    /// The usage of client quotas.
+    pub quota_buckets: QuotaBuckets,
     /// Request metrics; `None` unless metrics are enabled.
     pub requests: Option<Arc<RequestCounts>>,
     /// The certificates and trust stores of the listeners that use TLS.

@@ -44,6 +44,8 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
     });
     Arc::new(Node {
         incarnation_id: ottla_runtime::new_id(),
+        access: crate::access::AccessControl::new(&settings),
+        quota_buckets: Default::default(),
         broker_id,
         cluster_id: "test-cluster".into(),
         dynamic,

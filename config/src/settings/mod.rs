@@ -153,7 +153,6 @@ settings! {
         producer_id_expiration_ms: i32 = "producer.id.expiration.ms",
         queued_max_request_bytes: i64 = "queued.max.request.bytes",
         queued_max_requests: i32 = "queued.max.requests",
-        quota_window_num: i32 = "quota.window.num",
         quota_window_size_seconds: i32 = "quota.window.size.seconds",
         replica_fetch_max_bytes: i32 = "replica.fetch.max.bytes",
         replica_fetch_response_max_bytes: i32 = "replica.fetch.response.max.bytes",

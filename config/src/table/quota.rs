@@ -47,15 +47,11 @@ pub(super) static KEYS: &[&[Definition]] = &[
         .default("1")
         .at_least(1)
         .low(),
-        key(
-            "quota.window.num",
-            Kind::Int,
-            "A fetch response is limited to this many windows' worth of the client's quota, \
-             less one.",
-        )
-        .default("11")
-        .at_least(1)
-        .low(),
+        key("quota.window.num", Kind::Int, "Sample count for client quotas.")
+            .default("11")
+            .at_least(1)
+            .low()
+            .noted(NO_SAMPLES),
         key(
             "quota.window.size.seconds",
             Kind::Int,

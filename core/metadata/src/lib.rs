@@ -100,7 +100,7 @@ pub use rules::{ConfigRules, EffectiveConfig, TopicDefaults};
 pub use scram::{ScramChange, ScramUser, StoredCredential, alter_scram, bootstrap_scram};
 pub use takeover::{KafkaCluster, KafkaPartition, KafkaTopic, take_over};
 pub use update_features::{Feature, FeatureUpdate, FeatureUpdates, UpgradeType, update_features};
-pub use view::{ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS, OPERATIONS_OMITTED, PartitionView};
+pub use view::{OPERATIONS_OMITTED, PartitionView};
 
 #[cfg(test)]
 mod golden_tests;

@@ -6,10 +6,6 @@ use uuid::Uuid;
 
 use super::image::{MetadataImage, PartitionImage};
 
-/// The bit field of all topic operations, which Kafka reports when there is no authorizer.
-pub const ALL_TOPIC_OPERATIONS: i32 = 3576;
-/// The bit field of all cluster operations.
-pub const ALL_CLUSTER_OPERATIONS: i32 = 8096;
 /// The value reported when the client did not request authorized operations.
 pub const OPERATIONS_OMITTED: i32 = i32::MIN;
 

@@ -67,6 +67,8 @@ const MODULES: [Layers; 5] = [
             "capped_list",
             "changes",
             "throttle",
+            "access",
+            "client_quotas",
             "storage",
             "partition",
             "tls",

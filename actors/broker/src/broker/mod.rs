@@ -313,6 +313,8 @@ fn make_node(
     });
     Arc::new(Node {
         incarnation_id: ottla_runtime::new_id(),
+        access: crate::access::AccessControl::new(&settings),
+        quota_buckets: Default::default(),
         broker_id,
         cluster_id: opened.cluster_id,
         dynamic,

@@ -7,6 +7,8 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
+use ottla_metadata::acl::{create_acls, delete_acls};
+use ottla_metadata::quota::alter_quotas;
 use ottla_metadata::{
     ApiError, ConfigRecord, DecisionContext, MAX_PARTITIONS_PER_REQUEST, MetadataImage,
     MetadataRecord, PRODUCER_ID_BLOCK, ResourceType, allocate_producer_ids, alter_configs,
@@ -133,6 +135,21 @@ impl ControllerActor {
                 let retry = move |reply| Command::UpdateFeatures(updates, reply);
                 (decision.records, waiter(reply, decision.response, retry))
             }
+            Command::CreateAcls(acls, reply) => {
+                let decision = create_acls(&image, &acls, context.rng);
+                let retry = move |reply| Command::CreateAcls(acls, reply);
+                (decision.records, waiter(reply, decision.response, retry))
+            }
+            Command::DeleteAcls(filters, reply) => {
+                let decision = delete_acls(&image, &filters);
+                let retry = move |reply| Command::DeleteAcls(filters, reply);
+                (decision.records, waiter(reply, decision.response, retry))
+            }
+            Command::AlterQuotas(change, reply) => {
+                let decision = alter_quotas(&image, &change.changes, change.validate_only);
+                let retry = move |reply| Command::AlterQuotas(change, reply);
+                (decision.records, waiter(reply, decision.response, retry))
+            }
             Command::UnregisterBroker(broker, reply) => {
                 let decision = unregister_broker(&image, broker);
                 let retry = move |reply| Command::UnregisterBroker(broker, reply);
@@ -232,6 +249,8 @@ pub(super) fn refuse(command: Command, error: ControllerError) {
             fail(reply, error)
         }
         Command::AlterScram(_, reply) => fail(reply, error),
+        Command::CreateAcls(_, reply) | Command::AlterQuotas(_, reply) => fail(reply, error),
+        Command::DeleteAcls(_, reply) => fail(reply, error),
         Command::Bridge(_, reply) => fail(reply, error),
         Command::AllocateProducerIds(reply) => fail(reply, error),
         Command::Broker(_, reply)

@@ -12,9 +12,10 @@ use kafka_protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use ottla_cluster::lifecycle::Lifecycle;
+use ottla_metadata::acl::{Acl, AclFilter};
 use ottla_metadata::{
-    ApiError, FeatureUpdates, KafkaCluster, LossReport, MetadataImport, PartitionAlteration,
-    RegisterBrokerRecord, ResourceAlteration, ScramChange,
+    ApiError, ClientQuotaRecord, FeatureUpdates, KafkaCluster, LossReport, MetadataImport,
+    PartitionAlteration, RegisterBrokerRecord, ResourceAlteration, ScramChange,
 };
 use ottla_runtime::{FatalError, OfferError, offer_to, sleep, tell_to, timeout};
 use ottla_wire::base::{BrokerId, TopicName};
@@ -23,7 +24,10 @@ use uuid::Uuid;
 
 use super::BrokerRequest;
 use super::cluster::Cluster;
-use super::messages::{AutoCreated, Command, ConfigChange, ProducerIdBlock, Registration, Reply};
+use super::messages::{
+    AutoCreated, Command, ConfigChange, DeletedAcls, ProducerIdBlock, QuotaChange, Registration,
+    Reply,
+};
 
 /// How long a controlled shutdown may take. It takes a few round trips.
 const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(6);
@@ -332,6 +336,35 @@ impl ControllerHandle {
         limit: Duration,
     ) -> Result<(), ApiError> {
         self.ask_within(limit, |reply| Command::UpdateFeatures(updates.clone(), reply)).await?
+    }
+
+    /// Creates the ACLs that do not exist.
+    pub(crate) async fn create_acls(
+        &self,
+        acls: &Arc<[Acl]>,
+        limit: Duration,
+    ) -> Result<(), ApiError> {
+        self.ask_within(limit, |reply| Command::CreateAcls(Arc::clone(acls), reply)).await?
+    }
+
+    /// Deletes the ACLs that the filters select.
+    pub(crate) async fn delete_acls(
+        &self,
+        filters: &Arc<[AclFilter]>,
+        limit: Duration,
+    ) -> Result<DeletedAcls, ApiError> {
+        self.ask_within(limit, |reply| Command::DeleteAcls(Arc::clone(filters), reply)).await?
+    }
+
+    /// Sets or removes client quotas.
+    pub(crate) async fn alter_quotas(
+        &self,
+        changes: &Arc<[ClientQuotaRecord]>,
+        validate_only: bool,
+        limit: Duration,
+    ) -> Result<(), ApiError> {
+        let change = QuotaChange { changes: Arc::clone(changes), validate_only };
+        self.ask_within(limit, |reply| Command::AlterQuotas(change.clone(), reply)).await?
     }
 
     /// Removes the registration of a decommissioned broker.

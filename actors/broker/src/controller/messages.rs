@@ -7,10 +7,11 @@ use kafka_protocol::messages::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse,
 };
+use ottla_metadata::acl::{Acl, AclFilter};
 use ottla_metadata::{
-    ApiError, DirectoryAssignment, FeatureUpdates, ImageDelta, KafkaCluster, LossReport,
-    MetadataImage, MetadataImport, PartitionAlteration, RegisterBrokerRecord, ResourceAlteration,
-    ScramChange,
+    ApiError, ClientQuotaRecord, DirectoryAssignment, FeatureUpdates, ImageDelta, KafkaCluster,
+    LossReport, MetadataImage, MetadataImport, PartitionAlteration, RegisterBrokerRecord,
+    ResourceAlteration, ScramChange,
 };
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{BrokerId, ProducerId, TopicName};
@@ -54,6 +55,12 @@ pub(crate) enum Command {
     AlterScram(Arc<[ScramChange]>, Reply<Vec<Result<(), ApiError>>>),
     /// Change the finalized levels of features.
     UpdateFeatures(FeatureUpdates, Reply<Result<(), ApiError>>),
+    /// Create the ACLs that do not exist.
+    CreateAcls(Arc<[Acl]>, Reply<Result<(), ApiError>>),
+    /// Delete the ACLs that the filters select.
+    DeleteAcls(Arc<[AclFilter]>, Reply<Result<DeletedAcls, ApiError>>),
+    /// Set or remove client quotas.
+    AlterQuotas(QuotaChange, Reply<Result<(), ApiError>>),
     /// Remove the registration of a decommissioned broker.
     UnregisterBroker(BrokerId, Reply<Result<(), ApiError>>),
     /// Execute what a tool has written to ZooKeeper.
@@ -79,6 +86,18 @@ pub(crate) enum Command {
 pub(crate) struct ConfigChange {
     /// The resources, in the order of the request.
     pub resources: Vec<ResourceAlteration>,
+    /// Whether to validate without writing.
+    pub validate_only: bool,
+}
+
+/// The ACLs that each filter of a request has deleted.
+pub(crate) type DeletedAcls = Vec<Vec<Arc<Acl>>>;
+
+/// The quota changes of one request.
+#[derive(Clone, Debug)]
+pub(crate) struct QuotaChange {
+    /// The validated changes.
+    pub changes: Arc<[ClientQuotaRecord]>,
     /// Whether to validate without writing.
     pub validate_only: bool,
 }

@@ -18,6 +18,8 @@ use super::{Connector, Pool};
 
 /// The client id of the requests that a [`BrokerClient`] sends.
 pub(crate) const CLIENT_ID: &str = "ottla-broker";
+/// The `client.id` of the requests that gather metrics from other brokers.
+pub(crate) const METRICS_CLIENT_ID: &str = "ottla-metrics";
 
 /// Sends requests to the other brokers of the cluster, from any thread.
 ///

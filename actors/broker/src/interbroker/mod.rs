@@ -16,7 +16,7 @@ mod connector;
 mod pool;
 
 pub use client::BrokerClient;
-pub(crate) use client::CLIENT_ID;
+pub(crate) use client::{CLIENT_ID, METRICS_CLIENT_ID};
 pub(crate) use connection::BrokerConnection;
 pub use connector::{ConnectError, Connector};
 pub(crate) use pool::Pool;

@@ -130,7 +130,8 @@ impl Remote {
         versions: VersionRange,
         request: &R,
     ) -> Result<R::Response, ClientError> {
-        let new = || Pool::new(node.brokers.connector().clone(), "ottla-metrics");
+        let new =
+            || Pool::new(node.brokers.connector().clone(), crate::interbroker::METRICS_CLIENT_ID);
         self.0
             .get_or_insert_with(new)
             .call(broker, versions.min..=versions.max, request, TIMEOUT)

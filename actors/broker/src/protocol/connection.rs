@@ -11,7 +11,7 @@ use actix::WeakAddr;
 use actix::prelude::*;
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
-use ottla_runtime::{BASE_ALLOWANCE, Cores, MemoryPermit, RequestTicket, tell};
+use ottla_runtime::{BASE_ALLOWANCE, Cores, MemoryPermit, RequestTicket, sleep, tell};
 
 use super::frames::FrameError;
 use super::intake::Intake;
@@ -126,6 +126,8 @@ pub(super) struct Connection {
     read_closed: bool,
     /// The sequence number of a request that must have its response before the next request starts.
     barrier: Option<u64>,
+    /// The end of the client's throttle time, before which no request starts.
+    throttle: Option<Pin<Box<dyn Future<Output = ()>>>>,
     max_in_flight: usize,
     draining: bool,
     close: Option<CloseReason>,
@@ -181,6 +183,7 @@ impl Connection {
             done: false,
             read_closed: false,
             barrier: None,
+            throttle: None,
             max_in_flight: parts.max_in_flight,
             draining: false,
             close: None,
@@ -230,13 +233,15 @@ impl Connection {
         }
         let (holds, owed) = self.held_for_peer();
         let (progressed, done) = (self.progressed, self.done);
-        let (read_closed, muted) = (self.read_closed, self.intake.awaits_memory());
+        let resumes = self.throttle.take_if(|end| end.as_mut().poll(cx).is_ready()).is_some();
+        let muted = self.intake.awaits_memory() || self.throttle.is_some();
+        let read_closed = self.read_closed;
         let end = PollEnd { progressed, unsent, awaits, done, read_closed, muted, holds, owed };
         (self.progressed, self.done) = (false, false);
         let answered = !self.outbox.release(&end);
         if more {
             wake_behind_others(cx);
-        } else if answered {
+        } else if answered || resumes {
             cx.waker().wake_by_ref();
         }
     }
@@ -388,12 +393,19 @@ impl Connection {
     }
 
     /// Whether the next request may start: it need not wait for an earlier response (`barrier`),
-    /// the in-flight limits allow it, and the connection is not about to move to another core.
+    /// the client is not throttled, the in-flight limits allow it, and the connection is not about
+    /// to move to another core.
     fn may_start(&mut self) -> bool {
         if self.barrier.is_some_and(|number| self.outbox.has_response(number)) {
             self.barrier = None;
         }
+        if self.throttle.is_none()
+            && let Some(time) = self.info.throttle_time()
+        {
+            self.throttle = Some(Box::pin(sleep(time)));
+        }
         self.barrier.is_none()
+            && self.throttle.is_none()
             && self.moving_to.is_none()
             && self.in_flight() < self.max_in_flight
             && (self.writer.is_empty() || self.writer.unsent_bytes() < self.max_unsent())

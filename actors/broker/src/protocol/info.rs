@@ -2,10 +2,11 @@
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-use ottla_runtime::{MemoryBudget, serial};
+use ottla_runtime::{MemoryBudget, monotonic_ms, serial};
 use ottla_wire::base::Principal;
 
 use super::Listener;
@@ -47,6 +48,8 @@ pub(crate) struct ConnectionInfo {
     budget: OnceLock<Arc<MemoryBudget>>,
     /// Whether the next request must wait for the response to the one just started.
     holds: AtomicBool,
+    /// When the client's throttle time ends, in monotonic milliseconds; 0 if it has none.
+    throttled_until_ms: AtomicU64,
     /// Whether a permanent rejection of this client has been logged.
     warned: AtomicBool,
     /// Rate-limits the log lines about offsets that are committed on this connection by a client
@@ -74,6 +77,7 @@ impl ConnectionInfo {
             principal: OnceLock::new(),
             budget: OnceLock::new(),
             holds: AtomicBool::new(false),
+            throttled_until_ms: AtomicU64::new(0),
             set_by_hand: ManualCommitLimiter::default(),
         }
     }
@@ -117,6 +121,26 @@ impl ConnectionInfo {
     /// next request cannot overtake it.
     pub(crate) fn hold_next(&self) {
         self.holds.store(true, Ordering::Relaxed);
+    }
+
+    /// Keeps the connection from starting a request for `time_ms`, because a quota is exceeded.
+    pub(crate) fn throttle(&self, time_ms: u32) {
+        if time_ms > 0 {
+            let until_ms = monotonic_ms() + u64::from(time_ms);
+            self.throttled_until_ms.fetch_max(until_ms, Ordering::Relaxed);
+        }
+    }
+
+    /// What is left of the throttle time, if anything.
+    pub(super) fn throttle_time(&self) -> Option<Duration> {
+        let (until, relaxed) = (&self.throttled_until_ms, Ordering::Relaxed);
+        let until_ms = Some(until.load(relaxed)).filter(|until_ms| *until_ms > 0)?;
+        let left_ms = until_ms.saturating_sub(monotonic_ms());
+        if left_ms == 0 {
+            // This fails if another thread has just extended the time, which the next call sees.
+            _ = until.compare_exchange(until_ms, 0, relaxed, relaxed);
+        }
+        (left_ms > 0).then(|| Duration::from_millis(left_ms))
     }
 
     /// Returns and clears the flag that a handler on the same thread set with `hold_next`.

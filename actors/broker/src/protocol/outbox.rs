@@ -98,7 +98,7 @@ pub(super) struct PollEnd {
     pub(super) done: bool,
     /// Whether the peer has closed its sending side.
     pub(super) read_closed: bool,
-    /// Whether reading is paused for lack of memory.
+    /// Whether reading is paused for lack of memory, or by a quota.
     pub(super) muted: bool,
     /// `holds` is the memory that stays in use until the peer has sent or read `owed` more bytes.
     /// `owed` is 0 if little memory is held.
@@ -139,7 +139,7 @@ struct State {
     progress_ms: u64,
     /// Whether the peer has closed its sending side.
     read_closed: bool,
-    /// Whether reading is paused for lack of memory.
+    /// Whether reading is paused for lack of memory, or by a quota.
     muted: bool,
     /// `holds` is the memory that stays in use until the peer sends or reads more; `pace` tracks
     /// how fast the peer does so.

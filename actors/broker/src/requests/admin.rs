@@ -1,4 +1,4 @@
-//! Helpers shared by the leader election and reassignment requests.
+//! Helpers shared by the administrative requests.
 
 use std::time::Duration;
 
@@ -27,6 +27,16 @@ pub(super) fn bounded_timeout(timeout_ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).min(MAX_TIMEOUT)
 }
 
+/// The error code of a rejection, or 0.
+pub(super) fn code(refusal: Option<&ApiError>) -> i16 {
+    refusal.map_or(0, |refusal| refusal.code.code())
+}
+
+/// Converts a string for a response.
+pub(super) fn text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_owned())
+}
+
 /// The error message of a rejection, if any.
 pub(super) fn message(refusal: Option<ApiError>) -> Option<StrBytes> {
     refusal.and_then(|refusal| refusal.message).map(StrBytes::from_string)
@@ -34,5 +44,5 @@ pub(super) fn message(refusal: Option<ApiError>) -> Option<StrBytes> {
 
 /// Converts a topic name for a response.
 pub(super) fn name(topic: &str) -> TopicName {
-    TopicName(StrBytes::from_string(topic.to_owned()))
+    TopicName(text(topic))
 }

@@ -5,15 +5,25 @@
 
 use std::time::Duration;
 
-use kafka_protocol::messages::GroupId;
+use kafka_protocol::messages::{GroupId, TopicName};
 use kafka_protocol::protocol::Request as WireRequest;
 use ottla_metadata::CONSUMER_OFFSETS;
+use ottla_metadata::acl::Resource;
 
 use super::{Request, Response};
 use crate::transaction::coordinator_of;
 
 /// How long the coordinator may take: twice the default `offsets.commit.timeout.ms`.
 const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Whether the client has its rights to all `topics`. The coordinator would see only this broker's
+/// principal, so no other request is forwarded.
+pub(super) fn may_forward<'a>(
+    request: &Request,
+    mut topics: impl Iterator<Item = &'a TopicName>,
+) -> bool {
+    topics.all(|topic| request.is_authorized(Resource::topic(topic)))
+}
 
 /// Forwards `body` if another broker is the coordinator. Otherwise, and if that broker cannot be
 /// reached, `serve_here` responds, with an error where this broker is not the coordinator.

@@ -2,15 +2,16 @@
 
 use kafka_protocol::messages::{
     AddOffsetsToTxnResponse, AddPartitionsToTxnResponse, AddRaftVoterResponse,
-    AlterConfigsResponse, AlterPartitionReassignmentsResponse, AlterReplicaLogDirsResponse,
-    ApiVersionsResponse, ConsumerGroupHeartbeatResponse, CreatePartitionsResponse,
-    CreateTopicsResponse, DeleteGroupsResponse, DeleteRecordsResponse, DeleteTopicsResponse,
-    DescribeClusterResponse, DescribeConfigsResponse, DescribeGroupsResponse,
-    DescribeLogDirsResponse, DescribeProducersResponse, DescribeQuorumResponse,
-    DescribeTopicPartitionsResponse, DescribeTransactionsResponse, ElectLeadersResponse,
-    EndTxnResponse, EnvelopeResponse, FindCoordinatorResponse, HeartbeatResponse,
-    IncrementalAlterConfigsResponse, InitProducerIdResponse, JoinGroupResponse, LeaveGroupResponse,
-    ListConfigResourcesResponse, ListGroupsResponse, ListOffsetsResponse,
+    AlterClientQuotasResponse, AlterConfigsResponse, AlterPartitionReassignmentsResponse,
+    AlterReplicaLogDirsResponse, ApiVersionsResponse, ConsumerGroupHeartbeatResponse,
+    CreateAclsResponse, CreatePartitionsResponse, CreateTopicsResponse, DeleteAclsResponse,
+    DeleteGroupsResponse, DeleteRecordsResponse, DeleteTopicsResponse, DescribeAclsResponse,
+    DescribeClientQuotasResponse, DescribeClusterResponse, DescribeConfigsResponse,
+    DescribeGroupsResponse, DescribeLogDirsResponse, DescribeProducersResponse,
+    DescribeQuorumResponse, DescribeTopicPartitionsResponse, DescribeTransactionsResponse,
+    ElectLeadersResponse, EndTxnResponse, EnvelopeResponse, FindCoordinatorResponse,
+    HeartbeatResponse, IncrementalAlterConfigsResponse, InitProducerIdResponse, JoinGroupResponse,
+    LeaveGroupResponse, ListConfigResourcesResponse, ListGroupsResponse, ListOffsetsResponse,
     ListPartitionReassignmentsResponse, ListTransactionsResponse, MetadataResponse,
     OffsetCommitResponse, OffsetDeleteResponse, OffsetFetchResponse, OffsetForLeaderEpochResponse,
     ProduceResponse, RemoveRaftVoterResponse, SyncGroupResponse, TxnOffsetCommitResponse,
@@ -64,17 +65,22 @@ codes! {
         [results_by_topic_v3_and_below results_by_partition partition_error_code]
         [results_by_transaction topic_results results_by_partition partition_error_code];
     AddRaftVoterResponse: [error_code];
+    AlterClientQuotasResponse: [entries error_code];
     AlterConfigsResponse: [responses error_code];
     AlterPartitionReassignmentsResponse: [error_code] [responses partitions error_code];
     AlterReplicaLogDirsResponse: [results partitions error_code];
     AlterUserScramCredentialsResponse: [results error_code];
     ApiVersionsResponse: [error_code];
     ConsumerGroupHeartbeatResponse: [error_code];
+    CreateAclsResponse: [results error_code];
     CreatePartitionsResponse: [results error_code];
     CreateTopicsResponse: [topics error_code];
+    DeleteAclsResponse: [filter_results error_code];
     DeleteGroupsResponse: [results error_code];
     DeleteRecordsResponse: [topics partitions error_code];
     DeleteTopicsResponse: [responses error_code];
+    DescribeAclsResponse: [error_code];
+    DescribeClientQuotasResponse: [error_code];
     DescribeClusterResponse: [error_code];
     DescribeConfigsResponse: [results error_code];
     DescribeGroupsResponse: [groups error_code];

@@ -3,9 +3,11 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{DescribeGroupsResponse, ListGroupsResponse, OffsetFetchResponse};
 use kafka_protocol::protocol::{Encodable, Message};
 use ottla_coordinator::group::{self, Caller, Response};
+use ottla_metadata::acl::Resource;
 use ottla_runtime::ReplyPort;
 use uuid::Uuid;
 
@@ -33,7 +35,8 @@ fn java_host(peer: SocketAddr) -> String {
     }
 }
 
-/// Sends a call to the coordinator of `group_id`. `convert` turns its reply into the wire response.
+/// Sends a call to the coordinator of `group_id`, if the client has the right to. `convert` turns
+/// the reply into the wire response.
 pub(super) fn forward<T: super::Response>(
     request: Request,
     group_id: &str,
@@ -43,14 +46,25 @@ pub(super) fn forward<T: super::Response>(
 ) {
     let caller = caller(&request, fresh_id);
     let node = Arc::clone(&request.node);
-    node.call_group(group_id, caller, what, move |reply| {
+    let allowed = request.authorize(Resource::group(group_id));
+    let done = move |reply| {
         let version = request.header.version;
         match convert(reply, version) {
             Some(response) => request.respond(&response),
             // Dropping the request closes the connection.
             None => tracing::error!("group coordinator returned a response of the wrong type"),
         }
-    });
+    };
+    match allowed {
+        Ok(()) => node.call_group(group_id, caller, what, done),
+        Err(denied) => done(what.error_response(denied)),
+    }
+}
+
+/// A call, and its error if the client lacks the right to make it.
+struct CheckedCall {
+    call: group::Request,
+    denied: Option<ResponseError>,
 }
 
 /// Sends each read-only call to the coordinator of its group, and returns the responses in order.
@@ -60,7 +74,16 @@ pub(super) async fn query_each(
     calls: impl Iterator<Item = group::Request>,
 ) -> Option<(Request, impl Iterator<Item = Response>)> {
     let caller = caller(&request, Uuid::nil());
-    let send = |node: &Node, call: group::Request, reply: ReplyPort<Option<Response>>| {
+    let check = |call: group::Request| {
+        let denied = request.authorize(Resource::group(call.group().unwrap_or_default())).err();
+        CheckedCall { call, denied }
+    };
+    let calls: Vec<_> = calls.map(check).collect();
+    let send = |node: &Node, checked: CheckedCall, reply: ReplyPort<Option<Response>>| {
+        let CheckedCall { call, denied } = checked;
+        if let Some(denied) = denied {
+            return reply.send(Some(call.error_response(denied)));
+        }
         let group = call.group().unwrap_or_default().to_owned();
         node.call_group(&group, caller.clone(), call, |response| reply.send(Some(response)));
     };

@@ -32,9 +32,11 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::transaction::{AddMode, TransactionVersion};
 use ottla_log::partition::PartitionError;
 use ottla_log::storage::{AppendInfo, AppendOrigin};
+use ottla_metadata::acl::Resource;
+use ottla_metadata::quota::QuotaKind;
 use ottla_metadata::{MetadataImage, is_internal_topic};
 use ottla_runtime::{Join, ReplyPort, now};
-use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
+use ottla_wire::base::{BrokerId, LeaderEpoch, TopicPartition};
 use ottla_wire::codec::produce::{
     ProducedTopic, SingleProduce, SingleProduced, decode_single, encode_single,
 };
@@ -77,8 +79,9 @@ const MAX_UNCHECKED_BATCHES: usize = 32;
 /// Appends the batches. With acks=0 there is no response, and an error closes the connection.
 pub(crate) fn handle(request: Request) {
     match decode_single(&request.body, request.header.version) {
-        Some(single) => handle_single(request, single),
-        None => handle_any(request),
+        // The fast path encodes no throttle time.
+        Some(single) if request.quotas.is_none() => handle_single(request, single),
+        _ => handle_any(request),
     }
 }
 
@@ -89,9 +92,9 @@ fn handle_single(request: Request, single: SingleProduce) {
     let version = request.header.version;
     let target = match &topic {
         ProducedTopic::Name(_) => {
-            targets::by_name(&node.image.load(), topic.name().unwrap_or_default(), partition)
+            request.target_by_name(&node.image.load(), topic.name().unwrap_or_default(), partition)
         }
-        ProducedTopic::Id(id) => targets::by_id(&node.image.load(), *id, partition),
+        ProducedTopic::Id(id) => request.target_by_id(&node.image.load(), *id, partition),
     };
     let refusal = if is_transactional(&records) {
         // This path only takes requests without a transactional id.
@@ -225,17 +228,26 @@ fn handle_any(mut request: Request) {
     let mut batches = Vec::with_capacity(count);
     for topic in &mut topic_data {
         for partition in &mut topic.partition_data {
-            let target =
-                resolve(&image, topic.name.as_str(), topic.topic_id, partition.index, by_id);
+            let target = match by_id {
+                true => request.target_by_id(&image, topic.topic_id, partition.index),
+                false => request.target_by_name(&image, &topic.name, partition.index),
+            };
             batches.push(Batch { target, records: partition.records.take().unwrap_or_default() });
         }
     }
     let timeout_ms = u32::try_from(timeout_ms).unwrap_or(0);
+    let in_transaction = batches.iter().any(|batch| is_transactional(&batch.records));
+    let transaction = in_transaction.then(|| {
+        let id = transactional_id.ok_or_else(no_transactional_id)?;
+        let denied = |code| AppendRejected { code, ..PartitionError::NotAuthorized.into() };
+        request.authorize(Resource::transactional_id(&id)).map(|()| id.clone()).map_err(denied)
+    });
     let done = move |results| respond_all(request, &image, acks, &topic_data, results);
     let mut conditions = AppendConditions::default();
-    if batches.iter().any(|batch| is_transactional(&batch.records)) {
-        let Some(id) = transactional_id else {
-            return done(vec![Err(no_transactional_id()); count]);
+    if let Some(id) = transaction {
+        let id = match id {
+            Ok(id) => id,
+            Err(rejected) => return done(vec![Err(rejected); count]),
         };
         let (mode, added) = match version {
             IMPLICIT_ADD.. => (AddMode::Add(TransactionVersion::V2), transactional(&batches)),
@@ -352,20 +364,6 @@ fn is_transactional(records: &[u8]) -> bool {
     is_format_2 && records.get(22).is_some_and(|attributes| attributes & 0x30 == 0x10)
 }
 
-fn resolve(
-    image: &MetadataImage,
-    name: &str,
-    id: TopicId,
-    partition: i32,
-    by_id: bool,
-) -> Result<Target, PartitionError> {
-    if by_id {
-        targets::by_id(image, id, partition)
-    } else {
-        targets::by_name(image, name, partition)
-    }
-}
-
 /// Counts the outcome for each partition in the metrics, if they are enabled.
 fn record_metrics(
     request: &Request,
@@ -440,6 +438,7 @@ fn respond_all(
         })
         .collect();
     let mut response = ProduceResponse::default().with_responses(responses);
+    response.throttle_time_ms = request.throttle(QuotaKind::Produce, 0.0);
     if version >= LEADERS {
         response.node_endpoints = endpoints(&request, image, leaders);
     }

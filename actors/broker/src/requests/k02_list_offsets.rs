@@ -52,7 +52,7 @@ async fn serve_boundaries(request: Request, body: ListOffsetsRequest) {
     let (ports, replies) = targets::gather(rejected.len());
     let requested = partitions(&body.topics).zip(counts).zip(&rejected).zip(ports);
     for ((((topic, partition), count), rejected), reply) in requested {
-        let target = targets::by_name(&image, topic.name.as_str(), partition.partition_index);
+        let target = request.target_by_name(&image, topic.name.as_str(), partition.partition_index);
         let (timestamp, max_count) = (partition.timestamp, usize::try_from(count).unwrap_or(0));
         let message = ListBoundaries { timestamp, max_count, reply };
         match rejected {
@@ -95,7 +95,7 @@ async fn serve(request: Request, body: ListOffsetsRequest) {
         partitions(&body.topics).zip(&rejected).filter(|(_, rejected)| rejected.is_none());
     let (ports, replies) = targets::gather(requested.clone().count());
     for (((topic, partition), _), reply) in requested.zip(ports) {
-        let target = targets::by_name(&image, topic.name.as_str(), partition.partition_index);
+        let target = request.target_by_name(&image, topic.name.as_str(), partition.partition_index);
         let timestamp = partition.timestamp;
         let current_leader_epoch = LeaderEpoch(partition.current_leader_epoch);
         let message = ListOffset { timestamp, isolation, current_leader_epoch, reply };

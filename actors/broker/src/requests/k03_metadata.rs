@@ -23,9 +23,10 @@ use kafka_protocol::messages::metadata_response::{
 };
 use kafka_protocol::messages::{BrokerId as WireBroker, MetadataRequest, MetadataResponse};
 use kafka_protocol::protocol::StrBytes;
+use ottla_metadata::acl::{Operation, Resource};
 use ottla_metadata::{
-    ALL_CLUSTER_OPERATIONS, ALL_TOPIC_OPERATIONS, MetadataImage, OPERATIONS_OMITTED,
-    PartitionImage, TopicImage, is_internal_topic, validate_topic_name,
+    MetadataImage, OPERATIONS_OMITTED, PartitionImage, TopicImage, is_internal_topic,
+    validate_topic_name,
 };
 use ottla_wire::base::{BrokerId, HashSet, TopicName};
 use uuid::Uuid;
@@ -146,9 +147,18 @@ fn error_response(body: &MetadataRequest, code: ResponseError) -> MetadataRespon
         .with_topics(topics.collect())
 }
 
+/// Whether the request asks to create missing topics, and the broker does that.
+fn creates_topics(request: &Request, body: &MetadataRequest) -> bool {
+    body.allow_auto_topic_creation && request.node.dynamic.load().auto_create_topics_enable
+}
+
+fn may_create(request: &Request, name: &str) -> bool {
+    [Resource::CLUSTER, Resource::topic(name)].iter().any(|it| request.may(Operation::Create, *it))
+}
+
 /// The requested topics that do not exist and should be auto-created.
 fn missing(request: &Request, body: &MetadataRequest) -> Vec<TopicName> {
-    if !body.allow_auto_topic_creation || !request.node.dynamic.load().auto_create_topics_enable {
+    if !creates_topics(request, body) {
         return Vec::new();
     }
     let topics = body.topics.as_deref().unwrap_or_default();
@@ -159,7 +169,9 @@ fn missing(request: &Request, body: &MetadataRequest) -> Vec<TopicName> {
     let names = topics.iter().filter_map(|t| t.name.as_ref()).map(|name| -> &str { name });
     let names: BTreeSet<&str> = names.collect();
     let wanted = |name: &&str| image.topic(name).is_none() && validate_topic_name(name).is_ok();
-    names.into_iter().filter(wanted).map(TopicName::from).collect()
+    let allowed =
+        |name: &&str| request.is_authorized(Resource::topic(name)) && may_create(request, name);
+    names.into_iter().filter(wanted).filter(allowed).map(TopicName::from).collect()
 }
 
 fn build_response(request: &Request, body: &MetadataRequest) -> MetadataResponse {
@@ -171,17 +183,16 @@ fn build_response(request: &Request, body: &MetadataRequest) -> MetadataResponse
         listener: &request.listener.name,
         peer: request.peer,
         version,
-        operations: match body.include_topic_authorized_operations {
-            true => ALL_TOPIC_OPERATIONS,
-            false => OPERATIONS_OMITTED,
-        },
+        request,
+        with_operations: body.include_topic_authorized_operations,
+        creates_topics: creates_topics(request, body),
     };
     let topics = match &body.topics {
         Some(topics) if !is_all_topics(body, version) => view.requested(topics),
         _ => view.all(),
     };
     let cluster_operations = match body.include_cluster_authorized_operations {
-        true => ALL_CLUSTER_OPERATIONS,
+        true => request.authorized_operations(Resource::CLUSTER),
         false => OPERATIONS_OMITTED,
     };
     // Keep listing recently fenced brokers for librdkafka. It ignores a partition's new leader if
@@ -203,7 +214,9 @@ struct View<'a> {
     listener: &'a str,
     peer: SocketAddr,
     version: i16,
-    operations: i32,
+    request: &'a Request,
+    with_operations: bool,
+    creates_topics: bool,
 }
 
 fn wire(ids: &[BrokerId]) -> Vec<WireBroker> {
@@ -236,6 +249,7 @@ impl View<'_> {
 
     fn all(&self) -> Vec<MetadataResponseTopic> {
         let mut topics: Vec<&Arc<TopicImage>> = self.image.topics().collect();
+        topics.retain(|topic| self.request.is_authorized(Resource::topic(&topic.name)));
         topics.sort_by(|a, b| a.name.cmp(&b.name));
         topics.into_iter().map(|topic| self.topic(topic)).collect()
     }
@@ -253,27 +267,38 @@ impl View<'_> {
     }
 
     fn by_id(&self, id: Uuid) -> MetadataResponseTopic {
-        match self.image.topic_by_id(id) {
-            Some(topic) => self.topic(topic),
-            None => MetadataResponseTopic::default()
-                .with_error_code(ResponseError::UnknownTopicId.code())
-                .with_name(None)
-                .with_topic_id(id),
-        }
+        let code = match self.image.topic_by_id(id) {
+            Some(topic) => match self.request.authorize(Resource::topic(&topic.name)) {
+                Ok(()) => return self.topic(topic),
+                Err(denied) => denied,
+            },
+            None => ResponseError::UnknownTopicId,
+        };
+        MetadataResponseTopic::default()
+            .with_error_code(code.code())
+            .with_name(None)
+            .with_topic_id(id)
     }
 
     fn by_name(&self, name: &str) -> MetadataResponseTopic {
-        let Some(topic) = self.image.topic(name) else {
-            let code = match validate_topic_name(name) {
-                Ok(()) => ResponseError::UnknownTopicOrPartition,
-                Err(_) => ResponseError::InvalidTopicException,
-            };
-            return MetadataResponseTopic::default()
-                .with_error_code(code.code())
-                .with_name(Some(text(name).into()))
-                .with_is_internal(is_internal_topic(name));
+        let (request, resource) = (self.request, Resource::topic(name));
+        let failed = |code: ResponseError| {
+            let topic = MetadataResponseTopic::default().with_name(Some(text(name).into()));
+            topic.with_error_code(code.code())
         };
-        self.topic(topic)
+        if let Err(denied) = request.authorize(resource) {
+            return failed(denied);
+        }
+        if let Some(topic) = self.image.topic(name) {
+            return self.topic(topic);
+        }
+        let is_denied = self.creates_topics && !may_create(request, name);
+        let denied = is_denied.then(|| request.check(Operation::Create, resource).err()).flatten();
+        let code = denied.unwrap_or(match validate_topic_name(name) {
+            Ok(()) => ResponseError::UnknownTopicOrPartition,
+            Err(_) => ResponseError::InvalidTopicException,
+        });
+        failed(code).with_is_internal(is_internal_topic(name))
     }
 
     fn topic(&self, topic: &TopicImage) -> MetadataResponseTopic {
@@ -283,7 +308,10 @@ impl View<'_> {
             .with_topic_id(topic.id)
             .with_is_internal(is_internal_topic(&topic.name))
             .with_partitions(partitions.map(|(p, index)| self.partition(topic, p, index)).collect())
-            .with_topic_authorized_operations(self.operations)
+            .with_topic_authorized_operations(match self.with_operations {
+                true => self.request.authorized_operations(Resource::topic(&topic.name)),
+                false => OPERATIONS_OMITTED,
+            })
     }
 
     fn partition(

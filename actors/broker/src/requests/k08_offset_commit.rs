@@ -18,6 +18,7 @@ use kafka_protocol::messages::offset_commit_response::{
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, TopicName};
 use ottla_coordinator::group::{self, Response};
 use ottla_metadata::MetadataImage;
+use ottla_metadata::acl::Resource;
 use ottla_runtime::monotonic_ms;
 use ottla_wire::base::HashMap;
 use uuid::Uuid;
@@ -29,18 +30,31 @@ use crate::changes::Requester;
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<OffsetCommitRequest>() else { return };
     match request.header.version {
-        0 => match request.node.zookeeper_offsets.get().cloned() {
+        0 if request.is_authorized(Resource::group(&body.group_id)) => match request
+            .node
+            .zookeeper_offsets
+            .get()
+            .cloned()
+        {
             Some(offsets) => {
                 drop(actix_rt::spawn(zookeeper_offsets::commit(request, body, offsets)))
             }
-            None => any_broker::route(request, body.group_id.clone(), body, commit),
+            None if any_broker::may_forward(&request, body.topics.iter().map(|it| &it.name)) => {
+                any_broker::route(request, body.group_id.clone(), body, commit);
+            }
+            None => commit(request, body),
         },
         _ => commit(request, body),
     }
 }
 
 fn commit(request: Request, mut body: OffsetCommitRequest) {
-    let unknown = split_unknown(&mut body, &request.node.image.load());
+    // Without the right to the group, every partition gets the group's error.
+    let mut unknown = Vec::new();
+    if request.is_authorized(Resource::group(&body.group_id)) {
+        let authorize = |topic: &str| request.authorize(Resource::topic(topic));
+        unknown = split_unknown(&mut body, &request.node.image.load(), authorize);
+    }
     if body.topics.is_empty() {
         return request.respond(&OffsetCommitResponse::default().with_topics(unknown));
     }
@@ -75,20 +89,22 @@ fn manual_commit(request: &Request, body: &OffsetCommitRequest) -> Option<Manual
     Some((request.requester(), body.group_id.to_string(), offsets.collect()))
 }
 
-/// Removes unknown partitions from a request, which may become empty, and returns their error
-/// entries. Known topics get their ids, which are stored with the offsets.
+/// Removes unknown partitions and unauthorized topics from a request, which may become empty, and
+/// returns their error entries. Known topics get their ids, which are stored with the offsets.
 pub(super) fn split_unknown(
     body: &mut OffsetCommitRequest,
     image: &MetadataImage,
+    authorize: impl Fn(&str) -> Result<(), ResponseError>,
 ) -> Vec<OffsetCommitResponseTopic> {
-    let code = ResponseError::UnknownTopicOrPartition.code();
     let mut unknown = Vec::new();
     for topic in &mut body.topics {
         topic.topic_id = image.topic(&topic.name).map(|topic| topic.id).unwrap_or_default();
+        let denied = authorize(&topic.name).err();
+        let code = denied.unwrap_or(ResponseError::UnknownTopicOrPartition).code();
         let mut partitions = Vec::new();
         topic.partitions.retain(|partition| {
             let index = partition.partition_index;
-            let exists = image.partition(&topic.name, index).is_some();
+            let exists = denied.is_none() && image.partition(&topic.name, index).is_some();
             if !exists {
                 let part = OffsetCommitResponsePartition::default().with_partition_index(index);
                 partitions.push(part.with_error_code(code));

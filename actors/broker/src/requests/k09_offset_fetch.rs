@@ -22,6 +22,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
 use ottla_coordinator::group::{self, Response};
 use ottla_metadata::MetadataImage;
+use ottla_metadata::acl::Resource;
 use ottla_wire::base::{HashMap, HashSet};
 
 use super::{Request, any_broker, group_call, zookeeper_offsets};
@@ -35,13 +36,19 @@ const TOP_LEVEL_ERROR: i16 = 2;
 /// Queries the coordinator of each group.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<OffsetFetchRequest>() else { return };
+    let topics = body.topics.iter().flatten().map(|topic| &topic.name);
     match request.header.version {
-        0 => match request.node.zookeeper_offsets.get().cloned() {
-            Some(offsets) => {
-                drop(actix_rt::spawn(zookeeper_offsets::fetch(request, body, offsets)))
+        0 if request.is_authorized(Resource::group(&body.group_id)) => {
+            match request.node.zookeeper_offsets.get().cloned() {
+                Some(offsets) => {
+                    drop(actix_rt::spawn(zookeeper_offsets::fetch(request, body, offsets)))
+                }
+                None if any_broker::may_forward(&request, topics) => {
+                    any_broker::route(request, body.group_id.clone(), body, fetch);
+                }
+                None => fetch(request, body),
             }
-            None => any_broker::route(request, body.group_id.clone(), body, fetch),
-        },
+        }
         _ => fetch(request, body),
     }
 }
@@ -70,9 +77,37 @@ async fn serve(request: Request, groups: Vec<OffsetFetchRequestGroup>, stable: b
         Response::Fetch(group) => Some(group),
         _ => None,
     });
+    let mut fetched: Vec<_> = fetched.collect();
+    if request.node.access.is_some() {
+        hide_unauthorized(&request, &groups, &mut fetched);
+    }
     let wanted = groups.first().and_then(|group| group.topics.as_deref()).unwrap_or_default();
-    let response = response(fetched.collect(), wanted, request.header.version);
+    let response = response(fetched, wanted, request.header.version);
     request.respond(&response);
+}
+
+/// Removes the offsets of the topics that the client may not describe. Those that it has named get
+/// an error instead, built from the request alone.
+fn hide_unauthorized(
+    request: &Request,
+    requested: &[OffsetFetchRequestGroup],
+    fetched: &mut [OffsetFetchResponseGroup],
+) {
+    let named = requested.iter().filter_map(|it| Some((&it.group_id, it.topics.as_ref()?)));
+    let mut named: HashMap<_, _> = named.collect();
+    for group in fetched.iter_mut().filter(|group| group.error_code == 0) {
+        group.topics.retain(|topic| request.is_authorized(Resource::topic(&topic.name)));
+        for topic in named.remove(&group.group_id).into_iter().flatten() {
+            let Err(denied) = request.authorize(Resource::topic(&topic.name)) else { continue };
+            let failed = OffsetFetchResponsePartitions::default()
+                .with_committed_offset(-1)
+                .with_error_code(denied.code());
+            let indexes = topic.partition_indexes.iter();
+            let partitions = indexes.map(|index| failed.clone().with_partition_index(*index));
+            let topic = OffsetFetchResponseTopics::default().with_name(topic.name.clone());
+            group.topics.push(topic.with_partitions(partitions.collect()));
+        }
+    }
 }
 
 /// Merges the entries of each group and keeps only the first mention of each partition, because

@@ -18,7 +18,9 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
+use ottla_metadata::acl::Resource;
 use ottla_metadata::{ApiError, BrokerEndpoint, CONSUMER_OFFSETS, TRANSACTION_STATE};
+use ottla_wire::codec::reason;
 
 use super::{Request, advertise};
 use crate::transaction::{LEVEL_TOO_LOW, coordinator_of};
@@ -48,6 +50,17 @@ const SHARE_PARTITION: i8 = 2;
 fn look_up(mut request: Request) {
     let Ok(body) = request.decode::<FindCoordinatorRequest>() else { return };
     let image = request.node.image.load_full();
+    let keys = match request.header.version {
+        BATCHED.. => &body.coordinator_keys[..],
+        _ => std::slice::from_ref(&body.key),
+    };
+    let is_denied = |key: &StrBytes| {
+        resource(body.key_type, key).is_some_and(|resource| !request.is_authorized(resource))
+    };
+    if request.node.access.is_some() && keys.iter().all(is_denied) {
+        // A client without rights must not create the coordinator's topic.
+        return reject(request, &body, ApiError::bare(ResponseError::CoordinatorNotAvailable));
+    }
     let refusal = match body.key_type {
         GROUP => return create_and_find(request, body, CONSUMER_OFFSETS),
         TRANSACTION if request.node.transactions.is_enabled(&image) => {
@@ -64,6 +77,16 @@ fn look_up(mut request: Request) {
         _ => ApiError::new(ResponseError::InvalidRequest, INVALID_REQUEST),
     };
     reject(request, &body, refusal);
+}
+
+/// The resource that protects a key; `None` for an unknown key type.
+fn resource(key_type: i8, key: &str) -> Option<Resource<'_>> {
+    match key_type {
+        GROUP => Some(Resource::group(key)),
+        TRANSACTION => Some(Resource::transactional_id(key)),
+        SHARE_PARTITION => Some(Resource::CLUSTER),
+        _ => None,
+    }
 }
 
 fn create_and_find(request: Request, body: FindCoordinatorRequest, topic: &'static str) {
@@ -106,15 +129,21 @@ fn respond(
     find: impl Fn(&str) -> Found,
 ) {
     let version = request.header.version;
+    let look_up = |key: &StrBytes| match resource(body.key_type, key)
+        .map_or(Ok(()), |it| request.authorize(it))
+    {
+        Ok(()) => (coordinator(key, find(key)), message.to_owned()),
+        Err(denied) => (coordinator(key, Err(denied)), reason(denied).into_owned()),
+    };
     let response = if version >= BATCHED {
-        let found = body.coordinator_keys.iter().map(|key| {
-            let found = coordinator(key, find(key));
-            let text = if found.error_code == 0 { "" } else { message };
-            found.with_error_message(Some(StrBytes::from_string(text.to_owned())))
+        let found = body.coordinator_keys.iter().map(look_up).map(|(found, message)| {
+            let text = if found.error_code == 0 { String::new() } else { message };
+            found.with_error_message(Some(StrBytes::from_string(text)))
         });
         FindCoordinatorResponse::default().with_coordinators(found.collect())
     } else {
-        single(coordinator(&body.key, find(&body.key)), version, message)
+        let (found, message) = look_up(&body.key);
+        single(found, version, &message)
     };
     request.respond(&response);
 }

@@ -12,13 +12,10 @@ use std::sync::Arc;
 
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 use ottla_coordinator::group::{self, Response};
+use ottla_metadata::acl::Resource;
 use ottla_wire::base::HashSet;
 
 use super::{Request, group_call};
-
-/// The operations on a group, as bits of Kafka's `AclOperation` codes: read 3, delete 6, describe
-/// 8, describe configs 10, alter configs 11. Without an authorizer, all are allowed.
-const ALL_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
 
 /// Queries the coordinator of each group. Kafka repeats the description of a group that is named
 /// again; here it appears once, since clients look groups up by id.
@@ -35,9 +32,11 @@ async fn serve(request: Request, body: DescribeGroupsRequest) {
     let groups = responses.filter_map(|response| {
         let Response::Describe(mut group) = response else { return None };
         if body.include_authorized_operations && group.error_code == 0 {
-            group.authorized_operations = ALL_OPERATIONS;
+            group.authorized_operations =
+                request.authorized_operations(Resource::group(&group.group_id));
         }
         Some(group)
     });
-    request.respond(&DescribeGroupsResponse::default().with_groups(groups.collect()));
+    let response = DescribeGroupsResponse::default().with_groups(groups.collect());
+    request.respond(&response);
 }

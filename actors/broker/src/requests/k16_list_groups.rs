@@ -9,6 +9,7 @@
 
 use kafka_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 use ottla_coordinator::group::{self, Response};
+use ottla_metadata::acl::Resource;
 use ottla_runtime::ReplyPort;
 use uuid::Uuid;
 
@@ -32,8 +33,14 @@ async fn serve(request: Request, call: group::Request) {
     let listed = request.fan_out(indexes, group_call::response_memory, send).await;
     let Some((request, responses)) = listed else { return };
     let response = ListGroupsResponse::default();
-    request.respond(&match merge_listings(responses) {
-        Ok(groups) => response.with_groups(groups),
+    let response = match merge_listings(responses) {
+        Ok(mut groups) => {
+            if !request.is_authorized(Resource::CLUSTER) {
+                groups.retain(|group| request.is_authorized(Resource::group(&group.group_id)));
+            }
+            response.with_groups(groups)
+        }
         Err(error) => response.with_error_code(error.code()),
-    });
+    };
+    request.respond(&response);
 }

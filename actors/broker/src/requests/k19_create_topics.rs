@@ -6,44 +6,94 @@
 //! | 5 | flexible; the response has partitions, replicas and settings (KIP-525) |
 //! | 7 | topic ids (KIP-516) |
 
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
-use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
-use kafka_protocol::protocol::StrBytes;
+use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
+use ottla_metadata::ApiError;
+use ottla_metadata::acl::{Operation, Resource};
 
-use super::Request;
-use crate::controller::ControllerError;
+use super::admin::{message, text};
+use super::throttling::Mutations;
+use super::{Request, denied};
 
-/// Forwards the request to the controller.
+/// The first version whose response has the topic's settings.
+const SETTINGS: i16 = 5;
+/// The first version with THROTTLING_QUOTA_EXCEEDED.
+const THROTTLED: i16 = 6;
+
+/// Forwards the topics that the client may create to the controller.
 pub(crate) fn handle(mut request: Request) {
-    let Ok(body) = request.decode::<CreateTopicsRequest>() else { return };
+    let Ok(mut body) = request.decode::<CreateTopicsRequest>() else { return };
+    let (mut rejected, mut mutations) = (Vec::new(), Mutations::new(&request, THROTTLED));
+    let (may_create_all, is_real) = (request.is_authorized(Resource::CLUSTER), !body.validate_only);
+    body.topics.retain(|topic| {
+        let resource = Resource::topic(&topic.name);
+        let admitted = if may_create_all { Ok(()) } else { request.authorize(resource) };
+        let partitions = if is_real { new_partitions(&request, topic) } else { 0 };
+        let error = admitted.and_then(|()| mutations.charge(partitions)).err();
+        rejected.extend(error.map(|code| failed(topic.name.clone(), denied::error(code))));
+        error.is_none()
+    });
+    let mut response = CreateTopicsResponse::default().with_throttle_time_ms(mutations.time_ms);
+    if body.topics.is_empty() && !rejected.is_empty() {
+        return request.respond(&response.with_topics(rejected));
+    }
     let names: Vec<_> = body.topics.iter().map(|topic| topic.name.clone()).collect();
-    let is_real = !body.validate_only;
     actix::spawn(async move {
-        let response = match request.node.controller.create_topics(body).await {
-            Ok(response) => {
+        response.topics = match request.node.controller.create_topics(body).await {
+            Ok(created) => {
                 if is_real {
-                    request.requester().created(&response);
+                    request.requester().created(&created);
                 }
-                response
+                created.topics
             }
-            Err(error) => failed(names, error),
+            Err(error) => {
+                let error = ApiError::new(error.code(), error.to_string());
+                names.into_iter().map(|name| failed(name, error.clone())).collect()
+            }
         };
+        response.topics.iter_mut().for_each(|result| hide_unauthorized(&request, result));
+        response.topics.extend(rejected);
         request.respond(&response);
     });
 }
 
-fn failed(
-    names: Vec<kafka_protocol::messages::TopicName>,
-    error: ControllerError,
-) -> CreateTopicsResponse {
-    let result = |name| {
-        CreatableTopicResult::default()
-            .with_name(name)
-            .with_error_code(error.code().code())
-            .with_error_message(Some(StrBytes::from_string(error.to_string())))
-            .with_num_partitions(-1)
-            .with_replication_factor(-1)
-            .with_configs(Some(Vec::new()))
+/// How many partitions the creation of `topic` adds to the cluster.
+fn new_partitions(request: &Request, topic: &CreatableTopic) -> usize {
+    let count = match topic.num_partitions {
+        _ if request.node.image.load().topic(&topic.name).is_some() => 0,
+        _ if !topic.assignments.is_empty() => return topic.assignments.len(),
+        -1 => request.node.dynamic.load().num_partitions,
+        count => count,
     };
-    CreateTopicsResponse::default().with_topics(names.into_iter().map(result).collect())
+    usize::try_from(count).unwrap_or(0)
+}
+
+/// Removes what the right to create a topic does not reveal: its settings, and another topic whose
+/// name it collides with.
+fn hide_unauthorized(request: &Request, result: &mut CreatableTopicResult) {
+    let may_see_settings =
+        || request.may(Operation::DescribeConfigs, Resource::topic(&result.name));
+    if result.error_code == 0 && request.header.version >= SETTINGS && !may_see_settings() {
+        result.topic_config_error_code = ResponseError::TopicAuthorizationFailed.code();
+        (result.num_partitions, result.replication_factor) = (-1, -1);
+        result.configs = Some(Vec::new());
+    }
+    if result.error_code == ResponseError::InvalidTopicException.code()
+        && let Some(other) = request.node.image.load().colliding_topic(&result.name)
+        && !request.may(Operation::Describe, Resource::topic(other))
+    {
+        result.error_message = Some(text("the name collides with that of another topic"));
+    }
+}
+
+fn failed(name: TopicName, error: ApiError) -> CreatableTopicResult {
+    CreatableTopicResult::default()
+        .with_name(name)
+        .with_error_code(error.code.code())
+        .with_error_message(message(Some(error)))
+        .with_num_partitions(-1)
+        .with_replication_factor(-1)
+        .with_configs(Some(Vec::new()))
 }

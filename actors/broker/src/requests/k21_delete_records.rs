@@ -44,7 +44,7 @@ async fn serve(request: Request, body: DeleteRecordsRequest) {
     let requested =
         body.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
     for ((topic, partition), reply) in requested.zip(ports) {
-        let target = targets::by_name(&image, topic.name.as_str(), partition.partition_index);
+        let target = request.target_by_name(&image, topic.name.as_str(), partition.partition_index);
         let message = DeleteRecords { before: Offset(partition.offset), timeout_ms, reply };
         targets::deliver(&request.node, &target, message);
     }

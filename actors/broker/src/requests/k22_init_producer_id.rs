@@ -11,6 +11,7 @@
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use ottla_coordinator::transaction::{InitProducer, Producer};
+use ottla_metadata::acl::Resource;
 
 use super::{Request, transaction_errors};
 
@@ -26,7 +27,13 @@ pub(crate) fn handle(mut request: Request) {
 async fn serve(request: Request, body: InitProducerIdRequest) {
     let current = Producer::new(body.producer_id.0, body.producer_epoch);
     let transactions = &request.node.transactions;
+    let allowed = match &body.transactional_id {
+        Some(id) => request.authorize(Resource::transactional_id(id)),
+        None if request.is_authorized(Resource::CLUSTER) || request.may_write_somewhere() => Ok(()),
+        None => request.authorize(Resource::CLUSTER),
+    };
     let result = match &body.transactional_id {
+        _ if allowed.is_err() => allowed.map(|()| Producer::NONE),
         _ if (body.producer_id.0 == -1) != (body.producer_epoch == -1) => {
             Err(ResponseError::InvalidRequest)
         }

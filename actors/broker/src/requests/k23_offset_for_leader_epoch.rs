@@ -10,6 +10,7 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use ottla_metadata::acl::Resource;
 use ottla_wire::base::LeaderEpoch;
 
 use super::{Request, targets};
@@ -26,9 +27,15 @@ async fn serve(request: Request, body: OffsetForLeaderEpochRequest) {
     let image = request.node.image.load_full();
     let requested =
         body.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
+    let is_broker = request.is_authorized(Resource::CLUSTER);
     let requested = requested.map(|(topic, partition)| {
-        (targets::by_name(&image, topic.topic.as_str(), partition.partition), partition)
+        let target = match is_broker {
+            true => targets::by_name(&image, &topic.topic, partition.partition),
+            false => request.target_by_name(&image, &topic.topic, partition.partition),
+        };
+        (target, partition)
     });
+    let requested: Vec<_> = requested.collect();
     // A partition may be named many times, with different epochs. The replies need no more memory
     // (`|_| 0`): it was reserved before the handler ran, in proportion to the request's size.
     let replies = request.fan_out(

@@ -16,6 +16,7 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
 };
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 use ottla_coordinator::transaction::{AddMode, AddPartitions, Producer, TransactionVersion};
+use ottla_metadata::acl::Resource;
 use ottla_metadata::{MetadataImage, TRANSACTION_STATE};
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{TopicName, TopicPartition};
@@ -42,6 +43,10 @@ pub(crate) fn handle(mut request: Request) {
 
 async fn serve(request: Request, body: AddPartitionsToTxnRequest) {
     let is_batched = request.header.version >= BATCHED;
+    if is_batched && let Err(denied) = request.authorize(Resource::CLUSTER) {
+        return request
+            .respond(&AddPartitionsToTxnResponse::default().with_error_code(denied.code()));
+    }
     let (transactions, version) = if is_batched {
         (body.transactions, TransactionVersion::V2)
     } else {
@@ -50,6 +55,11 @@ async fn serve(request: Request, body: AddPartitionsToTxnRequest) {
             .with_producer_id(body.v3_and_below_producer_id)
             .with_producer_epoch(body.v3_and_below_producer_epoch)
             .with_topics(body.v3_and_below_topics);
+        if let Some(results) = check_rights(&request, &only) {
+            let topics = result(&request, only, results).topic_results;
+            let response = AddPartitionsToTxnResponse::default();
+            return request.respond(&response.with_results_by_topic_v3_and_below(topics));
+        }
         (vec![only], TransactionVersion::V1)
     };
     let connection = (!is_batched).then_some(request.session.id.0);
@@ -87,6 +97,19 @@ fn read(transaction: &AddPartitionsToTxnTransaction, version: TransactionVersion
         partitions: partitions.collect(),
         mode: if transaction.verify_only { AddMode::Verify } else { AddMode::Add(version) },
     }
+}
+
+/// Returns the results if a client lacks a right, in which case no partition is added.
+fn check_rights(request: &Request, transaction: &AddPartitionsToTxnTransaction) -> Option<Results> {
+    let of_id = request.authorize(Resource::transactional_id(&transaction.transactional_id));
+    let allowed = transaction.topics.iter().flat_map(|topic| {
+        let allowed = of_id.and_then(|()| request.authorize(Resource::topic(&topic.name)));
+        std::iter::repeat_n(allowed, topic.partitions.len())
+    });
+    let allowed: Results = allowed.collect();
+    let is_denied = of_id.is_err() || allowed.iter().any(Result::is_err);
+    let not_attempted = Err(ResponseError::OperationNotAttempted);
+    is_denied.then(|| allowed.into_iter().map(|it| it.and(not_attempted)).collect())
 }
 
 /// Returns the results if a partition cannot be added, in which case none is.

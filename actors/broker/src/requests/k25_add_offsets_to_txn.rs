@@ -12,6 +12,7 @@ use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use ottla_coordinator::runtime::partition_for;
 use ottla_coordinator::transaction::{AddMode, AddPartitions, Producer, TransactionVersion};
 use ottla_metadata::CONSUMER_OFFSETS;
+use ottla_metadata::acl::Resource;
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::TopicPartition;
 
@@ -24,6 +25,11 @@ const FENCED: i16 = 2;
 /// Responds once the coordinator has committed the partition.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<AddOffsetsToTxnRequest>() else { return };
+    let used =
+        [Resource::transactional_id(&body.transactional_id), Resource::group(&body.group_id)];
+    if let Err(denied) = used.into_iter().try_for_each(|it| request.authorize(it)) {
+        return request.respond(&AddOffsetsToTxnResponse::default().with_error_code(denied.code()));
+    }
     actix_rt::spawn(async move {
         let error = add(&request.node, request.session.id.0, body).await.err();
         let code = error.map_or(0, |error| transaction_errors::code(&request, FENCED, error));

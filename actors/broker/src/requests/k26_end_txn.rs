@@ -10,6 +10,7 @@
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse};
 use ottla_coordinator::transaction::{EndTransaction, Producer, TransactionVersion};
+use ottla_metadata::acl::Resource;
 
 use super::{Request, transaction_errors};
 
@@ -22,6 +23,9 @@ const BUMPS_EPOCH: i16 = 5;
 /// Responds once the decision is committed; the markers follow.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<EndTxnRequest>() else { return };
+    if let Err(denied) = request.authorize(Resource::transactional_id(&body.transactional_id)) {
+        return request.respond(&EndTxnResponse::default().with_error_code(denied.code()));
+    }
     let bumps_epoch = request.header.version >= BUMPS_EPOCH;
     let end = EndTransaction {
         transactional_id: body.transactional_id.as_str().into(),

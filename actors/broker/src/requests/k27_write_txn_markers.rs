@@ -11,6 +11,7 @@ use kafka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use ottla_metadata::acl::{Operation, Resource};
 use ottla_metadata::{CONSUMER_OFFSETS, MetadataImage};
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{ProducerEpoch, ProducerId};
@@ -53,6 +54,14 @@ async fn serve(request: Request, body: WriteTxnMarkersRequest) {
         }
     }
     let is_broker = request.header.client_id.as_deref() == Some(interbroker::CLIENT_ID);
+    let allowed = match request.may(Operation::ClusterAction, Resource::CLUSTER) {
+        true => Ok(()),
+        false if is_broker => request.check(Operation::ClusterAction, Resource::CLUSTER),
+        false => request.authorize(Resource::CLUSTER),
+    };
+    if allowed.is_err() {
+        return request.respond(&response(&body, vec![allowed; entries.len()]));
+    }
     if !is_broker && body.markers.iter().any(|marker| marker.transaction_result) {
         request.warn_once(format_args!(
             "only a transaction coordinator may write commit markers: commit with EndTxn"

@@ -24,6 +24,7 @@ use ottla_coordinator::runtime::Transaction;
 use ottla_coordinator::transaction::{
     AddMode, AddPartitions, Producer, TransactionVersion, TransactionalId,
 };
+use ottla_metadata::acl::Resource;
 use ottla_runtime::new_id;
 use ottla_wire::base::{ProducerEpoch, ProducerId, TopicPartition};
 use uuid::Uuid;
@@ -46,10 +47,36 @@ const ADDS_PARTITION: i16 = 5;
 const MAX_VERIFICATIONS: u32 = 3;
 
 pub(crate) fn handle(mut request: Request) {
-    let Ok(body) = request.decode::<TxnOffsetCommitRequest>() else { return };
+    let Ok(mut body) = request.decode::<TxnOffsetCommitRequest>() else { return };
+    let denied = split_denied(&request, &mut body);
     let caller = group_call::caller(&request, Uuid::nil());
     let node = Arc::clone(&request.node);
-    node.commit_offsets_in_transaction(caller, body, move |response| request.respond(&response));
+    node.commit_offsets_in_transaction(caller, body, move |mut response| {
+        response.topics.extend(denied);
+        request.respond(&response);
+    });
+}
+
+/// Removes the topics for which the client lacks a right, and returns their error entries.
+fn split_denied(
+    request: &Request,
+    body: &mut TxnOffsetCommitRequest,
+) -> Vec<TxnOffsetCommitResponseTopic> {
+    let used =
+        [Resource::transactional_id(&body.transactional_id), Resource::group(&body.group_id)];
+    let allowed = used.into_iter().try_for_each(|it| request.authorize(it));
+    let mut denied = Vec::new();
+    body.topics.retain(|topic| {
+        let allowed = allowed.and_then(|()| request.authorize(Resource::topic(&topic.name)));
+        let Err(error) = allowed else { return true };
+        let failed = TxnOffsetCommitResponsePartition::default().with_error_code(error.code());
+        let indexes = topic.partitions.iter().map(|it| it.partition_index);
+        let partitions = indexes.map(|index| failed.clone().with_partition_index(index)).collect();
+        let topic = TxnOffsetCommitResponseTopic::default().with_name(topic.name.clone());
+        denied.push(topic.with_partitions(partitions));
+        false
+    });
+    denied
 }
 
 impl Node {
@@ -68,7 +95,7 @@ impl Node {
             producer_epoch: ProducerEpoch(request.producer_epoch),
         };
         let mut request = as_offset_commit(request);
-        let unknown = split_unknown(&mut request, &self.image.load());
+        let unknown = split_unknown(&mut request, &self.image.load(), |_| Ok(()));
         let done = Box::new(move |response| done(as_response(merge(response, unknown), version)));
         let node = Arc::clone(self);
         let commit =

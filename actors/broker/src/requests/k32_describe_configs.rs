@@ -17,10 +17,11 @@ use kafka_protocol::messages::describe_configs_response::{
 use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_config::Scope;
+use ottla_metadata::acl::Resource;
 use ottla_metadata::{ApiError, ConfigResource, MetadataImage, ResourceType, validate_topic_name};
 use ottla_wire::base::{HashMap, HashSet};
 
-use super::Request;
+use super::{Request, denied};
 use crate::controller::config_entries::{
     Entry, broker_entries, default_broker_entries, logger_entries, resource_entries, topic_entries,
 };
@@ -85,7 +86,8 @@ fn describe(
         .with_resource_type(requested.kind)
         .with_resource_name(requested.name.clone())
         .with_error_message(Some(StrBytes::default()));
-    match entries(&request.node, image, requested) {
+    let allowed = request.authorize(Resource::of_settings(requested.kind, &requested.name));
+    match allowed.map_err(denied::error).and_then(|()| entries(&request.node, image, requested)) {
         Ok(entries) => result.with_configs(shown(entries, requested, body)),
         Err(refusal) => result
             .with_error_code(refusal.code.code())

@@ -4,10 +4,11 @@
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
+use ottla_metadata::acl::{Resource, ResourceKind};
 use ottla_metadata::{ApiError, ResourceAlteration, read_replace};
 
-use super::Request;
 use super::tls_changes::alter_configs;
+use super::{Request, denied};
 use crate::changes::setting;
 
 /// Forwards the request to the controller.
@@ -18,16 +19,13 @@ pub(crate) fn handle(mut request: Request) {
         ResourceAlteration {
             kind: resource.resource_type,
             name: resource.resource_name.to_string(),
-            alteration: read_replace(configs),
+            alteration: authorize(&request, resource.resource_type, &resource.resource_name)
+                .and_then(|()| read_replace(configs)),
         }
     });
     let resources: Vec<_> = resources.collect();
     actix::spawn(async move {
-        let requested = resources.len();
-        let outcome = alter_configs(&request.node, resources, body.validate_only).await;
-        let results = outcome.unwrap_or_else(|error| {
-            vec![Err(ApiError::new(error.code(), error.to_string())); requested]
-        });
+        let results = alter(&request, resources, body.validate_only).await;
         let asker = request.requester();
         let responses = body.resources.into_iter().zip(results).map(|(resource, result)| {
             if result.is_ok() && !body.validate_only {
@@ -49,4 +47,27 @@ pub(crate) fn handle(mut request: Request) {
         let response = AlterConfigsResponse::default().with_responses(responses.collect());
         request.respond(&response);
     });
+}
+
+/// Checks the right to change the settings of the resource with this type code and name.
+pub(super) fn authorize(request: &Request, kind: i8, name: &str) -> Result<(), ApiError> {
+    request.authorize(Resource::of_settings(kind, name)).map_err(denied::error)
+}
+
+/// Returns the result for each resource. The controller is not asked if all are denied.
+pub(super) async fn alter(
+    request: &Request,
+    resources: Vec<ResourceAlteration>,
+    validate_only: bool,
+) -> Vec<Result<(), ApiError>> {
+    let known: Vec<_> = resources.iter().map(|it| it.alteration.as_ref().err().cloned()).collect();
+    let is_denied =
+        |error: &ApiError| ResourceKind::VALUES.iter().any(|it| it.denied() == error.code);
+    if known.iter().all(|error| error.as_ref().is_some_and(is_denied)) {
+        return known.into_iter().flatten().map(Err).collect();
+    }
+    let outcome = alter_configs(&request.node, resources, validate_only).await;
+    outcome.unwrap_or_else(|error| {
+        vec![Err(ApiError::new(error.code(), error.to_string())); known.len()]
+    })
 }

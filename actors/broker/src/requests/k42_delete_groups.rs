@@ -9,6 +9,7 @@ use std::sync::Arc;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse, GroupId};
 use ottla_coordinator::group::{self, Response};
+use ottla_metadata::acl::Resource;
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::HashSet;
 use uuid::Uuid;
@@ -24,7 +25,14 @@ pub(crate) fn handle(mut request: Request) {
     actix_rt::spawn(serve(request, body.groups_names));
 }
 
-async fn serve(request: Request, groups: Vec<GroupId>) {
+async fn serve(request: Request, mut groups: Vec<GroupId>) {
+    let mut denied = Vec::new();
+    groups.retain(|group| {
+        let Err(error) = request.authorize(Resource::group(group)) else { return true };
+        let result = DeletableGroupResult::default().with_group_id(group.clone());
+        denied.push(result.with_error_code(error.code()));
+        false
+    });
     let (caller, requester) = (group_call::caller(&request, Uuid::nil()), request.requester());
     let send = |node: &Node, group: GroupId, reply: ReplyPort<Option<DeletableGroupResult>>| {
         let what = group::Request::Delete(Arc::from(group.as_str()));
@@ -44,6 +52,6 @@ async fn serve(request: Request, groups: Vec<GroupId>) {
     // The results need no more memory (`|_| 0`): it was reserved before the handler ran, in
     // proportion to the request's size.
     let Some((request, results)) = request.fan_out(groups, |_| 0, send).await else { return };
-    let results = results.into_iter().flatten().collect();
+    let results = results.into_iter().flatten().chain(denied).collect();
     request.respond(&DeleteGroupsResponse::default().with_results(results));
 }

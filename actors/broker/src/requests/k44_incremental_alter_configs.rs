@@ -13,7 +13,7 @@ use ottla_metadata::{ApiError, ResourceAlteration, ResourceType, read_incrementa
 use ottla_runtime::{LOGGERS, LogLevels, ROOT_LOGGER, log_levels};
 
 use super::Request;
-use super::tls_changes::alter_configs;
+use super::k33_alter_configs::{alter, authorize};
 use crate::changes::setting;
 
 /// Kafka's codes for operations on a setting.
@@ -26,16 +26,9 @@ pub(crate) fn handle(mut request: Request) {
     let (loggers, others): (Vec<_>, Vec<_>) = body.resources.iter().partition(is_logger);
     let loggers: Vec<_> =
         loggers.into_iter().map(|it| alter_logger(&request, it, body.validate_only)).collect();
-    let others: Vec<_> = others.into_iter().map(alteration).collect();
+    let others: Vec<_> = others.into_iter().map(|it| alteration(&request, it)).collect();
     actix::spawn(async move {
-        let requested = others.len();
-        let outcome = match requested {
-            0 => Ok(Vec::new()),
-            _ => alter_configs(&request.node, others, body.validate_only).await,
-        };
-        let others = outcome.unwrap_or_else(|error| {
-            vec![Err(ApiError::new(error.code(), error.to_string())); requested]
-        });
+        let others = alter(&request, others, body.validate_only).await;
         let (mut loggers, mut others) = (loggers.into_iter(), others.into_iter());
         let asker = request.requester();
         let responses = body.resources.into_iter().filter_map(|resource| {
@@ -67,13 +60,14 @@ fn is_logger(resource: &&AlterConfigsResource) -> bool {
     resource.resource_type == ResourceType::BrokerLogger.code()
 }
 
-fn alteration(resource: &AlterConfigsResource) -> ResourceAlteration {
+fn alteration(request: &Request, resource: &AlterConfigsResource) -> ResourceAlteration {
     let configs =
         resource.configs.iter().map(|c| (&*c.name, c.config_operation, c.value.as_deref()));
     ResourceAlteration {
         kind: resource.resource_type,
         name: resource.resource_name.to_string(),
-        alteration: read_incremental(configs),
+        alteration: authorize(request, resource.resource_type, &resource.resource_name)
+            .and_then(|()| read_incremental(configs)),
     }
 }
 
@@ -83,6 +77,7 @@ fn alter_logger(
     resource: &AlterConfigsResource,
     validate_only: bool,
 ) -> Result<(), ApiError> {
+    authorize(request, resource.resource_type, &resource.resource_name)?;
     let invalid = |text: String| ApiError::new(ResponseError::InvalidRequest, text);
     let expected = request.node.broker_id;
     match resource.resource_name.parse::<i32>() {

@@ -7,7 +7,7 @@ use kafka_protocol::messages::offset_delete_response::{
 };
 use kafka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse, TopicName};
 use ottla_coordinator::group::{self, Response};
-use ottla_metadata::MetadataImage;
+use ottla_metadata::acl::Resource;
 use ottla_wire::base::HashMap;
 use uuid::Uuid;
 
@@ -16,7 +16,7 @@ use super::{Request, group_call};
 /// Rejects unknown partitions and forwards the rest to the group coordinator.
 pub(crate) fn handle(mut request: Request) {
     let Ok(mut body) = request.decode::<OffsetDeleteRequest>() else { return };
-    let unknown = split_unknown(&mut body, &request.node.image.load());
+    let unknown = split_unknown(&request, &mut body);
     let group_id = body.group_id.clone();
     let (asker, group) = (request.requester(), group_id.clone());
     let what = group::Request::DeleteOffsets(body);
@@ -28,16 +28,18 @@ pub(crate) fn handle(mut request: Request) {
 }
 
 fn split_unknown(
+    request: &Request,
     body: &mut OffsetDeleteRequest,
-    image: &MetadataImage,
 ) -> Vec<OffsetDeleteResponseTopic> {
-    let code = ResponseError::UnknownTopicOrPartition.code();
+    let image = request.node.image.load();
     let mut unknown = Vec::new();
     for topic in &mut body.topics {
+        let denied = request.authorize(Resource::topic(&topic.name)).err();
+        let code = denied.unwrap_or(ResponseError::UnknownTopicOrPartition).code();
         let mut partitions = Vec::new();
         topic.partitions.retain(|partition| {
             let index = partition.partition_index;
-            let exists = image.partition(&topic.name, index).is_some();
+            let exists = denied.is_none() && image.partition(&topic.name, index).is_some();
             if !exists {
                 let part = OffsetDeleteResponsePartition::default().with_partition_index(index);
                 partitions.push(part.with_error_code(code));

@@ -5,7 +5,8 @@
 //! | 1 | endpoint type: brokers or controllers (KIP-919) |
 //! | 2 | fenced brokers, if requested (KIP-1073) |
 //!
-//! An Ottla-specific tagged field adds the [`NodeDirectory`] for `ottla cluster status`.
+//! An Ottla-specific tagged field adds the [`NodeDirectory`] for `ottla cluster status`, if
+//! the client may describe the cluster.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -13,7 +14,8 @@ use kafka_protocol::messages::{
     BrokerId as WireBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use ottla_metadata::{ALL_CLUSTER_OPERATIONS, NodeDirectory, OPERATIONS_OMITTED};
+use ottla_metadata::acl::{Operation, Resource};
+use ottla_metadata::{NodeDirectory, OPERATIONS_OMITTED};
 
 use super::{Request, advertise};
 
@@ -63,11 +65,13 @@ fn build_response(request: &Request, body: &DescribeClusterRequest) -> DescribeC
         .collect();
     let controller = request.node.controller.reported_id(&image).0;
     let operations = match body.include_cluster_authorized_operations {
-        true => ALL_CLUSTER_OPERATIONS,
+        true => request.authorized_operations(Resource::CLUSTER),
         false => OPERATIONS_OMITTED,
     };
     let mut response = DescribeClusterResponse::default();
-    if body.unknown_tagged_fields.contains_key(&NodeDirectory::TAG) {
+    if body.unknown_tagged_fields.contains_key(&NodeDirectory::TAG)
+        && request.check(Operation::Describe, Resource::CLUSTER).is_ok()
+    {
         let cluster = request.node.controller.cluster();
         let voters = cluster.map_or_else(|| vec![request.node.broker_id], |it| it.voters());
         let directory = NodeDirectory::encode(&image, &voters);

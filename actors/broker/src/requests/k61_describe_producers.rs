@@ -26,8 +26,9 @@ async fn serve(request: Request, body: DescribeProducersRequest) {
     let image = request.node.image.load_full();
     let requested = body.topics.iter().flat_map(|topic| {
         let indexes = topic.partition_indexes.iter();
-        indexes.map(|index| targets::by_name(&image, topic.name.as_str(), *index))
+        indexes.map(|index| request.target_by_name(&image, topic.name.as_str(), *index))
     });
+    let requested: Vec<_> = requested.collect();
     let replies = request.fan_out(requested, reply_memory, |node, target, reply| {
         targets::deliver(node, &target, DescribeProducers { reply });
     });

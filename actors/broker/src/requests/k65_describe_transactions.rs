@@ -7,6 +7,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::transaction::{self, Response, by_topic};
+use ottla_metadata::acl::Resource;
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::HashSet;
 
@@ -23,18 +24,25 @@ pub(crate) fn handle(mut request: Request) {
     actix_rt::spawn(serve(request, ids));
 }
 
-async fn serve(request: Request, ids: Vec<TransactionalId>) {
+async fn serve(request: Request, mut ids: Vec<TransactionalId>) {
+    let mut denied = Vec::new();
+    ids.retain(|id| {
+        let Err(error) = request.authorize(Resource::transactional_id(id)) else { return true };
+        denied.push(describe(Response::Failed(error)).with_transactional_id(id.clone()));
+        false
+    });
     let send = |node: &Node, id: &TransactionalId, reply: ReplyPort<Option<Response>>| {
         let call = transaction::Request::Describe(id.as_str().into()).into();
         node.transactions.call(call, |response| reply.send(Some(response)));
     };
     let Some((request, replies)) = request.fan_out(&ids, reply_memory, send).await else { return };
     let states = ids.into_iter().zip(replies).map(|(id, reply)| {
-        describe(reply.unwrap_or(Response::Failed(ResponseError::NotCoordinator)))
-            .with_transactional_id(id)
+        let mut state = describe(reply.unwrap_or(Response::Failed(ResponseError::NotCoordinator)));
+        state.topics.retain(|it| request.is_authorized(Resource::topic(&it.topic)));
+        state.with_transactional_id(id)
     });
-    let response = DescribeTransactionsResponse::default();
-    request.respond(&response.with_transaction_states(states.collect()));
+    let states = states.chain(denied).collect();
+    request.respond(&DescribeTransactionsResponse::default().with_transaction_states(states));
 }
 
 /// The memory for a transaction's partitions: once as structs, and once more encoded.

@@ -13,6 +13,7 @@ use kafka_protocol::messages::list_transactions_response::TransactionState as Li
 use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::transaction::{ListFilter, Listing, TransactionState};
+use ottla_metadata::acl::Resource;
 use ottla_wire::base::ProducerId;
 use regex_lite::{Regex, RegexBuilder};
 
@@ -58,11 +59,20 @@ fn filter(body: &ListTransactionsRequest) -> ListFilter {
 async fn serve(mut request: Request, body: ListTransactionsRequest, pattern: Option<Regex>) {
     let (node, filter) = (Arc::clone(&request.node), Arc::new(filter(&body)));
     let requested = requested_coordinators(&body);
+    // Only a broker names coordinators. It would take a hidden transaction for a hanging one.
+    if requested.is_some()
+        && let Err(denied) = request.authorize(Resource::CLUSTER)
+    {
+        return reject(request, denied);
+    }
     let skips_moved = requested.is_none();
     // `None` once memory is short: the rest is then only measured.
     let mut kept = Some(Vec::new());
     for index in requested.unwrap_or_else(|| node.transactions.indexes()) {
         let keep = |mut page: Vec<Listing>| {
+            page.retain(|it| {
+                request.is_authorized(Resource::transactional_id(&it.transactional_id))
+            });
             page.retain(|it| pattern.as_ref().is_none_or(|p| p.is_match(&it.transactional_id)));
             // The list may have twice the capacity that it needs, and is encoded too.
             let bytes =

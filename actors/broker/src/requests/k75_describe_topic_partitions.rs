@@ -14,9 +14,9 @@ use kafka_protocol::messages::{
     BrokerId as WireBroker, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
+use ottla_metadata::acl::Resource;
 use ottla_metadata::{
-    ALL_TOPIC_OPERATIONS, MetadataImage, OPERATIONS_OMITTED, TopicImage, is_internal_topic,
-    validate_topic_name,
+    MetadataImage, OPERATIONS_OMITTED, TopicImage, is_internal_topic, validate_topic_name,
 };
 use ottla_wire::base::BrokerId;
 
@@ -34,7 +34,7 @@ pub(crate) fn handle(mut request: Request) {
         let max = request.node.dynamic.load().max_request_partition_size_limit.max(1);
         let Some(request) = request.reserve(estimate(&image, &body, max)) else { return };
         return request.offload_if_long(steps, move |request| {
-            let response = page(&image, &request.listener.name, &body, max);
+            let response = page(&request, &image, &body, max);
             request.respond(&response);
         });
     }
@@ -66,6 +66,7 @@ fn is_valid(body: &DescribeTopicPartitionsRequest) -> bool {
 
 /// The topic names to describe, sorted: the requested ones, or enough of all topics to fill a page.
 fn names(
+    request: &Request,
     image: &MetadataImage,
     body: &DescribeTopicPartitionsRequest,
     remaining: usize,
@@ -80,7 +81,8 @@ fn names(
     // needed for the response's cursor.
     let max = remaining.saturating_add(2);
     let mut first = BinaryHeap::new();
-    for name in image.topics().map(|topic| &*topic.name).filter(|name| *name >= from) {
+    let is_listed = |name: &&str| *name >= from && request.is_authorized(Resource::topic(name));
+    for name in image.topics().map(|topic| &*topic.name).filter(is_listed) {
         if first.len() < max {
             first.push(name);
         } else if let Some(mut last) = first.peek_mut()
@@ -93,8 +95,8 @@ fn names(
 }
 
 fn page(
+    request: &Request,
     image: &MetadataImage,
-    listener: &str,
     body: &DescribeTopicPartitionsRequest,
     max: i32,
 ) -> DescribeTopicPartitionsResponse {
@@ -102,7 +104,7 @@ fn page(
     let mut remaining = usize::try_from(limit).unwrap_or(1);
     let mut topics = Vec::new();
     let mut next = None;
-    for name in names(image, body, remaining) {
+    for name in names(request, image, body, remaining) {
         let first = match &body.cursor {
             Some(cursor) if *cursor.topic_name == *name => cursor.partition_index,
             _ => 0,
@@ -111,13 +113,19 @@ fn page(
             next = Some((name, 0));
             break;
         }
+        if let Err(denied) = request.authorize(Resource::topic(&name)) {
+            let topic = Topic::default().with_name(Some(super::admin::name(&name)));
+            topics.push(topic.with_error_code(denied.code()));
+            continue;
+        }
+        let operations = request.authorized_operations(Resource::topic(&name));
         let Some(topic) = image.topic(&name) else {
-            topics.push(unknown(&name));
+            topics.push(unknown(&name).with_topic_authorized_operations(operations));
             continue;
         };
-        let (described, more) = describe(image, listener, topic, first, remaining);
+        let (described, more) = describe(image, &request.listener.name, topic, first, remaining);
         remaining -= described.partitions.len();
-        topics.push(described);
+        topics.push(described.with_topic_authorized_operations(operations));
         if let Some(index) = more {
             next = Some((name, index));
             break;
@@ -140,7 +148,6 @@ fn unknown(name: &str) -> Topic {
         .with_name(Some(StrBytes::from_string(name.to_owned()).into()))
         .with_error_code(code.code())
         .with_is_internal(is_internal_topic(name))
-        .with_topic_authorized_operations(ALL_TOPIC_OPERATIONS)
 }
 
 fn wire(ids: &[BrokerId]) -> Vec<WireBroker> {
@@ -180,7 +187,6 @@ fn describe(
         .with_name(Some(StrBytes::from_string(topic.name.to_string()).into()))
         .with_topic_id(topic.id)
         .with_is_internal(is_internal_topic(&topic.name))
-        .with_partitions(partitions)
-        .with_topic_authorized_operations(ALL_TOPIC_OPERATIONS);
+        .with_partitions(partitions);
     (described, more)
 }

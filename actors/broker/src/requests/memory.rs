@@ -88,19 +88,18 @@ impl Request {
         if self.header.api_key == ApiKey::ApiVersions {
             self.select_budget();
         }
-        let entry = self.entry;
-        let (measure, per_field) = match entry.cost {
+        let (measure, per_field) = match self.entry.cost {
             Cost::PerField { measure, bytes } if self.body.len() > SMALL_REQUEST => {
                 (measure, bytes)
             }
-            _ => return (entry.handler)(self),
+            _ => return self.run(),
         };
         match self.decodable_body().and_then(|body| measure(&body, self.codec_version())) {
             Ok(size) => {
                 let bytes = size.fields.saturating_mul(per_field);
                 let bytes = bytes.saturating_add(TEXT_COPIES * size.text_bytes);
                 if let Some(request) = self.reserve(bytes) {
-                    (entry.handler)(request);
+                    request.run();
                 }
             }
             Err(error) => self.reply.reject(RequestError::Body(self.header.api_key, error)),

@@ -2,13 +2,15 @@
 //!
 //! Each `kNN_name.rs` exports `handle`, which runs on the connection's core. It sends messages to
 //! actors and returns, or spawns a future. The response goes through `Request::respond`;
-//! `memory.rs` describes how its memory is reserved from the memory budget.
+//! `memory.rs` describes how its memory is reserved from the memory budget, `rights.rs` how access
+//! is checked, and `throttling.rs` how quotas apply.
 
 mod admin;
 mod advertise;
 mod any_broker;
 mod codes;
 mod conversion;
+mod denied;
 mod fan_out;
 mod group_call;
 mod k00_produce;
@@ -36,6 +38,9 @@ mod k25_add_offsets_to_txn;
 mod k26_end_txn;
 mod k27_write_txn_markers;
 mod k28_txn_offset_commit;
+mod k29_describe_acls;
+mod k30_create_acls;
+mod k31_delete_acls;
 mod k32_describe_configs;
 mod k33_alter_configs;
 mod k34_alter_replica_log_dirs;
@@ -48,6 +53,8 @@ mod k44_incremental_alter_configs;
 mod k45_alter_reassignments;
 mod k46_list_reassignments;
 mod k47_offset_delete;
+mod k48_describe_client_quotas;
+mod k49_alter_client_quotas;
 mod k50_describe_user_scram_credentials;
 mod k51_alter_user_scram_credentials;
 mod k55_describe_quorum;
@@ -66,8 +73,10 @@ mod k81_remove_raft_voter;
 mod memory;
 mod message_sets;
 mod offload;
+mod rights;
 mod table;
 mod targets;
+mod throttling;
 mod tls_changes;
 mod transaction_errors;
 mod voters;
@@ -91,6 +100,7 @@ use table::Entry;
 pub(crate) use table::dispatchers;
 
 use crate::changes::Requester;
+use crate::client_quotas::ClientQuotas;
 use crate::node::Node;
 use crate::protocol::{ConnectionInfo, Listener, ReplySlot, RequestError, Segment};
 
@@ -117,6 +127,8 @@ pub(crate) struct Request {
     entry: &'static Entry,
     /// The memory reserved from the budget for the response so far.
     memory: ResponseMemory,
+    /// The client's quotas, if it has any.
+    quotas: Option<Arc<ClientQuotas>>,
 }
 
 /// The body of a response.
@@ -210,7 +222,10 @@ impl Request {
             response.each_code(&mut |code| counts.record_error(api_key, code));
         }
         match encode(api_key, version, correlation_id, response) {
-            Ok(bytes) => self.reply.send(vec![Segment::Bytes(bytes)]),
+            Ok(bytes) => {
+                let bytes = self.with_throttle_time(bytes);
+                self.reply.send(vec![Segment::Bytes(bytes)]);
+            }
             // Dropping `self.reply` without a response closes the connection.
             Err(error) => tracing::error!(?api_key, %error, "cannot encode response"),
         }

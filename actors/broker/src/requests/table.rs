@@ -4,23 +4,32 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::messages::{self as wire, ApiKey};
+use ottla_metadata::acl::Operation::{
+    Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite,
+    Read, Write,
+};
 use ottla_wire::codec::api::Api;
 use ottla_wire::codec::{self};
 
 use super::memory::{Cost, ResponseMemory};
+use super::rights::Rights::{self, Each};
+use super::rights::{admin, cluster, group, topic, transaction};
+use super::throttling::QuotaCache;
 use super::{
-    Handler, Request, k00_produce, k01_fetch, k02_list_offsets, k03_metadata, k08_offset_commit,
-    k09_offset_fetch, k10_find_coordinator, k11_join_group, k12_heartbeat, k13_leave_group,
-    k14_sync_group, k15_describe_groups, k16_list_groups, k18_api_versions, k19_create_topics,
-    k20_delete_topics, k21_delete_records, k22_init_producer_id, k23_offset_for_leader_epoch,
-    k24_add_partitions_to_txn, k25_add_offsets_to_txn, k26_end_txn, k27_write_txn_markers,
-    k28_txn_offset_commit, k32_describe_configs, k33_alter_configs, k34_alter_replica_log_dirs,
+    Handler, Request, denied, k00_produce, k01_fetch, k02_list_offsets, k03_metadata,
+    k08_offset_commit, k09_offset_fetch, k10_find_coordinator, k11_join_group, k12_heartbeat,
+    k13_leave_group, k14_sync_group, k15_describe_groups, k16_list_groups, k18_api_versions,
+    k19_create_topics, k20_delete_topics, k21_delete_records, k22_init_producer_id,
+    k23_offset_for_leader_epoch, k24_add_partitions_to_txn, k25_add_offsets_to_txn, k26_end_txn,
+    k27_write_txn_markers, k28_txn_offset_commit, k29_describe_acls, k30_create_acls,
+    k31_delete_acls, k32_describe_configs, k33_alter_configs, k34_alter_replica_log_dirs,
     k35_describe_log_dirs, k37_create_partitions, k42_delete_groups, k43_elect_leaders,
     k44_incremental_alter_configs, k45_alter_reassignments, k46_list_reassignments,
-    k47_offset_delete, k55_describe_quorum, k57_update_features, k58_envelope,
-    k60_describe_cluster, k61_describe_producers, k64_unregister_broker, k65_describe_transactions,
-    k66_list_transactions, k68_consumer_group_heartbeat, k74_list_config_resources,
-    k75_describe_topic_partitions, k80_add_raft_voter, k81_remove_raft_voter,
+    k47_offset_delete, k48_describe_client_quotas, k49_alter_client_quotas, k55_describe_quorum,
+    k57_update_features, k58_envelope, k60_describe_cluster, k61_describe_producers,
+    k64_unregister_broker, k65_describe_transactions, k66_list_transactions,
+    k68_consumer_group_heartbeat, k74_list_config_resources, k75_describe_topic_partitions,
+    k80_add_raft_voter, k81_remove_raft_voter,
 };
 use super::{
     k17_sasl_handshake, k36_sasl_authenticate, k50_describe_user_scram_credentials,
@@ -34,6 +43,8 @@ use crate::protocol::{
 /// One row of the table.
 pub(crate) struct Entry {
     key: ApiKey,
+    /// What the client must be allowed to do.
+    pub(super) rights: Rights,
     /// When the connection's next request may start.
     stage: Stage,
     /// How much to reserve from the memory budget before the handler runs.
@@ -42,204 +53,316 @@ pub(crate) struct Entry {
 }
 
 /// An API whose response must be complete before the connection's next request starts.
-const fn row(key: ApiKey, cost: Cost, handler: Handler) -> Entry {
-    Entry { key, stage: Stage::AfterResponse, cost, handler }
+const fn row(key: ApiKey, rights: Rights, cost: Cost, handler: Handler) -> Entry {
+    Entry { key, rights, stage: Stage::AfterResponse, cost, handler }
 }
 
 /// An API of which a connection may have many requests in flight.
-const fn pipelined(key: ApiKey, handler: Handler) -> Entry {
-    Entry { key, stage: Stage::AfterHandler, cost: Cost::InHandler, handler }
+const fn pipelined(key: ApiKey, rights: Rights, handler: Handler) -> Entry {
+    Entry { key, rights, stage: Stage::AfterHandler, cost: Cost::InHandler, handler }
 }
 
 /// The supported APIs, sorted by key. A key without a row is not advertised.
 static TABLE: &[Entry] = &[
-    pipelined(ApiKey::Produce, k00_produce::handle),
-    row(ApiKey::Fetch, Cost::InHandler, k01_fetch::handle),
+    pipelined(ApiKey::Produce, Each(&[transaction(Write), topic(Write)]), k00_produce::handle),
+    row(
+        ApiKey::Fetch,
+        Each(&[topic(Read), cluster(ClusterAction)]),
+        Cost::InHandler,
+        k01_fetch::handle,
+    ),
     row(
         ApiKey::ListOffsets,
+        Each(&[topic(Describe)]),
         Cost::per_field::<wire::ListOffsetsRequest>(128),
         k02_list_offsets::handle,
     ),
-    row(ApiKey::Metadata, Cost::per_field::<wire::MetadataRequest>(128), k03_metadata::handle),
+    row(
+        ApiKey::Metadata,
+        Each(&[topic(Describe)]),
+        Cost::per_field::<wire::MetadataRequest>(128),
+        k03_metadata::handle,
+    ),
     row(
         ApiKey::OffsetCommit,
+        Each(&[group(Read), topic(Read)]),
         Cost::per_field::<wire::OffsetCommitRequest>(96),
         k08_offset_commit::handle,
     ),
     row(
         ApiKey::OffsetFetch,
+        Each(&[group(Describe), topic(Describe)]),
         Cost::per_field::<wire::OffsetFetchRequest>(96),
         k09_offset_fetch::handle,
     ),
     row(
         ApiKey::FindCoordinator,
+        Each(&[group(Describe), transaction(Describe), cluster(ClusterAction)]),
         Cost::per_field::<wire::FindCoordinatorRequest>(512),
         k10_find_coordinator::handle,
     ),
-    row(ApiKey::JoinGroup, Cost::Flat, k11_join_group::handle),
-    row(ApiKey::Heartbeat, Cost::Flat, k12_heartbeat::handle),
+    row(ApiKey::JoinGroup, Each(&[group(Read)]), Cost::Flat, k11_join_group::handle),
+    row(ApiKey::Heartbeat, Each(&[group(Read)]), Cost::Flat, k12_heartbeat::handle),
     row(
         ApiKey::LeaveGroup,
+        Each(&[group(Read)]),
         Cost::per_field::<wire::LeaveGroupRequest>(128),
         k13_leave_group::handle,
     ),
-    row(ApiKey::SyncGroup, Cost::Flat, k14_sync_group::handle),
+    row(ApiKey::SyncGroup, Each(&[group(Read)]), Cost::Flat, k14_sync_group::handle),
     row(
         ApiKey::DescribeGroups,
+        Each(&[group(Describe)]),
         Cost::per_field::<wire::DescribeGroupsRequest>(96),
         k15_describe_groups::handle,
     ),
-    row(ApiKey::ListGroups, Cost::Flat, k16_list_groups::handle),
-    row(ApiKey::SaslHandshake, Cost::Flat, k17_sasl_handshake::handle),
-    row(ApiKey::ApiVersions, Cost::Flat, k18_api_versions::handle),
+    row(
+        ApiKey::ListGroups,
+        Each(&[cluster(Describe), group(Describe)]),
+        Cost::Flat,
+        k16_list_groups::handle,
+    ),
+    row(ApiKey::SaslHandshake, Rights::None, Cost::Flat, k17_sasl_handshake::handle),
+    row(ApiKey::ApiVersions, Rights::None, Cost::Flat, k18_api_versions::handle),
     row(
         ApiKey::CreateTopics,
+        Each(&[cluster(Create), topic(Create)]),
         Cost::per_field::<wire::CreateTopicsRequest>(2048),
         k19_create_topics::handle,
     ),
     row(
         ApiKey::DeleteTopics,
+        Each(&[cluster(Delete), topic(Delete)]),
         Cost::per_field::<wire::DeleteTopicsRequest>(512),
         k20_delete_topics::handle,
     ),
     row(
         ApiKey::DeleteRecords,
+        Each(&[topic(Delete)]),
         Cost::per_field::<wire::DeleteRecordsRequest>(256),
         k21_delete_records::handle,
     ),
-    row(ApiKey::InitProducerId, Cost::Flat, k22_init_producer_id::handle),
+    row(
+        ApiKey::InitProducerId,
+        Each(&[transaction(Write), cluster(IdempotentWrite)]),
+        Cost::Flat,
+        k22_init_producer_id::handle,
+    ),
     row(
         ApiKey::OffsetForLeaderEpoch,
+        Each(&[cluster(ClusterAction), topic(Describe)]),
         Cost::per_field::<wire::OffsetForLeaderEpochRequest>(96),
         k23_offset_for_leader_epoch::handle,
     ),
     row(
         ApiKey::AddPartitionsToTxn,
+        Each(&[transaction(Write), topic(Write), cluster(ClusterAction)]),
         Cost::per_field::<wire::AddPartitionsToTxnRequest>(128),
         k24_add_partitions_to_txn::handle,
     ),
-    row(ApiKey::AddOffsetsToTxn, Cost::Flat, k25_add_offsets_to_txn::handle),
-    row(ApiKey::EndTxn, Cost::Flat, k26_end_txn::handle),
+    row(
+        ApiKey::AddOffsetsToTxn,
+        Each(&[transaction(Write), group(Read)]),
+        Cost::Flat,
+        k25_add_offsets_to_txn::handle,
+    ),
+    row(ApiKey::EndTxn, Each(&[transaction(Write)]), Cost::Flat, k26_end_txn::handle),
     row(
         ApiKey::WriteTxnMarkers,
+        Each(&[cluster(Alter)]),
         Cost::per_field::<wire::WriteTxnMarkersRequest>(256),
         k27_write_txn_markers::handle,
     ),
     row(
         ApiKey::TxnOffsetCommit,
+        Each(&[transaction(Write), group(Read), topic(Read)]),
         Cost::per_field::<wire::TxnOffsetCommitRequest>(192),
         k28_txn_offset_commit::handle,
     ),
     row(
+        ApiKey::DescribeAcls,
+        admin(Describe, denied::describe_acls),
+        Cost::Flat,
+        k29_describe_acls::handle,
+    ),
+    row(
+        ApiKey::CreateAcls,
+        admin(Alter, denied::create_acls),
+        Cost::per_field::<wire::CreateAclsRequest>(256),
+        k30_create_acls::handle,
+    ),
+    row(
+        ApiKey::DeleteAcls,
+        admin(Alter, denied::delete_acls),
+        Cost::per_field::<wire::DeleteAclsRequest>(256),
+        k31_delete_acls::handle,
+    ),
+    row(
         ApiKey::DescribeConfigs,
+        Each(&[topic(DescribeConfigs), group(DescribeConfigs), cluster(DescribeConfigs)]),
         Cost::per_field::<wire::DescribeConfigsRequest>(96),
         k32_describe_configs::handle,
     ),
     row(
         ApiKey::AlterConfigs,
+        Each(&[topic(AlterConfigs), group(AlterConfigs), cluster(AlterConfigs)]),
         Cost::per_field::<wire::AlterConfigsRequest>(256),
         k33_alter_configs::handle,
     ),
     row(
         ApiKey::AlterReplicaLogDirs,
+        admin(Alter, denied::alter_replica_log_dirs),
         Cost::per_field::<wire::AlterReplicaLogDirsRequest>(256),
         k34_alter_replica_log_dirs::handle,
     ),
     row(
         ApiKey::DescribeLogDirs,
+        admin(Describe, denied::describe_log_dirs),
         Cost::per_field::<wire::DescribeLogDirsRequest>(96),
         k35_describe_log_dirs::handle,
     ),
-    row(ApiKey::SaslAuthenticate, Cost::Flat, k36_sasl_authenticate::handle),
+    row(ApiKey::SaslAuthenticate, Rights::None, Cost::Flat, k36_sasl_authenticate::handle),
     row(
         ApiKey::CreatePartitions,
+        Each(&[topic(Alter)]),
         Cost::per_field::<wire::CreatePartitionsRequest>(256),
         k37_create_partitions::handle,
     ),
     row(
         ApiKey::DeleteGroups,
+        Each(&[group(Delete)]),
         Cost::per_field::<wire::DeleteGroupsRequest>(256),
         k42_delete_groups::handle,
     ),
     row(
         ApiKey::ElectLeaders,
+        admin(Alter, denied::elect_leaders),
         Cost::per_field::<wire::ElectLeadersRequest>(512),
         k43_elect_leaders::handle,
     ),
     row(
         ApiKey::IncrementalAlterConfigs,
+        Each(&[topic(AlterConfigs), group(AlterConfigs), cluster(AlterConfigs)]),
         Cost::per_field::<wire::IncrementalAlterConfigsRequest>(256),
         k44_incremental_alter_configs::handle,
     ),
     row(
         ApiKey::AlterPartitionReassignments,
+        admin(Alter, denied::alter_reassignments),
         Cost::per_field::<wire::AlterPartitionReassignmentsRequest>(256),
         k45_alter_reassignments::handle,
     ),
     row(
         ApiKey::ListPartitionReassignments,
+        admin(Describe, denied::list_reassignments),
         Cost::per_field::<wire::ListPartitionReassignmentsRequest>(96),
         k46_list_reassignments::handle,
     ),
     row(
         ApiKey::OffsetDelete,
+        Each(&[group(Delete), topic(Read)]),
         Cost::per_field::<wire::OffsetDeleteRequest>(128),
         k47_offset_delete::handle,
     ),
     row(
+        ApiKey::DescribeClientQuotas,
+        admin(DescribeConfigs, denied::describe_client_quotas),
+        Cost::Flat,
+        k48_describe_client_quotas::handle,
+    ),
+    row(
+        ApiKey::AlterClientQuotas,
+        admin(AlterConfigs, denied::alter_client_quotas),
+        Cost::per_field::<wire::AlterClientQuotasRequest>(256),
+        k49_alter_client_quotas::handle,
+    ),
+    row(
         ApiKey::DescribeUserScramCredentials,
+        admin(Describe, denied::describe_scram_credentials),
         Cost::per_field::<wire::DescribeUserScramCredentialsRequest>(256),
         k50_describe_user_scram_credentials::handle,
     ),
     row(
         ApiKey::AlterUserScramCredentials,
+        admin(Alter, denied::alter_scram_credentials),
         Cost::per_field::<wire::AlterUserScramCredentialsRequest>(256),
         k51_alter_user_scram_credentials::handle,
     ),
     row(
         ApiKey::DescribeQuorum,
+        admin(Describe, denied::describe_quorum),
         Cost::per_field::<wire::DescribeQuorumRequest>(256),
         k55_describe_quorum::handle,
     ),
     row(
         ApiKey::UpdateFeatures,
+        admin(Alter, denied::update_features),
         Cost::per_field::<wire::UpdateFeaturesRequest>(256),
         k57_update_features::handle,
     ),
-    row(ApiKey::DescribeCluster, Cost::Flat, k60_describe_cluster::handle),
+    row(ApiKey::DescribeCluster, Rights::None, Cost::Flat, k60_describe_cluster::handle),
     row(
         ApiKey::DescribeProducers,
+        Each(&[topic(Read)]),
         Cost::per_field::<wire::DescribeProducersRequest>(256),
         k61_describe_producers::handle,
     ),
-    row(ApiKey::UnregisterBroker, Cost::Flat, k64_unregister_broker::handle),
+    row(
+        ApiKey::UnregisterBroker,
+        admin(Alter, denied::unregister_broker),
+        Cost::Flat,
+        k64_unregister_broker::handle,
+    ),
     row(
         ApiKey::DescribeTransactions,
+        Each(&[transaction(Describe), topic(Describe)]),
         Cost::per_field::<wire::DescribeTransactionsRequest>(384),
         k65_describe_transactions::handle,
     ),
     row(
         ApiKey::ListTransactions,
+        Each(&[transaction(Describe), cluster(ClusterAction)]),
         Cost::per_field::<wire::ListTransactionsRequest>(96),
         k66_list_transactions::handle,
     ),
-    row(ApiKey::ConsumerGroupHeartbeat, Cost::Flat, k68_consumer_group_heartbeat::handle),
-    row(ApiKey::ListConfigResources, Cost::Flat, k74_list_config_resources::handle),
+    row(
+        ApiKey::ConsumerGroupHeartbeat,
+        Rights::None,
+        Cost::Flat,
+        k68_consumer_group_heartbeat::handle,
+    ),
+    row(
+        ApiKey::ListConfigResources,
+        admin(DescribeConfigs, denied::list_config_resources),
+        Cost::Flat,
+        k74_list_config_resources::handle,
+    ),
     row(
         ApiKey::DescribeTopicPartitions,
+        Each(&[topic(Describe)]),
         Cost::per_field::<wire::DescribeTopicPartitionsRequest>(256),
         k75_describe_topic_partitions::handle,
     ),
-    row(ApiKey::AddRaftVoter, Cost::Flat, k80_add_raft_voter::handle),
-    row(ApiKey::RemoveRaftVoter, Cost::Flat, k81_remove_raft_voter::handle),
+    row(
+        ApiKey::AddRaftVoter,
+        admin(Alter, denied::add_raft_voter),
+        Cost::Flat,
+        k80_add_raft_voter::handle,
+    ),
+    row(
+        ApiKey::RemoveRaftVoter,
+        admin(Alter, denied::remove_raft_voter),
+        Cost::Flat,
+        k81_remove_raft_voter::handle,
+    ),
 ];
 
 /// The APIs served on the controller listener.
 static CONTROLLERS: &[Entry] = &[
-    row(ApiKey::SaslHandshake, Cost::Flat, k17_sasl_handshake::handle),
-    row(ApiKey::ApiVersions, Cost::Flat, k18_api_versions::handle),
-    row(ApiKey::SaslAuthenticate, Cost::Flat, k36_sasl_authenticate::handle),
-    pipelined(ApiKey::Envelope, k58_envelope::handle),
+    row(ApiKey::SaslHandshake, Rights::None, Cost::Flat, k17_sasl_handshake::handle),
+    row(ApiKey::ApiVersions, Rights::None, Cost::Flat, k18_api_versions::handle),
+    row(ApiKey::SaslAuthenticate, Rights::None, Cost::Flat, k36_sasl_authenticate::handle),
+    pipelined(ApiKey::Envelope, admin(ClusterAction, denied::envelope), k58_envelope::handle),
 ];
 
 /// Returns the APIs served on a listener.
@@ -271,13 +394,18 @@ fn handled_versions(key: ApiKey) -> Option<&'static Api> {
 pub(crate) fn dispatchers(node: &Arc<Node>) -> Dispatchers {
     let node = Arc::clone(node);
     Arc::new(move |listener| {
-        Box::new(TableDispatcher { served: served_at(&node, listener), node: Arc::clone(&node) })
+        Box::new(TableDispatcher {
+            served: served_at(&node, listener),
+            node: Arc::clone(&node),
+            quotas: QuotaCache::default(),
+        })
     })
 }
 
 struct TableDispatcher {
     served: &'static [Entry],
     node: Arc<Node>,
+    quotas: QuotaCache,
 }
 
 impl Dispatcher for TableDispatcher {
@@ -307,8 +435,12 @@ impl Dispatcher for TableDispatcher {
             reply,
             entry: &self.served[request.handler],
             memory: ResponseMemory::default(),
+            quotas: None,
         };
-        request.start();
+        match self.quotas.of(&request) {
+            Some(quotas) => request.start_with_quotas(quotas),
+            None => request.start(),
+        }
     }
 }
 

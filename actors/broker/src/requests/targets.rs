@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ottla_log::partition::{PartitionError, TopicRef};
+use ottla_metadata::acl::Resource;
 use ottla_metadata::{BrokerEndpoint, MetadataImage, TopicImage};
 use ottla_runtime::{Join, Reply, ReplyPort};
 use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
@@ -19,7 +20,45 @@ pub(super) struct Target {
     pub(super) missing: PartitionError,
 }
 
-/// Finds a partition of a topic given by name.
+/// Looks up the partitions that a client names, after checking its right to their topics.
+impl Request {
+    pub(super) fn target_by_name(
+        &self,
+        image: &MetadataImage,
+        topic: &str,
+        partition: i32,
+    ) -> Result<Target, PartitionError> {
+        self.authorize(Resource::topic(topic)).map_err(|_| PartitionError::NotAuthorized)?;
+        by_name(image, topic, partition)
+    }
+
+    pub(super) fn target_by_id(
+        &self,
+        image: &MetadataImage,
+        topic: TopicId,
+        partition: i32,
+    ) -> Result<Target, PartitionError> {
+        let topic = image.topic_by_id(topic);
+        if topic.is_some_and(|topic| self.authorize(Resource::topic(&topic.name)).is_err()) {
+            return Err(PartitionError::NotAuthorized);
+        }
+        target(topic, partition, PartitionError::UnknownTopicId)
+    }
+
+    pub(super) fn target_by_ref(
+        &self,
+        image: &MetadataImage,
+        topic: &TopicRef,
+        partition: i32,
+    ) -> Result<Target, PartitionError> {
+        match topic {
+            TopicRef::Name(name) => self.target_by_name(image, name, partition),
+            TopicRef::Id(id) => self.target_by_id(image, *id, partition),
+        }
+    }
+}
+
+/// Finds a partition of a topic given by name, for a sender with a right on the whole cluster.
 pub(super) fn by_name(
     image: &MetadataImage,
     topic: &str,
@@ -28,16 +67,7 @@ pub(super) fn by_name(
     target(image.topic(topic), partition, PartitionError::UnknownPartition)
 }
 
-/// Finds a partition of a topic given by id.
-pub(super) fn by_id(
-    image: &MetadataImage,
-    topic: TopicId,
-    partition: i32,
-) -> Result<Target, PartitionError> {
-    target(image.topic_by_id(topic), partition, PartitionError::UnknownTopicId)
-}
-
-/// Finds a partition of a topic given by name or id, as in a fetch.
+/// Finds a partition of a topic given by name or id, for a follower.
 pub(super) fn by_ref(
     image: &MetadataImage,
     topic: &TopicRef,
@@ -45,7 +75,9 @@ pub(super) fn by_ref(
 ) -> Result<Target, PartitionError> {
     match topic {
         TopicRef::Name(name) => by_name(image, name, partition),
-        TopicRef::Id(id) => by_id(image, *id, partition),
+        TopicRef::Id(id) => {
+            target(image.topic_by_id(*id), partition, PartitionError::UnknownTopicId)
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Version 0 of OffsetCommit and OffsetFetch on a broker with `zookeeper.connect`. As in Kafka, the
 //! offsets are those in ZooKeeper, and have no metadata.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
@@ -16,6 +16,7 @@ use kafka_protocol::messages::{
 };
 use ottla_bridge::{ConsumerOffsets, OffsetAccess, OffsetResults, ZkError};
 use ottla_metadata::MetadataImage;
+use ottla_metadata::acl::Resource;
 use ottla_wire::base::TopicPartition;
 
 use super::Request;
@@ -28,7 +29,12 @@ pub(super) async fn commit(
     let mut batch = Batch::new(&request, &body.group_id);
     for topic in &body.topics {
         for it in &topic.partitions {
-            batch.add(&topic.name, it.partition_index, OffsetAccess::Commit(it.committed_offset));
+            batch.add(
+                &request,
+                &topic.name,
+                it.partition_index,
+                OffsetAccess::Commit(it.committed_offset),
+            );
         }
     }
     batch.execute(&offsets).await;
@@ -55,7 +61,7 @@ pub(super) async fn fetch(
     let wanted = body.topics.as_deref().unwrap_or_default();
     for topic in wanted {
         for index in &topic.partition_indexes {
-            batch.add(&topic.name, *index, OffsetAccess::Fetch);
+            batch.add(&request, &topic.name, *index, OffsetAccess::Fetch);
         }
     }
     batch.execute(&offsets).await;
@@ -80,6 +86,8 @@ struct Batch<'a> {
     group: Option<&'a str>,
     image: Arc<MetadataImage>,
     accesses: BTreeMap<TopicPartition, OffsetAccess>,
+    /// The topics that the client has no right to.
+    denied: BTreeSet<&'a str>,
     results: OffsetResults,
 }
 
@@ -89,12 +97,15 @@ impl<'a> Batch<'a> {
             group: ConsumerOffsets::is_valid_group(group).then_some(group),
             image: request.node.image.load_full(),
             accesses: BTreeMap::new(),
+            denied: BTreeSet::new(),
             results: OffsetResults::new(),
         }
     }
 
-    fn add(&mut self, topic: &str, index: i32, access: OffsetAccess) {
-        if self.image.partition(topic, index).is_some() {
+    fn add(&mut self, request: &Request, topic: &'a str, index: i32, access: OffsetAccess) {
+        if request.authorize(Resource::topic(topic)).is_err() {
+            self.denied.insert(topic);
+        } else if self.image.partition(topic, index).is_some() {
             self.accesses.insert(TopicPartition::new(topic, index), access);
         }
     }
@@ -106,6 +117,9 @@ impl<'a> Batch<'a> {
     }
 
     fn result(&self, topic: &str, index: i32) -> Result<i64, ResponseError> {
+        if self.denied.contains(topic) {
+            return Err(ResponseError::TopicAuthorizationFailed);
+        }
         if self.group.is_none() {
             return Err(ResponseError::InvalidGroupId);
         }

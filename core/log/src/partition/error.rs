@@ -59,6 +59,8 @@ pub enum PartitionError {
     InternalTopic,
     /// The partition has too many pending requests.
     Busy,
+    /// The ACLs deny the operation on the topic.
+    NotAuthorized,
 }
 
 impl Retriable for PartitionError {
@@ -91,6 +93,7 @@ impl PartitionError {
             Self::TimedOut | Self::Busy => ResponseError::RequestTimedOut,
             Self::PolicyViolation => ResponseError::PolicyViolation,
             Self::InternalTopic => ResponseError::InvalidTopicException,
+            Self::NotAuthorized => ResponseError::TopicAuthorizationFailed,
         }
     }
 
@@ -135,6 +138,7 @@ impl fmt::Display for PartitionError {
             Self::TimedOut => f.write_str("timed out waiting for replication"),
             Self::PolicyViolation => f.write_str("cleanup.policy does not allow deleting records"),
             Self::InternalTopic => f.write_str("not allowed on an internal topic"),
+            Self::NotAuthorized => f.write_str("access to the topic is denied"),
             Self::Busy => f.write_str("too many pending requests for the partition"),
         }
     }

@@ -11,9 +11,9 @@ use super::super::targets::Target;
 use super::super::{advertise, targets};
 use super::budget::Budget;
 use super::encode::{FetchResponseData, NodeEndpoint, PartitionResponse};
-use super::read::FetchRead;
+use super::read::{FetchRead, consumer_targets};
 use super::replica_selector::ReplicaSelector;
-use super::{LOW_MEMORY_WAIT_MS, Limits, Request, reject};
+use super::{LOW_MEMORY_WAIT_MS, Limits, Request, reject, send_to_consumer};
 use crate::node::Node;
 use crate::storage::replies::ReadReply;
 
@@ -43,7 +43,8 @@ pub(super) async fn serve(
         // Do not make the consumer wait for data that it should fetch from another replica.
         limits.max_wait_ms = 0;
     }
-    let Some(mut reading) = FetchRead::begin(&node, &image, &context.partitions, limits).await
+    let targets = consumer_targets(&request, &image, &context.partitions);
+    let Some(mut reading) = FetchRead::begin(&node, &context.partitions, targets, limits).await
     else {
         return;
     };
@@ -118,10 +119,9 @@ fn conclude(
     partitions.retain(|_| told.next().copied().unwrap_or(true));
     let leaders = targets::leaders(partitions.iter().map(|partition| partition.leader));
     let nodes = leaders.into_iter().filter_map(|id| node_endpoint(&request, image, id)).collect();
-    let response =
-        FetchResponseData { error: 0, session_id: concluded.session_id, partitions, nodes };
-    let segments = response.encode(request.header.version, request.header.correlation_id);
-    request.reply.send(segments);
+    let session_id = concluded.session_id;
+    let response = FetchResponseData { session_id, partitions, nodes, ..Default::default() };
+    send_to_consumer(request, response);
 }
 
 pub(super) fn state(response: &PartitionResponse) -> FetchedState {

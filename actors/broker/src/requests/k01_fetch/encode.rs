@@ -11,6 +11,7 @@ use super::super::Segment;
 /// A complete fetch response.
 #[derive(Debug, Default)]
 pub(super) struct FetchResponseData {
+    pub(super) throttle_time_ms: i32,
     pub(super) error: i16,
     pub(super) session_id: i32,
     pub(super) partitions: Vec<PartitionResponse>,
@@ -63,8 +64,7 @@ impl FetchResponseData {
         out.bytes.put_i32(correlation_id);
         out.no_tags();
         if version >= 1 {
-            // throttle time
-            out.bytes.put_i32(0);
+            out.bytes.put_i32(self.throttle_time_ms);
         }
         if version >= 7 {
             out.bytes.put_i16(self.error);
@@ -115,6 +115,12 @@ impl FetchResponseData {
 }
 
 impl PartitionResponse {
+    /// The size of the records, in whichever format they are sent.
+    pub(super) fn record_bytes(&self) -> usize {
+        let stored = self.records.as_ref().map_or(0, |slice| slice.length as usize);
+        stored + self.messages.as_ref().map_or(0, Bytes::len)
+    }
+
     fn encode(&self, out: &mut Out) {
         out.bytes.put_i32(self.index);
         out.bytes.put_i16(self.error);

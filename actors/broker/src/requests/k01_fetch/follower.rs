@@ -16,7 +16,7 @@ use super::super::targets;
 use super::budget::Budget;
 use super::consumer::{partition_response, record_metrics, state};
 use super::encode::{FetchResponseData, PartitionResponse};
-use super::read::FetchRead;
+use super::read::{FetchRead, follower_targets};
 use super::{Limits, Request, reject};
 use crate::node::Node;
 use crate::partition::{FollowerWatch, FollowerWatcher, OpenSession};
@@ -171,7 +171,8 @@ async fn read(
         }
     }
     let (numbers, requested): (Vec<u32>, Vec<_>) = due.into_iter().unzip();
-    let mut reading = FetchRead::begin(node, &image, &requested, limits).await?;
+    let found = follower_targets(&image, &requested, replica);
+    let mut reading = FetchRead::begin(node, &requested, found, limits).await?;
     let found = std::mem::take(&mut reading.found);
     let mut responses_due = Vec::new();
     for (((number, requested), target), found) in

@@ -29,12 +29,14 @@ mod old_consumer;
 mod read;
 mod replica_selector;
 
-use encode::FetchResponseData;
+use encode::{FetchResponseData, PartitionResponse};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchRequest;
 use ottla_log::partition::{
-    FetchRequestPartition, Isolation, SessionRequest, TopicRef, dedup_partitions,
+    FetchRequestPartition, Isolation, PartitionError, SessionRequest, TopicRef, dedup_partitions,
 };
+use ottla_metadata::acl::Resource;
+use ottla_metadata::quota::QuotaKind;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 
 use super::Request;
@@ -90,6 +92,9 @@ pub(crate) fn handle(mut request: Request) {
     if let Some(replica) = limits.replica {
         let bytes = PARTITION_BYTES * requested.partitions.len();
         return request.with_memory(bytes, move |request| {
+            if request.authorize(Resource::CLUSTER).is_err() {
+                return deny_follower(request, requested.partitions);
+            }
             actix_rt::spawn(follower::serve(request, requested, limits, replica));
         });
     }
@@ -104,6 +109,28 @@ pub(crate) fn handle(mut request: Request) {
     }
 }
 
+/// Responds to a client that poses as a follower. As in Kafka, the error is that of each topic.
+fn deny_follower(request: Request, partitions: Vec<FetchRequestPartition>) {
+    let version = request.header.version;
+    let partitions = partitions.into_iter().map(|requested| PartitionResponse {
+        topic: Some(requested.topic),
+        index: requested.partition,
+        ..consumer::partition_response(Err(PartitionError::NotAuthorized), version, false)
+    });
+    let response = FetchResponseData { partitions: partitions.collect(), ..Default::default() };
+    send_to_consumer(request, response);
+}
+
+/// Charges the records of `response` to the consumer's quota, and sends it.
+fn send_to_consumer(request: Request, mut response: FetchResponseData) {
+    if request.quotas.is_some() {
+        let bytes: usize = response.partitions.iter().map(PartitionResponse::record_bytes).sum();
+        response.throttle_time_ms = request.throttle(QuotaKind::Fetch, bytes as f64);
+    }
+    let segments = response.encode(request.header.version, request.header.correlation_id);
+    request.reply.send(segments);
+}
+
 fn reject(request: Request, error: ResponseError) {
     if let Some(counts) = &request.node.requests {
         counts.record_error(request.header.api_key, error.code());
@@ -115,7 +142,8 @@ fn reject(request: Request, error: ResponseError) {
 
 fn limits(request: &Request, body: &FetchRequest) -> Limits {
     let positive = |value: i32| u64::try_from(value).unwrap_or(0);
-    let max = request.node.settings.fetch_max_bytes.min(body.max_bytes).max(0);
+    let max = request.node.settings.fetch_max_bytes.min(body.max_bytes);
+    let max = max.min(request.max_fetch_bytes()).max(0);
     // Cap the wait at the idle timeout: a connection that is silent for longer counts as unused.
     let idle_ms = u64::try_from(request.node.settings.connections_max_idle_ms);
     let longest_ms = idle_ms.unwrap_or(MAX_WAIT_MS).min(MAX_WAIT_MS);

@@ -16,8 +16,8 @@ use ottla_wire::record::{BatchHeader, RecordError, ValidationRules};
 
 use super::consumer::{partition_response, record_metrics};
 use super::encode::{FetchResponseData, PartitionResponse};
-use super::read::FetchRead;
-use super::{LOW_MEMORY_WAIT_MS, Limits, Request};
+use super::read::{FetchRead, consumer_targets};
+use super::{LOW_MEMORY_WAIT_MS, Limits, Request, send_to_consumer};
 use crate::node::Node;
 use crate::requests::conversion::{Conversion, convert};
 use crate::storage::replies::ReadReply;
@@ -50,7 +50,8 @@ pub(super) async fn serve(
     let mut due: Vec<usize> = (0..partitions.len()).collect();
     for _ in 0..MAX_READS {
         let requested: Vec<_> = due.iter().map(|index| partitions[*index].clone()).collect();
-        let Some(mut reading) = FetchRead::begin(&node, &image, &requested, limits).await else {
+        let targets = consumer_targets(&request, &image, &requested);
+        let Some(mut reading) = FetchRead::begin(&node, &requested, targets, limits).await else {
             return;
         };
         if reading.wait(request.reply.hung_up()).await.is_none() {
@@ -80,8 +81,7 @@ pub(super) async fn serve(
     }
     request.reply.charge(filler.memory);
     let response = FetchResponseData { partitions: responses, ..FetchResponseData::default() };
-    let segments = response.encode(version, request.header.correlation_id);
-    request.reply.send(segments);
+    send_to_consumer(request, response);
 }
 
 /// Fills a response with converted messages, partition by partition.

@@ -11,7 +11,7 @@ use ottla_runtime::{monotonic_ms, timeout};
 use ottla_wire::base::BrokerId;
 
 use super::super::targets::{self, Target};
-use super::Limits;
+use super::{Limits, Request};
 use crate::node::Node;
 use crate::partition::messages::{Read, Unwatch, Watch};
 use crate::partition::{FetchWait, FetchWatcher, FollowerRead};
@@ -35,12 +35,10 @@ impl<'a> FetchRead<'a> {
     /// Reads every partition once.
     pub(super) async fn begin(
         node: &'a Node,
-        image: &MetadataImage,
         requested: &'a [FetchRequestPartition],
+        targets: Vec<Result<Target, PartitionError>>,
         limits: Limits,
     ) -> Option<Self> {
-        let targets =
-            requested.iter().map(|requested| resolve(image, requested, limits.replica)).collect();
         let mut reading = Self { node, requested, limits, targets, found: Vec::new() };
         let all: Vec<u32> = (0u32..).zip(requested).map(|(index, _)| index).collect();
         reading.found = reading.read(&all).await?;
@@ -199,15 +197,27 @@ enum End {
     TimedOut,
 }
 
-fn resolve(
+/// Looks up the partitions that a consumer may read. Its rights are checked at every fetch, also
+/// for the partitions that only its session names.
+pub(super) fn consumer_targets(
+    request: &Request,
     image: &MetadataImage,
-    requested: &FetchRequestPartition,
-    replica: Option<BrokerId>,
-) -> Result<Target, PartitionError> {
-    let target = targets::by_ref(image, &requested.topic, requested.partition)?;
-    let partition = &target.partition;
-    let found = image.partition(&partition.topic, partition.partition);
-    let may_read = |id| found.is_some_and(|partition| partition.replicas.contains(&id));
-    // A broker that is not a replica of the partition may not fetch it.
-    if replica.is_none_or(may_read) { Ok(target) } else { Err(target.missing) }
+    requested: &[FetchRequestPartition],
+) -> Vec<Result<Target, PartitionError>> {
+    requested.iter().map(|it| request.target_by_ref(image, &it.topic, it.partition)).collect()
+}
+
+/// Looks up the partitions that a follower may read: those that it is a replica of.
+pub(super) fn follower_targets(
+    image: &MetadataImage,
+    requested: &[FetchRequestPartition],
+    replica: BrokerId,
+) -> Vec<Result<Target, PartitionError>> {
+    let resolve = |requested: &FetchRequestPartition| {
+        let target = targets::by_ref(image, &requested.topic, requested.partition)?;
+        let found = image.partition(&target.partition.topic, target.partition.partition);
+        let is_replica = found.is_some_and(|partition| partition.replicas.contains(&replica));
+        if is_replica { Ok(target) } else { Err(target.missing) }
+    };
+    requested.iter().map(resolve).collect()
 }

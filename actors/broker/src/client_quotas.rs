@@ -1,0 +1,102 @@
+//! The usage of client quotas on this broker. As in Kafka, each broker grants the full quota.
+
+use std::hash::BuildHasher;
+use std::sync::Arc;
+
+use ottla_config::Settings;
+use ottla_metadata::MetadataImage;
+use ottla_metadata::quota::{Bucket, ClientQuota, QuotaKind, Rate};
+use ottla_runtime::monotonic_ms;
+use ottla_wire::base::HashMap;
+use parking_lot::Mutex;
+
+/// The most buckets. Clients choose their ids, so they could otherwise create any number.
+const MAX_BUCKETS: usize = 100_000;
+/// How often the buckets that nobody uses are dropped.
+const SWEEP_INTERVAL_MS: u64 = 10_000;
+
+type SharedBucket = Arc<Mutex<Bucket>>;
+
+/// The buckets of all clients.
+#[derive(Debug, Default)]
+pub struct QuotaBuckets(Mutex<Buckets>);
+
+#[derive(Debug, Default)]
+struct Buckets {
+    /// By the hash of the quota's kind, user and client id, which may be long.
+    by_hash: HashMap<u64, SharedBucket>,
+    /// For each kind, the bucket that the clients beyond `MAX_BUCKETS` share.
+    overflow: [SharedBucket; QuotaKind::ALL.len()],
+    next_sweep_ms: u64,
+}
+
+impl QuotaBuckets {
+    /// The quotas that apply to a client; `None` if there are none.
+    pub(crate) fn of_client(
+        &self,
+        settings: &Settings,
+        image: &MetadataImage,
+        user: &str,
+        client_id: &str,
+    ) -> Option<ClientQuotas> {
+        let limits = QuotaKind::ALL.map(|kind| {
+            let quota = image.quota_of(kind, user, client_id)?;
+            Some(Limit {
+                rate: rate(settings, kind, quota.value),
+                bucket: self.bucket(kind, quota),
+            })
+        });
+        limits.iter().any(Option::is_some).then_some(ClientQuotas(limits))
+    }
+
+    fn bucket(&self, kind: QuotaKind, quota: ClientQuota<'_>) -> SharedBucket {
+        let (now_ms, mut buckets) = (monotonic_ms(), self.0.lock());
+        if now_ms >= buckets.next_sweep_ms {
+            buckets.next_sweep_ms = now_ms + SWEEP_INTERVAL_MS;
+            // A debt outlives its connections, or reconnecting would cancel it.
+            buckets.by_hash.retain(|_, it| Arc::strong_count(it) > 1 || !it.lock().is_full(now_ms));
+        }
+        let hash = buckets.by_hash.hasher().hash_one((kind, quota.user, quota.client_id));
+        if buckets.by_hash.len() >= MAX_BUCKETS && !buckets.by_hash.contains_key(&hash) {
+            return Arc::clone(&buckets.overflow[kind as usize]);
+        }
+        Arc::clone(buckets.by_hash.entry(hash).or_default())
+    }
+}
+
+/// Converts a quota to bytes, seconds of a thread, or partitions per second.
+fn rate(settings: &Settings, kind: QuotaKind, value: f64) -> Rate {
+    let window = f64::from(settings.quota_window_size_seconds);
+    match kind {
+        QuotaKind::Produce | QuotaKind::Fetch => Rate { per_second: value, burst_seconds: window },
+        QuotaKind::Request => Rate { per_second: value / 100.0, burst_seconds: window },
+        QuotaKind::Mutation => {
+            let window = f64::from(settings.controller_quota_window_size_seconds);
+            let burst_seconds = window * f64::from(settings.controller_quota_window_num);
+            Rate { per_second: value, burst_seconds }
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Limit {
+    rate: Rate,
+    bucket: SharedBucket,
+}
+
+/// The quotas of one client, by kind.
+#[derive(Debug)]
+pub(crate) struct ClientQuotas([Option<Limit>; QuotaKind::ALL.len()]);
+
+impl ClientQuotas {
+    /// Records the use of `amount`, and returns how many milliseconds the client must pause.
+    pub(crate) fn charge(&self, kind: QuotaKind, amount: f64) -> u32 {
+        let Some(Limit { rate, bucket }) = &self.0[kind as usize] else { return 0 };
+        bucket.lock().on_use(monotonic_ms(), *rate, amount)
+    }
+
+    /// The amount that an idle client may use at once, if it has this quota.
+    pub(crate) fn burst(&self, kind: QuotaKind) -> Option<f64> {
+        self.0[kind as usize].as_ref().map(|it| it.rate.per_second * it.rate.burst_seconds)
+    }
+}

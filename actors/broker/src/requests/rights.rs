@@ -1,0 +1,196 @@
+//! The rights that a request needs, which are a column of the handler table, and their checks.
+//!
+//! Rights come before existence, so a hidden name and an absent one get the same response. Without
+//! an authorizer every check succeeds at once.
+
+use kafka_protocol::error::ResponseError;
+use ottla_metadata::acl::{Operation, Resource, ResourceKind, Subject, Verdict};
+
+use super::{Handler, Request};
+use crate::access::{AccessControl, Attempt};
+use crate::changes::EMBEDDED;
+use crate::interbroker;
+use crate::replica::FETCHER_CLIENT_ID;
+
+/// What an API needs.
+#[derive(Clone, Copy)]
+pub(super) enum Rights {
+    /// Nothing: the response names no protected resource.
+    None,
+    /// This operation on the cluster. Without it the handler does not run, and `deny` responds.
+    Cluster { operation: Operation, deny: Handler },
+    /// An operation for each type of resource in the request. The handler passes every resource to
+    /// [`Request::authorize`], and serves those that are allowed.
+    Each(&'static [Right]),
+}
+
+/// The operation that an API performs on resources of one type.
+#[derive(Clone, Copy)]
+pub(super) struct Right {
+    kind: ResourceKind,
+    operation: Operation,
+}
+
+pub(super) const fn admin(operation: Operation, deny: Handler) -> Rights {
+    Rights::Cluster { operation, deny }
+}
+
+pub(super) const fn topic(operation: Operation) -> Right {
+    Right { kind: ResourceKind::Topic, operation }
+}
+
+pub(super) const fn group(operation: Operation) -> Right {
+    Right { kind: ResourceKind::Group, operation }
+}
+
+pub(super) const fn cluster(operation: Operation) -> Right {
+    Right { kind: ResourceKind::Cluster, operation }
+}
+
+pub(super) const fn transaction(operation: Operation) -> Right {
+    Right { kind: ResourceKind::TransactionalId, operation }
+}
+
+impl Request {
+    /// Runs the handler, unless the request needs a right on the cluster that the client lacks.
+    pub(super) fn run(self) {
+        if let Rights::Cluster { operation, deny } = self.entry.rights
+            && self.check(operation, Resource::CLUSTER).is_err()
+        {
+            return deny(self);
+        }
+        (self.entry.handler)(self);
+    }
+
+    /// The operation that the table lists for this API and type of resource.
+    fn listed_operation(&self, kind: ResourceKind) -> Operation {
+        let listed = match self.entry.rights {
+            Rights::Each(rights) => rights.iter().find(|right| right.kind == kind),
+            Rights::None | Rights::Cluster { .. } => None,
+        };
+        listed.expect("the table lists every type of resource that a handler checks").operation
+    }
+
+    /// Checks the right that the table lists for `resource`, and logs a denial.
+    ///
+    /// # Errors
+    /// The code for denied access to this type of resource.
+    #[inline]
+    pub(super) fn authorize(&self, resource: Resource<'_>) -> Result<(), ResponseError> {
+        if self.node.access.is_none() {
+            return Ok(());
+        }
+        self.check(self.listed_operation(resource.kind), resource)
+    }
+
+    /// Like [`Self::authorize`] without the log line: for listings, and for alternatives.
+    pub(super) fn is_authorized(&self, resource: Resource<'_>) -> bool {
+        self.node.access.is_none() || self.may(self.listed_operation(resource.kind), resource)
+    }
+
+    /// Checks an operation that only some requests of the API need, and logs a denial.
+    ///
+    /// # Errors
+    /// The code for denied access to this type of resource.
+    pub(super) fn check(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), ResponseError> {
+        match &self.node.access {
+            Some(control) if !self.may(operation, resource) => {
+                let (attempt, api) = (self.attempt(operation, resource), self.header.api_key);
+                Err(control.deny(&self.node.image.load(), attempt, &format_args!("{api:?}")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Like [`Self::check`] without the log line.
+    pub(super) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.node.access.as_ref().is_none_or(|control| {
+            self.acls_allow(control, operation, resource) || self.may_as_node(control, operation)
+        })
+    }
+
+    /// Whether the client may write to some topic, which entitles it to a producer id (KIP-679).
+    pub(super) fn may_write_somewhere(&self) -> bool {
+        let control = self.node.access.as_ref();
+        control.is_none_or(|it| it.may_write_somewhere(&self.node.image.load(), self.subject()))
+    }
+
+    /// The operations that the client may perform on `resource`, as bits of their codes (KIP-430).
+    /// They are all hidden from one that may not describe the cluster.
+    pub(super) fn authorized_operations(&self, resource: Resource<'_>) -> i32 {
+        if resource == Resource::CLUSTER && !self.may(Operation::Describe, resource) {
+            return 0;
+        }
+        let allowed = resource.kind.operations().iter().filter(|it| self.may(**it, resource));
+        allowed.map(|operation| 1 << operation.code()).sum()
+    }
+
+    /// Whether another node of the cluster has sent the request.
+    pub(super) fn is_from_node(&self) -> bool {
+        self.is_at_controller_listener()
+            || self.claims_to_be_broker() && self.may(Operation::ClusterAction, Resource::CLUSTER)
+    }
+
+    fn subject(&self) -> Subject<'_> {
+        Subject { principal: self.session.principal(), host: self.peer.ip() }
+    }
+
+    fn attempt<'a>(&'a self, operation: Operation, resource: Resource<'a>) -> Attempt<'a> {
+        Attempt { subject: self.subject(), operation, resource }
+    }
+
+    fn acls_allow(
+        &self,
+        control: &AccessControl,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        let attempt = self.attempt(operation, resource);
+        // The controller listener is served while the metadata loads. Until then the ACLs on disk
+        // apply, and a node without any metadata cannot know that the cluster is unprotected.
+        if operation == Operation::ClusterAction
+            && let Some(on_disk) = &*self.node.previous_image.load()
+        {
+            let verdict = control.decide(on_disk, attempt);
+            let is_known = verdict != Verdict::Unprotected || on_disk.brokers().next().is_some();
+            return verdict.is_allowed() && is_known;
+        }
+        control.decide(&self.node.image.load(), attempt).is_allowed()
+    }
+
+    /// Whether the peer is a node that needs `operation`, although its principal is neither this
+    /// node's own nor a super user. No ACL may stop replication.
+    fn may_as_node(&self, control: &AccessControl, operation: Operation) -> bool {
+        let is_anonymous_node = self.session.principal().is_anonymous()
+            && control.has_anonymous_nodes(&self.listener.name);
+        if self.is_at_controller_listener() {
+            return is_anonymous_node;
+        }
+        if !self.claims_to_be_broker() {
+            return false;
+        }
+        // Anybody can make that claim on a listener without authentication, so it is worth only
+        // what replication and transactions need, and nothing while there is no other node.
+        let is_needed = matches!(operation, Operation::ClusterAction | Operation::Describe);
+        is_anonymous_node && is_needed && self.node.image.load().brokers().nth(1).is_some()
+            || self.acls_allow(control, Operation::ClusterAction, Resource::CLUSTER)
+    }
+
+    fn is_at_controller_listener(&self) -> bool {
+        let cluster = self.node.controller.cluster();
+        cluster.is_some_and(|it| it.is_controller_listener(&self.listener.name))
+    }
+
+    /// Whether the request has the listener and a client id that other brokers use.
+    fn claims_to_be_broker(&self) -> bool {
+        let id = self.header.client_id.as_deref().unwrap_or_default();
+        let others = [interbroker::CLIENT_ID, interbroker::METRICS_CLIENT_ID, EMBEDDED.0];
+        (id.starts_with(FETCHER_CLIENT_ID) || others.contains(&id))
+            && self.node.controller.cluster().is_some()
+            && self.listener.name == self.node.settings.inter_broker_listener_name
+    }
+}

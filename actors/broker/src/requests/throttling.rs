@@ -1,0 +1,214 @@
+//! Charges requests to their client's quotas (KIP-219).
+//!
+//! A request over the quota is still served. Its response carries the time that the client must
+//! pause, and the connection starts no request during that time, whether the client pauses or not.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::ApiKey;
+use ottla_metadata::QuotaEntity;
+use ottla_metadata::quota::{QuotaKind, QuotaValues};
+use tokio::time::Instant;
+
+use super::Request;
+use crate::client_quotas::ClientQuotas;
+
+/// The thread time of a request apart from its handler: the socket, and the actors that it reaches.
+const BASE_REQUEST_SECONDS: f64 = 25e-6;
+
+/// The quotas of a connection's latest client id, kept until the cluster's quotas change.
+#[derive(Default)]
+pub(super) struct QuotaCache(RefCell<Option<Cached>>);
+
+struct Cached {
+    source: Arc<BTreeMap<QuotaEntity, QuotaValues>>,
+    client_id: String,
+    quotas: Option<Arc<ClientQuotas>>,
+}
+
+impl QuotaCache {
+    /// The quotas that apply to `request`. Other nodes have none, and ApiVersions, which precedes
+    /// the login, is free.
+    pub(super) fn of(&self, request: &Request) -> Option<Arc<ClientQuotas>> {
+        let (node, image) = (&request.node, request.node.image.load());
+        if image.quotas().is_empty()
+            || request.header.api_key == ApiKey::ApiVersions
+            || request.is_from_node()
+        {
+            return None;
+        }
+        let client_id = request.header.client_id.as_deref().unwrap_or_default();
+        let mut cached = self.0.borrow_mut();
+        cached.take_if(|it| !Arc::ptr_eq(&it.source, image.quotas()) || it.client_id != client_id);
+        let cached = cached.get_or_insert_with(|| {
+            let user = request.session.principal().name();
+            let quotas = node.quota_buckets.of_client(&node.settings, &image, user, client_id);
+            let (source, client_id) = (Arc::clone(image.quotas()), client_id.to_owned());
+            Cached { source, client_id, quotas: quotas.map(Arc::new) }
+        });
+        cached.quotas.clone()
+    }
+}
+
+impl Request {
+    /// Starts a request that has `quotas`. A produce request is charged first, because the
+    /// connection starts the next one without waiting for its response.
+    pub(super) fn start_with_quotas(mut self, quotas: Arc<ClientQuotas>) {
+        self.quotas = Some(Arc::clone(&quotas));
+        if self.header.api_key == ApiKey::Produce {
+            self.throttle(QuotaKind::Produce, self.body.len() as f64);
+        }
+        let started = Instant::now();
+        self.start();
+        quotas.charge(QuotaKind::Request, BASE_REQUEST_SECONDS + started.elapsed().as_secs_f64());
+    }
+
+    /// Charges `amount`, and pauses the connection until neither this quota nor the request quota
+    /// is exceeded. Returns the throttle time for the response, in milliseconds.
+    #[inline]
+    pub(super) fn throttle(&self, kind: QuotaKind, amount: f64) -> i32 {
+        let Some(quotas) = &self.quotas else { return 0 };
+        let time_ms = quotas.charge(kind, amount).max(quotas.charge(QuotaKind::Request, 0.0));
+        self.session.throttle(time_ms);
+        time_ms.cast_signed()
+    }
+
+    /// The most record bytes for a fetch response, so that a consumer is throttled often and
+    /// briefly instead of once and for long.
+    pub(super) fn max_fetch_bytes(&self) -> i32 {
+        let burst = self.quotas.as_ref().and_then(|quotas| quotas.burst(QuotaKind::Fetch));
+        burst.map_or(i32::MAX, |bytes| bytes as i32)
+    }
+
+    /// Writes the time that the request quota calls for into an encoded response, unless the
+    /// handler has set a longer one.
+    pub(super) fn with_throttle_time(&self, response: Bytes) -> Bytes {
+        let time_ms = self.throttle(QuotaKind::Request, 0.0);
+        let (key, version) = (self.header.api_key, self.header.version);
+        if time_ms == 0 {
+            return response;
+        }
+        let Some(position) = throttle_time_position(key, version) else { return response };
+        let mut bytes = Vec::from(response);
+        if let Some(field) = bytes.get_mut(position..).and_then(|rest| rest.first_chunk_mut()) {
+            *field = i32::from_be_bytes(*field).max(time_ms).to_be_bytes();
+        }
+        bytes.into()
+    }
+}
+
+/// Where the throttle time is in a whole response; `None` if it has none at a fixed position.
+fn throttle_time_position(key: ApiKey, version: i16) -> Option<usize> {
+    use ApiKey as K;
+    let first_version = match key {
+        K::Produce
+        | K::SaslHandshake
+        | K::ApiVersions
+        | K::WriteTxnMarkers
+        | K::SaslAuthenticate
+        | K::DescribeQuorum
+        | K::Envelope => return None,
+        K::Metadata | K::OffsetCommit | K::OffsetFetch => 3,
+        K::ListOffsets | K::JoinGroup | K::CreateTopics | K::OffsetForLeaderEpoch => 2,
+        K::Fetch
+        | K::FindCoordinator
+        | K::Heartbeat
+        | K::LeaveGroup
+        | K::SyncGroup
+        | K::DescribeGroups
+        | K::ListGroups
+        | K::DeleteTopics => 1,
+        _ => 0,
+    };
+    // The length, the correlation id, the header's tagged fields, and OffsetDelete's error code.
+    let tags = usize::from(key.response_header_version(version) > 0);
+    let before = if key == K::OffsetDelete { 2 } else { 0 };
+    (version >= first_version).then_some(8 + tags + before)
+}
+
+/// Charges the partitions that one request creates or deletes to the mutation quota (KIP-599).
+pub(super) struct Mutations<'a> {
+    request: &'a Request,
+    /// Whether the client retries a topic that is rejected; an older one is only throttled.
+    is_strict: bool,
+    /// The throttle time for the response.
+    pub(super) time_ms: i32,
+}
+
+impl<'a> Mutations<'a> {
+    /// `strict_since` is the first version of the API that has THROTTLING_QUOTA_EXCEEDED.
+    pub(super) fn new(request: &'a Request, strict_since: i16) -> Self {
+        Self { request, is_strict: request.header.version >= strict_since, time_ms: 0 }
+    }
+
+    /// Charges the partitions of one topic.
+    ///
+    /// # Errors
+    /// The quota is exceeded, and the topic must be left unchanged.
+    pub(super) fn charge(&mut self, partitions: usize) -> Result<(), ResponseError> {
+        let Some(quotas) = self.request.quotas.as_ref().filter(|_| partitions > 0) else {
+            return Ok(());
+        };
+        // The controller rejects a larger number, which must not leave a debt for days.
+        let amount = partitions.min(ottla_metadata::MAX_PARTITIONS_PER_REQUEST) as f64;
+        if !self.is_strict {
+            self.time_ms = self.request.throttle(QuotaKind::Mutation, amount);
+        } else if quotas.charge(QuotaKind::Mutation, 0.0) > 0 {
+            self.time_ms = self.request.throttle(QuotaKind::Mutation, 0.0);
+            return Err(ResponseError::ThrottlingQuotaExceeded);
+        } else {
+            quotas.charge(QuotaKind::Mutation, amount);
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::*;
+    use ottla_wire::codec::api::Api;
+
+    use super::*;
+    use crate::requests::encode;
+
+    macro_rules! check {
+        ($($key:ident: $response:ident,)+) => {$(
+            for version in 0..=Api::find(ApiKey::$key).unwrap().max {
+                let response = $response::default().with_throttle_time_ms(0x0102_0304);
+                let found = encode(ApiKey::$key, version, 0, &response).ok().and_then(|bytes| {
+                    bytes.windows(4).position(|field| field == [1, 2, 3, 4])
+                });
+                let expected = throttle_time_position(ApiKey::$key, version);
+                assert_eq!(found, expected, "{:?} {version}", ApiKey::$key);
+            }
+        )+};
+    }
+
+    #[test]
+    fn the_throttle_time_is_where_the_codec_puts_it() {
+        check! {
+            ListOffsets: ListOffsetsResponse,
+            Metadata: MetadataResponse,
+            OffsetCommit: OffsetCommitResponse,
+            OffsetFetch: OffsetFetchResponse,
+            FindCoordinator: FindCoordinatorResponse,
+            JoinGroup: JoinGroupResponse,
+            Heartbeat: HeartbeatResponse,
+            LeaveGroup: LeaveGroupResponse,
+            SyncGroup: SyncGroupResponse,
+            DescribeGroups: DescribeGroupsResponse,
+            ListGroups: ListGroupsResponse,
+            CreateTopics: CreateTopicsResponse,
+            DeleteTopics: DeleteTopicsResponse,
+            OffsetForLeaderEpoch: OffsetForLeaderEpochResponse,
+            CreateAcls: CreateAclsResponse,
+            DescribeConfigs: DescribeConfigsResponse,
+            OffsetDelete: OffsetDeleteResponse,
+            DescribeCluster: DescribeClusterResponse,
+        }
+    }
+}
