@@ -13,6 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_broker::changes::{Requester, setting};
 use ottla_broker::controller::topic_settings;
 use ottla_log::partition::PartitionError;
+use ottla_metadata::acl::{Operation, Resource};
 use ottla_metadata::{
     ConfigAlteration, ConfigOperation, ConfigResource, ResourceAlteration, ResourceType,
 };
@@ -113,6 +114,7 @@ impl Admin {
     /// Fails if the topic exists, its name or a setting is invalid, or the controller is
     /// unavailable.
     pub async fn create_topic(&self, topic: NewTopic) -> Result<(), EngineError> {
+        self.0.check_topic_or_cluster(Operation::Create, &topic.name)?;
         let config = |(key, value): &(String, String)| {
             CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(value)))
         };
@@ -139,6 +141,7 @@ impl Admin {
             let code = kafka_protocol::error::ResponseError::TopicDeletionDisabled;
             return Err(EngineError::Refused { code, message: None });
         }
+        self.0.check_topic_or_cluster(Operation::Delete, name)?;
         let requested = DeleteTopicState::default().with_name(Some(wire_name(name)));
         let request = DeleteTopicsRequest::default().with_topics(vec![requested]);
         let response = node.controller.delete_topics(request).await?;
@@ -153,6 +156,7 @@ impl Admin {
     /// Fails if the topic does not exist or already has that many partitions, or the controller is
     /// unavailable.
     pub async fn add_partitions(&self, name: &str, total: i32) -> Result<(), EngineError> {
+        self.0.check(Operation::Alter, Resource::topic(name))?;
         let requested = CreatePartitionsTopic::default()
             .with_name(wire_name(name))
             .with_count(total)
@@ -197,6 +201,7 @@ impl Admin {
         settings: impl IntoIterator<Item = (&str, Option<&str>)>,
     ) -> Result<(), EngineError> {
         let kind = kind.code();
+        self.0.check(Operation::AlterConfigs, Resource::of_settings(kind, &name))?;
         let mut logged = Vec::new();
         let operations = settings.into_iter().map(|(key, value)| {
             logged.push(setting(kind, key, i8::from(value.is_none()), value));
@@ -216,6 +221,15 @@ impl Admin {
     /// # Errors
     /// Fails if the topic does not exist or the engine has been stopped.
     pub fn topic_config(&self, name: &str) -> Result<BTreeMap<String, String>, EngineError> {
+        self.0.check(Operation::DescribeConfigs, Resource::topic(name))?;
+        self.effective_config(name)
+    }
+
+    /// Like [`Self::topic_config`], for the engine's own use and so without a check of rights.
+    pub(super) fn effective_config(
+        &self,
+        name: &str,
+    ) -> Result<BTreeMap<String, String>, EngineError> {
         let node = self.0.node()?;
         let image = node.image.load();
         if image.topic(name).is_none() {
@@ -230,6 +244,7 @@ impl Admin {
     /// # Errors
     /// Fails if the engine has been stopped.
     pub fn broker_config(&self, key: &str) -> Result<Option<String>, EngineError> {
+        self.0.check(Operation::DescribeConfigs, Resource::CLUSTER)?;
         Ok(self.0.node()?.dynamic.load().get(key).map(str::to_owned))
     }
 
@@ -241,6 +256,7 @@ impl Admin {
         let image = self.0.node()?.image.load();
         let own = |name: &&str| !ottla_metadata::is_internal_topic(name);
         let names = image.topics().map(|topic| &*topic.name);
-        Ok(names.filter(own).map(str::to_owned).collect())
+        let is_visible = |name: &&str| self.0.may(Operation::Describe, Resource::topic(name));
+        Ok(names.filter(own).filter(is_visible).map(str::to_owned).collect())
     }
 }

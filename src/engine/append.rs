@@ -8,6 +8,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_broker::partition::messages::{Append, AppendConditions};
 use ottla_broker::storage::replies::{AppendRejected, AppendReply};
 use ottla_log::storage::{AppendInfo, AppendOrigin};
+use ottla_metadata::acl::{Operation, Resource};
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::Offset;
 use tokio::sync::oneshot;
@@ -225,6 +226,7 @@ async fn send(
     expected_offset: Option<Offset>,
     batch: Batch,
 ) -> Result<Sent, EngineError> {
+    topic.shared().check(Operation::Write, Resource::topic(topic.name()))?;
     let key = batch.key().map(<[u8]>::to_vec);
     let records = batch.into_records(topic.shared().clock());
     let turn = topic.gate().lock().await;
@@ -288,7 +290,7 @@ fn explain(topic: &Topic, index: i32, bytes: usize, code: ResponseError) -> Opti
 
 /// The effective value of one of the topic's settings.
 fn setting(topic: &Topic, key: &str) -> Option<String> {
-    Admin::new(Arc::clone(topic.shared())).topic_config(topic.name()).ok()?.remove(key)
+    Admin::new(Arc::clone(topic.shared())).effective_config(topic.name()).ok()?.remove(key)
 }
 
 /// Turns a retriable error into `Stopped` if the engine has stopped, because there is nowhere left

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use ottla_broker::broker::{Broker, StartError, StartOptions};
-use ottla_config::Settings;
+use ottla_config::{SettingError, Settings};
 use ottla_log::storage::{Disk, RealDisk, ScratchDisk};
 use ottla_runtime::Clock;
+use ottla_wire::base::Principal;
 use tempfile::TempDir;
 
 use super::Engine;
@@ -45,6 +46,7 @@ pub struct EngineBuilder {
     ephemeral: bool,
     on_current_arbiter: bool,
     time: Time,
+    principal: Option<Principal>,
 }
 
 /// The kind of clock for an engine. Each start creates its own.
@@ -73,6 +75,7 @@ impl EngineBuilder {
             ephemeral: false,
             on_current_arbiter: false,
             time: Time::System,
+            principal: None,
         }
     }
 
@@ -84,6 +87,16 @@ impl EngineBuilder {
     /// Sets one of Kafka's settings, or one of Ottla's own; a later call for the same key wins.
     pub fn config(mut self, key: impl Into<String>, value: impl ToString) -> Self {
         self.pairs.push((key.into(), value.to_string()));
+        self
+    }
+
+    /// Makes every call on the engine's handles subject to the ACLs of `principal`, such as
+    /// `User:billing`, as if it came from 127.0.0.1. A name without a type is a user. Without this,
+    /// the calls have full access.
+    ///
+    /// The start fails unless `authorizer.class.name` is set.
+    pub fn principal(mut self, principal: &str) -> Self {
+        self.principal = Principal::parse(principal).or_else(|| Some(Principal::user(principal)));
         self
     }
 
@@ -155,6 +168,13 @@ impl EngineBuilder {
         let directory = if self.ephemeral { Some(self.temporary_directory()?) } else { None };
         let pairs = self.pairs.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let settings = Arc::new(Settings::with(pairs).map_err(StartError::Setting)?);
+        if let Some(principal) = self.principal.as_ref().filter(|_| settings.authorizer.is_none()) {
+            return Err(StartError::Setting(SettingError::Conflict {
+                key: "authorizer.class.name".to_owned(),
+                value: String::new(),
+                reason: format!("the engine is to act as {principal}, which needs an authorizer"),
+            }));
+        }
         let options = StartOptions {
             in_process_only: !self.listens,
             on_current_arbiter: self.on_current_arbiter,
@@ -167,7 +187,7 @@ impl EngineBuilder {
             None => Arc::new(RealDisk),
         };
         let broker = Broker::start_with_options(settings, disk, options).await?;
-        Ok(Engine::from_broker(broker, directory))
+        Ok(Engine::from_broker(broker, directory, self.principal))
     }
 
     fn temporary_directory(&mut self) -> Result<TempDir, StartError> {

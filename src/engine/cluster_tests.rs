@@ -365,7 +365,7 @@ fn an_address_that_leads_to_another_cluster_is_not_used() {
         let node = Arc::clone(nodes.engine(1).shared.node().unwrap());
         let misdirected = Arc::new(Misdirected(other.listeners()[0].bound.port()));
         let router = Router::start(&node, node.brokers.connector().through(misdirected));
-        let topic = Topic::new(Arc::new(Shared::new(node, Some(router))), "t");
+        let topic = Topic::new(Arc::new(Shared::new(node, Some(router), None)), "t");
         let partition = topic.timeout(Duration::from_millis(500)).partition(0);
         assert!(partition.delete_records_before(Offset(1)).await.unwrap_err().is_retriable());
         assert_eq!(other.topic("t").partition(0).earliest().await, Ok(Offset(0)));

@@ -18,6 +18,7 @@ use ottla_broker::changes::{EMBEDDED, Requester};
 use ottla_client::IsolationLevel;
 use ottla_coordinator::group::{Caller, OFFSETS_TOPIC, Request, Response};
 use ottla_log::partition::PartitionError;
+use ottla_metadata::acl::{Operation, Resource};
 use ottla_runtime::new_id;
 use ottla_wire::base::Offset;
 use tokio::sync::oneshot;
@@ -144,6 +145,7 @@ impl Group {
         topic: &str,
         offsets: &BTreeMap<i32, Offset>,
     ) -> Result<OffsetCommitResponse, EngineError> {
+        self.shared.check(Operation::Read, Resource::topic(topic))?;
         let topic_id = {
             let image = self.shared.node()?.image.load();
             let found = image.topic(topic).ok_or(PartitionError::UnknownPartition)?;
@@ -199,6 +201,7 @@ impl Group {
         &self,
         topic: &str,
     ) -> Result<BTreeMap<i32, CommittedOffset>, EngineError> {
+        self.shared.check(Operation::Describe, Resource::topic(topic))?;
         let requested = {
             let image = self.shared.node()?.image.load();
             let Some(found) = image.topic(topic) else { return Ok(BTreeMap::new()) };
@@ -230,6 +233,7 @@ impl Group {
     /// Sends a request to the coordinator, retrying while it loads its partition of the offsets
     /// topic or moves to another broker.
     pub(super) async fn call(&self, request: &Request) -> Result<Response, EngineError> {
+        self.check(request)?;
         self.ensure_coordinator().await?;
         let is_in_cluster = self.shared.router().is_some();
         let mut retry = Retry::new(if is_in_cluster { COORDINATOR_TIMEOUT } else { LOAD_TIMEOUT });
@@ -260,6 +264,7 @@ impl Group {
 
     pub(super) async fn call_once(&self, request: Request) -> Result<Response, EngineError> {
         let node = self.shared.node()?;
+        self.check(&request)?;
         if let Some(router) = self.shared.router()
             && let Some(coordinator) = router.remote_coordinator(&self.id)
         {
@@ -305,6 +310,16 @@ impl Group {
     #[must_use]
     pub fn id(&self) -> &str {
         &self.id
+    }
+
+    /// Checks the right to send `request` to the group's coordinator.
+    fn check(&self, request: &Request) -> Result<(), EngineError> {
+        let operation = match request {
+            Request::Fetch { .. } | Request::Describe(_) => Operation::Describe,
+            Request::Delete(_) | Request::DeleteOffsets(_) => Operation::Delete,
+            _ => Operation::Read,
+        };
+        self.shared.check(operation, Resource::group(&self.id))
     }
 
     pub(super) fn wire_id(&self) -> GroupId {

@@ -8,6 +8,7 @@ use kafka_protocol::messages::list_groups_response::ListedGroup;
 use ottla_broker::changes::Requester;
 use ottla_client::machine::assignor::protocol::{PROTOCOL_TYPE, decode_assignment};
 use ottla_coordinator::group::{Request, Response};
+use ottla_metadata::acl::{Operation, Resource};
 use tokio::sync::oneshot;
 
 use super::group::{COORDINATOR_TIMEOUT, caller_of};
@@ -118,6 +119,10 @@ impl Admin {
                 protocol_type: group.protocol_type.to_string(),
             })
             .collect();
+        let may_describe = |it: Resource<'_>| self.shared().may(Operation::Describe, it);
+        if !may_describe(Resource::CLUSTER) {
+            groups.retain(|group| may_describe(Resource::group(&group.id)));
+        }
         groups.sort_unstable();
         // While a coordinator moves, both brokers may list its groups.
         groups.dedup_by(|one, other| one.id == other.id);

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use ottla_broker::storage::DirListing;
+use ottla_metadata::acl::{Operation, Resource};
 
 use super::{Admin, EngineError};
 
@@ -68,6 +69,7 @@ impl Admin {
     /// Fails if the engine has been stopped.
     pub async fn log_dirs(&self) -> Result<Vec<LogDir>, EngineError> {
         let node = self.shared().node()?;
+        self.shared().check(Operation::Describe, Resource::CLUSTER)?;
         let listed = node.storage.list(&node.settings.log_dirs).await;
         Ok(listed.into_iter().map(LogDir::of).collect())
     }

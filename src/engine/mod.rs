@@ -40,6 +40,8 @@ mod topic;
 mod transaction;
 
 #[cfg(test)]
+mod acl_tests;
+#[cfg(test)]
 mod arbiter_tests;
 #[cfg(test)]
 mod changes_tests;
@@ -69,6 +71,7 @@ use ottla_broker::broker::{Broker, StartError};
 use ottla_broker::protocol::Listener;
 use ottla_config::Settings;
 use ottla_log::storage::RealDisk;
+use ottla_wire::base::Principal;
 pub use read::{Read, ReadOptions, TimedOffset};
 use routing::Router;
 use shared::Shared;
@@ -157,7 +160,7 @@ impl Engine {
     /// Returns why the start failed and what to do about it.
     pub async fn start(settings: Settings) -> Result<Self, StartError> {
         let broker = Broker::start(Arc::new(settings), Arc::new(RealDisk)).await?;
-        Ok(Self::from_broker(broker, None))
+        Ok(Self::from_broker(broker, None, None))
     }
 
     /// The number of voters in the metadata quorum.
@@ -178,11 +181,15 @@ impl Engine {
         }
     }
 
-    fn from_broker(broker: Broker, directory: Option<TempDir>) -> Self {
+    fn from_broker(
+        broker: Broker,
+        directory: Option<TempDir>,
+        principal: Option<Principal>,
+    ) -> Self {
         let node = broker.node();
         let is_in_cluster = node.settings.quorum.is_some() && broker.server().is_some();
         let router = is_in_cluster.then(|| Router::start(node, node.brokers.connector().clone()));
-        let shared = Arc::new(Shared::new(Arc::clone(node), router));
+        let shared = Arc::new(Shared::new(Arc::clone(node), router, principal));
         let discards = directory.as_ref().is_some_and(|directory| {
             let settings = &broker.node().settings;
             let mut paths = settings.log_dirs.iter().chain([&settings.metadata_log_dir]);

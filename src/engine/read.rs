@@ -13,6 +13,7 @@ use ottla_broker::storage::replies::ReadOutcome;
 use ottla_client::machine::fetcher::AbortedTransactions;
 use ottla_log::partition::{Isolation, ReadRequest};
 use ottla_log::storage::FoundOffset;
+use ottla_metadata::acl::{Operation, Resource};
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::{BatchIter, RecordIter, TimestampType};
@@ -198,6 +199,7 @@ impl Partition {
     }
 
     async fn read_once(&self, from: Offset, options: ReadOptions) -> Result<Read, EngineError> {
+        self.check(Operation::Read)?;
         let Some(router) = self.topic.shared().router() else {
             return self.read_local(from, options).await;
         };
@@ -211,6 +213,10 @@ impl Partition {
         let remote = |target| read_remote(router, target, from, options, committed, wait_until);
         // Boxed, so that the future stays small for an engine outside a cluster.
         Box::pin(self.at_leader(router, options.wait, local, remote)).await
+    }
+
+    fn check(&self, operation: Operation) -> Result<(), EngineError> {
+        self.topic.shared().check(operation, Resource::topic(self.topic.name()))
     }
 
     fn isolation(&self) -> Isolation {
@@ -265,6 +271,7 @@ impl Partition {
     /// Fails if the offset is beyond the end of the log or the topic is internal, and otherwise
     /// like [`Self::earliest`].
     pub async fn delete_records_before(&self, offset: Offset) -> Result<Offset, EngineError> {
+        self.check(Operation::Delete)?;
         let local = || self.delete_local(offset);
         let begin = match self.topic.shared().router() {
             None => local().await?,
@@ -305,6 +312,7 @@ impl Partition {
     }
 
     async fn list(&self, timestamp: i64) -> Result<Option<FoundOffset>, EngineError> {
+        self.check(Operation::Describe)?;
         let local = || self.list_local(timestamp);
         let Some(router) = self.topic.shared().router() else { return local().await };
         let remote = |target| router.list_offset(target, timestamp, self.isolation());

@@ -1,15 +1,18 @@
 //! The state shared by all handles of one engine.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use actix::{Handler, Message};
-use ottla_broker::changes::ManualCommitLimiter;
+use ottla_broker::access::Attempt;
+use ottla_broker::changes::{EMBEDDED, ManualCommitLimiter};
 use ottla_broker::node::Node;
 use ottla_broker::partition::{PartitionActor, Refusable};
 use ottla_log::partition::PartitionError;
+use ottla_metadata::acl::{Operation, Resource, Subject};
 use ottla_runtime::{Clock, MemoryPermit, Purpose};
-use ottla_wire::base::TopicPartition;
+use ottla_wire::base::{Principal, TopicPartition};
 
 use super::EngineError;
 use super::routing::Router;
@@ -20,6 +23,8 @@ pub(super) struct Shared {
     node: Arc<Node>,
     /// `None` unless the broker is a node of a cluster.
     router: Option<Router>,
+    /// Whose ACLs apply to the calls; `None` if they have full access.
+    principal: Option<Principal>,
     stopped: AtomicBool,
     /// Rate-limits the log line for offset commits by non-members of a group.
     pub(super) set_by_hand: ManualCommitLimiter,
@@ -29,12 +34,17 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(node: Arc<Node>, router: Option<Router>) -> Self {
+    pub(super) fn new(
+        node: Arc<Node>,
+        router: Option<Router>,
+        principal: Option<Principal>,
+    ) -> Self {
         Self {
             own_sessions: Sessions::own(&node),
             finisher: Finisher::default(),
             node,
             router,
+            principal,
             stopped: AtomicBool::new(false),
             set_by_hand: ManualCommitLimiter::default(),
         }
@@ -64,6 +74,47 @@ impl Shared {
         } else {
             Ok(&self.node)
         }
+    }
+
+    /// Whether the engine's principal may perform `operation`.
+    pub(super) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        let checked = self.node.access.as_ref().zip(self.attempt(operation, resource));
+        checked.is_none_or(|(it, attempt)| it.decide(&self.node.image.load(), attempt).is_allowed())
+    }
+
+    /// Fails, and logs the denial, unless the engine's principal may perform `operation`.
+    pub(super) fn check(
+        &self,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), EngineError> {
+        match self.node.access.as_ref().zip(self.attempt(operation, resource)) {
+            Some((control, attempt)) if !self.may(operation, resource) => {
+                let code = control.deny(&self.node()?.image.load(), attempt, &EMBEDDED.0);
+                let (principal, Resource { kind, name }) = (attempt.subject.principal, resource);
+                let message = Some(format!("{principal} lacks {operation} on {kind} {name}"));
+                Err(EngineError::Refused { code, message })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Like [`Self::check`] for a topic, with the same operation on the cluster as an alternative.
+    pub(super) fn check_topic_or_cluster(
+        &self,
+        operation: Operation,
+        topic: &str,
+    ) -> Result<(), EngineError> {
+        match self.may(operation, Resource::CLUSTER) {
+            true => Ok(()),
+            false => self.check(operation, Resource::topic(topic)),
+        }
+    }
+
+    fn attempt<'a>(&'a self, operation: Operation, resource: Resource<'a>) -> Option<Attempt<'a>> {
+        let subject =
+            Subject { principal: self.principal.as_ref()?, host: Ipv4Addr::LOCALHOST.into() };
+        Some(Attempt { subject, operation, resource })
     }
 
     /// Returns the broker even if the engine is stopping, for work that the stop waits for.

@@ -9,6 +9,7 @@ use ottla_broker::changes::Requester;
 use ottla_client::IsolationLevel;
 use ottla_client::machine::partition_for_key;
 use ottla_log::partition::PartitionError;
+use ottla_metadata::acl::{Operation, Resource};
 use ottla_metadata::validate_topic_name;
 use ottla_wire::base::{TopicName, TopicPartition};
 use tokio::sync::{Mutex, Semaphore};
@@ -149,6 +150,7 @@ impl Topic {
     /// # Errors
     /// Fails if the engine has been stopped.
     pub fn partition_count(&self) -> Result<i32, EngineError> {
+        self.shared().check(Operation::Describe, Resource::topic(self.name()))?;
         let image = self.shared().node()?.image.load();
         let count = image.topic(self.name()).map_or(0, |topic| topic.partitions.len());
         Ok(i32::try_from(count).unwrap_or(i32::MAX))
@@ -215,6 +217,7 @@ impl Topic {
     /// producer's Metadata request does.
     pub(super) async fn ensure_exists(&self) -> Result<(), EngineError> {
         let node = self.shared().node()?;
+        self.shared().check(Operation::Describe, Resource::topic(self.name()))?;
         if node.image.load().topic(self.name()).is_some() {
             return Ok(());
         }
@@ -222,6 +225,7 @@ impl Topic {
         if !node.dynamic.load().auto_create_topics_enable {
             return Err(PartitionError::UnknownPartition.into());
         }
+        self.shared().check_topic_or_cluster(Operation::Create, self.name())?;
         let created = node.controller.auto_create(vec![Arc::clone(&self.inner.name)]).await?;
         for (topic, outcome) in created {
             outcome?;

@@ -10,6 +10,7 @@ use ottla_broker::partition::messages::Append;
 use ottla_client::machine::transactor::ProducerIdAndEpoch;
 use ottla_coordinator::transaction::{AddMode, TransactionVersion};
 use ottla_log::storage::{AppendInfo, AppendOrigin};
+use ottla_metadata::acl::{Operation, Resource};
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{HashMap, TopicPartition};
 use ottla_wire::record::BatchHeader;
@@ -99,6 +100,7 @@ impl Writes {
                 let message = Some("the topic handle belongs to another engine".to_owned());
                 return Err(EngineError::Refused { code: ResponseError::InvalidRequest, message });
             }
+            shared.check(Operation::Write, Resource::topic(topic.name()))?;
             topic.ensure_exists().await?;
             let index = topic.pick_partition(partition, batch.key())?;
             let records = batch.into_records(shared.clock());

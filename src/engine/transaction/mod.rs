@@ -25,6 +25,7 @@ use ottla_client::consumer::OffsetAndMetadata;
 use ottla_client::machine::transactor::Goal;
 use ottla_client::{ClientError, GroupOffsets, TransactionCause};
 use ottla_log::partition::PartitionError;
+use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::{Offset, TopicPartition};
 use session::Session;
 pub(super) use session::Sessions;
@@ -189,6 +190,8 @@ impl Transaction {
         let session = self.session.as_mut().expect("the transaction is open");
         let shared = &self.shared;
         let send = async {
+            shared.check(Operation::Read, Resource::group(group.id()))?;
+            shared.check(Operation::Read, Resource::topic(topic))?;
             let image = shared.node()?.image.load_full();
             if offsets.offsets.keys().any(|it| image.partition(topic, it.partition).is_none()) {
                 return Err(PartitionError::UnknownPartition.into());

@@ -9,6 +9,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_broker::node::Node;
 use ottla_client::machine::transactor::{Goal, Transactor};
 use ottla_client::{ClientError, TransactionCause, TransactionConfig, TransactionError};
+use ottla_metadata::acl::{Operation, Resource};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
@@ -95,6 +96,10 @@ impl Sessions {
         let permit = permit.map_err(|_| EngineError::Stopped)?;
         let mut session =
             Session { state: Some(self.next_state()), home: Arc::clone(self), _permit: permit };
+        // The engine's own ids are no client's, so they need no ACL.
+        if self.own.is_none() {
+            shared.check(Operation::Write, Resource::transactional_id(session.machine().id()))?;
+        }
         if session.state_mut().may_expire(shared)? {
             session.machine_mut().renew();
         }
