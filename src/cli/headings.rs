@@ -6,7 +6,7 @@ use clap::Command;
 
 /// The headings of `ottla --help` and the commands under each. Every command appears once, and
 /// within a heading the most used come first.
-const HEADINGS: [(&str, &[&str]); 6] = [
+const HEADINGS: [(&str, &[&str]); 7] = [
     (
         "Broker",
         &[
@@ -28,6 +28,7 @@ const HEADINGS: [(&str, &[&str]); 6] = [
         &["topics", "consume", "produce", "trim", "configs", "get-offsets", "cat"],
     ),
     ("Groups", &["groups", "consumer-groups"]),
+    ("Security", &["acls"]),
     ("Diagnostics", &["top", "doctor", "transactions", "log-dirs", "dump-log"]),
     (
         "Benchmarks and simulation",

@@ -12,8 +12,7 @@ const USAGE_ERROR: u8 = 2;
 
 /// Kafka's tools that Ottla lacks, each with the reason. Suggesting a command with a similar name
 /// would mislead.
-const ABSENT: [(&str, &str); 6] = [
-    ("acls", "ACLs are not supported yet"),
+const ABSENT: [(&str, &str); 5] = [
     ("client-metrics", "use `ottla configs --entity-type client-metrics`"),
     ("delegation-tokens", "delegation tokens are not supported yet"),
     ("mirror-maker", "run Kafka's MirrorMaker 2 against the cluster"),

@@ -2,7 +2,7 @@
 
 use ottla_tools::cluster;
 use ottla_tools::kafka::{
-    broker_api_versions, configs, console_consumer, console_producer, consumer_groups,
+    acls, broker_api_versions, configs, console_consumer, console_producer, consumer_groups,
     consumer_perf_test, delete_records, dump_log, e2e_latency, features, get_offsets,
     leader_election, log_dirs, metadata_quorum, preferred_replica_election, producer_perf_test,
     reassign_partitions, replica_verification, storage, topics, transactions, verifiable_consumer,
@@ -17,6 +17,7 @@ use crate::cli::server::{server_start, server_stop, zookeeper};
 
 /// The commands that can be run as `ottla NAME`, and by the names of Kafka's scripts.
 pub(crate) const TOOLS: &[Tool] = &[
+    acls::TOOL,
     broker_api_versions::TOOL,
     cluster::TOOL,
     configs::TOOL,

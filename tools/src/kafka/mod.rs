@@ -1,5 +1,6 @@
 //! Equivalents of Kafka's `kafka-*.sh` tools, with the same options and output formats.
 
+pub mod acls;
 pub mod broker_api_versions;
 pub mod configs;
 pub mod console_consumer;

@@ -1,0 +1,132 @@
+//! `acls --explain`: runs the broker's own decision on the cluster's ACLs, and names its reason.
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use kafka_protocol::messages::DescribeConfigsRequest;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use ottla_client::{Admin, Route};
+use ottla_metadata::ResourceType;
+use ottla_metadata::acl::{
+    Acls, Authorizer, Denial, Operation, PatternFilter, Resource, ResourceKind, Subject, Verdict,
+};
+use ottla_wire::base::{BrokerId, Principal};
+use serde_json::{Value, json};
+
+use super::calls::{self, text};
+use super::options::{self, Target};
+use crate::kit::{Out, ParsedArgs, Stop, block_on};
+
+const SUPER_USERS: &str = "super.users";
+const ALLOW_IF_NO_ACL: &str = "allow.everyone.if.no.acl.found";
+
+/// One operation to explain.
+struct Question {
+    operation: Operation,
+    target: Target,
+}
+
+/// Reads the principal, operations and resources from options, or from `USER OPERATION TOPIC`.
+fn questions(given: &ParsedArgs) -> Result<(Principal, Vec<Question>), Stop> {
+    let mut words = given.positional().iter().map(String::as_str);
+    let missing = || given.usage("--explain needs a user and a resource: USER OPERATION TOPIC");
+    let user = given.value("principal")?.or_else(|| words.next()).ok_or_else(missing)?;
+    let names = match given.has("operation") {
+        true => given.values("operation"),
+        false => vec![words.next().unwrap_or("All")],
+    };
+    let mut targets = options::targets(given)?;
+    let (kind, pattern) = (ResourceKind::Topic, PatternFilter::Match);
+    targets.extend(words.map(|name| Target { kind, name: name.to_owned(), pattern }));
+    let mut questions = Vec::new();
+    for target in targets {
+        let mut operations = options::operations(given, &names, target.kind)?;
+        if operations.contains(&Operation::All) {
+            operations = target.kind.operations().to_vec();
+        }
+        let question =
+            |operation| Question { operation, target: Target { pattern, ..target.clone() } };
+        questions.extend(operations.into_iter().map(question));
+    }
+    let principal = Principal::parse(user).unwrap_or_else(|| Principal::user(user));
+    if questions.is_empty() { Err(missing()) } else { Ok((principal, questions)) }
+}
+
+pub(super) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+    let (principal, questions) = questions(given)?;
+    let host = given.value("host")?.map(str::parse::<IpAddr>).transpose();
+    let host = host.map_err(|_| given.usage("--host takes an IP address"))?;
+    let subject =
+        Subject { principal: &principal, host: host.unwrap_or(Ipv4Addr::UNSPECIFIED.into()) };
+    block_on(async {
+        let admin = given.admin()?;
+        let mut filters: Vec<_> = questions.iter().map(|it| it.target.filter()).collect();
+        filters.dedup();
+        let acls = calls::describe(&admin, &filters).await?;
+        if host.is_none() && acls.iter().any(|acl| acl.host != "*") {
+            eprintln!("WARN some ACLs apply only to certain hosts: pass --host to include them");
+        }
+        let authorizer = authorizer(&admin).await?.unwrap_or_else(|| {
+            eprintln!(
+                "WARN cannot read {SUPER_USERS} and {ALLOW_IF_NO_ACL}: assuming neither is set"
+            );
+            Authorizer::default()
+        });
+        let acls: Acls = acls.into_iter().collect();
+        let answers = questions.iter().map(|Question { operation, target }| {
+            let (operation, resource) =
+                (*operation, Resource { kind: target.kind, name: &target.name });
+            let verdict = authorizer.decide(&acls, subject, operation, resource);
+            answer(&Denial { principal: &principal, operation, resource, verdict })
+        });
+        let (values, lines): (Vec<Value>, Vec<String>) = answers.unzip();
+        given.report(&values.into(), &lines.join("\n"), out)
+    })
+}
+
+/// Reads a broker's settings; `None` if it does not reveal them.
+async fn authorizer(admin: &Admin) -> Result<Option<Authorizer>, Stop> {
+    let Some(broker) = admin.describe_cluster().await?.brokers.pop() else { return Ok(None) };
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(ResourceType::Broker.code())
+        .with_resource_name(text(&broker.broker_id.0.to_string()))
+        .with_configuration_keys(Some([SUPER_USERS, ALLOW_IF_NO_ACL].map(text).into()));
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let response = admin.ask(Route::Broker(BrokerId(broker.broker_id.0)), request).await?;
+    let value = |key: &str| {
+        let mut all = response.results.iter().flat_map(|result| &result.configs);
+        all.find(|setting| setting.name.as_str() == key)?.value.as_deref()
+    };
+    let users = value(SUPER_USERS).unwrap_or_default().split(';');
+    Ok(value(ALLOW_IF_NO_ACL).map(|allow| Authorizer {
+        super_users: users.map(|user| user.trim().to_owned()).collect(),
+        allow_if_no_acl: allow.trim().eq_ignore_ascii_case("true"),
+    }))
+}
+
+/// Formats a decision, whether or not it is a denial, as JSON and as text.
+fn answer(decision: &Denial<'_>) -> (Value, String) {
+    let Denial { principal, operation, resource: Resource { kind, name }, verdict } = *decision;
+    let (acl, reason) = match verdict {
+        Verdict::Privileged => (None, format!("the principal is in {SUPER_USERS}")),
+        Verdict::ByAcl(acl) => (Some(super::as_json(acl)), format!("by the ACL \"{acl}\"")),
+        Verdict::Unprotected => {
+            (None, format!("the resource has no ACL, and {ALLOW_IF_NO_ACL} is true"))
+        }
+        Verdict::NotGranted => (None, "no ACL allows it".to_owned()),
+    };
+    let remedy = decision.remedy().filter(|_| !verdict.is_allowed());
+    let outcome = if verdict.is_allowed() { "ALLOWED" } else { "DENIED" };
+    let mut line = format!("{outcome} {principal} {operation} on {kind} {name}: {reason}");
+    line.extend(remedy.iter().map(|command| format!("\n  to allow it: {command}")));
+    let value = json!({
+        "principal": principal.as_str(),
+        "operation": operation.constant(),
+        "resourceType": kind.constant(),
+        "name": name,
+        "allowed": verdict.is_allowed(),
+        "reason": reason,
+        "acl": acl,
+        "remedy": remedy,
+    });
+    (value, line)
+}
