@@ -1,5 +1,8 @@
 //! All tests that start real brokers and clients, in one binary.
 
+// The attribute lets clippy treat the helpers in this module as test code.
+#[cfg(test)]
+mod acls;
 mod addresses;
 mod alerts;
 mod backups;
@@ -48,6 +51,9 @@ mod operations;
 mod own_words;
 mod packages;
 mod performance_limits;
+// The attribute lets clippy treat the helpers in this module as test code.
+#[cfg(test)]
+mod quotas;
 mod readme;
 mod released_data;
 mod relocation;

@@ -1,5 +1,5 @@
-//! Tests commands against Apache Kafka for features that Ottla lacks: quotas, credentials, client
-//! metrics.
+//! Tests commands against Apache Kafka for features that Ottla lacks in part: quotas, credentials,
+//! client metrics.
 //!
 //! The command lines in `TABLE` run twice against one Kafka broker, first with Kafka's tool classes
 //! and then with Ottla's commands. The last lines undo all changes, so both runs start from the

@@ -3,5 +3,5 @@
 mod clients;
 mod requests;
 mod segments;
-mod wire;
+pub(crate) mod wire;
 mod zookeeper;

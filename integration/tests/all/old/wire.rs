@@ -16,10 +16,10 @@ macro_rules! body {
         out.into_bytes()
     }};
 }
-pub(super) use body;
+pub(crate) use body;
 
 /// Sends a request and returns the body of its response.
-pub(super) fn call(client: &mut RawClient, key: ApiKey, version: i16, request: &[u8]) -> Vec<u8> {
+pub(crate) fn call(client: &mut RawClient, key: ApiKey, version: i16, request: &[u8]) -> Vec<u8> {
     let header = body![i16(key as i16), i16(version), i32(7), string("old")];
     client.send_frame(&[&header, request].concat()).unwrap();
     let frame = client.receive_frame().unwrap();
@@ -28,7 +28,7 @@ pub(super) fn call(client: &mut RawClient, key: ApiKey, version: i16, request: &
 }
 
 /// The start of a list with partition 0 of one topic, as most requests and responses have it.
-pub(super) fn one_partition(topic: &str) -> Vec<u8> {
+pub(crate) fn one_partition(topic: &str) -> Vec<u8> {
     body![length(1), string(topic), length(1), i32(0)]
 }
 

@@ -1,0 +1,262 @@
+//! Tests of the authorizer. All clients are anonymous and are told apart by their loopback
+//! addresses, so that these tests depend on no authentication mechanism.
+
+mod cases;
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use bytes::Bytes;
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::*;
+use ottla_config::AuthorizerSettings;
+use ottla_integration::cluster::OttlaCluster;
+use ottla_integration::ottla::{OttlaOptions, OttlaProcess};
+use ottla_integration::raw::{RawClient, batch};
+use ottla_integration::wait::wait_for;
+use ottla_metadata::acl::{Operation, ResourceKind};
+
+use self::cases::{Case, text};
+use crate::cluster_faults::{command_output, wait_for_line};
+
+const DENIALS: [i16; 4] = [29, 30, 31, 53];
+/// A topic, a group and a transactional id that only the administrator may know of.
+const HIDDEN: &str = "hidden";
+const WAIT: std::time::Duration = std::time::Duration::from_secs(60);
+
+/// The ACL that gives a host a right, written `Operation Type name`.
+fn creation(right: &str, host: &str) -> AclCreation {
+    let [operation, kind, name] = Vec::from_iter(right.split(' '))[..] else { panic!("{right}") };
+    AclCreation::default()
+        .with_resource_type(ResourceKind::from_name(kind).unwrap().code())
+        .with_resource_name(text(name))
+        .with_principal(text("User:ANONYMOUS"))
+        .with_host(text(host))
+        .with_operation(Operation::from_name(operation).unwrap().code())
+        .with_permission_type(3)
+}
+
+fn create(admin: &mut RawClient, acls: Vec<AclCreation>) {
+    let response = admin.call(3, &CreateAclsRequest::default().with_creations(acls)).unwrap();
+    assert!(response.results.iter().all(|it| it.error_code == 0), "{response:?}");
+}
+
+fn with_authorizer() -> OttlaOptions {
+    OttlaOptions::default()
+        .set("authorizer.class.name", AuthorizerSettings::CLASS_NAME)
+        .set("offsets.topic.num.partitions", 1)
+        .set("transaction.state.log.num.partitions", 1)
+}
+
+/// A broker on which 127.0.0.1 has every right and nobody else has any, and a client from there.
+fn start() -> (OttlaProcess, RawClient) {
+    let mut broker = with_authorizer().set("super.users", "User:ANONYMOUS").start();
+    let all = ["All Topic *", "All Group *", "All TransactionalId *", "All Cluster kafka-cluster"];
+    let acls = all.map(|right| creation(right, "127.0.0.1"));
+    create(&mut RawClient::connect(broker.port()).unwrap(), acls.into());
+    broker.set("super.users", "");
+    broker.restart();
+    let admin = RawClient::connect(broker.port()).unwrap();
+    (broker, admin)
+}
+
+fn append(client: &mut RawClient, topic: &str) -> i16 {
+    client.send_batch(topic, 0, -1, batch(None, &[Bytes::from_static(b"v")])).unwrap();
+    client.produced().unwrap().error
+}
+
+/// Creates the topics, offsets, transactional id and ACL that the cases use or must not see.
+fn populate(broker: &OttlaProcess, admin: &mut RawClient) {
+    for topic in ["t", "d", HIDDEN] {
+        assert_eq!((admin.create_topic(topic, 1).unwrap(), append(admin, topic)), (0, 0));
+    }
+    for (group, topic) in [("g", "t"), ("g", HIDDEN), (HIDDEN, HIDDEN)] {
+        let reset =
+            format!("--reset-offsets --to-latest --execute --group {group} --topic {topic}");
+        let output = command_output(&format!("consumer-groups {reset}"), &broker.bootstrap());
+        assert!(output.contains("NEW-OFFSET"), "{output}");
+    }
+    let find = FindCoordinatorRequest::default().with_key_type(1).with_key(text(HIDDEN));
+    let init = InitProducerIdRequest::default().with_transactional_id(Some(text(HIDDEN)));
+    wait_for("a transactional id", WAIT, || {
+        admin.call(1, &find).unwrap();
+        let response = admin.call(4, &init.clone().with_transaction_timeout_ms(9_000)).unwrap();
+        (response.error_code == 0).then_some(())
+    });
+    create(admin, vec![creation("Read Topic t", "*").with_principal(text("User:victim"))]);
+}
+
+/// All that a request could change: the metadata log and every partition, internal ones included.
+fn state(broker: &OttlaProcess) -> [String; 3] {
+    let run = |command| command_output(command, &broker.bootstrap());
+    let quorum = run("metadata-quorum describe --status");
+    let committed = quorum.lines().find(|line| line.starts_with("HighWatermark")).unwrap();
+    [committed.to_owned(), run("get-offsets --time -1"), run("get-offsets --time -2")]
+}
+
+/// The address that has the rights of case `index`, except the one at position `lacks`.
+fn host(index: usize, lacks: usize) -> Ipv4Addr {
+    Ipv4Addr::new(127, 1, index.try_into().unwrap(), (lacks + 1).try_into().unwrap())
+}
+
+fn assert_every_version_has_a_case(admin: &mut RawClient, cases: &[Case]) {
+    let versions =
+        |case: &Case| Vec::from_iter(case.versions.clone().map(|it| (case.key as i16, it)));
+    let covered: BTreeSet<_> = cases.iter().flat_map(versions).collect();
+    let before_login = [ApiKey::ApiVersions, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate];
+    for api in admin.call(0, &ApiVersionsRequest::default()).unwrap().api_keys {
+        let key = ApiKey::try_from(api.api_key).unwrap();
+        for version in api.min_version..=api.max_version {
+            let is_covered = covered.contains(&(api.api_key, version));
+            assert!(is_covered || before_login.contains(&key), "no case for {key:?} {version}");
+        }
+    }
+}
+
+#[test]
+fn every_request_needs_exactly_its_rights_in_every_version() {
+    let (broker, mut admin) = start();
+    populate(&broker, &mut admin);
+    let all = admin.call(12, &MetadataRequest::default().with_topics(None)).unwrap().topics;
+    let topic = all.iter().find(|it| it.name == Some(text("t"))).unwrap();
+    let (cases, id) = (cases::all(topic), topic.topic_id.to_string());
+    assert_every_version_has_a_case(&mut admin, &cases);
+    let mut acls = Vec::new();
+    for (index, Case { rights, .. }) in cases.iter().enumerate() {
+        for lacks in 0..=rights.len() {
+            let held = rights.iter().enumerate().filter(|(at, _)| *at != lacks);
+            acls.extend(held.map(|(_, it)| creation(it.0, &host(index, lacks).to_string())));
+        }
+    }
+    create(&mut admin, acls);
+    let connect = |from| RawClient::connect_from(from, broker.port()).unwrap();
+
+    let before = state(&broker);
+    for (index, case) in cases.iter().enumerate() {
+        let stranger = case.rights.first().map(|it| (Ipv4Addr::new(127, 2, 0, 1), it));
+        let partial = case.rights.iter().enumerate().map(|(at, it)| (host(index, at), it));
+        for (from, (right, code)) in partial.filter(|(_, it)| it.1 != 0).chain(stranger) {
+            let mut client = connect(from);
+            for version in case.versions.clone() {
+                let (response, codes) = (case.send)(&mut client, version);
+                let what =
+                    format!("{:?} {version} from {from} without {right}: {response}", case.key);
+                let errors: BTreeSet<_> = codes.into_iter().filter(|it| *it != 0).collect();
+                assert_eq!(errors, (*code != 0).then_some(*code).into_iter().collect(), "{what}");
+                assert!(!response.contains(HIDDEN), "{what}");
+                assert!(!(response.contains(&id) && response.contains("\"t\"")), "{what}");
+            }
+        }
+    }
+    assert_eq!(state(&broker), before);
+
+    for (index, case) in cases.iter().enumerate() {
+        let mut client = connect(host(index, case.rights.len()));
+        let sees_all = case.rights.iter().any(|(right, _)| right.contains(" Cluster "));
+        for version in case.versions.clone() {
+            let (response, codes) = (case.send)(&mut client, version);
+            let what = format!("{:?} {version} with {:?}: {response}", case.key, case.rights);
+            assert!(!codes.iter().any(|code| DENIALS.contains(code)), "{what}");
+            assert!(sees_all || !response.contains(HIDDEN), "{what}");
+        }
+    }
+}
+
+#[test]
+fn a_denial_is_logged_once_with_a_command_that_lifts_it() {
+    let (broker, mut admin) = start();
+    assert_eq!(admin.create_topic("t", 1).unwrap(), 0);
+    let run = |command: &str| command_output(command, &broker.bootstrap());
+    let mut client = RawClient::connect_from(Ipv4Addr::new(127, 0, 0, 9), broker.port()).unwrap();
+    assert_eq!([append(&mut client, "t"), append(&mut client, "t")], [29, 29]);
+    wait_for_line("access denied", || broker.log());
+    let log = broker.log();
+    assert_eq!(log.matches("access denied").count(), 1, "{log}");
+    let advice = log.split_once("run `ottla ").unwrap().1.split_once('`').unwrap().0;
+    assert!(run(advice).contains("Adding ACLs for resource"));
+    assert_eq!(append(&mut client, "t"), 0);
+    let entry = "\t(principal=User:ANONYMOUS, host=*, operation=WRITE, permissionType=ALLOW)";
+    assert!(run("acls --list --topic t").contains(entry));
+
+    let explain = || run("acls --explain ANONYMOUS Write t --host 127.0.0.9");
+    assert!(explain().starts_with("ALLOWED"), "{}", explain());
+    let deny = "acls --add --deny-principal User:* --deny-host 127.0.0.8/31";
+    run(&format!("{deny} --topic t --resource-pattern-type prefixed"));
+    assert_eq!([append(&mut client, "t"), append(&mut admin, "t")], [29, 0]);
+    let denied = explain();
+    assert!(denied.starts_with("DENIED") && denied.contains("All Topic prefix t"), "{denied}");
+    let advice = denied.split_once("to allow it: ottla ").unwrap().1.trim().replace('\'', "");
+    assert!(run(&advice.replace(" --force", "")).contains("nothing was removed"));
+    assert_eq!(run(&advice), "Removed 1 ACL.\n");
+    assert_eq!(append(&mut client, "t"), 0);
+}
+
+#[test]
+fn a_right_does_not_reveal_more_than_it_covers() {
+    let (broker, mut admin) = start();
+    assert_eq!(admin.create_topic("hidden.one", 1).unwrap(), 0);
+    create(
+        &mut admin,
+        ["Create Topic *", "Read Topic n"].map(|it| creation(it, "127.0.0.9")).into(),
+    );
+    let mut client = RawClient::connect_from(Ipv4Addr::new(127, 0, 0, 9), broker.port()).unwrap();
+    let topics = ["n", "hidden_one"].map(|name| {
+        let topic = create_topics_request::CreatableTopic::default().with_name(text(name));
+        topic.with_num_partitions(1).with_replication_factor(1)
+    });
+    let response = client.call(7, &CreateTopicsRequest::default().with_topics(topics.into()));
+    let [created, collided] = &response.unwrap().topics[..] else { panic!("two topics") };
+    assert_eq!((created.error_code, created.topic_config_error_code), (0, 29));
+    assert_eq!((created.configs.as_deref(), collided.error_code), (Some(&[][..]), 17));
+    assert!(!format!("{collided:?}").contains("hidden.one"));
+
+    let all = MetadataRequest::default().with_topics(None);
+    let all = all.with_include_topic_authorized_operations(true);
+    let seen =
+        client.call(10, &all.clone().with_include_cluster_authorized_operations(true)).unwrap();
+    let operations: Vec<_> = seen.topics.iter().map(|it| it.topic_authorized_operations).collect();
+    assert_eq!(
+        (operations, seen.cluster_authorized_operations),
+        (vec![1 << 3 | 1 << 5 | 1 << 8], 0)
+    );
+
+    let id = admin.call(10, &all).unwrap().topics[0].topic_id;
+    let topic =
+        delete_topics_request::DeleteTopicState::default().with_name(None).with_topic_id(id);
+    let response =
+        client.call(6, &DeleteTopicsRequest::default().with_topics(vec![topic])).unwrap();
+    assert_eq!((response.responses[0].error_code, &response.responses[0].name), (29, &None));
+}
+
+#[test]
+fn acls_are_not_accepted_or_silently_ignored_without_an_authorizer() {
+    let (mut broker, _) = start();
+    broker.set("authorizer.class.name", "");
+    broker.restart();
+    wait_for_line("this node does not enforce them", || broker.log());
+    let output =
+        command_output("acls --add --allow-principal User:a --cluster", &broker.bootstrap());
+    assert!(output.contains("this broker has no authorizer"), "{output}");
+}
+
+#[test]
+fn no_acl_stops_replication_and_every_broker_enforces_a_new_one() {
+    let options = with_authorizer().set("allow.everyone.if.no.acl.found", true);
+    let mut cluster = OttlaCluster::start(3, &options.set("min.insync.replicas", 3));
+    let run = |command: &str| command_output(command, &cluster.bootstrap());
+    run("topics --create --topic t --partitions 1 --replication-factor 3");
+    run("acls --add --deny-principal User:* --deny-host 127.0.0.9 --topic t");
+    run("acls --add --allow-principal User:* --operation Write --topic t");
+    assert!(run("acls --add --deny-principal User:* --cluster").contains("Adding ACLs"));
+    cluster.node(3).restart();
+    cluster.wait_for_isr("t", 3);
+    let ports = [1, 2, 3].map(|id| cluster.node(id).port());
+    wait_for("a write to reach all replicas", WAIT, || {
+        ports.into_iter().find(|port| append(&mut RawClient::connect(*port).unwrap(), "t") == 0)
+    });
+    for port in ports {
+        let mut client = RawClient::connect_from(Ipv4Addr::new(127, 0, 0, 9), port).unwrap();
+        wait_for("the denial", WAIT, || (append(&mut client, "t") == 29).then_some(()));
+    }
+    wait_for_line("nodes do not authenticate", || cluster.node(1).log());
+}
