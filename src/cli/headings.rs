@@ -16,6 +16,7 @@ const HEADINGS: [(&str, &[&str]); 7] = [
             "logs",
             "config",
             "init",
+            "users",
             "cluster",
             "server-start",
             "server-stop",

@@ -9,7 +9,7 @@ use ottla_tools::kafka::{
     verifiable_producer, zookeeper_shell,
 };
 use ottla_tools::kit::Tool;
-use ottla_tools::secure::init;
+use ottla_tools::secure::{init, users};
 use ottla_tools::short::{consume, groups, produce, trim};
 
 use super::called::Invocation;
@@ -51,7 +51,7 @@ pub(crate) const TOOLS: &[Tool] = &[
 
 /// Shorthands for everyday tasks. They wrap the other commands and have no `kafka-` name.
 pub(crate) const SHORT: &[Tool] =
-    &[consume::TOOL, groups::TOOL, init::TOOL, produce::TOOL, trim::TOOL];
+    &[consume::TOOL, groups::TOOL, init::TOOL, produce::TOOL, trim::TOOL, users::TOOL];
 
 /// Returns the command that this invocation names.
 pub(crate) fn find(call: &Invocation) -> Option<&'static Tool> {

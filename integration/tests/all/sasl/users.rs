@@ -103,3 +103,33 @@ fn kafkas_tool_creates_a_user_that_logs_in() {
     let all = run("SCRAM-SHA-512", "bob", "--describe").unwrap();
     assert!(all.contains("'bob' are SCRAM-SHA-512=iterations=4096"), "{all}");
 }
+
+#[test]
+fn an_added_user_can_do_what_was_granted_and_no_more() {
+    let home = Home::new();
+    let broker = options("PLAIN,SCRAM-SHA-512")
+        .set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .set("super.users", "User:admin")
+        .start();
+    let admin = home.client("admin", &broker.bootstrap(), &login("PLAIN", "admin", SECRET));
+    let add = format!("users add app --produce orders-* --consume orders-1 {admin}");
+    home.ottla(&add).unwrap();
+    let file = home.0.path().join("app.properties");
+    assert_eq!(file.metadata().unwrap().permissions().mode() & 0o077, 0);
+    assert!(home.ottla(&add).unwrap_err().contains("nothing was changed"));
+    home.ottla(&format!("users add ../app {admin}")).unwrap_err();
+
+    let app = |line: &str| home.ottla(&format!("{line} --command-config app.properties"));
+    let produce = "producer-perf-test --num-records 1 --record-size 1 --throughput -1 --topic";
+    let consume = "console-consumer --from-beginning --max-messages 1 --topic";
+    for topic in ["orders-1", "orders-2"] {
+        app(&format!("{produce} {topic}")).unwrap();
+    }
+    app(&format!("{produce} payments")).unwrap_err();
+    app(&format!("{consume} orders-1")).unwrap();
+    app(&format!("{consume} orders-2")).unwrap_err();
+    app("users add other").unwrap_err();
+    if let Some(mut kcat) = or_skip(kcat()) {
+        assert!(home.execute(kcat.args(["-F", "app.conf", "-L"])).unwrap().contains("orders-1"));
+    }
+}

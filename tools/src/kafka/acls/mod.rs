@@ -11,6 +11,7 @@ use ottla_client::Admin;
 use ottla_metadata::acl::{Acl, AclFilter, PatternFilter};
 use serde_json::{Value, json};
 
+pub(crate) use self::calls::create as create_acls;
 use self::options::{Selection, Target};
 use crate::kit::{Out, ParsedArgs, Stop, Tool, block_on, counted};
 
