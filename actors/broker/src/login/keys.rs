@@ -122,7 +122,9 @@ impl Actor for KeyRefresher {
         run_interval(ctx, CHECK_INTERVAL, |actor, ctx| {
             let (now_ms, keys) = (monotonic_ms(), Arc::clone(&actor.keys));
             let is_wanted = keys.is_refresh_wanted.load(Ordering::Relaxed);
-            if now_ms < actor.due_ms && !(is_wanted && now_ms >= actor.earliest_ms) {
+            let next_ms =
+                if is_wanted { actor.due_ms.min(actor.earliest_ms) } else { actor.due_ms };
+            if now_ms < next_ms {
                 return;
             }
             keys.is_refresh_wanted.store(false, Ordering::Relaxed);

@@ -3,7 +3,7 @@
 //! | file | provides |
 //! |---|---|
 //! | `load` | [`Logins`] from the settings and the files that they name |
-//! | `frames` | [`ConnectionLogin`]: sees each frame of a connection before the dispatcher does |
+//! | `frames` | `ConnectionLogin`: sees each frame of a connection before the dispatcher does |
 //! | `keys` | an identity provider's public keys, and the actor that keeps them current |
 //! | `failures` | the rate-limited log of failed logins |
 

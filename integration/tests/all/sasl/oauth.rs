@@ -25,7 +25,7 @@ struct Provider {
 }
 
 fn key_pair(key: u8) -> Ed25519KeyPair {
-    Ed25519KeyPair::from_seed_unchecked(&[key; 32]).unwrap()
+    Ed25519KeyPair::from_seed_unchecked(&[key; 32]).expect("a seed")
 }
 
 fn token(key: u8, audience: &str) -> String {
@@ -60,8 +60,8 @@ fn respond(mut stream: &TcpStream, key: u8) -> std::io::Result<()> {
 
 impl Provider {
     fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let (address, key) = (listener.local_addr().unwrap(), Arc::new(AtomicU8::new(1)));
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let (address, key) = (listener.local_addr().expect("bound"), Arc::new(AtomicU8::new(1)));
         let current = Arc::clone(&key);
         let thread = thread::spawn(move || {
             for stream in listener.incoming().flatten() {

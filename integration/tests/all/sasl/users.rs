@@ -12,12 +12,13 @@ const MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 /// Starts a broker on which `admin` can log in with every mechanism.
 fn formatted(home: &Home) -> OttlaProcess {
     home.write("server", "log.dirs=data");
-    let id = home.ottla("storage random-uuid").unwrap();
+    let id = home.ottla("storage random-uuid").expect("an id");
     let users = MECHANISMS[1..].iter().map(|it| format!("-S {it}=[name=admin,password={SECRET}] "));
     let users: String = users.collect();
-    home.ottla(&format!("storage format -c server -t {id} {users} --standalone")).unwrap();
+    home.ottla(&format!("storage format -c server -t {id} {users} --standalone"))
+        .expect("formatted");
     let broker = options(&MECHANISMS.join(",")).data_dir(home.0.path().join("data")).start();
-    let meta = std::fs::read_to_string(broker.data_dir().join("meta.properties")).unwrap();
+    let meta = std::fs::read_to_string(broker.data_dir().join("meta.properties")).expect("read");
     assert!(meta.contains(&format!("cluster.id={id}")), "{meta}");
     broker
 }
