@@ -358,9 +358,13 @@ fn merge(partition: &mut PartitionImage, r: &PartitionChangeRecord) {
             if !isr.contains(&replica) {
                 let directory = partition.directory_of(replica);
                 let partition_epoch = partition.partition_epoch;
-                partition.isr_exits.push(IsrExit { replica, partition_epoch, directory });
+                let exit = IsrExit { replica, partition_epoch, directory, is_suspect: false };
+                partition.isr_exits.push(exit);
             }
         }
+    }
+    for exit in &mut partition.isr_exits {
+        exit.is_suspect |= r.suspect == Some(exit.replica);
     }
     if let Some(leader) = r.leader {
         partition.leader = leader;

@@ -3,13 +3,12 @@
 //! A replica had every committed record until it left the ISR, so the replica that left last lacks
 //! the fewest. The metadata image records when each replica left, as an [`IsrExit`], while it
 //! applies ISR changes.
-//!
-//! [`IsrExit`]: super::record::IsrExit
 
 use ottla_wire::base::BrokerId;
 use uuid::Uuid;
 
 use super::partition_ref::PartitionRef;
+use super::record::IsrExit;
 
 /// What the metadata shows about the log of a replica, from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,8 +27,12 @@ pub(super) enum Evidence {
 }
 
 impl PartitionRef<'_> {
+    pub(super) fn isr_exit(&self, replica: BrokerId) -> Option<IsrExit> {
+        self.isr_exits.iter().copied().find(|exit| exit.replica == replica)
+    }
+
     pub(super) fn evidence(&self, replica: BrokerId) -> Evidence {
-        let exit = self.isr_exits.iter().find(|exit| exit.replica == replica);
+        let exit = self.isr_exit(replica);
         let directory = exit.map_or_else(|| self.directory_of(replica), |exit| exit.directory);
         let has_directory =
             |dirs: &[Uuid]| directory.is_nil() || dirs.is_empty() || dirs.contains(&directory);

@@ -33,11 +33,11 @@ impl LogExtent {
         self.epochs.last().map(|entry| entry.epoch)
     }
 
-    /// Whether this log has records of a later epoch at offsets where `other` has its own, and none
-    /// of them is known to be committed.
-    pub(super) fn branches_off_uncommitted(&self, other: &Self) -> bool {
-        let Some(theirs) = other.last_epoch() else { return false };
-        let branch = self.epochs.iter().find(|entry| entry.epoch > theirs);
-        branch.is_some_and(|it| it.start < other.end && it.start >= self.high_watermark)
+    /// The first offset at which this log has a record of a later epoch and `other` has its own, if
+    /// this log's record is not known to be committed.
+    pub(super) fn uncommitted_divergence(&self, other: &Self) -> Option<Offset> {
+        let theirs = other.last_epoch()?;
+        let start = self.epochs.iter().find(|entry| entry.epoch > theirs)?.start;
+        (self.high_watermark..other.end).contains(&start).then_some(start)
     }
 }

@@ -137,7 +137,25 @@ struct Loss<'a> {
 }
 
 impl Loss<'_> {
+    /// Removes the replica from the ISR and the ELR. Its time in the ISR says nothing about a log
+    /// that may be another one, so the metadata remembers that until the replica has caught up.
     fn demote(&self, partition: PartitionRef<'_>) -> Option<MetadataRecord> {
+        let removal = self.remove(partition);
+        if self.condition <= LogCondition::Crashed
+            || partition.image.metadata_level() < MetadataLevel::REPLICA_RECOVERY
+        {
+            return removal;
+        }
+        let is_trusted = partition.isr_exit(self.broker).is_some_and(|exit| !exit.is_suspect);
+        let mut record = match removal {
+            Some(MetadataRecord::PartitionChange(record)) => record,
+            _ => is_trusted.then(|| partition.change())?,
+        };
+        record.suspect = Some(self.broker);
+        Some(MetadataRecord::PartitionChange(record))
+    }
+
+    fn remove(&self, partition: PartitionRef<'_>) -> Option<MetadataRecord> {
         if self.condition == LogCondition::Intact {
             return None;
         }

@@ -183,6 +183,9 @@ pub struct IsrExit {
     pub partition_epoch: i32,
     /// The log directory that held the replica then.
     pub directory: Uuid,
+    /// Whether the log may have changed since without a leader's doing: it may have lost records,
+    /// or have been replaced with an older copy.
+    pub is_suspect: bool,
 }
 
 /// A change to a partition; `None` means unchanged.
@@ -210,6 +213,8 @@ pub struct PartitionChangeRecord {
     pub directories: Option<Vec<Uuid>>,
     /// The new recovery state, from metadata level 2 on. Ignored if the partition has a leader.
     pub recovery: Option<ReplicaRecovery>,
+    /// A replica whose [`IsrExit`] becomes suspect, from metadata level 2 on.
+    pub suspect: Option<BrokerId>,
 }
 
 impl PartitionChangeRecord {
@@ -228,6 +233,7 @@ impl PartitionChangeRecord {
             leader_recovery_state: None,
             directories: None,
             recovery: None,
+            suspect: None,
         }
     }
 }

@@ -31,6 +31,10 @@ const ISR_EXITS_TAG: u32 = 10_000;
 /// extension.
 const RECOVERY_TAG: u32 = 10_001;
 
+/// The tagged field of a partition change record that holds `suspect`, an Ottla extension. Empty,
+/// it marks a suspect ISR exit.
+const SUSPECT_TAG: u32 = 10_002;
+
 /// The empty tagged field of a producer ids record that retires the ids allocated so far, an Ottla
 /// extension.
 const RETIRES_TAG: u32 = 10_000;
@@ -257,18 +261,22 @@ fn isr_exits(w: &mut Writer, exits: &[IsrExit]) {
         w.i32(exit.replica.0);
         w.i32(exit.partition_epoch);
         w.uuid(exit.directory);
-        w.no_tagged();
+        w.tagged(exit.is_suspect.then(|| (SUSPECT_TAG, Writer::default())).into_iter().collect());
     });
 }
 
 fn read_isr_exits(r: &mut Reader<'_>) -> Result<Vec<IsrExit>, CodecError> {
     r.list(|r| {
-        let exit = IsrExit {
+        let mut exit = IsrExit {
             replica: BrokerId(r.i32()?),
             partition_epoch: r.i32()?,
             directory: r.uuid()?,
+            is_suspect: false,
         };
-        r.no_tagged()?;
+        r.tagged(|tag, _| {
+            exit.is_suspect |= tag == SUSPECT_TAG;
+            Ok(())
+        })?;
         Ok(exit)
     })
 }
@@ -488,6 +496,7 @@ fn encode_partition_change(r: &PartitionChangeRecord, w: &mut Writer) {
         tags.push((8, field(|w| uuids(w, dirs))));
     }
     tags.extend(r.recovery.as_ref().map(recovery_field));
+    tags.extend(r.suspect.map(|replica| (SUSPECT_TAG, field(|w| w.i32(replica.0)))));
     tags.sort_by_key(|(tag, _)| *tag);
     w.tagged(tags);
 }
@@ -505,6 +514,7 @@ fn decode_partition_change(r: &mut Reader<'_>) -> Result<MetadataRecord, CodecEr
             5 => record.leader_recovery_state = Some(r.i8()?).filter(|state| *state != -1),
             6 => record.elr = r.nullable_array(|r| r.i32().map(BrokerId))?.unwrap_or_default(),
             8 => record.directories = r.nullable_array(Reader::uuid)?,
+            SUSPECT_TAG => record.suspect = Some(BrokerId(r.i32()?)),
             RECOVERY_TAG => record.recovery = Some(read_recovery(r)?),
             _ => {}
         }

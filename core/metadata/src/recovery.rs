@@ -239,8 +239,10 @@ impl<'a> PartitionRef<'a> {
     ///
     /// As in Raft, a higher last epoch wins, and then a higher end offset. But unlike in Raft, a
     /// leader commits older records without writing one of its own epoch. So uncommitted records of
-    /// a higher epoch lose against diverging ones on a replica that was in the ISR later. Records
-    /// below any candidate's log start offset were deleted on purpose and do not count.
+    /// a higher epoch lose against diverging ones on a replica that was in the ISR later. If that
+    /// replica's log is suspect, it may be a backup from before those records were overwritten, and
+    /// only its own high watermark shows that they were committed. Records below any candidate's
+    /// log start offset were deleted on purpose and do not count.
     fn most_recent(&self, candidates: Vec<BrokerId>) -> Vec<BrokerId> {
         let reported = candidates.into_iter().filter_map(|id| Some((id, self.report_of(id)?)));
         let mut reported: Vec<_> = reported.collect();
@@ -250,7 +252,10 @@ impl<'a> PartitionRef<'a> {
         };
         let is_superseded = |id: BrokerId, log: &LogExtent| {
             reported.iter().any(|(other, theirs)| {
-                self.evidence(*other) > self.evidence(id) && log.branches_off_uncommitted(theirs)
+                let is_suspect = self.isr_exit(*other).is_some_and(|exit| exit.is_suspect);
+                let is_committed = |offset| !is_suspect || offset < theirs.high_watermark;
+                self.evidence(*other) > self.evidence(id)
+                    && log.uncommitted_divergence(theirs).is_some_and(is_committed)
             })
         };
         let ranks = reported.iter().filter(|(id, log)| !is_superseded(*id, log));

@@ -319,6 +319,49 @@ fn uncommitted_records_of_a_higher_epoch_lose_against_a_later_isr_member() {
     }
 }
 
+/// Broker 1 has offsets 100 to 109 of epoch 0, broker 2 those of epoch 1, and neither knows that
+/// its own are committed. Broker 1 was in the ISR last.
+#[test]
+fn a_later_isr_member_wins_with_older_records_only_if_its_log_cannot_be_a_backup() {
+    let older = LogExtent { high_watermark: Offset(100), ..extent(0, 0, 110) };
+    let mut newer = older.clone();
+    newer.epochs.push(EpochStart { epoch: LeaderEpoch(1), start: Offset(100) });
+    let crashed = [LogCondition::Crashed].as_slice();
+    let restored = [LogCondition::Incomplete].as_slice();
+    let restored_and_restarted = [LogCondition::Incomplete, LogCondition::Intact].as_slice();
+    for (starts, leader) in [(crashed, 1), (restored, 2), (restored_and_restarted, 2)] {
+        let mut cluster = Cluster::new(1);
+        cluster.fence(&[3, 2]);
+        let before = cluster.clone();
+        for condition in starts {
+            cluster.restart(1, *condition, &before);
+        }
+        cluster.restart(2, LogCondition::Crashed, &before);
+        cluster.restart(3, LogCondition::Crashed, &before);
+        cluster.report_log(1, older.clone());
+        cluster.report_log(2, newer.clone());
+        cluster.report(3, 0, 50);
+        assert_eq!(cluster.leader(), leader, "{starts:?}");
+    }
+}
+
+#[test]
+fn a_backup_is_suspect_although_the_partition_had_a_leader_when_it_was_restored() {
+    let mut cluster = Cluster::new(1);
+    cluster.fence(&[3, 2]);
+    let before = cluster.clone();
+    cluster.restart(2, LogCondition::Incomplete, &before);
+    cluster.restart(3, LogCondition::Crashed, &before);
+    cluster.restart(1, LogCondition::Lost, &before);
+    let older = LogExtent { high_watermark: Offset(100), ..extent(0, 0, 110) };
+    let mut newer = older.clone();
+    newer.epochs.push(EpochStart { epoch: LeaderEpoch(1), start: Offset(100) });
+    cluster.report(1, -1, 0);
+    cluster.report_log(2, older);
+    cluster.report_log(3, newer);
+    assert_eq!(cluster.leader(), 3);
+}
+
 #[test]
 fn a_log_that_cannot_be_opened_is_named_and_never_elected() {
     let mut cluster = all_restarted([1, 2, 3], LogCondition::Incomplete);
