@@ -1,17 +1,13 @@
 //! The fields of an X.509 certificate that Ottla reports or matches. Unlike `webpki`, which checks
-//! chains, this parser also reads version 1.
+//! chains, `x509-parser` also reads version 1.
 
 use std::fmt::Write;
 use std::net::IpAddr;
 
-use crate::der::{self, Element, Reader};
-use crate::time;
-
-pub(crate) const COMMON_NAME: &[u8] = &[0x55, 4, 3];
-pub(crate) const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 17];
-pub(crate) const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 19];
-pub(crate) const DNS_NAME: u8 = der::implicit(2);
-pub(crate) const IP_ADDRESS: u8 = der::implicit(7);
+use time::OffsetDateTime;
+use x509_parser::asn1_rs::{Any, Tag, ToDer};
+use x509_parser::extensions::GeneralName;
+use x509_parser::x509::{AttributeTypeAndValue, RelativeDistinguishedName, X509Name, X509Version};
 
 /// The attribute types that RFC 2253 writes by name.
 const KEYWORDS: [(&str, &str); 9] = [
@@ -51,74 +47,36 @@ pub struct Certificate {
     pub(crate) public_key: Vec<u8>,
 }
 
-/// The three parts of a certificate, for checking the issuer's signature.
-pub(crate) struct Signed<'a> {
-    pub(crate) data: &'a [u8],
-    pub(crate) algorithm: &'a [u8],
-    pub(crate) signature: &'a [u8],
-}
-
-impl<'a> Signed<'a> {
-    pub(crate) fn parse(bytes: &'a [u8]) -> Option<Self> {
-        let mut outer = Reader::new(bytes);
-        let mut parts = outer.enter(der::SEQUENCE)?;
-        let data = parts.take(der::SEQUENCE)?.whole;
-        let algorithm = parts.contents(der::SEQUENCE)?;
-        let signature = parts.contents(der::BIT_STRING)?.strip_prefix(&[0])?;
-        (outer.is_empty() && parts.is_empty()).then_some(Self { data, algorithm, signature })
-    }
-}
-
 impl Certificate {
     /// Parses a certificate in DER; `None` if it is malformed.
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
-        let mut fields = Reader::new(Signed::parse(bytes)?.data).enter(der::SEQUENCE)?;
-        let has_version = fields.take(der::explicit(0)).is_some();
-        let (_serial, _algorithm) = (fields.take(der::INTEGER)?, fields.take(der::SEQUENCE)?);
-        let issuer = fields.take(der::SEQUENCE)?;
-        let mut validity = fields.enter(der::SEQUENCE)?;
-        let subject = fields.take(der::SEQUENCE)?;
-        let public_key = fields.take(der::SEQUENCE)?.whole.to_vec();
-        let is_version_1 = !has_version && fields.is_empty();
+        let ([], parsed) = x509_parser::parse_x509_certificate(bytes).ok()? else { return None };
+        let (subject, issuer) = (parsed.subject(), parsed.issuer());
+        let is_version_1 = parsed.version() == X509Version::V1 && parsed.extensions().is_empty();
         let mut certificate = Self {
-            subject: rfc_2253(&subject)?,
-            issuer: rfc_2253(&issuer)?,
-            not_before: time::read(&validity.any()?)?,
-            not_after: time::read(&validity.any()?)?,
-            common_name: common_name(&subject),
+            subject: rfc_2253(subject)?,
+            issuer: rfc_2253(issuer)?,
+            not_before: parsed.validity().not_before.timestamp(),
+            not_after: parsed.validity().not_after.timestamp(),
+            // The last one is the most specific.
+            common_name: subject.iter_common_name().last().and_then(|it| text(it.attr_value())),
             is_version_1,
-            is_authority: is_version_1 && subject.whole == issuer.whole,
+            is_authority: parsed.is_ca() || (is_version_1 && subject.as_raw() == issuer.as_raw()),
             der: bytes.to_vec(),
-            raw_subject: subject.whole.to_vec(),
-            raw_issuer: issuer.whole.to_vec(),
-            public_key,
+            raw_subject: subject.as_raw().to_vec(),
+            raw_issuer: issuer.as_raw().to_vec(),
+            public_key: parsed.public_key().raw.to_vec(),
             ..Self::default()
         };
-        if let Some(extensions) = fields.all()?.iter().find(|it| it.tag == der::explicit(3)) {
-            for extension in extensions.children().enter(der::SEQUENCE)?.all()? {
-                certificate.read_extension(extension.children())?;
+        let names = parsed.subject_alternative_name().ok()?;
+        for name in names.iter().flat_map(|names| &names.value.general_names) {
+            match name {
+                GeneralName::DNSName(name) => certificate.dns_names.push((*name).to_owned()),
+                GeneralName::IPAddress(bytes) => certificate.addresses.extend(address(bytes)),
+                _ => {}
             }
         }
         Some(certificate)
-    }
-
-    fn read_extension(&mut self, mut extension: Reader<'_>) -> Option<()> {
-        let id = extension.contents(der::OID)?;
-        let _is_critical = extension.take(der::BOOLEAN);
-        let mut value = extension.enter(der::OCTET_STRING)?;
-        if id == BASIC_CONSTRAINTS {
-            let flag = value.enter(der::SEQUENCE)?.contents(der::BOOLEAN);
-            self.is_authority = flag.is_some_and(|flag| flag != [0]);
-        } else if id == ALTERNATIVE_NAMES {
-            for Element { tag, contents, .. } in value.enter(der::SEQUENCE)?.all()? {
-                match tag {
-                    DNS_NAME => self.dns_names.push(String::from_utf8_lossy(contents).into_owned()),
-                    IP_ADDRESS => self.addresses.extend(address(contents)),
-                    _ => {}
-                }
-            }
-        }
-        Some(())
     }
 
     /// The host names that the certificate is valid for. As in Java, the common name counts if
@@ -160,15 +118,22 @@ impl Certificate {
     pub fn check_dates(&self, now: i64) -> Result<(), String> {
         let subject = &self.subject;
         if now > self.not_after {
-            let end = time::date(self.not_after);
+            let end = date(self.not_after);
             Err(format!("the certificate {subject} expired on {end}: renew it"))
         } else if now < self.not_before {
-            let start = time::date(self.not_before);
+            let start = date(self.not_before);
             Err(format!("the certificate {subject} is not valid before {start}: check the clocks"))
         } else {
             Ok(())
         }
     }
+}
+
+/// The UTC date of a time in seconds since the Unix epoch, as `2026-01-31`.
+#[must_use]
+pub fn date(seconds: i64) -> String {
+    let time = OffsetDateTime::from_unix_timestamp(seconds);
+    time.map_or_else(|_| seconds.to_string(), |time| time.date().to_string())
 }
 
 fn address(bytes: &[u8]) -> Option<IpAddr> {
@@ -187,54 +152,36 @@ fn matches_host(name: &str, host: &str) -> bool {
     }
 }
 
-/// The most specific common name of a distinguished name.
-fn common_name(name: &Element<'_>) -> Option<String> {
-    let parts = name.children().all()?;
-    parts.iter().rev().filter_map(|part| part.children().all()).flatten().find_map(|attribute| {
-        let mut fields = attribute.children();
-        fields.contents(der::OID).filter(|id| *id == COMMON_NAME)?;
-        text(&fields.any()?)
-    })
-}
-
-/// Writes a distinguished name as Java's `X500Principal.getName` does, last part first.
-fn rfc_2253(name: &Element<'_>) -> Option<String> {
-    let part = |part: &Element<'_>| {
-        let attributes = part.children().all()?;
-        Some(attributes.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"))
+/// Writes a distinguished name as Java's `X500Principal.getName` does, last part first. ACLs name
+/// users in this form, and no crate writes it exactly: they differ in order, keywords or escapes.
+fn rfc_2253(name: &X509Name<'_>) -> Option<String> {
+    let part = |part: &RelativeDistinguishedName<'_>| {
+        Some(part.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"))
     };
-    Some(name.children().all()?.iter().rev().map(part).collect::<Option<Vec<_>>>()?.join(","))
+    let mut parts = name.iter().map(part).collect::<Option<Vec<_>>>()?;
+    parts.reverse();
+    Some(parts.join(","))
 }
 
-fn attribute(attribute: &Element<'_>) -> Option<String> {
-    let mut fields = attribute.children();
-    let (id, value) = (der::dotted(fields.contents(der::OID)?), fields.any()?);
+fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let (id, value) = (attribute.attr_type().to_id_string(), attribute.attr_value());
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == id).map(|(_, keyword)| *keyword);
-    if let Some((keyword, text)) = keyword.zip(text(&value)) {
+    if let Some((keyword, text)) = keyword.zip(text(value)) {
         return Some(format!("{keyword}={}", escape(&text)));
     }
     let mut written = format!("{}=#", keyword.unwrap_or(&id));
-    value.whole.iter().try_for_each(|byte| write!(written, "{byte:02x}")).ok()?;
+    value.to_der_vec().ok()?.iter().try_for_each(|byte| write!(written, "{byte:02x}")).ok()?;
     Some(written)
 }
 
-/// Decodes one of ASN.1's string types.
-fn text(value: &Element<'_>) -> Option<String> {
-    const PRINTABLE: u8 = 0x13;
-    const TELETEX: u8 = 0x14;
-    const IA5: u8 = 0x16;
-    const GENERAL: u8 = 0x1b;
-    const BMP: u8 = 0x1e;
-    match value.tag {
-        der::UTF8_STRING | PRINTABLE | IA5 | GENERAL => {
-            String::from_utf8(value.contents.to_vec()).ok()
+/// Decodes one of ASN.1's string types. Like Java, it tolerates characters that the type forbids.
+fn text(value: &Any<'_>) -> Option<String> {
+    match value.tag() {
+        Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::GeneralString => {
+            String::from_utf8(value.data.to_vec()).ok()
         }
-        TELETEX => Some(value.contents.iter().copied().map(char::from).collect()),
-        BMP => {
-            let (units, []) = value.contents.as_chunks::<2>() else { return None };
-            let units = units.iter().copied().map(u16::from_be_bytes);
-            char::decode_utf16(units).collect::<Result<_, _>>().ok()
-        }
+        Tag::TeletexString => Some(value.data.iter().copied().map(char::from).collect()),
+        Tag::BmpString => Some(value.clone().bmpstring().ok()?.string()),
         _ => None,
     }
 }

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use der::{Decode, Encode};
+use pkcs8::{PrivateKeyInfoRef, SubjectPublicKeyInfoRef};
+use sec1::EcPrivateKey;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey};
 
 use crate::certificate::Certificate;
-use crate::der::{self, Reader};
 use crate::store::Store;
 
 /// What one side presents in a handshake.
@@ -79,22 +81,13 @@ fn signing_key(key: &[u8]) -> Option<Arc<dyn SigningKey>> {
 /// Adds the certificate's public key to an EC private key. Java leaves it out, and `ring` needs it
 /// and checks that the two match.
 fn with_public_key(key: &[u8], certificate: &Certificate) -> Option<Vec<u8>> {
-    let mut info = Reader::new(&certificate.public_key).enter(der::SEQUENCE)?;
-    let (algorithm, point) = (info.take(der::SEQUENCE)?, info.take(der::BIT_STRING)?);
-    let mut fields = Reader::new(key).enter(der::SEQUENCE)?;
-    fields.number()?;
+    let info = SubjectPublicKeyInfoRef::from_der(&certificate.public_key).ok()?;
+    let point = info.subject_public_key.as_bytes()?;
     // PKCS#8 wraps the structure of SEC 1.
-    if fields.take(der::SEQUENCE).is_some() {
-        fields = fields.enter(der::OCTET_STRING)?.enter(der::SEQUENCE)?;
-        fields.number()?;
-    }
-    let scalar = fields.contents(der::OCTET_STRING)?;
-    // The point has two header bytes and two coordinates, each as long as the scalar must be.
-    let width = point.contents.len().checked_sub(2)? / 2;
-    let padding = vec![0; width.checked_sub(scalar.len())?];
-    let scalar = der::encode(der::OCTET_STRING, &[&padding, scalar]);
-    let point = der::encode(der::explicit(1), &[point.whole]);
-    let inner = der::encode(der::SEQUENCE, &[&[der::INTEGER, 1, 1], &scalar, &point]);
-    let inner = der::encode(der::OCTET_STRING, &[&inner]);
-    Some(der::encode(der::SEQUENCE, &[&[der::INTEGER, 1, 0], algorithm.whole, &inner]))
+    let key = PrivateKeyInfoRef::from_der(key).map_or(key, |it| it.private_key.as_bytes());
+    let scalar = EcPrivateKey::from_der(key).ok()?.private_key;
+    // The point has a header byte and two coordinates, each as long as the scalar must be.
+    let padding = vec![0; (point.len() / 2).checked_sub(scalar.len())?];
+    let private_key = &[&padding, scalar].concat();
+    EcPrivateKey { private_key, parameters: None, public_key: Some(point) }.to_der().ok()
 }

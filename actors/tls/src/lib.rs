@@ -7,13 +7,12 @@
 //! ```
 //!
 //! [`Inputs`] can be compared, which is how a broker notices that it must reload. `rustls`
-//! implements the protocol. `ring` and RustCrypto's ciphers supply the cryptographic primitives;
-//! this crate parses the file formats around them.
+//! implements the protocol, `x509-parser` reads certificates, `rcgen` writes them, and
+//! `p12-keystore` reads PKCS#12. The only binary format that this crate parses itself is JKS.
 
 mod authority;
 mod certificate;
 mod credentials;
-mod der;
 mod endpoint;
 mod error;
 mod identity;
@@ -21,14 +20,13 @@ mod principal;
 mod settings;
 mod store;
 mod stream;
-mod time;
 mod trust;
 
 #[cfg(test)]
 mod testing;
 
 pub use authority::{Authority, Issued, Subject};
-pub use certificate::Certificate;
+pub use certificate::{Certificate, date};
 pub use credentials::Credentials;
 pub use endpoint::{Acceptor, Connector};
 pub use error::{ConfigError, HandshakeError};
@@ -36,7 +34,6 @@ pub use principal::PrincipalRules;
 pub use settings::{Inputs, TlsSettings};
 pub use store::{Passwords, Store, StoreError};
 pub use stream::{TlsStream, WRITE_BYTES};
-pub use time::date;
 
 fn ring_provider() -> rustls::crypto::CryptoProvider {
     #[expect(deprecated, reason = "only because it has no post-quantum key exchange")]

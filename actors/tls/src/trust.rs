@@ -6,6 +6,8 @@
 
 use std::sync::Arc;
 
+use der::asn1::BitStringRef;
+use der::{AnyRef, Decode, Encode};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{
@@ -18,7 +20,7 @@ use rustls::{
 };
 use webpki::{EndEntityCert, KeyUsage, RawPublicKeyEntity};
 
-use crate::certificate::{Certificate, Signed};
+use crate::certificate::Certificate;
 
 /// The side of a connection that a certificate is presented for.
 #[derive(Clone, Copy, Debug)]
@@ -89,17 +91,19 @@ impl Trust {
 
     /// Version 1 has no extensions, so only the issuer's signature remains to be checked.
     fn verify_version_1(&self, leaf: &Certificate) -> Option<()> {
-        let signed = Signed::parse(&leaf.der)?;
+        let parts = Vec::<AnyRef<'_>>::from_der(&leaf.der).ok()?;
+        let [data, algorithm, signature] = parts.as_slice() else { return None };
+        let signature = signature.decode_as::<BitStringRef<'_>>().ok()?.as_bytes()?;
+        let (data, issuer) = (data.to_der().ok()?, AnyRef::from_der(&leaf.raw_issuer).ok()?);
         let is_issuer = |anchor: &&TrustAnchor<'_>| {
-            let subject = crate::der::encode(crate::der::SEQUENCE, &[anchor.subject.as_ref()]);
-            anchor.name_constraints.is_none() && subject == leaf.raw_issuer
+            anchor.name_constraints.is_none() && anchor.subject.as_ref() == issuer.value()
         };
         let algorithms = || {
             let all = self.algorithms.all.iter().copied();
-            all.filter(|it| it.signature_alg_id().as_ref() == signed.algorithm)
+            all.filter(|it| it.signature_alg_id().as_ref() == algorithm.value())
         };
         let mut keys = self.authorities.iter().filter(is_issuer).map(webpki::spki_for_anchor);
-        keys.any(|key| is_signed(&key, algorithms(), signed.data, signed.signature)).then_some(())
+        keys.any(|key| is_signed(&key, algorithms(), &data, signature)).then_some(())
     }
 
     fn verify_peer(

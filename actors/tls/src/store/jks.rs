@@ -1,9 +1,12 @@
 //! Java's JKS format: a list of entries and a SHA-1 checksum that depends on the password.
+//!
+//! The `jks` crate is not used because it rejects passwords with characters outside ASCII.
 
+use der::Decode;
+use pkcs12::pbe_params::EncryptedPrivateKeyInfo;
 use ring::digest::{Digest, SHA1_FOR_LEGACY_USE_ONLY, digest};
 
-use super::{Passwords, Store, StoreError, utf16};
-use crate::der::{self, Reader};
+use super::{Passwords, Store, StoreError};
 
 pub(super) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 pub(super) const JCEKS_MAGIC: [u8; 4] = [0xce; 4];
@@ -92,13 +95,11 @@ impl<'a> Input<'a> {
 
 /// Decrypts a key: a salt, the key XORed with a chain of SHA-1 digests, and a checksum.
 fn decrypt_key(info: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
-    let parts = || {
-        let mut fields = Reader::new(info).enter(der::SEQUENCE)?;
-        let _algorithm = fields.take(der::SEQUENCE)?;
-        let (salt, rest) = fields.contents(der::OCTET_STRING)?.split_at_checked(SHA1_BYTES)?;
-        Some((salt, rest.split_last_chunk::<SHA1_BYTES>()?))
-    };
-    let (salt, (encrypted, checksum)) = parts().ok_or(StoreError::Malformed)?;
+    let info = EncryptedPrivateKeyInfo::from_der(info).map_err(|_| StoreError::Malformed)?;
+    let parts = info.encrypted_data.as_bytes().split_at_checked(SHA1_BYTES);
+    let (salt, rest) = parts.ok_or(StoreError::Malformed)?;
+    let (encrypted, checksum) =
+        rest.split_last_chunk::<SHA1_BYTES>().ok_or(StoreError::Malformed)?;
     let (password, mut key) = (utf16(password), Vec::with_capacity(encrypted.len()));
     let mut stream = sha1(&[&password, salt]);
     for block in encrypted.chunks(SHA1_BYTES) {
@@ -109,6 +110,11 @@ fn decrypt_key(info: &[u8], password: &str) -> Result<Vec<u8>, StoreError> {
         return Err(StoreError::KeyPassword);
     }
     Ok(key)
+}
+
+/// A password as UTF-16 code units, big-endian.
+fn utf16(password: &str) -> Vec<u8> {
+    password.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }
 
 fn sha1(parts: &[&[u8]]) -> Digest {

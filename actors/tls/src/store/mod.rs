@@ -9,7 +9,9 @@ mod pkcs12;
 use std::fmt;
 
 use crate::certificate::Certificate;
-use crate::der;
+
+/// The first byte of an ASN.1 sequence.
+const SEQUENCE: u8 = 0x30;
 
 /// The passwords of a store.
 #[derive(Clone, Copy, Default)]
@@ -74,7 +76,7 @@ impl Store {
         }
         // Text can start with the tag of a sequence, the digit 0, but not continue with a long
         // length.
-        if !matches!(bytes, [der::SEQUENCE, 0x80..=0x84, ..]) {
+        if !matches!(bytes, [SEQUENCE, 0x80..=0x84, ..]) {
             return pem::read(&String::from_utf8_lossy(bytes), passwords);
         }
         let mut store = Self::default();
@@ -92,11 +94,6 @@ impl Store {
         self.certificates.push(certificate);
         Ok(())
     }
-}
-
-/// A password as UTF-16 code units, big-endian, which is how JKS and PKCS#12 hash it.
-fn utf16(password: &str) -> Vec<u8> {
-    password.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }
 
 #[cfg(test)]

@@ -1,11 +1,10 @@
-//! PEM text (RFC 7468). Line breaks do not matter, because a property that is continued over
-//! several lines arrives as one line.
+//! PEM text (RFC 7468). Unlike in the PEM crates, line breaks do not matter, because a property
+//! that is continued over several lines arrives as one line.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::{Passwords, Store, StoreError, encryption};
-use crate::der::Reader;
 
 const LINE_BYTES: usize = 48;
 
@@ -21,9 +20,7 @@ pub(super) fn read(text: &str, passwords: Passwords<'_>) -> Result<Store, StoreE
                 store.add_certificate(&decode(body)?, true)?
             }
             ("ENCRYPTED PRIVATE KEY", Some(password)) => {
-                let info = decode(body)?;
-                let info = Reader::new(&info).any().ok_or(StoreError::Malformed)?;
-                store.keys.push(encryption::decrypt_key(&info, password)?);
+                store.keys.push(encryption::decrypt_key(&decode(body)?, password)?);
             }
             (_, Some(_)) if body.contains("DEK-Info:") => {
                 let reason = "the private key has OpenSSL's legacy encryption: convert it with \

@@ -1,102 +1,45 @@
-//! PKCS#12 files (RFC 7292) that are protected by a password.
+//! PKCS#12 files (RFC 7292), which `p12-keystore` decodes, and which of their certificates are
+//! trusted.
 
-use super::{Passwords, Store, StoreError, encryption};
-use crate::der::{self, Element, Reader};
+use p12_keystore::Pkcs12Archive;
+use p12_keystore::error::Error;
 
-const DATA: &str = "1.2.840.113549.1.7.1";
-const ENCRYPTED_DATA: &str = "1.2.840.113549.1.7.6";
-const KEY_BAG: &str = "1.2.840.113549.1.12.10.1.1";
-const ENCRYPTED_KEY_BAG: &str = "1.2.840.113549.1.12.10.1.2";
-const CERTIFICATE_BAG: &str = "1.2.840.113549.1.12.10.1.3";
-/// The attribute of a certificate that belongs to a private key.
-const LOCAL_KEY_ID: &str = "1.2.840.113549.1.9.21";
-/// The attribute by which Java marks a trusted certificate.
-const TRUSTED_KEY_USAGE: &str = "2.16.840.1.113894.746875.1.1";
+use super::{Passwords, SEQUENCE, Store, StoreError};
 
-/// A `ContentInfo`, `SafeBag` or `CertBag`: a type, a value, and sometimes attributes.
-struct Typed<'a> {
-    kind: String,
-    value: Element<'a>,
-    attributes: Option<Reader<'a>>,
-}
-
-impl<'a> Typed<'a> {
-    fn of(element: &Element<'a>) -> Result<Self, StoreError> {
-        let parse = |mut fields: Reader<'a>| {
-            let kind = der::dotted(fields.contents(der::OID)?);
-            let value = fields.enter(der::explicit(0))?.any()?;
-            Some(Self { kind, value, attributes: fields.enter(der::SET) })
-        };
-        parse(element.children()).ok_or(StoreError::Malformed)
-    }
-
-    fn octets(&self) -> Result<Vec<u8>, StoreError> {
-        self.value.octets().ok_or(StoreError::Malformed)
-    }
-
-    fn has_attribute(&self, wanted: &str) -> bool {
-        let all = self.attributes.and_then(Reader::all).unwrap_or_default();
-        let mut ids = all.iter().filter_map(|attribute| attribute.children().contents(der::OID));
-        ids.any(|id| der::dotted(id) == wanted)
-    }
-}
+/// How BouncyCastle starts a file: a sequence without a length, which BER allows and DER does not.
+const INDEFINITE_LENGTH: [u8; 2] = [SEQUENCE, 0x80];
 
 pub(super) fn read(bytes: &[u8], passwords: Passwords<'_>) -> Result<Store, StoreError> {
-    let mut file = Reader::new(bytes).enter(der::SEQUENCE).ok_or(StoreError::Malformed)?;
-    let safe = file.number().and_then(|_version| file.any()).ok_or(StoreError::Malformed)?;
-    let contents = Typed::of(&safe)?.octets()?;
-    if let Some((mac, password)) = file.enter(der::SEQUENCE).zip(passwords.store) {
-        encryption::check_mac(mac, password, &contents)?;
+    if bytes.starts_with(&INDEFINITE_LENGTH) {
+        return Err(unsupported("it is encoded in BER"));
     }
-    let (mut store, mut has_key) = (Store::default(), false);
-    for part in list(&contents)? {
-        let bags = match part.kind.as_str() {
-            DATA => part.octets()?,
-            ENCRYPTED_DATA => decrypt_part(&part.value, passwords.store.unwrap_or_default())?,
-            _ => return Err(StoreError::Malformed),
-        };
-        for bag in list(&bags)? {
-            has_key |= [KEY_BAG, ENCRYPTED_KEY_BAG].contains(&bag.kind.as_str());
-            add_bag(&mut store, &bag, passwords.key)?;
+    let password = passwords.store.or(passwords.key).unwrap_or_default();
+    let archive = Pkcs12Archive::from_pkcs12(bytes, password).map_err(|error| match error {
+        Error::Pkcs5Error(_) | Error::UnpadError if passwords.key.is_some_and(|it| it != password) => {
+            unsupported("its key has a password of its own")
         }
+        Error::MacError(_) | Error::Pkcs5Error(_) | Error::UnpadError => StoreError::StorePassword,
+        Error::UnsupportedEncryptionScheme
+        | Error::UnsupportedMacAlgorithm
+        | Error::InvalidParameters => unsupported("it is protected with an unusual algorithm"),
+        _ => StoreError::Malformed,
+    })?;
+    let mut store = Store::default();
+    for bag in &archive.certs {
+        // OpenSSL does not write Java's trust mark. In a file without keys, no certificate has
+        // another use.
+        let is_trusted = bag.trusted || bag.local_key_id.is_some() || archive.keys.is_empty();
+        store.add_certificate(bag.cert.as_der(), is_trusted)?;
     }
-    // OpenSSL does not write Java's mark. In a file without keys, no certificate has another use.
-    if !has_key {
-        store.trusted.clone_from(&store.certificates);
+    if passwords.key.is_some() {
+        store.keys.extend(archive.keys.iter().map(|bag| bag.key.as_der().to_vec()));
     }
     Ok(store)
 }
 
-fn add_bag(store: &mut Store, bag: &Typed<'_>, password: Option<&str>) -> Result<(), StoreError> {
-    match (bag.kind.as_str(), password) {
-        (KEY_BAG, Some(_)) => store.keys.push(bag.value.whole.to_vec()),
-        (ENCRYPTED_KEY_BAG, Some(password)) => {
-            store.keys.push(encryption::decrypt_key(&bag.value, password)?);
-        }
-        (CERTIFICATE_BAG, _) => {
-            let is_trusted =
-                bag.has_attribute(TRUSTED_KEY_USAGE) || bag.has_attribute(LOCAL_KEY_ID);
-            store.add_certificate(&Typed::of(&bag.value)?.octets()?, is_trusted)?;
-        }
-        _ => {}
-    }
-    Ok(())
-}
-
-fn list(bytes: &[u8]) -> Result<Vec<Typed<'_>>, StoreError> {
-    let all = Reader::new(bytes).enter(der::SEQUENCE).and_then(Reader::all);
-    all.ok_or(StoreError::Malformed)?.iter().map(Typed::of).collect()
-}
-
-/// Decrypts an `EncryptedData` (RFC 2315).
-fn decrypt_part(data: &Element<'_>, password: &str) -> Result<Vec<u8>, StoreError> {
-    let parse = || {
-        let mut fields = data.children();
-        let _version = fields.number()?;
-        let mut info = fields.enter(der::SEQUENCE)?;
-        let _type = info.take(der::OID)?;
-        Some((info.enter(der::SEQUENCE)?, info.any()?.octets()?))
-    };
-    let (algorithm, encrypted) = parse().ok_or(StoreError::Malformed)?;
-    encryption::decrypt(algorithm, password, encrypted)?.ok_or(StoreError::StorePassword)
+fn unsupported(reason: &str) -> StoreError {
+    StoreError::Unsupported(format!(
+        "{reason}, which is not supported in PKCS12: convert it with `keytool -importkeystore \
+         -srckeystore OLD -destkeystore NEW -deststoretype JKS`"
+    ))
 }

@@ -85,10 +85,29 @@ fn pem_is_read_from_one_line() {
     }
 }
 
+#[test]
+fn a_pkcs12_file_in_ber_is_refused_with_a_command_that_converts_it() {
+    let error = Store::read(&[0x30, 0x80, 2, 1, 3, 0, 0], PASSWORDS).err().unwrap();
+    assert!(error.to_string().contains("keytool -importkeystore"), "{error}");
+}
+
 /// Stores whose certificates can be reached without a password.
 const UNENCRYPTED: [&str; 4] = ["server.jks", "trust.jks", "server-plain.p12", "ca.der"];
 
 proptest! {
+    #[test]
+    fn a_jks_file_that_is_cut_or_spliced_is_rejected(
+        name in prop::sample::select(&["server.jks", "trust.jks"][..]),
+        at: prop::sample::Index,
+        removed in 0..2000_usize,
+        inserted in prop::collection::vec(prop::sample::select(&[0, 1, 2, 0x7f, 0xff][..]), 0..9),
+    ) {
+        let (original, mut bytes) = (fixture(name), fixture(name));
+        let start = at.index(bytes.len());
+        bytes.splice(start..bytes.len().min(start + removed), inserted);
+        prop_assert_eq!(Store::read(&bytes, PASSWORDS).is_ok(), bytes == original);
+    }
+
     #[test]
     fn a_damaged_store_never_panics(
         name in prop::sample::select(&UNENCRYPTED[..]),
