@@ -71,8 +71,9 @@ impl BuiltBatch {
 pub enum Records {
     /// Untrusted bytes that need full validation.
     Untrusted(Bytes),
-    /// A trusted batch built by this process.
-    Built(BuiltBatch),
+    /// A trusted batch built by this process; boxed, because every append message would grow by its
+    /// size.
+    Built(Box<BuiltBatch>),
     /// The result of validating a client's records ahead of the append.
     Checked(Box<Result<Validated, InvalidRecords>>),
 }
@@ -129,7 +130,7 @@ impl From<Bytes> for Records {
 
 impl From<BuiltBatch> for Records {
     fn from(batch: BuiltBatch) -> Self {
-        Self::Built(batch)
+        Self::Built(Box::new(batch))
     }
 }
 

@@ -32,10 +32,10 @@ impl<'a> RecordView<'a> {
     /// The encoded key, value and headers, which a rewrite copies unchanged.
     fn body(&self) -> Result<&'a [u8], RecordError> {
         let mut rest = self.bytes;
-        varint::take_i32(&mut rest)?;
+        varint::take_i32(&mut rest).ok_or(RecordError::Varint)?;
         rest = rest.get(1..).ok_or(RecordError::RecordLength(0))?;
-        varint::take_i64(&mut rest)?;
-        varint::take_i32(&mut rest)?;
+        varint::take_i64(&mut rest).ok_or(RecordError::Varint)?;
+        varint::take_i32(&mut rest).ok_or(RecordError::Varint)?;
         Ok(rest)
     }
 }

@@ -2,7 +2,9 @@
 //!
 //! This is the hot path for every record. The parsing functions are marked `#[inline(always)]`
 //! because the compiler would not inline them by itself; inlined, the slices stay in registers and
-//! unused records are never materialized.
+//! unused records are never materialized. They return an `Option` and leave the cause of a failure
+//! in `error`: building a `Result` with that large error type for every field makes parsing several
+//! times slower.
 
 use super::{RecordError, varint};
 
@@ -29,7 +31,7 @@ impl<'a> Iterator for RawHeaders<'a> {
 
     fn next(&mut self) -> Option<Self::Item> {
         self.left = self.left.checked_sub(1)?;
-        take_header(&mut self.bytes).ok()
+        take_header(&mut self.bytes, &mut RecordError::Varint)
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -43,76 +45,101 @@ impl ExactSizeIterator for RawHeaders<'_> {}
 /// the record, and the fields must fill it exactly.
 #[inline(always)]
 pub(super) fn take_record<'a>(section: &mut &'a [u8]) -> Result<RawRecord<'a>, RecordError> {
+    let mut error = RecordError::Varint;
+    parse(section, &mut error).ok_or(error)
+}
+
+/// Does the work of `take_record`. A bad varint leaves `error` as it is.
+#[inline(always)]
+fn parse<'a>(section: &mut &'a [u8], error: &mut RecordError) -> Option<RawRecord<'a>> {
     let length = varint::take_i32(section)?;
-    let mut body = take(section, length)?;
-    let (&attributes, rest) = body.split_first().ok_or(RecordError::RecordLength(0))?;
-    body = rest;
+    let Some((&attributes, mut body)) = take(section, length, error)?.split_first() else {
+        *error = RecordError::RecordLength(0);
+        return None;
+    };
     let timestamp_delta = varint::take_i64(&mut body)?;
     let offset_delta = varint::take_i32(&mut body)?;
-    let key = take_nullable(&mut body)?;
-    let value = take_nullable(&mut body)?;
-    let headers = take_headers(&mut body)?;
+    let key = take_nullable(&mut body, error)?;
+    let value = take_nullable(&mut body, error)?;
+    let headers = take_headers(&mut body, error)?;
     if !body.is_empty() {
-        return Err(RecordError::RecordTrailing(body.len()));
+        *error = RecordError::RecordTrailing(body.len());
+        return None;
     }
     let attributes = attributes.cast_signed();
-    Ok(RawRecord { attributes, timestamp_delta, offset_delta, key, value, headers })
+    Some(RawRecord { attributes, timestamp_delta, offset_delta, key, value, headers })
 }
 
 #[inline(always)]
-fn take<'a>(bytes: &mut &'a [u8], length: i32) -> Result<&'a [u8], RecordError> {
-    let wrong = RecordError::RecordLength(i64::from(length));
-    let length = usize::try_from(length).map_err(|_| wrong)?;
-    let (head, rest) = bytes.split_at_checked(length).ok_or(wrong)?;
+fn take<'a>(bytes: &mut &'a [u8], length: i32, error: &mut RecordError) -> Option<&'a [u8]> {
+    let parts = usize::try_from(length).ok().and_then(|length| bytes.split_at_checked(length));
+    let Some((head, rest)) = parts else {
+        *error = RecordError::RecordLength(i64::from(length));
+        return None;
+    };
     *bytes = rest;
-    Ok(head)
+    Some(head)
 }
 
 #[inline(always)]
-fn take_nullable<'a>(bytes: &mut &'a [u8]) -> Result<Option<&'a [u8]>, RecordError> {
+fn take_nullable<'a>(bytes: &mut &'a [u8], error: &mut RecordError) -> Option<Option<&'a [u8]>> {
     match varint::take_i32(bytes)? {
-        -1 => Ok(None),
-        length => take(bytes, length).map(Some),
+        -1 => Some(None),
+        length => take(bytes, length, error).map(Some),
     }
 }
 
-fn take_header<'a>(bytes: &mut &'a [u8]) -> Result<(&'a [u8], Option<&'a [u8]>), RecordError> {
+#[inline(always)]
+fn take_header<'a>(
+    bytes: &mut &'a [u8],
+    error: &mut RecordError,
+) -> Option<(&'a [u8], Option<&'a [u8]>)> {
     let length = varint::take_i32(bytes)?;
-    Ok((take(bytes, length)?, take_nullable(bytes)?))
+    Some((take(bytes, length, error)?, take_nullable(bytes, error)?))
 }
 
 #[inline(always)]
-fn take_headers<'a>(bytes: &mut &'a [u8]) -> Result<RawHeaders<'a>, RecordError> {
+fn take_headers<'a>(bytes: &mut &'a [u8], error: &mut RecordError) -> Option<RawHeaders<'a>> {
     let count = varint::take_i32(bytes)?;
-    let wrong = RecordError::RecordLength(i64::from(count));
-    let left = usize::try_from(count).map_err(|_| wrong)?;
+    let Ok(left) = usize::try_from(count) else {
+        *error = RecordError::RecordLength(i64::from(count));
+        return None;
+    };
     let start = *bytes;
     if left > 0 {
-        *bytes = skip_headers(start, left)?;
+        *bytes = skip_headers(start, left, error)?;
     }
-    Ok(RawHeaders { left, bytes: start })
+    Some(RawHeaders { left, bytes: start })
 }
 
-fn skip_headers(mut bytes: &[u8], count: usize) -> Result<&[u8], RecordError> {
+#[inline(never)]
+fn skip_headers<'a>(
+    mut bytes: &'a [u8],
+    count: usize,
+    error: &mut RecordError,
+) -> Option<&'a [u8]> {
     // Each header takes at least two bytes, so the record size bounds this loop.
     for _ in 0..count {
-        take_header(&mut bytes)?;
+        take_header(&mut bytes, error)?;
     }
-    Ok(bytes)
+    Some(bytes)
 }
 
 /// Calls `each` for every record of a section, which must hold exactly `expected` records and no
 /// trailing bytes.
+#[inline(always)]
 pub(super) fn walk<'a>(
     mut section: &'a [u8],
     expected: i32,
     mut each: impl FnMut(RawRecord<'a>),
 ) -> Result<(), RecordError> {
+    let mut error = RecordError::Varint;
     for found in 0..expected {
         if section.is_empty() {
             return Err(RecordError::RecordsCount { header: expected, found });
         }
-        each(take_record(&mut section)?);
+        let Some(record) = parse(&mut section, &mut error) else { return Err(error) };
+        each(record);
     }
     if section.is_empty() {
         return Ok(());

@@ -6,13 +6,13 @@
 //! conditional append. Stored, that header would fail every program that copies records with their
 //! headers to another partition.
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use super::compression::check_java_readable;
 use super::condition::{self, Condition, is_condition};
-use super::crc::{batch_crc, crc_of_parts};
+use super::crc::{CRC_START, crc_of_parts, crc32c};
 use super::header::LOG_APPEND_TIME;
-use super::raw::{RawRecord, walk};
+use super::raw::{RawHeaders, RawRecord, walk};
 use super::{
     Batch, BatchBuilder, BatchHeader, BuiltBatch, Compression, FaultyRecords, InvalidRecord,
     InvalidRecords, NO_TIMESTAMP, RecordError, TimestampType, decompress,
@@ -181,7 +181,7 @@ fn passes_fast_path(batch: &BuiltBatch, rules: &ValidationRules, now: i64) -> bo
 }
 
 fn check(
-    records: Bytes,
+    mut records: Bytes,
     rules: &ValidationRules,
     origin: Origin,
     now: i64,
@@ -199,8 +199,12 @@ fn check(
             &decompressed
         }
     };
-    let walked = RecordScan::new(&batch, rules, now).run(section, batch.header.records_count)?;
-    let RecordScan { contiguous, max_timestamp, condition, .. } = walked;
+    let mut scan = RecordScan::new(&batch, rules, now);
+    scan.run(section, batch.header.records_count).map_err(InvalidRecords::Unreadable)?;
+    let RecordScan { contiguous, max_timestamp, condition, faulty, .. } = scan;
+    if faulty.total() > 0 {
+        return Err(InvalidRecords::Records(faulty));
+    }
     let (target, level) = match rules.compression {
         TargetCompression::Producer => (source, None),
         TargetCompression::Codec(codec, level) => (codec, level),
@@ -209,8 +213,9 @@ fn check(
     let plain_control = source == Compression::None && batch.header.is_control();
     if contiguous && condition.is_none() && (source == target || plain_control) {
         let (header, size) = (batch.header, batch.bytes.len());
-        let payload = records.slice(BatchHeader::SIZE..size);
-        return Ok(in_place(payload, header, rules, max_timestamp, now));
+        records.truncate(size);
+        records.advance(BatchHeader::SIZE);
+        return Ok(in_place(records, header, rules, max_timestamp, now));
     }
     let bytes = rebuild(&batch.header, section, target, level, rules)?;
     let size = bytes.len();
@@ -279,7 +284,7 @@ fn check_batch(
     if size > limit {
         return Err(InvalidRecords::TooLarge { size, limit });
     }
-    let computed = batch_crc(batch.bytes).map_err(InvalidRecords::Corrupt)?;
+    let computed = crc32c(batch.bytes.get(CRC_START..).unwrap_or_default());
     if computed != header.crc {
         let error = RecordError::Crc { stored: header.crc, computed };
         return Err(InvalidRecords::Corrupt(error));
@@ -308,11 +313,17 @@ struct RecordScan<'r> {
     base_timestamp: i64,
     /// The batch timestamp, if the producer set the timestamp type to LogAppendTime.
     append_time: Option<i64>,
-    index: i32,
     contiguous: bool,
     max_timestamp: i64,
     condition: Option<Condition>,
     faulty: FaultyRecords,
+}
+
+/// The lengths of a record's key and value; `None` for a null one.
+#[derive(Clone, Copy)]
+struct RecordSizes {
+    key: Option<usize>,
+    value: Option<usize>,
 }
 
 impl<'r> RecordScan<'r> {
@@ -330,7 +341,6 @@ impl<'r> RecordScan<'r> {
             ),
             base_timestamp: header.base_timestamp,
             append_time,
-            index: 0,
             // The last record's offset delta may be below the header's `last_offset_delta`.
             // Scanning the records would not show that gap, so check the header.
             contiguous: header.last_offset_delta == header.records_count - 1,
@@ -340,41 +350,64 @@ impl<'r> RecordScan<'r> {
         }
     }
 
-    fn run(mut self, section: &[u8], count: i32) -> Result<Self, InvalidRecords> {
-        walk(section, count, |record| self.record(&record)).map_err(InvalidRecords::Unreadable)?;
-        if self.faulty.total() == 0 { Ok(self) } else { Err(InvalidRecords::Records(self.faulty)) }
+    /// Not inlined, so that the loop has the registers to itself.
+    #[inline(never)]
+    fn run(&mut self, section: &[u8], count: i32) -> Result<(), RecordError> {
+        let (mut index, mut contiguous, mut max_timestamp) = (0, true, NO_TIMESTAMP);
+        walk(section, count, |record| {
+            contiguous &= record.offset_delta == index;
+            let claimed = self.base_timestamp.saturating_add(record.timestamp_delta);
+            let timestamp = self.append_time.unwrap_or(claimed);
+            max_timestamp = max_timestamp.max(timestamp);
+            let is_plain = record.headers.len() == 0
+                && self.append_time.is_none()
+                && (record.key.is_some() || !self.rules.compacted)
+                && (self.allowed.0..=self.allowed.1).contains(&timestamp);
+            if !is_plain {
+                let RawRecord { offset_delta, key, value, headers, .. } = record;
+                let sizes =
+                    RecordSizes { key: key.map(<[u8]>::len), value: value.map(<[u8]>::len) };
+                self.examine(index, offset_delta, timestamp, sizes, headers);
+            }
+            index += 1;
+        })?;
+        self.contiguous &= contiguous;
+        self.max_timestamp = max_timestamp;
+        Ok(())
     }
 
-    #[inline(always)]
-    fn record(&mut self, record: &RawRecord<'_>) {
-        let index = self.index;
-        self.index += 1;
-        self.contiguous &= record.offset_delta == index;
-        let claimed = self.base_timestamp.saturating_add(record.timestamp_delta);
-        let timestamp = self.append_time.unwrap_or(claimed);
-        self.max_timestamp = self.max_timestamp.max(timestamp);
-        if record.headers.len() > 0
-            && let Err(fault) = condition::collect(&mut self.condition, index, record.headers)
+    /// Applies the rules to a record that may break one, or carry a condition.
+    #[inline(never)]
+    fn examine(
+        &mut self,
+        index: i32,
+        offset_delta: i32,
+        timestamp: i64,
+        sizes: RecordSizes,
+        headers: RawHeaders<'_>,
+    ) {
+        if headers.len() > 0
+            && let Err(fault) = condition::collect(&mut self.condition, index, headers)
         {
             self.faulty.push(fault);
-        } else if self.rules.compacted && record.key.is_none() {
+        } else if self.rules.compacted && sizes.key.is_none() {
             self.faulty.push(InvalidRecord::NoKey { index });
         } else if self.rules.timestamp_type == TimestampType::CreateTime
             && timestamp != NO_TIMESTAMP
         {
             let (earliest, latest) = self.allowed;
             if timestamp < earliest || timestamp > latest {
-                let offset = i64::from(record.offset_delta);
+                let offset = i64::from(offset_delta);
                 let fault = InvalidRecord::Timestamp { index, offset, timestamp, earliest, latest };
                 self.faulty.push(fault);
             }
         } else if self.append_time.is_some() {
             self.faulty.push(InvalidRecord::TimestampType {
                 index,
-                offset: i64::from(record.offset_delta),
+                offset: i64::from(offset_delta),
                 timestamp,
-                key: record.key.map_or(0, <[u8]>::len),
-                value: record.value.map_or(0, <[u8]>::len),
+                key: sizes.key.unwrap_or(0),
+                value: sizes.value.unwrap_or(0),
             });
         }
     }

@@ -13,15 +13,15 @@ proptest! {
         prop_assert_eq!(bytes.len(), size_signed(value));
         for cut in 0..bytes.len() {
             let mut short = bytes.get(..cut).unwrap();
-            prop_assert_eq!(take_i64(&mut short), Err(RecordError::Varint));
+            prop_assert_eq!(take_i64(&mut short), None);
         }
         bytes.push(0xff);
         let mut rest = &bytes[..];
-        prop_assert_eq!(take_i64(&mut rest), Ok(value));
+        prop_assert_eq!(take_i64(&mut rest), Some(value));
         prop_assert_eq!(rest, &[0xff][..]);
         if let Ok(small) = i32::try_from(value) {
             let mut rest = &bytes[..];
-            prop_assert_eq!(take_i32(&mut rest), Ok(small));
+            prop_assert_eq!(take_i32(&mut rest), Some(small));
             prop_assert_eq!(rest, &[0xff][..]);
         }
     }

@@ -215,7 +215,7 @@ impl PartitionLog {
         let from_client = context.origin.is_client();
         let checked = match (records, from_client) {
             (Records::Checked(checked), _) => *checked,
-            (Records::Built(batch), true) => validate_built(batch, rules, now.wall_ms),
+            (Records::Built(batch), true) => validate_built(*batch, rules, now.wall_ms),
             (Records::Untrusted(bytes), true) => validate(bytes, rules, now.wall_ms),
             (Records::Untrusted(bytes), false) => validate_internal(bytes, rules, now.wall_ms),
             (Records::Built(batch), false) => {
