@@ -19,7 +19,7 @@ pub(crate) trait Dispatcher {
     ///
     /// # Errors
     /// The request cannot be served, and the connection must be closed.
-    fn route(&self, frame: Bytes) -> Result<Routed, RequestError>;
+    fn route(&mut self, frame: Bytes) -> Result<Routed, RequestError>;
 
     /// Starts the handler, which responds through `reply`.
     fn handle(&self, request: Routed, connection: &Arc<ConnectionInfo>, reply: ReplySlot);

@@ -8,8 +8,8 @@ use ottla_metadata::acl::Operation::{
     Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite,
     Read, Write,
 };
+use ottla_wire::codec::HeaderDecoder;
 use ottla_wire::codec::api::Api;
-use ottla_wire::codec::{self};
 
 use super::memory::{Cost, ResponseMemory};
 use super::rights::Rights::{self, Each};
@@ -398,6 +398,7 @@ pub(crate) fn dispatchers(node: &Arc<Node>) -> Dispatchers {
             served: served_at(&node, listener),
             node: Arc::clone(&node),
             quotas: QuotaCache::default(),
+            headers: HeaderDecoder::default(),
         })
     })
 }
@@ -406,16 +407,18 @@ struct TableDispatcher {
     served: &'static [Entry],
     node: Arc<Node>,
     quotas: QuotaCache,
+    headers: HeaderDecoder,
 }
 
 impl Dispatcher for TableDispatcher {
     /// Rejects unsupported versions, except for ApiVersions: its handler responds to an unknown
     /// version in version 0, so that client and broker can agree on one (KIP-511).
-    fn route(&self, mut frame: Bytes) -> Result<Routed, RequestError> {
-        let header = codec::decode_header(&mut frame).map_err(RequestError::Header)?;
+    fn route(&mut self, mut frame: Bytes) -> Result<Routed, RequestError> {
+        let header = self.headers.decode(&mut frame).map_err(RequestError::Header)?;
         let (key, version) = (header.api_key, header.version);
-        let found = self.served.binary_search_by_key(&(key as i16), |row| row.key as i16);
-        let handler = found.map_err(|_| RequestError::NotServed(key))?;
+        // A linear search, because the frequent requests have the lowest keys.
+        let found = self.served.iter().position(|row| row.key == key);
+        let handler = found.ok_or(RequestError::NotServed(key))?;
         // APIs that only controllers use have a single version.
         let serves = handled_versions(key).map_or(version == 0, |api| api.serves(version));
         if !serves && key != ApiKey::ApiVersions {

@@ -24,6 +24,41 @@ pub struct RequestHeader {
 /// Parses the header from the front of a frame (without its length prefix), leaving the body.
 /// Unsupported versions are parsed too, because ApiVersions must respond to them (KIP-511).
 pub fn decode_header(frame: &mut Bytes) -> Result<RequestHeader, WireError> {
+    decode(frame, strings::client_id_at)
+}
+
+/// Parses the request headers of one connection. Its requests nearly always have the same client
+/// id, which is therefore checked for valid UTF-8 only once.
+#[derive(Debug, Default)]
+pub struct HeaderDecoder {
+    client_id: StrBytes,
+}
+
+impl HeaderDecoder {
+    /// The longest client id that is remembered; no memory permit covers the copy.
+    const REMEMBERED_BYTES: usize = 256;
+
+    /// Like [`decode_header`].
+    pub fn decode(&mut self, frame: &mut Bytes) -> Result<RequestHeader, WireError> {
+        decode(frame, |frame, id| {
+            if id == self.client_id.as_bytes() {
+                return self.client_id.clone();
+            }
+            let id = strings::client_id_at(frame, id);
+            if id.len() <= Self::REMEMBERED_BYTES {
+                // A copy, because a slice would keep the whole frame allocated.
+                self.client_id = StrBytes::from_string(id.as_str().to_owned());
+            }
+            id
+        })
+    }
+}
+
+/// `read_id` converts the client id, which is a part of the frame.
+fn decode(
+    frame: &mut Bytes,
+    read_id: impl FnOnce(&Bytes, &[u8]) -> StrBytes,
+) -> Result<RequestHeader, WireError> {
     let key = frame.try_get_i16().map_err(|_| WireError::Header)?;
     let version = frame.try_get_i16().map_err(|_| WireError::Header)?;
     let correlation_id = frame.try_get_i32().map_err(|_| WireError::Header)?;
@@ -32,17 +67,15 @@ pub fn decode_header(frame: &mut Bytes) -> Result<RequestHeader, WireError> {
         -1 => None,
         length => {
             let length = usize::try_from(length).map_err(|_| WireError::Header)?;
-            Some(strings::client_id(take(frame, length)?))
+            let id = read_id(frame, frame.get(..length).ok_or(WireError::Header)?);
+            frame.advance(length);
+            Some(id)
         }
     };
     if api_key.request_header_version(version) >= 2 && OldVersion::of(api_key, version).is_none() {
         skip_tags(frame)?;
     }
     Ok(RequestHeader { api_key, version, correlation_id, client_id })
-}
-
-fn take(frame: &mut Bytes, length: usize) -> Result<Bytes, WireError> {
-    if length > frame.len() { Err(WireError::Header) } else { Ok(frame.split_to(length)) }
 }
 
 /// Skips the header's tagged fields; none of them is used.

@@ -7,7 +7,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use proptest::prelude::*;
 
-use super::{decode_header, encode_response};
+use super::{HeaderDecoder, decode_header, encode_response};
 use crate::codec::WireError;
 use crate::codec::api::TABLE;
 
@@ -80,4 +80,19 @@ fn a_client_id_that_is_not_utf8_gets_replacement_characters() {
     // Each invalid byte becomes a three-byte replacement character, so the client id is truncated:
     // it must still fit in a group's record and in a DescribeGroups response.
     assert_eq!(client_id(&[0xff; 32_767]), "\u{fffd}".repeat(10_922));
+}
+
+#[test]
+fn a_remembered_client_id_changes_no_header() {
+    let mut decoder = HeaderDecoder::default();
+    let long = [b'x'; 300];
+    let ids: [&[u8]; 10] = [b"", b"a", b"a", b"ab", b"a", b"\xff", b"\xff", &long, &long, b""];
+    for id in ids {
+        let mut frame = BytesMut::from(&[0, 0, 0, 7, 0, 0, 0, 1][..]);
+        frame.put_i16(i16::try_from(id.len()).unwrap());
+        frame.put_slice(id);
+        frame.put_slice(b"body");
+        let mut frame = frame.freeze();
+        assert_eq!(decoder.decode(&mut frame.clone()), decode_header(&mut frame));
+    }
 }

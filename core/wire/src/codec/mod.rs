@@ -15,7 +15,7 @@ mod reason;
 mod strings;
 
 pub use error::WireError;
-pub use frame::{RequestHeader, decode_header, encode_response};
+pub use frame::{HeaderDecoder, RequestHeader, decode_header, encode_response};
 pub use guard::{RequestSize, decode, decode_classic, decode_response, measure};
 pub use reason::reason;
 pub use strings::LONGEST_TEXT;

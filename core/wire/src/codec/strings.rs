@@ -56,9 +56,9 @@ pub(super) fn long_byte_fields(message: &mut dyn Any) -> usize {
 
 /// Reads a client id. Replacement characters take three bytes each, so the result is cut to the
 /// string limit: a client id is only a label, and is stored with the client's group membership.
-pub(super) fn client_id(bytes: Bytes) -> StrBytes {
-    StrBytes::from_utf8(bytes.clone()).unwrap_or_else(|_| {
-        let mut text = String::from_utf8_lossy(&bytes).into_owned();
+pub(super) fn client_id_at(frame: &Bytes, id: &[u8]) -> StrBytes {
+    StrBytes::from_utf8(frame.slice_ref(id)).unwrap_or_else(|_| {
+        let mut text = String::from_utf8_lossy(id).into_owned();
         let end = (0..=LONGEST_TEXT).rev().find(|end| text.is_char_boundary(*end));
         text.truncate(end.unwrap_or(0));
         StrBytes::from_string(text)
