@@ -7,6 +7,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice, IoSliceMut};
 use std::num::NonZeroU64;
+use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -219,17 +220,21 @@ impl DiskFile for RealFile {
     }
 
     fn write_at(&self, bufs: &[IoSlice<'_>], mut position: u64) -> io::Result<()> {
-        for mut bufs in bufs.chunks(MAX_SLICES).map(Slices::of) {
-            while !bufs.as_slice().is_empty() {
-                let chunk = bufs.front(chunk_len_at(position, bufs.remaining()));
-                let written = match rustix::io::pwritev(&self.0, chunk.as_slice(), position) {
+        for bufs in bufs.chunks(MAX_SLICES) {
+            let (mut done, total) = (0, bufs.iter().map(|buf| buf.len()).sum());
+            while done < total {
+                let written = match chunk_len_at(position, total - done) {
+                    length if length == total => rustix::io::pwritev(&self.0, bufs, position),
+                    length => write_range(&self.0, bufs, done..done + length, position),
+                };
+                let written = match written {
                     Ok(0) => return Err(io::Error::from(io::ErrorKind::WriteZero)),
                     Ok(written) => written,
                     Err(Errno::INTR) => continue,
                     Err(error) => return Err(error.into()),
                 };
                 position += written as u64;
-                bufs.advance(written);
+                done += written;
             }
         }
         Ok(())
@@ -308,60 +313,26 @@ fn chunk_len_at(position: u64, remaining: usize) -> usize {
     if remaining < 2 * WRITE_CHUNK { remaining } else { WRITE_CHUNK - into }
 }
 
-/// Up to [`MAX_SLICES`] I/O slices on the stack, with a cursor that skips the bytes that a partial
-/// write has already written.
-struct Slices<'a> {
-    slices: [IoSlice<'a>; MAX_SLICES],
-    first: usize,
-    len: usize,
-}
-
-impl<'a> Slices<'a> {
-    fn of(bufs: &'a [IoSlice<'a>]) -> Self {
-        let mut slices = [IoSlice::new(&[]); MAX_SLICES];
-        for (slot, buf) in slices.iter_mut().zip(bufs) {
-            *slot = IoSlice::new(buf);
-        }
-        let mut this = Self { slices, first: 0, len: bufs.len().min(MAX_SLICES) };
-        this.advance(0);
-        this
+/// Writes `range` of the concatenation of at most [`MAX_SLICES`] buffers with one call.
+fn write_range(
+    file: &File,
+    bufs: &[IoSlice<'_>],
+    range: Range<usize>,
+    position: u64,
+) -> Result<usize, Errno> {
+    let mut start = 0;
+    let parts = bufs.iter().filter_map(|buf| {
+        let from = range.start.saturating_sub(start);
+        let to = range.end.saturating_sub(start).min(buf.len());
+        start += buf.len();
+        buf.get(from..to).filter(|part| !part.is_empty())
+    });
+    let (mut slices, mut count) = ([IoSlice::new(&[]); MAX_SLICES], 0);
+    for (slice, part) in slices.iter_mut().zip(parts) {
+        *slice = IoSlice::new(part);
+        count += 1;
     }
-
-    fn as_slice(&self) -> &[IoSlice<'a>] {
-        self.slices.get(self.first..self.len).unwrap_or_default()
-    }
-
-    fn remaining(&self) -> usize {
-        self.as_slice().iter().map(|slice| slice.len()).sum()
-    }
-
-    /// The first `count` bytes.
-    fn front(&self, mut count: usize) -> Slices<'_> {
-        let mut front = Slices { slices: [IoSlice::new(&[]); MAX_SLICES], first: 0, len: 0 };
-        for (slot, slice) in front.slices.iter_mut().zip(self.as_slice()) {
-            if count == 0 {
-                break;
-            }
-            let taken = slice.len().min(count);
-            *slot = IoSlice::new(slice.get(..taken).unwrap_or_default());
-            count -= taken;
-            front.len += 1;
-        }
-        front
-    }
-
-    /// Skips the first `count` bytes and any leading empty slices.
-    fn advance(&mut self, mut count: usize) {
-        while self.first < self.len {
-            let Some(front) = self.slices.get_mut(self.first) else { break };
-            if front.len() > count {
-                front.advance(count);
-                break;
-            }
-            count -= front.len();
-            self.first += 1;
-        }
-    }
+    rustix::io::pwritev(file, slices.get(..count).unwrap_or_default(), position)
 }
 
 #[cfg(test)]
