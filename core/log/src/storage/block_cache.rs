@@ -73,6 +73,15 @@ impl BlockCache {
         Ok(self.memory.get(at..end).unwrap_or_default())
     }
 
+    /// The bytes of the entry at `at`, which is `size` bytes long, if its block is cached.
+    #[inline]
+    pub(crate) fn peek(&self, at: usize, size: usize) -> Option<&[u8]> {
+        // With a constant `size`, this needs no division.
+        let number = at / (BLOCK / size * size);
+        self.memory.get(at..at + size).filter(|_| self.holds(number))
+    }
+
+    #[inline]
     fn holds(&self, number: usize) -> bool {
         self.held.get(number / 64).is_some_and(|bits| bits >> (number % 64) & 1 == 1)
     }

@@ -95,14 +95,15 @@ pub(crate) fn handle(mut request: Request) {
             if request.authorize(Resource::CLUSTER).is_err() {
                 return deny_follower(request, requested.partitions);
             }
-            actix_rt::spawn(follower::serve(request, requested, limits, replica));
+            actix_rt::spawn(Box::pin(follower::serve(request, requested, limits, replica)));
         });
     }
     match request.node.fetch_sessions.begin(requested) {
         Ok(context) => {
             let bytes = PARTITION_BYTES * context.partitions.len();
             request.with_memory(bytes, move |request| {
-                actix_rt::spawn(consumer::serve(request, context, limits, rack));
+                // Boxed, because spawning copies the future, which is large, six times.
+                actix_rt::spawn(Box::pin(consumer::serve(request, context, limits, rack)));
             });
         }
         Err(error) => reject(request, error.code()),

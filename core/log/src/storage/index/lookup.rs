@@ -58,9 +58,18 @@ impl<E: Entry> IndexFile<E> {
     ) -> Result<usize, StorageError> {
         let (mut low, mut high) = (0, self.written as usize);
         let mut file = None;
+        // The first step takes the long way, which checks the cache and marks it as used.
+        let mut is_checked = false;
         while low < high {
             let middle = low + (high - low) / 2;
-            if holds(&self.read_cached(location, base, middle, &mut file)?) {
+            let map = self.map.as_ref().filter(|_| is_checked);
+            let cached = map.and_then(|map| E::decode(map.peek(middle * E::SIZE, E::SIZE)?));
+            let entry = match cached.filter(|entry| !entry.is_blank()) {
+                Some(entry) => entry,
+                None => self.read_cached(location, base, middle, &mut file)?,
+            };
+            is_checked = true;
+            if holds(&entry) {
                 low = middle + 1;
             } else {
                 high = middle;
