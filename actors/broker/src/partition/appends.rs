@@ -15,7 +15,7 @@ use ottla_wire::base::{Bug, LeaderEpoch};
 
 use super::messages::Append;
 use super::{ParkedAck, PartitionActor, Refusable};
-use crate::storage::events::LogAppended;
+use crate::storage::events::{LogAppended, LogAppendedTogether};
 use crate::storage::replies::AppendRejected;
 use crate::storage::{AckPort, AppendLog};
 
@@ -79,7 +79,11 @@ impl PartitionActor {
                 acks = 1;
             }
         }
-        let deadline_ms = monotonic_ms().saturating_add(u64::from(timeout_ms));
+        // Only acks=all waits, so no other append needs the time.
+        let deadline_ms = match acks {
+            -1 => monotonic_ms().saturating_add(u64::from(timeout_ms)),
+            _ => 0,
+        };
         let ack = AckPort { acks, deadline_ms, leader_epoch: context.leader_epoch, reply };
         let context = AppendContext { expected_offset, bumps_epoch, ..context };
         self.tell_log(move |log| AppendLog { log, records, context, ack });
@@ -158,7 +162,26 @@ impl Handler<LogAppended> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: LogAppended, ctx: &mut Context<Self>) {
-        let LogAppended { result, ack } = msg;
+        self.appended(msg);
+        self.run(ctx);
+    }
+}
+
+impl Handler<LogAppendedTogether> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: LogAppendedTogether, ctx: &mut Context<Self>) {
+        for appended in msg.0 {
+            self.appended(appended);
+            // A fetch that is still short of `min_bytes` must watch again before the next append.
+            self.apply_outputs();
+        }
+        self.run(ctx);
+    }
+}
+
+impl PartitionActor {
+    fn appended(&mut self, LogAppended { result, ack }: LogAppended) {
         let info = match result {
             Ok(info) => info,
             Err(refused) => return ack.reply.send(Err(refused)),
@@ -176,6 +199,5 @@ impl Handler<LogAppended> for PartitionActor {
         };
         self.machine.on_transaction_change(info.log_end, info.transactions);
         self.machine.on_appended(effect, parked, &mut self.out);
-        self.run(ctx);
     }
 }

@@ -11,7 +11,11 @@ use super::{ParkedAck, PartitionActor, deadline};
 use crate::storage::replies::{AppendRejected, WriteStatus};
 
 impl PartitionActor {
-    pub(super) fn run(&mut self, ctx: &mut Context<Self>) {
+    #[inline]
+    pub(super) fn apply_outputs(&mut self) {
+        if self.out.is_empty() {
+            return;
+        }
         let mut out = std::mem::take(&mut self.out);
         while !out.is_empty() {
             for output in out.drain(..) {
@@ -22,6 +26,11 @@ impl PartitionActor {
             std::mem::swap(&mut out, &mut self.out);
         }
         self.out = out;
+    }
+
+    /// Applies the outputs, publishes the partition's state, and arms the timer.
+    pub(super) fn run(&mut self, ctx: &mut Context<Self>) {
+        self.apply_outputs();
         let bounds = self.machine.bounds();
         self.high_watermark.set(bounds.high_watermark);
         self.cell.traffic.set_bounds(bounds);

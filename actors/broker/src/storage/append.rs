@@ -11,7 +11,7 @@ use ottla_wire::base::{Bug, Offset, Tick};
 
 use super::StorageActor;
 use super::data::NOT_OPEN;
-use super::events::LogAppended;
+use super::events::{LogAppended, LogAppendedTogether};
 use super::messages::{AckPort, AppendLog, LogId, WriteOut};
 use super::offload::OffloadTask;
 use super::ops::LogOp;
@@ -154,7 +154,8 @@ impl Slot {
         let mut written = Written::default();
         if let Some(AppendLog { records, context, ack, .. }) = self.inbox.pop() {
             let outcome = self.log.append_as_leader(now, records, context);
-            self.respond(outcome, ack, &mut written);
+            let appended = self.conclude(outcome, ack, &mut written);
+            written.flush |= self.respond_in_order(appended);
         }
         written
     }
@@ -175,19 +176,31 @@ impl Slot {
             (append.records, append.context)
         });
         self.log.append_gathered(now, appends, outcomes);
-        for (outcome, ack) in outcomes.drain(..).zip(acks) {
-            self.respond(outcome, ack, &mut written);
+        let replies = outcomes.drain(..).zip(acks);
+        let replies: Vec<_> =
+            replies.map(|(outcome, ack)| self.conclude(outcome, ack, &mut written)).collect();
+        if self.is_flush_due() || !self.waiting.is_empty() {
+            replies.into_iter().for_each(|reply| written.flush |= self.respond_in_order(reply));
+        } else {
+            written.flush |= replies.iter().any(|it| it.result.as_ref().is_ok_and(|it| it.rolled));
+            self.partition.notify(LogAppendedTogether(replies));
         }
         written
     }
 
-    fn respond(&mut self, outcome: AppendOutcome, ack: AckPort, written: &mut Written) {
+    /// Turns the outcome of an append into its reply.
+    fn conclude(
+        &mut self,
+        outcome: AppendOutcome,
+        ack: AckPort,
+        written: &mut Written,
+    ) -> LogAppended {
         written.failed |= matches!(outcome, Err(AppendError::Storage(_)));
         if outcome.as_ref().is_ok_and(|info| info.transactions.completed.is_some()) {
             self.log.forget_replicated(self.high_watermark.get());
         }
         let result = outcome.map_err(|error| rejection(error, self));
-        written.flush |= self.respond_in_order(LogAppended { result, ack });
+        LogAppended { result, ack }
     }
 
     /// Rejects the queued appends, which will never be written.
@@ -210,9 +223,7 @@ impl Slot {
     /// Sends a reply, never before earlier ones. If `flush.messages` is reached, holds it until the
     /// log is fsynced up to `upto`. Returns true if an fsync is needed.
     pub(super) fn respond_when_synced(&mut self, upto: Offset, reply: WriteReply) -> bool {
-        let log = self.log.log();
-        let due =
-            log.unflushed_records() > 0 && log.unflushed_records() >= log.config().flush_messages;
+        let due = self.is_flush_due();
         if (due || !self.waiting.is_empty()) && !Bug::AckBeforeFsync.is_planted() {
             let upto = if due { upto } else { Offset::ZERO };
             self.waiting.push_back(PendingReply { upto, reply });
@@ -220,6 +231,12 @@ impl Slot {
             reply.send(&*self.partition);
         }
         due
+    }
+
+    /// Whether `flush.messages` is reached.
+    fn is_flush_due(&self) -> bool {
+        let log = self.log.log();
+        log.unflushed_records() > 0 && log.unflushed_records() >= log.config().flush_messages
     }
 }
 

@@ -17,6 +17,7 @@ pub(crate) trait LogOwner:
     Notify<Attached>
     + Notify<NotOpenYet>
     + Notify<LogAppended>
+    + Notify<LogAppendedTogether>
     + Notify<LogFollowed>
     + Notify<LogStartMoved>
     + Notify<LogLost>
@@ -78,6 +79,11 @@ pub(crate) struct LogAppended {
     /// The producer's pending acknowledgment.
     pub(crate) ack: AckPort,
 }
+
+/// Sent by the storage actor to the partition actor: the replies to the appends of one write.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct LogAppendedTogether(pub(crate) Vec<LogAppended>);
 
 /// Sent by the storage actor to the partition actor: the log start offset has advanced.
 #[derive(Message)]

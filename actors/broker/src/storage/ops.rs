@@ -200,7 +200,9 @@ impl StorageActor {
 
     /// Runs the queued operations of a log that can run now, and those of logs that are gone.
     pub(super) fn resume(&mut self, id: LogId) {
-        while let Some(op) = self.slots.pop_ready(id) {
+        while self.slots.queue(id).is_some_and(|queue| !queue.is_empty())
+            && let Some(op) = self.slots.pop_ready(id)
+        {
             self.execute(id, op);
         }
         self.fail_orphans();

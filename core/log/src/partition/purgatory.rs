@@ -164,7 +164,7 @@ impl<A, W> Purgatory<A, W> {
     /// When [`Self::expire`] next has something to do.
     #[must_use]
     pub(crate) fn next_deadline(&self) -> Option<u64> {
-        self.timers.next_deadline()
+        if self.timers.is_empty() { None } else { self.timers.next_deadline() }
     }
 
     /// The numbers of parked replies and watchers.
