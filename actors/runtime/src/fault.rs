@@ -79,10 +79,13 @@ pub fn all_triggered() -> bool {
 
 /// Triggers a fault that matches this actor and moment: panics, or returns true if the actor must
 /// exit.
+#[inline]
 pub(super) fn trigger(name: &ActorName, moment: Moment) -> bool {
-    if !ARMED.load(Ordering::Relaxed) {
-        return false;
-    }
+    ARMED.load(Ordering::Relaxed) && trigger_armed(name, moment)
+}
+
+#[cold]
+fn trigger_armed(name: &ActorName, moment: Moment) -> bool {
     let due = |kind: FaultKind| match kind {
         FaultKind::Panic(at) => at == moment,
         FaultKind::Vanish => moment == Moment::Before,

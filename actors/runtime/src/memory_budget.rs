@@ -14,7 +14,6 @@ use std::task::{Context, Poll, Waker};
 
 use ottla_wire::base::{FairQueue, GrantId, HashMap};
 use parking_lot::Mutex;
-use tokio::time::Instant;
 
 /// The bytes that a connection may always hold, as part of its fixed overhead. Most requests fit,
 /// so they are served even under memory pressure.
@@ -303,32 +302,25 @@ impl Drop for MemoryPermit {
     }
 }
 
-/// The resources of one request: the memory reserved for its frame and for its response, and its
-/// arrival time. Dropped after the last byte of the response is sent.
+/// The resources of one request: the memory reserved for its frame and for its response.
+/// Dropped after the last byte of the response is sent.
 #[derive(Debug)]
 pub struct RequestTicket {
     _memory: Option<MemoryPermit>,
     response: Option<Box<MemoryPermit>>,
-    arrived: Instant,
 }
 
 impl RequestTicket {
     /// Creates a ticket for a request whose frame is covered by `memory`.
     #[must_use]
     pub fn new(memory: MemoryPermit) -> Self {
-        Self { _memory: Some(memory), response: None, arrived: Instant::now() }
+        Self { _memory: Some(memory), response: None }
     }
 
     /// Creates a ticket for an in-process request, which has no frame.
     #[must_use]
     pub fn free() -> Self {
-        Self { _memory: None, response: None, arrived: Instant::now() }
-    }
-
-    /// When the last byte of the request arrived.
-    #[must_use]
-    pub fn arrived(&self) -> std::time::Instant {
-        self.arrived.into_std()
+        Self { _memory: None, response: None }
     }
 
     /// Attaches the permit that covers the response.

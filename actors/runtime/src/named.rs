@@ -1,9 +1,10 @@
 //! Starts an actor on the current core and tracks which actor is being polled, so that a panic can
 //! name it.
 
-use std::cell::RefCell;
+use std::cell::Cell;
 use std::future::Future;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context as TaskContext, Poll};
 
@@ -21,13 +22,16 @@ use super::fault::{self, Moment};
 pub type ActorName = Arc<str>;
 
 thread_local! {
-    static CURRENT: RefCell<Option<ActorName>> = const { RefCell::new(None) };
+    /// In an `Rc`, so that setting it for each poll takes no atomic operation.
+    static CURRENT: Cell<Option<Rc<ActorName>>> = const { Cell::new(None) };
 }
 
 /// Returns the actor that is currently running on this thread.
 #[must_use]
 pub(crate) fn current_actor() -> Option<ActorName> {
-    CURRENT.try_with(|current| current.try_borrow().ok()?.clone()).ok().flatten()
+    let name = CURRENT.try_with(Cell::take).ok().flatten()?;
+    CURRENT.set(Some(Rc::clone(&name)));
+    Some(Arc::clone(&*name))
 }
 
 /// Creates a mailbox and its address before the actor exists.
@@ -44,6 +48,7 @@ pub(super) fn run<A: Actor<Context = Context<A>>>(
     receiver: AddressReceiver<A>,
     factory: impl FnOnce(&mut Context<A>) -> A,
 ) {
+    let name = Rc::new(name);
     let mut context = Context::with_receiver(receiver);
     let actor = {
         let _turn = CurrentActorGuard::of(&name);
@@ -61,7 +66,7 @@ pub fn start_here<A: Actor<Context = Context<A>>>(name: impl Into<ActorName>, ac
 
 /// An actor's future, which sets the current actor while it is polled.
 struct Named<A: Actor<Context = Context<A>>> {
-    name: ActorName,
+    name: Rc<ActorName>,
     stopwatch: Option<Stopwatch>,
     future: Pin<Box<ContextFut<A, Context<A>>>>,
 }
@@ -88,15 +93,17 @@ impl<A: Actor<Context = Context<A>>> Future for Named<A> {
 }
 
 /// Marks the current actor until dropped.
-struct CurrentActorGuard(Option<ActorName>);
+struct CurrentActorGuard(Option<Rc<ActorName>>);
 
 impl CurrentActorGuard {
-    fn of(name: &ActorName) -> Self {
-        Self(CURRENT.with(|current| current.replace(Some(Arc::clone(name)))))
+    #[inline]
+    fn of(name: &Rc<ActorName>) -> Self {
+        Self(CURRENT.with(|current| current.replace(Some(Rc::clone(name)))))
     }
 }
 
 impl Drop for CurrentActorGuard {
+    #[inline]
     fn drop(&mut self) {
         let outer = self.0.take();
         // `try_with`, because the thread-local may already be destroyed if the thread is exiting.

@@ -1,6 +1,7 @@
 //! Actor addresses by key, published by the supervisor and read by every core.
 
 use std::hash::{BuildHasher, Hash};
+use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -71,6 +72,12 @@ impl<K: Eq + Hash, A: Actor> Registry<K, A> {
         Q: Eq + Hash + ?Sized,
     {
         self.0.get(key).map(|entry| Arc::clone(entry.value()))
+    }
+
+    /// Returns the route for `key` without touching its reference count, which all cores share. A
+    /// part of the registry is locked for as long as the result is held.
+    pub fn peek(&self, key: &K) -> Option<impl Deref<Target = Arc<Route<A>>>> {
+        self.0.get(key)
     }
 
     /// Publishes an actor's address under `key`, unless `remove` has been called for that actor.

@@ -184,8 +184,11 @@ impl Partitions {
         M::Result: Send,
         PartitionActor: Handler<M>,
     {
-        let Some(route) = self.route(partition) else { return message.refuse(missing) };
-        match offer(&route.addr, message) {
+        let Some(route) = self.routes.peek(partition) else { return message.refuse(missing) };
+        let offered = offer(&route.addr, message);
+        // A refusal runs the sender's code, which may look up a route itself.
+        drop(route);
+        match offered {
             Ok(()) => {}
             Err(OfferError::Full(message)) => message.refuse(PartitionError::Busy),
             Err(OfferError::Closed(message)) => match self.error_while_restarting(partition) {

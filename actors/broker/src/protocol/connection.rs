@@ -395,6 +395,7 @@ impl Connection {
     /// Whether the next request may start: it need not wait for an earlier response (`barrier`),
     /// the client is not throttled, the in-flight limits allow it, and the connection is not about
     /// to move to another core.
+    #[inline]
     fn may_start(&mut self) -> bool {
         if self.barrier.is_some_and(|number| self.outbox.has_response(number)) {
             self.barrier = None;

@@ -35,6 +35,9 @@ pub(super) struct Intake {
     /// Whether the socket's readiness was cleared while data was still unread, so that the next
     /// read must ask the socket instead of waiting for the event loop.
     readiness_cleared: bool,
+    /// Whether the last read from the socket returned bytes, so that the next will likely find
+    /// none.
+    has_just_read: bool,
     /// The limit for a frame of a peer that has logged in, or need not.
     max_frame: usize,
     /// The limit for one read.
@@ -62,6 +65,7 @@ impl Intake {
             grant: None,
             awaits_memory: false,
             readiness_cleared: false,
+            has_just_read: false,
             max_frame,
             max_read: usize::MAX,
         }
@@ -126,8 +130,18 @@ impl Intake {
         let max = max.min(self.max_read);
         match transport {
             Transport::Tcp(stream) => {
+                // Do not borrow a buffer only to learn that the socket is empty.
+                if std::mem::take(&mut self.has_just_read)
+                    && !self.readiness_cleared
+                    && stream.poll_read_ready(cx).is_pending()
+                {
+                    self.frames.compact();
+                    return Poll::Pending;
+                }
                 let mut end = ReadEnd { stream, readiness_cleared: &mut self.readiness_cleared };
-                self.frames.poll_read(max, &mut end, cx)
+                let read = self.frames.poll_read(max, &mut end, cx);
+                self.has_just_read = read.is_ready();
+                read
             }
             Transport::Stream(stream) => self.frames.poll_read(max, &mut &*stream, cx),
         }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use ottla_log::storage::LogSlice;
 use ottla_runtime::{Cores, MemoryPermit, RequestTicket, monotonic_ms};
 use ottla_wire::base::TransferProgress;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::affinity::CoreAffinity;
 use super::short::copy_short;
@@ -158,6 +160,8 @@ struct State {
 /// them in one system call.
 pub(super) struct Outbox {
     state: Mutex<State>,
+    /// The length of `State::responses`, which the connection reads too often to take the lock.
+    in_flight: AtomicUsize,
     waker: AtomicWaker,
     counts: Option<Arc<RequestCounts>>,
 }
@@ -171,7 +175,12 @@ impl Outbox {
             progress_ms: monotonic_ms(),
             ..State::default()
         };
-        Self { state: Mutex::new(state), waker: AtomicWaker::new(), counts: None }
+        Self {
+            state: Mutex::new(state),
+            in_flight: AtomicUsize::new(0),
+            waker: AtomicWaker::new(),
+            counts: None,
+        }
     }
 
     /// Records responses in `counts`.
@@ -190,8 +199,10 @@ impl Outbox {
         };
         let number = state.front + ahead as u64;
         state.responses.push_back(None);
+        self.publish_in_flight(&state);
         drop(state);
-        ReplySlot { number, api_key, core: None, open: Some((Arc::clone(self), ticket)) }
+        let arrived = self.counts.is_some().then(Instant::now);
+        ReplySlot { number, api_key, arrived, core: None, open: Some((Arc::clone(self), ticket)) }
     }
 
     /// The sequence number that the connection's next request will get.
@@ -226,6 +237,7 @@ impl Outbox {
             out.extend(state.responses.pop_front().flatten());
             state.front += 1;
         }
+        self.publish_in_flight(&state);
         Ok(state.affinity.wants_to_move())
     }
 
@@ -254,7 +266,12 @@ impl Outbox {
 
     /// The number of requests that are being processed or are queued behind one that is.
     pub(super) fn in_flight(&self) -> usize {
-        self.state.lock().responses.len()
+        self.in_flight.load(Ordering::Acquire)
+    }
+
+    /// Must follow every change of the number of slots, under the same lock.
+    fn publish_in_flight(&self, state: &State) {
+        self.in_flight.store(state.responses.len(), Ordering::Release);
     }
 
     /// Whether there was no I/O for `limit_ms` and the peer is the cause. A peer is not idle while
@@ -295,6 +312,7 @@ impl Outbox {
         let mut state = self.state.lock();
         let transport = state.transport.take();
         let responses = std::mem::take(&mut state.responses);
+        self.publish_in_flight(&state);
         // Dropping the responses releases their memory, which wakes other connections, so do it
         // outside the lock.
         drop(state);
@@ -344,6 +362,7 @@ impl Outbox {
         let mut wake = state.awaited || state.affinity.wants_to_move();
         if sent {
             state.front += u64::from(state.responses.pop_front().is_some());
+            self.publish_in_flight(&state);
             state.progress_ms = monotonic_ms();
             wake |= matches!(state.responses.front(), Some(Some(_)));
             drop(state);
@@ -379,6 +398,8 @@ impl fmt::Debug for Outbox {
 pub(crate) struct ReplySlot {
     number: u64,
     api_key: ApiKey,
+    /// When the last byte of the request arrived; measured only for metrics.
+    arrived: Option<Instant>,
     /// The core that processes the request, if the response is sent from another.
     core: Option<usize>,
     open: Option<(Arc<Outbox>, RequestTicket)>,
@@ -389,8 +410,8 @@ impl ReplySlot {
     /// in any order: the connection writes in request order.
     pub(crate) fn send(mut self, mut segments: Vec<Segment>) {
         if let Some((outbox, mut ticket)) = self.open.take() {
-            if let Some(counts) = &outbox.counts {
-                counts.record_response(self.api_key, ticket.arrived().elapsed());
+            if let (Some(counts), Some(arrived)) = (&outbox.counts, self.arrived) {
+                counts.record_response(self.api_key, arrived.elapsed());
             }
             copy_short(&mut segments);
             if let Some(memory) = ticket.response_permit_mut() {

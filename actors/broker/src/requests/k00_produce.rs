@@ -40,6 +40,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, TopicPartition};
 use ottla_wire::codec::produce::{
     ProducedTopic, SingleProduce, SingleProduced, decode_single, encode_single,
 };
+use ottla_wire::record::Records;
 
 use super::conversion::convert;
 use super::fan_out::WINDOW;
@@ -87,7 +88,7 @@ pub(crate) fn handle(request: Request) {
 
 /// The fast path for one batch to one partition, the usual shape of latency-sensitive requests.
 fn handle_single(request: Request, single: SingleProduce) {
-    let (node, session) = (Arc::clone(&request.node), Arc::clone(&request.session));
+    let node = Arc::clone(&request.node);
     let SingleProduce { acks, timeout_ms, topic, partition, records } = single;
     let version = request.header.version;
     let target = match &topic {
@@ -102,7 +103,11 @@ fn handle_single(request: Request, single: SingleProduce) {
     } else {
         (version < ZSTD && is_zstd(&records)).then(no_zstd)
     };
-    let origin = origin(&request);
+    let (origin, records) = (origin(&request), Records::from(records));
+    let is_large = refusal.is_none() && needs_offload(&records);
+    if is_large {
+        request.session.hold_next();
+    }
     let reply = ReplyPort::new(move |result: AppendReply| match result {
         Ok(_) if acks == 0 => request.reply.none(),
         Ok(info) => {
@@ -131,11 +136,9 @@ fn handle_single(request: Request, single: SingleProduce) {
         return reply.send(Err(refusal));
     }
     let timeout_ms = u32::try_from(timeout_ms).unwrap_or(0);
-    let records = records.into();
     let append =
         Append { records, acks, timeout_ms, origin, conditions: Default::default(), reply };
-    if needs_offload(&append) {
-        session.hold_next();
+    if is_large {
         return append_checked(node, version, vec![(target, append)]);
     }
     targets::deliver(&node, &target, append);
@@ -145,8 +148,8 @@ fn handle_single(request: Request, single: SingleProduce) {
 /// worker thread so that it does not block the core.
 const OFFLOAD_BYTES: usize = 4 << 20;
 
-fn needs_offload(append: &Append) -> bool {
-    append.records.bytes_to_check() > OFFLOAD_BYTES
+fn needs_offload(records: &Records) -> bool {
+    records.bytes_to_check() > OFFLOAD_BYTES
 }
 
 /// Sends the appends in order, first converting message sets and validating large batches on a
@@ -166,7 +169,7 @@ fn append_checked(
             {
                 let Some((records, _)) = convert(&node.budget, set).await else { continue };
                 append.records = records;
-            } else if let Some(spec) = spec.filter(|_| needs_offload(&append)) {
+            } else if let Some(spec) = spec.filter(|_| needs_offload(&append.records)) {
                 let Append { records, .. } = &mut append;
                 let records = std::mem::replace(records, Bytes::new().into());
                 let rules = spec.records.validation.clone();
@@ -262,7 +265,7 @@ fn handle_any(mut request: Request) {
         return;
     }
     let appends = options.appends(batches, Join::ports(count, done));
-    if is_old || appends.iter().any(|(_, append)| needs_offload(append)) {
+    if is_old || appends.iter().any(|(_, append)| needs_offload(&append.records)) {
         session.hold_next();
         return append_checked(node, version, appends);
     }
