@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use der::{Decode, Encode};
 use pkcs8::{PrivateKeyInfoRef, SubjectPublicKeyInfoRef};
-use sec1::EcPrivateKey;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey};
+use sec1::EcPrivateKey;
 
 use crate::certificate::Certificate;
 use crate::store::Store;

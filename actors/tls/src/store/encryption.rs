@@ -61,7 +61,9 @@ fn decrypt_pkcs12(
         derive_key_utf8::<Sha1>(password, salt.as_bytes(), purpose, iterations, length).ok()
     };
     let key = derive(Pkcs12KeyType::EncryptionKey, key_bytes);
-    Ok(key.zip(derive(Pkcs12KeyType::Iv, IV_BYTES)).and_then(|(key, iv)| cipher(&key, &iv, encrypted)))
+    Ok(key
+        .zip(derive(Pkcs12KeyType::Iv, IV_BYTES))
+        .and_then(|(key, iv)| cipher(&key, &iv, encrypted)))
 }
 
 fn in_cbc<C: BlockCipherDecrypt + KeyInit>(key: &[u8], iv: &[u8], data: &[u8]) -> Option<Vec<u8>> {

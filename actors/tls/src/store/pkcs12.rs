@@ -15,7 +15,9 @@ pub(super) fn read(bytes: &[u8], passwords: Passwords<'_>) -> Result<Store, Stor
     }
     let password = passwords.store.or(passwords.key).unwrap_or_default();
     let archive = Pkcs12Archive::from_pkcs12(bytes, password).map_err(|error| match error {
-        Error::Pkcs5Error(_) | Error::UnpadError if passwords.key.is_some_and(|it| it != password) => {
+        Error::Pkcs5Error(_) | Error::UnpadError
+            if passwords.key.is_some_and(|it| it != password) =>
+        {
             unsupported("its key has a password of its own")
         }
         Error::MacError(_) | Error::Pkcs5Error(_) | Error::UnpadError => StoreError::StorePassword,
