@@ -135,6 +135,11 @@ impl Storage {
         let created = disk.create_dir_all(dir);
         let created = created.and_then(|()| dir.parent().map_or(Ok(()), |it| disk.sync_dir(it)));
         created.map_err(|error| io_error("create", dir, error))?;
+        // Some file systems have no permissions, and only a file's owner can change them.
+        if let Err(error) = disk.restrict_to_owner(dir) {
+            let dir = dir.display();
+            tracing::warn!(%dir, %error, "cannot hide the metadata log from other users");
+        }
         let joining = JoiningMark::of(dir);
         if quorum.voters.len() > 1 || quorum.cluster_exists {
             joining.set_if_new(&*disk)?;

@@ -80,6 +80,12 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
     /// Acquires the lock file `path`; `None` if this or another process holds it.
     fn lock(&self, path: &Path) -> io::Result<Option<Box<dyn DirLock>>>;
 
+    /// Takes away everybody's access to `dir` and the files in it, except the owner's.
+    fn restrict_to_owner(&self, dir: &Path) -> io::Result<()> {
+        let _ = dir;
+        Ok(())
+    }
+
     /// The kernel's boot id, or `None` if unknown. It changes with every reboot, after which
     /// unsynced writes may have been lost.
     fn boot_id(&self) -> Option<String> {

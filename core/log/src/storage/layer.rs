@@ -183,6 +183,10 @@ impl<T: DiskLayer> Disk for T {
         self.inner().lock(path)
     }
 
+    fn restrict_to_owner(&self, dir: &Path) -> io::Result<()> {
+        self.inner().restrict_to_owner(dir)
+    }
+
     fn boot_id(&self) -> Option<String> {
         self.inner().boot_id()
     }

@@ -9,7 +9,7 @@ use std::io::{self, IoSlice, IoSliceMut};
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
@@ -17,6 +17,7 @@ use std::time::UNIX_EPOCH;
 use rustix::fs::{Advice, FallocateFlags, OFlags};
 use rustix::io::{Errno, ReadWriteFlags};
 
+use super::names::METADATA_LOG_DIR;
 use super::shortage::retry_on_shortage;
 use super::{
     DirEntry, DirLock, Disk, DiskFile, DiskSpace, FileStat, OpenMode, lock_file, page_cache,
@@ -37,6 +38,9 @@ const WRITE_CHUNK: usize = 16 * 1024;
 /// The size of one direct read, bounded so that other I/O on the device does not wait long. A short
 /// fetch response of old records usually takes one such read.
 const DIRECT_CHUNK: usize = 384 * 1024;
+
+/// The permissions of a file's group and of other users.
+const OTHERS_ACCESS: u32 = 0o077;
 
 /// The table of file systems mounted at boot.
 const FSTAB: &str = "/etc/fstab";
@@ -85,6 +89,10 @@ impl Disk for RealDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut options = OpenOptions::new();
         options.read(true);
+        // The metadata has the passwords and keys among the dynamic settings, and SCRAM's hashes.
+        if path.parent().is_some_and(|dir| dir.ends_with(METADATA_LOG_DIR)) {
+            options.mode(0o666 & !OTHERS_ACCESS);
+        }
         match mode {
             OpenMode::Read => {}
             OpenMode::Write => {
@@ -116,6 +124,17 @@ impl Disk for RealDisk {
         // The parent of a single-component path is the empty path.
         let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
         retry_on_shortage(|| File::open(dir))?.sync_all()
+    }
+
+    fn restrict_to_owner(&self, dir: &Path) -> io::Result<()> {
+        let files = self.list(dir)?.into_iter().map(|entry| dir.join(entry.name));
+        std::iter::once(dir.to_owned()).chain(files).try_for_each(|path| {
+            let mode = fs::metadata(&path)?.mode();
+            if mode & OTHERS_ACCESS == 0 {
+                return Ok(());
+            }
+            fs::set_permissions(&path, fs::Permissions::from_mode(mode & !OTHERS_ACCESS))
+        })
     }
 
     fn boot_id(&self) -> Option<String> {
