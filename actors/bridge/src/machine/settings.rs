@@ -44,15 +44,18 @@ pub(super) fn plan_changes(inputs: &Inputs<'_>) -> Result<Plan, Blocked> {
     Ok(Plan { wake, ..Plan::write(ops) }.warning(warning))
 }
 
-/// Whether a broker setting may be in a znode, which anyone can read. A key without a definition
-/// may hold a plug-in's secret, except for the throttles, which exist only as dynamic settings.
+/// Whether a broker setting may be in a znode, which anyone can read and write. Those of TLS and
+/// SASL decide who may connect. A key without a definition may hold a plug-in's secret, except for
+/// the throttles, which exist only as dynamic settings.
 pub(crate) fn is_public(key: &str) -> bool {
     const THROTTLES: [&str; 3] = [
         "leader.replication.throttled.rate",
         "follower.replication.throttled.rate",
         "replica.alter.log.dirs.io.max.bytes.per.second",
     ];
-    THROTTLES.contains(&key) || definition_of(key).is_some_and(|(_, it)| !it.sensitive())
+    let is_security = key.split('.').any(|word| matches!(word, "ssl" | "sasl"));
+    let is_harmless = !is_security && definition_of(key).is_some_and(|(_, it)| !it.sensitive());
+    THROTTLES.contains(&key) || is_harmless
 }
 
 /// Mirrors and executes the dynamic settings of a broker, such as replication throttles.
@@ -80,7 +83,7 @@ pub(super) fn plan_broker(inputs: &Inputs<'_>, entity: &str) -> Result<Plan, Blo
                 let change = Change::ConfigureBroker { name, config };
                 return Ok(Plan::execute(change, vec![znode.mzxid]));
             }
-            None => warning = Some(format!("{path} is invalid, or has an unknown or secret key")),
+            None => warning = Some(format!("{path} is invalid, or has an unknown or security key")),
         }
     }
     let op = Op::ensure(&path, found, layout::config(&public));

@@ -485,6 +485,25 @@ fn broker_settings_are_bridged_without_secrets() {
 }
 
 #[test]
+fn a_znode_neither_shows_nor_changes_the_tls_settings_of_a_listener() {
+    let mut world = World::new();
+    let record = |name: &str| {
+        MetadataRecord::Config(ConfigRecord {
+            resource_type: ResourceType::Broker.code(),
+            resource_name: "1".to_owned(),
+            name: format!("listener.name.internal.ssl.{name}"),
+            value: Some("secret".to_owned()),
+        })
+    };
+    world.commit(&["keystore.key", "keystore.password", "truststore.location"].map(record));
+    let open = r#"{"version":1,"config":{"listener.name.internal.ssl.client.auth":"none"}}"#;
+    world.put("/config/brokers/1", open);
+    world.settle();
+    assert_eq!(world.image.config(&ConfigResource::broker(BrokerId(1))).unwrap().len(), 3);
+    assert_eq!(world.data("/config/brokers/1"), Some(r#"{"version":1,"config":{}}"#));
+}
+
+#[test]
 fn the_tree_of_another_cluster_is_left_alone() {
     let (ours, theirs) = (layout::cluster_id("ours"), layout::cluster_id("theirs"));
     let trees: [&[(&str, &str)]; 3] = [
