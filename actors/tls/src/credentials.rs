@@ -202,11 +202,16 @@ impl Credentials {
     }
 
     /// Checks that these credentials may replace `old` in a running broker. As in Kafka, the
-    /// subject must stay, because it may be the node's principal, and no host name may be lost.
+    /// subject must stay, because it may be the node's principal, no host name may be lost, and
+    /// `ssl.client.auth` is fixed.
     ///
     /// # Errors
-    /// The certificate changes in a way that the settings do not allow.
+    /// Something changes that may not.
     pub fn check_replaces(&self, old: &Self) -> Result<(), ConfigError> {
+        if self.client_auth() != old.client_auth() {
+            let reason = "a running listener cannot change it: set it in the file and restart";
+            return Err(self.settings.error("ssl.client.auth", reason));
+        }
         let Some((new, old)) = self.certificate().zip(old.certificate()) else { return Ok(()) };
         let reject = |change: String, name: &str| match self.settings.is(name, "true") {
             true => Ok(()),

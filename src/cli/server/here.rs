@@ -6,7 +6,10 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use ottla_broker::broker::read_tls;
+use ottla_client::{ClientConfig, Security};
 use ottla_config::{SecurityProtocol, Settings};
+use ottla_log::storage::RealDisk;
 use ottla_tools::kit::{absolute, listed};
 use ottla_wire::base::host_and_port;
 
@@ -24,6 +27,31 @@ pub(crate) struct Arguments {
     /// The broker's data directory [default: ./data]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
+}
+
+/// A listener of the local broker, and how to connect to it.
+pub(crate) struct Access {
+    pub(crate) address: String,
+    pub(crate) security: Security,
+}
+
+impl Access {
+    /// The inter-broker listener with the node's own stores, if it uses TLS and they can be read.
+    /// No login is included.
+    pub(crate) fn as_node(settings: &Settings) -> Option<Self> {
+        let name = &settings.inter_broker_listener_name;
+        let security = read_tls(settings, &RealDisk).ok()?.node_security(name)?;
+        // The certificate names the advertised host.
+        let mut all = settings.advertised_listeners.iter();
+        let listener = all.find(|it| it.name == *name && it.port != 0)?;
+        let own_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+        let host = if listener.host.is_empty() { &own_name } else { &listener.host };
+        Some(Self { address: host_and_port(host, listener.port), security })
+    }
+
+    pub(crate) fn client_config(&self) -> ClientConfig {
+        ClientConfig::new(&self.address).with_security(&self.security)
+    }
 }
 
 /// The result of looking for the local broker.
@@ -67,20 +95,29 @@ impl LocalBroker {
         Ok(Self { settings, dirs, holder })
     }
 
-    /// Returns the address at which clients on this machine reach the running broker. `None` if no
-    /// broker runs, or it has no PLAINTEXT client listener with a fixed port.
-    pub(crate) fn client_address(&self) -> Option<String> {
+    /// Returns how this command can query the running broker: on a PLAINTEXT client listener, or
+    /// else as the node itself on an inter-broker listener with TLS. `None` if no broker runs, or
+    /// it has no such listener with a fixed port.
+    pub(crate) fn access(&self) -> Option<Access> {
         let Holder::Broker(process) = &self.holder else { return None };
         // The broker's own command line may set the port, which this command was not told.
         let loaded = process.settings().ok();
         let settings = loaded.as_ref().map_or(&self.settings, |loaded| &loaded.settings);
         let mut all = settings.listeners.iter();
-        let listener = all.find(|it| it.port != 0 && it.protocol == SecurityProtocol::Plaintext)?;
+        let plain = all.find(|it| it.port != 0 && it.protocol == SecurityProtocol::Plaintext);
+        let Some(listener) = plain else {
+            let needs_no_login = settings.inter_broker_protocol() == SecurityProtocol::Ssl;
+            return Access::as_node(settings).filter(|_| needs_no_login);
+        };
         let host = match listener.host.as_str() {
             "" | "0.0.0.0" | "::" => "localhost",
             host => host,
         };
-        Some(host_and_port(host, listener.port))
+        Some(Access { address: host_and_port(host, listener.port), security: Security::default() })
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        matches!(self.holder, Holder::Broker(_))
     }
 
     /// Returns the data directories as text for messages.

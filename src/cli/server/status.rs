@@ -7,12 +7,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ottla_client::{Admin, ClientConfig, Tcp};
+use ottla_client::{Admin, ClientConfig, Security};
 use ottla_config::Loaded;
 use ottla_tools::kit;
 use serde_json::json;
 
-use super::here;
+use super::here::{self, Access};
 use super::process::{Holder, Process};
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -41,7 +41,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         _ => None,
     };
     let starting = broker.and_then(startup_delay);
-    let is_quorum_lost = starting.is_none() && found.client_address().is_some_and(has_lost_quorum);
+    let is_quorum_lost = starting.is_none() && found.access().is_some_and(has_lost_quorum);
     let why = starting.as_deref().or(is_quorum_lost.then_some(kit::NO_QUORUM));
     let delay = why.map(|why| format!("Not ready: {why}\n")).unwrap_or_default();
     let running = |it| format!("Running: {}, data in {}\n{delay}", describe(it), found.dirs_text());
@@ -58,21 +58,26 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
 fn startup_delay(broker: &Process) -> Option<String> {
     // Linux connects to the local host if an address is unspecified.
     let mut addresses = broker.addresses();
-    // A listener with TLS would log the probe as a failed handshake.
-    if let Ok(Loaded { settings, .. }) = broker.settings() {
+    let loaded = broker.settings().ok();
+    // A listener with TLS would log a plain probe as a failed handshake.
+    if let Some(Loaded { settings, .. }) = &loaded {
         let controllers = settings.quorum.iter().filter_map(|quorum| quorum.listener.as_ref());
         let all = settings.listeners.iter().chain(controllers).chain(&settings.metrics_listener);
         let tls: Vec<_> = all.filter(|it| it.protocol.uses_tls()).map(|it| it.port).collect();
         addresses.retain(|address| !tls.contains(&address.port()));
     }
-    let addresses: Vec<_> = addresses.iter().map(ToString::to_string).collect();
-    let probes = addresses.iter().map(|address| kit::startup_delay(&Tcp, address));
-    kit::block_on(async { join_all(probes).await }).into_iter().flatten().next()
+    let plain = |address| Access { address, security: Security::default() };
+    let mut all: Vec<_> = addresses.iter().map(ToString::to_string).map(plain).collect();
+    all.extend(loaded.and_then(|loaded| Access::as_node(&loaded.settings)));
+    let probe = async |access: &Access| {
+        kit::startup_delay(&*access.client_config().transport, &access.address).await
+    };
+    kit::block_on(async { join_all(all.iter().map(probe)).await }).into_iter().flatten().next()
 }
 
-/// Whether the broker at this address reports that the controller quorum is lost.
-fn has_lost_quorum(address: String) -> bool {
-    let config = ClientConfig { api_timeout: TIMEOUT, ..ClientConfig::new(&address) };
+/// Whether the broker reports that the controller quorum is lost.
+fn has_lost_quorum(access: Access) -> bool {
+    let config = ClientConfig { api_timeout: TIMEOUT, ..access.client_config() };
     kit::block_on(async {
         let Ok(admin) = Admin::start(config) else { return false };
         kit::is_quorum_lost(&admin).await

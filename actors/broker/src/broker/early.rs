@@ -46,7 +46,7 @@ pub(super) struct Arrival {
 impl Arrival {
     async fn decrypt(self) -> Option<BoxedStream> {
         let Some(tls) = self.tls else { return Some(self.stream) };
-        Some(tls.slot().await.accept(self.stream, self.peer, async || ()).await?.stream)
+        Some(tls.accept(self.stream, self.peer, async || ()).await?.stream)
     }
 }
 

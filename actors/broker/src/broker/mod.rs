@@ -28,6 +28,7 @@ use ottla_config::Settings;
 use ottla_log::storage::Disk;
 use ottla_runtime::{Clock, Cores, MemoryBudget, RestartPolicy, SideThread, Supervisor};
 use ottla_wire::base::{BrokerId, TopicPartition};
+pub use security::read_tls;
 pub use takeover::plan_takeover;
 
 use self::startup::Startup;

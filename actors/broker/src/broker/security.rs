@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use ottla_config::{SecurityProtocol, Settings};
+use ottla_config::{SecurityProtocol, SettingError, Settings};
 use ottla_log::storage::Disk;
+use ottla_log::storage::start::inspect_in_use;
 use ottla_runtime::blocking;
 use ottla_wire::base::BrokerId;
 
@@ -23,15 +24,26 @@ pub(super) async fn load_tls(
     if !Tls::is_used(settings) {
         return Ok(Arc::default());
     }
+    let (settings, disk) = (Arc::clone(settings), Arc::clone(disk));
+    let loaded = blocking(move || read_tls(&settings, &*disk)).await;
+    loaded.map_err(|_| StartError::Interrupted)?.map(Arc::new).map_err(StartError::Setting)
+}
+
+/// Reads the TLS stores that a node with these settings uses, whether or not it is running. Blocks.
+///
+/// # Errors
+/// A setting or a store cannot be used.
+pub fn read_tls(settings: &Settings, disk: &dyn Disk) -> Result<Tls, SettingError> {
+    if !Tls::is_used(settings) {
+        return Ok(Tls::default());
+    }
     // A dynamic setting may have replaced a store that has since expired or been removed. If the
     // directories cannot be read, a later step of the start says so.
-    let metadata = dirs::scan(settings, disk).await.ok().and_then(|scan| scan.metadata);
-    let settings = match metadata {
-        Some(it) => Arc::new(settings_under(settings, &it.image, BrokerId(settings.node_id))),
-        None => Arc::clone(settings),
-    };
-    let loaded = blocking(move || Tls::load(&settings)).await;
-    loaded.map_err(|_| StartError::Interrupted)?.map(Arc::new).map_err(StartError::Setting)
+    let scan = inspect_in_use(disk, &dirs::startup_settings(settings));
+    Tls::load(&Arc::new(match scan.ok().and_then(|scan| scan.metadata) {
+        Some(it) => settings_under(settings, &it.image, BrokerId(settings.node_id)),
+        None => settings.clone(),
+    }))
 }
 
 /// Logs one warning if other machines can use any of these listeners without authenticating.

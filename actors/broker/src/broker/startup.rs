@@ -33,7 +33,7 @@ use crate::login::Logins;
 use crate::metrics::Metrics;
 use crate::node::Node;
 use crate::protocol::{ConnectionQuotas, Listener, Server};
-use crate::tls::{Tls, start_watcher};
+use crate::tls::{Tls, start_watcher, watch_during_start};
 use crate::zookeeper;
 
 /// For how long the clients of a starting cluster node wait in the backlog before they are turned
@@ -98,6 +98,7 @@ impl Startup {
             biased;
             started = Box::pin(start) => started,
             never = explain => match never {},
+            never = watch_during_start(&self.tls) => match never {},
         }
     }
 
@@ -293,8 +294,9 @@ impl Startup {
     /// The last steps, once the node has registered.
     async fn begin_serving(&self, broker: &mut Broker, clients: Option<Bound>) {
         // Dynamic TLS settings may have changed while the node was down.
-        self.tls.reload(&broker.node.dynamic).await;
-        start_watcher(&self.tls, &broker.node.dynamic, &broker.node.supervisor);
+        self.tls.follow(&broker.node.dynamic);
+        self.tls.reload().await;
+        start_watcher(&self.tls, &broker.node.supervisor);
         broker.server = clients.map(|bound| self.serve(&broker.node, bound));
         broker.watchdog = self.start_watchdog(broker);
         if let Some(bridge) = broker.bridge.as_ref().filter(|_| !broker.listeners().is_empty()) {

@@ -52,10 +52,7 @@ impl Transports {
 }
 
 fn node_security(listener: &str, tls: &Tls, logins: &Logins) -> Result<Security, StartError> {
-    let security = match tls.listener(listener).and_then(|listener| listener.connector()) {
-        Some(source) => Security::default().with_tls(source),
-        None => Security::default(),
-    };
+    let security = tls.node_security(listener).unwrap_or_default();
     let Some(credentials) = logins.own(listener) else { return Ok(security) };
     security.with_login(credentials.clone()).map_err(|error| {
         let (key, value, reason) = (error.key, "[hidden]".to_owned(), error.reason);

@@ -74,8 +74,7 @@ pub(super) async fn serve(
 
 async fn handle_connection(mut stream: BoxedStream, peer: SocketAddr, shared: Rc<Shared>) {
     if let Some(tls) = &shared.tls {
-        let slot = tls.slot().await;
-        let Some(accepted) = slot.accept(stream, peer, async || ()).await else { return };
+        let Some(accepted) = tls.accept(stream, peer, async || ()).await else { return };
         stream = accepted.stream;
     }
     let service = service_fn(move |request| {

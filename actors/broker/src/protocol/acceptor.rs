@@ -22,7 +22,7 @@ use super::messages::{Adopt, StopAccepting};
 use super::quotas::{ConnectionPermit, ConnectionQuotas};
 use super::transport::Incoming;
 use super::{ConnectionInfo, Hosts, Listener, fd_reserve};
-use crate::tls::{HandshakeSlot, ListenerTls};
+use crate::tls::ListenerTls;
 
 /// The backoff after the first of a series of failed accepts; doubles up to [`MAX_BACKOFF`].
 const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
@@ -159,10 +159,6 @@ async fn accept_all(parts: &AcceptorParts) -> io::Result<()> {
             warn_limit_reached(parts, &mut warned_ms);
             parts.quotas.capacity_available(&parts.listener).await;
         }
-        let handshake = match &parts.tls {
-            Some(tls) => Some(tls.slot().await),
-            None => None,
-        };
         let mut accepting = pin!(socket.async_io(Interest::READABLE, accept));
         let accepted = poll_fn(|cx| {
             let polled = accepting.as_mut().poll(cx);
@@ -181,7 +177,7 @@ async fn accept_all(parts: &AcceptorParts) -> io::Result<()> {
                     fd_reserve::log_rejection(listener, None);
                     continue;
                 }
-                hand_over(parts, stream, peer, handshake, in_a_row > LOCAL_ACCEPT_BURST);
+                hand_over(parts, stream, peer, in_a_row > LOCAL_ACCEPT_BURST);
                 if let Some(wait) = parts.quotas.throttle(monotonic_ms()) {
                     sleep(wait).await;
                 }
@@ -274,14 +270,9 @@ pub(super) fn admit(
 /// Hands a socket to this core's `ConnectionHost`, which avoids waking another core. If `many`
 /// connections are arriving, or the connection could not move later because it uses TLS, picks the
 /// next core round-robin instead.
-fn hand_over(
-    parts: &AcceptorParts,
-    socket: std::net::TcpStream,
-    peer: SocketAddr,
-    handshake: Option<HandshakeSlot>,
-    many: bool,
-) {
+fn hand_over(parts: &AcceptorParts, socket: std::net::TcpStream, peer: SocketAddr, many: bool) {
     let Some((info, permit)) = admit(&parts.quotas, &parts.listener, peer) else { return };
+    let handshake = parts.tls.clone();
     let here = Cores::here().filter(|_| !many && handshake.is_none());
     let (core, assigned) = match here {
         Some(core) => (core, false),

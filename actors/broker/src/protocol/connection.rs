@@ -442,6 +442,8 @@ impl Drop for Connection {
         let listener = &*self.info.listener.name;
         match &self.close {
             _ if self.log_failed_login() => {}
+            Some(CloseReason::Frame(error))
+                if error.is_tls() && !self.handles.tls.logs_mismatch(peer.ip()) => {}
             Some(reason) if reason.is_routine() => {
                 tracing::debug!(%peer, listener, %reason, "connection closed");
             }

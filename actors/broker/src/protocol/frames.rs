@@ -40,6 +40,14 @@ pub(crate) enum FrameError {
     },
 }
 
+impl FrameError {
+    /// Whether the peer has started a TLS handshake.
+    pub(super) fn is_tls(self) -> bool {
+        // A TLS record starts with 0x16 (handshake) and 0x03 (the protocol's major version).
+        matches!(self, Self::TooLong { length, .. } if length >> 16 == 0x1603)
+    }
+}
+
 impl fmt::Display for FrameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -48,8 +56,7 @@ impl fmt::Display for FrameError {
             Self::TooLong { length, .. } if is_http_method(*length) => {
                 write!(f, "received an HTTP request on a Kafka protocol port")
             }
-            // A TLS record starts with 0x16 (handshake) and 0x03 (the protocol's major version).
-            Self::TooLong { length, .. } if length >> 16 == 0x1603 => f.write_str(
+            _ if self.is_tls() => f.write_str(
                 "received a TLS handshake on a listener without TLS: check the client's \
                      security.protocol and port",
             ),

@@ -17,7 +17,7 @@ use super::quotas::ConnectionPermit;
 use super::socket::SharedSocket;
 use super::transport::Incoming;
 use super::{ConnectionHost, ConnectionInfo};
-use crate::tls::{Accepted, BoxedStream, HandshakeSlot};
+use crate::tls::{Accepted, BoxedStream, ListenerTls};
 
 /// After a failed handshake, input is discarded for so long, and up to so many bytes. Closing a
 /// socket with unread input resets it, and the peer would then miss the alert that says why.
@@ -29,7 +29,7 @@ pub(super) struct HandshakeParts {
     pub(super) stream: BoxedStream,
     /// The socket under `stream`, if it has one.
     pub(super) socket: Option<Arc<TcpStream>>,
-    pub(super) slot: HandshakeSlot,
+    pub(super) tls: Arc<ListenerTls>,
     pub(super) info: Arc<ConnectionInfo>,
     pub(super) permit: ConnectionPermit,
     pub(super) host: WeakAddr<ConnectionHost>,
@@ -58,15 +58,14 @@ impl Actor for Handshake {
 }
 
 async fn perform(parts: HandshakeParts) {
-    let HandshakeParts { stream, socket, slot, info, permit, host, turn } = parts;
+    let HandshakeParts { stream, socket, tls, info, permit, host, turn } = parts;
     // A signature takes up to milliseconds. The core's other sockets are polled between any two, so
     // that a wave of new clients does not stall the existing ones.
     let pace = async || {
         let _turn = turn.lock().await;
         tokio::task::yield_now().await;
     };
-    let Some(Accepted { stream, principal }) = slot.accept(stream, info.peer, pace).await else {
-        drop(slot);
+    let Some(Accepted { stream, principal }) = tls.accept(stream, info.peer, pace).await else {
         if let Some(socket) = socket {
             // However this ends, the socket is closed next.
             _ = tokio::time::timeout(LINGER, linger(SharedSocket(socket))).await;

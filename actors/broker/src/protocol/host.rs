@@ -119,7 +119,7 @@ impl ConnectionHost {
     /// Starts a TLS handshake, after which the connection arrives here again.
     fn start_handshake(&self, adopt: Adopt, ctx: &mut Context<Self>) -> std::io::Result<()> {
         let Adopt { incoming, info, permit, handshake, .. } = adopt;
-        let slot =
+        let tls =
             handshake.ok_or_else(|| std::io::Error::other("the listener has no key store"))?;
         let (stream, socket): (BoxedStream, _) = match incoming {
             Incoming::Tcp(socket) => {
@@ -134,7 +134,7 @@ impl ConnectionHost {
         };
         let (host, turn) = (ctx.address().downgrade(), Rc::clone(&self.handshake_turn));
         let name = format!("handshake {}", info.peer);
-        let parts = HandshakeParts { stream, socket, slot, info, permit, host, turn };
+        let parts = HandshakeParts { stream, socket, tls, info, permit, host, turn };
         start_here(name, Handshake::new(parts));
         Ok(())
     }

@@ -11,7 +11,7 @@ use super::quotas::ConnectionPermit;
 use super::transport::Incoming;
 use super::{ConnectionId, ConnectionInfo};
 use crate::login::ConnectionLogin;
-use crate::tls::HandshakeSlot;
+use crate::tls::ListenerTls;
 
 /// Asks a core's `ConnectionHost` to serve this connection. Sent by an acceptor, by the server, by
 /// a handshake, or by a connection that moves to that core. There is no reply.
@@ -28,7 +28,7 @@ pub(super) struct Adopt {
     /// The input already read from the connection.
     pub(super) pending_input: Option<PendingInput>,
     /// Set for a new connection to a listener with TLS.
-    pub(super) handshake: Option<HandshakeSlot>,
+    pub(super) handshake: Option<Arc<ListenerTls>>,
 }
 
 impl Adopt {

@@ -101,9 +101,7 @@ impl Server {
         // Only a TCP socket can move to another core later, so this stream's core is assigned right
         // away.
         let mut adopt = Adopt::assigned(incoming, info, permit);
-        if let Some(tls) = self.tls.listener(&listener.name) {
-            adopt.handshake = Some(tls.slot().await);
-        }
+        adopt.handshake = self.tls.listener(&listener.name).cloned();
         if let Some(host) = self.hosts.get(self.hosts.next_core()) {
             tell(&host.addr, adopt);
         }

@@ -36,7 +36,7 @@ pub(super) async fn alter_configs(
     }
     let results = node.controller.alter_configs(resources, validate_only).await;
     if reloads {
-        node.tls.reload(&node.dynamic).await;
+        node.tls.reload().await;
     }
     results
 }

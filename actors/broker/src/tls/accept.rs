@@ -1,30 +1,30 @@
 //! The server's side of a handshake: its limits, the peer's principal, and the log of failures.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use ottla_client::ByteStream;
 use ottla_config::SecurityProtocol;
 use ottla_runtime::monotonic_ms;
-use ottla_tls::HandshakeError;
 use ottla_wire::base::Principal;
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::ListenerTls;
+use super::slots::Slots;
 
-/// The most handshakes in progress on one listener. Further connections wait in the backlog.
-const MAX_HANDSHAKES: usize = 1024;
-/// A handshake may take [`PERIODS`] of these, but ends after any of them if the listener is at its
-/// limit. So peers that send nothing cannot keep others waiting for long.
-const PERIOD: Duration = Duration::from_secs(2);
-const PERIODS: usize = 5;
+/// A peer may keep its handshake waiting for so long in all.
+const PEER_LIMIT: Duration = Duration::from_secs(10);
+/// The same while other handshakes wait for a slot.
+const CROWDED_PEER_LIMIT: Duration = Duration::from_secs(2);
+/// How often the time of a handshake is checked, and how many times at most.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_CHECKS: usize = 120;
 /// The same failure of the same host is logged once in this interval.
 const LOG_INTERVAL_MS: u64 = 60_000;
 /// The most failures that are logged in one such interval.
@@ -41,36 +41,28 @@ pub(crate) struct Accepted {
     pub(crate) principal: Option<Principal>,
 }
 
-/// The right to perform one handshake on a listener.
-pub(crate) struct HandshakeSlot {
-    listener: Arc<ListenerTls>,
-    _permit: Option<OwnedSemaphorePermit>,
-}
-
 /// The handshakes of one listener.
+#[derive(Default)]
 pub(super) struct Handshakes {
-    permits: Arc<Semaphore>,
+    slots: Slots,
     failed: AtomicU64,
-    /// When each recent failure was logged.
-    logged: Mutex<BTreeMap<(IpAddr, String), u64>>,
-}
-
-impl Default for Handshakes {
-    fn default() -> Self {
-        let permits = Arc::new(Semaphore::new(MAX_HANDSHAKES));
-        Self { permits, failed: AtomicU64::new(0), logged: Mutex::default() }
-    }
+    log: FailureLog,
 }
 
 impl Handshakes {
     pub(super) fn failed(&self) -> u64 {
         self.failed.load(Ordering::Relaxed)
     }
+}
 
-    /// Counts a failure, and returns whether to log it. Clients retry many times a second.
-    fn record_failure(&self, host: IpAddr, reason: &str, now_ms: u64) -> bool {
-        self.failed.fetch_add(1, Ordering::Relaxed);
-        let (mut logged, key) = (self.logged.lock(), (host, reason.to_owned()));
+/// When each recent failure was logged.
+#[derive(Default)]
+pub(super) struct FailureLog(Mutex<BTreeMap<(IpAddr, String), u64>>);
+
+impl FailureLog {
+    /// Whether to log a failure. Clients retry many times a second.
+    pub(super) fn admit(&self, host: IpAddr, reason: &str, now_ms: u64) -> bool {
+        let (mut logged, key) = (self.0.lock(), (host, reason.to_owned()));
         logged.retain(|_, at| now_ms < *at + LOG_INTERVAL_MS);
         logged.len() < MAX_LOGGED
             && !logged.contains_key(&key)
@@ -79,33 +71,69 @@ impl Handshakes {
 }
 
 impl ListenerTls {
-    /// Waits until the listener may start another handshake.
-    pub(crate) async fn slot(self: &Arc<Self>) -> HandshakeSlot {
-        // The semaphore is never closed.
-        let permit = Arc::clone(&self.handshakes.permits).acquire_owned().await.ok();
-        HandshakeSlot { listener: Arc::clone(self), _permit: permit }
+    /// Performs the handshake with `peer`, and logs a failure. `pace` is awaited before each step
+    /// of cryptography.
+    pub(crate) async fn accept(
+        &self,
+        stream: BoxedStream,
+        peer: SocketAddr,
+        pace: impl AsyncFnMut(),
+    ) -> Option<Accepted> {
+        // The error is `None` for a peer that left without a word, as health checks do.
+        let reason = match self.try_accept(stream, peer.ip(), pace).await {
+            Ok(accepted) => return Some(accepted),
+            Err(reason) => reason?,
+        };
+        self.handshakes.failed.fetch_add(1, Ordering::Relaxed);
+        if self.handshakes.log.admit(peer.ip(), &reason, monotonic_ms()) {
+            tracing::warn!(%peer, listener = self.name(), reason, "TLS handshake failed");
+        }
+        None
     }
 
-    /// The error is `None` for a peer that left without a word, as health checks do.
-    async fn handshake(
+    async fn try_accept(
         &self,
-        mut stream: BoxedStream,
-        pace: impl AsyncFnMut(),
+        stream: BoxedStream,
+        host: IpAddr,
+        mut pace: impl AsyncFnMut(),
     ) -> Result<Accepted, Option<String>> {
-        if self.usage.accepts_plaintext {
-            let mut buffered = BufReader::with_capacity(1, stream);
-            let first = buffered.fill_buf().await.ok().and_then(|it| it.first().copied());
-            stream = Box::new(buffered);
-            if first != Some(HANDSHAKE_RECORD) {
-                return Ok(Accepted { stream, principal: None });
+        let timed_out = || Some("timed out".to_owned());
+        // Until its first byte, a peer takes no slot and no buffer.
+        let mut stream = BufReader::with_capacity(1, stream);
+        let first = timeout(PEER_LIMIT, stream.fill_buf()).await.map_err(|_| timed_out())?;
+        let first = first.ok().and_then(|it| it.first().copied()).ok_or(None)?;
+        if self.usage.accepts_plaintext && first != HANDSHAKE_RECORD {
+            return Ok(Accepted { stream: Box::new(stream), principal: None });
+        }
+        let slot = timeout(PEER_LIMIT, self.handshakes.slots.acquire(host)).await;
+        let slot = slot.map_err(|_| "too many handshakes are in progress".to_owned())?;
+        // The time in `pace` is not the peer's fault; `None` while it is being awaited.
+        let (started, paced) = (Instant::now(), Cell::new(Some(Duration::ZERO)));
+        let mut handshake = pin!(self.handshake(stream, async || {
+            let (before, since) = (paced.take(), Instant::now());
+            pace().await;
+            paced.set(before.map(|before| before + since.elapsed()));
+        }));
+        for _ in 0..MAX_CHECKS {
+            if let Ok(outcome) = timeout(CHECK_INTERVAL, &mut handshake).await {
+                return outcome;
+            }
+            let limit = if slot.is_contended() { CROWDED_PEER_LIMIT } else { PEER_LIMIT };
+            if paced.get().is_some_and(|paced| started.elapsed() >= paced + limit) {
+                break;
             }
         }
+        Err(timed_out())
+    }
+
+    async fn handshake(
+        &self,
+        stream: BufReader<BoxedStream>,
+        pace: impl AsyncFnMut(),
+    ) -> Result<Accepted, Option<String>> {
         let loaded = self.current.load_full();
         let acceptor = loaded.acceptor.as_ref().ok_or(None)?;
-        let stream = acceptor.accept(stream, pace).await.map_err(|error| match error {
-            HandshakeError::NoResponse => None,
-            error => Some(error.to_string()),
-        })?;
+        let stream = acceptor.accept(stream, pace).await.map_err(|error| error.to_string())?;
         let authenticates = self.usage.protocol == SecurityProtocol::Ssl;
         let Some(certificate) = stream.peer_certificate().filter(|_| authenticates) else {
             return Ok(Accepted { stream: Box::new(stream), principal: None });
@@ -121,34 +149,6 @@ impl ListenerTls {
     }
 }
 
-impl HandshakeSlot {
-    /// Performs the handshake with `peer`, and logs a failure. `pace` is awaited before each step
-    /// of cryptography.
-    pub(crate) async fn accept(
-        &self,
-        stream: BoxedStream,
-        peer: SocketAddr,
-        pace: impl AsyncFnMut(),
-    ) -> Option<Accepted> {
-        let (listener, handshakes) = (self.listener.name(), &self.listener.handshakes);
-        let mut handshake = pin!(self.listener.handshake(stream, pace));
-        let mut reason = "timed out".to_owned();
-        for _ in 0..PERIODS {
-            match timeout(PERIOD, &mut handshake).await {
-                Ok(Ok(accepted)) => return Some(accepted),
-                Ok(Err(failure)) => reason = failure?,
-                Err(_) if handshakes.permits.available_permits() > 0 => continue,
-                Err(_) => reason = format!("too slow while {MAX_HANDSHAKES} were in progress"),
-            }
-            break;
-        }
-        if handshakes.record_failure(peer.ip(), &reason, monotonic_ms()) {
-            tracing::warn!(%peer, listener, reason, "TLS handshake failed");
-        }
-        None
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::net::Ipv4Addr;
@@ -157,12 +157,11 @@ mod tests {
 
     #[test]
     fn failures_are_logged_once_per_host_and_reason_and_up_to_a_limit() {
-        let (handshakes, host) = (Handshakes::default(), |n: u32| Ipv4Addr::from(n).into());
-        assert!(handshakes.record_failure(host(0), "a", 0));
-        assert!(!handshakes.record_failure(host(0), "a", LOG_INTERVAL_MS - 1));
-        assert!(handshakes.record_failure(host(0), "a", LOG_INTERVAL_MS));
-        let logged =
-            (0..1000).filter(|n| handshakes.record_failure(host(*n), "b", LOG_INTERVAL_MS));
-        assert_eq!((logged.count(), handshakes.failed()), (MAX_LOGGED - 1, 1003));
+        let (log, host) = (FailureLog::default(), |n: u32| Ipv4Addr::from(n).into());
+        assert!(log.admit(host(0), "a", 0));
+        assert!(!log.admit(host(0), "a", LOG_INTERVAL_MS - 1));
+        assert!(log.admit(host(0), "a", LOG_INTERVAL_MS));
+        let logged = (0..1000).filter(|n| log.admit(host(*n), "b", LOG_INTERVAL_MS));
+        assert_eq!(logged.count(), MAX_LOGGED - 1);
     }
 }

@@ -125,7 +125,7 @@ impl ListenerTls {
 
     /// Returns a function that yields the current configuration for connections to other nodes;
     /// `None` if nodes do not use this listener.
-    pub(crate) fn connector(self: &Arc<Self>) -> Option<impl Fn() -> Connector + use<>> {
+    pub(super) fn connector(self: &Arc<Self>) -> Option<impl Fn() -> Connector + use<>> {
         let (listener, first) = (Arc::clone(self), self.current.load().connector.clone()?);
         Some(move || listener.current.load().connector.as_ref().unwrap_or(&first).clone())
     }
@@ -147,10 +147,11 @@ impl ListenerTls {
         Ok(Some(next))
     }
 
-    /// Switches to the next generation, if there is a usable one. Blocks.
-    pub(super) fn reload(&self, settings: &ArcSwap<Settings>) {
+    /// Switches to the next generation, if there is a usable one. `settings` is called after any
+    /// earlier reload has ended. Blocks.
+    pub(super) fn reload(&self, settings: impl FnOnce() -> Option<Arc<Settings>>) {
         let (_reloading, listener) = (self.reloading.lock(), self.name());
-        let next = self.successor(&settings.load_full());
+        let next = settings().map_or(Ok(None), |settings| self.successor(&settings));
         let earlier = std::mem::replace(&mut *self.failure.lock(), next.as_ref().err().cloned());
         match next {
             Ok(Some(next)) => {

@@ -5,23 +5,28 @@
 //! |---|---|
 //! | `listener` | one listener's stores, the checks on them, and their reload |
 //! | `accept` | the server's side of a handshake, the peer's principal, and the log of failures |
+//! | `slots` | the limits on handshakes in progress |
 //! | `watcher` | the actor that looks for changes |
 
 mod accept;
 mod listener;
+mod slots;
 mod watcher;
 
-use std::sync::Arc;
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
 
-pub(crate) use accept::{Accepted, BoxedStream, HandshakeSlot};
+pub(crate) use accept::{Accepted, BoxedStream};
 use arc_swap::ArcSwap;
 pub(crate) use listener::ListenerTls;
 pub use listener::TlsView;
+use ottla_client::Security;
 use ottla_config::{SecurityProtocol, SettingError, Settings};
-use ottla_runtime::{blocking, now};
+use ottla_runtime::{blocking, monotonic_ms, now};
 use ottla_tls::ConfigError;
-pub(crate) use watcher::start_watcher;
+pub(crate) use watcher::{start_watcher, watch_during_start};
 
+use self::accept::FailureLog;
 use self::listener::Usage;
 
 /// The setting that lets a controller listener with TLS also use PLAINTEXT.
@@ -31,6 +36,12 @@ pub(crate) const FALLBACK: &str = "ottla.controller.plaintext.fallback";
 #[derive(Default)]
 pub struct Tls {
     listeners: Vec<Arc<ListenerTls>>,
+    /// The settings at the start, with the dynamic ones that the node had stored.
+    first_settings: Option<Arc<Settings>>,
+    /// The node's current settings, once it has registered.
+    current_settings: OnceLock<Arc<ArcSwap<Settings>>>,
+    /// The peers that have tried TLS on a listener without it.
+    mismatches: FailureLog,
 }
 
 impl Tls {
@@ -43,15 +54,28 @@ impl Tls {
     ///
     /// # Errors
     /// The first setting or store that cannot be used.
-    pub fn load(settings: &Settings) -> Result<Self, SettingError> {
+    pub(crate) fn load(settings: &Arc<Settings>) -> Result<Self, SettingError> {
         let load = |usage| ListenerTls::load(usage, settings).map(Arc::new);
         let listeners = usages(settings).into_iter().map(load).collect::<Result<_, _>>();
-        Ok(Self { listeners: listeners.map_err(|error| setting_error(error, settings))? })
+        let listeners = listeners.map_err(|error| setting_error(error, settings))?;
+        Ok(Self { listeners, first_settings: Some(Arc::clone(settings)), ..Self::default() })
     }
 
     /// The listener with this name, if it uses TLS.
     pub(crate) fn listener(&self, name: &str) -> Option<&Arc<ListenerTls>> {
         self.listeners.iter().find(|listener| listener.name() == name)
+    }
+
+    /// How this node connects to the listener with this name on other nodes; `None` unless that is
+    /// a listener between nodes with TLS.
+    #[must_use]
+    pub fn node_security(&self, listener: &str) -> Option<Security> {
+        Some(Security::default().with_tls(self.listener(listener)?.connector()?))
+    }
+
+    /// Whether to log that `host` has tried TLS on a listener without it.
+    pub(crate) fn logs_mismatch(&self, host: IpAddr) -> bool {
+        self.mismatches.admit(host, "", monotonic_ms())
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -68,13 +92,24 @@ impl Tls {
 
     /// Reloads the listeners whose files or settings have changed. One whose new stores cannot be
     /// used keeps the old ones, and logs why.
-    pub(crate) async fn reload(self: &Arc<Self>, settings: &Arc<ArcSwap<Settings>>) {
+    pub(crate) async fn reload(self: &Arc<Self>) {
         if self.is_empty() {
             return;
         }
-        let (tls, settings) = (Arc::clone(self), Arc::clone(settings));
+        let tls = Arc::clone(self);
         // A panic on the worker has been logged, and leaves the old stores in use.
-        _ = blocking(move || tls.listeners.iter().for_each(|it| it.reload(&settings))).await;
+        _ = blocking(move || tls.listeners.iter().for_each(|it| it.reload(|| tls.settings())))
+            .await;
+    }
+
+    /// Makes reloads use `settings`, which must include the dynamic ones.
+    pub(crate) fn follow(&self, settings: &Arc<ArcSwap<Settings>>) {
+        self.current_settings.get_or_init(|| Arc::clone(settings));
+    }
+
+    fn settings(&self) -> Option<Arc<Settings>> {
+        let current = self.current_settings.get().map(|settings| settings.load_full());
+        current.or_else(|| self.first_settings.clone())
     }
 
     /// The state of each listener's certificate.

@@ -3,12 +3,11 @@
 //! It compares contents instead of asking for file events, so that it also sees a swapped symbolic
 //! link, which is how Kubernetes updates a secret.
 
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use arc_swap::ArcSwap;
-use ottla_config::Settings;
 use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, run_interval, run_later};
 
 use super::Tls;
@@ -20,36 +19,38 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// state of its own, so a restart loses nothing.
 struct StoreWatcher {
     tls: Arc<Tls>,
-    settings: Arc<ArcSwap<Settings>>,
     _exit_notice: ExitNotice,
 }
 
-/// Starts the watcher, unless the node uses no TLS. `settings` must include the dynamic ones.
-pub(crate) fn start_watcher(
-    tls: &Arc<Tls>,
-    settings: &Arc<ArcSwap<Settings>>,
-    supervisor: &Supervisor,
-) {
+/// Starts the watcher, unless the node uses no TLS.
+pub(crate) fn start_watcher(tls: &Arc<Tls>, supervisor: &Supervisor) {
     if tls.is_empty() {
         return;
     }
-    let (tls, settings) = (Arc::clone(tls), Arc::clone(settings));
+    let tls = Arc::clone(tls);
     supervisor.start(Child::new(
         "TLS watcher",
         0,
         LastResort::KeepTrying,
-        move |_, exit_notice| {
-            let (tls, settings) = (Arc::clone(&tls), Arc::clone(&settings));
-            StoreWatcher { tls, settings, _exit_notice: exit_notice }
-        },
+        move |_, exit_notice| StoreWatcher { tls: Arc::clone(&tls), _exit_notice: exit_notice },
     ));
+}
+
+/// Does the watcher's reloads as part of the start, which has no supervisor yet. A node may be
+/// waiting for its quorum only because a store is wrong.
+pub(crate) async fn watch_during_start(tls: &Arc<Tls>) -> Infallible {
+    while !tls.is_empty() {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        tls.reload().await;
+    }
+    std::future::pending().await
 }
 
 impl StoreWatcher {
     fn schedule_reload(ctx: &mut Context<Self>) {
         run_later(ctx, POLL_INTERVAL, |watcher, ctx| {
-            let (tls, settings) = (Arc::clone(&watcher.tls), Arc::clone(&watcher.settings));
-            let reload = async move { tls.reload(&settings).await }.into_actor(watcher);
+            let tls = Arc::clone(&watcher.tls);
+            let reload = async move { tls.reload().await }.into_actor(watcher);
             ctx.spawn(reload.map(|(), _, ctx| Self::schedule_reload(ctx)));
         });
     }

@@ -30,7 +30,7 @@ fn nodes_replicate_renew_their_certificates_and_fail_over() {
     pki.issue_node("node.pem", 70);
     let mut rounds = 0;
     wait_for("the reload under load", LIMIT, || {
-        pki.as_user(&all, "produce t --command-property retries=1", &records);
+        pki.as_user(&all, "produce t", &records);
         rounds += 1;
         (1..=3).all(|id| cluster.node(id).log().matches("reloaded").count() == 2).then_some(())
     });
@@ -45,23 +45,59 @@ fn nodes_replicate_renew_their_certificates_and_fail_over() {
     assert!(pki.as_user(&all, &consume, "") == records.repeat(rounds + 3));
 }
 
+/// Adds the CA of `other` to the trust store of `pki`.
+fn trust(pki: &Pki, other: &Pki) {
+    let both = [pki, other].map(|it| fs::read_to_string(it.path("ca.crt")).unwrap());
+    pki.write("ca.crt", &both.concat());
+}
+
 #[test]
-fn a_node_with_a_certificate_from_another_ca_stays_out() {
+fn a_node_with_the_certificate_of_a_user_or_from_another_ca_stays_out() {
     let (pki, other) = (Pki::new(), Pki::new());
-    let mut cluster = OttlaCluster::start_single(&pki.node());
-    let both = [&pki, &other].map(|it| fs::read_to_string(it.path("ca.crt")).unwrap());
-    other.write("ca.crt", &both.concat());
+    let authorizing = |pki: &Pki| {
+        pki.node()
+            .set("authorizer.class.name", ottla_config::AuthorizerSettings::CLASS_NAME)
+            .set("super.users", "User:CN=ann")
+    };
+    let mut cluster = OttlaCluster::start_single(&authorizing(&pki));
+    trust(&other, &pki);
+    pki.issue("bob.pem", &subject("bob", &["127.0.0.1".to_owned()], 50));
     let key = "controller.quorum.bootstrap.servers";
-    let outsider = other
-        .node()
-        .set("node.id", 2)
-        .set("process.roles", "broker")
-        .set("listeners", format!("PLAINTEXT://127.0.0.1:{}", free_ports(1)[0]))
-        .set(key, cluster.node(1).options().get(key).unwrap());
-    let _outsider = outsider.spawn(other.dir.path());
-    wait_for_log(cluster.node(1), "CN=node is not from a trusted CA");
-    let endpoints = pki.as_user(&cluster.bootstrap(), "cluster list-endpoints", "");
-    assert_eq!(endpoints.matches("127.0.0.1").count(), 1, "{endpoints}");
+    for (options, logged) in [
+        (authorizing(&other), "CN=node is not from a trusted CA"),
+        (authorizing(&pki).set("ssl.keystore.location", pki.path("bob.pem")), "User:CN=bob"),
+    ] {
+        let outsider = options
+            .set("node.id", 2)
+            .set("process.roles", "broker")
+            .set("listeners", format!("PLAINTEXT://127.0.0.1:{}", free_ports(1)[0]))
+            .set(key, cluster.node(1).options().get(key).unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let _outsider = outsider.spawn(dir.path());
+        wait_for_log(cluster.node(1), logged);
+        let line = "cluster list-endpoints --include-fenced-brokers";
+        let endpoints = pki.as_user(&cluster.bootstrap(), line, "");
+        assert_eq!(endpoints.matches("127.0.0.1").count(), 1, "{endpoints}");
+    }
+}
+
+#[test]
+fn a_node_that_waits_for_its_quorum_says_so_and_reloads_its_trust_store() {
+    let (pki, other) = (Pki::new(), Pki::new());
+    trust(&other, &pki);
+    let options = [pki.node().data_dir(pki.path("data")), other.node()];
+    let wait_for_output = |line: &str, text: &str| {
+        wait_for(text, LIMIT, || pki.ottla(line, "").ok().filter(|said| said.contains(text)))
+    };
+    let mut cluster = std::thread::scope(|scope| {
+        let starting = scope.spawn(|| OttlaCluster::start_each(&options));
+        wait_for_output("status --data data", "Not ready");
+        trust(&pki, &other);
+        starting.join().unwrap()
+    });
+    wait_for_output("doctor --override log.dirs=data", "2 in cluster");
+    cluster.node(2).kill();
+    wait_for_output("status --data data", "quorum lost");
 }
 
 /// Follows the steps of the manual.

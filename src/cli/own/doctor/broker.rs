@@ -12,7 +12,7 @@ use kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::admin::{ConfigEntry, LogDirDescription, ResourceKind};
 use ottla_client::{Admin, ClientConfig, ClientError, Route};
-use ottla_config::Settings;
+use ottla_config::{SecurityProtocol, Settings};
 use ottla_log::storage::check::Severity;
 use ottla_log::storage::{DiskSpace, FreeSpaceConfig};
 use ottla_tools::kit::{self, Properties, Stop, block_on};
@@ -22,6 +22,7 @@ use tokio::net::TcpStream;
 use super::dirs::check_free_space;
 use super::offline::start_or_decommission;
 use super::report::Section;
+use crate::cli::server::here::LocalBroker;
 
 /// The connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -57,8 +58,27 @@ const NEEDED: [ApiKey; 12] = [
 /// Checks the cluster behind these bootstrap addresses. `files` are client properties files; later
 /// ones override earlier ones.
 pub(super) fn check(bootstrap: &str, files: &[&str]) -> Vec<Section> {
+    check_with(bootstrap, client(bootstrap, files))
+}
+
+/// Checks the cluster of a broker that runs on this machine.
+pub(super) fn check_local(broker: &LocalBroker) -> Vec<Section> {
+    if let Some(access) = broker.access() {
+        let config = client(&access.address, &[]);
+        return check_with(&access.address, config.map(|it| it.with_security(&access.security)));
+    }
+    if broker.settings.listeners.iter().any(|it| it.protocol == SecurityProtocol::Plaintext) {
+        return Vec::new();
+    }
+    let mut section = Section::new("cluster");
+    section.summary = "not checked".to_owned();
+    let advice = "run ottla doctor --bootstrap-server HOST:PORT --command-config FILE";
+    section.add(Severity::Note, "listeners", "the running broker needs a client's file", advice);
+    vec![section]
+}
+
+fn check_with(bootstrap: &str, config: Result<ClientConfig, Stop>) -> Vec<Section> {
     block_on(async {
-        let config = client(bootstrap, files);
         let (mut reach, reached) = addresses(bootstrap, config.as_ref().ok()).await;
         if reached == 0 {
             return vec![reach];

@@ -92,7 +92,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
 fn is_in_use(settings: &Settings) -> bool {
     let names = ["meta.properties".to_owned(), format!("{CLUSTER_METADATA}-0")];
     settings.log_dirs.iter().any(|dir| names.iter().any(|name| dir.join(name).exists()))
-        || LocalBroker::with(settings.clone()).is_ok_and(|it| it.client_address().is_some())
+        || LocalBroker::with(settings.clone()).is_ok_and(|it| it.access().is_some())
 }
 
 /// Checks the cluster of the named or current context (a saved connection), or else the one at the
@@ -114,8 +114,8 @@ fn from_settings(loaded: Result<Loaded, Failure>) -> Vec<Section> {
         let node = Some(settings.node_id).filter(|id| *id >= 0);
         sections.extend(dirs::check(&settings.log_dirs, node, free_space_rules(&settings)));
         sections.push(start::check(&ottla_broker::broker::startup_settings(&settings)));
-        if let Some(address) = LocalBroker::with(settings).ok().and_then(|it| it.client_address()) {
-            sections.extend(broker::check(&address, &[]));
+        if let Some(running) = LocalBroker::with(settings).ok().filter(LocalBroker::is_running) {
+            sections.extend(broker::check_local(&running));
         }
     }
     sections

@@ -2,9 +2,10 @@
 
 use std::iter;
 
+use ottla_broker::broker::read_tls;
 use ottla_broker::login::Logins;
-use ottla_broker::tls::Tls;
 use ottla_config::{Loaded, Notice, Settings};
+use ottla_log::storage::RealDisk;
 use ottla_log::storage::check::Severity;
 
 use super::min_isr::Replication;
@@ -44,7 +45,7 @@ pub(super) fn check(loaded: Result<Loaded, Failure>) -> (Section, Option<Setting
 
 /// Reports TLS stores that a broker could not load, and certificates that expire soon.
 fn tls(settings: &Settings, section: &mut Section) {
-    let views = match Tls::load(settings) {
+    let views = match read_tls(settings, &RealDisk) {
         Ok(tls) => tls.views(),
         Err(error) => return section.add(Severity::Error, "TLS", error.to_string(), ""),
     };
