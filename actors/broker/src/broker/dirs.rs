@@ -12,8 +12,8 @@ use ottla_log::storage::start::{
     inspect, summarize_partitions, write_dir_locations,
 };
 use ottla_log::storage::{
-    Disk, ErrorClass, LogDir, MetadataScan, Owner, StorageError, base64_uuid,
-    complete_interrupted_moves, create_dir_durably, names,
+    Disk, ErrorClass, LogDir, MetadataScan, Owner, PendingImport, StorageError, base64_uuid,
+    complete_interrupted_moves, create_dir_durably, quarantine_metadata,
 };
 use ottla_metadata::{MetadataImage, MetadataImport};
 use ottla_runtime::{Clock, blocking, new_id};
@@ -43,6 +43,8 @@ pub(super) struct Opened {
     pub(super) lost_dirs: Arc<LostDirs>,
     /// What the metadata lacks and the controller must import.
     pub(super) imported: Option<Import>,
+    /// The old metadata log that `imported` comes from, if any.
+    pub(super) pending: Option<PendingImport>,
     /// The metadata image as of the last shutdown.
     pub(super) last_image: Arc<MetadataImage>,
 }
@@ -211,9 +213,13 @@ fn open_blocking(
     if let Some(takeover) = &takeover {
         takeover::write_topic_ids(&**disk, &scan, takeover).map_err(StartError::LogDir)?;
     }
+    let pending = renew_metadata(&**disk, &scan, &plan, &dirs).map_err(StartError::LogDir)?;
+    let lost = pending.as_ref().map(|it| it.read(&**disk)).transpose();
+    let lost = lost.map_err(StartError::LogDir)?;
+    let lost = lost.or_else(|| plan.renew_metadata.then(MetadataImage::default));
     let taken_in = match takeover.map(|it| it.role) {
         Some(Role::Founder(kafka)) => Some(Import::Kafka(kafka)),
-        _ => imported(&**disk, BrokerId(settings.node_id), &scan, &plan).map(Import::Logs),
+        _ => imported(&**disk, BrokerId(settings.node_id), lost.as_ref(), &plan).map(Import::Logs),
     };
     apply_plan(&**disk, &scan, &plan, &mut dirs).map_err(StartError::LogDir)?;
     let last_image = scan.metadata.map(|metadata| metadata.image).unwrap_or_default();
@@ -226,6 +232,7 @@ fn open_blocking(
         metadata_dir,
         lost_dirs: Arc::new(LostDirs { ids, has_opened_all, is_fresh_start }),
         imported: taken_in,
+        pending,
         last_image,
     })
 }
@@ -248,19 +255,59 @@ fn is_unused_node(seen: &Inventory) -> bool {
         && seen.dirs.iter().all(|dir| dir.partitions.is_empty() && dir.unusable.is_none())
 }
 
+/// Makes way for a new metadata log, if the plan says so. Returns the old log that is to be
+/// imported, which may be left from an earlier start.
+fn renew_metadata(
+    disk: &dyn Disk,
+    seen: &Inventory,
+    plan: &Plan,
+    dirs: &[LogDir],
+) -> Result<Option<PendingImport>, StorageError> {
+    let home = plan.metadata_dir.as_path();
+    // Without a metadata log, its place depends on the order of `log.dirs`.
+    let mut places = dirs.iter().map(LogDir::path).chain([home]);
+    let earlier = places.find_map(|dir| PendingImport::find(disk, dir).transpose());
+    let mut pending = earlier.transpose()?;
+    if plan.renew_metadata {
+        let fault = seen.metadata.as_ref().and_then(|metadata| metadata.fault.as_ref());
+        let to = match fault.is_some() && pending.is_none() {
+            true => pending.insert(PendingImport::begin(disk, home)?).path().to_owned(),
+            false => quarantine_metadata(disk, home, fresh_id())?,
+        };
+        let why = fault.map_or("it was empty".to_owned(), ToString::to_string);
+        tracing::warn!(to = %to.display(), why, "metadata log quarantined; starting a new one");
+    }
+    Ok(pending)
+}
+
+/// Marks the old metadata log as imported. Until that is durable, no client may change what another
+/// import would restore.
+///
+/// # Errors
+/// The log cannot be renamed.
+pub(super) async fn finish_import(
+    pending: Option<PendingImport>,
+    disk: &Arc<dyn Disk>,
+) -> Result<(), StartError> {
+    let Some(pending) = pending else { return Ok(()) };
+    let disk = Arc::clone(disk);
+    let renamed = blocking(move || pending.finish(&*disk, fresh_id())).await;
+    let to = renamed.map_err(|_| StartError::Interrupted)?.map_err(StartError::LogDir)?;
+    tracing::info!(to = %to.display(), "the quarantined metadata log was imported");
+    Ok(())
+}
+
 /// Returns the state that the controller must import into the metadata again, if any.
 fn imported(
     disk: &dyn Disk,
     broker: BrokerId,
-    seen: &Inventory,
+    lost: Option<&MetadataImage>,
     plan: &Plan,
 ) -> Option<MetadataImport> {
-    let lost = seen.metadata.as_ref().filter(|_| plan.renew_metadata);
     if lost.is_none() && plan.import.is_empty() {
         return None;
     }
-    let mut taken =
-        lost.map(|lost| MetadataImport::from_image(&lost.image, broker)).unwrap_or_default();
+    let mut taken = lost.map(|lost| MetadataImport::from_image(lost, broker)).unwrap_or_default();
     let mut highest = taken.producer_id;
     for log in &plan.import {
         let traces = log.traces(disk);
@@ -280,16 +327,6 @@ fn apply_plan(
     plan: &Plan,
     dirs: &mut [LogDir],
 ) -> Result<(), StorageError> {
-    if plan.renew_metadata {
-        let home = &plan.metadata_dir;
-        let from = home.join(names::METADATA_LOG_DIR);
-        let unique = fresh_id().simple().to_string();
-        let to = home.join(format!("{}.{unique}-stray", names::METADATA_LOG_DIR));
-        rename(disk, &from, &to)?;
-        let fault = seen.metadata.as_ref().and_then(|metadata| metadata.fault.as_ref());
-        let why = fault.map_or("it was empty".to_owned(), ToString::to_string);
-        tracing::warn!(to = %to.display(), why, "metadata log quarantined; starting a new one");
-    }
     let quarantined = || plan.deleted_logs.iter().chain(&plan.abandon);
     for log in quarantined() {
         if let Some(dir) = dirs.iter_mut().find(|dir| dir.path() == log.dir) {
@@ -319,15 +356,6 @@ fn apply_plan(
         }
     }
     Ok(())
-}
-
-fn rename(disk: &dyn Disk, from: &Path, to: &Path) -> Result<(), StorageError> {
-    let renamed = disk.rename(from, to).and_then(|()| match from.parent() {
-        Some(parent) => disk.sync_dir(parent),
-        None => Ok(()),
-    });
-    let path = from.to_owned();
-    renamed.map_err(|source| StorageError::Io { action: "rename", path, source })
 }
 
 /// Returns the current location of each directory, plus the last known location of absent ones.

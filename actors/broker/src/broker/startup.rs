@@ -230,6 +230,7 @@ impl Startup {
         let mut opened = opened.await?;
         let remembered = (!joins).then(|| Arc::clone(&opened.last_image));
         let (imported, is_provisional) = (opened.imported.take(), opened.is_provisional);
+        let old_metadata = opened.pending.take();
         let (cores, tls) = (placement.start(clock)?, Arc::clone(&self.tls));
         let node = make_node(settings, disk, opened, files, cores, tls, Arc::clone(&self.logins));
         self.logins.start_key_refresh(&node.supervisor);
@@ -262,10 +263,14 @@ impl Startup {
             started = lifecycle::start(&broker.node, imported) => Some(started),
             interrupted = interruption(&broker.node, is_provisional) => interrupted.map(Err),
         };
+        let started = match started {
+            Some(Ok(())) => Some(dirs::finish_import(old_metadata, &self.disk).await),
+            Some(Err(error)) => Some(Err(start_error(&broker.node, error))),
+            None => None,
+        };
         match started {
             Some(Ok(())) => {}
             Some(Err(error)) => {
-                let error = start_error(&broker.node, error);
                 broker.kill().await;
                 return Err(error);
             }

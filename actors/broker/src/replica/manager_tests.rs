@@ -10,7 +10,8 @@ use kafka_protocol::messages::{CreateTopicsRequest, DeleteTopicsRequest};
 use kafka_protocol::protocol::StrBytes;
 use ottla_config::Settings;
 use ottla_log::storage::crash::{CrashDisk, Fault, Survival};
-use ottla_log::storage::{Disk, RealDisk};
+use ottla_log::storage::{Disk, OpenMode, RealDisk};
+use ottla_metadata::acl::{Acl, Operation, PatternType, Permission, ResourceKind};
 use ottla_metadata::{
     DirectoryAssignment, MetadataRecord, PartitionRecord, ResourceAlteration, TopicRecord,
     read_incremental,
@@ -242,6 +243,49 @@ async fn power_may_go_at_any_call_while_topics_are_imported() {
         let image = broker.node().image.load_full();
         let partitions = image.topic("t").map(|topic| topic.partitions.len());
         assert_eq!(partitions, Some(2), "power loss at call {call}");
+        broker.discard().await;
+        if done {
+            break;
+        }
+    }
+}
+
+#[actix::test]
+async fn power_may_go_at_any_call_while_a_corrupt_metadata_log_is_imported() {
+    let (disk, limit) = (CrashDisk::new(), Duration::from_secs(60));
+    let broker = start_on(disk.clone(), "refuse").await.unwrap();
+    let acl = Acl {
+        kind: ResourceKind::Topic,
+        name: "t".to_owned(),
+        pattern: PatternType::Literal,
+        principal: "User:a".to_owned(),
+        host: "*".to_owned(),
+        operation: Operation::All,
+        permission: Permission::Deny,
+    };
+    broker.node().controller.create_acls(&[acl].into(), limit).await.unwrap();
+    create(broker.node(), "t", 1).await;
+    alter(broker.node(), 2, "t", "retention.ms", "77").await;
+    broker.stop().await;
+    // After a clean shutdown, not even the tail of the log may be invalid.
+    let path = Path::new("/logs/__cluster_metadata-0/00000000000000000000.log");
+    let (file, length) = (disk.open(path, OpenMode::Write).unwrap(), disk.stat(path).unwrap());
+    file.write_at(&[std::io::IoSlice::new(&[0xff; 99])], length.unwrap().len).unwrap();
+    assert!(start_on(disk.clone(), "refuse").await.is_err());
+    for call in (0..).step_by(3) {
+        let first = disk.restart(Survival::Written);
+        let end = first.calls() + call;
+        first.fault_at(end, Fault::PowerLoss);
+        if let Ok(broker) = start_on(first.clone(), "take-in").await {
+            broker.discard().await;
+        }
+        let done = first.calls() <= end;
+        let second = first.restart(Survival::Random(call));
+        let broker = start_on(second.clone(), "take-in").await.unwrap();
+        let image = broker.node().image.load_full();
+        let retention = image.topic_config("t").get("retention.ms").cloned();
+        assert_eq!((image.acls().count(), retention.as_deref()), (1, Some("77")), "call {call}");
+        assert!(!second.exists(Path::new("/logs/__cluster_metadata-0.import")).unwrap());
         broker.discard().await;
         if done {
             break;

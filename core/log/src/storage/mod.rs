@@ -84,7 +84,10 @@ pub use log::{
     Replacement, Retired, ScanDecision, ScanJob, ScanResult, SegmentInfo, SegmentSnapshot,
     SegmentTimestamps, SegmentWriter, Truncation, TruncationReason, WriteBackJob,
 };
-pub use metadata::{JoiningMark, MetadataFault, MetadataScan, drop_corrupt_prefix};
+pub use metadata::{
+    JoiningMark, MetadataFault, MetadataScan, PendingImport, drop_corrupt_prefix,
+    quarantine_metadata,
+};
 pub use partition_log::{
     AppendContext, AppendError, AppendInfo, AppendOrigin, AppendOutcome, FoundOffset, LogRead,
     OffsetMismatch, OffsetQuery, PartitionLog, PartitionLogRules, Replicated,

@@ -4,6 +4,7 @@
 //! defect is corruption, and nothing here truncates it. Entries covered by a snapshot are not
 //! needed; if they are corrupt, [`drop_corrupt_prefix`] removes them before the log is opened.
 
+mod import;
 mod joining;
 mod pieces;
 mod read;
@@ -14,6 +15,7 @@ mod tests;
 use std::fmt;
 use std::path::PathBuf;
 
+pub use import::{PendingImport, quarantine_metadata};
 pub use joining::JoiningMark;
 use ottla_metadata::MetadataImage;
 use ottla_wire::base::TopicId;

@@ -267,8 +267,8 @@ fn metadata_fault(f: &mut fmt::Formatter<'_>, fault: &MetadataFault) -> fmt::Res
     write!(f, "{fault}")?;
     f.write_str(match fault {
         MetadataFault::Foreign { .. } => {
-            ": start once with --override ottla.unknown.logs=take-in to import its topics and \
-             their settings, or leave the directory to Kafka"
+            ": start once with --override ottla.unknown.logs=take-in to import its topics, \
+             settings and ACLs, or leave the directory to Kafka"
         }
         _ => {
             ": restore __cluster_metadata-0 from a backup, or start once with --override \
