@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
     CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, TopicName as WireName,
 };
 use kafka_protocol::protocol::StrBytes;
-use ottla_broker::changes::{Requester, setting};
+use ottla_broker::changes::setting;
 use ottla_broker::controller::topic_settings;
 use ottla_log::partition::PartitionError;
 use ottla_metadata::acl::{Operation, Resource};
@@ -125,7 +125,7 @@ impl Admin {
             .with_configs(topic.configs.iter().map(config).collect());
         let request = CreateTopicsRequest::default().with_topics(vec![requested]);
         let response = self.0.node()?.controller.create_topics(request).await?;
-        Requester::embedded().created(&response);
+        self.0.requester().created(&response);
         let result = response.topics.first().ok_or_else(EngineError::unexpected)?;
         EngineError::check(result.error_code, result.error_message.as_deref())
     }
@@ -145,7 +145,7 @@ impl Admin {
         let requested = DeleteTopicState::default().with_name(Some(wire_name(name)));
         let request = DeleteTopicsRequest::default().with_topics(vec![requested]);
         let response = node.controller.delete_topics(request).await?;
-        Requester::embedded().deleted(&response);
+        self.0.requester().deleted(&response);
         let result = response.responses.first().ok_or_else(EngineError::unexpected)?;
         EngineError::check(result.error_code, result.error_message.as_deref())
     }
@@ -163,7 +163,7 @@ impl Admin {
             .with_assignments(None);
         let request = CreatePartitionsRequest::default().with_topics(vec![requested]);
         let response = self.0.node()?.controller.create_partitions(request.clone()).await?;
-        Requester::embedded().added_partitions(&request, &response);
+        self.0.requester().added_partitions(&request, &response);
         let result = response.results.first().ok_or_else(EngineError::unexpected)?;
         EngineError::check(result.error_code, result.error_message.as_deref())
     }
@@ -212,7 +212,7 @@ impl Admin {
         let resource = ResourceAlteration { kind, name: name.clone(), alteration };
         let response = self.0.node()?.controller.alter_configs(vec![resource], false).await?;
         response.into_iter().try_for_each(|result| result)?;
-        Requester::embedded().altered(kind, &name, logged.into_iter());
+        self.0.requester().altered(kind, &name, logged.into_iter());
         Ok(())
     }
 

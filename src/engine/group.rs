@@ -14,7 +14,7 @@ use kafka_protocol::messages::offset_fetch_request::{
 };
 use kafka_protocol::messages::{GroupId, OffsetCommitRequest, OffsetCommitResponse};
 use kafka_protocol::protocol::StrBytes;
-use ottla_broker::changes::{EMBEDDED, Requester};
+use ottla_broker::changes::EMBEDDED;
 use ottla_client::IsolationLevel;
 use ottla_coordinator::group::{Caller, OFFSETS_TOPIC, Request, Response};
 use ottla_log::partition::PartitionError;
@@ -134,7 +134,7 @@ impl Group {
         let now_ms = self.shared.clock().monotonic_ms();
         if self.shared.set_by_hand.should_log(now_ms) {
             let to = offsets.iter().map(|(index, offset)| (topic.to_owned(), *index, offset.0));
-            Requester::embedded().set_offsets(&self.id, &to.collect::<Vec<_>>(), &response);
+            self.shared.requester().set_offsets(&self.id, &to.collect::<Vec<_>>(), &response);
         }
         Ok(())
     }

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::list_groups_response::ListedGroup;
-use ottla_broker::changes::Requester;
 use ottla_client::machine::assignor::protocol::{PROTOCOL_TYPE, decode_assignment};
 use ottla_coordinator::group::{Request, Response};
 use ottla_metadata::acl::{Operation, Resource};
@@ -179,7 +178,7 @@ impl Group {
         let response = self.call(&Request::Delete(self.id().into())).await?;
         let Response::Delete(result) = response else { return Err(EngineError::unexpected()) };
         result.map_err(|code| EngineError::Refused { code, message: None })?;
-        Requester::embedded().deleted_group(self.id());
+        self.shared().requester().deleted_group(self.id());
         Ok(())
     }
 }

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_broker::changes::Requester;
 use ottla_broker::partition::messages::{DeleteRecords, ListOffset, Unwatch, Watch};
 use ottla_broker::partition::{FetchWait, FetchWatcher};
 use ottla_broker::storage::replies::ReadOutcome;
@@ -281,7 +280,7 @@ impl Partition {
             }
         };
         let begins = [(self.topic.name(), self.index, begin.0)];
-        Requester::embedded().deleted_records(begins.into_iter());
+        self.topic.shared().requester().deleted_records(begins.into_iter());
         Ok(begin)
     }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use actix::{Handler, Message};
 use ottla_broker::access::Attempt;
-use ottla_broker::changes::{EMBEDDED, ManualCommitLimiter};
+use ottla_broker::changes::{EMBEDDED, ManualCommitLimiter, Requester};
 use ottla_broker::node::Node;
 use ottla_broker::partition::{PartitionActor, Refusable};
 use ottla_log::partition::PartitionError;
@@ -74,6 +74,11 @@ impl Shared {
         } else {
             Ok(&self.node)
         }
+    }
+
+    /// The engine as the audit log names it.
+    pub(super) fn requester(&self) -> Requester {
+        Requester::embedded(self.principal.as_ref())
     }
 
     /// Whether the engine's principal may perform `operation`.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use ottla_broker::changes::Requester;
 use ottla_client::IsolationLevel;
 use ottla_client::machine::partition_for_key;
 use ottla_log::partition::PartitionError;
@@ -229,7 +228,7 @@ impl Topic {
         let created = node.controller.auto_create(vec![Arc::clone(&self.inner.name)]).await?;
         for (topic, outcome) in created {
             outcome?;
-            Requester::embedded().auto_created(&topic);
+            self.shared().requester().auto_created(&topic);
         }
         Ok(())
     }

@@ -22,6 +22,8 @@ pub const EMBEDDED: (&str, &str) = ("engine", "in-process");
 /// The client that requested a change.
 #[derive(Clone, Debug)]
 pub struct Requester {
+    /// `None` for a client that has not authenticated.
+    principal: Option<String>,
     client: String,
     address: Address,
 }
@@ -74,46 +76,52 @@ impl Display for PartitionOffset<'_> {
 }
 
 impl Requester {
-    /// Returns the requester that stands for the embedding application.
+    /// The embedding application, with the principal that it has chosen.
     #[must_use]
-    pub fn embedded() -> Self {
-        Self { client: EMBEDDED.0.to_owned(), address: Address::InProcess }
+    pub fn embedded(principal: Option<&Principal>) -> Self {
+        let principal = principal.map(Principal::to_string);
+        Self { principal, client: EMBEDDED.0.to_owned(), address: Address::InProcess }
     }
 
     /// A client with this `client.id`, connected from `peer`.
-    pub(crate) fn client(client_id: &str, peer: SocketAddr) -> Self {
+    pub(crate) fn client(principal: &Principal, client_id: &str, peer: SocketAddr) -> Self {
+        let principal = (!principal.is_anonymous()).then(|| principal.to_string());
         let address = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-        Self { client: client_id.to_owned(), address: Address::Socket(address) }
+        Self { principal, client: client_id.to_owned(), address: Address::Socket(address) }
     }
 
     /// Logs that a request of this client is rejected permanently.
     pub(crate) fn rejected(&self, why: fmt::Arguments<'_>) {
-        let Self { client, address } = self;
-        tracing::warn!(client, %address, "request rejected: {why}");
+        let Self { principal, client, address } = self;
+        tracing::warn!(principal, client, %address, "request rejected: {why}");
     }
 
     /// Logs the topics that were created.
     pub fn created(&self, response: &CreateTopicsResponse) {
-        let Self { client, address } = self;
+        let Self { principal, client, address } = self;
         for topic in response.topics.iter().filter(|topic| topic.error_code == 0) {
             let (name, partitions) = (topic.name.as_str(), topic.num_partitions);
             let replicas = topic.replication_factor;
-            tracing::info!(topic = %name, partitions, replicas, client, %address, "topic created");
+            tracing::info!(
+                topic = %name, partitions, replicas, principal, client, %address, "topic created"
+            );
         }
     }
 
     /// Logs a topic that was created automatically because a client requested it.
     pub fn auto_created(&self, topic: &str) {
-        let Self { client, address } = self;
-        tracing::info!(%topic, client, %address, "topic created automatically on a client request");
+        let Self { principal, client, address } = self;
+        tracing::info!(
+            %topic, principal, client, %address, "topic created automatically on a client request"
+        );
     }
 
     /// Logs the topics that were deleted.
     pub fn deleted(&self, response: &DeleteTopicsResponse) {
-        let Self { client, address } = self;
+        let Self { principal, client, address } = self;
         for topic in response.responses.iter().filter(|topic| topic.error_code == 0) {
             let name = topic.name.as_ref().map_or("", |name| name.as_str());
-            tracing::info!(topic = %name, client, %address, "topic deleted");
+            tracing::info!(topic = %name, principal, client, %address, "topic deleted");
         }
     }
 
@@ -123,19 +131,19 @@ impl Requester {
         requested: &CreatePartitionsRequest,
         response: &CreatePartitionsResponse,
     ) {
-        let Self { client, address } = self;
+        let Self { principal, client, address } = self;
         for topic in response.results.iter().filter(|topic| topic.error_code == 0) {
             let requested = requested.topics.iter().find(|requested| requested.name == topic.name);
             let partitions = requested.map_or(-1, |requested| requested.count);
             let topic = topic.name.as_str();
-            tracing::info!(%topic, partitions, client, %address, "partitions added");
+            tracing::info!(%topic, partitions, principal, client, %address, "partitions added");
         }
     }
 
     /// Logs changed settings of the resource with this type and name; see [`setting`].
     pub fn altered(&self, kind: i8, name: &str, settings: impl Iterator<Item = String>) {
         let settings = summarize(settings).unwrap_or_else(|| "none".to_owned());
-        let Self { client, address } = self;
+        let Self { principal, client, address } = self;
         let of = match ResourceType::from_code(kind) {
             Some(ResourceType::Topic) => format!("topic {name}"),
             Some(ResourceType::Group) => format!("group {name}"),
@@ -145,29 +153,28 @@ impl Requester {
             Some(ResourceType::Broker) => format!("broker {name}"),
             None => name.to_owned(),
         };
-        tracing::info!(of, settings, client, %address, "settings changed");
+        tracing::info!(of, settings, principal, client, %address, "settings changed");
     }
 
     /// Logs changed ACLs or quotas.
     pub(crate) fn changed_access<T: Display>(
         &self,
         what: &str,
-        principal: &Principal,
         changes: impl IntoIterator<Item = T>,
     ) {
-        let Self { client, address } = self;
+        let Self { principal, client, address } = self;
         if let Some(changes) = summarize(changes) {
-            tracing::info!(changes, principal = principal.as_str(), client, %address, "{what}");
+            tracing::info!(changes, principal, client, %address, "{what}");
         }
     }
 
     /// Logs a record deletion with the new log start offset of each partition.
     pub fn deleted_records<'a>(&self, log_starts: impl Iterator<Item = (&'a str, i32, i64)>) {
-        let Self { client, address } = self;
+        let Self { principal, client, address } = self;
         let log_starts =
             log_starts.map(|(topic, partition, offset)| PartitionOffset(topic, partition, offset));
         if let Some(before) = summarize(log_starts) {
-            tracing::info!(before, client, %address, "records deleted");
+            tracing::info!(before, principal, client, %address, "records deleted");
         }
     }
 
@@ -178,7 +185,7 @@ impl Requester {
         to: &[(String, i32, i64)],
         response: &OffsetCommitResponse,
     ) {
-        let Self { client, address } = self;
+        let Self { principal, client, address } = self;
         let is_done = |topic: &str, index: i32| {
             let of_topic = response.topics.iter().filter(|it| it.name.as_str() == topic);
             let mut parts = of_topic.flat_map(|it| &it.partitions);
@@ -188,19 +195,19 @@ impl Requester {
         if let Some(offsets) =
             summarize(done.map(|(topic, index, offset)| PartitionOffset(topic, *index, *offset)))
         {
-            tracing::info!(%group, offsets, client, %address, "offsets of a group set");
+            tracing::info!(%group, offsets, principal, client, %address, "offsets of a group set");
         }
     }
 
     /// Logs the deletion of a group's committed offsets.
     pub(crate) fn deleted_offsets(&self, group: &str, response: &OffsetDeleteResponse) {
-        let Self { client, address } = self;
+        let Self { principal, client, address } = self;
         let parts = response.topics.iter().flat_map(|topic| {
             let parts = topic.partitions.iter().filter(|it| it.error_code == 0);
             parts.map(|it| format!("{}-{}", topic.name.as_str(), it.partition_index))
         });
         if let Some(of) = summarize(parts) {
-            tracing::info!(%group, of, client, %address, "offsets of a group deleted");
+            tracing::info!(%group, of, principal, client, %address, "offsets of a group deleted");
         }
     }
 
@@ -212,15 +219,15 @@ impl Requester {
             format!("{} {mechanism} {verb}", change.user)
         };
         if let Some(credentials) = summarize(changes.map(describe)) {
-            let Self { client, address } = self;
-            tracing::info!(credentials, client, %address, "SCRAM credentials changed");
+            let Self { principal, client, address } = self;
+            tracing::info!(credentials, principal, client, %address, "SCRAM credentials changed");
         }
     }
 
     /// Logs the deletion of a group.
     pub fn deleted_group(&self, group: &str) {
-        let Self { client, address } = self;
-        tracing::info!(%group, client, %address, "group deleted with its offsets");
+        let Self { principal, client, address } = self;
+        tracing::info!(%group, principal, client, %address, "group deleted with its offsets");
     }
 
     /// Logs the message `what` with the affected partitions, if there are any.
@@ -229,9 +236,9 @@ impl Requester {
         what: &'static str,
         partitions: impl Iterator<Item = String>,
     ) {
-        let Self { client, address } = self;
+        let Self { principal, client, address } = self;
         if let Some(partitions) = summarize(partitions) {
-            tracing::info!(partitions, client, %address, "{what}");
+            tracing::info!(partitions, principal, client, %address, "{what}");
         }
     }
 }

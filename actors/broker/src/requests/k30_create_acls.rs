@@ -21,13 +21,12 @@ pub(crate) fn handle(mut request: Request) {
     actix_rt::spawn(async move {
         let valid: Arc<[Acl]> = requested.iter().flatten().cloned().collect();
         let limit = request_timeout(DEFAULT_TIMEOUT_MS);
-        let outcome = request.node.controller.create_acls(&valid, limit).await;
+        let outcome = match check_change(&request, &valid, &[]) {
+            Ok(()) => request.node.controller.create_acls(&valid, limit).await,
+            refused => refused,
+        };
         if outcome.is_ok() {
-            request.requester().changed_access(
-                "ACLs created",
-                request.session.principal(),
-                &*valid,
-            );
+            request.requester().changed_access("ACLs created", &*valid);
         }
         let errors = requested.into_iter().map(|acl| acl.err().or(outcome.clone().err()));
         respond(request, errors);

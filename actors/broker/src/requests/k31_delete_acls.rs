@@ -27,8 +27,7 @@ pub(crate) fn handle(mut request: Request) {
             Ok(deleted) => deleted,
             Err(error) => return reject(request, &error),
         };
-        let (principal, all) = (request.session.principal(), deleted.iter().flatten());
-        request.requester().changed_access("ACLs deleted", principal, all);
+        request.requester().changed_access("ACLs deleted", deleted.iter().flatten());
         let mut deleted = deleted.into_iter();
         let results = requested.iter().map(|filter| match filter {
             Ok(_) => matched(&deleted.next().unwrap_or_default()),

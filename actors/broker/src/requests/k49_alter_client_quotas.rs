@@ -20,8 +20,7 @@ pub(crate) fn handle(mut request: Request) {
         let limit = request_timeout(DEFAULT_TIMEOUT_MS);
         let outcome = request.node.controller.alter_quotas(&valid, body.validate_only, limit).await;
         if outcome.is_ok() && !body.validate_only {
-            let (principal, changes) = (request.session.principal(), valid.iter().map(describe));
-            request.requester().changed_access("quotas changed", principal, changes);
+            request.requester().changed_access("quotas changed", valid.iter().map(describe));
         }
         let errors = requested.into_iter().map(|entry| entry.err().or(outcome.clone().err()));
         respond(request, body, errors);

@@ -190,7 +190,8 @@ impl Request {
 
     /// The client that sent this request, for log lines that say who changed what.
     pub(crate) fn requester(&self) -> Requester {
-        Requester::client(self.header.client_id.as_deref().unwrap_or_default(), self.peer)
+        let client_id = self.header.client_id.as_deref().unwrap_or_default();
+        Requester::client(self.session.principal(), client_id, self.peer)
     }
 
     /// Logs why a client is rejected permanently, once for each connection: many clients do not
