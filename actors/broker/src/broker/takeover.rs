@@ -6,7 +6,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use ottla_bridge::{KafkaBroker, KafkaLog, Role, Takeover, ZkError};
 use ottla_client::Tcp;
-use ottla_config::Settings;
+use ottla_config::{SettingError, Settings};
 use ottla_log::storage::start::{
     FoundLog, Inventory, MissingLogsPolicy, StartupConflict, StartupSettings, UnknownLogsPolicy,
     decide, inspect_in_use,
@@ -37,6 +37,7 @@ pub(super) async fn kafka_broker(
     if identifies_cluster(scan) || scan.dirs.iter().all(|dir| dir.origin == DirOrigin::Other) {
         return Ok(None);
     }
+    check_acl_location(settings).map_err(StartError::Setting)?;
     let asked = StartupSettings { is_takeover: true, ..startup_settings(settings) };
     let plan = decide(&asked, scan).map_err(|refusal| StartError::LogDir(refusal.into()))?;
     let (disk, found) = (Arc::clone(disk), logs_of(scan));
@@ -58,6 +59,18 @@ pub(super) async fn kafka_broker(
         rules: Box::new(SettingsRules { settings: Arc::clone(settings), dynamic }),
         new_id: fresh_id,
     }))
+}
+
+/// Refuses a Kafka whose ACLs are in another tree, because the takeover would find none.
+fn check_acl_location(settings: &Settings) -> Result<(), SettingError> {
+    const KEY: &str = "authorizer.zookeeper.url";
+    let own = settings.zookeeper.as_ref().map(|it| it.connect.as_str());
+    let Some(other) = settings.get(KEY).map(str::trim).filter(|it| Some(*it) != own) else {
+        return Ok(());
+    };
+    let reason = "a takeover imports only the ACLs under zookeeper.connect: copy the znodes \
+                  /kafka-acl and /kafka-acl-extended there, then remove this setting";
+    Err(SettingError::Conflict { key: KEY.into(), value: other.into(), reason: reason.into() })
 }
 
 fn logs_of(scan: &Inventory) -> Vec<FoundLog> {
