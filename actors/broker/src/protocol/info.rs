@@ -6,8 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use ottla_metadata::acl::GrantCache;
 use ottla_runtime::{MemoryBudget, monotonic_ms, serial};
 use ottla_wire::base::Principal;
+use parking_lot::Mutex;
 
 use super::Listener;
 use crate::changes::ManualCommitLimiter;
@@ -44,6 +46,8 @@ pub(crate) struct ConnectionInfo {
     pub software: OnceLock<ClientSoftware>,
     /// Who the peer has authenticated as.
     principal: OnceLock<Principal>,
+    /// What the ACLs have recently allowed the peer.
+    pub(crate) grants: Mutex<GrantCache>,
     /// The memory budget that replaces the clients' budget on this connection, if any.
     budget: OnceLock<Arc<MemoryBudget>>,
     /// Whether the next request must wait for the response to the one just started.
@@ -75,6 +79,7 @@ impl ConnectionInfo {
             listener,
             software: OnceLock::new(),
             principal: OnceLock::new(),
+            grants: Mutex::default(),
             budget: OnceLock::new(),
             holds: AtomicBool::new(false),
             throttled_until_ms: AtomicU64::new(0),

@@ -4,7 +4,8 @@
 //! an authorizer every check succeeds at once.
 
 use kafka_protocol::error::ResponseError;
-use ottla_metadata::acl::{Operation, Resource, ResourceKind, Subject, Verdict};
+use ottla_metadata::acl::{Grant, Operation, Resource, ResourceKind, Subject, Verdict};
+use ottla_metadata::{MetadataImage, TopicImage};
 
 use super::{Handler, Request};
 use crate::access::{AccessControl, Attempt};
@@ -81,6 +82,30 @@ impl Request {
             return Ok(());
         }
         self.check(self.listed_operation(resource.kind), resource)
+    }
+
+    /// Like [`Self::authorize`] for a topic of `image`. The connection remembers what the ACLs have
+    /// allowed, so a repeated check does not search them.
+    #[inline]
+    pub(super) fn authorize_topic(
+        &self,
+        image: &MetadataImage,
+        topic: &TopicImage,
+    ) -> Result<(), ResponseError> {
+        let Some(control) = &self.node.access else { return Ok(()) };
+        let (operation, resource) =
+            (self.listed_operation(ResourceKind::Topic), Resource::topic(&topic.name));
+        let (grant, mut grants) =
+            (Grant { topic: topic.id, operation }, self.session.grants.lock());
+        if grants.contains(image, grant) {
+            return Ok(());
+        }
+        if control.decide(image, self.attempt(operation, resource)).is_allowed() {
+            grants.insert(image, grant);
+            return Ok(());
+        }
+        drop(grants);
+        self.check(operation, resource)
     }
 
     /// Like [`Self::authorize`] without the log line: for listings, and for alternatives.

@@ -28,8 +28,13 @@ impl Request {
         topic: &str,
         partition: i32,
     ) -> Result<Target, PartitionError> {
-        self.authorize(Resource::topic(topic)).map_err(|_| PartitionError::NotAuthorized)?;
-        by_name(image, topic, partition)
+        let found = image.topic(topic);
+        let allowed = match found {
+            Some(found) => self.authorize_topic(image, found),
+            None => self.authorize(Resource::topic(topic)),
+        };
+        allowed.map_err(|_| PartitionError::NotAuthorized)?;
+        target(found, partition, PartitionError::UnknownPartition)
     }
 
     pub(super) fn target_by_id(
@@ -39,7 +44,7 @@ impl Request {
         partition: i32,
     ) -> Result<Target, PartitionError> {
         let topic = image.topic_by_id(topic);
-        if topic.is_some_and(|topic| self.authorize(Resource::topic(&topic.name)).is_err()) {
+        if topic.is_some_and(|topic| self.authorize_topic(image, topic).is_err()) {
             return Err(PartitionError::NotAuthorized);
         }
         target(topic, partition, PartitionError::UnknownTopicId)
