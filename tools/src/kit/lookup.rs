@@ -22,11 +22,18 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Returns the metadata of the named topic.
 ///
 /// # Errors
-/// Fails if the topic does not exist or no broker responds.
+/// Fails if the topic does not exist or is hidden, or if no broker responds.
 async fn topic(admin: &Admin, name: &str) -> Result<MetadataResponseTopic, Stop> {
     let all = admin.list_topics().await?;
     let found = all.into_iter().find(|it| it.name.as_ref().is_some_and(|it| **it == *name));
-    found.ok_or_else(|| Stop::error(format!("there is no topic {name}")))
+    match found {
+        Some(found) => Ok(found),
+        // A listing omits the topics that the user may not describe.
+        None if has_error(admin, name, ResponseError::TopicAuthorizationFailed).await => {
+            Err(Stop::error(format!("access to the topic {name} is denied")))
+        }
+        None => Err(Stop::error(format!("there is no topic {name}"))),
+    }
 }
 
 /// Whether the brokers report that the topic does not exist. The check does not auto-create it. If
@@ -36,12 +43,16 @@ pub(crate) async fn is_missing(config: ClientConfig, name: &str) -> bool {
     let Ok(admin) = Admin::start(ClientConfig { api_timeout: PROBE_TIMEOUT, ..config }) else {
         return false;
     };
+    has_error(&admin, name, ResponseError::UnknownTopicOrPartition).await
+}
+
+/// Whether a broker that is asked for the topic responds with `error`.
+async fn has_error(admin: &Admin, name: &str, error: ResponseError) -> bool {
     let name = StrBytes::from_string(name.to_owned());
     let topic = MetadataRequestTopic::default().with_name(Some(name.into()));
     let request = MetadataRequest::default().with_topics(Some(vec![topic]));
     let response = admin.ask(Route::Any, request.with_allow_auto_topic_creation(false)).await;
-    let unknown = ResponseError::UnknownTopicOrPartition.code();
-    response.is_ok_and(|response| response.topics.iter().any(|topic| topic.error_code == unknown))
+    response.is_ok_and(|it| it.topics.iter().any(|topic| topic.error_code == error.code()))
 }
 
 /// Returns the topic's partitions, or only the requested one.

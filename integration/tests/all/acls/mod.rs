@@ -240,6 +240,19 @@ fn acls_are_not_accepted_or_silently_ignored_without_an_authorizer() {
 }
 
 #[test]
+fn commands_need_no_more_rights_than_kafkas_and_name_a_denial_as_such() {
+    let (broker, mut admin) = start();
+    let run = |command: &str| command_output(command, &broker.bootstrap());
+    assert_eq!(["t", HIDDEN].map(|topic| admin.create_topic(topic, 1).unwrap()), [0, 0]);
+    run("acls --add --deny-principal User:* --operation Describe --topic hidden --cluster");
+    assert!(run("topics --describe --topic t").contains("PartitionCount: 1"));
+    for command in ["consume hidden --max-messages 1", "cluster status"] {
+        let output = run(command);
+        assert!(output.contains("is denied") && !output.contains("quorum"), "{command}: {output}");
+    }
+}
+
+#[test]
 fn no_acl_stops_replication_and_every_broker_enforces_a_new_one() {
     let options = with_authorizer().set("allow.everyone.if.no.acl.found", true);
     let mut cluster = OttlaCluster::start(3, &options.set("min.insync.replicas", 3));

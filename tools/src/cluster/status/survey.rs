@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_quorum_response::PartitionData as QuorumState;
 use kafka_protocol::messages::{
@@ -119,7 +120,11 @@ async fn view(admin: &Admin, route: Route) -> Result<View, ClientError> {
         .with_partitions(vec![describe_quorum_request::PartitionData::default()]);
     let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
     // This times out on a responsive broker if the quorum leader hangs.
-    let topics = admin.ask(route.clone(), request).await.map(|it| it.topics).unwrap_or_default();
+    let response = admin.ask(route.clone(), request).await.unwrap_or_default();
+    let (topics, denied) = (response.topics, ResponseError::ClusterAuthorizationFailed);
+    if response.error_code == denied.code() {
+        return Err(ClientError::Refused(denied));
+    }
     Ok(View {
         route,
         quorum: topics.into_iter().flat_map(|it| it.partitions).find(|it| it.error_code == 0),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use kafka_protocol::error::ResponseError;
 use ottla_client::admin::{
     ConfigEntry, ConfigSource, PartitionDescription, Reassignment, ResourceKind, TopicDescription,
 };
@@ -65,7 +66,11 @@ pub(super) async fn describe(admin: &Admin, given: &ParsedArgs, out: &mut Out) -
     // Reassignments are listed by the controller, which may be among the dead nodes.
     let reassignments = if is_stale { Ok(Vec::new()) } else { admin.reassignments(&topics).await };
     let reassignments = match reassignments {
-        Err(ClientError::Unsupported { .. }) => Vec::new(),
+        // Listing them needs a right on the cluster, which describing a topic does not.
+        Err(
+            ClientError::Unsupported { .. }
+            | ClientError::Refused(ResponseError::ClusterAuthorizationFailed),
+        ) => Vec::new(),
         reassignments => reassignments?,
     };
     let wanted = Filters::new(given);
