@@ -33,6 +33,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 pub struct RawClient {
     stream: TcpStream,
     correlation: i32,
+    client_id: &'static str,
 }
 
 /// The state of an idempotent producer for one partition.
@@ -75,7 +76,13 @@ impl RawClient {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_write_timeout(Some(TIMEOUT))?;
-        Ok(Self { stream, correlation: 0 })
+        Ok(Self { stream, correlation: 0, client_id: "raw" })
+    }
+
+    /// Replaces the client id, which is `raw` by default.
+    #[must_use]
+    pub fn with_client_id(self, client_id: &'static str) -> Self {
+        Self { client_id, ..self }
     }
 
     /// Returns the underlying socket, to keep it open or to misuse it.
@@ -90,7 +97,7 @@ impl RawClient {
             .with_request_api_key(R::KEY)
             .with_request_api_version(version)
             .with_correlation_id(self.correlation)
-            .with_client_id(Some(StrBytes::from_static_str("raw")));
+            .with_client_id(Some(StrBytes::from_static_str(self.client_id)));
         let mut body = BytesMut::new();
         header.encode(&mut body, R::header_version(version)).map_err(invalid)?;
         request.encode(&mut body, version).map_err(invalid)?;

@@ -88,6 +88,7 @@ impl Broker {
         disk: Arc<dyn Disk>,
         options: StartOptions,
     ) -> Result<Self, StartError> {
+        security::check_authorizer(&settings, &disk).await?;
         let tls = security::load_tls(&settings, &disk).await?;
         let logins = Arc::new(Logins::load(&settings).await.map_err(StartError::Setting)?);
         let transports = Transports::new(&settings, &tls, &logins, &options.network.transport())?;

@@ -1,4 +1,5 @@
-//! The security steps of a start: loading the TLS stores, and the warning about open listeners.
+//! The security steps of a start: loading the TLS stores, checking that the authorizer admits the
+//! other nodes, and the warning about open listeners.
 
 use std::sync::Arc;
 
@@ -9,6 +10,7 @@ use ottla_runtime::blocking;
 use ottla_wire::base::BrokerId;
 
 use super::{StartError, dirs};
+use crate::access::AccessControl;
 use crate::controller::settings_under;
 use crate::protocol::Listener;
 use crate::tls::Tls;
@@ -44,6 +46,21 @@ pub fn read_tls(settings: &Settings, disk: &dyn Disk) -> Result<Tls, SettingErro
         Some(it) => settings_under(settings, &it.image, BrokerId(settings.node_id)),
         None => settings.clone(),
     }))
+}
+
+/// Checks that the authorizer, if there is one, lets the other nodes in.
+///
+/// # Errors
+/// It does not, or the log directories cannot be read.
+pub(super) async fn check_authorizer(
+    settings: &Arc<Settings>,
+    disk: &Arc<dyn Disk>,
+) -> Result<(), StartError> {
+    let control = AccessControl::new(settings).filter(|_| settings.quorum.is_some());
+    let Some(control) = control else { return Ok(()) };
+    let on_disk = dirs::scan(settings, disk).await?.metadata.unwrap_or_default().image;
+    let settings = settings_under(settings, &on_disk, BrokerId(settings.node_id));
+    control.check_start(&settings, &on_disk).map_err(StartError::Setting)
 }
 
 /// Logs one warning if other machines can use any of these listeners without authenticating.

@@ -13,8 +13,8 @@ use crate::node::Node;
 
 /// Registers this process under `node.incarnation_id`.
 pub(super) async fn register(node: &Node) -> Result<(), ControllerError> {
-    let previous = node.previous_image.swap(None).unwrap_or_default();
     if node.controller.cluster().is_none() {
+        node.previous_image.store(None);
         let losses = loss::assess_standalone(node);
         node.controller.register_broker(registration(node), losses).await?;
         finish_takeover(node).await;
@@ -22,6 +22,8 @@ pub(super) async fn register(node: &Node) -> Result<(), ControllerError> {
     }
     // The logs are judged against all committed metadata, which this also opens.
     node.controller.request(BrokerRequest::CatchUp).await;
+    // Until now the image may have lacked ACLs, so the authorizer has used the one from the disk.
+    let previous = node.previous_image.swap(None).unwrap_or_default();
     let losses = loss::assess(node, previous).await;
     node.controller.register_broker(registration(node), losses).await?;
     record_incarnation(node).await;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 use ottla_metadata::ApiError;
-use ottla_metadata::acl::Acl;
+use ottla_metadata::acl::{Acl, AclFilter};
 
 use super::Request;
 use super::admin::{DEFAULT_TIMEOUT_MS, code, message, request_timeout};
@@ -31,6 +31,17 @@ pub(crate) fn handle(mut request: Request) {
         let errors = requested.into_iter().map(|acl| acl.err().or(outcome.clone().err()));
         respond(request, errors);
     });
+}
+
+/// Checks that a change of the ACLs does not shut out the nodes.
+pub(super) fn check_change(
+    request: &Request,
+    created: &[Acl],
+    deleted: &[AclFilter],
+) -> Result<(), ApiError> {
+    let node = &request.node;
+    let Some(control) = &node.access else { return Ok(()) };
+    control.check_change(&node.dynamic.load(), &node.image.load(), created, deleted)
 }
 
 /// Responds with `error` for every ACL.

@@ -12,6 +12,7 @@ use ottla_metadata::acl::{Acl, AclFilter};
 use super::Request;
 use super::admin::{DEFAULT_TIMEOUT_MS, message, request_timeout, text};
 use super::k29_describe_acls::require_authorizer;
+use super::k30_create_acls::check_change;
 
 /// Deletes the ACLs that the valid filters select, and lists them.
 pub(crate) fn handle(mut request: Request) {
@@ -22,6 +23,9 @@ pub(crate) fn handle(mut request: Request) {
     let requested: Vec<_> = body.filters.iter().map(AclFilter::from_deletion).collect();
     actix_rt::spawn(async move {
         let valid: Arc<[AclFilter]> = requested.iter().flatten().cloned().collect();
+        if let Err(error) = check_change(&request, &[], &valid) {
+            return reject(request, &error);
+        }
         let limit = request_timeout(DEFAULT_TIMEOUT_MS);
         let deleted = match request.node.controller.delete_acls(&valid, limit).await {
             Ok(deleted) => deleted,

@@ -187,22 +187,18 @@ impl Request {
         control.decide(&self.node.image.load(), attempt).is_allowed()
     }
 
-    /// Whether the peer is a node that needs `operation`, although its principal is neither this
-    /// node's own nor a super user. No ACL may stop replication.
+    /// Whether the peer is another broker that needs `operation`, although its principal is neither
+    /// this node's own nor a super user. Its client id grants nothing: the proof is ClusterAction.
     fn may_as_node(&self, control: &AccessControl, operation: Operation) -> bool {
-        let is_anonymous_node = self.session.principal().is_anonymous()
-            && control.has_anonymous_nodes(&self.listener.name);
-        if self.is_at_controller_listener() {
-            return is_anonymous_node;
-        }
         if !self.claims_to_be_broker() {
             return false;
         }
-        // Anybody can make that claim on a listener without authentication, so it is worth only
-        // what replication and transactions need, and nothing while there is no other node.
-        let is_needed = matches!(operation, Operation::ClusterAction | Operation::Describe);
-        is_anonymous_node && is_needed && self.node.image.load().brokers().nth(1).is_some()
-            || self.acls_allow(control, Operation::ClusterAction, Resource::CLUSTER)
+        let attempt = self.attempt(Operation::ClusterAction, Resource::CLUSTER);
+        match control.decide(&self.node.image.load(), attempt) {
+            // Everybody has the right then, so it is worth no more than replication needs.
+            Verdict::Unprotected => operation == Operation::Describe,
+            verdict => verdict.is_allowed(),
+        }
     }
 
     fn is_at_controller_listener(&self) -> bool {

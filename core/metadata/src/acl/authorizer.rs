@@ -1,12 +1,12 @@
 //! Decides whether a principal may perform an operation on a resource.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use ottla_wire::base::Principal;
 
 use super::binding::{Acl, Resource};
-use super::store::{Acls, Rule, Rules};
+use super::store::{Acls, Hosts, Rule, Rules};
 use super::terms::{Operation, PatternType, Permission, ResourceKind};
 
 /// In an ACL, matches every principal.
@@ -97,6 +97,20 @@ impl Authorizer {
             None if self.allow_if_no_acl && !is_protected => Verdict::Unprotected,
             None => Verdict::NotGranted,
         }
+    }
+
+    /// Whether `principal` may act as a node from some address.
+    #[must_use]
+    pub fn admits_as_node(&self, acls: &Acls, principal: &Principal) -> bool {
+        let lists = acls.covering(Resource::CLUSTER).flat_map(Rules::values);
+        let named = lists.flat_map(|list| list.iter()).filter_map(|rule| match rule.hosts {
+            Hosts::Block { base, .. } => Some(base),
+            Hosts::All | Hosts::None => None,
+        });
+        std::iter::once(Ipv4Addr::UNSPECIFIED.into()).chain(named).any(|host| {
+            let subject = Subject { principal, host };
+            self.decide(acls, subject, Operation::ClusterAction, Resource::CLUSTER).is_allowed()
+        })
     }
 
     /// Whether the operation is allowed on some name of this type, existing or not (KIP-679).

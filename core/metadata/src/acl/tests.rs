@@ -180,6 +180,40 @@ fn an_imported_metadata_log_keeps_its_acls() {
     assert_eq!((image.acls(), image.metadata_level()), (kafka.acls(), MetadataLevel::SECURITY));
 }
 
+#[test]
+fn a_grant_is_remembered_until_an_acl_changes() {
+    let image = created(&secure_image(), &[acl("Allow User:a * Read t")]);
+    let grant = Grant { topic: Uuid::from_u128(1), operation: Operation::Read };
+    let mut cache = GrantCache::default();
+    assert!(!cache.contains(&image, grant));
+    cache.insert(&image, grant);
+    let (unrelated, _) = image.apply([&MetadataLevel::SECURITY.record()]).unwrap();
+    assert!(cache.contains(&unrelated, grant));
+    assert!(!cache.contains(&image, Grant { operation: Operation::Write, ..grant }));
+    assert!(!cache.contains(&image, Grant { topic: Uuid::from_u128(257), ..grant }));
+
+    let revoked = image.apply(&delete_acls(&image, &[AclFilter::default()]).records).unwrap().0;
+    assert!(!cache.contains(&revoked, grant));
+    cache.insert(&revoked, Grant { topic: Uuid::from_u128(2), ..grant });
+    assert!(!cache.contains(&revoked, grant));
+}
+
+#[test]
+fn a_principal_is_admitted_as_a_node_if_any_address_is() {
+    let authorizer = Authorizer { allow_if_no_acl: true, ..Authorizer::default() };
+    for (rules, expected) in [
+        ("", true),
+        ("Allow User:b * Alter kafka-cluster", false),
+        ("Allow User:a 10.0.0.0/8 ClusterAction kafka-cluster", true),
+        ("Allow User:* * All *; Deny User:a 10.0.0.1 All *", true),
+        ("Allow User:a ::1 All kafka+; Deny User:* * ClusterAction *", false),
+    ] {
+        let on_cluster = |text| Acl { kind: ResourceKind::Cluster, ..acl(text) };
+        let acls = rules.split_terminator("; ").map(on_cluster).collect();
+        assert_eq!(authorizer.admits_as_node(&acls, &Principal::user("a")), expected, "{rules}");
+    }
+}
+
 fn denial<'a>(principal: &'a Principal, name: &'a str) -> Denial<'a> {
     let (operation, verdict) = (Operation::Read, Verdict::NotGranted);
     Denial { principal, operation, resource: Resource::group(name), verdict }

@@ -2,6 +2,8 @@
 //! addresses, so that these tests depend on no authentication mechanism.
 
 mod cases;
+mod nodes;
+mod on_kafka;
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -10,7 +12,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::*;
 use ottla_config::AuthorizerSettings;
-use ottla_integration::cluster::OttlaCluster;
+use ottla_integration::metrics::{Page, sum};
 use ottla_integration::ottla::{OttlaOptions, OttlaProcess};
 use ottla_integration::raw::{RawClient, batch};
 use ottla_integration::wait::wait_for;
@@ -22,6 +24,8 @@ use crate::cluster_faults::{command_output, wait_for_line};
 const DENIALS: [i16; 4] = [29, 30, 31, 53];
 /// A topic, a group and a transactional id that only the administrator may know of.
 const HIDDEN: &str = "hidden";
+/// An address that has no rights, unless a test grants it some.
+const STRANGER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 9);
 const WAIT: std::time::Duration = std::time::Duration::from_secs(60);
 
 /// The ACL that gives a host a right, written `Operation Type name`.
@@ -164,10 +168,11 @@ fn every_request_needs_exactly_its_rights_in_every_version() {
 
 #[test]
 fn a_denial_is_logged_once_with_a_command_that_lifts_it() {
-    let (broker, mut admin) = start();
+    let (mut broker, mut admin) = start();
     assert_eq!(admin.create_topic("t", 1).unwrap(), 0);
-    let run = |command: &str| command_output(command, &broker.bootstrap());
-    let mut client = RawClient::connect_from(Ipv4Addr::new(127, 0, 0, 9), broker.port()).unwrap();
+    let bootstrap = broker.bootstrap();
+    let run = |command: &str| command_output(command, &bootstrap);
+    let mut client = RawClient::connect_from(STRANGER, broker.port()).unwrap();
     assert_eq!([append(&mut client, "t"), append(&mut client, "t")], [29, 29]);
     wait_for_line("access denied", || broker.log());
     let log = broker.log();
@@ -199,7 +204,7 @@ fn a_right_does_not_reveal_more_than_it_covers() {
         &mut admin,
         ["Create Topic *", "Read Topic n"].map(|it| creation(it, "127.0.0.9")).into(),
     );
-    let mut client = RawClient::connect_from(Ipv4Addr::new(127, 0, 0, 9), broker.port()).unwrap();
+    let mut client = RawClient::connect_from(STRANGER, broker.port()).unwrap();
     let topics = ["n", "hidden_one"].map(|name| {
         let topic = create_topics_request::CreatableTopic::default().with_name(text(name));
         topic.with_num_partitions(1).with_replication_factor(1)
@@ -253,23 +258,12 @@ fn commands_need_no_more_rights_than_kafkas_and_name_a_denial_as_such() {
 }
 
 #[test]
-fn no_acl_stops_replication_and_every_broker_enforces_a_new_one() {
-    let options = with_authorizer().set("allow.everyone.if.no.acl.found", true);
-    let mut cluster = OttlaCluster::start(3, &options.set("min.insync.replicas", 3));
-    let run = |command: &str| command_output(command, &cluster.bootstrap());
-    run("topics --create --topic t --partitions 1 --replication-factor 3");
-    run("acls --add --deny-principal User:* --deny-host 127.0.0.9 --topic t");
-    run("acls --add --allow-principal User:* --operation Write --topic t");
-    assert!(run("acls --add --deny-principal User:* --cluster").contains("Adding ACLs"));
-    cluster.node(3).restart();
-    cluster.wait_for_isr("t", 3);
-    let ports = [1, 2, 3].map(|id| cluster.node(id).port());
-    wait_for("a write to reach all replicas", WAIT, || {
-        ports.into_iter().find(|port| append(&mut RawClient::connect(*port).unwrap(), "t") == 0)
-    });
-    for port in ports {
-        let mut client = RawClient::connect_from(Ipv4Addr::new(127, 0, 0, 9), port).unwrap();
-        wait_for("the denial", WAIT, || (append(&mut client, "t") == 29).then_some(()));
-    }
-    wait_for_line("nodes do not authenticate", || cluster.node(1).log());
+fn acls_are_not_accepted_or_silently_ignored_without_an_authorizer() {
+    let (mut broker, _) = start();
+    broker.set("authorizer.class.name", "");
+    broker.restart();
+    wait_for_line("this node does not enforce them", || broker.log());
+    let output =
+        command_output("acls --add --allow-principal User:a --cluster", &broker.bootstrap());
+    assert!(output.contains("this broker has no authorizer"), "{output}");
 }

@@ -26,7 +26,7 @@ use uuid::Uuid;
 use super::HOW_TO_JOIN;
 use super::connection::PeerConnection;
 use super::directory::{Directory, expand, parse_address, resolve};
-use super::wire::{Address, Introduction, OTHER_CLUSTER, rejection, wrong_node};
+use super::wire::{Address, DENIED, Introduction, OTHER_CLUSTER, rejection, wrong_node};
 
 /// The pause between rounds at first, when the other nodes are probably starting too.
 const FIRST_BACKOFF: Duration = Duration::from_millis(100);
@@ -356,8 +356,10 @@ async fn ask(transport: &dyn Transport, target: &Target) -> Result<Answer, Strin
     let connection = PeerConnection::open(transport, &target.address).await;
     let connection = connection.map_err(|error| error.to_string())?;
     let response = connection.call(&EnvelopeRequest::default()).await.ok();
-    if response.as_ref().is_some_and(|it| it.error_code == ResponseError::NotController.code()) {
-        return Err("still loading its metadata".to_owned());
+    match response.as_ref().and_then(|it| ResponseError::try_from_code(it.error_code)) {
+        Some(ResponseError::NotController) => return Err("still loading its metadata".to_owned()),
+        Some(ResponseError::ClusterAuthorizationFailed) => return Err(DENIED.to_owned()),
+        _ => {}
     }
     let answer = response.and_then(|it| Introduction::decode(&it.response_data?).ok());
     let answer = answer

@@ -15,7 +15,7 @@ use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, monotonic_ms, run
 use super::connection::PeerConnection;
 use super::directory::{Directory, expand, resolve};
 use super::status::NodeStatus;
-use super::wire::{Address, DUPLICATE, NodeIdentity, OTHER_CLUSTER, Poll, Wish};
+use super::wire::{Address, DENIED, DUPLICATE, NodeIdentity, OTHER_CLUSTER, Poll, Wish};
 use crate::controller::CONTROL_CORE;
 
 /// The pause before another controller is tried.
@@ -24,7 +24,7 @@ const BACKOFF: Duration = Duration::from_millis(100);
 /// The pause before a leader hint is followed.
 const REDIRECT_BACKOFF: Duration = Duration::from_millis(10);
 
-/// How often a voter checks that it still is one, and the pause after reaching another cluster.
+/// How often a voter checks that it still is one, and the pause after being rejected.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// After how many such checks without a leader a voter stops waiting to be contacted.
@@ -86,7 +86,8 @@ enum Next {
 enum Ended {
     Redirected(Address),
     Duplicate,
-    OtherCluster,
+    /// The controller will not serve this node, for this reason.
+    Rejected(&'static str),
     /// The connection failed, no leader is known there, or this node need not poll any more.
     Closed,
 }
@@ -167,8 +168,7 @@ impl ObserverActor {
                 status.update(|it| it.on_duplicate(monotonic_ms(), Duplicate::HoldsSession));
                 (BACKOFF, Next::At(address))
             }
-            Ended::OtherCluster => {
-                let trouble = OTHER_CLUSTER;
+            Ended::Rejected(trouble) => {
                 tracing::warn!(%address, trouble, "a controller rejected this node");
                 (IDLE_INTERVAL, Next::Elsewhere(Some(address)))
             }
@@ -231,7 +231,10 @@ impl ObserverHandles {
             match ResponseError::try_from_code(response.error_code) {
                 None => self.status.update(Lifecycle::on_accepted),
                 Some(DUPLICATE) => return Ended::Duplicate,
-                Some(ResponseError::InconsistentClusterId) => return Ended::OtherCluster,
+                Some(ResponseError::InconsistentClusterId) => {
+                    return Ended::Rejected(OTHER_CLUSTER);
+                }
+                Some(ResponseError::ClusterAuthorizationFailed) => return Ended::Rejected(DENIED),
                 Some(_) => return Address::decode(&data).map_or(Ended::Closed, Ended::Redirected),
             }
             let current = self.directory.consensus.load_full();

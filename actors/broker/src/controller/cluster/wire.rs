@@ -40,6 +40,10 @@ pub(super) const OTHER_CLUSTER: &str = "it belongs to another cluster: cluster.i
      meta.properties must be the same on all nodes, and CLUSTER_ID set on all or none; a node that \
      has never served can start over with empty log directories";
 
+/// What is wrong with a node whose authorizer rejects this one.
+pub(super) const DENIED: &str = "its authorizer denies this node ClusterAction: add the principal \
+     that its log names to super.users on every node";
+
 /// Whether an Envelope error code occurs in a healthy cluster: a node has reached itself, or an
 /// observer is redirected to the quorum leader.
 pub(crate) fn is_routine_envelope_error(code: i16) -> bool {
