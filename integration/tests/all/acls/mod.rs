@@ -52,12 +52,16 @@ fn with_authorizer() -> OttlaOptions {
         .set("transaction.state.log.num.partitions", 1)
 }
 
+fn rights_of_localhost() -> Vec<AclCreation> {
+    let all = ["All Topic *", "All Group *", "All TransactionalId *", "All Cluster kafka-cluster"];
+    all.map(|right| creation(right, "127.0.0.1")).into()
+}
+
 /// A broker on which 127.0.0.1 has every right and nobody else has any, and a client from there.
 fn start() -> (OttlaProcess, RawClient) {
-    let mut broker = with_authorizer().set("super.users", "User:ANONYMOUS").start();
-    let all = ["All Topic *", "All Group *", "All TransactionalId *", "All Cluster kafka-cluster"];
-    let acls = all.map(|right| creation(right, "127.0.0.1"));
-    create(&mut RawClient::connect(broker.port()).unwrap(), acls.into());
+    let options = with_authorizer().set("ottla.metrics.listener", "127.0.0.1:0");
+    let mut broker = options.set("super.users", "User:ANONYMOUS").start();
+    create(&mut RawClient::connect(broker.port()).unwrap(), rights_of_localhost());
     broker.set("super.users", "");
     broker.restart();
     let admin = RawClient::connect(broker.port()).unwrap();
