@@ -2,6 +2,7 @@
 
 use std::hash::BuildHasher;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_config::Settings;
 use ottla_metadata::MetadataImage;
@@ -19,7 +20,11 @@ type SharedBucket = Arc<Mutex<Bucket>>;
 
 /// The buckets of all clients.
 #[derive(Debug, Default)]
-pub struct QuotaBuckets(Mutex<Buckets>);
+pub struct QuotaBuckets {
+    buckets: Mutex<Buckets>,
+    /// For each kind of quota, the milliseconds for which it has paused connections.
+    paused_ms: [AtomicU64; QuotaKind::ALL.len()],
+}
 
 #[derive(Debug, Default)]
 struct Buckets {
@@ -49,8 +54,18 @@ impl QuotaBuckets {
         limits.iter().any(Option::is_some).then_some(ClientQuotas(limits))
     }
 
+    /// Records that a quota pauses a connection.
+    pub(crate) fn record_pause(&self, kind: QuotaKind, time_ms: u64) {
+        self.paused_ms[kind as usize].fetch_add(time_ms, Ordering::Relaxed);
+    }
+
+    /// The seconds for which this kind of quota has paused connections since the start.
+    pub(crate) fn paused_seconds(&self, kind: QuotaKind) -> f64 {
+        self.paused_ms[kind as usize].load(Ordering::Relaxed) as f64 / 1e3
+    }
+
     fn bucket(&self, kind: QuotaKind, quota: ClientQuota<'_>) -> SharedBucket {
-        let (now_ms, mut buckets) = (monotonic_ms(), self.0.lock());
+        let (now_ms, mut buckets) = (monotonic_ms(), self.buckets.lock());
         if now_ms >= buckets.next_sweep_ms {
             buckets.next_sweep_ms = now_ms + SWEEP_INTERVAL_MS;
             // A debt outlives its connections, or reconnecting would cancel it.
@@ -89,6 +104,12 @@ struct Limit {
 pub(crate) struct ClientQuotas([Option<Limit>; QuotaKind::ALL.len()]);
 
 impl ClientQuotas {
+    /// Removes one kind of quota.
+    pub(crate) fn without(mut self, kind: QuotaKind) -> Self {
+        self.0[kind as usize] = None;
+        self
+    }
+
     /// Records the use of `amount`, and returns how many milliseconds the client must pause.
     pub(crate) fn charge(&self, kind: QuotaKind, amount: f64) -> u32 {
         let Some(Limit { rate, bucket }) = &self.0[kind as usize] else { return 0 };

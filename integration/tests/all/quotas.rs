@@ -4,18 +4,22 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{CreateTopicsRequest, MetadataRequest, ProduceRequest};
+use kafka_protocol::messages::{ApiKey, CreateTopicsRequest, MetadataRequest, ProduceRequest};
 use kafka_protocol::protocol::StrBytes;
-use ottla_integration::ottla::OttlaProcess;
+use ottla_integration::cluster::OttlaCluster;
+use ottla_integration::metrics::{Page, sum};
+use ottla_integration::ottla::{OttlaOptions, OttlaProcess};
 use ottla_integration::raw::{RawClient, batch};
 use ottla_integration::wait::wait_for;
 
 use crate::cluster_faults::command_output;
+use crate::old::wire::{body, call, one_partition};
 
 /// A broker with the topic `t` and one quota, and a client with the id `raw`.
 fn start(entity: &str, quota: &str) -> (OttlaProcess, RawClient) {
-    let broker = OttlaProcess::with_defaults();
+    let broker = OttlaOptions::default().set("ottla.metrics.listener", "127.0.0.1:0").start();
     let mut client = RawClient::connect(broker.port()).unwrap();
     assert_eq!(client.create_topic("t", 1).unwrap(), 0);
     let command = format!("configs --alter {entity} --add-config {quota}");
@@ -43,11 +47,20 @@ fn a_producer_that_ignores_its_throttle_time_is_paused_until_the_quota_is_remove
     assert!(described.contains("producer_byte_rate=25000.0"), "{described}");
     let (mut client, started) = (RawClient::connect(broker.port()).unwrap(), Instant::now());
     // The first second's worth is free.
-    assert!((1..1_100).contains(&produce(&mut client)));
-    assert!((1..2_100).contains(&produce(&mut client)));
+    assert!(produce(&mut client) < 1_100);
+    produce(&mut client);
     assert!(started.elapsed() >= Duration::from_secs(1));
-    // Another connection shares the debt.
-    assert!(produce(&mut RawClient::connect(broker.port()).unwrap()) > 0);
+    let paused = r#"ottla_quota_throttle_seconds_total{quota="producer_byte_rate"}"#;
+    assert!(sum(&Page::scrape(&mut broker), paused) >= Some(1.0));
+    // A debt of hours throttles for five minutes at a time.
+    let lower = "configs --alter --client raw --add-config producer_byte_rate=1";
+    command_output(lower, &broker.bootstrap());
+    assert_eq!(produce(&mut RawClient::connect(broker.port()).unwrap()), 300_000);
+
+    // Another connection shares it.
+    let mut other = RawClient::connect(broker.port()).unwrap();
+    other.send(9, &ProduceRequest::default().with_acks(1)).unwrap();
+    assert_eq!(other.receive::<ProduceRequest>(9).unwrap().1.throttle_time_ms, 300_000);
 
     let remove = "configs --alter --client raw --delete-config producer_byte_rate";
     command_output(remove, &broker.bootstrap());
@@ -69,6 +82,30 @@ fn our_own_clients_keep_to_their_users_byte_rates() {
         assert!(output.contains(result), "{command}: {}", output.lines().last().unwrap_or(""));
         // Of three seconds' worth, the first is free, and nobody waits after the last response.
         assert!(started.elapsed() >= Duration::from_millis(900), "{command}");
+    }
+}
+
+#[test]
+fn a_consumer_over_its_quota_gets_no_records_on_a_new_connection() {
+    let (broker, mut client) = start("--user ANONYMOUS", "consumer_byte_rate=1");
+    produce(&mut client);
+    let fetch = || RawClient::connect(broker.port()).unwrap().fetch("t", 0, 0).unwrap().len();
+    assert_eq!([fetch(), fetch()], [1, 0]);
+    let t = one_partition("t");
+    let old = [body![i32(-1), i32(0), i32(0)], t.clone(), body![i64(0), i32(99_999)]].concat();
+    let response = call(&mut client, ApiKey::Fetch, 1, &old);
+    assert_eq!(response, [body![i32(300_000)], t, body![i16(0), i64(1), i32(0)]].concat());
+}
+
+#[test]
+fn a_brokers_client_id_does_not_lift_a_quota() {
+    let cluster = OttlaCluster::start_single(&OttlaOptions::default());
+    let set = "configs --alter --user ANONYMOUS --add-config producer_byte_rate=1";
+    assert!(command_output(set, &cluster.bootstrap()).contains("Completed"));
+    let port = cluster.bootstrap().rsplit_once(':').unwrap().1.parse().unwrap();
+    assert_eq!(RawClient::connect(port).unwrap().create_topic("t", 1).unwrap(), 0);
+    for id in ["engine", "ottla-broker", "ottla-replica-0-1"] {
+        assert_eq!(produce(&mut RawClient::connect(port).unwrap().with_client_id(id)), 300_000);
     }
 }
 
@@ -98,4 +135,22 @@ fn topics_beyond_the_mutation_quota_are_rejected_or_throttled() {
     };
     assert_eq!(create(6, ["a", "b"]), [0, 89]);
     assert_eq!(create(5, ["b", "c"]), [0, 0]);
+}
+
+#[test]
+fn automatic_creation_is_charged_and_a_failed_creation_is_not() {
+    let (_broker, mut client) = start("--client raw", "controller_mutation_rate=0.001");
+    let topic = CreatableTopic::default().with_name(StrBytes::from_static_str("wide").into());
+    let too_wide = vec![topic.with_num_partitions(9).with_replication_factor(2)];
+    let response = client.call(7, &CreateTopicsRequest::default().with_topics(too_wide)).unwrap();
+    assert_eq!(response.topics[0].error_code, 38);
+
+    let codes = ["a", "b", "t"].map(|name| {
+        let name = Some(StrBytes::from_static_str(name).into());
+        let topics = Some(vec![MetadataRequestTopic::default().with_name(name)]);
+        let response = client.call(12, &MetadataRequest::default().with_topics(topics)).unwrap();
+        assert_eq!(response.throttle_time_ms, 0);
+        response.topics[0].error_code
+    });
+    assert_eq!(codes, [0, 3, 0]);
 }

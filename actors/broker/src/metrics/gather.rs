@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ottla_coordinator::group::GroupView;
+use ottla_metadata::quota::QuotaKind;
 use ottla_metadata::{MetadataImage, is_internal_topic};
 use ottla_runtime::{ActorFailure, HistogramTotals, KindView, ask, now};
 use ottla_wire::base::{BrokerId, HashMap, HashSet, Offset, TopicName, TopicPartition};
@@ -17,6 +18,7 @@ use super::lag::{GroupLag, Lags};
 use super::process::Process;
 use super::replication::{ClusterView, PartitionState, QuorumView};
 use super::{Monitored, Phase, health};
+use crate::access::{AccessControl, DenialCounts};
 use crate::cleaner::CleanerView;
 use crate::controller::EventTotals;
 use crate::node::Node;
@@ -84,6 +86,9 @@ pub(super) struct Broker {
     pub(super) requests: Vec<(kafka_protocol::messages::ApiKey, HistogramTotals)>,
     pub(super) errors: Vec<((i16, i16), u64)>,
     pub(super) closings: Vec<(&'static str, u64)>,
+    pub(super) denials: DenialCounts,
+    /// For each kind of quota, how long it has paused connections.
+    pub(super) throttled_seconds: [f64; QuotaKind::ALL.len()],
     pub(super) connections: Vec<(String, usize)>,
     /// The memory budget: bytes used by requests and responses, the limit, and the number of
     /// waiters.
@@ -279,6 +284,8 @@ async fn snapshot_broker(monitored: &Monitored, node: &Node, state: &mut ScrapeS
         requests: counts.map_or_else(Vec::new, |counts| counts.times()),
         errors: counts.map_or_else(Vec::new, |counts| counts.errors()),
         closings: counts.map_or_else(Vec::new, |counts| counts.closings()),
+        denials: node.access.as_ref().map(AccessControl::denial_counts).unwrap_or_default(),
+        throttled_seconds: QuotaKind::ALL.map(|kind| node.quota_buckets.paused_seconds(kind)),
         connections: connections(node, monitored.server.get().map(|server| server.by_listener())),
         memory: (budget.used(), budget.limit(), budget.waiting() as u64),
         actors,

@@ -86,6 +86,8 @@ fn large() -> MetricsSnapshot {
         dirs: Vec::new(),
         requests: Vec::new(),
         errors: Vec::new(),
+        denials: Default::default(),
+        throttled_seconds: Default::default(),
         closings: Vec::new(),
         connections: Vec::new(),
         memory: (0, 0, 0),

@@ -129,11 +129,12 @@ impl ConnectionInfo {
     }
 
     /// Keeps the connection from starting a request for `time_ms`, because a quota is exceeded.
-    pub(crate) fn throttle(&self, time_ms: u32) {
-        if time_ms > 0 {
-            let until_ms = monotonic_ms() + u64::from(time_ms);
-            self.throttled_until_ms.fetch_max(until_ms, Ordering::Relaxed);
-        }
+    /// Returns by how many milliseconds that extends its pause.
+    pub(crate) fn throttle(&self, time_ms: u32) -> u64 {
+        let now_ms = monotonic_ms();
+        let until_ms = now_ms + u64::from(time_ms);
+        let before_ms = self.throttled_until_ms.fetch_max(until_ms, Ordering::Relaxed);
+        until_ms.saturating_sub(before_ms.max(now_ms))
     }
 
     /// What is left of the throttle time, if anything.

@@ -32,6 +32,7 @@ use ottla_wire::base::{BrokerId, HashSet, TopicName};
 use uuid::Uuid;
 
 use super::offload::run_on_worker;
+use super::throttling::Mutations;
 use super::{Request, advertise};
 use crate::node::Node;
 
@@ -73,11 +74,17 @@ const MAX_INLINE_NAMES: usize = 1_000;
 /// to the number of work steps that `offload_if_long` takes.
 const STEP_BYTES: usize = 64;
 
-/// Creates the missing topics, if any, and responds.
-async fn create(request: Request, body: MetadataRequest, missing: Vec<TopicName>) {
+/// Creates the missing topics, as far as the mutation quota allows, and responds. The others are
+/// unknown, so the client asks again.
+async fn create(request: Request, body: MetadataRequest, mut missing: Vec<TopicName>) {
+    let partitions = usize::try_from(request.node.dynamic.load().num_partitions).unwrap_or(0);
+    let mut mutations = Mutations::automatic();
+    missing.retain(|topic| mutations.charge(&request, topic, partitions).is_ok());
     if !missing.is_empty() {
         match request.node.controller.auto_create(missing).await {
             Ok(created) => {
+                let failed = created.iter().filter(|(_, outcome)| outcome.is_err());
+                mutations.refund(&request, failed.map(|(topic, _)| &**topic));
                 let created = created.iter().filter(|(_, outcome)| outcome.is_ok());
                 created.for_each(|(topic, _)| request.requester().auto_created(topic));
             }

@@ -31,7 +31,8 @@ pub(crate) fn handle(mut request: Request) {
         let resource = Resource::topic(&topic.name);
         let admitted = if may_create_all { Ok(()) } else { request.authorize(resource) };
         let partitions = if is_real { new_partitions(&request, topic) } else { 0 };
-        let error = admitted.and_then(|()| mutations.charge(partitions)).err();
+        let error =
+            admitted.and_then(|()| mutations.charge(&request, &topic.name, partitions)).err();
         rejected.extend(error.map(|code| failed(topic.name.clone(), denied::error(code))));
         error.is_none()
     });
@@ -46,6 +47,8 @@ pub(crate) fn handle(mut request: Request) {
                 if is_real {
                     request.requester().created(&created);
                 }
+                let failed = created.topics.iter().filter(|it| it.error_code != 0);
+                mutations.refund(&request, failed.map(|it| it.name.as_str()));
                 created.topics
             }
             Err(error) => {

@@ -47,6 +47,9 @@ pub(crate) fn handle(mut request: Request) {
         response.responses = match request.node.controller.delete_topics(body).await {
             Ok(deleted) => {
                 request.requester().deleted(&deleted);
+                let failed = deleted.responses.iter().filter(|it| it.error_code != 0);
+                mutations
+                    .refund(&request, failed.filter_map(|it| Some(it.name.as_ref()?.as_str())));
                 deleted.responses
             }
             Err(error) => failed(&requested, error).responses,
@@ -59,7 +62,7 @@ pub(crate) fn handle(mut request: Request) {
 /// Returns the result for a topic that must not reach the controller.
 fn admit(
     request: &Request,
-    mutations: &mut Mutations<'_>,
+    mutations: &mut Mutations,
     name: Option<&TopicName>,
     id: Uuid,
 ) -> Option<DeletableTopicResult> {
@@ -91,7 +94,8 @@ fn admit(
             return reject(result, code);
         }
     }
-    let code = mutations.charge(topic.map_or(0, |topic| topic.partitions.len())).err()?;
+    let partitions = topic.map_or(0, |topic| topic.partitions.len());
+    let code = mutations.charge(request, known, partitions).err()?;
     reject(result, code)
 }
 

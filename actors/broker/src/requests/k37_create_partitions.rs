@@ -22,7 +22,7 @@ pub(crate) fn handle(mut request: Request) {
         let total = usize::try_from(topic.count).unwrap_or(0);
         let added = before.map_or(0, |before| total.saturating_sub(before));
         let allowed = request.authorize(Resource::topic(&topic.name));
-        let error = allowed.and_then(|()| mutations.charge(added)).err();
+        let error = allowed.and_then(|()| mutations.charge(&request, &topic.name, added)).err();
         rejected.extend(error.map(|code| failed(topic.name.clone(), denied::error(code))));
         error.is_none()
     });
@@ -37,6 +37,8 @@ pub(crate) fn handle(mut request: Request) {
                 if is_real {
                     request.requester().added_partitions(&requested, &added);
                 }
+                let failed = added.results.iter().filter(|it| it.error_code != 0);
+                mutations.refund(&request, failed.map(|it| it.name.as_str()));
                 added.results
             }
             Err(error) => {

@@ -154,10 +154,26 @@ impl Request {
         allowed.map(|operation| 1 << operation.code()).sum()
     }
 
-    /// Whether another node of the cluster has sent the request.
+    /// Whether the request is known to come from another node of the cluster.
     pub(super) fn is_from_node(&self) -> bool {
+        let is_granted = |control: &AccessControl| {
+            let attempt = self.attempt(Operation::ClusterAction, Resource::CLUSTER);
+            let image = self.node.image.load();
+            let verdict = control.decide(&image, attempt);
+            verdict.is_allowed() && verdict != Verdict::Unprotected
+        };
         self.is_at_controller_listener()
-            || self.claims_to_be_broker() && self.may(Operation::ClusterAction, Resource::CLUSTER)
+            || self.claims_to_be_broker()
+                && (self.session.principal().is_node()
+                    || self.node.access.as_ref().is_some_and(is_granted))
+    }
+
+    /// Whether the request may be part of replication or of another broker's transaction, although
+    /// its sender has not proved that it is a node.
+    pub(super) fn may_be_replication(&self) -> bool {
+        self.claims_to_be_broker()
+            && self.header.client_id.as_deref() != Some(EMBEDDED.0)
+            && self.may(Operation::ClusterAction, Resource::CLUSTER)
     }
 
     fn subject(&self) -> Subject<'_> {

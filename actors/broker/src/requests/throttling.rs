@@ -1,7 +1,8 @@
 //! Charges requests to their client's quotas (KIP-219).
 //!
-//! A request over the quota is still served. Its response carries the time that the client must
-//! pause, and the connection starts no request during that time, whether the client pauses or not.
+//! A request over the quota is still served, though a fetch gets no records. Its response carries
+//! the time that the client must pause, and the connection starts no request during that time,
+//! whether the client pauses or not.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -19,6 +20,9 @@ use crate::client_quotas::ClientQuotas;
 
 /// The thread time of a request apart from its handler: the socket, and the actors that it reaches.
 const BASE_REQUEST_SECONDS: f64 = 25e-6;
+/// The thread time to receive and append a byte, and to send a byte of fetched records.
+const RECEIVED_BYTE_SECONDS: f64 = 1e-9;
+const FETCHED_BYTE_SECONDS: f64 = 0.2e-9;
 
 /// The quotas of a connection's latest client id, kept until the cluster's quotas change.
 #[derive(Default)]
@@ -32,7 +36,8 @@ struct Cached {
 
 impl QuotaCache {
     /// The quotas that apply to `request`. Other nodes have none, and ApiVersions, which precedes
-    /// the login, is free.
+    /// the login, is free. What may be replication is spared only the request quota, because
+    /// anybody can send its client id.
     pub(super) fn of(&self, request: &Request) -> Option<Arc<ClientQuotas>> {
         let (node, image) = (&request.node, request.node.image.load());
         if image.quotas().is_empty()
@@ -47,6 +52,10 @@ impl QuotaCache {
         let cached = cached.get_or_insert_with(|| {
             let user = request.session.principal().name();
             let quotas = node.quota_buckets.of_client(&node.settings, &image, user, client_id);
+            let quotas = match request.may_be_replication() {
+                true => quotas.map(|quotas| quotas.without(QuotaKind::Request)),
+                false => quotas,
+            };
             let (source, client_id) = (Arc::clone(image.quotas()), client_id.to_owned());
             Cached { source, client_id, quotas: quotas.map(Arc::new) }
         });
@@ -62,9 +71,10 @@ impl Request {
         if self.header.api_key == ApiKey::Produce {
             self.throttle(QuotaKind::Produce, self.body.len() as f64);
         }
+        let elsewhere = BASE_REQUEST_SECONDS + RECEIVED_BYTE_SECONDS * self.body.len() as f64;
         let started = Instant::now();
         self.start();
-        quotas.charge(QuotaKind::Request, BASE_REQUEST_SECONDS + started.elapsed().as_secs_f64());
+        quotas.charge(QuotaKind::Request, elsewhere + started.elapsed().as_secs_f64());
     }
 
     /// Charges `amount`, and pauses the connection until neither this quota nor the request quota
@@ -72,8 +82,14 @@ impl Request {
     #[inline]
     pub(super) fn throttle(&self, kind: QuotaKind, amount: f64) -> i32 {
         let Some(quotas) = &self.quotas else { return 0 };
-        let time_ms = quotas.charge(kind, amount).max(quotas.charge(QuotaKind::Request, 0.0));
-        self.session.throttle(time_ms);
+        let seconds = if kind == QuotaKind::Fetch { FETCHED_BYTE_SECONDS * amount } else { 0.0 };
+        let (own_ms, request_ms) =
+            (quotas.charge(kind, amount), quotas.charge(QuotaKind::Request, seconds));
+        let time_ms = own_ms.max(request_ms);
+        if time_ms > 0 {
+            let cause = if own_ms == time_ms { kind } else { QuotaKind::Request };
+            self.node.quota_buckets.record_pause(cause, self.session.throttle(time_ms));
+        }
         time_ms.cast_signed()
     }
 
@@ -82,6 +98,11 @@ impl Request {
     pub(super) fn max_fetch_bytes(&self) -> i32 {
         let burst = self.quotas.as_ref().and_then(|quotas| quotas.burst(QuotaKind::Fetch));
         burst.map_or(i32::MAX, |bytes| bytes as i32)
+    }
+
+    /// Whether the consumer has yet to wait for records that it has fetched, on any connection.
+    pub(super) fn exceeds_fetch_quota(&self) -> bool {
+        self.quotas.as_ref().is_some_and(|quotas| quotas.charge(QuotaKind::Fetch, 0.0) > 0)
     }
 
     /// Writes the time that the request quota calls for into an encoded response, unless the
@@ -131,39 +152,73 @@ fn throttle_time_position(key: ApiKey, version: i16) -> Option<usize> {
 }
 
 /// Charges the partitions that one request creates or deletes to the mutation quota (KIP-599).
-pub(super) struct Mutations<'a> {
-    request: &'a Request,
-    /// Whether the client retries a topic that is rejected; an older one is only throttled.
-    is_strict: bool,
+pub(super) struct Mutations {
+    excess: Excess,
+    /// What each topic was charged.
+    charged: BTreeMap<String, f64>,
     /// The throttle time for the response.
     pub(super) time_ms: i32,
 }
 
-impl<'a> Mutations<'a> {
+/// What happens to a topic while the mutation quota is exceeded.
+#[derive(Clone, Copy)]
+enum Excess {
+    /// It is changed, and the client paused: an old client would not retry.
+    Pause,
+    /// It is rejected, and the client paused.
+    RejectAndPause,
+    /// It is rejected, and the connection goes on serving the topics that exist.
+    Reject,
+}
+
+impl Mutations {
     /// `strict_since` is the first version of the API that has THROTTLING_QUOTA_EXCEEDED.
-    pub(super) fn new(request: &'a Request, strict_since: i16) -> Self {
-        Self { request, is_strict: request.header.version >= strict_since, time_ms: 0 }
+    pub(super) fn new(request: &Request, strict_since: i16) -> Self {
+        let is_strict = request.header.version >= strict_since;
+        let excess = if is_strict { Excess::RejectAndPause } else { Excess::Pause };
+        Self { excess, ..Self::automatic() }
+    }
+
+    /// For the topics that a Metadata request creates.
+    pub(super) fn automatic() -> Self {
+        Self { excess: Excess::Reject, charged: BTreeMap::new(), time_ms: 0 }
     }
 
     /// Charges the partitions of one topic.
     ///
     /// # Errors
     /// The quota is exceeded, and the topic must be left unchanged.
-    pub(super) fn charge(&mut self, partitions: usize) -> Result<(), ResponseError> {
-        let Some(quotas) = self.request.quotas.as_ref().filter(|_| partitions > 0) else {
+    pub(super) fn charge(
+        &mut self,
+        request: &Request,
+        topic: &str,
+        partitions: usize,
+    ) -> Result<(), ResponseError> {
+        let Some(quotas) = request.quotas.as_ref().filter(|_| partitions > 0) else {
             return Ok(());
         };
-        // The controller rejects a larger number, which must not leave a debt for days.
         let amount = partitions.min(ottla_metadata::MAX_PARTITIONS_PER_REQUEST) as f64;
-        if !self.is_strict {
-            self.time_ms = self.request.throttle(QuotaKind::Mutation, amount);
-        } else if quotas.charge(QuotaKind::Mutation, 0.0) > 0 {
-            self.time_ms = self.request.throttle(QuotaKind::Mutation, 0.0);
-            return Err(ResponseError::ThrottlingQuotaExceeded);
-        } else {
-            quotas.charge(QuotaKind::Mutation, amount);
+        match self.excess {
+            Excess::Pause => self.time_ms = request.throttle(QuotaKind::Mutation, amount),
+            _ if quotas.charge(QuotaKind::Mutation, 0.0) == 0 => {
+                quotas.charge(QuotaKind::Mutation, amount);
+            }
+            Excess::RejectAndPause => {
+                self.time_ms = request.throttle(QuotaKind::Mutation, 0.0);
+                return Err(ResponseError::ThrottlingQuotaExceeded);
+            }
+            Excess::Reject => return Err(ResponseError::ThrottlingQuotaExceeded),
         }
+        *self.charged.entry(topic.to_owned()).or_default() += amount;
         Ok(())
+    }
+
+    /// Gives back the charges for the topics that the controller has rejected.
+    pub(super) fn refund<'a>(mut self, request: &Request, topics: impl Iterator<Item = &'a str>) {
+        if let Some(quotas) = &request.quotas {
+            let amount: f64 = topics.filter_map(|topic| self.charged.remove(topic)).sum();
+            quotas.charge(QuotaKind::Mutation, -amount);
+        }
     }
 }
 

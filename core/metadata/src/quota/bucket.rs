@@ -23,13 +23,14 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// Takes `amount` units, and returns the milliseconds until the bucket is out of debt.
+    /// Takes `amount` units, or gives them back if it is negative. Returns the milliseconds until
+    /// the bucket is out of debt.
     pub fn on_use(&mut self, now_ms: u64, rate: Rate, amount: f64) -> u32 {
         let per_ms = rate.per_second / 1_000.0;
         // Threads read the clock before they lock the bucket, so time may step back.
         let elapsed_ms = now_ms.saturating_sub(self.at_ms);
         self.at_ms += elapsed_ms;
-        self.used = (self.used - elapsed_ms as f64 * per_ms).max(0.0) + amount;
+        self.used = ((self.used - elapsed_ms as f64 * per_ms).max(0.0) + amount).max(0.0);
         let refill_ms = self.used / per_ms;
         self.full_at_ms = self.at_ms.saturating_add(refill_ms as u64);
         (refill_ms - rate.burst_seconds * 1_000.0).clamp(0.0, MAX_THROTTLE_MS).round() as u32

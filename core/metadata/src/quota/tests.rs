@@ -88,3 +88,10 @@ fn a_client_that_waits_its_throttle_times_gets_its_rate() {
         assert!(!bucket.is_full(now_ms + 999) && bucket.is_full(now_ms + 1_000));
     }
 }
+
+#[test]
+fn a_refund_cancels_a_debt_but_does_not_overfill_the_bucket() {
+    let (mut bucket, rate) = (Bucket::default(), Rate { per_second: 1.0, burst_seconds: 1.0 });
+    let times = [5.0, -9.0, 2.0].map(|amount| bucket.on_use(0, rate, amount));
+    assert_eq!(times, [4_000, 0, 1_000]);
+}

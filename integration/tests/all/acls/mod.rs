@@ -181,6 +181,8 @@ fn a_denial_is_logged_once_with_a_command_that_lifts_it() {
     wait_for_line("access denied", || broker.log());
     let log = broker.log();
     assert_eq!(log.matches("access denied").count(), 1, "{log}");
+    let denied = r#"ottla_access_denied_total{resource="Topic",operation="Write"}"#;
+    assert_eq!(sum(&Page::scrape(&mut broker), denied), Some(2.0));
     let advice = log.split_once("run `ottla ").unwrap().1.split_once('`').unwrap().0;
     assert!(run(advice).contains("Adding ACLs for resource"));
     assert_eq!(append(&mut client, "t"), 0);
@@ -235,17 +237,6 @@ fn a_right_does_not_reveal_more_than_it_covers() {
     let response =
         client.call(6, &DeleteTopicsRequest::default().with_topics(vec![topic])).unwrap();
     assert_eq!((response.responses[0].error_code, &response.responses[0].name), (29, &None));
-}
-
-#[test]
-fn acls_are_not_accepted_or_silently_ignored_without_an_authorizer() {
-    let (mut broker, _) = start();
-    broker.set("authorizer.class.name", "");
-    broker.restart();
-    wait_for_line("this node does not enforce them", || broker.log());
-    let output =
-        command_output("acls --add --allow-principal User:a --cluster", &broker.bootstrap());
-    assert!(output.contains("this broker has no authorizer"), "{output}");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! possible: `kafka_exporter` and `kafka-lag-exporter` for topics and groups, and the JMX
 //! exporter's names for the broker.
 
+mod access;
 mod broker;
 mod cleaner;
 mod groups;
@@ -50,6 +51,7 @@ impl Collector for MetricsSnapshot {
         page.cleaner(broker)?;
         page.cluster(broker)?;
         page.requests(broker)?;
+        page.access(broker)?;
         page.disks(broker)?;
         page.actors(broker)
     }

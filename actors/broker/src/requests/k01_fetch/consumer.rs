@@ -72,8 +72,8 @@ pub(super) async fn serve(
             {
                 (response.preferred, response.records) = (Some(replica), None);
             }
-            response.records =
-                response.records.take().and_then(|slice| budget.take(slice, requested.max_bytes));
+            let records = response.records.take().filter(|_| !limits.is_throttled);
+            response.records = records.and_then(|slice| budget.take(slice, requested.max_bytes));
             if let (None, Some(aborted)) = (&response.records, &mut response.aborted) {
                 aborted.clear();
             }

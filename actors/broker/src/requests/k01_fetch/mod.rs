@@ -74,6 +74,8 @@ struct Limits {
     broker_epoch: Option<i64>,
     /// Whether the consumer may fetch from a follower.
     allows_follower: bool,
+    /// Whether the consumer is over its quota, and gets no records.
+    is_throttled: bool,
 }
 
 /// Starts the fetch, once the memory budget allows.
@@ -143,15 +145,21 @@ fn reject(request: Request, error: ResponseError) {
 
 fn limits(request: &Request, body: &FetchRequest) -> Limits {
     let positive = |value: i32| u64::try_from(value).unwrap_or(0);
-    let max = request.node.settings.fetch_max_bytes.min(body.max_bytes);
-    let max = max.min(request.max_fetch_bytes()).max(0);
     // Cap the wait at the idle timeout: a connection that is silent for longer counts as unused.
     let idle_ms = u64::try_from(request.node.settings.connections_max_idle_ms);
     let longest_ms = idle_ms.unwrap_or(MAX_WAIT_MS).min(MAX_WAIT_MS);
     let replica = body.replica_id.0.max(body.replica_state.replica_id.0);
     // No follower uses an old version, whatever replica id the client has put there.
     let replica = (replica >= 0 && request.header.version >= BATCHES).then_some(BrokerId(replica));
+    let is_throttled = replica.is_none() && request.exceeds_fetch_quota();
+    let (granted, longest_ms) = match replica {
+        Some(_) => (i32::MAX, longest_ms),
+        None if is_throttled => (0, 0),
+        None => (request.max_fetch_bytes(), longest_ms),
+    };
+    let max = request.node.settings.fetch_max_bytes.min(body.max_bytes).min(granted).max(0);
     Limits {
+        is_throttled,
         max_wait_ms: positive(body.max_wait_ms).min(longest_ms),
         min_bytes: positive(body.min_bytes.min(max)),
         max_bytes: u32::try_from(max).unwrap_or(0),

@@ -45,7 +45,8 @@ pub(super) async fn serve(
     }
     let (image, deadline_ms) = (node.image.load_full(), monotonic_ms() + limits.max_wait_ms);
     let (left, memory) = (limits.max_bytes as usize, node.budget.permit());
-    let mut filler = Filler { node: &node, version, left, used: 0, memory };
+    let mut filler =
+        Filler { node: &node, version, is_throttled: limits.is_throttled, left, used: 0, memory };
     let mut responses: Vec<_> = partitions.iter().map(|_| PartitionResponse::default()).collect();
     let mut due: Vec<usize> = (0..partitions.len()).collect();
     for _ in 0..MAX_READS {
@@ -88,6 +89,7 @@ pub(super) async fn serve(
 struct Filler<'a> {
     node: &'a Node,
     version: i16,
+    is_throttled: bool,
     /// The bytes that the response still has room for.
     left: usize,
     /// The bytes of the messages so far, which `memory` covers.
@@ -108,6 +110,7 @@ impl Filler<'_> {
         (response.topic, response.index) = (Some(wanted.topic.clone()), wanted.partition);
         // While memory is rationed, a response ends with the first partition that has messages.
         let has_room = self.used == 0 || self.left > 0 && !self.memory.has_grant();
+        let has_room = has_room && !self.is_throttled;
         let Some(slice) = response.records.take().filter(|it| has_room && !it.is_empty()) else {
             return Some(Filled { response, read_on_from: None });
         };
