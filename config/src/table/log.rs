@@ -143,13 +143,12 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "log.initial.task.delay.ms",
             Kind::Long,
-            "Delay after startup before background work on logs begins.",
+            "Delay after startup before the first retention check.",
         )
         .default("30000")
         .at_least(0)
         .low()
-        .internal()
-        .noted("no effect; background work on logs runs whenever it is due."),
+        .internal(),
         key(
             "log.message.timestamp.after.max.ms",
             Kind::Long,

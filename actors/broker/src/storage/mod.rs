@@ -179,7 +179,7 @@ impl Actor for StorageActor {
         for partition in self.dir.attached(self.core) {
             partition.notify(LogLost::Reattach);
         }
-        self.sweep.begin(now(), self.options.retention_check_ms);
+        self.sweep.begin(now(), self.options.first_retention_check_ms());
         run_interval(ctx, sweep::PERIOD, Self::tick);
     }
 }

@@ -15,6 +15,9 @@ use super::{OfflineWatch, StorageActor, StorageDir};
 /// A storage actor's mailbox capacity; only its own partitions send to it.
 const MAILBOX: usize = 65_536;
 
+/// The default of `log.initial.task.delay.ms`.
+const INITIAL_DELAY_MS: u64 = 30_000;
+
 /// The broker-wide storage settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StorageOptions {
@@ -22,6 +25,8 @@ pub(crate) struct StorageOptions {
     pub recovery_threads: usize,
     /// `log.retention.check.interval.ms`.
     pub retention_check_ms: u64,
+    /// `log.initial.task.delay.ms`.
+    pub initial_delay_ms: u64,
     /// How often the checkpoint files are written, if they changed: the shortest of
     /// `replica.high.watermark.checkpoint.interval.ms` and the two
     /// `log.flush.*.checkpoint.interval.ms`.
@@ -35,6 +40,7 @@ impl Default for StorageOptions {
         Self {
             recovery_threads: 2,
             retention_check_ms: 300_000,
+            initial_delay_ms: INITIAL_DELAY_MS,
             checkpoint_ms: 5_000,
             open_files: 8_192,
         }
@@ -54,8 +60,18 @@ impl StorageOptions {
             recovery_threads: usize::try_from(threads).unwrap_or(1).max(1),
             retention_check_ms: u64::try_from(settings.log_retention_check_interval_ms)
                 .unwrap_or(300_000),
+            initial_delay_ms: u64::try_from(settings.log_initial_task_delay_ms).unwrap_or(0),
             checkpoint_ms: u64::try_from(checkpoint).unwrap_or(5_000).max(1),
             ..Self::default()
+        }
+    }
+
+    /// The time from startup to the first retention check. The default gives way to a shorter check
+    /// interval, because whoever sets only that expects a check within it.
+    pub(super) fn first_retention_check_ms(&self) -> u64 {
+        match self.initial_delay_ms {
+            INITIAL_DELAY_MS => self.retention_check_ms.clamp(1, INITIAL_DELAY_MS),
+            delay_ms => delay_ms,
         }
     }
 }
@@ -178,4 +194,25 @@ fn start_actor(
     });
     let publish = move |route: Route<StorageActor>| published.publish(core, route.addr);
     supervisor.start(child.mailbox(MAILBOX).publish(publish));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_retention_check_waits_for_the_initial_delay() {
+        for (delay_ms, interval_ms, expected_ms) in [
+            (30_000, 300_000, 30_000),
+            (30_000, 100, 100),
+            (0, 300_000, 0),
+            (600_000, 300_000, 600_000),
+        ] {
+            let mut settings = Settings::defaults();
+            settings.log_initial_task_delay_ms = delay_ms;
+            settings.log_retention_check_interval_ms = interval_ms;
+            let options = StorageOptions::from_settings(&settings);
+            assert_eq!(options.first_retention_check_ms(), expected_ms);
+        }
+    }
 }

@@ -58,10 +58,9 @@ impl Sweep {
         }
     }
 
-    /// Schedules the first retention check 30 seconds after startup, as in Kafka
-    /// (`LogManager.InitialTaskDelayMs`), or earlier if the interval is shorter.
-    pub(super) fn begin(&mut self, now: Tick, interval_ms: u64) {
-        self.retention_at = now.monotonic_ms.saturating_add(interval_ms.clamp(1, 30_000));
+    /// Schedules the first retention check.
+    pub(super) fn begin(&mut self, now: Tick, delay_ms: u64) {
+        self.retention_at = now.monotonic_ms.saturating_add(delay_ms);
     }
 
     /// Lists a log if it has files to delete.
