@@ -5,7 +5,11 @@
 //! executed. One mark is enough, because the next command waits until the znodes show the outcome
 //! of the last. A command applies only on top of the mark it was planned with, so the late
 //! proposal of a deposed bridge has no effect.
+//!
+//! A command names an existing topic by its id, because a client may delete the topic and create
+//! another of the same name before the command is decided.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use kafka_protocol::error::ResponseError;
@@ -44,6 +48,8 @@ pub(crate) struct Mark {
     pub(crate) zxids: Vec<i64>,
     /// What the command was about, as the machine names it.
     pub(crate) subject: String,
+    /// The topic that the command has created, or altered.
+    pub(crate) topic: Option<TopicId>,
 }
 
 impl Mark {
@@ -54,16 +60,20 @@ impl Mark {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        let (tree, zxids, subject) = serde_json::from_str(text).ok()?;
-        Some(Self { tree, zxids, subject })
+        let (tree, zxids, subject, topic): (_, _, _, Option<&str>) =
+            serde_json::from_str(text).ok()?;
+        Some(Self { tree, zxids, subject, topic: topic.and_then(|id| id.parse().ok()) })
     }
 
     fn record(&self) -> MetadataRecord {
+        let topic = self.topic.map(|id| id.to_string());
         MetadataRecord::Config(ConfigRecord {
             resource_type: ResourceType::Broker.code(),
             resource_name: MARK_RESOURCE.to_owned(),
             name: MARK_KEY.to_owned(),
-            value: Some(serde_json::json!([self.tree, self.zxids, self.subject]).to_string()),
+            value: Some(
+                serde_json::json!([self.tree, self.zxids, self.subject, topic]).to_string(),
+            ),
         })
     }
 }
@@ -79,6 +89,7 @@ pub(crate) enum Change {
     /// `replicas` lists all partitions; those that exist are left alone.
     Alter {
         name: String,
+        id: TopicId,
         replicas: Vec<Vec<BrokerId>>,
         config: Option<Config>,
     },
@@ -91,8 +102,16 @@ pub(crate) enum Change {
         name: String,
         config: Config,
     },
-    Reassign(Vec<Listed>),
-    Elect(Vec<Listed>),
+    Reassign(Partitions),
+    Elect(Partitions),
+}
+
+/// The partitions of a request under `/admin`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Partitions {
+    pub(crate) listed: Vec<Listed>,
+    /// The ids of the topics that the znodes showed when the request was written.
+    pub(crate) ids: BTreeMap<String, TopicId>,
 }
 
 /// A change that a tool has written to ZooKeeper.
@@ -114,8 +133,10 @@ impl fmt::Display for Command {
                 f.write_str("configure all brokers")
             }
             Change::ConfigureBroker { name, .. } => write!(f, "configure broker {name}"),
-            Change::Reassign(all) => write!(f, "reassign {} partition(s)", all.len()),
-            Change::Elect(all) => write!(f, "elect the leaders of {} partition(s)", all.len()),
+            Change::Reassign(all) => write!(f, "reassign {} partition(s)", all.listed.len()),
+            Change::Elect(all) => {
+                write!(f, "elect the leaders of {} partition(s)", all.listed.len())
+            }
         }
     }
 }
@@ -134,12 +155,18 @@ impl Command {
         if Mark::of(context.image) != self.after {
             return Decision { records: Vec::new(), response: None };
         }
-        let mut outcome = Outcome::default();
+        let (mut outcome, mut mark) = (Outcome::default(), self.mark.clone());
         match &self.change {
             Change::Create { name, replicas, config } => {
-                outcome.create(context, name, replicas, config);
+                mark.topic = outcome.create(context, name, replicas, config);
             }
-            Change::Alter { name, replicas, config } => {
+            Change::Alter { name, id, .. }
+                if context.image.topic(name).is_none_or(|topic| topic.id != *id) =>
+            {
+                outcome.refusals.push(format!("topic {name} has been deleted meanwhile"));
+            }
+            Change::Alter { name, id, replicas, config } => {
+                mark.topic = Some(*id);
                 if let Some(config) = config {
                     outcome.configure(context, ConfigResource::topic(name), config);
                 }
@@ -165,7 +192,7 @@ impl Command {
                 PartitionOperation::ElectLeader { unclean: false }
             }),
         }
-        outcome.records.push(self.mark.record());
+        outcome.records.push(mark.record());
         outcome.refusals.truncate(MAX_REFUSALS);
         Decision { records: outcome.records, response: Some(outcome.refusals) }
     }
@@ -192,13 +219,14 @@ impl Outcome {
         }
     }
 
+    /// Returns the id of the topic, unless it is refused.
     fn create(
         &mut self,
         context: &mut DecisionContext<'_>,
         name: &str,
         replicas: &[Vec<BrokerId>],
         config: &Config,
-    ) {
+    ) -> Option<TopicId> {
         let assignments = (0..).zip(replicas).map(|(index, ids)| {
             let assignment = CreatableReplicaAssignment::default().with_partition_index(index);
             assignment.with_broker_ids(wire_ids(ids))
@@ -213,9 +241,9 @@ impl Outcome {
             .with_assignments(assignments.collect())
             .with_configs(configs.collect());
         let request = CreateTopicsRequest::default().with_topics(vec![topic]);
-        for result in self.take(create_topics(context, &request)).topics {
-            self.note(result.error_code, result.error_message);
-        }
+        let result = self.take(create_topics(context, &request)).topics.pop()?;
+        self.note(result.error_code, result.error_message);
+        (result.error_code == 0).then_some(result.topic_id)
     }
 
     fn add_partitions(
@@ -251,15 +279,23 @@ impl Outcome {
     fn alter_each(
         &mut self,
         image: &MetadataImage,
-        all: &[Listed],
+        partitions: &Partitions,
         operation: impl Fn(&Listed) -> PartitionOperation,
     ) {
+        let is_meant = |it: &&Listed| {
+            let id = partitions.ids.get(&it.topic);
+            image.topic(&it.topic).is_none_or(|topic| id == Some(&topic.id))
+        };
+        let (all, stale): (Vec<_>, Vec<_>) = partitions.listed.iter().partition(is_meant);
+        self.refusals.extend(stale.iter().map(|Listed { topic, partition, .. }| {
+            format!("{topic}-{partition}: the topic is newer than the request; repeat the request")
+        }));
         let alteration = |it: &Listed| PartitionAlteration {
             topic: it.topic.as_str().into(),
             partition: it.partition,
             operation: operation(it),
         };
-        let alterations: Vec<_> = all.iter().map(alteration).collect();
+        let alterations: Vec<_> = all.iter().copied().map(alteration).collect();
         for (it, result) in all.iter().zip(self.take(alter_partitions(image, &alterations))) {
             if let Some(error) = result.err().filter(|e| e.code != ResponseError::ElectionNotNeeded)
             {

@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use ottla_metadata::validate_topic_name;
 
 use super::plan::{Inputs, Plan};
+use super::topic;
 use super::view::Blocked;
-use crate::command::Change;
+use crate::command::{Change, Partitions};
 use crate::layout::{
-    self, ADMIN, ELECTION, Listed, REASSIGNMENT, REASSIGNMENT_RECEIPT, TOPICS, child,
+    self, ADMIN, ELECTION, Listed, REASSIGNMENT, REASSIGNMENT_RECEIPT, TOPIC_RECEIPTS, TOPICS,
+    child,
 };
 use crate::znode::{Op, Znode};
 
@@ -21,12 +23,13 @@ fn remove_invalid(path: &str, request: &Znode) -> Plan {
 }
 
 /// Executes `change`, unless one of its partitions is so far only in its topic's znode. Tools take
-/// such a partition to exist, so the request waits until it is created or refused.
+/// such a partition to exist, so the request waits until it is created or refused. It also waits
+/// until the receipts tell which topics the znodes stand for.
 fn execute(
     inputs: &Inputs<'_>,
     request: &Znode,
     all: Vec<Listed>,
-    change: fn(Vec<Listed>) -> Change,
+    change: fn(Partitions) -> Change,
 ) -> Result<Plan, Blocked> {
     let mut first_unknown = BTreeMap::<&str, usize>::new();
     for it in all.iter().filter(|it| inputs.image.partition(&it.topic, it.partition).is_none()) {
@@ -37,12 +40,24 @@ fn execute(
         }
     }
     let znodes = inputs.view.get_all(first_unknown.keys().map(|name| child(TOPICS, name)))?;
-    let is_waiting = first_unknown.values().zip(znodes).any(|(index, znode)| {
+    let mut is_waiting = first_unknown.values().zip(znodes).any(|(index, znode)| {
         znode.and_then(|it| layout::parse_assignment(&it.data)).is_some_and(|it| *index < it.len())
     });
+    let known = all.iter().filter_map(|it| inputs.image.topic(&it.topic));
+    let known: BTreeMap<&str, _> = known.map(|topic| (&*topic.name, topic.id)).collect();
+    let [assignments, receipts] = [TOPICS, TOPIC_RECEIPTS]
+        .map(|parent| inputs.view.get_all(known.keys().map(|name| child(parent, name))));
+    let mut ids = BTreeMap::new();
+    for (((name, id), assignment), receipt) in known.iter().zip(assignments?).zip(receipts?) {
+        // A request that is older than the topic's znode was meant for an earlier topic.
+        if let Some(assignment) = assignment.filter(|it| it.czxid < request.mzxid) {
+            is_waiting |= topic::receipted_id(assignment, receipt) != Some(*id);
+            ids.insert((*name).to_owned(), *id);
+        }
+    }
     Ok(match is_waiting {
         true => Plan { is_waiting, ..Plan::default() },
-        false => Plan::execute(change(all), vec![request.mzxid]),
+        false => Plan::execute(change(Partitions { listed: all, ids }), vec![request.mzxid]),
     })
 }
 

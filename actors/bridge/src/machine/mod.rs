@@ -290,6 +290,7 @@ impl Bridge {
             image: &self.status.image,
             now,
             executed: plan::executed(mark, self.tree.filter(|_| is_marked)),
+            executed_on: mark.topic,
             caught_up_zxid: self.catch_up_zxid,
             controller_epoch: self.term.map_or(0, |term| term.epoch),
             was_owner: self.was_owner,
@@ -443,7 +444,7 @@ impl Bridge {
             return Some(Request::Write(multis));
         }
         let (subject, (change, zxids)) = next?;
-        let mark = Mark { tree: self.tree?, zxids, subject: subject.name() };
+        let mark = Mark { tree: self.tree?, zxids, subject: subject.name(), topic: None };
         let command = Box::new(Command { change, after, mark });
         let request = Request::Execute { fence: fence?, command };
         self.pending.push(subject);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_metadata::MetadataImage;
-use ottla_wire::base::{BrokerId, Tick};
+use ottla_wire::base::{BrokerId, Tick, TopicId};
 
 use super::view::View;
 use super::{Identity, Status};
@@ -74,6 +74,8 @@ pub(super) struct Inputs<'a> {
     pub(super) now: Tick,
     /// The zxids of the writes that the last command has executed or refused.
     pub(super) executed: &'a [i64],
+    /// The topic that the last command has created or altered.
+    pub(super) executed_on: Option<TopicId>,
     /// The image has all metadata that was committed before the write with this zxid.
     pub(super) caught_up_zxid: i64,
     pub(super) controller_epoch: i32,

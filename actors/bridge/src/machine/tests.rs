@@ -4,7 +4,7 @@
 use kafka_protocol::messages::DeleteTopicsRequest;
 use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::{
-    ConfigRecord, ConfigResource, DecisionContext, MetadataRecord, RandomSource,
+    ConfigRecord, ConfigResource, Decision, DecisionContext, MetadataRecord, RandomSource,
     RegisterBrokerRecord, TopicDefaults, delete_topics, fence_brokers,
 };
 use ottla_wire::base::TopicId;
@@ -47,6 +47,8 @@ struct World {
     now_ms: u32,
     watches: BTreeSet<(usize, Read)>,
     image: Arc<MetadataImage>,
+    /// The image that the bridges see instead.
+    lagging: Option<Arc<MetadataImage>>,
     ids: Ids,
     bridges: BTreeMap<usize, Bridge>,
     keeps_topics: bool,
@@ -99,14 +101,18 @@ impl World {
         self.image = Arc::new(self.image.apply(records).unwrap().0);
     }
 
-    fn decide(&mut self, command: &Command) -> bool {
-        let decision = command.decide(&mut DecisionContext {
+    fn decision(&mut self, command: &Command) -> Decision<Option<Vec<String>>> {
+        command.decide(&mut DecisionContext {
             image: &self.image,
             broker: BrokerId(0),
             rules: &TopicRules,
             defaults: TopicDefaults { partitions: 1, replication_factor: 1 },
             rng: &mut self.ids,
-        });
+        })
+    }
+
+    fn decide(&mut self, command: &Command) -> bool {
+        let decision = self.decision(command);
         self.commit(&decision.records);
         decision.response.is_some()
     }
@@ -114,7 +120,14 @@ impl World {
     /// Makes a change as a client of the Kafka protocol would, without a mark.
     fn by_client(&mut self, change: Change) {
         let mark = Mark::of(&self.image);
-        assert!(self.decide(&Command { change, after: mark.clone(), mark }));
+        let mut records = self.decision(&Command { change, after: mark.clone(), mark }).records;
+        records.pop().expect("the mark is the last record");
+        self.commit(&records);
+    }
+
+    fn configure_by_client(&mut self, config: Config) {
+        let (name, id) = ("t".to_owned(), self.image.topic("t").unwrap().id);
+        self.by_client(Change::Alter { name, id, replicas: Vec::new(), config: Some(config) });
     }
 
     fn delete_by_client(&mut self) {
@@ -201,7 +214,8 @@ impl World {
     }
 
     fn poll(&mut self, id: usize) -> Option<Request> {
-        let (image, may_delete_topics) = (Arc::clone(&self.image), !self.keeps_topics);
+        let (image, may_delete_topics) =
+            (Arc::clone(self.lagging.as_ref().unwrap_or(&self.image)), !self.keeps_topics);
         let (status, mut out) = (Status { image, is_serving: true, may_delete_topics }, Vec::new());
         let request = self.bridges.get_mut(&id)?.poll(Tick::at(self.now_ms), status, &mut out);
         let text = |it| if let Output::Warning(text) = it { Some(text) } else { None };
@@ -322,10 +336,7 @@ fn settings_and_partitions_are_changed_once() {
         world.put(TOPIC, TWO);
         world
     };
-    let undo = |world: &mut World| {
-        let config = Some(retention("5"));
-        world.by_client(Change::Alter { name: "t".to_owned(), replicas: Vec::new(), config });
-    };
+    let undo = |world: &mut World| world.configure_by_client(retention("5"));
     kill_at_every_step(prepare, undo, |world, is_undone| {
         assert_eq!(world.data(CONFIG), Some(if is_undone { SHORT } else { LONG }));
         assert_eq!((world.partitions(), world.data(TOPIC)), (Some(2), Some(TWO)));
@@ -578,8 +589,7 @@ fn a_deletion_that_is_older_than_the_topic_is_dropped() {
 fn settings_that_equal_a_lagging_image_undo_the_change_that_it_lacks() {
     let mut world = World::with_topic();
     let lagging = Arc::clone(&world.image);
-    let config = Some(retention("9"));
-    world.by_client(Change::Alter { name: "t".to_owned(), replicas: Vec::new(), config });
+    world.configure_by_client(retention("9"));
     let current = std::mem::replace(&mut world.image, lagging);
     world.put(CONFIG, SHORT);
     assert!(world.step(0), "the bridge starts a round with the lagging image");
@@ -615,4 +625,83 @@ fn a_creation_is_not_dropped_for_a_topic_that_only_a_lagging_image_has() {
     world.image = current;
     world.settle();
     assert_eq!(world.partitions(), Some(2));
+}
+
+#[test]
+fn no_request_reaches_the_next_topic_of_that_name() {
+    let requests: [&[(&str, &str)]; 6] = [
+        &[(CONFIG, SHORT)],
+        &[(TOPIC, TWO)],
+        &[(REASSIGNMENT, MOVE)],
+        &[(ELECTION, MOVE)],
+        &[(TOPIC, TWO), (DELETION, "")],
+        &[(CONFIG, SHORT), (REASSIGNMENT, MOVE)],
+    ];
+    // The topic is replaced after each number of steps; the bridge sees that at once or late.
+    for (requests, steps, lag) in requests
+        .into_iter()
+        .flat_map(|it| (0..12).flat_map(move |steps| [0, 1, 3].map(|lag| (it, steps, lag))))
+    {
+        let mut world = World::with_topic();
+        requests.iter().for_each(|(path, data)| world.put(path, data));
+        (0..steps).for_each(|_| _ = world.step(0));
+        world.lagging = Some(Arc::clone(&world.image));
+        world.delete_by_client();
+        let replicas = vec![vec![BrokerId(0), BrokerId(1)]];
+        world.by_client(Change::Create { name: "t".to_owned(), replicas, config: retention("9") });
+        let created = world.image.topic("t").cloned();
+        (0..lag).for_each(|_| _ = world.step(0));
+        world.lagging = None;
+        world.settle();
+        let case = format!("{requests:?} after {steps} steps, {lag} late");
+        assert_eq!(world.image.topic("t"), created.as_ref(), "{case}");
+        assert_eq!(world.image.topic_config("t"), Arc::new(retention("9")), "{case}");
+        assert_eq!((world.data(TOPIC), world.data(CONFIG)), (Some(ONE), Some(LONG)), "{case}");
+        assert_eq!([REASSIGNMENT, ELECTION, DELETION].map(|it| world.data(it)), [None; 3]);
+    }
+}
+
+#[test]
+fn a_deletion_that_follows_a_creation_spares_the_next_topic_of_that_name() {
+    let mut world = World::new();
+    world.put(TOPIC, ONE);
+    world.put(DELETION, "");
+    while world.executed == 0 {
+        assert!(world.step(0));
+    }
+    world.delete_by_client();
+    world.by_client(creation(retention("9")));
+    world.settle();
+    assert_eq!((world.partitions(), world.data(DELETION)), (Some(1), None));
+}
+
+#[test]
+fn the_requests_for_a_topic_that_is_too_large_to_mirror_are_executed_once() {
+    let mut world = World::new();
+    // Long broker ids make a large znode of few partitions.
+    let brokers: Vec<_> = (2_000_000_000..2_000_000_100).map(BrokerId).collect();
+    for broker_id in brokers.iter().copied() {
+        let record = RegisterBrokerRecord { broker_id, ..Default::default() };
+        world.commit(&[MetadataRecord::RegisterBroker(record)]);
+    }
+    let ids: Vec<_> = brokers.iter().map(|id| id.0).collect();
+    world.put(TOPIC, &serde_json::json!({"partitions": {"0": ids}}).to_string());
+    world.settle();
+    let (name, id) = ("t".to_owned(), world.image.topic("t").unwrap().id);
+    let replicas = vec![brokers; 900];
+    world.by_client(Change::Alter { name, id, replicas, config: None });
+    assert_eq!(world.partitions(), Some(900));
+    world.put(CONFIG, LONG);
+    world.settle();
+    assert_eq!(world.image.topic_config("t"), Arc::new(retention("9")));
+    assert!(world.warnings.iter().any(|it| it.contains("too large")), "{:?}", world.warnings);
+    // Another command replaces the mark.
+    world.put("/brokers/topics/other", ONE);
+    world.settle();
+    world.configure_by_client(retention("5"));
+    world.settle();
+    assert_eq!((world.executed, world.data(CONFIG)), (3, Some(SHORT)));
+    world.put(DELETION, "");
+    world.settle();
+    assert_eq!((world.partitions(), world.data(TOPIC)), (None, None));
 }

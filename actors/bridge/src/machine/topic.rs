@@ -3,10 +3,14 @@
 //! What a tool has written since the topic's receipt becomes a command. Everything else is
 //! overwritten from the metadata, also a request that was refused. Only a znode under
 //! `/admin/delete_topics` deletes a topic, and only the one whose id is in the receipt.
+//!
+//! The znodes of a deleted topic are never passed on to a new topic of the same name: they are
+//! removed first. So a request that is older than a topic's assignment znode is not meant for it.
 
 use std::collections::BTreeSet;
 
 use ottla_metadata::TopicImage;
+use ottla_wire::base::TopicId;
 
 use super::plan::{Inputs, Plan, Subject};
 use super::settings::requested_config;
@@ -25,6 +29,12 @@ pub(super) fn plan_listings(inputs: &Inputs<'_>) -> Result<Plan, Blocked> {
     let unknown = topics?.iter().chain(receipts?).filter(|it| inputs.image.topic(it).is_none());
     let wake = unknown.chain(deletions?).cloned().map(Subject::Topic).collect();
     Ok(Plan { wake, ..Plan::default() })
+}
+
+/// The topic that `assignment` stands for, according to its receipt.
+pub(super) fn receipted_id(assignment: &Znode, receipt: Option<&Znode>) -> Option<TopicId> {
+    let receipt = receipt.filter(|it| assignment.czxid <= it.mzxid)?;
+    TopicId::try_parse_ascii(&receipt.data).ok()
 }
 
 struct Topic<'a> {
@@ -77,6 +87,14 @@ impl<'a> Topic<'a> {
         Some(format!("{} does not hold valid JSON and is ignored", self.path(parent)))
     }
 
+    fn kept(&self) -> String {
+        format!(
+            "topic {} is kept, as the request to delete it may have been meant for an earlier \
+             topic of that name; repeat the request",
+            self.name
+        )
+    }
+
     /// Creates the topic, or removes the znodes of one that was deleted or refused.
     fn plan_unknown(&self) -> Result<Plan, Blocked> {
         let is_new = !self.has_receipt() && !self.was_executed();
@@ -111,16 +129,18 @@ impl<'a> Topic<'a> {
     }
 
     fn plan_existing(&self, image: &TopicImage) -> Result<Plan, Blocked> {
-        let id = image.id.to_string();
-        let is_mirrored =
-            self.has_receipt() && self.receipt.is_some_and(|it| it.data == id.as_bytes());
+        let receipted = self.assignment.and_then(|it| receipted_id(it, self.receipt));
+        let is_mirrored = receipted == Some(image.id);
         // Otherwise a tool wrote to another topic of this name, or believed that there was none.
-        let is_addressed = is_mirrored || self.was_executed();
+        let is_addressed =
+            is_mirrored || self.was_executed() && self.inputs.executed_on == Some(image.id);
         let mut warning = None;
         if is_addressed {
             if let Some(change) = self.alteration(image, &mut warning) {
                 return Ok(self.execute(change).warning(warning));
             }
+        } else if receipted.is_some() || self.was_executed() {
+            return Ok(self.remove()?.warning(self.deletion.map(|_| self.kept())));
         } else if let Some(znode) = self.requested(self.assignment).filter(|_| !self.has_receipt())
         {
             if znode.czxid > self.inputs.caught_up_zxid {
@@ -131,21 +151,32 @@ impl<'a> Topic<'a> {
         }
         let config = layout::config(&self.inputs.image.topic_config(self.name));
         let assignment = layout::assignment(image);
-        if assignment.len() + config.len() > MAX_DATA {
+        let fits = assignment.len() + config.len() <= MAX_DATA;
+        if !fits {
             let text = format!("topic {} is too large for a znode and is not mirrored", self.name);
-            return Ok(Plan::default().warning(Some(text)));
+            if !is_addressed {
+                return Ok(self.remove()?.warning(Some(text)));
+            }
+            warning = warning.or(Some(text));
         }
-        let mut ops = vec![
-            Op::ensure(&self.path(TOPIC_CONFIGS), self.config, config),
-            Op::ensure(&self.path(TOPICS), self.assignment, assignment),
-        ];
+        // A znode that is too large to write stays as it is, but gets its receipt like any other.
+        // Otherwise it would count as a request again after the next command.
+        let mirror = |parent, found: Option<&Znode>, data: String, fits: bool| match fits {
+            true => Some(Op::ensure(&self.path(parent), found, data)),
+            false => found.map(|it| Op::check(&self.path(parent), it)),
+        };
+        let config_fits = config.len() <= MAX_DATA;
+        let mut ops = Vec::from_iter(mirror(TOPIC_CONFIGS, self.config, config, config_fits));
+        ops.extend(mirror(TOPICS, self.assignment, assignment, fits));
         let receipt_zxid = self.receipt.map_or(0, |it| it.mzxid);
         let is_current = is_mirrored
             && ops.iter().all(Op::is_check)
             && [self.assignment, self.config].iter().flatten().all(|it| it.mzxid <= receipt_zxid);
         match is_current {
             true => ops.clear(),
-            false => ops.push(Op::put(&self.path(TOPIC_RECEIPTS), self.receipt, id)),
+            false => {
+                ops.push(Op::put(&self.path(TOPIC_RECEIPTS), self.receipt, image.id.to_string()))
+            }
         }
         if let Some(deletion) = self.deletion {
             let (name, is_executed) = (self.name, self.inputs.executed.contains(&deletion.czxid));
@@ -153,10 +184,7 @@ impl<'a> Topic<'a> {
             let is_younger = self.assignment.is_some_and(|it| deletion.czxid > it.czxid);
             let is_open = is_addressed && is_younger && !is_executed;
             if !is_open && !is_executed {
-                warning = Some(format!(
-                    "topic {name} is kept, as the request to delete it may have been meant for an \
-                     earlier topic of that name; repeat the request"
-                ));
+                warning = Some(self.kept());
             }
             if !self.inputs.status.may_delete_topics {
                 warning = Some(format!("topic {name} is kept, as delete.topic.enable is false"));
@@ -169,7 +197,9 @@ impl<'a> Topic<'a> {
             }
         }
         let is_only_states = ops.is_empty();
-        ops.extend(self.states(image)?);
+        if fits {
+            ops.extend(self.states(image)?);
+        }
         Ok(Plan { is_only_states, ..Plan::write(ops) }.warning(warning))
     }
 
@@ -198,6 +228,7 @@ impl<'a> Topic<'a> {
         }
         (config.is_some() || replicas.len() > image.partitions.len()).then(|| Change::Alter {
             name: self.name.to_owned(),
+            id: image.id,
             replicas,
             config,
         })
