@@ -11,6 +11,7 @@ use super::image::{MetadataImage, ResourceType, TopicImage};
 use super::level::MetadataLevel;
 use super::placement::RandomSource;
 use super::record::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
+use super::scram::{ScramChange, replace_scram};
 
 /// A topic whose partition logs were found on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,6 +34,8 @@ pub struct MetadataImport {
     /// Non-topic records from the lost metadata log: ACLs, quotas and the settings of other
     /// resources.
     pub others: Vec<MetadataRecord>,
+    /// The SCRAM credentials of the lost metadata log; `None` if it never had any.
+    pub scram_users: Option<Vec<ScramChange>>,
     /// The first producer id that is certain to be unused.
     pub producer_id: ProducerId,
 }
@@ -58,7 +61,8 @@ impl MetadataImport {
             _ => false,
         });
         let producer_id = image.next_producer_id();
-        Self { topics: topics.collect(), others: others.collect(), producer_id }
+        let scram_users = image.has_had_scram_users().then(|| image.scram_credentials().collect());
+        Self { topics: topics.collect(), others: others.collect(), scram_users, producer_id }
     }
 
     /// Adds a partition whose log was found.
@@ -93,6 +97,7 @@ pub fn import_metadata(
     if has_acls && image.metadata_level() < MetadataLevel::SECURITY {
         records.insert(0, MetadataLevel::SECURITY.record());
     }
+    records.extend(imported.scram_users.iter().flat_map(|users| replace_scram(image, users)));
     for topic in &imported.topics {
         let existing = image.topic(&topic.name);
         let topic_id = match existing {

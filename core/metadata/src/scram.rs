@@ -106,11 +106,21 @@ impl MetadataImage {
         }
     }
 
+    /// Whether the cluster has, or has ever had, a credential.
+    pub(super) fn has_had_scram_users(&self) -> bool {
+        self.features.contains_key(INITIALIZED_FEATURE) || !self.scram_users.is_empty()
+    }
+
     pub(super) fn scram_records(&self) -> impl Iterator<Item = MetadataRecord> {
+        self.scram_credentials().map(MetadataRecord::Scram)
+    }
+
+    /// Every credential, as the change that creates it.
+    pub(super) fn scram_credentials(&self) -> impl Iterator<Item = ScramChange> {
         self.scram_users().flat_map(|(user, credentials)| {
             credentials.iter().map(move |(mechanism, credential)| {
                 let (user, credential) = (user.to_owned(), Some(credential.clone()));
-                MetadataRecord::Scram(ScramChange { user, mechanism: *mechanism, credential })
+                ScramChange { user, mechanism: *mechanism, credential }
             })
         })
     }
@@ -141,17 +151,31 @@ pub fn alter_scram(
     let response: Vec<_> = changes.iter().map(check).collect();
     let accepted = changes.iter().zip(&response).filter(|(_, result)| result.is_ok());
     let mut records: Vec<_> = accepted.map(|(it, _)| MetadataRecord::Scram(it.clone())).collect();
-    if !records.is_empty() && !image.features.contains_key(INITIALIZED_FEATURE) {
-        records.push(MetadataRecord::FeatureLevel { name: INITIALIZED_FEATURE.into(), level: 1 });
+    if !records.is_empty() && !image.has_had_scram_users() {
+        records.push(initialized());
     }
     Decision { records, response }
+}
+
+fn initialized() -> MetadataRecord {
+    MetadataRecord::FeatureLevel { name: INITIALIZED_FEATURE.into(), level: 1 }
+}
+
+/// The records that make `users` the only credentials of a cluster, and raise its level if needed.
+/// Credentials that a bootstrap file has just created go, because they may have been deleted.
+pub(super) fn replace_scram(image: &MetadataImage, users: &[ScramChange]) -> Vec<MetadataRecord> {
+    let is_low = image.metadata_level() < MetadataLevel::SECURITY;
+    let removals = image.scram_credentials().map(|it| ScramChange { credential: None, ..it });
+    let changes = removals.chain(users.iter().cloned()).map(MetadataRecord::Scram);
+    let level = is_low.then(|| MetadataLevel::SECURITY.record());
+    level.into_iter().chain(changes).chain([initialized()]).collect()
 }
 
 /// The records that create the first users of a cluster. There are none if the cluster has had
 /// users before, or cannot store them yet.
 #[must_use]
 pub fn bootstrap_scram(image: &MetadataImage, users: &[ScramChange]) -> Vec<MetadataRecord> {
-    if image.features.contains_key(INITIALIZED_FEATURE) {
+    if image.has_had_scram_users() {
         return Vec::new();
     }
     alter_scram(image, users).records
@@ -160,7 +184,10 @@ pub fn bootstrap_scram(image: &MetadataImage, users: &[ScramChange]) -> Vec<Meta
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{decode_records, encode_records};
+    use crate::testing::FixedRng;
+    use crate::{
+        KafkaCluster, MetadataImport, decode_records, encode_records, import_metadata, take_over,
+    };
 
     fn set(user: &str, mechanism: i8) -> ScramChange {
         let (salt, stored_key, server_key) = (vec![1], vec![2], vec![3]);
@@ -212,5 +239,33 @@ mod tests {
         let image = after(&image, &alter_scram(&image, &[remove("a", 1)]).records);
         assert_eq!(image.scram_users().count(), 0);
         assert_eq!(bootstrap_scram(&after(&upgraded(), &image.to_records()), &users), []);
+    }
+
+    #[test]
+    fn a_rebuild_restores_exactly_the_users_of_the_lost_log() {
+        let file = [set("deleted", 1), set("kept", 1)];
+        let bootstrapped = after(&upgraded(), &bootstrap_scram(&upgraded(), &file));
+        let changes = [remove("deleted", 1), set("added", 2)];
+        let lost = after(&bootstrapped, &alter_scram(&bootstrapped, &changes).records);
+        let (broker, rng) = (1.into(), &mut FixedRng::default());
+        let import = MetadataImport::from_image(&lost, broker);
+        for new in [MetadataImage::default(), bootstrapped] {
+            let image = after(&new, &import_metadata(&new, broker, &import, &|_| Vec::new(), rng));
+            assert_eq!(
+                Vec::from_iter(image.scram_credentials()),
+                [set("added", 2), set("kept", 1)]
+            );
+            assert_eq!(image.metadata_level(), MetadataLevel::SECURITY);
+            assert_eq!(bootstrap_scram(&image, &file), []);
+        }
+    }
+
+    #[test]
+    fn a_takeover_keeps_kafkas_users() {
+        let kafka = KafkaCluster { scram_users: vec![set("a", 2)], ..KafkaCluster::default() };
+        let new = MetadataImage::default();
+        let image = after(&new, &take_over(&new, 1.into(), &kafka, 1));
+        assert_eq!(Vec::from_iter(image.scram_credentials()), kafka.scram_users);
+        assert_eq!(image.metadata_level(), MetadataLevel::SECURITY);
     }
 }

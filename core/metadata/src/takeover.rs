@@ -20,6 +20,7 @@ use super::record::{
     ConfigRecord, IsrExit, MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
 };
 use super::recovery::ReplicaRecovery;
+use super::scram::{ScramChange, replace_scram};
 
 /// The feature that marks the placeholder of a Kafka broker.
 const PLACEHOLDER: &str = "ottla.awaits.takeover";
@@ -36,6 +37,8 @@ pub struct KafkaCluster {
     pub configs: BTreeMap<ConfigResource, BTreeMap<String, String>>,
     /// The ACLs, each under a new id.
     pub acls: BTreeMap<Uuid, Acl>,
+    /// The SCRAM credentials.
+    pub scram_users: Vec<ScramChange>,
     /// The first producer id that Kafka has not allocated.
     pub next_producer_id: ProducerId,
 }
@@ -150,6 +153,9 @@ pub fn take_over(
     }
     let acls = kafka.acls.iter();
     records.extend(acls.map(|(id, acl)| MetadataRecord::Acl { id: *id, acl: acl.clone().into() }));
+    if !kafka.scram_users.is_empty() {
+        records.extend(replace_scram(image, &kafka.scram_users));
+    }
     records.push(MetadataRecord::ProducerIds {
         broker_id: founder,
         broker_epoch: -1,

@@ -337,3 +337,27 @@ fn a_second_broker_with_a_registered_id_is_told_so() {
     let output = second.output();
     assert!(output.contains("broker.id: another node with this id is running"), "{output}");
 }
+
+#[test]
+fn scram_users_log_in_after_a_takeover() {
+    // The password is "pencil".
+    let credential = "salt=W22ZaJ0SNY7soEsUEjb6gQ==,\
+                      stored_key=WG5d8oPm3OtcPnkdi4Uo7BkeZkBFzpcXkuLmtbsT4qY=,\
+                      server_key=wfPLwcE6nTWhTAmQ7tl2KeoiWGPlZqQxSrmfPwDl2dU=,iterations=4096";
+    let kafka = Stopped::with_isr("0");
+    let znode = format!(r#"{{"version":1,"config":{{"SCRAM-SHA-256":"{credential}"}}}}"#);
+    kafka.create("/config/users/a%40b", &znode);
+    let listeners =
+        format!("listeners=PLAINTEXT://{},SASL_PLAINTEXT://{}", kafka.address(0), kafka.address(1));
+    let overrides = [listeners.as_str(), "sasl.enabled.mechanisms=SCRAM-SHA-256"];
+    let _broker = ready(spawn(&kafka.broker(0, &fixture(1)), &overrides));
+    let list = |password: &str| {
+        ottla(&format!(
+            "cat -L -b {} -X security.protocol=sasl_plaintext -X sasl.mechanism=SCRAM-SHA-256 -X \
+             sasl.username=a@b -X sasl.password={password}",
+            kafka.address(1)
+        ))
+    };
+    assert!(list("pencil").expect("logged in").contains("topic \"t\""));
+    assert!(list("pen").expect_err("rejected").contains("password is wrong"));
+}

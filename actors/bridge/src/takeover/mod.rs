@@ -11,6 +11,7 @@
 //! | `topics` | Assignments, partition states and reassignments |
 //! | `settings` | The settings of topics and brokers |
 //! | `acls` | The ACLs |
+//! | `users` | The SCRAM credentials |
 //! | `logs` | Compares the broker's logs with the tree |
 
 mod acls;
@@ -21,6 +22,7 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod users;
 
 use std::collections::BTreeMap;
 
@@ -50,6 +52,8 @@ pub struct KafkaBroker {
     pub allows_missing_logs: bool,
     /// Whether `authorizer.class.name` is set.
     pub has_authorizer: bool,
+    /// Whether a listener uses SASL.
+    pub has_sasl: bool,
     /// Validates settings.
     pub rules: Box<dyn ConfigRules + Send>,
     /// Makes the ids that Kafka lacks.

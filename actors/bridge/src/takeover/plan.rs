@@ -6,8 +6,8 @@ use ottla_log::storage::{base64_uuid, parse_base64_uuid};
 use ottla_metadata::KafkaCluster;
 use ottla_wire::base::ProducerId;
 
-use super::snapshot::{KAFKA_TOPICS, MIGRATION, PRODUCER_IDS, QUOTAS, Snapshot, TOKENS, USERS};
-use super::{KafkaBroker, Role, Takeover, acls, logs, settings, topics};
+use super::snapshot::{KAFKA_TOPICS, MIGRATION, PRODUCER_IDS, QUOTAS, Snapshot, TOKENS};
+use super::{KafkaBroker, Role, Takeover, acls, logs, settings, topics, users};
 use crate::layout::{
     self, BROKER_CONFIGS, BROKER_IDS, BROKER_RECEIPTS, CLUSTER_ID, CONTROLLER_EPOCH, FOUNDER,
     OWNER, REASSIGNMENT, REASSIGNMENT_RECEIPT, TOPIC_CONFIGS, TOPIC_RECEIPTS, TOPICS, child,
@@ -88,7 +88,8 @@ fn found(tree: &Snapshot, broker: &KafkaBroker, name: &str, plan: &mut Takeover)
     let configs = settings::read(tree, broker, &topics, plan);
     let next_producer_id = next_producer_id(tree, broker);
     let acls = acls::read(tree, broker, plan);
-    let cluster = KafkaCluster { topics, configs, acls, next_producer_id };
+    let scram_users = users::read(tree, broker, plan);
+    let cluster = KafkaCluster { topics, configs, acls, scram_users, next_producer_id };
     let partitions: usize = cluster.topics.iter().map(|it| it.partitions.len()).sum();
     plan.summary.push(format!(
         "This broker takes over the Kafka cluster {}: {} topic(s) with {partitions} partition(s) \
@@ -120,21 +121,17 @@ fn check_stopped(tree: &Snapshot, plan: &mut Takeover) {
 }
 
 fn check_security(tree: &Snapshot, plan: &mut Takeover) {
-    let mut refuse = |what: &str, paths: Vec<String>, tool: &str| {
-        if !paths.is_empty() {
-            plan.refusals.push(format!(
-                "Ottla would not enforce Kafka's {what} in {}: if every client may have full \
-                 access, remove them with Kafka's {tool} or with `ottla zookeeper-shell`",
-                listed(paths)
-            ));
-        }
-    };
-    let keys = |path: &str| tree.data(path).and_then(layout::parse_config).unwrap_or_default();
-    let has_password = |path: &String| keys(path).keys().any(|key| key.starts_with("SCRAM-"));
-    let users = tree.paths(USERS).into_iter().filter(has_password);
-    refuse("SCRAM credentials", users.collect(), "kafka-configs.sh");
-    refuse("delegation tokens", tree.paths(TOKENS), "kafka-delegation-tokens.sh");
-    let quotas: Vec<_> = QUOTAS.into_iter().flat_map(|parent| tree.paths(parent)).collect();
+    let tokens = tree.paths(TOKENS);
+    if !tokens.is_empty() {
+        plan.refusals.push(format!(
+            "Ottla does not support Kafka's delegation tokens in {}: give their clients another \
+             login, then remove them with Kafka's kafka-delegation-tokens.sh or with `ottla \
+             zookeeper-shell`",
+            listed(tokens)
+        ));
+    }
+    let entities = QUOTAS.into_iter().flat_map(|parent| tree.paths(parent));
+    let quotas: Vec<_> = entities.filter(|path| !users::has_only_credentials(tree, path)).collect();
     if !quotas.is_empty() {
         plan.warnings.push(format!(
             "the quotas in {} will have no effect: set them again with `ottla configs`",

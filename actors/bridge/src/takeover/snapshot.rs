@@ -77,6 +77,7 @@ impl Snapshot {
         let lists = lists.chain([OWNER, KAFKA_TOPICS, TOPIC_RECEIPTS, BROKER_RECEIPTS]);
         let lists = lists.chain(ACLS).chain(QUOTAS).map(str::to_owned);
         let lists = lists.chain(ACLS.into_iter().flat_map(|root| self.paths(root)));
+        let lists = lists.chain(self.paths(USERS));
         let all = data.into_iter().map(Read::Data).chain(lists.map(Read::Children));
         all.filter(|read| !self.0.contains_key(read)).collect()
     }

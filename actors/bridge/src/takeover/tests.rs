@@ -28,6 +28,7 @@ impl Kafka {
             allows_unknown_logs: false,
             allows_missing_logs: false,
             has_authorizer: false,
+            has_sasl: false,
             rules: Box::new(TopicRules),
             new_id: ottla_runtime::new_id,
         };
@@ -183,6 +184,21 @@ fn a_broker_with_an_authorizer_imports_every_acl_or_is_refused() {
     let expected = ["DescribeConfigs Topic t", "Write TransactionalId prefix x"];
     assert_eq!(acls, expected.map(|it| format!("Deny User:a from host * to {it}")).into());
     kafka.with("/kafka-acl/Group/g", &entry("Fly")).assert_refused("/kafka-acl/Group/g");
+}
+
+#[test]
+fn a_broker_with_sasl_imports_every_scram_user_or_is_refused() {
+    let credential = "salt=AQ==,stored_key=Ag==,server_key=Aw==,iterations=8192";
+    let znode = format!(r#"{{"version":1,"config":{{"SCRAM-SHA-512":"{credential}"}}}}"#);
+    let mut kafka = Kafka::new().with("/config/users/a%40b%20%C3%BC", &znode);
+    kafka.assert_refused("would not enforce Kafka's SCRAM credentials");
+    kafka.broker.has_sasl = true;
+    let [user] = kafka.import().scram_users.try_into().unwrap();
+    assert_eq!((user.user.as_str(), user.mechanism), ("a@b ü", 2));
+    let it = user.credential.unwrap();
+    assert_eq!([it.salt, it.stored_key, it.server_key].concat(), [1, 2, 3]);
+    assert_eq!((it.iterations, kafka.plan().warnings.len()), (8192, 0));
+    kafka.with("/config/users/u", &znode.replace("AQ==", "?")).assert_refused("/config/users/u");
 }
 
 #[test]

@@ -18,6 +18,7 @@ use ottla_wire::base::{BrokerId, host_and_port};
 use super::StartError;
 use super::dirs::{fresh_id, identifies_cluster, startup_settings};
 use crate::controller::SettingsRules;
+use crate::login::uses_sasl;
 use crate::zookeeper;
 
 /// How long a dry run may read ZooKeeper.
@@ -56,6 +57,7 @@ pub(super) async fn kafka_broker(
         allows_unknown_logs: asked.unknown != UnknownLogsPolicy::Refuse,
         allows_missing_logs: asked.missing != MissingLogsPolicy::Refuse,
         has_authorizer: settings.authorizer.is_some(),
+        has_sasl: settings.listeners.iter().any(|listener| uses_sasl(listener.protocol)),
         rules: Box::new(SettingsRules { settings: Arc::clone(settings), dynamic }),
         new_id: fresh_id,
     }))

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-pub(crate) use frames::{ConnectionLogin, LOGIN_TIMEOUT, Verdict};
+pub(crate) use frames::{Completed, ConnectionLogin, LOGIN_TIMEOUT, Verdict};
 use ottla_config::SecurityProtocol;
 use ottla_metadata::{MetadataImage, ScramChange, StoredCredential};
 use ottla_runtime::Supervisor;
@@ -81,8 +81,13 @@ impl Logins {
     }
 }
 
-fn uses_sasl(protocol: SecurityProtocol) -> bool {
+pub(crate) fn uses_sasl(protocol: SecurityProtocol) -> bool {
     matches!(protocol, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl)
+}
+
+/// Whether another node has registered, and so may log in to this one.
+pub(crate) fn has_other_nodes(image: &MetadataImage) -> bool {
+    image.brokers().nth(1).is_some()
 }
 
 /// Converts a credential for the metadata log.

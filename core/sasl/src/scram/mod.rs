@@ -112,6 +112,20 @@ impl ScramCredential {
     ) -> Self {
         SaltedPassword::new(mechanism, password, salt, iterations).credential()
     }
+
+    /// Parses the form that Kafka keeps in ZooKeeper:
+    /// `salt=BASE64,stored_key=BASE64,server_key=BASE64,iterations=COUNT`.
+    #[must_use]
+    pub fn from_znode(text: &str) -> Option<Self> {
+        let field = |name| text.split(',').find_map(|it| it.strip_prefix(name)?.strip_prefix('='));
+        let bytes = |name| decode(field(name)?).ok();
+        Some(Self {
+            salt: bytes("salt")?,
+            stored_key: bytes("stored_key")?,
+            server_key: bytes("server_key")?,
+            iterations: field("iterations")?.parse().ok()?,
+        })
+    }
 }
 
 impl fmt::Debug for ScramCredential {
