@@ -46,6 +46,9 @@ pub const STARTUP_TAG: i32 = 1_001;
 /// The tagged field of an ApiVersions response by which an Ottla broker says that it checks the
 /// header of a conditional append. Other brokers would append unconditionally.
 pub const CONDITIONAL_APPEND_TAG: i32 = 1_002;
+/// The tagged field of an ApiVersions response by which an Ottla broker says that it awaits a
+/// login.
+pub const LOGIN_TAG: i32 = 1_003;
 /// The only client id to which a starting Ottla node responds.
 pub const STARTUP_PROBE_CLIENT_ID: &str = "ottla-startup-probe";
 
@@ -82,6 +85,9 @@ pub struct Connection {
     correlation: Cell<i32>,
     /// The SASL login, if it must be renewed.
     session: Option<Box<Session>>,
+    /// Whether the broker awaits a login that the transport has no credentials for. It would close
+    /// the connection at the next request, without saying why.
+    lacks_login: bool,
     tasks: [JoinHandle<()>; 2],
 }
 
@@ -120,6 +126,8 @@ impl Connection {
         // A probe reads only the ApiVersions response, and a starting node serves nothing else.
         if let Some(login) = transport.login().filter(|_| client_id != STARTUP_PROBE_CLIENT_ID) {
             connection.session = Box::pin(Session::open(&connection, login, timeout)).await?;
+        } else {
+            connection.lacks_login = connection.tagged_fields.contains_key(&LOGIN_TAG);
         }
         Ok(connection)
     }
@@ -140,6 +148,7 @@ impl Connection {
             transaction_version: 0,
             correlation: Cell::new(0),
             session: None,
+            lacks_login: false,
             tasks: [read, write],
         }
     }

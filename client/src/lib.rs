@@ -33,13 +33,15 @@ pub use admin::Admin;
 pub use cluster::Route;
 pub use config::ClientConfig;
 pub use connection::{
-    CONDITIONAL_APPEND_TAG, Connection, IDENTITY_TAG, STARTUP_PROBE_CLIENT_ID, STARTUP_TAG,
+    CONDITIONAL_APPEND_TAG, Connection, IDENTITY_TAG, LOGIN_TAG, STARTUP_PROBE_CLIENT_ID,
+    STARTUP_TAG,
 };
 pub use consumer::{Consumer, ConsumerConfig, ConsumerError, TransactionInput};
 pub use error::ClientError;
 pub use http::HttpEndpoint;
 pub use kafka_protocol::messages;
-pub use login::{Login, log_in};
+pub use login::Login;
+pub use login::stream::log_in;
 pub use ottla_wire::base::{Offset, TopicPartition};
 pub use ottla_wire::record::{Compression, Header};
 pub use producer::{

@@ -1,31 +1,28 @@
 //! A client's SASL login: it carries the tokens of [`Exchange`] in SaslHandshake and
 //! SaslAuthenticate requests, and obtains OAuth tokens.
 
+pub(crate) mod stream;
+
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::{RequestHeader, SaslAuthenticateRequest, SaslHandshakeRequest};
-use kafka_protocol::protocol::{Encodable, Request, StrBytes};
+use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use kafka_protocol::protocol::{Request, StrBytes};
 use ottla_runtime::{blocking, monotonic_ms, new_id, now};
 use ottla_sasl::{Credentials, Exchange, JaasFile, Secret, Token, TokenSource};
-use ottla_wire::codec::{WireError, decode_response};
 use parking_lot::Mutex;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::Instant;
 
 use crate::error::ClientError;
 use crate::http::HttpEndpoint;
 use crate::security::SecurityError;
-use crate::transport::{ByteStream, Transport};
 
 /// The version of SaslAuthenticate to use: the first that reports the session's lifetime.
 pub(crate) const AUTHENTICATE_VERSION: i16 = 1;
 /// The shortest interval between two warnings about the failed logins of one client.
 const WARNING_INTERVAL_MS: u64 = 10_000;
-/// The size limit for a response on a stream without a `Connection`.
-const MAX_RESPONSE_BYTES: u32 = 64 * 1024;
 
 /// The credentials that the connections of a transport log in with.
 #[doc(hidden)]
@@ -66,13 +63,13 @@ impl Login {
         Ok(Self { credentials, token_endpoint, token, quiet_until_ms })
     }
 
-    /// Logs in, and returns the time within which the broker expects another login, if it does.
+    /// Logs in, and returns when to do so again, if the login expires.
     pub(crate) async fn authenticate(
         &self,
         channel: &mut impl Channel,
         version: i16,
-    ) -> Result<Option<Duration>, ClientError> {
-        let bearer = self.bearer().await?;
+    ) -> Result<Option<Instant>, ClientError> {
+        let (bearer, started) = (self.bearer().await?, Instant::now());
         let mechanism = StrBytes::from_static_str(self.credentials.mechanism().name());
         let handshake = SaslHandshakeRequest::default().with_mechanism(mechanism);
         let response = channel.exchange(1, &handshake).await?;
@@ -93,7 +90,9 @@ impl Login {
             })?;
             let Some(next) = next else {
                 let lifetime_ms = u64::try_from(response.session_lifetime_ms).ok();
-                return Ok(lifetime_ms.filter(|ms| *ms > 0).map(Duration::from_millis));
+                let lifetime = lifetime_ms.filter(|ms| *ms > 0).map(Duration::from_millis);
+                // The last quarter is for requests that wait at the broker behind earlier ones.
+                return Ok(lifetime.and_then(|lifetime| started.checked_add(lifetime / 4 * 3)));
             };
             token = next;
         }
@@ -157,45 +156,4 @@ pub(crate) fn jaas_file_of_environment() -> Result<Option<JaasFile>, ottla_sasl:
         reason: format!("cannot read {path}: {error}"),
     })?;
     JaasFile::parse(VARIABLE, path, &text).map(Some)
-}
-
-/// Logs in on a stream that `transport` has just opened, if the transport has credentials. The
-/// login is not renewed.
-///
-/// # Errors
-/// The connection fails, or the broker rejects the login.
-#[doc(hidden)]
-pub async fn log_in(
-    mut stream: &mut dyn ByteStream,
-    transport: &dyn Transport,
-) -> Result<(), ClientError> {
-    let Some(login) = transport.login() else { return Ok(()) };
-    login.authenticate(&mut stream, AUTHENTICATE_VERSION).await.map(drop)
-}
-
-/// Only for versions with classic headers, as those of a login are.
-impl Channel for &mut dyn ByteStream {
-    async fn exchange<R: Request>(
-        &mut self,
-        version: i16,
-        request: &R,
-    ) -> Result<R::Response, ClientError> {
-        let header =
-            RequestHeader::default().with_request_api_key(R::KEY).with_request_api_version(version);
-        let mut frame = BytesMut::new();
-        let encoded =
-            header.encode(&mut frame, 1).and_then(|()| request.encode(&mut frame, version));
-        let length = encoded.ok().and_then(|()| u32::try_from(frame.len()).ok());
-        let length = length.ok_or(WireError::Body { version })?;
-        let round_trip = async {
-            self.write_all(&[&length.to_be_bytes(), &frame[..]].concat()).await.ok()?;
-            self.flush().await.ok()?;
-            let length = self.read_u32().await.ok().filter(|it| *it <= MAX_RESPONSE_BYTES)?;
-            let mut response = vec![0; length as usize];
-            self.read_exact(&mut response).await.ok().map(|_| Bytes::from(response))
-        };
-        let mut body = round_trip.await.ok_or(ClientError::Disconnected)?;
-        let _correlation_id = body.try_get_i32().map_err(|_| WireError::Header)?;
-        Ok(decode_response::<R>(&mut body, version)?)
-    }
 }

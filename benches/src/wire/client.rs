@@ -62,9 +62,8 @@ async fn open(address: &str, security: &Security) -> io::Result<Stream> {
     let (host, port) = address.rsplit_once(':').ok_or(io::ErrorKind::InvalidInput)?;
     let port = port.parse().map_err(|_| io::ErrorKind::InvalidInput)?;
     let transport = security.over(Arc::new(Tcp));
-    let mut stream = transport.connect(host.trim_matches(['[', ']']), port).await?;
-    log_in(&mut *stream, &*transport).await.map_err(io::Error::other)?;
-    Ok(stream)
+    let stream = transport.connect(host.trim_matches(['[', ']']), port).await?;
+    log_in(stream, &*transport).await.map_err(io::Error::other)
 }
 
 /// A connection to a broker whose API versions are known.

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::SaslAuthenticateRequest;
 use kafka_protocol::protocol::{HeaderVersion, Request};
 use ottla_runtime::timeout_with_grace;
@@ -57,6 +58,7 @@ impl Connection {
     /// Waits until a request may be queued.
     pub(super) async fn turn(&self) -> Result<Turn<'_>, ClientError> {
         match &self.session {
+            None if self.lacks_login => Err(ClientError::Refused(ResponseError::IllegalSaslState)),
             None => Ok(None),
             // Boxed, so that the future of every request does not grow by that of a login.
             Some(session) => Box::pin(session.turn(self)).await,
@@ -72,13 +74,11 @@ async fn authenticate(
 ) -> Result<Option<Instant>, ClientError> {
     // A starting controller lists no versions.
     let version = connection.version_within::<SaslAuthenticateRequest>(0, AUTHENTICATE_VERSION);
-    let (version, started) = (version.unwrap_or(AUTHENTICATE_VERSION), Instant::now());
     let mut channel = Unfinished(Some(connection));
-    let lifetime = timeout_with_grace(timeout, login.authenticate(&mut channel, version)).await;
-    let lifetime = lifetime.ok_or(ClientError::TimedOut)??;
+    let attempt = login.authenticate(&mut channel, version.unwrap_or(AUTHENTICATE_VERSION));
+    let renew_at = timeout_with_grace(timeout, attempt).await.ok_or(ClientError::TimedOut)??;
     channel.0 = None;
-    // The last quarter is for requests that wait at the broker behind earlier ones.
-    Ok(lifetime.and_then(|lifetime| started.checked_add(lifetime / 4 * 3)))
+    Ok(renew_at)
 }
 
 /// A connection in the middle of a login. It is closed if the login fails or its caller gives up.

@@ -12,7 +12,7 @@ use kafka_protocol::messages::api_versions_response::{
 };
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
-use ottla_client::{CONDITIONAL_APPEND_TAG, IDENTITY_TAG};
+use ottla_client::{CONDITIONAL_APPEND_TAG, IDENTITY_TAG, LOGIN_TAG};
 use ottla_metadata::MetadataImage;
 use ottla_wire::codec::api::Api;
 
@@ -46,6 +46,9 @@ pub(crate) fn handle(mut request: Request) {
     if request.header.version >= 3 && body.client_software_name.as_str() == "ottla" {
         response.unknown_tagged_fields.insert(IDENTITY_TAG, request.node.identity().encode());
         response.unknown_tagged_fields.insert(CONDITIONAL_APPEND_TAG, bytes::Bytes::new());
+        if request.session.awaits_login() {
+            response.unknown_tagged_fields.insert(LOGIN_TAG, bytes::Bytes::new());
+        }
     }
     request.respond(&response);
 }
