@@ -20,6 +20,10 @@ impl Authority for Anybody {
         Some(ScramCredential { salt, stored_key, server_key, iterations: 4096 })
     }
 
+    fn has_other_nodes(&self) -> bool {
+        true
+    }
+
     fn keys(&self) -> Option<Arc<KeySet>> {
         KeySet::parse(br#"{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"}]}"#).ok().map(Arc::new)
     }

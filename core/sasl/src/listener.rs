@@ -258,8 +258,8 @@ impl ListenerConfig {
     }
 
     /// Treats a peer that logs in as this node does, with `own`, as a node. If the mechanism is
-    /// SCRAM, the node's password is valid while the metadata has no credential for its user, and
-    /// always on a controller listener. `salt` must be random.
+    /// SCRAM, the node's password is always valid on a controller listener, and elsewhere while the
+    /// metadata has other nodes but no credential for the user. `salt` must be random.
     pub fn admit_nodes(&mut self, own: &Credentials, is_controller_listener: bool, salt: &[u8]) {
         let scram = match &own.0 {
             Kind::Scram { password: it, .. } => {

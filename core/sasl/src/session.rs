@@ -28,6 +28,8 @@ const MAX_VERSION_REQUESTS: u8 = 3;
 pub trait Authority {
     /// The stored SCRAM credential of `user`.
     fn scram_credential(&self, mechanism: ScramMechanism, user: &str) -> Option<ScramCredential>;
+    /// Whether the metadata has a node besides this one.
+    fn has_other_nodes(&self) -> bool;
     /// The identity provider's current keys.
     fn keys(&self) -> Option<Arc<KeySet>>;
     /// Called when a token names a key that is not among [`Self::keys`], as after a key rotation.
@@ -188,8 +190,13 @@ impl Session {
         token: &[u8],
         authority: &dyn Authority,
     ) -> Result<Step, Failure> {
+        let length = token.len();
         let token = str::from_utf8(token).map_err(|_| Failure::rejected("the token is not UTF-8"));
         match std::mem::replace(&mut self.state, State::Failed) {
+            // After the first login, frames of any size arrive, also once that login has expired.
+            State::AwaitsToken(it) | State::AwaitsProof(it, _) if length > it.max_request_bytes => {
+                Err(Failure::rejected("the token is too long: see sasl.server.max.receive.size"))
+            }
             State::AwaitsToken(enabled) => self.on_first_token(now, enabled, token?, authority),
             State::AwaitsProof(enabled, challenged) => {
                 let token = challenged.verify(token?)?;
@@ -271,8 +278,8 @@ impl Session {
         let stored = || authority.scram_credential(hash, user);
         match self.node_login(Mechanism::Scram(hash), user) {
             Some(node) if node.overrides_metadata => node.scram.clone(),
-            Some(node) => stored().or_else(|| node.scram.clone()),
-            None => stored(),
+            Some(node) if authority.has_other_nodes() => stored().or_else(|| node.scram.clone()),
+            _ => stored(),
         }
     }
 

@@ -15,11 +15,16 @@ const NAMES: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARE
 #[derive(Default)]
 struct Fixed {
     unknown_keys: Cell<u32>,
+    is_alone: bool,
 }
 
 impl Authority for Fixed {
     fn scram_credential(&self, mechanism: ScramMechanism, user: &str) -> Option<ScramCredential> {
         (user == "alice").then(|| ScramCredential::from_password(mechanism, "pw", b"salt", 4096))
+    }
+
+    fn has_other_nodes(&self) -> bool {
+        !self.is_alone
     }
 
     fn keys(&self) -> Option<Arc<KeySet>> {
@@ -147,6 +152,27 @@ fn nodes_log_in_by_scram_without_metadata() {
     assert_eq!(is_node("alice", false, &scram("alice", "own")), None);
     assert_eq!(is_node("alice", true, &scram("alice", "own")), Some(true));
     assert_eq!(is_node("alice", true, &credentials("PLAIN", "alice", "pw")), Some(false));
+}
+
+#[test]
+fn the_password_of_a_single_node_admits_nobody_at_a_broker_listener() {
+    let (mut config, own) = (config(""), credentials("SCRAM-SHA-256", "node", "own"));
+    config.admit_nodes(&own, false, b"salt");
+    let mut session = Session::new(Arc::new(config));
+    session.on_handshake("SCRAM-SHA-256", 1).unwrap();
+    let alone = Fixed { is_alone: true, ..Fixed::default() };
+    let failure = session.on_token(Tick::at(0), b"n,,n=node,r=x", &alone).unwrap_err();
+    assert_eq!(failure, Failure::unknown_user());
+}
+
+#[test]
+fn the_tokens_of_a_renewal_are_limited_too() {
+    let mut session = session("connections.max.reauth.ms=1000");
+    log_in(&mut session, 0, &credentials("SCRAM-SHA-256", "alice", "pw")).unwrap();
+    session.on_handshake("SCRAM-SHA-256", 1).unwrap();
+    let token = format!("n,,n=alice,r={}", "x".repeat(MAX_REQUEST_BYTES));
+    let failure = session.on_token(Tick::at(0), token.as_bytes(), &Fixed::default()).unwrap_err();
+    assert!(failure.cause.contains("too long"), "{failure}");
 }
 
 #[test]

@@ -90,7 +90,7 @@ impl Broker {
     ) -> Result<Self, StartError> {
         security::check_authorizer(&settings, &disk).await?;
         let tls = security::load_tls(&settings, &disk).await?;
-        let logins = Arc::new(Logins::load(&settings).await.map_err(StartError::Setting)?);
+        let logins = security::load_logins(&settings, &disk).await?;
         let transports = Transports::new(&settings, &tls, &logins, &options.network.transport())?;
         let progress = Default::default();
         let startup = Startup { settings, disk, options, tls, logins, transports, progress };

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use ottla_config::{SecurityProtocol, SettingError, Settings};
 use ottla_log::storage::Disk;
 use ottla_log::storage::start::inspect_in_use;
+use ottla_metadata::ConfigResource;
 use ottla_runtime::blocking;
 use ottla_wire::base::BrokerId;
 
 use super::{StartError, dirs};
 use crate::access::AccessControl;
 use crate::controller::settings_under;
+use crate::login::{Logins, uses_sasl};
 use crate::protocol::Listener;
 use crate::tls::Tls;
 
@@ -61,6 +63,35 @@ pub(super) async fn check_authorizer(
     let on_disk = dirs::scan(settings, disk).await?.metadata.unwrap_or_default().image;
     let settings = settings_under(settings, &on_disk, BrokerId(settings.node_id));
     control.check_start(&settings, &on_disk).map_err(StartError::Setting)
+}
+
+/// Loads the SASL configuration, before any listener is bound.
+///
+/// # Errors
+/// A setting cannot be honoured, or something that it names cannot be read.
+pub(super) async fn load_logins(
+    settings: &Arc<Settings>,
+    disk: &Arc<dyn Disk>,
+) -> Result<Arc<Logins>, StartError> {
+    // Ottla accepts no dynamic SASL settings, but a directory from Kafka may have some.
+    let metadata = match settings.listeners.iter().any(|listener| uses_sasl(listener.protocol)) {
+        true => dirs::scan(settings, disk).await.ok().and_then(|scan| scan.metadata),
+        false => None,
+    };
+    let (image, id) = (metadata.unwrap_or_default().image, BrokerId(settings.node_id));
+    let dynamic = image.config(&ConfigResource::broker(id)).into_iter().flat_map(|it| it.keys());
+    let keys: Vec<&str> = dynamic.map(String::as_str).filter(|key| key.contains("sasl.")).collect();
+    let logins = if keys.is_empty() {
+        Logins::load(settings).await
+    } else {
+        tracing::warn!(
+            "dynamic settings take precedence over the file's; to remove them, run `ottla configs \
+             --alter --broker {id} --delete-config {}` and restart",
+            keys.join(",")
+        );
+        Logins::load(&settings_under(settings, &image, id)).await
+    };
+    logins.map(Arc::new).map_err(StartError::Setting)
 }
 
 /// Logs one warning if other machines can use any of these listeners without authenticating.

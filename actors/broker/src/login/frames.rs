@@ -23,7 +23,7 @@ use ottla_wire::base::Principal;
 use ottla_wire::codec::api::Api;
 use ottla_wire::codec::{RequestHeader, decode, decode_header, encode_response};
 
-use super::{ListenerLogin, from_stored};
+use super::{ListenerLogin, from_stored, has_other_nodes};
 
 /// How long a new connection may take to log in.
 pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,10 +32,17 @@ pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) enum Verdict {
     /// Pass it to the dispatcher.
     Serve,
-    /// Send this response; `principal` is set if it completes a login.
-    Respond { key: ApiKey, response: Bytes, principal: Option<Principal> },
+    /// Send this response; `completed` is set if it is the last one of a login.
+    Respond { key: ApiKey, response: Bytes, completed: Option<Completed> },
     /// Send the response, which may be empty, after the listener's delay, and close the connection.
     Close { key: ApiKey, response: Bytes, cause: String },
+}
+
+/// A successful login.
+pub(crate) struct Completed {
+    pub(crate) principal: Principal,
+    /// The client id in the login's last request; a bare token has none.
+    pub(crate) client_id: Option<StrBytes>,
 }
 
 /// The login state of one connection.
@@ -115,8 +122,8 @@ impl ConnectionLogin {
             Ok(step) => {
                 let length = u32::try_from(step.token.len()).unwrap_or(u32::MAX).to_be_bytes();
                 let response = [&length, step.token.as_bytes()].concat().into();
-                let principal = step.identity.map(principal);
-                Verdict::Respond { key: ApiKey::SaslAuthenticate, response, principal }
+                let completed = step.identity.map(|identity| Completed::new(identity, None));
+                Verdict::Respond { key: ApiKey::SaslAuthenticate, response, completed }
             }
             Err(failure) => close(failure.cause),
         }
@@ -132,6 +139,10 @@ impl fmt::Debug for ConnectionLogin {
 impl Authority for Sources {
     fn scram_credential(&self, mechanism: ScramMechanism, user: &str) -> Option<ScramCredential> {
         self.image.load().scram_user(user)?.get(&mechanism.code()).cloned().map(from_stored)
+    }
+
+    fn has_other_nodes(&self) -> bool {
+        has_other_nodes(&self.image.load())
     }
 
     fn keys(&self) -> Option<Arc<KeySet>> {
@@ -165,7 +176,10 @@ fn respond(
     let response = encode_response(header_version, header.correlation_id, response, version);
     let response = response.ok()?.freeze();
     Some(match outcome {
-        Ok(identity) => Verdict::Respond { key, response, principal: identity.map(principal) },
+        Ok(identity) => {
+            let completed = identity.map(|it| Completed::new(it, header.client_id.clone()));
+            Verdict::Respond { key, response, completed }
+        }
         Err(failure) => Verdict::Close { key, response, cause: failure.cause },
     })
 }
@@ -183,8 +197,11 @@ fn code(failure: &Failure) -> i16 {
     error.code()
 }
 
-fn principal(identity: Identity) -> Principal {
-    let user = Principal::user(&identity.user);
-    // Peers that have not authenticated have this name too, so it never stands for a node.
-    if identity.is_node && !user.is_anonymous() { user.into_node() } else { user }
+impl Completed {
+    fn new(identity: Identity, client_id: Option<StrBytes>) -> Self {
+        let user = Principal::user(&identity.user);
+        // Peers that have not authenticated have this name too, so it never stands for a node.
+        let is_node = identity.is_node && !user.is_anonymous();
+        Self { principal: if is_node { user.into_node() } else { user }, client_id }
+    }
 }

@@ -23,6 +23,9 @@ pub(crate) trait Dispatcher {
 
     /// Starts the handler, which responds through `reply`.
     fn handle(&self, request: Routed, connection: &Arc<ConnectionInfo>, reply: ReplySlot);
+
+    /// Called when a request with `client_id` has completed a SASL login.
+    fn on_login(&self, connection: &ConnectionInfo, client_id: Option<&str>);
 }
 
 /// A request whose handler is known.

@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use super::Listener;
 use crate::changes::ManualCommitLimiter;
+use crate::login::uses_sasl;
 
 /// A connection id, never reused within a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -96,6 +97,11 @@ impl ConnectionInfo {
     /// Whether [`Self::authenticate`] has been called.
     pub(super) fn has_authenticated(&self) -> bool {
         self.principal.get().is_some()
+    }
+
+    /// Whether the listener requires a SASL login that the peer has not completed.
+    pub(crate) fn awaits_login(&self) -> bool {
+        uses_sasl(self.listener.protocol) && !self.has_authenticated()
     }
 
     /// Records who the peer has authenticated as. Returns false, and changes nothing, if it has

@@ -13,11 +13,12 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::{ApiError, ScramChange};
-use ottla_sasl::{ITERATIONS, SaltedPassword, ScramMechanism};
+use ottla_sasl::{ITERATIONS, Mechanism, SaltedPassword, ScramMechanism};
 
 use super::Request;
 use super::admin::{DEFAULT_TIMEOUT_MS, message, request_timeout};
-use crate::login::to_stored;
+use crate::login::{has_other_nodes, to_stored};
+use crate::node::Node;
 
 /// The most changes in one request, which becomes one entry of the metadata log.
 const MAX_CHANGES: usize = 10_000;
@@ -29,6 +30,11 @@ const MAX_FIELD_BYTES: usize = 1_024;
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<AlterUserScramCredentialsRequest>() else { return };
     let mut users = read_changes(&body);
+    for user in users.values_mut() {
+        if let Some(error) = user.as_ref().ok().and_then(|it| futile_deletion(&request.node, it)) {
+            *user = Err(error);
+        }
+    }
     let changes: Arc<[ScramChange]> = users.values().flatten().cloned().collect();
     actix_rt::spawn(async move {
         let limit = request_timeout(DEFAULT_TIMEOUT_MS);
@@ -51,6 +57,21 @@ pub(crate) fn handle(mut request: Request) {
         request
             .respond(&AlterUserScramCredentialsResponse::default().with_results(results.collect()));
     });
+}
+
+/// Rejects the deletion of the brokers' own credential: the password in their settings would still
+/// admit the user.
+fn futile_deletion(node: &Node, change: &ScramChange) -> Option<ApiError> {
+    let listener = &node.settings.inter_broker_listener_name;
+    let own = node.logins.own(listener).filter(|own| own.user() == Some(&change.user))?;
+    let is_own = matches!(own.mechanism(), Mechanism::Scram(it) if it.code() == change.mechanism);
+    (is_own && change.credential.is_none() && has_other_nodes(&node.image.load())).then(|| {
+        let text = format!(
+            "the brokers log in as this user on the listener {listener}, so it would keep its \
+             access: first give them another user in their JAAS settings"
+        );
+        ApiError::new(ResponseError::PolicyViolation, text)
+    })
 }
 
 /// The change that the request asks for each user, or why it is invalid.

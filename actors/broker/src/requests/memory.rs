@@ -19,12 +19,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Decodable, HeaderVersion};
+use ottla_metadata::acl::{Operation, Resource, Subject};
 use ottla_runtime::{Cores, MemoryBudget, MemoryPermit, Purpose};
 use ottla_wire::codec::{self, RequestSize, WireError};
 
 use super::Request;
+use crate::access::{AccessControl, Attempt};
 use crate::interbroker;
-use crate::protocol::RequestError;
+use crate::node::Node;
+use crate::protocol::{ConnectionInfo, RequestError};
 use crate::replica::FETCHER_CLIENT_ID;
 
 /// Responses up to this size are built without reserving memory.
@@ -82,11 +85,31 @@ impl ResponseMemory {
     }
 }
 
+/// Moves another broker's connection to the replication budget, because clients' requests wait for
+/// what arrives on it. That must happen at the handshake, or at the end of a login: its first
+/// request may be too large to be read while the clients' budget is used up.
+///
+/// Anybody can send a broker's client id, so it counts only from a peer that may replicate.
+pub(super) fn select_budget(node: &Node, peer: &ConnectionInfo, client_id: Option<&str>) {
+    let is_broker = |id: &str| id.starts_with(FETCHER_CLIENT_ID) || id == interbroker::CLIENT_ID;
+    let may_replicate = |control: &AccessControl| {
+        let subject = Subject { principal: peer.principal(), host: peer.peer.ip() };
+        let (operation, resource) = (Operation::ClusterAction, Resource::CLUSTER);
+        control.decide(&node.image.load(), Attempt { subject, operation, resource }).is_allowed()
+    };
+    if client_id.is_some_and(is_broker)
+        && !peer.awaits_login()
+        && node.access.as_ref().is_none_or(may_replicate)
+    {
+        peer.set_budget(&node.fetch_sessions.replication_memory);
+    }
+}
+
 impl Request {
     /// Reserves the memory that the request's [`Cost`] calls for, and runs its handler.
     pub(super) fn start(mut self) {
         if self.header.api_key == ApiKey::ApiVersions {
-            self.select_budget();
+            select_budget(&self.node, &self.session, self.header.client_id.as_deref());
         }
         let (measure, per_field) = match self.entry.cost {
             Cost::PerField { measure, bytes } if self.body.len() > SMALL_REQUEST => {
@@ -103,17 +126,6 @@ impl Request {
                 }
             }
             Err(error) => self.reply.reject(RequestError::Body(self.header.api_key, error)),
-        }
-    }
-
-    /// Moves another broker's connection to the replication budget, because clients' requests wait
-    /// for what arrives on it. That must happen at the handshake: its first request may be too
-    /// large to be read while the clients' budget is used up.
-    fn select_budget(&self) {
-        let is_broker =
-            |id: &str| id.starts_with(FETCHER_CLIENT_ID) || id == interbroker::CLIENT_ID;
-        if self.header.client_id.as_deref().is_some_and(is_broker) {
-            self.session.set_budget(&self.node.fetch_sessions.replication_memory);
         }
     }
 

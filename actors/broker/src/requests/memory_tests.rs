@@ -153,6 +153,37 @@ fn a_large_follower_fetch_is_served_while_clients_hold_all_memory() {
 }
 
 #[test]
+fn only_a_peer_that_may_replicate_gets_the_replication_budget() {
+    let users = "org.apache.kafka.common.security.plain.PlainLoginModule required user_a=b;";
+    let sasl = [
+        ("listeners", "PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0"),
+        ("sasl.enabled.mechanisms", "PLAIN"),
+        ("listener.name.sasl_plaintext.plain.sasl.jaas.config", users),
+    ];
+    let authorizer = [
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        ("super.users", "User:ANONYMOUS;User:node"),
+    ];
+    for (settings, admits_all) in
+        [(sasl.to_vec(), true), ([&sasl[..], &authorizer].concat(), false)]
+    {
+        with_internals(&settings, |Internals { node, bound, .. }, _, _| async move {
+            let listeners = node.listeners.get().unwrap();
+            let listener = listeners.iter().find(|it| it.name == "SASL_PLAINTEXT").unwrap();
+            let is_granted = |user: Option<&str>| {
+                let peer = crate::protocol::ConnectionInfo::new(bound, Arc::clone(listener));
+                let principal = user.map(ottla_wire::base::Principal::user);
+                assert!(principal.is_none_or(|principal| peer.authenticate(&principal)));
+                let id = Some(crate::replica::FETCHER_CLIENT_ID);
+                crate::requests::memory::select_budget(&node, &peer, id);
+                !Arc::ptr_eq(peer.budget_or(&node.budget), &node.budget)
+            };
+            assert_eq!([None, Some("a"), Some("node")].map(is_granted), [false, admits_all, true]);
+        });
+    }
+}
+
+#[test]
 fn clients_that_name_a_large_group_often_and_read_nothing_stay_within_the_budget() {
     with_internals(SETTINGS, |internals, mut client, _| async move {
         client.await_coordinator().await;

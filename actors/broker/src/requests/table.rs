@@ -11,7 +11,7 @@ use ottla_metadata::acl::Operation::{
 use ottla_wire::codec::HeaderDecoder;
 use ottla_wire::codec::api::Api;
 
-use super::memory::{Cost, ResponseMemory};
+use super::memory::{Cost, ResponseMemory, select_budget};
 use super::rights::Rights::{self, Each};
 use super::rights::{admin, cluster, group, topic, transaction};
 use super::throttling::QuotaCache;
@@ -444,6 +444,10 @@ impl Dispatcher for TableDispatcher {
             Some(quotas) => request.start_with_quotas(quotas),
             None => request.start(),
         }
+    }
+
+    fn on_login(&self, connection: &ConnectionInfo, client_id: Option<&str>) {
+        select_budget(&self.node, connection, client_id);
     }
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ottla_runtime::{MemoryPermit, RequestTicket, run_later, sleep};
 
 use super::{CloseReason, Connection};
-use crate::login::{LOGIN_TIMEOUT, Verdict};
+use crate::login::{Completed, LOGIN_TIMEOUT, Verdict};
 use crate::protocol::Segment;
 use crate::protocol::frames::FrameError;
 
@@ -38,10 +38,14 @@ impl Connection {
         let Some(login) = &mut self.login else { return Some(memory) };
         match login.on_frame(frame) {
             Verdict::Serve => return Some(memory),
-            Verdict::Respond { key, response, principal } => {
-                if let Some(principal) = principal {
+            Verdict::Respond { key, response, completed } => {
+                if let Some(Completed { principal, client_id }) = completed {
+                    let is_renewal = self.info.has_authenticated();
                     let is_same = self.info.authenticate(&principal);
                     assert!(is_same, "a session keeps its user, and nothing else sets one");
+                    let peer = self.info.peer;
+                    tracing::debug!(%peer, %principal, is_renewal, "authenticated");
+                    self.dispatcher.on_login(&self.info, client_id.as_deref());
                 }
                 self.intake.restrict(login.session.max_request_bytes());
                 self.login.take_if(|login| login.session.is_permanent());
