@@ -34,4 +34,6 @@ pub use session::{Authority, Identity, Session, Step};
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 #[cfg(test)]
+mod mutation_tests;
+#[cfg(test)]
 mod testing;
