@@ -55,7 +55,8 @@ pub(super) fn dump(properties: &Properties) -> String {
     let mut lines = String::from("# Global config\n");
     for name in BTreeSet::from_iter(NAMES.iter().map(|name| name.kafka_name)) {
         if let Some(value) = properties.get(name) {
-            let is_secret = name.ends_with(".password") || name == "ssl.key.pem";
+            let is_secret =
+                [".password", ".secret", ".key.pem"].iter().any(|it| name.ends_with(it));
             let value = if is_secret { "[redacted]" } else { value };
             lines.push_str(&format!("{name} = {value}\n"));
         }
