@@ -11,9 +11,13 @@ import (
 )
 
 // franz is franz-go.
-type franz struct{ address string }
+type franz struct {
+	address  string
+	security security
+}
 
 func (f franz) client(options ...kgo.Opt) (*kgo.Client, error) {
+	options = append(options, f.security.franzOptions()...)
 	return kgo.NewClient(append(options, kgo.SeedBrokers(f.address))...)
 }
 

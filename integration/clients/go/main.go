@@ -1,12 +1,15 @@
 // Go clients under test: JSON commands on standard input, JSON events on standard output.
 //
 //	clients franz-go|sarama|kafka-go HOST:PORT
+//
+// CLIENT_PROPERTIES may name a file with TLS and SASL settings, under librdkafka's names.
 package main
 
 import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"strconv"
@@ -231,8 +234,14 @@ func main() {
 		fmt.Fprintln(os.Stderr, "usage: clients franz-go|sarama|kafka-go HOST:PORT")
 		os.Exit(2)
 	}
+	secured, err := readSecurity(os.Getenv("CLIENT_PROPERTIES"))
+	if err = errors.Join(err, secured.applyToKafkaGo()); err != nil {
+		fmt.Fprintln(os.Stderr, "CLIENT_PROPERTIES:", err)
+		os.Exit(2)
+	}
+	address := os.Args[2]
 	libraries := map[string]library{
-		"franz-go": franz{os.Args[2]}, "sarama": newSarama(os.Args[2]), "kafka-go": segmentio{os.Args[2]},
+		"franz-go": franz{address, secured}, "sarama": newSarama(address, secured), "kafka-go": segmentio{address},
 	}
 	client, known := libraries[os.Args[1]]
 	if !known {

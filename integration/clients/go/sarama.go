@@ -16,8 +16,9 @@ type saramaClient struct {
 	config  *sarama.Config
 }
 
-func newSarama(address string) saramaClient {
+func newSarama(address string, secured security) saramaClient {
 	config := sarama.NewConfig()
+	secured.applyToSarama(config)
 	config.Version = sarama.V2_8_0_0
 	config.Producer.Return.Successes = true
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest

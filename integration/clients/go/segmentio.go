@@ -30,7 +30,7 @@ func (s segmentio) produce(c command) error {
 		"0": kafka.RequireNone, "1": kafka.RequireOne, "all": kafka.RequireAll,
 	}
 	// the default one, shared by all writers, goes on for seconds with the topics it knew
-	transport := &kafka.Transport{}
+	transport := &kafka.Transport{TLS: kafka.DefaultDialer.TLS, SASL: kafka.DefaultDialer.SASLMechanism}
 	defer transport.CloseIdleConnections()
 	writer := &kafka.Writer{
 		Addr: kafka.TCP(s.address), Topic: c.Topic, Balancer: &kafka.Hash{}, BatchSize: 2000,

@@ -1,7 +1,12 @@
-"""confluent-kafka (librdkafka) under test: `confluent.py HOST:PORT`."""
+"""confluent-kafka (librdkafka) under test: `confluent.py HOST:PORT`.
 
+CLIENT_PROPERTIES may name a file with more settings.
+"""
+
+import os
 import sys
 import threading
+from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -10,6 +15,8 @@ from common import Delivery, Tally, asked_to_stop, key_of, pause, serve, swallow
 
 BOOTSTRAP = sys.argv[1]
 BASE = {"bootstrap.servers": BOOTSTRAP}
+if path := os.environ.get("CLIENT_PROPERTIES"):
+    BASE.update(line.split("=", 1) for line in Path(path).read_text().splitlines() if line)
 
 
 def create(command):

@@ -1,10 +1,14 @@
 // The Java client under test: JSON commands on standard input, JSON events on standard output.
 //   java Client HOST:PORT
+// CLIENT_PROPERTIES may name a file with more settings, which is read again for each command.
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.io.BufferedReader;
+import java.io.FileInputStream;
+import java.io.IOException;
 import java.io.InputStreamReader;
+import java.io.UncheckedIOException;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.Collection;
@@ -63,6 +67,14 @@ public final class Client {
 
     static Properties properties() {
         Properties properties = new Properties();
+        String file = System.getenv("CLIENT_PROPERTIES");
+        if (file != null) {
+            try (FileInputStream in = new FileInputStream(file)) {
+                properties.load(in);
+            } catch (IOException error) {
+                throw new UncheckedIOException(error);
+            }
+        }
         properties.put("bootstrap.servers", bootstrap);
         return properties;
     }

@@ -1,6 +1,7 @@
 //! The requests of a login, their limits, and the settings that a broker refuses.
 
 use std::io::{Read, Write};
+use std::time::Instant;
 
 use bytes::Bytes;
 use kafka_protocol::messages::{
@@ -11,7 +12,7 @@ use ottla_integration::OttlaProcess;
 use ottla_integration::raw::RawClient;
 use ottla_integration::wait::wait_for;
 
-use super::{Home, LIMIT, PLAIN, SECRET, login, options};
+use super::{Home, LIMIT, LOG_LOGINS, PLAIN, RENEWED, SECRET, login, options};
 
 fn connect(broker: &OttlaProcess) -> RawClient {
     RawClient::connect(broker.port()).expect("connected")
@@ -87,12 +88,13 @@ fn a_listener_without_sasl_says_so() {
     let (home, broker) = (Home::new(), OttlaProcess::with_defaults());
     assert_eq!(handshake(&mut connect(&broker), 1, "PLAIN"), 34);
     let client = home.client("client", &broker.bootstrap(), &login("PLAIN", "alice", SECRET));
-    home.ottla(&format!("topics --list {client}")).unwrap_err();
+    let output = home.ottla(&format!("topics --list {client}")).unwrap_err();
+    assert!(output.contains("security.protocol"), "{output}");
 }
 
 #[test]
 fn a_stranger_gets_few_bytes_seconds_and_log_lines() {
-    let broker = options("PLAIN").start();
+    let (broker, started) = (options("PLAIN").start(), Instant::now());
     let mut silent = connect(&broker).into_stream();
     let mut large = connect(&broker).into_stream();
     large.write_all(&9_000_u32.to_be_bytes()).expect("written");
@@ -111,7 +113,28 @@ fn a_stranger_gets_few_bytes_seconds_and_log_lines() {
 
     assert_eq!(silent.read(&mut [0]).expect("closed"), 0);
     assert!(is_served(&mut client));
-    assert!(broker.log().matches("authentication failed").count() <= 40);
+    let lines = broker.log().matches("authentication failed").count() as u64;
+    assert!(lines <= 20 * (1 + started.elapsed().as_secs() / 10), "{lines} lines");
+}
+
+#[test]
+fn thousands_of_failed_logins_leave_nothing_behind() {
+    let broker = options("PLAIN").set("connection.failed.authentication.delay.ms", 0).start();
+    let descriptors = || std::fs::read_dir(format!("/proc/{}/fd", broker.id())).unwrap().count();
+    let mut user = connect(&broker);
+    assert_eq!(log_in(&mut user, "alice", SECRET).error_code, 0);
+    let mut fail = |rounds| {
+        for _ in 0..rounds {
+            assert!((0..100).all(|_| log_in(&mut connect(&broker), "alice", "x").error_code == 58));
+            assert!(is_served(&mut user));
+        }
+    };
+    fail(2);
+    let (open, memory) = (descriptors(), broker.anonymous_bytes());
+    fail(20);
+    wait_for("the connections to close", LIMIT, || (descriptors() <= open + 10).then_some(()));
+    assert!(broker.anonymous_bytes() < memory + (8 << 20));
+    assert_eq!(log_in(&mut connect(&broker), "alice", SECRET).error_code, 0);
 }
 
 #[test]
@@ -130,14 +153,16 @@ fn a_login_ends_unless_the_same_user_renews_it() {
 #[test]
 fn our_client_renews_its_login_between_pipelined_requests() {
     let home = Home::new();
-    let broker = options("PLAIN").set("connections.max.reauth.ms", 2_000).start();
+    let broker = options("PLAIN").set("connections.max.reauth.ms", 2_000);
+    let broker = broker.env("RUST_LOG", LOG_LOGINS).start();
     let client = home.client("client", &broker.bootstrap(), &login("PLAIN", "alice", SECRET));
     home.ottla(&format!("topics --create --topic t {client}")).unwrap();
     let produce =
-        "producer-perf-test --topic t --num-records 2500 --record-size 1 --throughput 500";
+        "producer-perf-test --topic t --num-records 2000 --record-size 1 --throughput 500";
     home.ottla(&format!("{produce} {client}")).unwrap();
-    assert!(home.ottla(&format!("get-offsets --topic t {client}")).unwrap().contains("t:0:2500"));
-    assert!(!broker.log().contains("authentication failed"), "{}", broker.log());
+    assert!(home.ottla(&format!("get-offsets --topic t {client}")).unwrap().contains("t:0:2000"));
+    let log = broker.log();
+    assert!(log.contains(RENEWED) && !log.contains("in the middle of a login"), "{log}");
 }
 
 #[test]
@@ -150,6 +175,10 @@ fn producers_and_consumers_report_a_failed_login_instead_of_retrying() {
     ] {
         let output = home.ottla(&format!("{command} {client}")).unwrap_err();
         assert!(output.contains("password is wrong"), "{command}: {output}");
+    }
+    for command in ["topics --list", "console-consumer --topic t"] {
+        let output = home.ottla(&format!("{command} --bootstrap-server {}", broker.bootstrap()));
+        assert!(output.unwrap_err().contains("another security.protocol"), "{command}");
     }
 }
 

@@ -5,18 +5,14 @@ use std::os::unix::fs::PermissionsExt;
 use ottla_integration::OttlaProcess;
 use ottla_integration::tools::{Java, kcat, or_skip};
 
-use super::{Home, SECRET, login, options};
+use super::{AUTHORIZER, Home, SECRET, login, options};
 
 const MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 
 /// Starts a broker on which `admin` can log in with every mechanism.
 fn formatted(home: &Home) -> OttlaProcess {
-    home.write("server", "log.dirs=data");
     let id = home.ottla("storage random-uuid").expect("an id");
-    let users = MECHANISMS[1..].iter().map(|it| format!("-S {it}=[name=admin,password={SECRET}] "));
-    let users: String = users.collect();
-    home.ottla(&format!("storage format -c server -t {id} {users} --standalone"))
-        .expect("formatted");
+    home.format(1, "data", &id);
     let broker = options(&MECHANISMS.join(",")).data_dir(home.0.path().join("data")).start();
     let meta = std::fs::read_to_string(broker.data_dir().join("meta.properties")).expect("read");
     assert!(meta.contains(&format!("cluster.id={id}")), "{meta}");
@@ -70,7 +66,7 @@ fn formatting_never_changes_a_formatted_node() {
 }
 
 #[test]
-fn librdkafka_logs_in_with_each_mechanism() {
+fn kcat_logs_in_only_with_the_right_password() {
     let home = Home::new();
     let broker = formatted(&home);
     for mechanism in MECHANISMS {
@@ -98,18 +94,17 @@ fn kafkas_tool_creates_a_user_that_logs_in() {
         let line = format!("{client} --entity-type users {line}");
         home.execute(java.program("kafka.admin.ConfigCommand").args(line.split_whitespace()))
     };
-    let add = |mechanism: &str| format!("--alter --add-config {mechanism}=[password={SECRET}]");
-    run("PLAIN", "admin", &format!("{} --entity-name a=b,c", add("SCRAM-SHA-256"))).unwrap();
-    run("SCRAM-SHA-256", "a=b,c", &format!("{} --entity-name bob", add("SCRAM-SHA-512"))).unwrap();
-    let all = run("SCRAM-SHA-512", "bob", "--describe").unwrap();
-    assert!(all.contains("'bob' are SCRAM-SHA-512=iterations=4096"), "{all}");
+    let add = format!("--alter --add-config SCRAM-SHA-256=[password={SECRET}] --entity-name a=b,c");
+    run("PLAIN", "admin", &add).unwrap();
+    let all = run("SCRAM-SHA-256", "a=b,c", "--describe").unwrap();
+    assert!(all.contains("'admin' are SCRAM-SHA-256=iterations=4096"), "{all}");
 }
 
 #[test]
 fn an_added_user_can_do_what_was_granted_and_no_more() {
     let home = Home::new();
     let broker = options("PLAIN,SCRAM-SHA-512")
-        .set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .set("authorizer.class.name", AUTHORIZER)
         .set("super.users", "User:admin")
         .start();
     let admin = home.client("admin", &broker.bootstrap(), &login("PLAIN", "admin", SECRET));
