@@ -90,6 +90,7 @@ mod properties;
 mod protection;
 mod reach;
 mod runtime;
+pub(crate) mod secrets;
 mod spec;
 mod stale;
 mod stop;

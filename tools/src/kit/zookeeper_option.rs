@@ -4,6 +4,7 @@
 use ottla_bridge::Ensemble;
 use ottla_wire::base::host_and_port;
 
+use super::secrets::shown;
 use super::zookeeper::TIMEOUT;
 use super::{ParsedArgs, Stop};
 
@@ -49,7 +50,7 @@ fn suggest(why: &str, program: &str, words: &[String]) -> Option<Stop> {
     let mut rest = words.iter().enumerate();
     while let Some((index, word)) = rest.next() {
         if index != at {
-            command.push(quoted(word));
+            command.push(quoted(shown(word)));
             continue;
         }
         let value = match word.split_once('=') {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_config::{closest, topic_definitions};
 
+use crate::kit::secrets::may_set_secret;
 use crate::kit::{ParsedArgs, Properties, Stop};
 
 /// Settings by name.
@@ -57,8 +58,8 @@ fn pairs(text: &str) -> Result<Added, Stop> {
     for piece in pieces {
         let (key, value) = pair(&piece).ok_or_else(|| {
             let wanted = "write key=value, or key=[a,b] if the value has commas";
-            let is_secret = ["password", "jaas", "secret"].iter().any(|word| text.contains(word));
-            let piece = if is_secret { "[hidden]" } else { &piece };
+            // A comma in a password makes its rest an entry.
+            let piece = if may_set_secret(text) { "[hidden]" } else { &piece };
             Stop::error(format!("--add-config: invalid entry '{piece}'; {wanted}"))
         })?;
         added.insert(key, value);

@@ -12,6 +12,7 @@ use ottla_client::admin::{ConfigChange, ConfigEntry, ConfigSource, ResourceKind}
 use ottla_client::{Admin, ClientError};
 use serde_json::json;
 
+use crate::kit::secrets::shown;
 use crate::kit::{Out, ParsedArgs, Stop, Tool, block_on};
 
 /// The definition of `ottla configs`, also run as `kafka-configs`.
@@ -48,7 +49,7 @@ struct ConfigsCommand<'a> {
 impl ConfigsCommand<'_> {
     /// Wraps a message as Kafka's tool does for unexpected errors, which include all broker errors.
     fn error(&self, message: &str) -> Stop {
-        let words = self.given.args().join(" ");
+        let words = Vec::from_iter(self.given.args().iter().map(|word| shown(word))).join(" ");
         Stop::error(format!("Error while executing config command with args '{words}'\n{message}"))
     }
 
