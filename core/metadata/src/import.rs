@@ -65,6 +65,18 @@ impl MetadataImport {
         Self { topics: topics.collect(), others: others.collect(), scram_users, producer_id }
     }
 
+    /// Whether `image` continues the lost log, because other nodes had a copy of it or it has been
+    /// imported before. Its own ACLs, users and settings are then newer, and may have revoked
+    /// these.
+    fn has_survived_in(&self, image: &MetadataImage) -> bool {
+        let is_kept = |record: &MetadataRecord| match record {
+            MetadataRecord::Acl { id, .. } => image.acls().contains(*id),
+            _ => false,
+        };
+        let mut ids = self.topics.iter().filter_map(|topic| topic.id);
+        ids.any(|id| image.topic_by_id(id).is_some()) || self.others.iter().any(is_kept)
+    }
+
     /// Adds a partition whose log was found.
     pub fn add(&mut self, name: &TopicName, id: Option<TopicId>, index: i32, epoch: LeaderEpoch) {
         let at = self.topics.iter().position(|topic| topic.name == *name);
@@ -91,13 +103,20 @@ pub fn import_metadata(
     configs_of: &dyn Fn(&TopicName) -> Vec<(String, String)>,
     rng: &mut dyn RandomSource,
 ) -> Vec<MetadataRecord> {
-    let mut records = imported.others.clone();
+    let is_lost = !imported.has_survived_in(image);
+    let mut records = if is_lost { imported.others.clone() } else { Vec::new() };
     // Dropping the ACLs could open resources to everybody, so they raise a level that is held back.
     let has_acls = records.iter().any(|record| matches!(record, MetadataRecord::Acl { .. }));
     if has_acls && image.metadata_level() < MetadataLevel::SECURITY {
         records.insert(0, MetadataLevel::SECURITY.record());
     }
-    records.extend(imported.scram_users.iter().flat_map(|users| replace_scram(image, users)));
+    records.extend(
+        imported
+            .scram_users
+            .iter()
+            .filter(|_| is_lost)
+            .flat_map(|users| replace_scram(image, users)),
+    );
     for topic in &imported.topics {
         let existing = image.topic(&topic.name);
         let topic_id = match existing {

@@ -90,6 +90,10 @@ impl Acls {
         self.by_id.len()
     }
 
+    pub(crate) fn contains(&self, id: Uuid) -> bool {
+        self.by_id.get(&id).is_some()
+    }
+
     pub(crate) fn insert(&mut self, id: Uuid, acl: Arc<Acl>) {
         self.remove(id);
         let patterns = Arc::make_mut(self.index.entry((acl.kind, acl.pattern)).or_default());

@@ -181,6 +181,16 @@ fn an_imported_metadata_log_keeps_its_acls() {
 }
 
 #[test]
+fn the_corrupt_log_of_one_node_does_not_restore_what_its_cluster_has_revoked() {
+    let rules = ["Allow User:a * Read t", "Allow User:b * Read t"].map(acl);
+    let corrupt = created(&secure_image(), &rules);
+    let revoked = delete_acls(&corrupt, &[AclFilter::exactly(&rules[0])]).records;
+    let (cluster, broker) = (corrupt.apply(&revoked).unwrap().0, 1.into());
+    let (import, rng) = (MetadataImport::from_image(&corrupt, broker), &mut FixedRng::default());
+    assert_eq!(import_metadata(&cluster, broker, &import, &|_| Vec::new(), rng), []);
+}
+
+#[test]
 fn a_grant_is_remembered_until_an_acl_changes() {
     let image = created(&secure_image(), &[acl("Allow User:a * Read t")]);
     let grant = Grant { topic: Uuid::from_u128(1), operation: Operation::Read };
