@@ -17,7 +17,8 @@ use super::level::MetadataLevel;
 use super::log_extent::LogExtent;
 use super::partition_ref::PartitionRef;
 use super::record::{
-    ConfigRecord, IsrExit, MetadataRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
+    ClientQuotaRecord, ConfigRecord, IsrExit, MetadataRecord, PartitionRecord,
+    RegisterBrokerRecord, TopicRecord,
 };
 use super::recovery::ReplicaRecovery;
 use super::scram::{ScramChange, replace_scram};
@@ -37,6 +38,8 @@ pub struct KafkaCluster {
     pub configs: BTreeMap<ConfigResource, BTreeMap<String, String>>,
     /// The ACLs, each under a new id.
     pub acls: BTreeMap<Uuid, Acl>,
+    /// The client quotas.
+    pub quotas: Vec<ClientQuotaRecord>,
     /// The SCRAM credentials.
     pub scram_users: Vec<ScramChange>,
     /// The first producer id that Kafka has not allocated.
@@ -148,11 +151,12 @@ pub fn take_over(
             })
         }));
     }
-    if !kafka.acls.is_empty() {
+    if !kafka.acls.is_empty() || !kafka.quotas.is_empty() {
         records.push(MetadataLevel::SECURITY.record());
     }
     let acls = kafka.acls.iter();
     records.extend(acls.map(|(id, acl)| MetadataRecord::Acl { id: *id, acl: acl.clone().into() }));
+    records.extend(kafka.quotas.iter().cloned().map(MetadataRecord::ClientQuota));
     if !kafka.scram_users.is_empty() {
         records.extend(replace_scram(image, &kafka.scram_users));
     }

@@ -12,11 +12,13 @@
 //! | `settings` | The settings of topics and brokers |
 //! | `acls` | The ACLs |
 //! | `users` | The SCRAM credentials |
+//! | `quotas` | The client quotas |
 //! | `logs` | Compares the broker's logs with the tree |
 
 mod acls;
 mod logs;
 mod plan;
+mod quotas;
 mod settings;
 mod snapshot;
 #[cfg(test)]

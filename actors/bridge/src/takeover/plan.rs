@@ -6,8 +6,8 @@ use ottla_log::storage::{base64_uuid, parse_base64_uuid};
 use ottla_metadata::KafkaCluster;
 use ottla_wire::base::ProducerId;
 
-use super::snapshot::{KAFKA_TOPICS, MIGRATION, PRODUCER_IDS, QUOTAS, Snapshot, TOKENS};
-use super::{KafkaBroker, Role, Takeover, acls, logs, settings, topics, users};
+use super::snapshot::{KAFKA_TOPICS, MIGRATION, PRODUCER_IDS, Snapshot, TOKENS};
+use super::{KafkaBroker, Role, Takeover, acls, logs, quotas, settings, topics, users};
 use crate::layout::{
     self, BROKER_CONFIGS, BROKER_IDS, BROKER_RECEIPTS, CLUSTER_ID, CONTROLLER_EPOCH, FOUNDER,
     OWNER, REASSIGNMENT, REASSIGNMENT_RECEIPT, TOPIC_CONFIGS, TOPIC_RECEIPTS, TOPICS, child,
@@ -83,13 +83,14 @@ fn join(tree: &Snapshot, broker: &KafkaBroker, plan: &mut Takeover) {
 
 fn found(tree: &Snapshot, broker: &KafkaBroker, name: &str, plan: &mut Takeover) {
     check_stopped(tree, plan);
-    check_security(tree, plan);
+    check_tokens(tree, plan);
     let topics = topics::read(tree, broker, plan);
     let configs = settings::read(tree, broker, &topics, plan);
     let next_producer_id = next_producer_id(tree, broker);
     let acls = acls::read(tree, broker, plan);
     let scram_users = users::read(tree, broker, plan);
-    let cluster = KafkaCluster { topics, configs, acls, scram_users, next_producer_id };
+    let quotas = quotas::read(tree, plan);
+    let cluster = KafkaCluster { topics, configs, acls, quotas, scram_users, next_producer_id };
     let partitions: usize = cluster.topics.iter().map(|it| it.partitions.len()).sum();
     plan.summary.push(format!(
         "This broker takes over the Kafka cluster {}: {} topic(s) with {partitions} partition(s) \
@@ -120,7 +121,7 @@ fn check_stopped(tree: &Snapshot, plan: &mut Takeover) {
     }
 }
 
-fn check_security(tree: &Snapshot, plan: &mut Takeover) {
+fn check_tokens(tree: &Snapshot, plan: &mut Takeover) {
     let tokens = tree.paths(TOKENS);
     if !tokens.is_empty() {
         plan.refusals.push(format!(
@@ -128,14 +129,6 @@ fn check_security(tree: &Snapshot, plan: &mut Takeover) {
              login, then remove them with Kafka's kafka-delegation-tokens.sh or with `ottla \
              zookeeper-shell`",
             listed(tokens)
-        ));
-    }
-    let entities = QUOTAS.into_iter().flat_map(|parent| tree.paths(parent));
-    let quotas: Vec<_> = entities.filter(|path| !users::has_only_credentials(tree, path)).collect();
-    if !quotas.is_empty() {
-        plan.warnings.push(format!(
-            "the quotas in {} will have no effect: set them again with `ottla configs`",
-            listed(quotas)
         ));
     }
 }

@@ -21,7 +21,7 @@ pub(super) const ACLS: [&str; 2] = ["/kafka-acl", "/kafka-acl-extended/prefixed"
 pub(super) const TOKENS: &str = "/delegation_token/tokens";
 pub(super) const USERS: &str = "/config/users";
 /// The parents of the entities that can have quotas.
-pub(super) const QUOTAS: [&str; 3] = [USERS, "/config/clients", "/config/ips"];
+const QUOTAS: [&str; 3] = [USERS, "/config/clients", "/config/ips"];
 
 /// The most reads in flight.
 const MAX_READS: usize = 1_000;
@@ -63,7 +63,7 @@ impl Snapshot {
         let fixed = [OWNER, FOUNDER, "/cluster", CLUSTER_ID, CONTROLLER_EPOCH];
         let fixed = fixed.into_iter().chain([PRODUCER_IDS, REASSIGNMENT, MIGRATION]);
         let mut data: Vec<_> = fixed.map(str::to_owned).collect();
-        for parent in [TOPICS, BROKER_CONFIGS, USERS, KAFKA_TOPICS] {
+        for parent in [TOPICS, BROKER_CONFIGS, KAFKA_TOPICS] {
             data.extend(self.paths(parent));
         }
         for name in self.children(TOPICS) {
@@ -71,15 +71,27 @@ impl Snapshot {
             data.push(child(TOPIC_CONFIGS, name));
             data.extend((0..replicas.map_or(0, |it| it.len())).map(|at| state_path(name, at)));
         }
+        data.extend(self.quota_entities());
         let acl_types = ACLS.into_iter().flat_map(|root| self.paths(root));
         data.extend(acl_types.flat_map(|parent| self.paths(&parent)));
         let lists = [BROKER_IDS, TOPICS, DELETIONS, BROKER_CONFIGS, TOKENS].into_iter();
         let lists = lists.chain([OWNER, KAFKA_TOPICS, TOPIC_RECEIPTS, BROKER_RECEIPTS]);
         let lists = lists.chain(ACLS).chain(QUOTAS).map(str::to_owned);
         let lists = lists.chain(ACLS.into_iter().flat_map(|root| self.paths(root)));
-        let lists = lists.chain(self.paths(USERS));
+        let lists = lists.chain(self.client_lists());
         let all = data.into_iter().map(Read::Data).chain(lists.map(Read::Children));
         all.filter(|read| !self.0.contains_key(read)).collect()
+    }
+
+    /// The parents of the client ids that have quotas together with a user.
+    fn client_lists(&self) -> impl Iterator<Item = String> {
+        self.paths(USERS).into_iter().map(|user| child(&user, "clients"))
+    }
+
+    /// The paths of all users, client ids, pairs of both, and addresses that have settings.
+    pub(super) fn quota_entities(&self) -> Vec<String> {
+        let parents = QUOTAS.into_iter().map(str::to_owned).chain(self.client_lists());
+        parents.flat_map(|parent| self.paths(&parent)).collect()
     }
 
     pub(super) fn get(&self, path: &str) -> Option<&Znode> {

@@ -202,6 +202,26 @@ fn a_broker_with_sasl_imports_every_scram_user_or_is_refused() {
 }
 
 #[test]
+fn quotas_are_imported_and_those_without_effect_are_named() {
+    let znode = |key: &str, value: &str| format!(r#"{{"config":{{"{key}":"{value}"}}}}"#);
+    let kafka = Kafka::new()
+        .with("/config/users/CN%3Da", &znode("producer_byte_rate", "1024"))
+        .with("/config/users/<default>/clients/c", &znode("request_percentage", "1.5"))
+        .with("/config/clients/<default>", &znode("consumer_byte_rate", "2.0E7"))
+        .with("/config/clients/zero", &znode("consumer_byte_rate", "0"))
+        .with("/config/ips/10.0.0.1", &znode("connection_creation_rate", "5"));
+    let found = kafka.import().quotas.into_iter().map(|it| format!("{:?} {}", it.entity, it.value));
+    let expected = [
+        r#"[("user", Some("CN=a"))] 1024"#,
+        r#"[("client-id", None)] 20000000"#,
+        r#"[("user", None), ("client-id", Some("c"))] 1.5"#,
+    ];
+    assert_eq!(Vec::from_iter(found), expected);
+    let [warning] = kafka.plan().warnings.try_into().unwrap();
+    assert!(warning.contains("/config/clients/zero") && warning.contains("10.0.0.1"), "{warning}");
+}
+
+#[test]
 fn the_logs_of_another_cluster_are_refused() {
     let mut kafka = Kafka::new();
     kafka.broker.cluster_id = Some("other".to_owned());

@@ -9,7 +9,7 @@ use super::{KafkaBroker, Takeover};
 use crate::layout::{self, Config, child};
 
 /// The start of the keys that hold credentials. A user's other keys are quotas.
-const KEY_PREFIX: &str = "SCRAM-";
+pub(super) const KEY_PREFIX: &str = "SCRAM-";
 
 pub(super) fn read(tree: &Snapshot, broker: &KafkaBroker, plan: &mut Takeover) -> Vec<ScramChange> {
     let (mut credentials, mut paths, mut invalid) = (Vec::new(), Vec::new(), Vec::new());
@@ -50,14 +50,7 @@ pub(super) fn read(tree: &Snapshot, broker: &KafkaBroker, plan: &mut Takeover) -
     credentials
 }
 
-/// Whether the entity at `path` has credentials, and no quota of its own or for one of its clients.
-pub(super) fn has_only_credentials(tree: &Snapshot, path: &str) -> bool {
-    let config = config(tree, path);
-    let is_credential = |key: &String| key.starts_with(KEY_PREFIX);
-    !config.is_empty() && config.keys().all(is_credential) && tree.children(path).is_empty()
-}
-
-fn config(tree: &Snapshot, path: &str) -> Config {
+pub(super) fn config(tree: &Snapshot, path: &str) -> Config {
     tree.data(path).and_then(layout::parse_config).unwrap_or_default()
 }
 
@@ -71,8 +64,8 @@ fn parse(znode: &str, mechanism: &str, text: &str) -> Option<ScramChange> {
     })
 }
 
-/// Kafka URL-encodes a user name to make it the name of a znode.
-fn url_decoded(name: &str) -> Option<String> {
+/// Kafka URL-encodes a user name or a client id to make it the name of a znode.
+pub(super) fn url_decoded(name: &str) -> Option<String> {
     let name = name.replace('+', " ");
     let mut parts = name.split('%');
     let mut bytes = parts.next()?.as_bytes().to_vec();
