@@ -5,7 +5,7 @@ use std::io;
 
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, PublicKeyData,
+    Issuer, KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData,
 };
 use time::OffsetDateTime;
 
@@ -72,7 +72,7 @@ impl Authority {
         let mut parameters = subject.parameters()?;
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let key = generate_key()?;
         let own = Issued::new(&key, &parameters.self_signed(&key).map_err(io::Error::other)?);
         Ok((Self { issuer: Issuer::new(parameters, key) }, own))
     }
@@ -101,8 +101,13 @@ impl Authority {
         if !subject.hosts.is_empty() {
             parameters.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
-        let key = KeyPair::generate().map_err(io::Error::other)?;
+        let key = generate_key()?;
         let certificate = parameters.signed_by(&key, &self.issuer).map_err(io::Error::other)?;
         Ok(Issued::new(&key, &certificate))
     }
+}
+
+/// The default of `rcgen` is P-384, with which a handshake costs several times as much.
+fn generate_key() -> io::Result<KeyPair> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)
 }
