@@ -1,4 +1,4 @@
-//! Encrypted private keys in PEM (RFC 5958).
+//! Encrypted private keys (RFC 5958).
 //!
 //! The `pkcs8` crate decrypts only PBES2, which OpenSSL writes by default. Many JVMs cannot read
 //! that, so Kafka's users have keys under the schemes of PKCS#12 (RFC 7292, appendix C). No crate

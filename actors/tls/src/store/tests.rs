@@ -44,6 +44,15 @@ fn a_jks_key_has_its_own_password_in_utf_16() {
 }
 
 #[test]
+fn a_pkcs12_key_can_have_its_own_password() {
+    let name = "server-key-password.p12";
+    let store = read(name, Passwords { key: Some("key-secret"), ..PASSWORDS }).unwrap();
+    assert_eq!(subjects(Identity::of(&store).unwrap().chain()), ["CN=server", "CN=Test CA"]);
+    assert_eq!(subjects(&store.trusted), ["CN=server"]);
+    assert_eq!(read(name, PASSWORDS).err(), Some(StoreError::KeyPassword));
+}
+
+#[test]
 fn a_wrong_password_is_told_from_a_damaged_file() {
     let wrong = Passwords { store: Some("wrong"), key: Some("wrong") };
     for (name, expected) in [
