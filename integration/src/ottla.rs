@@ -187,6 +187,11 @@ impl OttlaProcess {
         self.ready_after = ready_after;
     }
 
+    /// Announces that the first listener has another port from the next start on.
+    pub fn expect_port(&mut self, port: u16) {
+        self.port = port;
+    }
+
     /// Sets a property for the next start.
     pub fn set(&mut self, key: &str, value: impl ToString) {
         self.options.overrides.push((key.to_owned(), value.to_string()));

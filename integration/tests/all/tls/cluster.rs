@@ -59,7 +59,7 @@ fn a_node_with_the_certificate_of_a_user_or_from_another_ca_stays_out() {
             .set("authorizer.class.name", ottla_config::AuthorizerSettings::CLASS_NAME)
             .set("super.users", "User:CN=ann")
     };
-    let mut cluster = OttlaCluster::start_single(&authorizing(&pki));
+    let mut cluster = OttlaCluster::start_by_addresses(1, &authorizing(&pki));
     trust(&other, &pki);
     pki.issue("bob.pem", &subject("bob", &["127.0.0.1".to_owned()], 50));
     let key = "controller.quorum.bootstrap.servers";
@@ -131,7 +131,10 @@ fn a_running_cluster_changes_to_tls_one_node_at_a_time() {
                     node.set("inter.broker.listener.name", "SSL");
                     node.set(FALLBACK, false);
                 }
-                _ => node.set("listeners", listeners.split_once(',').unwrap().1),
+                _ => {
+                    node.set("listeners", listeners.split_once(',').unwrap().1);
+                    node.expect_port(ports[id as usize - 1]);
+                }
             }
             node.stop();
             pki.as_user(&bootstrap, "produce t", &records);

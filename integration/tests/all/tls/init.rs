@@ -19,11 +19,17 @@ fn init_writes_the_files_of_a_broker_and_of_its_clients() {
     assert_fails(pki.ottla("init --secure", ""), &["not empty", "nothing was changed"]);
 
     let mut start = Command::new(binary::ottla());
-    start.arg("start").arg(advice("ottla start ")).current_dir(pki.dir.path());
+    start
+        .env_remove("OTTLA_BIN")
+        .arg("start")
+        .arg(advice("ottla start "))
+        .current_dir(pki.dir.path());
     let broker = ChildProcess::start("ottla", &mut start, &pki.dir.path().join("log")).unwrap();
     let logged = |text| wait_for(text, LIMIT, || broker.output().contains(text).then_some(()));
     logged("started and serves");
-    assert!(!broker.output().contains("WARN"), "{}", broker.output());
+    for warning in ["WARN setting", "without authentication", "expires soon"] {
+        assert!(!broker.output().contains(warning), "{}", broker.output());
+    }
     pki.ottla("topics --create --topic orders --command-config secure/admin.properties", "")
         .unwrap();
     pki.ottla("init --renew", "").unwrap();

@@ -71,6 +71,8 @@ impl Pki {
         let stdin = tempfile::NamedTempFile::new_in(self.dir.path()).unwrap();
         fs::write(&stdin, input).unwrap();
         command.current_dir(self.dir.path()).env("XDG_CONFIG_HOME", self.dir.path());
+        // This variable is meant for the tests, and a broker would report it as a setting.
+        command.env_remove("OTTLA_BIN");
         let output = command.stdin(File::open(&stdin).unwrap()).output().unwrap();
         let [out, err] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
         if output.status.success() { Ok(out.into_owned()) } else { Err(format!("{out}{err}")) }
