@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
 	"os"
 	"os/exec"
@@ -29,6 +30,8 @@ type broker struct {
 	progressFile string
 	// output is the file that gets the process's output.
 	output string
+	// tls is the configuration of its clients; nil for PLAINTEXT.
+	tls *tls.Config
 
 	process *exec.Cmd
 	exited  chan struct{}
@@ -38,15 +41,21 @@ type broker struct {
 	lastInput string
 }
 
-// ottlaBroker has the settings that benches/compare gives Kafka.
-func ottlaBroker(binary string, port int, scratch string) *broker {
+// ottlaBroker has the settings that benches/compare gives Kafka. It uses TLS if stores names a
+// directory that `ottla init` has written.
+func ottlaBroker(binary string, port int, scratch, stores string) *broker {
 	data, output := filepath.Join(scratch, "data"), filepath.Join(scratch, "ottla.log")
 	command := []string{binary, "start", "--data", data}
-	for _, setting := range []string{
-		fmt.Sprintf("listeners=PLAINTEXT://127.0.0.1:%d", port),
+	protocol, settings := "PLAINTEXT", []string{}
+	if stores != "" {
+		protocol = "SSL"
+		settings = append(settings, "ssl.keystore.location="+filepath.Join(stores, "node.pem"))
+	}
+	for _, setting := range append(settings,
+		fmt.Sprintf("listeners=%s://127.0.0.1:%d", protocol, port),
 		"log.segment.delete.delay.ms=1000",
 		"log.cleaner.backoff.ms=25",
-	} {
+	) {
 		command = append(command, "--override", setting)
 	}
 	// Ottla writes its cleaner's checkpoint only at intervals, so the log tells sooner.
@@ -130,14 +139,24 @@ func (b *broker) client(more ...kgo.Opt) (*kgo.Client, error) {
 		kgo.RecordRetries(20),
 		kgo.DisableClientMetrics(),
 	}
+	if b.tls != nil {
+		common = append(common, kgo.DialTLSConfig(b.tls))
+	}
 	return kgo.NewClient(slices.Concat(common, more)...)
 }
 
-// createTopic creates a topic with a new name, and waits until its partitions have a leader.
+// createTopic creates a topic with small segments.
 func (b *broker) createTopic(ctx context.Context, partitions int) (string, error) {
+	configs := map[string]*string{"segment.bytes": kadm.StringPtr("16777216")}
+	return b.createTopicWith(ctx, partitions, configs)
+}
+
+// createTopicWith creates a topic with a new name, and waits until its partitions have a leader.
+func (b *broker) createTopicWith(
+	ctx context.Context, partitions int, configs map[string]*string,
+) (string, error) {
 	b.topics++
 	topic := fmt.Sprintf("compare-%d", b.topics)
-	configs := map[string]*string{"segment.bytes": kadm.StringPtr("16777216")}
 	if _, err := b.admin.CreateTopic(ctx, int32(partitions), 1, configs, topic); err != nil {
 		return "", err
 	}

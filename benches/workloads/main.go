@@ -1,5 +1,5 @@
-// Command workloads measures transactions and log cleaning on Ottla and Apache Kafka, by turns,
-// with the franz-go client. benches/compare builds and runs it.
+// Command workloads measures transactions, log cleaning and TLS on Ottla and Apache Kafka, by
+// turns, with the franz-go client. benches/compare builds and runs it.
 package main
 
 import (
@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"syscall"
 	"time"
@@ -38,19 +39,21 @@ func run(ctx context.Context) error {
 	workloads := map[string]func(context.Context, []*broker, options) error{
 		"transactions": transactions,
 		"cleaning":     cleaning,
+		"tls":          overTLS,
 	}
 	if len(os.Args) < 2 || workloads[os.Args[1]] == nil {
-		return errors.New("name a workload: transactions or cleaning")
+		return errors.New("name a workload: transactions, cleaning or tls")
 	}
 	flags := flag.NewFlagSet("compare "+os.Args[1], flag.ExitOnError)
 	rounds := flags.Int("rounds", 3, "measured turns of each broker")
 	seconds := flags.Float64("seconds", 5, "length of a turn")
-	warmup := flags.Float64("warmup", 20, "transactions: seconds of unmeasured load")
-	megabytes := flags.Int("megabytes", 128, "cleaning: size of the input before compression")
+	warmup := flags.Float64("warmup", 20, "transactions, tls: seconds of unmeasured load")
+	megabytes := flags.Int("megabytes", 128, "cleaning, tls: size of the input before compression")
 	ottla := flags.String("ottla", "", "the ottla binary")
 	port := flags.Int("port", 29092, "Ottla's port; Kafka has the next")
 	kafkaData := flags.String("kafka-data", "", "the log directory of the Kafka command after --")
 	kafkaTools := flags.String("kafka-tools", "", "the class path of Kafka's tools")
+	stores := flags.String("stores", "", "use TLS, with the files that `ottla init` wrote here")
 	if err := flags.Parse(os.Args[2:]); err != nil {
 		return err
 	}
@@ -71,11 +74,16 @@ func run(ctx context.Context) error {
 		return err
 	}
 	defer os.RemoveAll(scratch)
-	brokers := []*broker{ottlaBroker(*ottla, *port, scratch)}
+	brokers := []*broker{ottlaBroker(*ottla, *port, scratch, *stores)}
 	if flags.NArg() > 0 {
 		brokers = append(brokers, kafkaBroker(flags.Args(), *port+1, *kafkaData, scratch))
 	}
 	for _, b := range brokers {
+		if *stores != "" {
+			if b.tls, err = trusting(filepath.Join(*stores, "ca.crt")); err != nil {
+				return err
+			}
+		}
 		defer b.stop()
 		if err := b.start(ctx); err != nil {
 			return fmt.Errorf("%s: %w", b.name, err)
