@@ -213,17 +213,18 @@ fn topics(t: &metadata_response::MetadataResponseTopic) -> Vec<Case> {
         case(&[(DESCRIBE_T.0, 0)], |_| DescribeTopicPartitionsRequest::default()),
         case(&[("Create Topic n", 29), ("DescribeConfigs Topic n", 0)], create),
         case(&[("Create Cluster kafka-cluster", 29)], create),
-        case(&[("Delete Topic d", 29)], |version| match version {
-            ..6 => DeleteTopicsRequest::default().with_topic_names(vec![text("d")]),
-            _ => {
-                let topic = delete_topics_request::DeleteTopicState::default();
-                DeleteTopicsRequest::default().with_topics(vec![topic.with_name(Some(text("d")))])
+        case(&[("Delete Topic d", 29)], |version| {
+            let request = DeleteTopicsRequest::default().with_timeout_ms(60_000);
+            let topic = delete_topics_request::DeleteTopicState::default();
+            match version {
+                ..6 => request.with_topic_names(vec![text("d")]),
+                _ => request.with_topics(vec![topic.with_name(Some(text("d")))]),
             }
         }),
         case(&[("Alter Topic t", 29)], |_| {
             let topic = create_partitions_request::CreatePartitionsTopic::default();
             let topic = topic.with_name(text("t")).with_count(2).with_assignments(None);
-            CreatePartitionsRequest::default().with_topics(vec![topic])
+            CreatePartitionsRequest::default().with_timeout_ms(60_000).with_topics(vec![topic])
         }),
     ]
 }
@@ -241,7 +242,11 @@ fn groups() -> Vec<Case> {
         case(&[DESCRIBE_G], find_coordinator(0, "g")),
         case(&[DESCRIBE_X], find_coordinator(1, "x")).only(1..=99),
         case(&[READ_G], |_| JoinGroupRequest::default().with_group_id(text("g"))),
-        case(&[READ_G], |_| SyncGroupRequest::default().with_group_id(text("g"))),
+        case(&[READ_G], |version| {
+            let protocol = (version >= 5).then(|| text::<StrBytes>("p"));
+            let request = SyncGroupRequest::default().with_group_id(text("g"));
+            request.with_protocol_type(protocol.clone()).with_protocol_name(protocol)
+        }),
         case(&[READ_G], |_| HeartbeatRequest::default().with_group_id(text("g"))),
         case(&[READ_G], |_| LeaveGroupRequest::default().with_group_id(text("g"))),
         case(&[READ_G, READ_T], |_| {
