@@ -44,6 +44,7 @@ impl OldKafka {
     #[track_caller]
     pub fn tool(&self, script: &str) -> Command {
         let main = match script {
+            "kafka-acls.sh" => "kafka.admin.AclCommand",
             "kafka-configs.sh" => "kafka.admin.ConfigCommand",
             "kafka-console-consumer.sh" => "kafka.tools.ConsoleConsumer",
             "kafka-console-producer.sh" => "kafka.tools.ConsoleProducer",

@@ -361,3 +361,36 @@ fn scram_users_log_in_after_a_takeover() {
     assert!(list("pencil").expect("logged in").contains("topic \"t\""));
     assert!(list("pen").expect_err("rejected").contains("password is wrong"));
 }
+
+#[test]
+fn the_acls_and_quotas_that_kafkas_tools_wrote_hold_after_a_takeover() {
+    let Some(old) = or_skip(OldKafka::v1_0()) else { return };
+    let kafka = Stopped::with_isr("0");
+    kafka.create("/config/changes", "{}");
+    let zookeeper = kafka.server.address();
+    let deny = "--add --deny-principal User:* --operation Describe --topic t";
+    let words = format!("--authorizer-properties zookeeper.connect={zookeeper} {deny}");
+    run(old.tool("kafka-acls.sh"), &words, "").expect("an ACL");
+    let entity = "--entity-type users --entity-name CN=a --entity-type clients --entity-default";
+    let words =
+        format!("--zookeeper {zookeeper} --alter {entity} --add-config producer_byte_rate=7");
+    run(old.tool("kafka-configs.sh"), &words, "").expect("a quota");
+
+    let properties = kafka.broker(0, &fixture(1));
+    let elsewhere = format!("authorizer.zookeeper.url={zookeeper}/acls");
+    let mut overrides = vec![
+        "authorizer.class.name=kafka.security.auth.SimpleAclAuthorizer",
+        "allow.everyone.if.no.acl.found=true",
+        "ottla.zookeeper.allow.unauthorized.writes=true",
+        &elsewhere,
+    ];
+    let mut refused = spawn(&properties, &overrides);
+    assert!(!refused.wait_for_exit(LIMIT).success());
+    assert!(refused.output().contains("copy the znodes /kafka-acl"), "{}", refused.tail());
+    overrides.pop();
+    let _broker = ready(spawn(&properties, &overrides));
+    let ask = |words: &str| ottla(&format!("{words} -b {}", kafka.address(0))).expect("a response");
+    assert!(ask("acls --list --topic t").contains("operation=DESCRIBE, permissionType=DENY"));
+    assert_eq!(ask("topics --list").trim(), "");
+    assert!(ask(&format!("configs --describe {entity}")).contains("producer_byte_rate=7.0"));
+}
