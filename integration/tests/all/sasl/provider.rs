@@ -63,8 +63,12 @@ async fn respond(stream: impl AsyncRead + AsyncWrite + Unpin, key: u8) -> std::i
         ("401 Unauthorized", json!({}))
     };
     let body = body.to_string();
-    let head = format!("HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}", body.len());
-    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await?;
+    let response = format!(
+        "HTTP/1.1 {status}\r\nConnection: close\r\nContent-Type: application/json\r\n\
+         Content-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    stream.write_all(response.as_bytes()).await?;
     stream.shutdown().await
 }
 
