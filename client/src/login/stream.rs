@@ -157,7 +157,7 @@ mod tests {
 
     const LIFETIME: Duration = Duration::from_secs(1);
 
-    /// A broker that admits everybody, sends other requests back, and closes after an expired login.
+    /// A broker that admits everybody, and echoes other requests until the login expires.
     async fn serve(mut stream: DuplexStream) -> Option<()> {
         let (mut frame, mut expiry) = (Vec::new(), Instant::now());
         loop {
