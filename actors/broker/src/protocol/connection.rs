@@ -365,7 +365,7 @@ impl Connection {
     /// Starts every complete request that is allowed to start.
     fn start_requests(&mut self) -> Result<bool, CloseReason> {
         let mut started = false;
-        while self.may_start() {
+        while !self.intake.is_between_frames() && self.may_start() {
             let next = self.intake.next().map_err(|error| self.frame_error(error))?;
             let Some((frame, memory)) = next else { break };
             self.start(frame, memory)?;
