@@ -88,6 +88,18 @@ fn an_unresolved_key_without_effect_is_dropped() {
 }
 
 #[test]
+fn an_unresolved_key_of_a_secured_listener_is_an_error() {
+    for (user, key) in [
+        ("listeners=SSL://:1", "ssl.key.password"),
+        ("ottla.metrics.listener=https://:1", "ssl.key.password"),
+        ("listeners=SASL_PLAINTEXT://:1", "listener.name.sasl_plaintext.plain.sasl.jaas.config"),
+    ] {
+        let error = load(&format!("{user}\n{key}=${{vault:a:b}}"), &[]).expect_err(user);
+        assert_eq!(error.error.key(), Some(key));
+    }
+}
+
+#[test]
 fn errors_show_the_placeholder_and_not_the_resolved_value() {
     let error = load("num.partitions=${env:SECRET}\nnum.io.threads=${env:SECRET}", &[]);
     let text = format!("{:?}", error.expect_err("not a number"));

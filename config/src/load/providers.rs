@@ -14,6 +14,7 @@ use super::notice::Notice;
 use crate::error::SettingError;
 use crate::files::{DIRECTORIES, read_properties_as_utf8};
 use crate::placeholder::{self, Placeholder};
+use crate::settings::is_unused_security_key;
 use crate::values::Values;
 
 const PROVIDERS: &str = "config.providers";
@@ -36,21 +37,25 @@ pub(super) fn resolve(
 ) -> Vec<SettingError> {
     let written = values.clone();
     let providers = Providers { values: &written, environment };
-    let mut errors = Vec::new();
+    let mut unresolved = Vec::new();
     for (key, given) in written.fixed() {
         if is_provider_key(key) || placeholder::find(&given.text).is_none() {
             continue;
         }
         match providers.substitute(key, &given.text) {
             Ok(text) => values.set_resolved(key, &text),
-            Err(reason) if placeholder::must_resolve(key) => {
-                errors.push(SettingError::conflict(key, &given.text, reason));
-            }
-            Err(_) => {
-                *values = values.clone().without(&[key]);
-                let said = "no effect; its placeholder cannot be resolved.";
-                notices.push(Notice::Noted { key: key.to_owned(), said });
-            }
+            Err(reason) => unresolved.push((key, &given.text, reason)),
+        }
+    }
+    // Which keys matter depends on the listeners, which may have been placeholders themselves.
+    let mut errors = Vec::new();
+    for (key, text, reason) in unresolved {
+        if placeholder::must_resolve(key) && !is_unused_security_key(values, key) {
+            errors.push(SettingError::conflict(key, text, reason));
+        } else {
+            *values = values.clone().without(&[key]);
+            let said = "no effect; its placeholder cannot be resolved.";
+            notices.push(Notice::Noted { key: key.to_owned(), said });
         }
     }
     errors

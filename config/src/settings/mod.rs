@@ -18,6 +18,7 @@ pub(crate) use authorizer::unapplied_authorizer;
 use derive::Derived;
 pub(crate) use listeners::derive_listeners;
 pub use quorum::{QuorumSettings, Voter};
+pub(crate) use secured_listeners::is_unused_security_key;
 pub(crate) use security::unapplied_security;
 use security::unsupported_security;
 pub use zookeeper::ZooKeeperSettings;

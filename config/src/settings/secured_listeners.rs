@@ -141,6 +141,20 @@ pub(super) fn any(values: &Values) -> bool {
     secured(values).next().is_some()
 }
 
+/// Whether `key` configures TLS or SASL although no listener uses that.
+pub(crate) fn is_unused_security_key(values: &Values, key: &str) -> bool {
+    let name = super::definition_of(key).map_or(key, |(_, definition)| definition.name);
+    let mut protocols = secured(values).map(|one| one.protocol);
+    match name.split_once('.') {
+        Some(("ssl", _)) => {
+            let metrics = values.text("ottla.metrics.listener").unwrap_or_default();
+            !protocols.any(SecurityProtocol::uses_tls) && name_of(metrics) != "HTTPS"
+        }
+        Some(("sasl", _)) => protocols.all(|protocol| protocol == SecurityProtocol::Ssl),
+        _ => false,
+    }
+}
+
 /// An error if `wanted` secures a listener that the effective `values` do not secure in the same
 /// way. `why` says why `wanted` has no effect.
 pub(super) fn unapplied(values: &Values, wanted: &Values, why: &str) -> Option<SettingError> {
