@@ -165,18 +165,19 @@ fn read(key: &str, path: &Path) -> Result<String, ConfigError> {
     })
 }
 
-/// Adds the value and the place of the setting at fault. A URL may contain a password too.
-fn setting_error(settings: &Settings, ConfigError { key, reason }: ConfigError) -> SettingError {
+/// Adds the value of the setting at fault. A URL may contain a password too.
+fn setting_error(
+    settings: &Settings,
+    ConfigError { key, mut reason }: ConfigError,
+) -> SettingError {
     let is_secret = definition_of(&key).is_none_or(|(_, definition)| definition.sensitive());
     let value = match settings.get(&key) {
         Some(text) if is_secret || text.contains('@') => "[hidden]",
         Some(text) => text,
         None => "null",
     };
-    let place = settings.values().place(&key).map(|place| format!(" (set {place})"));
-    SettingError::Conflict {
-        value: value.to_owned(),
-        key,
-        reason: reason + &place.unwrap_or_default(),
+    if key == JAAS_FILE {
+        reason += "; -Djava.security.auth.login.config in KAFKA_OPTS sets this key too";
     }
+    SettingError::Conflict { value: value.to_owned(), key, reason }
 }

@@ -36,7 +36,8 @@ pub(super) fn check(loaded: Result<Loaded, Failure>) -> (Section, Option<Setting
     section.summary = format!("{given} set, the rest are defaults");
     note(&loaded.notices, &mut section);
     if let Err(error) = Logins::check(&loaded.settings) {
-        section.add(Severity::Error, "settings", error.to_string(), "");
+        let place = error.key().and_then(|key| loaded.settings.values().place(key));
+        section.add(Severity::Error, place.as_deref().unwrap_or("settings"), error.to_string(), "");
     }
     replication(&loaded.settings, &mut section);
     tls(&loaded.settings, &mut section);
