@@ -78,7 +78,7 @@ impl Properties {
     }
 
     /// Returns a property's value and marks it as used.
-    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+    pub fn get(&self, key: &str) -> Option<&str> {
         let value = self.values.get(key)?;
         self.used.borrow_mut().insert(key.to_owned());
         Some(value.trim())

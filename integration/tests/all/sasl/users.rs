@@ -114,6 +114,10 @@ fn an_added_user_can_do_what_was_granted_and_no_more() {
     assert_eq!(file.metadata().unwrap().permissions().mode() & 0o077, 0);
     assert!(home.ottla(&add).unwrap_err().contains("nothing was changed"));
     home.ottla(&format!("users add ../app {admin}")).unwrap_err();
+    let address = format!("bootstrap.servers={}", broker.bootstrap());
+    home.client("own", "", &format!("{address}\n{}", login("PLAIN", "admin", SECRET)));
+    let report = home.ottla("doctor --command-config own").unwrap();
+    assert!(report.contains("bootstrap-server") && !report.contains("without effect"), "{report}");
 
     let app = |line: &str| home.ottla(&format!("{line} --command-config app.properties"));
     let produce = "producer-perf-test --num-records 1 --record-size 1 --throughput -1 --topic";

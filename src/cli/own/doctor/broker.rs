@@ -24,6 +24,7 @@ use super::offline::start_or_decommission;
 use super::report::Section;
 use crate::cli::server::here::LocalBroker;
 
+const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
 /// The connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The request timeout.
@@ -61,6 +62,11 @@ pub(super) fn check(bootstrap: &str, files: &[&str]) -> Vec<Section> {
     check_with(bootstrap, client(bootstrap, files))
 }
 
+/// The bootstrap servers of a client properties file. [`check`] reports a file that cannot be read.
+pub(super) fn address_in(file: &str) -> Option<String> {
+    Properties::file(file).ok()?.get(BOOTSTRAP_SERVERS).map(str::to_owned)
+}
+
 /// Checks the cluster of a broker that runs on this machine.
 pub(super) fn check_local(broker: &LocalBroker) -> Vec<Section> {
     if let Some(access) = broker.access() {
@@ -72,7 +78,7 @@ pub(super) fn check_local(broker: &LocalBroker) -> Vec<Section> {
     }
     let mut section = Section::new("cluster");
     section.summary = "not checked".to_owned();
-    let advice = "run ottla doctor --bootstrap-server HOST:PORT --command-config FILE";
+    let advice = "run ottla doctor --command-config FILE";
     section.add(Severity::Note, "listeners", "the running broker needs a client's file", advice);
     vec![section]
 }
@@ -126,6 +132,8 @@ fn client(bootstrap: &str, files: &[&str]) -> Result<ClientConfig, Stop> {
         properties.extend(Properties::file(path)?);
     }
     properties.client(&mut config)?;
+    // Reading the key marks it as used: it either supplied `bootstrap` or was overridden.
+    properties.get(BOOTSTRAP_SERVERS);
     properties.warn_of_unused();
     Ok(config)
 }

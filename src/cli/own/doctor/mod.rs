@@ -45,8 +45,9 @@ pub(crate) struct Arguments {
     /// Check a cluster from `ottla context list`
     #[arg(long, value_name = "NAME", group = "cluster")]
     context: Option<String>,
-    /// A properties file for the client that connects to the brokers
-    #[arg(long, value_name = "FILE", requires = "cluster")]
+    /// A properties file for the client that connects to the brokers; its bootstrap.servers are
+    /// the default for --bootstrap-server
+    #[arg(long, value_name = "FILE", conflicts_with = "log_dirs")]
     command_config: Option<String>,
     /// Output format
     #[arg(long, value_enum, default_value_t = Output::Table)]
@@ -57,8 +58,9 @@ pub(crate) struct Arguments {
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let file = arguments.command_config.as_deref();
     let in_dirs = |dirs| dirs::check(dirs, None, free_space_rules(&Settings::defaults()));
-    let sections = if let Some(bootstrap) = &arguments.bootstrap_server {
-        broker::check(bootstrap, file.as_slice())
+    let in_file = || broker::address_in(file.filter(|_| arguments.context.is_none())?);
+    let sections = if let Some(bootstrap) = arguments.bootstrap_server.clone().or_else(in_file) {
+        broker::check(&bootstrap, file.as_slice())
     } else if !arguments.log_dirs.is_empty() {
         in_dirs(&arguments.log_dirs)
     } else {
@@ -67,7 +69,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         let loaded = arguments.settings.load();
         let is_bare = arguments.settings.is_empty()
             && loaded.as_ref().is_ok_and(|loaded| !is_in_use(&loaded.settings));
-        if arguments.context.is_some() {
+        if arguments.context.is_some() || file.is_some() {
             from_context(arguments)?
         } else if is_bare {
             // Environment variables may hold settings, which are then checked as well.
@@ -99,7 +101,9 @@ fn is_in_use(settings: &Settings) -> bool {
 /// default address.
 fn from_context(arguments: &Arguments) -> Result<Vec<Section>, Failure> {
     let context = contexts::resolve(arguments.context.as_deref()).map_err(Failure::Context)?;
-    let Some((_, context)) = context else { return Ok(broker::check(DEFAULT_ADDRESS, &[])) };
+    let Some((_, context)) = context else {
+        return Ok(broker::check(DEFAULT_ADDRESS, arguments.command_config.as_deref().as_slice()));
+    };
     let files = [&context.command_config, &arguments.command_config];
     let files: Vec<_> = files.into_iter().flatten().map(String::as_str).collect();
     Ok(broker::check(&context.bootstrap_server, &files))
