@@ -177,15 +177,23 @@ impl AccessControl {
         let logged = self.denials.lock().on_denial(monotonic_ms(), &denial);
         if let Some(omitted) = logged {
             let remedy = denial.remedy().map(|it| format!("; to allow it, run `{it}`"));
-            let for_nodes = match operation {
-                Operation::ClusterAction => "; if this is a node, list it in super.users instead",
+            let is_grant = remedy.is_some() && !matches!(verdict, Verdict::ByAcl(_));
+            let advice = match (operation, resource.kind) {
+                (Operation::ClusterAction, _) => {
+                    "; if this is a node, list it in super.users instead"
+                }
+                // The first request of any client, which will need more rights than this one.
+                (Operation::Describe, ResourceKind::Topic) if is_grant => {
+                    "; a producer needs --producer, and a consumer --consumer --group GROUP, in \
+                     place of --operation"
+                }
                 _ => "",
             };
             tracing::warn!(
                 host = %host.to_canonical(),
                 %request,
                 omitted = (omitted > 0).then_some(omitted),
-                "access denied: {denial}{}{for_nodes}",
+                "access denied: {denial}{}{advice}",
                 remedy.unwrap_or_default()
             );
         }

@@ -1,5 +1,6 @@
 //! `ottla init --secure`: writes everything that one secure broker and its first client need.
 
+use std::net::IpAddr;
 use std::path::Path;
 
 use ottla_tls::TlsSettings;
@@ -69,8 +70,13 @@ fn create(
     write_private(&secrets.path(NODE_KEYSTORE), &secrets.issue_node(&hosts)?)?;
 
     let path = |name: &str| secrets.path(name).display().to_string();
+    // A broker that can only be addressed on loopback has no reason to listen anywhere else.
+    let listener = match &hosts[..] {
+        [host] if host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()) => bootstrap.clone(),
+        _ => format!(":{port}"),
+    };
     let mut settings =
-        vec![("log.dirs", path("data")), ("listeners", format!("SASL_SSL://:{port}"))];
+        vec![("log.dirs", path("data")), ("listeners", format!("SASL_SSL://{listener}"))];
     settings.extend(advertised.map(|it| ("advertised.listeners", format!("SASL_SSL://{it}"))));
     settings.extend(common_settings(path));
     let pairs: Vec<_> = settings.iter().map(|(key, value)| (*key, value.as_str())).collect();

@@ -23,10 +23,7 @@ fn spec() -> Spec {
     let topic = "A topic that the user may";
     Spec::joptsimple()
         .example("add alice --produce orders --consume orders")
-        .examples(&[
-            "add alice --produce orders --consume orders",
-            "add billing --consume 'orders-*' --group billing",
-        ])
+        .examples(&["add billing --consume 'orders-*' --group billing"])
         .verbs(&["add"], "user")
         .bootstrap()
         .command_config()
