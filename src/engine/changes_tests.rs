@@ -31,6 +31,9 @@ fn each_change_by_the_program_itself_is_a_line() {
     let to = lines.clone();
     let log = tracing_subscriber::fmt().with_ansi(false).with_target(false);
     let log = log.with_writer(BoxMakeWriter::new(move || to.clone())).finish();
+    // With a single subscriber, `tracing` disables a line for good if another test's thread reaches
+    // it first.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let of_this_thread = tracing::subscriber::set_default(log);
     System::new().block_on(async {
         let engine = Engine::ephemeral().without_listener().start().await.expect("started");
