@@ -5,8 +5,10 @@
 //! size nor the content checksum. Newly produced data must be readable by Java ([`check`]); data
 //! that is already stored is decoded here even if Java cannot read it.
 
+use std::cell::RefCell;
 use std::io::{self, Read, Write};
 
+use lz4_flex::block::decompress_into;
 use lz4_flex::frame::{BlockMode, BlockSize, Error, FrameDecoder, FrameEncoder, FrameInfo};
 
 use super::{Compression, RecordError, check_limit};
@@ -18,6 +20,18 @@ const MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
 const INDEPENDENT: u8 = 1 << 5;
 const BLOCK_CHECKSUMS: u8 = 1 << 4;
 const CONTENT_SIZE: u8 = 1 << 3;
+const CONTENT_CHECKSUM: u8 = 1 << 2;
+/// The bit of a block's size that marks it as uncompressed.
+const UNCOMPRESSED: u32 = 1 << 31;
+
+/// The flags, block size and header checksum that Kafka's clients write: independent blocks of
+/// 64 KiB, without and with a content checksum.
+const USUAL_HEADERS: [[u8; 3]; 2] = [[0x60, 0x40, 0x82], [0x64, 0x40, 0xa7]];
+const USUAL_BLOCK_BYTES: usize = 64 * 1024;
+
+thread_local! {
+    static BLOCK: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
 
 /// Rejects, before decompressing, what Java cannot read: non-standard frames, linked blocks, and a
 /// frame without an end mark.
@@ -51,8 +65,7 @@ fn scan_blocks(input: &[u8]) -> Result<usize, RecordError> {
     let mut bound = 0usize;
     loop {
         let (size, rest) = blocks.split_first_chunk::<4>().ok_or(BROKEN)?;
-        // The highest bit marks an uncompressed block.
-        let size = (u32::from_le_bytes(*size) & (u32::MAX >> 1)) as usize;
+        let size = (u32::from_le_bytes(*size) & !UNCOMPRESSED) as usize;
         if size == 0 {
             return Ok(bound);
         }
@@ -63,6 +76,9 @@ fn scan_blocks(input: &[u8]) -> Result<usize, RecordError> {
 }
 
 pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordError> {
+    if let Some(out) = decompress_usual(input, limit) {
+        return Ok(out);
+    }
     // The initial capacity is a guess, bounded by the actual input size.
     let mut out = Vec::with_capacity(input.len().saturating_mul(2).min(limit));
     let max_read = u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1);
@@ -70,6 +86,43 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordEr
         Err(error) if !is_content_mismatch(&error) => Err(BROKEN),
         _ => check_limit(out, limit),
     }
+}
+
+/// Decodes a frame with one of the [`USUAL_HEADERS`] through a reused buffer. [`FrameDecoder`]
+/// allocates and clears a whole block for every frame, which takes longer than decoding a small
+/// batch. Returns `None` for anything else, including all errors, which that decoder then reports.
+fn decompress_usual(input: &[u8], limit: usize) -> Option<Vec<u8>> {
+    let (header, mut blocks) = input.strip_prefix(&MAGIC)?.split_first_chunk()?;
+    if !USUAL_HEADERS.contains(header) {
+        return None;
+    }
+    BLOCK.with_borrow_mut(|buffer| {
+        buffer.resize(USUAL_BLOCK_BYTES, 0);
+        let mut out = Vec::new();
+        loop {
+            let (size, rest) = blocks.split_first_chunk::<4>()?;
+            let size = u32::from_le_bytes(*size);
+            if size == 0 {
+                let has_checksum = header[0] & CONTENT_CHECKSUM != 0;
+                return (!has_checksum || rest.len() >= 4).then_some(out);
+            }
+            let (stored, rest) = rest.split_at_checked((size & !UNCOMPRESSED) as usize)?;
+            let block = match size & UNCOMPRESSED {
+                0 => {
+                    decompress_into(stored, buffer).ok().and_then(|length| buffer.get(..length))?
+                }
+                _ => stored,
+            };
+            if block.is_empty()
+                || stored.len() > USUAL_BLOCK_BYTES
+                || out.len() + block.len() > limit
+            {
+                return None;
+            }
+            out.extend_from_slice(block);
+            blocks = rest;
+        }
+    })
 }
 
 /// Whether all blocks were decoded and only the content size or content checksum is wrong.
@@ -88,4 +141,37 @@ pub(super) fn compress(input: &[u8]) -> Result<Vec<u8>, RecordError> {
     let mut encoder = FrameEncoder::with_frame_info(info, out);
     encoder.write_all(input).map_err(|_| BROKEN)?;
     encoder.finish().map_err(|_| BROKEN)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn the_reused_buffer_decodes_like_the_frame_decoder(
+            data in prop::collection::vec(any::<u8>(), 1..2_000),
+            times in 1_usize..80,
+            has_checksum: bool,
+            (at, flipped) in (any::<prop::sample::Index>(), any::<u8>()),
+        ) {
+            let data = data.repeat(times);
+            let info = FrameInfo::new().block_size(BlockSize::Max64KB).content_checksum(has_checksum);
+            let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
+            encoder.write_all(&data).unwrap();
+            let mut frame = encoder.finish().unwrap();
+            prop_assert_eq!(decompress_usual(&frame, data.len() - 1), None);
+            prop_assert_eq!(decompress_usual(&frame, data.len()), Some(data));
+
+            *at.get_mut(&mut frame) ^= flipped;
+            if let Some(decoded) = decompress_usual(&frame, usize::MAX) {
+                let mut expected = Vec::new();
+                let read = FrameDecoder::new(&frame[..]).read_to_end(&mut expected);
+                prop_assert!(read.err().is_none_or(|error| is_content_mismatch(&error)));
+                prop_assert_eq!(decoded, expected);
+            }
+        }
+    }
 }

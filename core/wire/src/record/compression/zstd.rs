@@ -1,6 +1,8 @@
 //! Zstandard. Decompression writes straight into the output, because a streaming decoder would
 //! allocate the window that the frame declares: up to 128 MiB for a frame of a dozen bytes.
 
+use std::cell::Cell;
+
 use zstd::bulk::{Compressor, Decompressor};
 use zstd::zstd_safe;
 
@@ -14,6 +16,11 @@ const INITIAL_RATIO: usize = 8;
 const INITIAL_CAPACITY: usize = 16 * 1024;
 
 const BROKEN: RecordError = RecordError::Codec(Compression::Zstd);
+
+thread_local! {
+    /// Reused, because setting one up takes longer than decoding a small batch.
+    static DECOMPRESSOR: Cell<Option<Decompressor<'static>>> = const { Cell::new(None) };
+}
 
 const MAGIC: u32 = 0xfd2f_b528;
 /// The largest window that a streaming decoder such as Java's accepts
@@ -116,11 +123,15 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordEr
         Err(_) => return Err(BROKEN),
     }
     .min(limit);
-    let mut decompressor = Decompressor::new().map_err(|_| BROKEN)?;
+    let mut decompressor =
+        DECOMPRESSOR.take().map_or_else(Decompressor::new, Ok).map_err(|_| BROKEN)?;
     loop {
         let mut out = Vec::with_capacity(capacity);
         match decompressor.decompress_to_buffer(input, &mut out) {
-            Ok(_) => return Ok(out),
+            Ok(_) => {
+                DECOMPRESSOR.set(Some(decompressor));
+                return Ok(out);
+            }
             Err(error) if !is_too_small(&error) => return Err(BROKEN),
             Err(_) if capacity >= limit => return Err(RecordError::DecompressedTooLarge { limit }),
             Err(_) => capacity = capacity.saturating_mul(4).min(limit),
