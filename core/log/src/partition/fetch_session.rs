@@ -1,6 +1,7 @@
 //! An incremental fetch session (KIP-227): a client's partitions, cached between requests.
 
 use std::collections::BTreeMap;
+use std::hash::BuildHasher;
 
 use ottla_wire::base::{HashMap, LeaderEpoch, Offset, SeededState, TopicId, TopicName};
 
@@ -36,7 +37,7 @@ pub struct FetchRequestPartition {
 /// (`FetchRequest.fetchData`).
 #[must_use]
 pub fn dedup_partitions(partitions: Vec<FetchRequestPartition>) -> Vec<FetchRequestPartition> {
-    if partitions.len() < 2 {
+    if partitions.len() < 2 || !may_repeat(&partitions) {
         return partitions;
     }
     let mut indexes: HashMap<Key, usize> =
@@ -51,6 +52,18 @@ pub fn dedup_partitions(partitions: Vec<FetchRequestPartition>) -> Vec<FetchRequ
         }
     }
     unique
+}
+
+/// Whether two partitions have the same fingerprint. Sorting those is much cheaper than a map of
+/// the partitions, which hardly any request needs.
+fn may_repeat(partitions: &[FetchRequestPartition]) -> bool {
+    let (hasher, mut prints) = (SeededState::default(), Vec::with_capacity(partitions.len()));
+    for run in partitions.chunk_by(|one, next| one.topic == next.topic) {
+        let topic = hasher.hash_one(run.first().map(|first| &first.topic));
+        prints.extend(run.iter().map(|it| topic.wrapping_add_signed(it.partition.into())));
+    }
+    prints.sort_unstable();
+    prints.array_windows().any(|[one, next]| one == next)
 }
 
 /// The parts of a partition's fetch result that the session tracks.
