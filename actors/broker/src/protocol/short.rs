@@ -13,7 +13,7 @@ const SHORT: usize = 8 * 1024;
 /// A response above `SHORT` is still copied into one buffer if it has at most this many bytes per
 /// file range. This is for responses with many ranges, such as a follower's fetch of many
 /// partitions.
-const PER_RANGE: usize = 2 * 1024;
+const PER_RANGE: usize = 6 * 1024;
 /// The largest response that is ever copied: a client that does not read keeps the copy in memory.
 const MAX_COPIED: usize = 64 * 1024;
 

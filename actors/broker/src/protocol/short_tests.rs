@@ -80,7 +80,7 @@ fn a_file_that_was_cut_is_left_to_who_sends_it() {
 fn many_short_ranges_are_copied_up_to_a_bound() {
     let dir = tempfile::tempdir().unwrap();
     let (file, _) = file(dir.path(), SHORT);
-    for (count, length, left) in [(64, 1_024, 0), (65, 1_024, 65), (8, 4_096, 8)] {
+    for (count, length, left) in [(64, 1_024, 0), (65, 1_024, 65), (8, 4_096, 0), (4, 8_192, 4)] {
         let mut segments = (0..count).map(|_| slice(&file, 0, length)).collect();
         copy_short(&mut segments);
         assert_eq!(shape(&segments).1, left, "{count} of {length} bytes");
