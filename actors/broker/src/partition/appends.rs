@@ -181,7 +181,7 @@ impl Handler<LogAppendedTogether> for PartitionActor {
 }
 
 impl PartitionActor {
-    fn appended(&mut self, LogAppended { result, ack }: LogAppended) {
+    fn appended(&mut self, LogAppended { result, ack, batch }: LogAppended) {
         let info = match result {
             Ok(info) => info,
             Err(refused) => return ack.reply.send(Err(refused)),
@@ -189,15 +189,19 @@ impl PartitionActor {
         self.cell.traffic.appended(&info);
         let effect =
             AppendEffect { log_end: info.log_end, log_start: info.log_start, bytes: info.bytes };
-        let parked = if ack.acks == -1 {
+        let AckPort { acks, deadline_ms, leader_epoch, reply } = ack;
+        let (parked, due) = if acks == -1 {
             let required = info.last_offset.plus(1);
-            let port = ParkedAck::Append { reply: ack.reply, info, leader_epoch: ack.leader_epoch };
-            Some(PendingAck { required, deadline_ms: ack.deadline_ms, port })
+            let port = ParkedAck::Append { reply, info, leader_epoch };
+            (Some(PendingAck { required, deadline_ms, port }), None)
         } else {
-            ack.reply.send(Ok(info));
-            None
+            (None, Some(reply))
         };
         self.machine.on_transaction_change(info.log_end, info.transactions);
         self.machine.on_appended(effect, parked, &mut self.out);
+        self.publish(batch.map(|batch| (leader_epoch, batch)));
+        if let Some(reply) = due {
+            reply.send(Ok(info));
+        }
     }
 }

@@ -7,14 +7,14 @@ use actix::{AsyncContext, Context, Handler, Message};
 use ottla_log::follower::{FollowerAction, LogCommand};
 use ottla_log::partition::{IsrProposal, LongPoll, PartitionError, ReadRequest, ReplicaProgress};
 use ottla_metadata::IsrChange;
-use ottla_runtime::{ReplyPort, now, tell};
+use ottla_runtime::{ReplyPort, monotonic_ms, now, tell};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::PartitionActor;
 use super::messages::Read;
 use super::wait::{FollowerWatcher, Watcher};
+use super::{PartitionActor, TailRead};
 use crate::storage::events::LogFollowed;
 use crate::storage::replies::{ReadReply, ReplicateReply};
 use crate::storage::{BeginEpoch, FollowLog};
@@ -134,12 +134,19 @@ impl Handler<FollowerRead> for PartitionActor {
             self.run(ctx);
             return reply.send(Err(refusal));
         }
-        let (me, epoch, end) = (ctx.address(), self.machine.leader_epoch(), request.fetch_offset);
+        let (epoch, end) = (self.machine.leader_epoch(), request.fetch_offset);
+        let fetched = FollowerFetched { replica, broker_epoch, epoch, log_start, end };
+        let read = TailRead { request, max_bytes, allows_follower: false, now_ms: monotonic_ms() };
+        if let Some(outcome) = self.cell.tail.read(&read) {
+            self.handle(fetched, ctx);
+            return reply.send(Ok(outcome));
+        }
         // Only the storage actor can tell whether the follower's log diverges from this one, so
         // count the follower's progress only after the read has replied.
+        let me = ctx.address();
         let reply = ReplyPort::new(move |response: ReadReply| {
             if response.as_ref().is_ok_and(|read| read.diverging.is_none()) {
-                tell(&me, FollowerFetched { replica, broker_epoch, epoch, log_start, end });
+                tell(&me, fetched);
             }
             reply.send(response);
         });

@@ -2,7 +2,8 @@
 //!
 //! A produce arrives as [`messages::Append`], goes to the storage actor on the same arbiter and
 //! comes back; the state machine decides when to reply. A fetch arrives as [`messages::Read`] and
-//! is answered by the storage actor, or directly if there is nothing to read.
+//! is answered by the storage actor, or directly if there is nothing to read. Fetches at the end of
+//! the log need no message: they use the state that the actor publishes in its `Tail`.
 //!
 //! A long poll (a fetch that waits for records) ends only when appends bring enough bytes, its
 //! deadline passes, or its client disconnects. It then removes the watchers that it registered with
@@ -22,6 +23,7 @@ mod relocating;
 mod relocations;
 mod sessions;
 mod spec;
+mod tail;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
@@ -41,7 +43,7 @@ pub(crate) use following::{
 };
 use messages::{Append, OpenReply, Stop};
 use ottla_log::partition::{
-    DEFAULT_MAX_WAITERS, Output, PartitionError, PartitionMachine, Verifications,
+    DEFAULT_MAX_WAITERS, Output, PartitionError, PartitionMachine, ReadView, Verifications,
 };
 use ottla_log::storage::AppendInfo;
 use ottla_runtime::{DeadlineDriver, ExitNotice, ExitReason, ReplyPort, now, tell};
@@ -53,6 +55,7 @@ pub use sessions::FetchSessionCache;
 use spec::PartitionCell;
 pub use spec::PartitionSpec;
 pub(crate) use spec::TopicSpec;
+pub(crate) use tail::{Tail, TailRead};
 pub(crate) use traffic::{PartitionView, Totals};
 use wait::Watcher;
 pub use wait::{FetchWait, FetchWatcher, WaitOutcome};
@@ -80,6 +83,10 @@ pub struct PartitionActor {
     core: usize,
     machine: PartitionMachine<ParkedAck, Watcher>,
     out: Vec<Output<ParkedAck, Watcher>>,
+    /// The view that the cell's [`Tail`] has.
+    published: Option<ReadView>,
+    /// The watchers that publishing a view has taken from the [`Tail`], until they are woken.
+    woken: Vec<Watcher>,
     verifications: Verifications<Append>,
     high_watermark: Arc<HighWatermark>,
     storage: Option<Arc<Addr<StorageActor>>>,
@@ -119,6 +126,8 @@ impl PartitionActor {
             core,
             machine,
             out: Vec::new(),
+            published: None,
+            woken: Vec::new(),
             verifications: Verifications::default(),
             storage: None,
             log: None,
@@ -178,6 +187,14 @@ impl PartitionActor {
         }
         self.exit_notice.set_reason(ExitReason::Requested);
         ctx.stop();
+    }
+}
+
+impl Drop for PartitionActor {
+    /// Sends all fetches to the route again, which refuses them until there is a successor.
+    fn drop(&mut self) {
+        self.cell.tail.publish(None, None, &mut self.woken);
+        self.wake_tail_watchers();
     }
 }
 

@@ -4,13 +4,34 @@ use std::sync::atomic::Ordering;
 
 use actix::Context;
 use ottla_log::partition::{Isolation, Output, PartitionError, WakeReason};
-use ottla_wire::base::Offset;
+use ottla_log::storage::WrittenBatch;
+use ottla_wire::base::{LeaderEpoch, Offset};
 
 use super::wait::{FetchWatcher, Watcher};
 use super::{ParkedAck, PartitionActor, deadline};
 use crate::storage::replies::{AppendRejected, WriteStatus};
 
 impl PartitionActor {
+    /// Updates the tail. This must precede every acknowledgement, so that a fetch finds what a
+    /// producer was told is there.
+    pub(super) fn publish(&mut self, written: Option<(LeaderEpoch, WrittenBatch)>) {
+        let view =
+            self.machine.read_view().filter(|_| self.log.is_some() && self.storage.is_some());
+        if view != self.published || written.is_some() {
+            self.published = view;
+            self.cell.tail.publish(view, written, &mut self.woken);
+        }
+    }
+
+    pub(super) fn wake_tail_watchers(&mut self) {
+        for watcher in self.woken.drain(..) {
+            match watcher {
+                Watcher::Fetch(watcher) => watcher.wake_now(),
+                Watcher::Follower(watcher) => drop(watcher),
+            }
+        }
+    }
+
     #[inline]
     pub(super) fn apply_outputs(&mut self) {
         if self.out.is_empty() {
@@ -30,7 +51,9 @@ impl PartitionActor {
 
     /// Applies the outputs, publishes the partition's state, and arms the timer.
     pub(super) fn run(&mut self, ctx: &mut Context<Self>) {
+        self.publish(None);
         self.apply_outputs();
+        self.wake_tail_watchers();
         let bounds = self.machine.bounds();
         self.high_watermark.set(bounds.high_watermark);
         self.cell.traffic.set_bounds(bounds);

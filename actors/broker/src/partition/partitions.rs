@@ -22,7 +22,7 @@ use super::relocations::Relocations;
 use super::traffic::RemovedTotals;
 use super::{
     FindReadReplicas, FollowerRead, FollowerWatch, IsrProposals, PartitionActor, PartitionCell,
-    PartitionSpec, ReadForFutureReplica, Relocate, Relocated, Replicate,
+    PartitionSpec, ReadForFutureReplica, Relocate, Relocated, Replicate, Tail,
 };
 use crate::storage::replies::AppendRejected;
 use crate::storage::{Evict, StorageDir};
@@ -283,6 +283,15 @@ impl Partitions {
     #[must_use]
     pub(crate) fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset> {
         self.cells.get(partition)?.high_watermark.get()
+    }
+
+    /// Calls `f` with a hosted partition's published state. `f` must not use `self`, which is locked.
+    pub(crate) fn with_tail<T>(
+        &self,
+        partition: &TopicPartition,
+        f: impl FnOnce(&Tail) -> T,
+    ) -> Option<T> {
+        self.cells.get(partition).map(|cell| f(&cell.tail))
     }
 
     /// Returns the directory that holds a partition's log.

@@ -13,6 +13,7 @@ use ottla_metadata::is_internal_topic;
 use ottla_wire::base::{TopicId, TopicPartition};
 use ottla_wire::record::{Compression, TargetCompression, TimestampType, ValidationRules};
 
+use super::tail::Tail;
 use super::traffic::Traffic;
 use crate::storage::{HighWatermark, LogSpec, StorageDir};
 
@@ -177,6 +178,7 @@ pub(super) struct PartitionCell {
     /// The high watermark, while the actor knows it.
     pub(super) high_watermark: Arc<HighWatermark>,
     pub(super) traffic: Arc<Traffic>,
+    pub(super) tail: Tail,
     /// The leader epoch in which the actor accepts appends; -1 while it accepts none.
     pub(super) writable_epoch: AtomicI32,
 }
@@ -186,6 +188,7 @@ impl PartitionCell {
         let (spec, offline) = (ArcSwap::from_pointee(spec), AtomicBool::new(false));
         let dir = ArcSwap::new(dir);
         let (high_watermark, traffic) = (HighWatermark::unknown(), Arc::default());
-        Self { spec, dir, offline, high_watermark, traffic, writable_epoch: AtomicI32::new(-1) }
+        let (tail, writable_epoch) = (Tail::default(), AtomicI32::new(-1));
+        Self { spec, dir, offline, high_watermark, traffic, tail, writable_epoch }
     }
 }

@@ -62,6 +62,11 @@ impl FetchWait {
         WaitOutcome { ready, ended_by: state.ended_by }
     }
 
+    /// Whether the fetch still waits.
+    pub(super) fn is_open(&self) -> bool {
+        self.state.lock().wake.as_ref().is_some_and(|wake| !wake.is_closed())
+    }
+
     /// Returns the unique id of this wait.
     pub(super) fn id(&self) -> RequestId {
         RequestId(self.id)

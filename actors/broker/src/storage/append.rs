@@ -154,7 +154,7 @@ impl Slot {
         let mut written = Written::default();
         if let Some(AppendLog { records, context, ack, .. }) = self.inbox.pop() {
             let outcome = self.log.append_as_leader(now, records, context);
-            let appended = self.conclude(outcome, ack, &mut written);
+            let appended = self.conclude(now, outcome, ack, &mut written);
             written.flush |= self.respond_in_order(appended);
         }
         written
@@ -178,7 +178,7 @@ impl Slot {
         self.log.append_gathered(now, appends, outcomes);
         let replies = outcomes.drain(..).zip(acks);
         let replies: Vec<_> =
-            replies.map(|(outcome, ack)| self.conclude(outcome, ack, &mut written)).collect();
+            replies.map(|(outcome, ack)| self.conclude(now, outcome, ack, &mut written)).collect();
         if self.is_flush_due() || !self.waiting.is_empty() {
             replies.into_iter().for_each(|reply| written.flush |= self.respond_in_order(reply));
         } else {
@@ -191,6 +191,7 @@ impl Slot {
     /// Turns the outcome of an append into its reply.
     fn conclude(
         &mut self,
+        now: Tick,
         outcome: AppendOutcome,
         ack: AckPort,
         written: &mut Written,
@@ -199,8 +200,9 @@ impl Slot {
         if outcome.as_ref().is_ok_and(|info| info.transactions.completed.is_some()) {
             self.log.forget_replicated(self.high_watermark.get());
         }
+        let batch = outcome.as_ref().ok().and_then(|info| self.log.locate(now, info));
         let result = outcome.map_err(|error| rejection(error, self));
-        LogAppended { result, ack }
+        LogAppended { result, ack, batch }
     }
 
     /// Rejects the queued appends, which will never be written.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use actix::{Actor, Addr, Context, Handler, Message};
 use ottla_log::follower::FollowerPosition;
 use ottla_log::partition::{LogBounds, PartitionError, UnstableOffsets};
+use ottla_log::storage::WrittenBatch;
 use ottla_runtime::{ReplyPort, tell};
 use ottla_wire::base::{LeaderEpoch, Offset};
 
@@ -78,6 +79,8 @@ pub(crate) struct LogAppended {
     pub(crate) result: AppendReply,
     /// The producer's pending acknowledgment.
     pub(crate) ack: AckPort,
+    /// Where the batch is, if fetches may read it without asking the log.
+    pub(crate) batch: Option<WrittenBatch>,
 }
 
 /// Sent by the storage actor to the partition actor: the replies to the appends of one write.

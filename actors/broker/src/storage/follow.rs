@@ -84,7 +84,7 @@ impl StorageActor {
             Ok(Some(info)) => {
                 let reply = ReplyPort::new(drop);
                 let ack = AckPort { acks: 1, deadline_ms: 0, leader_epoch: msg.epoch, reply };
-                slot.respond_in_order(LogAppended { result: Ok(info), ack })
+                slot.respond_in_order(LogAppended { result: Ok(info), ack, batch: None })
             }
             Err(error) => {
                 self.read_failed(msg.log, error);

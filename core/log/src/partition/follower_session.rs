@@ -28,6 +28,8 @@ enum State {
 struct Slot {
     request: FetchRequestPartition,
     state: State,
+    /// Whether the partition has been read since the follower listed it, and so knows its progress.
+    is_reported: bool,
     /// A counter that identifies the long poll now registered with the partition; notifications
     /// that carry an older value are stale.
     watcher: u32,
@@ -80,11 +82,20 @@ impl FollowerSession {
         });
         let Some(slot) = self.slots.get_mut(number as usize) else { return };
         match slot {
-            Some(slot) => (slot.request, slot.state) = (request, State::Due),
+            Some(slot) => {
+                (slot.request, slot.state, slot.is_reported) = (request, State::Due, false);
+            }
             None => {
                 let none = (Offset::NONE, Offset::NONE);
                 let state = State::Due;
-                *slot = Some(Slot { request, state, watcher: 0, log: none, sent: none });
+                *slot = Some(Slot {
+                    request,
+                    state,
+                    is_reported: false,
+                    watcher: 0,
+                    log: none,
+                    sent: none,
+                });
             }
         }
         self.due.insert(number);
@@ -120,6 +131,12 @@ impl FollowerSession {
         due.filter_map(|number| Some((number, request(number)?.clone()))).collect()
     }
 
+    /// Whether the partition in slot `number` has been told the follower's fetch offset.
+    #[must_use]
+    pub fn is_reported(&self, number: u32) -> bool {
+        matches!(self.slots.get(number as usize), Some(Some(slot)) if slot.is_reported)
+    }
+
     /// Handles the result of reading a partition whose log end offset is `end`.
     pub fn on_read(
         &mut self,
@@ -129,6 +146,7 @@ impl FollowerSession {
     ) -> Option<ReadAction> {
         let slot = self.slot_mut(number)?;
         slot.log = (found.log_start, end);
+        slot.is_reported = !found.failed && !found.diverging;
         if found.failed || found.has_records || found.diverging {
             slot.state = State::Sent;
             slot.sent = (found.high_watermark, found.log_start);

@@ -1,6 +1,7 @@
 //! The logic of one partition: admission of appends, visibility of reads, and delayed requests.
 //!
 //! * [`PartitionMachine`]: leadership, high watermark, delayed produce responses and long polls.
+//! * [`ReadView`]: a copy of what is readable, for other threads.
 //! * [`ProducerStates`]: idempotent and transactional producers, with Kafka's snapshot file.
 //! * [`UnstableOffsets`]: the transactions that hold back the last stable offset.
 //! * [`Verifications`]: transactional writes that wait for their coordinator's confirmation.
@@ -29,6 +30,7 @@ mod machine;
 mod producer_snapshot;
 mod producers;
 mod purgatory;
+mod read_view;
 mod replicas;
 mod resignation;
 mod role;
@@ -51,6 +53,7 @@ pub use producer_snapshot::{SnapshotError, decode_snapshot};
 pub use producers::{BatchMetadata, LastRecord, ProducerState, ProducerStates, SequenceError};
 pub(crate) use producers::{ProducerBatch, ProducerUndo, SequenceVerdict};
 pub use purgatory::{DEFAULT_MAX_WAITERS, RequestId};
+pub use read_view::ReadView;
 pub use replicas::ReplicaProgress;
 pub use session_cache::{
     FetchConclusion, FetchContext, FetchSessions, SessionError, SessionKind, SessionRequest,

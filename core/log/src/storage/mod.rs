@@ -62,6 +62,7 @@ mod segment;
 mod shortage;
 mod slice;
 pub mod start;
+mod tail;
 mod unsynced;
 
 pub use config::LogConfig;
@@ -98,3 +99,4 @@ pub use segment::{BatchMeta, BatchVisitor};
 pub use shortage::shortages;
 pub use slice::LogSlice;
 pub use start::StartupConflict;
+pub use tail::{TailBatches, WrittenBatch};

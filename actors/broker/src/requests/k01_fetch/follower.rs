@@ -8,11 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use ottla_log::partition::{FetchRequestPartition, ReadAction, SessionError, SessionRequest};
+use ottla_log::partition::{
+    FetchRequestPartition, PartitionError, ReadAction, SessionError, SessionRequest,
+};
 use ottla_runtime::{monotonic_ms, sleep, timeout};
 use ottla_wire::base::{BrokerId, Offset};
 
-use super::super::targets;
+use super::super::targets::{self, Target};
 use super::budget::Budget;
 use super::consumer::{partition_response, record_metrics, state};
 use super::encode::{FetchResponseData, PartitionResponse};
@@ -106,6 +108,20 @@ pub(super) async fn serve(
     request.reply.send(segments);
 }
 
+/// Leaves a follower's watcher in the partition's tail, or else with its actor.
+fn watch(node: &Node, target: &Result<Target, PartitionError>, watch: FollowerWatch) {
+    let FollowerWatch { seen, deadline_ms, watcher } = watch;
+    let mut unplaced = Some(watcher);
+    if let Ok(target) = target {
+        node.partitions.with_tail(&target.partition, |tail| {
+            unplaced = unplaced.take().and_then(|watcher| tail.watch_end(seen, watcher).err());
+        });
+    }
+    if let Some(watcher) = unplaced {
+        targets::deliver(node, target, FollowerWatch { seen, deadline_ms, watcher });
+    }
+}
+
 /// Returns the high watermark updates that the follower has not seen yet.
 fn high_watermark_updates(node: &Node, open: &mut OpenSession) -> Vec<PartitionResponse> {
     let image = node.image.load_full();
@@ -172,7 +188,8 @@ async fn read(
     }
     let (numbers, requested): (Vec<u32>, Vec<_>) = due.into_iter().unzip();
     let found = follower_targets(&image, &requested, replica);
-    let mut reading = FetchRead::begin(node, &requested, found, limits).await?;
+    let is_reported = |index: usize| open.session.is_reported(numbers[index]);
+    let mut reading = FetchRead::begin_with(node, &requested, found, limits, is_reported).await?;
     let found = std::mem::take(&mut reading.found);
     let mut responses_due = Vec::new();
     for (((number, requested), target), found) in
@@ -199,8 +216,7 @@ async fn read(
                 let ends_ms = if open.id == 0 { limits.max_wait_ms } else { MAX_IDLE_MS };
                 let watcher = FollowerWatcher { ready: Arc::clone(&open.ready), number, serial };
                 let deadline_ms = monotonic_ms().saturating_add(ends_ms);
-                let watch = FollowerWatch { seen: end, deadline_ms, watcher };
-                targets::deliver(node, target, watch);
+                watch(node, target, FollowerWatch { seen: end, deadline_ms, watcher });
             }
             None => {}
         }

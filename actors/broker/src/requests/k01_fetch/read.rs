@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use ottla_log::partition::{FetchRequestPartition, PartitionError, ReadRequest};
 use ottla_metadata::MetadataImage;
-use ottla_runtime::{monotonic_ms, timeout};
+use ottla_runtime::{ReplyPort, monotonic_ms, timeout};
 use ottla_wire::base::BrokerId;
 
 use super::super::targets::{self, Target};
 use super::{Limits, Request};
 use crate::node::Node;
 use crate::partition::messages::{Read, Unwatch, Watch};
-use crate::partition::{FetchWait, FetchWatcher, FollowerRead};
-use crate::storage::replies::ReadReply;
+use crate::partition::{FetchWait, FetchWatcher, FollowerRead, Tail, TailRead};
+use crate::storage::replies::{ReadOutcome, ReadReply};
 
 /// The maximum number of times that one fetch waits for data. A fetch waits again if it is woken
 /// with less than `min_bytes`. That can happen because an append between reading a partition and
@@ -32,16 +32,27 @@ pub(super) struct FetchRead<'a> {
 }
 
 impl<'a> FetchRead<'a> {
-    /// Reads every partition once.
+    /// Reads every partition once, for a consumer.
     pub(super) async fn begin(
         node: &'a Node,
         requested: &'a [FetchRequestPartition],
         targets: Vec<Result<Target, PartitionError>>,
         limits: Limits,
     ) -> Option<Self> {
-        let mut reading = Self { node, requested, limits, targets, found: Vec::new() };
-        let all: Vec<u32> = (0u32..).zip(requested).map(|(index, _)| index).collect();
-        reading.found = reading.read(&all).await?;
+        Self::begin_with(node, requested, targets, limits, |_| true).await
+    }
+
+    /// Reads every partition once. `may_skip_actor` says by index which ones need not see the read.
+    pub(super) async fn begin_with(
+        node: &'a Node,
+        requested: &'a [FetchRequestPartition],
+        targets: Vec<Result<Target, PartitionError>>,
+        limits: Limits,
+        may_skip_actor: impl Fn(usize) -> bool,
+    ) -> Option<Self> {
+        let found = requested.iter().map(|_| Err(PartitionError::LEADER_UNKNOWN)).collect();
+        let mut reading = Self { node, requested, limits, targets, found };
+        reading.read(0..requested.len(), may_skip_actor).await?;
         Some(reading)
     }
 
@@ -85,13 +96,7 @@ impl<'a> FetchRead<'a> {
         hung_up: impl Future<Output = ()>,
     ) -> Option<End> {
         let (wait, woken) = FetchWait::new(missing);
-        for (index, (target, found)) in (0u32..).zip(self.targets.iter().zip(&self.found)) {
-            let Ok(outcome) = found else { continue };
-            let (seen, wait) = (outcome.limit, Arc::clone(&wait));
-            let watcher =
-                FetchWatcher { wait, index, deadline_ms, isolation: self.limits.isolation };
-            targets::deliver(self.node, target, Watch { seen, watcher });
-        }
+        let with_actors = self.watch(&wait, missing, deadline_ms);
         // Wait for enough data, a disconnect or the timeout. In each case, the partitions that
         // changed are read again below.
         let end = async {
@@ -103,26 +108,35 @@ impl<'a> FetchRead<'a> {
         };
         let end = timeout(Duration::from_millis(left_ms), end).await.unwrap_or(End::TimedOut);
         let waited = wait.close();
+        // After a timeout the actors drop their watchers themselves, and the one that ended the
+        // wait has done so.
         if end != End::TimedOut {
-            self.unwatch(&wait, waited.ended_by);
-        }
-        let fresh = self.read(&waited.ready).await?;
-        for (index, reply) in waited.ready.iter().zip(fresh) {
-            if let Some(found) = self.found.get_mut(*index as usize) {
-                *found = reply;
+            for index in with_actors.into_iter().filter(|index| waited.ended_by != Some(*index)) {
+                let unwatch = Unwatch(Arc::clone(&wait));
+                targets::deliver(self.node, &self.targets[index as usize], unwatch);
             }
         }
+        self.read(waited.ready.iter().map(|index| *index as usize), |_| true).await?;
         Some(end)
     }
 
-    /// Tells the partitions to stop notifying this fetch, except the one that ended the wait. Not
-    /// needed after a timeout, when the partitions drop their watchers themselves.
-    fn unwatch(&self, wait: &Arc<FetchWait>, ended_by: Option<u32>) {
+    /// Leaves a watcher with every partition. Returns the indexes of those that an actor holds.
+    fn watch(&self, wait: &Arc<FetchWait>, missing: u64, deadline_ms: u64) -> Vec<u32> {
+        let (isolation, mut with_actors) = (self.limits.isolation, Vec::new());
         for (index, (target, found)) in (0u32..).zip(self.targets.iter().zip(&self.found)) {
-            if found.is_ok() && ended_by != Some(index) {
-                targets::deliver(self.node, target, Unwatch(Arc::clone(wait)));
+            let (Ok(known), Ok(outcome)) = (target, found) else { continue };
+            let seen = outcome.limit;
+            let watcher = || FetchWatcher { wait: Arc::clone(wait), index, deadline_ms, isolation };
+            // Only the actor counts bytes, which a fetch that takes any amount does not need.
+            let in_tail = |tail: &Tail| tail.watch(seen, watcher()).is_ok();
+            if missing > 1
+                || self.node.partitions.with_tail(&known.partition, in_tail) != Some(true)
+            {
+                targets::deliver(self.node, target, Watch { seen, watcher: watcher() });
+                with_actors.push(index);
             }
         }
+        with_actors
     }
 
     /// The bytes still needed for `min_bytes`, or `None` if the response must not wait.
@@ -141,49 +155,70 @@ impl<'a> FetchRead<'a> {
         self.limits.min_bytes.checked_sub(bytes).filter(|missing| *missing > 0)
     }
 
-    /// Reads the partitions at these indexes. Returns `None` if the broker is stopping.
-    async fn read(&self, indexes: &[u32]) -> Option<Vec<ReadReply>> {
-        if indexes.is_empty() {
-            return Some(Vec::new());
-        }
-        let (ports, responses) = targets::gather(indexes.len());
-        for (index, reply) in indexes.iter().zip(ports) {
-            let index = *index as usize;
-            let (Some(requested), Some(target)) =
-                (self.requested.get(index), self.targets.get(index))
-            else {
-                continue;
-            };
-            let max_bytes = u32::try_from(requested.max_bytes).unwrap_or(0);
-            let request = ReadRequest {
-                fetch_offset: requested.fetch_offset,
-                current_leader_epoch: requested.current_leader_epoch,
-                last_fetched_epoch: requested.last_fetched_epoch,
-                isolation: self.limits.isolation,
-            };
-            let max_bytes = max_bytes.min(self.limits.max_bytes);
-            match self.limits.replica {
-                Some(replica) => {
-                    let broker_epoch = self.limits.broker_epoch;
-                    let log_start = requested.log_start;
-                    let read = FollowerRead {
-                        replica,
-                        broker_epoch,
-                        log_start,
-                        request,
-                        max_bytes,
-                        reply,
-                    };
-                    targets::deliver(self.node, target, read);
-                }
-                None => {
-                    let allows_follower = self.limits.allows_follower;
-                    let read = Read { request, max_bytes, allows_follower, reply };
-                    targets::deliver(self.node, target, read);
-                }
+    /// Reads the partitions at these indexes into `found`. Returns `None` if the broker is stopping.
+    async fn read(
+        &mut self,
+        indexes: impl Iterator<Item = usize>,
+        may_skip_actor: impl Fn(usize) -> bool,
+    ) -> Option<()> {
+        let (now_ms, mut for_actors) = (monotonic_ms(), Vec::new());
+        for index in indexes {
+            match may_skip_actor(index).then(|| self.read_tail(index, now_ms)).flatten() {
+                Some(outcome) => self.found[index] = Ok(outcome),
+                None => for_actors.push(index),
             }
         }
-        responses.await.ok()
+        if for_actors.is_empty() {
+            return Some(());
+        }
+        let (ports, replies) = targets::gather(for_actors.len());
+        for (index, reply) in for_actors.iter().zip(ports) {
+            self.ask_actor(*index, reply);
+        }
+        for (index, reply) in for_actors.into_iter().zip(replies.await.ok()?) {
+            self.found[index] = reply;
+        }
+        Some(())
+    }
+
+    fn read_tail(&self, index: usize, now_ms: u64) -> Option<ReadOutcome> {
+        let partition = &self.targets[index].as_ref().ok()?.partition;
+        let (request, max_bytes) = self.read_request(index);
+        let is_consumer = self.limits.replica.is_none();
+        let allows_follower = is_consumer && self.limits.allows_follower;
+        let read = TailRead { request, max_bytes, allows_follower, now_ms };
+        let outcome = self.node.partitions.with_tail(partition, |tail| tail.read(&read))??;
+        // A follower that was woken without records must report to the partition again, whose actor
+        // or leadership may be new.
+        (is_consumer || outcome.records.is_some()).then_some(outcome)
+    }
+
+    fn ask_actor(&self, index: usize, reply: ReplyPort<ReadReply>) {
+        let (target, (request, max_bytes)) = (&self.targets[index], self.read_request(index));
+        let Limits { replica, broker_epoch, allows_follower, .. } = self.limits;
+        if let Some(replica) = replica {
+            let log_start = self.requested[index].log_start;
+            let read = FollowerRead { replica, broker_epoch, log_start, request, max_bytes, reply };
+            targets::deliver(self.node, target, read);
+        } else {
+            targets::deliver(
+                self.node,
+                target,
+                Read { request, max_bytes, allows_follower, reply },
+            );
+        }
+    }
+
+    /// The read of one partition, and its byte limit.
+    fn read_request(&self, index: usize) -> (ReadRequest, u32) {
+        let requested = &self.requested[index];
+        let request = ReadRequest {
+            fetch_offset: requested.fetch_offset,
+            current_leader_epoch: requested.current_leader_epoch,
+            last_fetched_epoch: requested.last_fetched_epoch,
+            isolation: self.limits.isolation,
+        };
+        (request, u32::try_from(requested.max_bytes).unwrap_or(0).min(self.limits.max_bytes))
     }
 }
 

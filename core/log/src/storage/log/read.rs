@@ -1,10 +1,14 @@
 //! Reads: resolving an offset to a file range.
 
+use std::ops;
+use std::sync::Arc;
+
 use ottla_wire::base::Offset;
 
 use super::Log;
 use crate::storage::index::LogLocation;
 use crate::storage::segment::Segment;
+use crate::storage::tail::{Extent, WrittenBatch};
 use crate::storage::{LogSlice, Problem, StorageError, names};
 
 /// The maximum number of closed segments with open files per log. The actor that owns the logs
@@ -63,6 +67,22 @@ impl Log {
             }
         }
         self.empty_slice()
+    }
+
+    /// Locates the batch with these offsets, which was written at `written_ms`, if it is one of the
+    /// last few of the active segment.
+    pub(crate) fn locate(
+        &self,
+        offsets: ops::Range<Offset>,
+        written_ms: u64,
+    ) -> Option<WrittenBatch> {
+        let (file, found) = self.active.find_recent(offsets.start)?;
+        let bytes = found.position..found.position + found.size;
+        (found.base_offset == offsets.start).then(|| WrittenBatch {
+            file: Arc::downgrade(file),
+            segment_base_offset: self.active.base_offset(),
+            extent: Extent { offsets, bytes, written_ms },
+        })
     }
 
     /// The lowest offset from `offset` on that a batch covers; `offset` itself if there is none.

@@ -2,7 +2,10 @@
 
 use ottla_wire::base::{LeaderEpoch, Offset, Tick};
 
+use super::AppendInfo;
 use super::{PartitionLog, StorageError};
+use crate::partition::TransactionChange;
+use crate::storage::WrittenBatch;
 use crate::storage::{AppendActivity, ColdRange, ColdRead, LogSlice};
 
 /// The result of a read.
@@ -55,6 +58,16 @@ impl PartitionLog {
         limit: Offset,
     ) -> Result<LogSlice, StorageError> {
         self.log.read(start, max_bytes, limit, true)
+    }
+
+    /// Locates the batch of an append that has just completed. `None` for a duplicate, and for a
+    /// batch that a transaction overlaps.
+    #[must_use]
+    pub fn locate(&self, now: Tick, info: &AppendInfo) -> Option<WrittenBatch> {
+        if info.duplicate || info.transactions != TransactionChange::default() {
+            return None;
+        }
+        self.log.locate(info.first_offset..info.last_offset.plus(1), now.monotonic_ms)
     }
 
     /// See `Log::cold_read`.

@@ -115,6 +115,11 @@ impl Segment {
         self.recent.as_ref().is_some_and(|recent| recent.find(offset).is_some())
     }
 
+    /// The open file and the location of the batch with `offset`, if it is one of the last few.
+    pub(crate) fn find_recent(&self, offset: Offset) -> Option<(&Arc<dyn DiskFile>, Found)> {
+        self.file.as_ref().zip(self.recent.as_ref()?.find(offset))
+    }
+
     /// The offset index's file, if a lookup might block on reading it.
     pub(crate) fn cold_index(
         &self,
