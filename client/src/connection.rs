@@ -24,7 +24,7 @@ use kafka_protocol::protocol::{Encodable, HeaderVersion, Request, StrBytes};
 use ottla_runtime::timeout_with_grace;
 use ottla_wire::base::host_and_port;
 use ottla_wire::codec::{WireError, decode_response};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -351,7 +351,10 @@ fn skip_header(body: &mut Bytes, version: i16) -> Result<(), ClientError> {
     if tags == Some(0) { Ok(()) } else { Err(ClientError::Wire(WireError::Header)) }
 }
 
-async fn read(mut reader: ReadHalf<Box<dyn ByteStream>>, pending: Rc<RefCell<Pending>>) {
+async fn read(reader: ReadHalf<Box<dyn ByteStream>>, pending: Rc<RefCell<Pending>>) {
+    // With a buffer, a small response takes one system call instead of three. Most of a large one
+    // bypasses the buffer.
+    let mut reader = BufReader::new(reader);
     while let Some((correlation, body)) = read_frame(&mut reader, &pending).await {
         let waiting = pending.borrow_mut().waiting.pop_front();
         match waiting {
@@ -364,7 +367,7 @@ async fn read(mut reader: ReadHalf<Box<dyn ByteStream>>, pending: Rc<RefCell<Pen
 }
 
 async fn read_frame(
-    reader: &mut ReadHalf<Box<dyn ByteStream>>,
+    reader: &mut BufReader<ReadHalf<Box<dyn ByteStream>>>,
     pending: &RefCell<Pending>,
 ) -> Option<(i32, Bytes)> {
     let length = match reader.read_u32().await {
