@@ -205,7 +205,10 @@ fn broker_entry(settings: &Settings, name: &str) -> Entry {
 pub(crate) fn broker_entries(settings: &Settings) -> Vec<Entry> {
     let known = ottla_config::definitions().filter(|definition| {
         let current = matches!(definition.standing, Standing::Honoured | Standing::Noted(_));
-        current && !definition.internal && !definition.name.starts_with("ottla.")
+        // In Kafka these belong to the authorizer, not to the broker.
+        let is_foreign =
+            ["super.users", "allow.everyone.if.no.acl.found"].contains(&definition.name);
+        current && !definition.internal && !is_foreign && !definition.name.starts_with("ottla.")
     });
     let mut names: BTreeMap<&str, ()> = known.map(|definition| (definition.name, ())).collect();
     names.extend(settings.values().fixed().map(|(name, _)| (name, ())));
