@@ -1,6 +1,7 @@
 //! Replication: how a leader serves its followers and maintains the ISR, and how a follower applies
 //! what it has fetched.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use actix::{AsyncContext, Context, Handler, Message};
@@ -34,12 +35,13 @@ pub(crate) struct FollowerRead {
     pub(crate) reply: ReplyPort<ReadReply>,
 }
 
-/// Sent by a request handler to the partition actor: notify this follower when the log end offset
-/// passes `seen`.
+/// Sent by a request handler to the partition actor: notify this follower when the log's offsets
+/// are no longer `seen`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct FollowerWatch {
-    pub(crate) seen: Offset,
+    /// The log start offset and log end offset, as of the follower's last read.
+    pub(crate) seen: Range<Offset>,
     /// The deadline at which the watcher is dropped, in monotonic milliseconds.
     pub(crate) deadline_ms: u64,
     pub(crate) watcher: FollowerWatcher,
@@ -218,7 +220,11 @@ impl Handler<FollowerWatch> for PartitionActor {
 
     fn handle(&mut self, msg: FollowerWatch, ctx: &mut Context<Self>) {
         let FollowerWatch { seen, deadline_ms, watcher } = msg;
-        let (request, watcher) = (watcher.id(), Watcher::Follower(watcher));
+        if seen.start != self.machine.bounds().log_start {
+            // A DeleteRecords request may wait for the follower to learn the new offset.
+            return drop(watcher);
+        }
+        let (seen, request, watcher) = (seen.end, watcher.id(), Watcher::Follower(watcher));
         self.machine.on_watch_end(LongPoll { seen, deadline_ms, request, watcher }, &mut self.out);
         self.run(ctx);
     }

@@ -4,6 +4,8 @@
 //! served from here and wait here, without a message and without waking the partition's core.
 //! Whatever this state cannot answer goes to the actor.
 
+use std::ops::Range;
+
 use ottla_log::partition::{ReadRequest, ReadView};
 use ottla_log::storage::{TailBatches, WrittenBatch};
 use ottla_wire::base::{LeaderEpoch, Offset};
@@ -114,21 +116,25 @@ impl Tail {
         Ok(())
     }
 
-    /// Drops a follower's watcher as soon as the log end offset passes `seen`.
+    /// Drops a follower's watcher as soon as the log's offsets are no longer `seen`.
     ///
     /// # Errors
     /// Returns the watcher if the partition's actor must hold it.
     pub(crate) fn watch_end(
         &self,
-        seen: Offset,
+        seen: &Range<Offset>,
         watcher: FollowerWatcher,
     ) -> Result<(), FollowerWatcher> {
         let mut state = self.0.lock();
-        let is_caught_up = |view: ReadView| view.is_leader && view.bounds.log_end <= seen;
+        let is_caught_up = |view: ReadView| {
+            view.is_leader && (view.bounds.log_start..view.bounds.log_end) == *seen
+        };
+        // The session ignores its earlier watcher by now.
+        state.followers.retain(|(_, earlier)| earlier.id() != watcher.id());
         if !state.view.is_some_and(is_caught_up) || state.followers.len() == MAX_FOLLOWERS {
             return Err(watcher);
         }
-        state.followers.push((seen, watcher));
+        state.followers.push((seen.end, watcher));
         Ok(())
     }
 }

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use ottla_log::partition::Isolation;
 use ottla_log::storage::LogConfig;
-use ottla_runtime::{monotonic_ms, tell};
+use ottla_runtime::{ReplyPort, monotonic_ms, tell};
 use ottla_wire::base::{BrokerId, TopicPartition};
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::partition::FetchWait;
+use crate::partition::messages::DeleteRecords;
 use crate::partition::testing::{PanicNow, Rig, batch, spec};
+use crate::partition::{FetchWait, FollowerWatch, ReadyPartitions};
 
 fn a0() -> TopicPartition {
     TopicPartition::new("a", 0)
@@ -139,5 +140,28 @@ fn finished_fetches_do_not_accumulate_in_an_idle_partition() {
         assert!(held.unwrap() <= 8, "{held:?} watchers");
         rig.append(&a0(), 1, batch(1)).await.expect("appended");
         woken.await.expect("the open fetch is kept");
+    });
+}
+
+#[test]
+fn a_follower_cannot_wait_with_an_outdated_log_start_offset() {
+    run(async |rig| {
+        rig.open(spec("a", 0)).await;
+        rig.append(&a0(), 1, batch(2)).await.expect("appended");
+        let ready = Arc::<ReadyPartitions>::default();
+        let watcher = |serial| FollowerWatcher { ready: Arc::clone(&ready), number: 0, serial };
+        let seen = Offset(0)..Offset(2);
+        let park =
+            |serial| rig.partitions.with_tail(&a0(), |it| it.watch_end(&seen, watcher(serial)));
+        park(1).unwrap().expect("caught up");
+        let (reply, deleted) = ReplyPort::oneshot();
+        rig.partitions.send(&a0(), DeleteRecords { before: Offset(1), timeout_ms: 1_000, reply });
+        deleted.await.expect("deleted");
+        assert_eq!(ready.take(), [(0, 1)]);
+
+        let watcher = park(2).unwrap().expect_err("outdated");
+        rig.partitions.send(&a0(), FollowerWatch { seen, deadline_ms: u64::MAX, watcher });
+        rig.read(&a0(), 1).await.expect("read after the watch");
+        assert_eq!(ready.take(), [(0, 2)]);
     });
 }

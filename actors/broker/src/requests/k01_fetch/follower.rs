@@ -25,8 +25,8 @@ use crate::partition::{FollowerWatch, FollowerWatcher, OpenSession};
 use crate::replica::is_rack_aware;
 use crate::throttle::Limit;
 
-/// The maximum time before a partition in a follower's fetch session is read again although it has
-/// reported no change.
+/// How long a partition's actor keeps the watcher of a follower's fetch session, which may have
+/// been abandoned.
 const MAX_IDLE_MS: u64 = 60 * 60 * 1_000;
 
 /// Serves one fetch from the follower `replica`.
@@ -114,7 +114,7 @@ fn watch(node: &Node, target: &Result<Target, PartitionError>, watch: FollowerWa
     let mut unplaced = Some(watcher);
     if let Ok(target) = target {
         node.partitions.with_tail(&target.partition, |tail| {
-            unplaced = unplaced.take().and_then(|watcher| tail.watch_end(seen, watcher).err());
+            unplaced = unplaced.take().and_then(|watcher| tail.watch_end(&seen, watcher).err());
         });
     }
     if let Some(watcher) = unplaced {
@@ -216,7 +216,11 @@ async fn read(
                 let ends_ms = if open.id == 0 { limits.max_wait_ms } else { MAX_IDLE_MS };
                 let watcher = FollowerWatcher { ready: Arc::clone(&open.ready), number, serial };
                 let deadline_ms = monotonic_ms().saturating_add(ends_ms);
-                watch(node, target, FollowerWatch { seen: end, deadline_ms, watcher });
+                watch(
+                    node,
+                    target,
+                    FollowerWatch { seen: response.log_start..end, deadline_ms, watcher },
+                );
             }
             None => {}
         }
