@@ -30,6 +30,10 @@ const MAX_WRITE_BACKS: usize = 4;
 /// behind it.
 const MAX_OFFLOADS: usize = 64;
 
+/// The maximum number of logs that are fsynced at once, per directory and core. Concurrent fsyncs
+/// share a commit of the file system's journal.
+const MAX_FLUSHES: usize = 16;
+
 /// The queues of one storage actor's work for worker threads. They need no size limit: each log has
 /// at most one fsync and one open outstanding, and each prefetch belongs to a waiting read request.
 pub(super) struct Jobs {
@@ -44,12 +48,15 @@ pub(super) struct Jobs {
 struct Lane {
     running: usize,
     limit: usize,
+    /// Whether the running jobs are fsyncs. Those of different logs may overlap, but not with any
+    /// other job of their queue: closing a log relies on its earlier fsync being complete.
+    is_flushing: bool,
     queue: VecDeque<Job>,
 }
 
 impl Lane {
     fn new(limit: usize) -> Self {
-        Self { running: 0, limit: limit.max(1), queue: VecDeque::new() }
+        Self { running: 0, limit: limit.max(1), is_flushing: false, queue: VecDeque::new() }
     }
 }
 
@@ -113,9 +120,11 @@ impl JobDone {
 
 impl Lane {
     fn start(&mut self, me: &Arc<Addr<StorageActor>>, dir: &Arc<StorageDir>) {
-        while self.running < self.limit {
-            let Some(job) = self.queue.pop_front() else { return };
-            self.running += 1;
+        while let Some(next) = self.queue.front() {
+            let is_flush = matches!(next, Job::Flush(..));
+            let limit = if is_flush && self.is_flushing { MAX_FLUSHES } else { self.limit };
+            let Some(job) = self.queue.pop_front_if(|_| self.running < limit) else { return };
+            (self.running, self.is_flushing) = (self.running + 1, is_flush);
             let lane = job.lane();
             let (me, dir) = (Arc::clone(me), Arc::clone(dir));
             actix_rt::spawn(async move {
@@ -279,4 +288,41 @@ fn close_all(log_dir: &LogDir, mut logs: Vec<Closing>) -> Result<(), StorageErro
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use ottla_log::storage::LogConfig;
+
+    use super::*;
+    use crate::partition::PartitionSpec;
+    use crate::partition::testing::{Rig, batch, spec, until};
+    use crate::storage::slow_disk::SlowDisk;
+
+    #[test]
+    fn logs_are_fsynced_concurrently() {
+        let dir = tempfile::tempdir().expect("a directory");
+        actix_rt::System::new().block_on(async {
+            let disk = SlowDisk::default();
+            let rig = Rig::on(Arc::new(disk.clone()), dir.path());
+            let log = Arc::new(LogConfig { flush_messages: 1, ..LogConfig::default() });
+            let specs: Vec<_> = (0..8)
+                .map(|index| PartitionSpec { log: Arc::clone(&log), ..spec("heavy", index) })
+                .collect();
+            for spec in &specs {
+                rig.open(spec.clone()).await;
+            }
+            disk.syncs.set(true);
+            let mut appends: Vec<_> =
+                specs.iter().map(|spec| rig.append(&spec.partition, 1, batch(1))).collect();
+            until(async || *disk.syncs.waiting.lock() == specs.len()).await;
+            assert!(appends.iter_mut().all(|append| append.now_or_never().is_none()));
+            disk.syncs.set(false);
+            for append in appends {
+                append.await.expect("appended");
+            }
+            assert!(rig.close().await);
+        });
+    }
 }

@@ -40,6 +40,8 @@ pub(crate) struct SlowDisk {
     pub(crate) swaps: Arc<Gate>,
     /// The gate for write-backs.
     pub(crate) write_backs: Arc<Gate>,
+    /// The gate for fsyncs.
+    pub(crate) syncs: Arc<Gate>,
     /// The limit on dirty bytes.
     pub(crate) dirty_allowance: Option<u64>,
 }
@@ -69,6 +71,7 @@ impl DiskLayer for SlowDisk {
         match call {
             FileCall::Write(..) if is_heavy(path) => self.writes.pass(),
             FileCall::WriteBack if is_heavy(path) => self.write_backs.pass(),
+            FileCall::Sync if is_heavy(path) => self.syncs.pass(),
             _ => {}
         }
         Ok(())
