@@ -137,6 +137,13 @@ impl Tail {
         state.followers.push((seen.end, watcher));
         Ok(())
     }
+
+    /// The number of fetches that wait here.
+    #[cfg(test)]
+    pub(super) fn waiting_fetches(&self) -> usize {
+        let state = self.0.lock();
+        state.consumers.iter().filter(|(_, it)| it.wait.is_open()).count() + state.followers.len()
+    }
 }
 
 /// Whether a consumer that has read up to `seen` must read again. That includes an offset

@@ -191,7 +191,8 @@ impl Handler<CountParked> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, CountParked(reply): CountParked, _: &mut Context<Self>) {
-        reply.send(Some(self.machine.parked()));
+        let (acks, polls) = self.machine.parked();
+        reply.send(Some((acks, polls + self.cell.tail.waiting_fetches())));
     }
 }
 

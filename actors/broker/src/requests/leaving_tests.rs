@@ -35,6 +35,8 @@ fn long_polls_that_were_woken_leave_nothing_in_idle_partitions() {
         let mut producer = internals.client().await;
         for turn in 0..500 {
             let request = long_poll(&topic, &[(0, 2 * turn), (1, 0), (2, 0)], 600_000);
+            // With a minimum of one byte the fetch waits in the tails, otherwise with the actors.
+            let request = request.with_min_bytes(1 + (turn % 2) as i32);
             client.send(ApiKey::Fetch, 12, &request).await;
             assert_eq!(producer.produce(9, &topic, 0).await, (0, 2 * turn));
             let response: FetchResponse = client.receive(ApiKey::Fetch, 12).await;
@@ -61,9 +63,10 @@ fn who_hangs_up_while_it_waits_is_gone_at_once() {
     with_internals(&[], |internals, client, topic| async move {
         for reset in [false, true] {
             let mut clients = Vec::new();
-            for partition in (0..3).cycle().take(60) {
+            for (partition, min_bytes) in (0..3).cycle().zip((1..3).cycle()).take(60) {
                 let mut client = internals.client().await;
-                let request = long_poll(&topic, &[(partition, 0)], i32::MAX);
+                let request =
+                    long_poll(&topic, &[(partition, 0)], i32::MAX).with_min_bytes(min_bytes);
                 client.send(ApiKey::Fetch, 12, &request).await;
                 if reset {
                     SockRef::from(&client.0).set_linger(Some(Duration::ZERO)).unwrap();
