@@ -28,13 +28,7 @@ impl Request {
         topic: &str,
         partition: i32,
     ) -> Result<Target, PartitionError> {
-        let found = image.topic(topic);
-        let allowed = match found {
-            Some(found) => self.authorize_topic(image, found),
-            None => self.authorize(Resource::topic(topic)),
-        };
-        allowed.map_err(|_| PartitionError::NotAuthorized)?;
-        target(found, partition, PartitionError::UnknownPartition)
+        target(self.topic_by_name(image, topic)?, partition)
     }
 
     pub(super) fn target_by_id(
@@ -43,23 +37,42 @@ impl Request {
         topic: TopicId,
         partition: i32,
     ) -> Result<Target, PartitionError> {
-        let topic = image.topic_by_id(topic);
-        if topic.is_some_and(|topic| self.authorize_topic(image, topic).is_err()) {
-            return Err(PartitionError::NotAuthorized);
-        }
-        target(topic, partition, PartitionError::UnknownTopicId)
+        target(self.topic_by_id(image, topic)?, partition)
     }
 
-    pub(super) fn target_by_ref(
+    pub(super) fn topic_by_ref<'a>(
         &self,
-        image: &MetadataImage,
+        image: &'a MetadataImage,
         topic: &TopicRef,
-        partition: i32,
-    ) -> Result<Target, PartitionError> {
+    ) -> Result<&'a TopicImage, PartitionError> {
         match topic {
-            TopicRef::Name(name) => self.target_by_name(image, name, partition),
-            TopicRef::Id(id) => self.target_by_id(image, *id, partition),
+            TopicRef::Name(name) => self.topic_by_name(image, name),
+            TopicRef::Id(id) => self.topic_by_id(image, *id),
         }
+    }
+
+    fn topic_by_name<'a>(
+        &self,
+        image: &'a MetadataImage,
+        topic: &str,
+    ) -> Result<&'a TopicImage, PartitionError> {
+        let found = image.topic(topic);
+        let allowed = match found {
+            Some(found) => self.authorize_topic(image, found),
+            None => self.authorize(Resource::topic(topic)),
+        };
+        allowed.map_err(|_| PartitionError::NotAuthorized)?;
+        Ok(found.ok_or(PartitionError::UnknownPartition)?)
+    }
+
+    fn topic_by_id<'a>(
+        &self,
+        image: &'a MetadataImage,
+        topic: TopicId,
+    ) -> Result<&'a TopicImage, PartitionError> {
+        let found = image.topic_by_id(topic).ok_or(PartitionError::UnknownTopicId)?;
+        self.authorize_topic(image, found).map_err(|_| PartitionError::NotAuthorized)?;
+        Ok(found)
     }
 }
 
@@ -69,7 +82,7 @@ pub(super) fn by_name(
     topic: &str,
     partition: i32,
 ) -> Result<Target, PartitionError> {
-    target(image.topic(topic), partition, PartitionError::UnknownPartition)
+    target(image.topic(topic).ok_or(PartitionError::UnknownPartition)?, partition)
 }
 
 /// Finds a partition of a topic given by name or id, for a follower.
@@ -81,17 +94,12 @@ pub(super) fn by_ref(
     match topic {
         TopicRef::Name(name) => by_name(image, name, partition),
         TopicRef::Id(id) => {
-            target(image.topic_by_id(*id), partition, PartitionError::UnknownTopicId)
+            target(image.topic_by_id(*id).ok_or(PartitionError::UnknownTopicId)?, partition)
         }
     }
 }
 
-fn target(
-    topic: Option<&Arc<TopicImage>>,
-    partition: i32,
-    unknown: PartitionError,
-) -> Result<Target, PartitionError> {
-    let topic = topic.ok_or(unknown)?;
+pub(super) fn target(topic: &TopicImage, partition: i32) -> Result<Target, PartitionError> {
     let index = usize::try_from(partition).map_err(|_| PartitionError::UnknownPartition)?;
     let found = topic.partitions.get(index).ok_or(PartitionError::UnknownPartition)?;
     Ok(Target {

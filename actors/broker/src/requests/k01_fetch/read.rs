@@ -239,7 +239,12 @@ pub(super) fn consumer_targets(
     image: &MetadataImage,
     requested: &[FetchRequestPartition],
 ) -> Vec<Result<Target, PartitionError>> {
-    requested.iter().map(|it| request.target_by_ref(image, &it.topic, it.partition)).collect()
+    let mut found = Vec::with_capacity(requested.len());
+    for run in requested.chunk_by(|one, next| one.topic == next.topic) {
+        let topic = request.topic_by_ref(image, &run[0].topic);
+        found.extend(run.iter().map(|it| targets::target(topic?, it.partition)));
+    }
+    found
 }
 
 /// Looks up the partitions that a follower may read: those that it is a replica of.
