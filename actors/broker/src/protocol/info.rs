@@ -55,6 +55,8 @@ pub(crate) struct ConnectionInfo {
     holds: AtomicBool,
     /// When the client's throttle time ends, in monotonic milliseconds; 0 if it has none.
     throttled_until_ms: AtomicU64,
+    /// The time before which no fetch that may wait is read, in monotonic milliseconds; 0 if none.
+    pub(crate) next_fetch_ms: AtomicU64,
     /// Whether a permanent rejection of this client has been logged.
     warned: AtomicBool,
     /// Rate-limits the log lines about offsets that are committed on this connection by a client
@@ -84,6 +86,7 @@ impl ConnectionInfo {
             budget: OnceLock::new(),
             holds: AtomicBool::new(false),
             throttled_until_ms: AtomicU64::new(0),
+            next_fetch_ms: AtomicU64::new(0),
             set_by_hand: ManualCommitLimiter::default(),
         }
     }

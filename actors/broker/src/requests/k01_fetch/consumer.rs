@@ -1,10 +1,14 @@
 //! Builds the response to a consumer fetch from the read results.
 
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::StrBytes;
 use ottla_log::partition::{FetchContext, FetchedState, Isolation, PartitionError};
 use ottla_metadata::MetadataImage;
+use ottla_runtime::{monotonic_ms, sleep};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 
 use super::super::targets::Target;
@@ -13,7 +17,7 @@ use super::budget::Budget;
 use super::encode::{FetchResponseData, NodeEndpoint, PartitionResponse};
 use super::read::{FetchRead, consumer_targets};
 use super::replica_selector::ReplicaSelector;
-use super::{LOW_MEMORY_WAIT_MS, Limits, Request, reject, send_to_consumer};
+use super::{LOW_MEMORY_WAIT_MS, Limits, Request, pacing, reject, send_to_consumer};
 use crate::node::Node;
 use crate::storage::replies::ReadReply;
 
@@ -31,6 +35,13 @@ pub(super) async fn serve(
 ) {
     if request.reply.is_rationed() {
         limits.max_wait_ms = limits.max_wait_ms.min(LOW_MEMORY_WAIT_MS);
+    }
+    if let due_ms @ 1.. = request.session.next_fetch_ms.swap(0, Ordering::Relaxed)
+        && let pause_ms @ 1.. = due_ms.saturating_sub(monotonic_ms()).min(limits.max_wait_ms)
+        && limits.min_bytes > 0
+    {
+        sleep(Duration::from_millis(pause_ms)).await;
+        limits.max_wait_ms -= pause_ms;
     }
     let node = std::sync::Arc::clone(&request.node);
     let image = node.image.load_full();
@@ -55,6 +66,9 @@ pub(super) async fn serve(
         return;
     }
     let found = std::mem::take(&mut reading.found);
+    if let pause_ms @ 1.. = pacing::pause_ms(&context.partitions, &found, limits.max_bytes) {
+        request.session.next_fetch_ms.store(monotonic_ms() + pause_ms, Ordering::Relaxed);
+    }
     let mut budget = Budget::new(limits.max_bytes);
     let responses: Vec<PartitionResponse> = context
         .partitions

@@ -26,6 +26,7 @@ mod consumer;
 mod encode;
 mod follower;
 mod old_consumer;
+mod pacing;
 mod read;
 mod replica_selector;
 
