@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ottla_log::storage::RealDisk;
 use ottla_wire::base::{Offset, TopicPartition};
 
-use super::testing::{Rig, batch, spec};
+use super::testing::{Rig, batch, spec, until};
 use crate::storage::StorageOptions;
 
 const LOGS: i32 = 150;
@@ -39,7 +39,8 @@ fn logs_share_few_files_and_are_closed_in_order() {
                 let appended = before.append(&log, 1, batch(1)).await.expect("appended");
                 assert_eq!(appended.first_offset, Offset(turn));
             }
-            assert!(open_files(dir.path()) <= 32, "{} files", open_files(dir.path()));
+            // On a slow disk a worker thread writes, and replies before its log's file is counted.
+            until(async || open_files(dir.path()) <= 32).await;
         }
         for log in logs() {
             assert_eq!(before.offsets(&log).await, [0, 1, 2]);
