@@ -92,13 +92,16 @@ async fn authorizer(admin: &Admin) -> Result<Option<Authorizer>, Stop> {
         .with_configuration_keys(Some([SUPER_USERS, ALLOW_IF_NO_ACL].map(text).into()));
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     let response = admin.ask(Route::Broker(BrokerId(broker.broker_id.0)), request).await?;
-    let value = |key: &str| {
-        let mut all = response.results.iter().flat_map(|result| &result.configs);
-        all.find(|setting| setting.name.as_str() == key)?.value.as_deref()
+    let Some(result) = response.results.first().filter(|it| it.error_code == 0) else {
+        return Ok(None);
     };
-    let users = value(SUPER_USERS).unwrap_or_default().split(';');
-    Ok(value(ALLOW_IF_NO_ACL).map(|allow| Authorizer {
-        super_users: users.map(|user| user.trim().to_owned()).collect(),
+    // A broker lists these keys only if they are set, and Kafka then hides their values.
+    let value = |key: &str| match result.configs.iter().find(|it| it.name.as_str() == key) {
+        Some(setting) => setting.value.as_deref(),
+        None => Some(""),
+    };
+    Ok(value(SUPER_USERS).zip(value(ALLOW_IF_NO_ACL)).map(|(users, allow)| Authorizer {
+        super_users: users.split(';').map(|user| user.trim().to_owned()).collect(),
         allow_if_no_acl: allow.trim().eq_ignore_ascii_case("true"),
     }))
 }
