@@ -285,7 +285,8 @@ impl Partitions {
         self.cells.get(partition)?.high_watermark.get()
     }
 
-    /// Calls `f` with a hosted partition's published state. `f` must not use `self`, which is locked.
+    /// Calls `f` with a hosted partition's published state. `f` must not use `self`, which is
+    /// locked.
     pub(crate) fn with_tail<T>(
         &self,
         partition: &TopicPartition,

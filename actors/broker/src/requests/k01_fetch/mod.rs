@@ -18,8 +18,8 @@
 //!
 //! All partitions are read concurrently, and each returns a range of a log file. If that is less
 //! than `min_bytes`, the fetch asks each partition to notify it of changes, and reads only the
-//! changed ones again. At the end of a log, neither step needs a message (`partition/tail.rs`). Followers (`follower.rs`) and versions 0 to 3 (`old_consumer.rs`) are served
-//! separately.
+//! changed ones again. At the end of a log, neither step needs a message (`partition/tail.rs`).
+//! Followers (`follower.rs`) and versions 0 to 3 (`old_consumer.rs`) are served separately.
 
 mod budget;
 mod consumer;

@@ -155,7 +155,8 @@ impl<'a> FetchRead<'a> {
         self.limits.min_bytes.checked_sub(bytes).filter(|missing| *missing > 0)
     }
 
-    /// Reads the partitions at these indexes into `found`. Returns `None` if the broker is stopping.
+    /// Reads the partitions at these indexes into `found`. Returns `None` if the broker is
+    /// stopping.
     async fn read(
         &mut self,
         indexes: impl Iterator<Item = usize>,

@@ -158,7 +158,8 @@ mod tests {
             (at, flipped) in (any::<prop::sample::Index>(), any::<u8>()),
         ) {
             let data = data.repeat(times);
-            let info = FrameInfo::new().block_size(BlockSize::Max64KB).content_checksum(has_checksum);
+            let info = FrameInfo::new().block_size(BlockSize::Max64KB);
+            let info = info.content_checksum(has_checksum);
             let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
             encoder.write_all(&data).unwrap();
             let mut frame = encoder.finish().unwrap();
