@@ -176,6 +176,28 @@ pub struct LogBounds {
 }
 
 impl LogBounds {
+    /// The first offset a reader may not see.
+    pub(super) fn limit(self, last_stable_offset: Offset, isolation: Isolation) -> Offset {
+        match isolation {
+            Isolation::ReadUncommitted => self.high_watermark,
+            Isolation::ReadCommitted => last_stable_offset,
+            Isolation::LogEnd => self.log_end,
+        }
+    }
+
+    /// The plan of a read that has been admitted.
+    pub(super) fn plan(self, last_stable_offset: Offset, request: &ReadRequest) -> ReadPlan {
+        let limit = self.limit(last_stable_offset, request.isolation);
+        ReadPlan {
+            limit,
+            high_watermark: self.high_watermark,
+            last_stable_offset,
+            log_start: self.log_start,
+            lists_aborted: request.isolation == Isolation::ReadCommitted,
+            lookup: request.fetch_offset < limit || request.last_fetched_epoch.0 >= 0,
+        }
+    }
+
     fn is_ordered(self) -> bool {
         self.log_start <= self.high_watermark && self.high_watermark <= self.log_end
     }
@@ -583,25 +605,13 @@ impl<A, W> PartitionMachine<A, W> {
             let log_start = self.bounds.log_start;
             return Err(PartitionError::OffsetOutOfRange { requested: from, log_start });
         }
-        let limit = self.limit(request.isolation);
-        Ok(ReadPlan {
-            limit,
-            high_watermark: self.bounds.high_watermark,
-            last_stable_offset: self.last_stable_offset(),
-            log_start: self.bounds.log_start,
-            lists_aborted: request.isolation == Isolation::ReadCommitted,
-            lookup: from < limit || request.last_fetched_epoch.0 >= 0,
-        })
+        Ok(self.bounds.plan(self.last_stable_offset(), request))
     }
 
     /// The first offset a reader may not see.
     #[must_use]
     pub fn limit(&self, isolation: Isolation) -> Offset {
-        match isolation {
-            Isolation::ReadUncommitted => self.bounds.high_watermark,
-            Isolation::ReadCommitted => self.last_stable_offset(),
-            Isolation::LogEnd => self.bounds.log_end,
-        }
+        self.bounds.limit(self.last_stable_offset(), isolation)
     }
 
     /// Wakes a long poll once records that it has not seen become readable.

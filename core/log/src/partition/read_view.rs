@@ -40,30 +40,18 @@ impl ReadView {
     /// The bounds of a read; `None` if the machine must decide it.
     #[must_use]
     pub fn plan(&self, request: &ReadRequest, allows_follower: bool) -> Option<ReadPlan> {
-        let LogBounds { log_start, log_end, high_watermark } = self.bounds;
+        let LogBounds { log_start, log_end, .. } = self.bounds;
         let (from, epoch) = (request.fetch_offset, request.current_leader_epoch);
-        let limit = self.limit(request.isolation);
         let is_admitted = (self.is_leader || allows_follower)
             && (epoch.0 < 0 || epoch == self.epoch)
             && (log_start..=log_end).contains(&from);
-        is_admitted.then_some(ReadPlan {
-            limit,
-            high_watermark,
-            last_stable_offset: self.last_stable_offset,
-            log_start,
-            lists_aborted: request.isolation == Isolation::ReadCommitted,
-            lookup: from < limit || request.last_fetched_epoch.0 >= 0,
-        })
+        is_admitted.then(|| self.bounds.plan(self.last_stable_offset, request))
     }
 
     /// The first offset a reader may not see.
     #[must_use]
     pub fn limit(&self, isolation: Isolation) -> Offset {
-        match isolation {
-            Isolation::ReadUncommitted => self.bounds.high_watermark,
-            Isolation::ReadCommitted => self.last_stable_offset,
-            Isolation::LogEnd => self.bounds.log_end,
-        }
+        self.bounds.limit(self.last_stable_offset, isolation)
     }
 
     /// Whether both views belong to one leadership.
