@@ -1,19 +1,29 @@
 //! Gzip: one or more members. Trailing bytes are ignored, as in Java's reader.
 
-use std::io::{Read, Write};
+use std::cell::Cell;
+use std::io::Read;
 
 use flate2::bufread::GzDecoder;
-use flate2::write::GzEncoder;
+use flate2::{Compress, Crc, FlushCompress, Status};
 
 use super::{Compression, RecordError, check_limit};
 
 const BROKEN: RecordError = RecordError::Codec(Compression::Gzip);
 /// Java only looks for another member if more than this many bytes remain; fewer cannot hold one.
 const NO_MEMBER: usize = 18;
+/// The header that Java writes: deflate, without flags or a time, from an unknown system.
+const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
+/// The size that a trailer declares is believed up to this multiple of the input.
+const PLAUSIBLE_RATIO: usize = 8;
+
+thread_local! {
+    /// With its level. Reused, because setting one up takes longer than encoding a small batch.
+    static COMPRESSOR: Cell<Option<(flate2::Compression, Compress)>> = const { Cell::new(None) };
+}
 
 pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordError> {
-    // The initial capacity is a guess, bounded by the actual input size.
-    let mut out = Vec::with_capacity(input.len().saturating_mul(2).min(limit));
+    let plausible = input.len().saturating_mul(PLAUSIBLE_RATIO);
+    let mut out = Vec::with_capacity(stated_size(input).min(plausible).min(limit));
     let mut decoder = GzDecoder::new(input);
     loop {
         let capacity = limit.saturating_sub(out.len());
@@ -22,10 +32,9 @@ pub(super) fn decompress(input: &[u8], limit: usize) -> Result<Vec<u8>, RecordEr
         read.map_err(|_| BROKEN)?;
         out = check_limit(out, limit)?;
         let rest = decoder.into_inner();
-        decoder = GzDecoder::new(rest);
-        if rest.len() <= NO_MEMBER || decoder.header().is_none() {
-            return Ok(out);
-        }
+        let next = (rest.len() > NO_MEMBER).then(|| GzDecoder::new(rest));
+        let Some(next) = next.filter(|next| next.header().is_some()) else { return Ok(out) };
+        decoder = next;
     }
 }
 
@@ -40,7 +49,23 @@ pub(super) fn compress(input: &[u8], level: Option<i32>) -> Result<Vec<u8>, Reco
         Some(Ok(level)) => flate2::Compression::new(level.min(9)),
         _ => flate2::Compression::default(),
     };
-    let mut encoder = GzEncoder::new(Vec::with_capacity(input.len() / 2 + 64), level);
-    let written = encoder.write_all(input).and_then(|()| encoder.finish());
-    written.map_err(|_| BROKEN)
+    let mut compressor = match COMPRESSOR.take() {
+        Some((used, compressor)) if used == level => compressor,
+        _ => Compress::new(level, false),
+    };
+    let mut out = HEADER.to_vec();
+    loop {
+        let rest = input.get(compressor.total_in() as usize..).ok_or(BROKEN)?;
+        out.reserve(rest.len() / 4 * 3 + 4_096);
+        let status = compressor.compress_vec(rest, &mut out, FlushCompress::Finish);
+        if status.map_err(|_| BROKEN)? == Status::StreamEnd {
+            break;
+        }
+    }
+    compressor.reset();
+    COMPRESSOR.set(Some((level, compressor)));
+    let mut crc = Crc::new();
+    crc.update(input);
+    out.extend([crc.sum(), crc.amount()].into_iter().flat_map(u32::to_le_bytes));
+    Ok(out)
 }

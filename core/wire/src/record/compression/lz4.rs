@@ -6,10 +6,10 @@
 //! that is already stored is decoded here even if Java cannot read it.
 
 use std::cell::RefCell;
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 
-use lz4_flex::block::decompress_into;
-use lz4_flex::frame::{BlockMode, BlockSize, Error, FrameDecoder, FrameEncoder, FrameInfo};
+use lz4_flex::block::{compress_into, decompress_into, get_maximum_output_size};
+use lz4_flex::frame::{Error, FrameDecoder};
 
 use super::{Compression, RecordError, check_limit};
 
@@ -28,6 +28,7 @@ const UNCOMPRESSED: u32 = 1 << 31;
 /// 64 KiB, without and with a content checksum.
 const USUAL_HEADERS: [[u8; 3]; 2] = [[0x60, 0x40, 0x82], [0x64, 0x40, 0xa7]];
 const USUAL_BLOCK_BYTES: usize = 64 * 1024;
+const BUFFER_BYTES: usize = get_maximum_output_size(USUAL_BLOCK_BYTES);
 
 thread_local! {
     static BLOCK: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
@@ -97,7 +98,8 @@ fn decompress_usual(input: &[u8], limit: usize) -> Option<Vec<u8>> {
         return None;
     }
     BLOCK.with_borrow_mut(|buffer| {
-        buffer.resize(USUAL_BLOCK_BYTES, 0);
+        buffer.resize(BUFFER_BYTES, 0);
+        let buffer = buffer.get_mut(..USUAL_BLOCK_BYTES)?;
         let mut out = Vec::new();
         loop {
             let (size, rest) = blocks.split_first_chunk::<4>()?;
@@ -132,32 +134,46 @@ fn is_content_mismatch(error: &io::Error) -> bool {
 }
 
 pub(super) fn compress(input: &[u8]) -> Result<Vec<u8>, RecordError> {
-    let info = FrameInfo::new()
-        .block_size(BlockSize::Max64KB)
-        .block_mode(BlockMode::Independent)
-        .block_checksums(false)
-        .content_checksum(false);
-    let out = Vec::with_capacity(input.len() / 2 + 64);
-    let mut encoder = FrameEncoder::with_frame_info(info, out);
-    encoder.write_all(input).map_err(|_| BROKEN)?;
-    encoder.finish().map_err(|_| BROKEN)
+    // `FrameEncoder` would allocate and clear a whole block for every frame.
+    BLOCK.with_borrow_mut(|buffer| {
+        buffer.resize(BUFFER_BYTES, 0);
+        let mut out = Vec::with_capacity(input.len() / 2 + 64);
+        out.extend(MAGIC.into_iter().chain(USUAL_HEADERS[0]));
+        for block in input.chunks(USUAL_BLOCK_BYTES) {
+            let length = compress_into(block, buffer).map_err(|_| BROKEN)?;
+            let smaller = buffer.get(..length).filter(|_| length < block.len());
+            let (stored, flag) = smaller.map_or((block, UNCOMPRESSED), |smaller| (smaller, 0));
+            out.extend((stored.len() as u32 | flag).to_le_bytes());
+            out.extend_from_slice(stored);
+        }
+        // The end mark.
+        out.extend([0; 4]);
+        Ok(out)
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::io::Write;
+
+    use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
     use proptest::prelude::*;
 
     use super::*;
 
     proptest! {
         #[test]
-        fn the_reused_buffer_decodes_like_the_frame_decoder(
+        fn the_reused_buffer_agrees_with_the_frame_decoder(
             data in prop::collection::vec(any::<u8>(), 1..2_000),
             times in 1_usize..80,
             has_checksum: bool,
             (at, flipped) in (any::<prop::sample::Index>(), any::<u8>()),
         ) {
             let data = data.repeat(times);
+            let mut decoded = Vec::new();
+            FrameDecoder::new(&compress(&data).unwrap()[..]).read_to_end(&mut decoded).unwrap();
+            prop_assert_eq!(&decoded, &data);
+
             let info = FrameInfo::new().block_size(BlockSize::Max64KB);
             let info = info.content_checksum(has_checksum);
             let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());

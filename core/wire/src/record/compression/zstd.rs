@@ -20,6 +20,8 @@ const BROKEN: RecordError = RecordError::Codec(Compression::Zstd);
 thread_local! {
     /// Reused, because setting one up takes longer than decoding a small batch.
     static DECOMPRESSOR: Cell<Option<Decompressor<'static>>> = const { Cell::new(None) };
+    /// Likewise, for the default level only: a high level would keep many megabytes.
+    static COMPRESSOR: Cell<Option<Compressor<'static>>> = const { Cell::new(None) };
 }
 
 const MAGIC: u32 = 0xfd2f_b528;
@@ -147,6 +149,12 @@ fn is_too_small(error: &std::io::Error) -> bool {
 }
 
 pub(super) fn compress(input: &[u8], level: Option<i32>) -> Result<Vec<u8>, RecordError> {
-    let mut compressor = Compressor::new(level.unwrap_or(DEFAULT_LEVEL)).map_err(|_| BROKEN)?;
-    compressor.compress(input).map_err(|_| BROKEN)
+    let level = level.unwrap_or(DEFAULT_LEVEL);
+    let reused = if level == DEFAULT_LEVEL { COMPRESSOR.take() } else { None };
+    let mut compressor = reused.map_or_else(|| Compressor::new(level), Ok).map_err(|_| BROKEN)?;
+    let out = compressor.compress(input).map_err(|_| BROKEN)?;
+    if level == DEFAULT_LEVEL {
+        COMPRESSOR.set(Some(compressor));
+    }
+    Ok(out)
 }
