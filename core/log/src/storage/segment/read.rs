@@ -199,7 +199,9 @@ impl Segment {
 
     /// Walks the batches from the batch boundary `start` to `end`.
     fn walk_at<'a>(&'a self, file: &'a dyn DiskFile, start: u32, end: u32) -> Walk<'a> {
-        Walk::new(file, start, end).of_segment(&self.corruptions, self.base_offset)
+        let distance = self.size.checked_div(self.offset_index.entries()).unwrap_or(0);
+        let walk = Walk::new(file, start, end).with_entry_distance(distance);
+        walk.of_segment(&self.corruptions, self.base_offset)
     }
 
     pub(super) fn next_step(

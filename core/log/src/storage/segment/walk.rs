@@ -81,6 +81,8 @@ pub(crate) struct Walk<'a> {
     chunk: Vec<u8>,
     chunk_at: u32,
     chunk_len: usize,
+    /// Whether the batches are known to be much longer than `CHUNK` on average.
+    has_long_batches: bool,
 }
 
 impl<'a> Walk<'a> {
@@ -88,12 +90,28 @@ impl<'a> Walk<'a> {
     pub(crate) fn new(file: &'a dyn DiskFile, position: u32, end: u32) -> Self {
         let (corruptions, chunk) = (&[][..], Vec::new());
         let (floor, ceiling) = (Offset(i64::MIN), Offset(i64::MAX));
-        Self { file, position, end, corruptions, floor, ceiling, chunk, chunk_at: 0, chunk_len: 0 }
+        Self {
+            file,
+            position,
+            end,
+            corruptions,
+            floor,
+            ceiling,
+            chunk,
+            chunk_at: 0,
+            chunk_len: 0,
+            has_long_batches: false,
+        }
     }
 
     /// Sets the segment's known corrupt ranges and its base offset.
     pub(super) fn of_segment(self, corruptions: &'a [Corruption], base: Offset) -> Self {
         Self { corruptions, floor: base, ..self }
+    }
+
+    /// Sets the average distance between index entries. Long batches each have an entry.
+    pub(super) fn with_entry_distance(self, bytes: u32) -> Self {
+        Self { has_long_batches: bytes as usize >= 3 * CHUNK, ..self }
     }
 
     /// Requires the first batch to end at or before `last_offset`, the offset in the index entry
@@ -155,7 +173,10 @@ impl<'a> Walk<'a> {
                 let rest = (self.end - self.position) as usize;
                 // After a batch much longer than `CHUNK`, the next one is likely to be long too, so
                 // read only its header instead of a whole chunk.
-                let is_far = self.chunk_len > 0 && in_chunk.is_some_and(|at| at >= 2 * CHUNK);
+                let is_far = match self.chunk_len {
+                    0 => self.has_long_batches,
+                    _ => in_chunk.is_some_and(|at| at >= 2 * CHUNK),
+                };
                 self.chunk.resize(rest.min(if is_far { HEADER } else { CHUNK }), 0);
                 self.chunk_len = self.file.read_at(&mut self.chunk, u64::from(self.position))?;
                 self.chunk_at = self.position;
