@@ -1,9 +1,9 @@
-//! Opening, flushing, releasing and closing logs.
+//! Opening, releasing and closing logs.
 
 use std::sync::Arc;
 
 use actix::{Context, Handler};
-use ottla_log::storage::{Checkpoint, Flushed, PartitionLog, StorageError};
+use ottla_log::storage::{Checkpoint, PartitionLog, StorageError};
 use ottla_runtime::{ReplyPort, new_id, now};
 use ottla_wire::base::TopicPartition;
 
@@ -20,70 +20,6 @@ impl StorageActor {
     pub(super) fn push_job(&mut self, job: Job) {
         if let Some(me) = &self.me {
             self.jobs.push(job, me, &self.dir);
-        }
-    }
-
-    /// Starts an fsync of a log or, if one is in flight, schedules another after it.
-    pub(super) fn flush(&mut self, id: LogId) {
-        let Some(slot) = self.slots.get_mut(id) else { return };
-        if slot.flushing {
-            slot.flush_again = true;
-            return;
-        }
-        slot.flush_again = false;
-        let job = if !slot.awaits_sync() && !slot.log.log().flush_due(now()) {
-            slot.log.take_closed_flush_job(now())
-        } else {
-            slot.log.take_flush_job(now())
-        };
-        self.handles.used(id, &mut self.slots);
-        match job {
-            Ok(Some(job)) => {
-                if let Some(slot) = self.slots.get_mut(id) {
-                    slot.flushing = true;
-                }
-                self.push_job(Job::Flush(id, job));
-            }
-            Ok(None) => self.release_synced(id),
-            Err(_) => {
-                // The fsync could not be started, perhaps because of a transient resource shortage.
-                // Retry on the next housekeeping tick.
-                if !self.sweep.flush_retries.contains(&id) {
-                    self.sweep.flush_retries.push(id);
-                }
-                self.check_health();
-            }
-        }
-    }
-
-    pub(super) fn flushed(&mut self, id: LogId, result: Result<Flushed, StorageError>) {
-        let Some(slot) = self.slots.get_mut(id) else { return };
-        slot.flushing = false;
-        match result {
-            Ok(done) => {
-                let upto = done.upto;
-                slot.log.flushed(done);
-                // An fsync from before a truncation or a replacement does not count.
-                slot.flush_again |= !slot.is_synced(upto);
-                self.sweep.touched(id, slot);
-                self.release_synced(id);
-            }
-            Err(error) => {
-                tracing::error!(partition = %slot.log.log().partition(), %error, "fsync failed");
-                self.check_health();
-            }
-        }
-    }
-
-    /// Replies to the appends whose fsync is done; the rest wait for the next one.
-    fn release_synced(&mut self, id: LogId) {
-        let Some(slot) = self.slots.get_mut(id) else { return };
-        while let Some(response) = slot.pop_synced() {
-            response.send(&*slot.partition);
-        }
-        slot.release_pass();
-        if slot.awaits_sync() && !slot.flushing || slot.flush_again {
-            self.flush(id);
         }
     }
 

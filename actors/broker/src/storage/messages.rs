@@ -112,6 +112,11 @@ pub(crate) struct AppendLog {
 #[rtype(result = "()")]
 pub(super) struct WriteOut(pub(super) LogId);
 
+/// Sent by a timer to the storage actor: a log's fsync must wait for further writes no longer.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct FlushDue(pub(super) LogId);
+
 /// Sent by the partition actor to the storage actor: read records; replies through the port.
 #[derive(Message)]
 #[rtype(result = "()")]

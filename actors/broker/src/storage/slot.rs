@@ -10,6 +10,7 @@ use ottla_wire::base::{HashMap, Offset, TopicId, TopicPartition};
 use super::Waiting;
 use super::commit_evidence::CommitEvidence;
 use super::events::{LogAppended, LogFollowed, LogOwner};
+use super::group_commit::GroupCommit;
 use super::handles::HandleUse;
 use super::messages::{AppendLog, HighWatermark, LogId, LogSize};
 use super::offload::Offloaded;
@@ -27,6 +28,7 @@ pub(super) struct Slot {
     pub(super) flushing: bool,
     /// Whether another fsync must follow the one in flight.
     pub(super) flush_again: bool,
+    pub(super) group_commit: GroupCommit,
     /// The replies to completed writes that wait for an fsync.
     pub(super) waiting: Waiting,
     /// The cleaner's pass that waits for an fsync. Unlike `waiting`, it delays no reply to a write.
@@ -88,6 +90,7 @@ impl Slot {
             commits: CommitEvidence::default(),
             flushing: false,
             flush_again: false,
+            group_commit: GroupCommit::default(),
             waiting: VecDeque::new(),
             pending_pass: None,
             handles: HandleUse::default(),
