@@ -46,7 +46,7 @@ fn system_now() -> Tick {
     Tick { monotonic_ms: system_monotonic_ms(), wall_ms: read_ms(ClockId::Realtime).max(0) }
 }
 
-fn system_monotonic_ms() -> u64 {
+pub(super) fn system_monotonic_ms() -> u64 {
     let origin_ms = *ORIGIN_MS.get_or_init(|| read_ms(ClockId::Monotonic));
     (read_ms(ClockId::Monotonic) - origin_ms).unsigned_abs()
 }
@@ -57,6 +57,18 @@ fn system_monotonic_ms() -> u64 {
 fn read_ms(clock: ClockId) -> i64 {
     let time = clock_gettime(clock);
     time.tv_sec * 1_000 + time.tv_nsec / 1_000_000
+}
+
+/// A monotonic time that may be a few milliseconds old, and is several times cheaper to read.
+#[inline]
+pub(super) fn coarse_system_ms() -> u64 {
+    read_ms(ClockId::MonotonicCoarse).unsigned_abs()
+}
+
+/// The CPU time that the calling thread has used. This is a system call.
+#[expect(clippy::disallowed_methods, reason = "this is where the time comes from")]
+pub(super) fn thread_cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 fn whole_ms(duration: Duration) -> u64 {

@@ -1,4 +1,8 @@
 //! The cores (event loops) that run a broker's actors: dedicated threads, or one shared thread.
+//!
+//! Each core has the thread with its own index. Under low load, fewer threads are active, and
+//! migrating actors and connections run on the thread that [`Cores::thread_of`] names for their
+//! core. Everything else stays on its core's own thread.
 
 use std::cell::Cell;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -10,6 +14,7 @@ use ottla_wire::base::TopicPartition;
 use tokio::sync::oneshot;
 
 use super::guest::Guest;
+use super::scheduler::Scheduler;
 use super::threads::Threads;
 use super::{Clock, blocking};
 
@@ -90,15 +95,57 @@ impl Cores {
     /// Returns the number of cores.
     #[must_use]
     pub fn count(&self) -> usize {
+        self.scheduler().map_or(1, |scheduler| scheduler.count())
+    }
+
+    /// The scheduler of dedicated threads; a guest core has none.
+    #[inline]
+    pub(super) fn scheduler(&self) -> Option<&Arc<Scheduler>> {
         match &self.backend {
-            Backend::Threads(threads) => threads.count(),
-            Backend::Guest(_) => 1,
+            Backend::Threads(threads) => Some(&threads.scheduler),
+            Backend::Guest(_) => None,
         }
     }
 
-    /// Returns the index of the core running on this thread, or `None` if there is none. A core
+    /// Packs the cores onto `threads` threads. More become active for as long as the load needs it.
+    pub fn pack_down_to(&self, threads: usize) {
+        if let Some(scheduler) = self.scheduler() {
+            scheduler.activate(threads);
+        }
+    }
+
+    /// Returns the number of threads onto which the cores are packed now.
+    #[must_use]
+    pub fn active(&self) -> usize {
+        self.scheduler().map_or(1, |scheduler| scheduler.active())
+    }
+
+    /// Returns the thread that now runs the work of `core`.
+    #[must_use]
+    #[inline]
+    pub fn thread_of(&self, core: usize) -> usize {
+        self.scheduler().map_or(0, |scheduler| scheduler.thread_of(core))
+    }
+
+    /// Lets this thread's load count towards the number of active threads. Polls of migrating
+    /// actors do that themselves; other frequent work must call this.
+    #[inline]
+    pub fn sample_load(&self) {
+        if let Some((scheduler, thread)) = self.scheduler().zip(Self::here()) {
+            scheduler.sample(thread);
+        }
+    }
+
+    /// The CPU time of all threads, as of their latest samples; `None` for a guest core.
+    #[must_use]
+    pub fn cpu_time(&self) -> Option<Duration> {
+        self.scheduler().map(|scheduler| scheduler.cpu_time())
+    }
+
+    /// Returns the index of the core that owns this thread, or `None` if there is none. A core
     /// that shares its thread with other tasks counts only while it is polled.
     #[must_use]
+    #[inline]
     pub fn here() -> Option<usize> {
         HERE.try_with(Cell::get).ok().flatten()
     }
@@ -121,10 +168,10 @@ impl Cores {
         usize::try_from(spread % self.count() as u64).unwrap_or(0)
     }
 
-    /// Schedules `f` on a core. Returns false if the core has stopped.
+    /// Schedules `f` on a core's own thread. Returns false if the core has stopped.
     pub fn run_on(&self, core: usize, f: impl FnOnce() + Send + 'static) -> bool {
         match &self.backend {
-            Backend::Threads(threads) => threads.run_on(core, f),
+            Backend::Threads(threads) => threads.scheduler.run_on(core, f),
             Backend::Guest(guest) => guest.run(f),
         }
     }

@@ -41,31 +41,31 @@ pub(super) fn mailbox<A: Actor>(capacity: usize) -> (Addr<A>, AddressReceiver<A>
     (Addr::new(sender), receiver)
 }
 
-/// Runs the actor behind `receiver` on this thread's arbiter.
-pub(super) fn run<A: Actor<Context = Context<A>>>(
+/// Builds the actor behind `receiver`, and returns the future that runs it.
+pub(super) fn build<A: Actor<Context = Context<A>>>(
     name: ActorName,
     stopwatch: Option<Stopwatch>,
     receiver: AddressReceiver<A>,
     factory: impl FnOnce(&mut Context<A>) -> A,
-) {
+) -> Named<A> {
     let name = Rc::new(name);
     let mut context = Context::with_receiver(receiver);
     let actor = {
         let _turn = CurrentActorGuard::of(&name);
         factory(&mut context)
     };
-    actix_rt::spawn(Named { name, stopwatch, future: Box::pin(context.into_future(actor)) });
+    Named { name, stopwatch, future: Box::pin(context.into_future(actor)) }
 }
 
 /// Starts an unsupervised actor on this thread's arbiter.
 pub fn start_here<A: Actor<Context = Context<A>>>(name: impl Into<ActorName>, actor: A) -> Addr<A> {
     let (addr, receiver) = mailbox(HERE_MAILBOX);
-    run(name.into(), None, receiver, |_| actor);
+    actix_rt::spawn(build(name.into(), None, receiver, |_| actor));
     addr
 }
 
 /// An actor's future, which sets the current actor while it is polled.
-struct Named<A: Actor<Context = Context<A>>> {
+pub(super) struct Named<A: Actor<Context = Context<A>>> {
     name: Rc<ActorName>,
     stopwatch: Option<Stopwatch>,
     future: Pin<Box<ContextFut<A, Context<A>>>>,

@@ -17,8 +17,10 @@ use parking_lot::Mutex;
 
 use super::actor_stats::{ActorFailure, ActorStats, Kind, KindView};
 use super::clock::monotonic_ms;
-use super::named::{self, ActorName};
+use super::migration;
+use super::named::{self, ActorName, Named};
 use super::registry::Wanted;
+use super::scheduler::Scheduler;
 use super::{
     Cores, ExitNotice, ExitReason, FatalError, Generation, Reaction, RestartDecision,
     RestartPolicy, Restarts, Route,
@@ -26,6 +28,7 @@ use super::{
 
 type Factory<A> = Box<dyn Fn(&mut Context<A>, ExitNotice) -> A + Send + Sync>;
 type Publish<A> = Box<dyn Fn(Route<A>) + Send + Sync>;
+type SpawnMigrating<A> = fn(Named<A>, usize, Arc<Scheduler>);
 
 /// What happens when an actor cannot be kept running, because its log failed or it exceeded the
 /// restart limit.
@@ -56,6 +59,8 @@ pub struct Child<A: Actor<Context = Context<A>>> {
     last_resort: LastResort,
     factory: Factory<A>,
     publish: Publish<A>,
+    /// Set if the actor follows its core to other threads.
+    spawn_migrating: Option<SpawnMigrating<A>>,
 }
 
 impl<A: Actor<Context = Context<A>>> Child<A> {
@@ -73,7 +78,26 @@ impl<A: Actor<Context = Context<A>>> Child<A> {
             last_resort,
             factory: Box::new(factory),
             publish: Box::new(|_| {}),
+            spawn_migrating: None,
         }
+    }
+
+    /// Lets the actor run on whichever thread [runs its core](Cores::thread_of). Migrating actors
+    /// of one core never run at the same time.
+    ///
+    /// # Safety
+    /// Every future that the actor spawns into its context must be `Send`, which actix cannot
+    /// check. This crate's timers are. A tidy test checks that such actors spawn no others.
+    #[must_use]
+    #[expect(unsafe_code, reason = "passes the caller's promise on")]
+    pub unsafe fn migrating(mut self) -> Self
+    where
+        A: Send,
+    {
+        // SAFETY: the caller of this function has made the same promise.
+        let spawn = |actor, core, scheduler| unsafe { migration::spawn(actor, core, scheduler) };
+        self.spawn_migrating = Some(spawn);
+        self
     }
 
     /// Sets the mailbox capacity; the default is 1,024 messages.
@@ -217,11 +241,18 @@ fn start<A: Actor<Context = Context<A>>>(
         on_exit(&watched, generation, reason);
     });
     let watched = Arc::clone(supervised);
-    supervised.supervisor.cores.run_on(child.core, move || {
+    let cores = &supervised.supervisor.cores;
+    let migration = child.spawn_migrating.zip(cores.scheduler().cloned());
+    let thread = if migration.is_some() { cores.thread_of(child.core) } else { child.core };
+    cores.run_on(thread, move || {
         let child = &watched.child;
         let name = Arc::clone(&child.name);
         let stopwatch = watched.supervisor.stats.stopwatch(&name, &watched.kind);
-        named::run(name, stopwatch, receiver, |context| (child.factory)(context, exit_notice));
+        let actor = named::build(name, stopwatch, receiver, |it| (child.factory)(it, exit_notice));
+        match migration {
+            Some((spawn, scheduler)) => spawn(actor, child.core, scheduler),
+            None => drop(actix_rt::spawn(actor)),
+        }
     });
     addr
 }

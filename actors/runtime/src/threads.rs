@@ -1,18 +1,20 @@
 //! Cores that run on dedicated threads, each with an arbiter.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
-use actix_rt::{Arbiter, ArbiterHandle};
+use actix_rt::Arbiter;
 use parking_lot::Mutex;
 
 use super::Clock;
 use super::cores::mark_core;
 use super::panics::mark_logged;
+use super::scheduler::Scheduler;
 
 /// The arbiters, one for each core.
 pub(super) struct Threads {
-    handles: Vec<ArbiterHandle>,
+    pub(super) scheduler: Arc<Scheduler>,
     runtimes: Vec<tokio::runtime::Handle>,
     arbiters: Mutex<Vec<Arbiter>>,
 }
@@ -29,29 +31,17 @@ impl Threads {
         let arbiters = (0..count.max(1)).map(|core| start_one(core, pin, clock));
         let arbiters = arbiters.collect::<io::Result<Vec<_>>>()?;
         let (arbiters, runtimes): (Vec<_>, _) = arbiters.into_iter().unzip();
-        let handles = arbiters.iter().map(Arbiter::handle).collect();
-        Ok(Self { handles, runtimes, arbiters: Mutex::new(arbiters) })
-    }
-
-    pub(super) fn count(&self) -> usize {
-        self.handles.len()
+        let scheduler = Arc::new(Scheduler::new(arbiters.iter().map(Arbiter::handle).collect()));
+        Ok(Self { scheduler, runtimes, arbiters: Mutex::new(arbiters) })
     }
 
     pub(super) fn busy(&self, core: usize) -> Option<Duration> {
         self.runtimes.get(core).map(|runtime| runtime.metrics().worker_total_busy_duration(0))
     }
 
-    /// Schedules `f` on a core. Returns false if the core has stopped.
-    pub(super) fn run_on(&self, core: usize, f: impl FnOnce() + Send + 'static) -> bool {
-        let last = self.handles.len() - 1;
-        self.handles[core.min(last)].spawn_fn(f)
-    }
-
     /// Stops every arbiter and waits for its thread. Blocks: not to be called from a core.
     pub(super) fn stop(&self) {
-        for handle in &self.handles {
-            handle.stop();
-        }
+        self.scheduler.stop();
         for arbiter in self.arbiters.lock().drain(..) {
             // Ignore a join error: it means that the thread panicked, so it has exited too.
             drop(arbiter.join());

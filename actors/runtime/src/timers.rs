@@ -1,6 +1,8 @@
 //! Timers on the broker's clock. Every timeout that is part of Kafka's behaviour is armed here, so
 //! that a test can advance past it.
 //!
+//! Their callbacks are `Send`, so that a migrating actor can take its timers to another thread.
+//!
 //! Internal timers that clients cannot observe use the system clock: retry backoffs, the drain
 //! timeout at shutdown, and the controllers' Raft timers.
 
@@ -26,7 +28,7 @@ pub async fn timeout<F: Future>(duration: Duration, future: F) -> Option<F::Outp
 pub fn run_later<A: Actor<Context = Context<A>>>(
     ctx: &mut Context<A>,
     delay: Duration,
-    f: impl FnOnce(&mut A, &mut Context<A>) + 'static,
+    f: impl FnOnce(&mut A, &mut Context<A>) + Send + 'static,
 ) -> SpawnHandle {
     let clock = Clock::here();
     if !clock.can_advance() {
@@ -40,7 +42,7 @@ pub fn run_later<A: Actor<Context = Context<A>>>(
 pub fn run_interval<A: Actor<Context = Context<A>>>(
     ctx: &mut Context<A>,
     every: Duration,
-    mut f: impl FnMut(&mut A, &mut Context<A>) + 'static,
+    mut f: impl FnMut(&mut A, &mut Context<A>) + Send + 'static,
 ) -> SpawnHandle {
     let clock = Clock::here();
     if !clock.can_advance() {

@@ -137,6 +137,7 @@ settings! {
         offsets_topic_segment_bytes: i32 = "offsets.topic.segment.bytes",
         ottla_cluster_id: Option<String> = "ottla.cluster.id",
         ottla_cores: i32 = "ottla.cores",
+        ottla_cores_min_active: i32 = "ottla.cores.min.active",
         ottla_disk_min_free_bytes: i64 = "ottla.disk.min.free.bytes",
         ottla_disk_reserve_bytes: i64 = "ottla.disk.reserve.bytes",
         ottla_log_dir: Option<String> = "ottla.log.dir",

@@ -25,6 +25,14 @@ pub(super) static KEYS: &[Definition] = &[
     .default("0")
     .between(0, 1024),
     key(
+        "ottla.cores.min.active",
+        Kind::Int,
+        "The fewest threads onto which the work of all cores is packed under low load, which \
+         saves wake-ups. The number of cores, or more, keeps every thread active.",
+    )
+    .default("1")
+    .between(1, 1024),
+    key(
         "ottla.disk.min.free.bytes",
         Kind::Long,
         "When a log directory's disk has less free space than this, writes are rejected until \

@@ -85,6 +85,26 @@ fn no_unfinished_work_is_committed() {
     fail_on(problems);
 }
 
+/// The condition of `Child::migrating`, which the compiler cannot check.
+#[test]
+fn migrating_actors_spawn_no_futures_into_their_contexts() {
+    const MODULES: [&str; 4] = ["partition/", "storage/", "coordinator/", "transaction/markers"];
+    const SPAWNS: &str = "ctx.spawn( ctx.wait( ctx.run_ ctx.notify ctx.add_ .spawn(ctx .wait(ctx \
+        into_actor( wrap_future wrap_stream ActorFuture ActorResponse AtomicResponse \
+        ResponseActFuture";
+    let mut problems = Vec::new();
+    for (path, text) in rust_sources() {
+        let module = path.strip_prefix("actors/broker/src/").unwrap_or_default();
+        if MODULES.iter().any(|it| module.starts_with(it)) {
+            let found = SPAWNS.split(' ').filter(|spawn| text.contains(spawn));
+            problems.extend(found.map(|spawn| format!("{path}: {spawn}")));
+        } else if text.contains(".migrating()") && !path.contains("test") {
+            problems.push(format!("{path}: add this migrating actor to the test"));
+        }
+    }
+    fail_on(problems);
+}
+
 #[test]
 fn no_large_file_is_committed() {
     let mut problems = Vec::new();

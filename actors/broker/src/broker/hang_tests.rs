@@ -95,6 +95,10 @@ fn hang_leader(stall: Stall) {
         let topic = NewTopic { assignments: vec![vec![2, 1, 3]; 2], ..NewTopic::new(TOPIC, -1) };
         assert_eq!(admin.create_topics(&[topic], false).await.unwrap()[0].1, Ok(()));
         let wanted = if let Stall::Core(core) = stall { core } else { 1 };
+        if let Stall::Core(1) = stall {
+            // Otherwise its partitions would run on the thread of the control core.
+            second.node.cores.pack_down_to(2);
+        }
         let mut both = (0..2).map(|index| TopicPartition::new(TOPIC, index));
         let core = |at: &TopicPartition| second.node.partitions.route(at).map(|route| route.core);
         until("both partitions are started", || both.clone().all(|at| core(&at).is_some())).await;

@@ -266,12 +266,14 @@ impl CorePlacement {
         }
     }
 
-    fn start(self, clock: Clock) -> Result<Arc<Cores>, StartError> {
+    fn start(self, clock: Clock, settings: &Settings) -> Result<Arc<Cores>, StartError> {
         let started = match self {
             Self::Threads(count) => Cores::start_with_clock(clock, count, false),
             Self::CurrentArbiter => Cores::on_current_arbiter(clock, leave_thread),
         };
-        Ok(Arc::new(started.map_err(StartError::Cores)?))
+        let cores = started.map_err(StartError::Cores)?;
+        cores.pack_down_to(usize::try_from(settings.ottla_cores_min_active).unwrap_or(1));
+        Ok(Arc::new(cores))
     }
 }
 

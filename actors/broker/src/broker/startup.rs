@@ -231,7 +231,7 @@ impl Startup {
         let remembered = (!joins).then(|| Arc::clone(&opened.last_image));
         let (imported, is_provisional) = (opened.imported.take(), opened.is_provisional);
         let old_metadata = opened.pending.take();
-        let (cores, tls) = (placement.start(clock)?, Arc::clone(&self.tls));
+        let (cores, tls) = (placement.start(clock, &settings)?, Arc::clone(&self.tls));
         let node = make_node(settings, disk, opened, files, cores, tls, Arc::clone(&self.logins));
         self.logins.start_key_refresh(&node.supervisor);
         if let Some(metrics) = &metrics {

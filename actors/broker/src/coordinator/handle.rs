@@ -101,6 +101,9 @@ impl<S: Service> Coordinators<S> {
             Child::new(format!("{} {index}", S::NAME), core, offline, move |ctx, notice| {
                 CoordinatorActor::new(service.clone(), shared.clone(), log.clone(), ctx, notice)
             });
+        #[expect(unsafe_code, reason = "see Child::migrating")]
+        // SAFETY: the actor spawns nothing into its context but the runtime's timers.
+        let child = unsafe { child.migrating() };
         let publish = move |route| routes.publish(index, route);
         host.supervisor.start(child.mailbox(MAILBOX).publish(publish));
     }

@@ -41,7 +41,7 @@ type Outputs<S> = Vec<Output<<S as Service>::Machine>>;
 /// One kind of coordinator. The value holds what all its actors on a broker share.
 pub trait Service: Clone + Send + Sync + 'static {
     /// The state machine of one partition.
-    type Machine: Coordinator;
+    type Machine: Coordinator<Effect: Send, Completion: Send, Record: Send> + Send;
     /// The internal topic that holds the state.
     const TOPIC: &'static str;
     /// The name of the actors, to which the partition index is added.

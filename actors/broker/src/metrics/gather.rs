@@ -98,6 +98,8 @@ pub(super) struct Broker {
     /// Per core, in seconds: the total busy time, and how long the core took to run an empty task
     /// sent by this scrape (`None` on timeout).
     pub(super) cores: Vec<(f64, Option<f64>)>,
+    /// The number of threads onto which the cores are packed.
+    pub(super) active_threads: u64,
     /// The fraction of time for which the cores were idle since the previous scrape.
     pub(super) idle: f64,
     /// Per actor kind, the highest response latency during this scrape, in seconds.
@@ -291,6 +293,7 @@ async fn snapshot_broker(monitored: &Monitored, node: &Node, state: &mut ScrapeS
         actors,
         actor_failures,
         cores,
+        active_threads: node.cores.active() as u64,
         idle,
         actor_latencies: vec![("storage", storage), ("groups", coordinators)],
     }

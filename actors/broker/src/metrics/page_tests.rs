@@ -94,6 +94,7 @@ fn large() -> MetricsSnapshot {
         actors: Vec::new(),
         actor_failures: Vec::new(),
         cores: Vec::new(),
+        active_threads: 1,
         actor_latencies: Vec::new(),
     };
     MetricsSnapshot {

@@ -235,6 +235,9 @@ impl Partitions {
         let child = Child::new(name, core, offline, move |_, exit_notice| {
             PartitionActor::new(Arc::clone(&cell), local, core, proposals.clone(), exit_notice)
         });
+        #[expect(unsafe_code, reason = "see Child::migrating")]
+        // SAFETY: the actor spawns nothing into its context but the runtime's timers.
+        let child = unsafe { child.migrating() };
         let publish = move |route| routes.publish(partition.clone(), route);
         self.supervisor.start(child.mailbox(MAILBOX).publish(publish));
     }

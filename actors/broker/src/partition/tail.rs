@@ -93,17 +93,15 @@ impl Tail {
     }
 
     /// Wakes a consumer's fetch as soon as anything from `seen` on is readable. The watcher needs
-    /// no removal.
-    ///
-    /// # Errors
-    /// Returns the watcher if the partition's actor must hold it.
-    pub(crate) fn watch(&self, seen: Offset, watcher: FetchWatcher) -> Result<(), FetchWatcher> {
+    /// no removal. Returns false if only the partition's actor can watch.
+    #[must_use]
+    pub(crate) fn watch(&self, seen: Offset, watcher: FetchWatcher) -> bool {
         let mut state = self.0.lock();
-        let Some(view) = state.view else { return Err(watcher) };
+        let Some(view) = state.view else { return false };
         if has_news(&view, seen, &watcher) {
             drop(state);
             watcher.wake_now();
-            return Ok(());
+            return true;
         }
         // Finished fetches are removed only when the list is full. Leaving half of it free then
         // keeps the cost per watcher constant, and the list within a multiple of the waiting ones.
@@ -113,7 +111,7 @@ impl Tail {
             state.consumers.reserve(waiting);
         }
         state.consumers.push((seen, watcher));
-        Ok(())
+        true
     }
 
     /// Drops a follower's watcher as soon as the log's offsets are no longer `seen`.

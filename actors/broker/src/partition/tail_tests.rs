@@ -40,7 +40,7 @@ fn watch(rig: &Rig, seen: i64) -> (Arc<FetchWait>, oneshot::Receiver<()>) {
     let (wait, woken) = FetchWait::new(1);
     let isolation = Isolation::ReadUncommitted;
     let watcher = FetchWatcher { wait: Arc::clone(&wait), index: 0, deadline_ms: 0, isolation };
-    rig.partitions.with_tail(&a0(), |tail| tail.watch(Offset(seen), watcher)).unwrap().unwrap();
+    assert!(rig.partitions.with_tail(&a0(), |tail| tail.watch(Offset(seen), watcher)).unwrap());
     (wait, woken)
 }
 

@@ -273,16 +273,13 @@ pub(super) fn admit(
 fn hand_over(parts: &AcceptorParts, socket: std::net::TcpStream, peer: SocketAddr, many: bool) {
     let Some((info, permit)) = admit(&parts.quotas, &parts.listener, peer) else { return };
     let handshake = parts.tls.clone();
-    let here = Cores::here().filter(|_| !many && handshake.is_none());
-    let (core, assigned) = match here {
-        Some(core) => (core, false),
-        None => (parts.hosts.next_core(), true),
-    };
+    let core = (many || handshake.is_some()).then(|| parts.hosts.next_core());
+    let thread = core.or_else(Cores::here).unwrap_or(0);
     // A core has no `ConnectionHost` while that actor restarts. The socket is then closed, and the
     // client reconnects.
-    if let Some(host) = parts.hosts.get(core) {
+    if let Some(host) = parts.hosts.get(thread) {
         let incoming = Incoming::Tcp(Arc::new(socket));
         parts.hosts.gate.register_incoming(&incoming);
-        tell(&host.addr, Adopt { assigned, handshake, ..Adopt::assigned(incoming, info, permit) });
+        tell(&host.addr, Adopt { core, handshake, ..Adopt::new(incoming, info, permit) });
     }
 }

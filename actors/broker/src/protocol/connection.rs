@@ -98,9 +98,9 @@ impl fmt::Display for CloseReason {
 /// The actor that serves one connection.
 ///
 /// A connection starts on the core that accepted it. After a few requests it moves to a core chosen
-/// round-robin, and may move again to the core that produces its responses. It is owned by the
-/// [`ConnectionHost`] of its current core. It never blocks and is never restarted: the client
-/// reconnects.
+/// round-robin, and may move again to the core that produces its responses. It follows its core
+/// when that is packed onto another thread, and is owned by the [`ConnectionHost`] of its current
+/// thread. It never blocks and is never restarted: the client reconnects.
 pub(super) struct Connection {
     /// The APIs served on this connection's listener.
     dispatcher: Box<dyn Dispatcher>,
@@ -136,9 +136,12 @@ pub(super) struct Connection {
     permit: Option<ConnectionPermit>,
     moves: u32,
     /// The number of requests so far, while the connection has no assigned core.
-    unassigned_requests: Option<u32>,
-    /// The core to move to once nothing is in flight.
-    moving_to: Option<usize>,
+    unassigned_requests: u32,
+    core: Option<usize>,
+    /// The thread that the connection is on, or has last tried to move to.
+    thread: usize,
+    /// Whether to move to the core's thread once nothing is in flight.
+    is_moving: bool,
 }
 
 /// The parameters that a `ConnectionHost` passes to a new connection.
@@ -151,7 +154,8 @@ pub(super) struct Parts {
     pub(super) outbox: Arc<Outbox>,
     pub(super) permit: ConnectionPermit,
     pub(super) moves: u32,
-    pub(super) assigned: bool,
+    pub(super) core: Option<usize>,
+    pub(super) thread: usize,
     pub(super) pending_input: Option<PendingInput>,
     pub(super) max_frame: usize,
     pub(super) max_in_flight: usize,
@@ -189,8 +193,10 @@ impl Connection {
             close: None,
             permit: Some(parts.permit),
             moves: parts.moves,
-            unassigned_requests: (!parts.assigned).then_some(0),
-            moving_to: None,
+            unassigned_requests: 0,
+            core: parts.core,
+            thread: parts.thread,
+            is_moving: false,
         }
     }
 
@@ -201,7 +207,7 @@ impl Connection {
         for _ in 0..ROUNDS {
             let wrote_all = self.poll_replies(cx)?;
             if wrote_all {
-                self.maybe_move_to_assigned_core()?;
+                self.maybe_move()?;
             }
             let more = self.poll_requests(cx)?;
             if !more {
@@ -264,35 +270,50 @@ impl Connection {
             return Ok(());
         }
         let cores = &self.handles.cores;
-        let Some(core) = self.outbox.better_core(|core| cores.busy(core)) else { return Ok(()) };
-        self.move_to(core, self.moves + 1)
+        let (better, active) = (self.outbox.better_core(|it| cores.busy(it)), cores.active());
+        let Some(thread) = better.filter(|thread| *thread < active) else { return Ok(()) };
+        // Of that thread's cores, take the nearest, so that connections spread with the cores.
+        let core = self.core.unwrap_or(0) / active * active + thread;
+        (self.core, self.thread) = (Some(core), thread);
+        self.move_to(thread, self.moves + 1)
     }
 
-    /// Counts a request of a connection without an assigned core, and assigns one round-robin after
-    /// `ASSIGN_CORE_AFTER` requests.
-    fn maybe_assign_core(&mut self) {
-        let Some(requests) = &mut self.unassigned_requests else { return };
-        *requests += 1;
-        if *requests >= ASSIGN_CORE_AFTER {
-            self.unassigned_requests = None;
-            self.moving_to =
-                Some(self.hosts.next_core()).filter(|core| Some(*core) != Cores::here());
+    /// Counts a request: assigns a core round-robin after `ASSIGN_CORE_AFTER` requests, and from
+    /// then on notices when that core runs on another thread.
+    fn follow_core(&mut self) {
+        self.handles.cores.sample_load();
+        if self.transport.tcp().is_none() {
+            return;
         }
+        if self.core.is_none() {
+            self.unassigned_requests += 1;
+            let is_due = self.unassigned_requests >= ASSIGN_CORE_AFTER;
+            self.core = is_due.then(|| self.hosts.next_core());
+        }
+        self.is_moving = self.thread_of_core() != self.thread;
     }
 
-    /// Moves the connection to its assigned core once no request is in flight. No new request
+    fn thread_of_core(&self) -> usize {
+        self.core.map_or(self.thread, |core| self.handles.cores.thread_of(core))
+    }
+
+    /// Moves the connection to its core's thread once no request is in flight. No new request
     /// starts until then.
-    fn maybe_move_to_assigned_core(&mut self) -> Result<(), CloseReason> {
-        if self.draining || self.moving_to.is_none() || self.in_flight() > 0 {
+    fn maybe_move(&mut self) -> Result<(), CloseReason> {
+        if self.draining || !self.is_moving || self.in_flight() > 0 {
             return Ok(());
         }
-        self.moving_to.take().map_or(Ok(()), |core| self.move_to(core, self.moves))
+        (self.is_moving, self.thread) = (false, self.thread_of_core());
+        if Some(self.thread) == Cores::here() {
+            return Ok(());
+        }
+        self.move_to(self.thread, self.moves)
     }
 
-    /// Hands the socket and any unprocessed input to another core. Does nothing if that core has no
-    /// `ConnectionHost` running or the transport cannot change cores.
-    fn move_to(&mut self, core: usize, moves: u32) -> Result<(), CloseReason> {
-        let Some(host) = self.hosts.get(core) else { return Ok(()) };
+    /// Hands the socket and any unprocessed input to another thread. Does nothing if that has no
+    /// `ConnectionHost` running or the transport cannot change threads.
+    fn move_to(&mut self, thread: usize, moves: u32) -> Result<(), CloseReason> {
+        let Some(host) = self.hosts.get(thread) else { return Ok(()) };
         let Some(incoming) = self.transport.for_another_core() else { return Ok(()) };
         let Some(permit) = self.permit.take() else { return Ok(()) };
         if moves > self.moves {
@@ -301,8 +322,8 @@ impl Connection {
         self.hosts.gate.register_incoming(&incoming);
         let login = self.login.take();
         let pending_input = Some(PendingInput { login, ..self.intake.take_rest() });
-        let info = Arc::clone(&self.info);
-        tell(&host.addr, Adopt { moves, pending_input, ..Adopt::assigned(incoming, info, permit) });
+        let adopt = Adopt::new(incoming, Arc::clone(&self.info), permit);
+        tell(&host.addr, Adopt { moves, pending_input, core: self.core, ..adopt });
         Err(CloseReason::Moved)
     }
 
@@ -382,7 +403,7 @@ impl Connection {
             self.barrier = Some(self.outbox.next_number());
         }
         let reply = self.outbox.open(request.header.api_key, RequestTicket::new(memory));
-        self.maybe_assign_core();
+        self.follow_core();
         self.dispatcher.handle(request, &self.info, reply);
         if self.info.take_hold() {
             // The handler called `hold_next`, so the next request must wait for the response to the
@@ -407,7 +428,7 @@ impl Connection {
         }
         self.barrier.is_none()
             && self.throttle.is_none()
-            && self.moving_to.is_none()
+            && !self.is_moving
             && self.in_flight() < self.max_in_flight
             && (self.writer.is_empty() || self.writer.unsent_bytes() < self.max_unsent())
     }
@@ -455,7 +476,7 @@ impl Drop for Connection {
             None => tracing::debug!(%peer, listener, "connection dropped"),
         }
         if let Some(host) = self.host.upgrade() {
-            tell(&host, Closed(self.info.id));
+            tell(&host, Closed { id: self.info.id, outbox: Arc::clone(&self.outbox) });
         }
     }
 }

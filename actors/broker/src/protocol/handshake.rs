@@ -77,7 +77,7 @@ async fn perform(parts: HandshakeParts) {
     }
     let incoming = Incoming::Encrypted(stream);
     if let Some(host) = host.upgrade() {
-        tell(&host, Adopt::assigned(incoming, info, permit));
+        tell(&host, Adopt::new(incoming, info, permit));
     }
 }
 

@@ -159,7 +159,8 @@ impl ConnectionHost {
             outbox: Arc::clone(&outbox),
             permit: adopt.permit,
             moves: adopt.moves,
-            assigned: adopt.assigned,
+            core: adopt.core,
+            thread: self.core,
             pending_input: adopt.pending_input,
             max_frame: self.rules.max_frame,
             max_in_flight: self.rules.max_in_flight,
@@ -280,8 +281,10 @@ impl Handler<Adopt> for ConnectionHost {
 impl Handler<Closed> for ConnectionHost {
     type Result = ();
 
-    fn handle(&mut self, Closed(id): Closed, _: &mut Self::Context) {
-        self.connections.remove(&id);
+    fn handle(&mut self, Closed { id, outbox }: Closed, _: &mut Self::Context) {
+        if self.connections.get(&id).is_some_and(|open| Arc::ptr_eq(&open.outbox, &outbox)) {
+            self.connections.remove(&id);
+        }
         self.reply_if_drained();
     }
 }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use ottla_runtime::{MemoryPermit, ReplyPort};
 
 use super::connection::CloseReason;
+use super::outbox::Outbox;
 use super::quotas::ConnectionPermit;
 use super::transport::Incoming;
 use super::{ConnectionId, ConnectionInfo};
@@ -23,8 +24,8 @@ pub(super) struct Adopt {
     pub(super) permit: ConnectionPermit,
     /// The number of times the connection has moved to the core that produces its responses.
     pub(super) moves: u32,
-    /// Whether this is the connection's assigned core, rather than just the core that accepted it.
-    pub(super) assigned: bool,
+    /// The core that the connection is assigned to; `None` while it just stays where it is.
+    pub(super) core: Option<usize>,
     /// The input already read from the connection.
     pub(super) pending_input: Option<PendingInput>,
     /// Set for a new connection to a listener with TLS.
@@ -32,14 +33,14 @@ pub(super) struct Adopt {
 }
 
 impl Adopt {
-    /// A connection without any input yet, for the core that it is assigned to.
-    pub(super) fn assigned(
+    /// A connection without any input or an assigned core yet.
+    pub(super) fn new(
         incoming: Incoming,
         info: Arc<ConnectionInfo>,
         permit: ConnectionPermit,
     ) -> Self {
         let (pending_input, handshake) = (None, None);
-        Self { incoming, info, permit, moves: 0, assigned: true, pending_input, handshake }
+        Self { incoming, info, permit, moves: 0, core: None, pending_input, handshake }
     }
 }
 
@@ -56,7 +57,11 @@ pub(super) struct PendingInput {
 /// Tells a `ConnectionHost` that one of its connections has closed. There is no reply.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(super) struct Closed(pub(super) ConnectionId);
+pub(super) struct Closed {
+    pub(super) id: ConnectionId,
+    /// Identifies the actor: a connection that has moved away may be back already, with a new one.
+    pub(super) outbox: Arc<Outbox>,
+}
 
 /// Sent by a `ConnectionHost` to make a connection close immediately. There is no reply.
 #[derive(Debug, Message)]

@@ -100,7 +100,7 @@ impl Server {
         let incoming = Incoming::Stream(stream);
         // Only a TCP socket can move to another core later, so this stream's core is assigned right
         // away.
-        let mut adopt = Adopt::assigned(incoming, info, permit);
+        let mut adopt = Adopt::new(incoming, info, permit);
         adopt.handshake = self.tls.listener(&listener.name).cloned();
         if let Some(host) = self.hosts.get(self.hosts.next_core()) {
             tell(&host.addr, adopt);

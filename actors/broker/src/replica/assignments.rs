@@ -158,6 +158,9 @@ fn assign(
     Some(Assigned { fetcher, id, assignment })
 }
 
+/// So many fetchers share a core before the next core gets any.
+const FETCHERS_PER_CORE: usize = 4;
+
 fn start_fetcher(handles: &ReplicaHandles, id: FetcherId) -> Arc<Addr<ReplicaFetcher>> {
     let fetcher_handles = FetcherHandles {
         broker_id: handles.broker_id,
@@ -166,9 +169,14 @@ fn start_fetcher(handles: &ReplicaHandles, id: FetcherId) -> Arc<Addr<ReplicaFet
         partitions: Arc::clone(&handles.partitions),
         controller: handles.controller.clone(),
         throttle: Arc::clone(&handles.fetchers.throttle),
+        request_time: Arc::clone(&handles.request_time),
+        cores: Arc::clone(handles.supervisor.cores()),
     };
     let FetcherId { leader, index } = id;
-    let core = (leader.0.unsigned_abs() + index) as usize % handles.supervisor.cores().count();
+    // A fetcher's connection cannot change threads. Starting at the first core, which is always
+    // active, keeps a small cluster's replication on the thread of its partitions under low load.
+    let core = handles.fetchers.routes.len() / FETCHERS_PER_CORE + index as usize;
+    let core = core % handles.supervisor.cores().count();
     let (fetchers, published) = (Arc::clone(&handles.fetchers), Arc::clone(&handles.fetchers));
     let name = format!("fetcher {index} from broker {leader}");
     let child = Child::new(name, core, LastResort::KeepTrying, move |_, exit_notice| {

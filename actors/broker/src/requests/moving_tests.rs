@@ -8,10 +8,21 @@ fn with_two_cores<F: Future<Output = ()>>(
     settings: &[(&str, &str)],
     test: impl FnOnce(Client, Topic, Arc<Server>) -> F,
 ) {
+    with_broker(settings, |client, topic, server, _| test(client, topic, server));
+}
+
+fn with_broker<F: Future<Output = ()>>(
+    settings: &[(&str, &str)],
+    test: impl FnOnce(Client, Topic, Arc<Server>, Arc<ottla_runtime::Cores>) -> F,
+) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("data").to_string_lossy().into_owned();
-    let base =
-        [("listeners", "PLAINTEXT://127.0.0.1:0"), ("log.dirs", &path), ("ottla.cores", "2")];
+    let base = [
+        ("listeners", "PLAINTEXT://127.0.0.1:0"),
+        ("log.dirs", &path),
+        ("ottla.cores", "2"),
+        ("ottla.cores.min.active", "2"),
+    ];
     let settings = Settings::with(base.iter().chain(settings).copied()).unwrap();
     actix_rt::System::new().block_on(async {
         let broker = Broker::start(Arc::new(settings), Arc::new(RealDisk)).await.unwrap();
@@ -19,7 +30,7 @@ fn with_two_cores<F: Future<Output = ()>>(
         let mut client = Client(TcpStream::connect(bound).await.unwrap());
         let topic = Topic { name: "t", id: client.create("t", 2).await };
         let server = Arc::clone(broker.server().unwrap());
-        let test = test(client, topic, server);
+        let test = test(client, topic, server, Arc::clone(&broker.node().cores));
         assert!(
             tokio::time::timeout(Duration::from_secs(60), test).await.is_ok(),
             "the test timed out"
@@ -124,5 +135,28 @@ fn a_client_with_many_requests_in_flight_stays_and_is_answered_in_order() {
             }
         }
         assert_eq!(server.moves(), 0);
+    });
+}
+
+#[test]
+fn a_producer_and_a_consumer_keep_their_order_while_the_cores_are_packed_and_spread() {
+    with_broker(&[], |mut client, topic, server, cores| async move {
+        let mut consumer = Client(TcpStream::connect(client.0.peer_addr().unwrap()).await.unwrap());
+        for round in 0..100 {
+            for partition in [0, 1, 0, 1] {
+                cores.pack_down_to(1 + (round / 3 + usize::from(partition == 0)) % 2);
+                client.send(ApiKey::Produce, 9, &produce(9, &topic, partition, -1, batch(2))).await;
+            }
+            let first = 4 * i64::try_from(round).unwrap();
+            for offset in [first, first, first + 2, first + 2] {
+                let response: ProduceResponse = client.receive(ApiKey::Produce, 9).await;
+                assert_eq!(response.responses[0].partition_responses[0].base_offset, offset);
+            }
+            let response = consumer.fetch(12, &fetch(12, &topic, &[(0, first), (1, first)])).await;
+            let ends = response.responses[0].partitions.iter().map(|it| it.high_watermark);
+            assert_eq!(ends.collect::<Vec<_>>(), [first + 4; 2]);
+        }
+        drop((client, consumer));
+        all_gone(&server).await;
     });
 }

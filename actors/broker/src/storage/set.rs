@@ -192,6 +192,9 @@ fn start_actor(
     let child = Child::new(name, core, offline, move |_, exit_notice| {
         StorageActor::new(Arc::clone(&owner), core, options, exit_notice)
     });
+    #[expect(unsafe_code, reason = "see Child::migrating")]
+    // SAFETY: the actor spawns nothing into its context but the runtime's timers.
+    let child = unsafe { child.migrating() };
     let publish = move |route: Route<StorageActor>| published.publish(core, route.addr);
     supervisor.start(child.mailbox(MAILBOX).publish(publish));
 }

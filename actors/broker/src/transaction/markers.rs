@@ -68,6 +68,9 @@ pub(super) fn start(host: &Arc<TransactionHost>, addr: &SenderAddr) {
             _exit_notice: notice,
         }
     });
+    #[expect(unsafe_code, reason = "see Child::migrating")]
+    // SAFETY: the actor spawns nothing into its context but the runtime's timers.
+    let child = unsafe { child.migrating() };
     let publish = move |route: Route<MarkerSender>| addr.store(Some(route.addr));
     host.supervisor.start(child.publish(publish));
 }

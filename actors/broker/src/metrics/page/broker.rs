@@ -243,6 +243,11 @@ impl Page<'_> {
             "Latency of the slowest actor of a kind during this scrape, including mailbox wait.",
             broker.actor_latencies.iter().map(|(kind, seconds)| ([("kind", *kind)], *seconds)),
         )?;
+        self.gauge(
+            "ottla_cores_active",
+            "Number of threads onto which the work of the cores is packed.",
+            broker.active_threads,
+        )?;
         let cores = || (0_u64..).zip(&broker.cores);
         self.counters(
             "ottla_core_busy_seconds",

@@ -59,8 +59,8 @@ pub(super) async fn serve(
     else {
         return;
     };
-    if let Some(core) = reading.core() {
-        request.reply.served_by(core);
+    if let Some(thread) = reading.thread() {
+        request.reply.served_by(thread);
     }
     if reading.wait(request.reply.hung_up()).await.is_none() {
         return;

@@ -61,10 +61,11 @@ impl<'a> FetchRead<'a> {
         &self.targets
     }
 
-    /// The core of the partitions, if they are all on the same one.
-    pub(super) fn core(&self) -> Option<usize> {
+    /// The thread of the partitions, if several are active and all partitions are on the same one.
+    pub(super) fn thread(&self) -> Option<usize> {
+        let cores = Some(&self.node.cores).filter(|cores| cores.active() > 1)?;
         let mut known = self.targets.iter().flatten();
-        let core = |target: &Target| self.node.cores.core_of(&target.partition);
+        let core = |target: &Target| cores.thread_of(cores.core_of(&target.partition));
         let first = core(known.next()?);
         known.all(|target| core(target) == first).then_some(first)
     }
@@ -128,7 +129,7 @@ impl<'a> FetchRead<'a> {
             let seen = outcome.limit;
             let watcher = || FetchWatcher { wait: Arc::clone(wait), index, deadline_ms, isolation };
             // Only the actor counts bytes, which a fetch that takes any amount does not need.
-            let in_tail = |tail: &Tail| tail.watch(seen, watcher()).is_ok();
+            let in_tail = |tail: &Tail| tail.watch(seen, watcher());
             if missing > 1
                 || self.node.partitions.with_tail(&known.partition, in_tail) != Some(true)
             {

@@ -1,0 +1,153 @@
+//! Decides how many of the cores' threads are active, from the CPU time that each one uses.
+//!
+//! Waking a sleeping thread costs more than serving a small request. So the work of all cores is
+//! packed onto as few threads as can carry it: core `c` runs on thread `c % active`.
+
+use std::time::Duration;
+
+/// How often a thread that has work measures its load.
+pub(super) const SAMPLE_MS: u64 = 50;
+/// A thread that uses more of a CPU than this doubles the number of active threads. It is CPU time,
+/// not busy time: while a thread waits for a CPU, another thread would wait too.
+const SPREAD_ABOVE: f64 = 0.7;
+/// Threads are deactivated if the remaining ones would each use less of a CPU than this.
+const PACK_BELOW: f64 = 0.5;
+/// For how long the load must be that low.
+const PACK_AFTER_MS: u64 = 2_000;
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Usage {
+    sampled_ms: u64,
+    /// The thread's CPU time at its latest sample.
+    cpu: Duration,
+    /// The same at the start of the calm period.
+    cpu_when_calm: Duration,
+}
+
+/// The state machine that chooses the number of active threads.
+#[derive(Debug)]
+pub(super) struct Packing {
+    threads: Vec<Usage>,
+    min: usize,
+    active: usize,
+    /// Since when no thread has been above `PACK_BELOW`.
+    calm_since_ms: u64,
+}
+
+impl Packing {
+    /// Keeps all of `count` threads active, until [`Self::restart_at`] allows fewer.
+    pub(super) fn new(now_ms: u64, count: usize) -> Self {
+        let usage = Usage { sampled_ms: now_ms, ..Usage::default() };
+        Self { threads: vec![usage; count], min: count, active: count, calm_since_ms: now_ms }
+    }
+
+    pub(super) fn active(&self) -> usize {
+        self.active
+    }
+
+    /// Continues with `min` threads, and never uses fewer.
+    pub(super) fn restart_at(&mut self, min: usize) {
+        self.min = min.clamp(1, self.threads.len());
+        self.active = self.min;
+    }
+
+    /// The CPU time of all threads, as of their latest samples.
+    pub(super) fn cpu_time(&self) -> Duration {
+        self.threads.iter().map(|usage| usage.cpu).sum()
+    }
+
+    /// Records the CPU time that `thread` has used since it started.
+    pub(super) fn on_sample(&mut self, now_ms: u64, thread: usize, cpu: Duration) {
+        let usage = &mut self.threads[thread];
+        // A thread's first sample may come at any time.
+        let passed_ms = now_ms.saturating_sub(usage.sampled_ms).max(SAMPLE_MS);
+        let load = load(cpu.saturating_sub(usage.cpu), passed_ms);
+        (usage.sampled_ms, usage.cpu) = (now_ms, cpu);
+        let calm_ms = now_ms.saturating_sub(self.calm_since_ms);
+        if load > SPREAD_ABOVE {
+            self.active = (self.active * 2).min(self.threads.len());
+        } else if load < PACK_BELOW {
+            if calm_ms < PACK_AFTER_MS {
+                return;
+            }
+            let counts = std::iter::successors(Some(self.min), |count| Some(count * 2));
+            let mut fewer = counts.take_while(|count| *count < self.active);
+            self.active = fewer.find(|count| self.fits(*count, calm_ms)).unwrap_or(self.active);
+        }
+        self.calm_since_ms = now_ms;
+        self.threads.iter_mut().for_each(|usage| usage.cpu_when_calm = usage.cpu);
+    }
+
+    /// Whether `count` threads could have carried the load of the last `calm_ms`.
+    fn fits(&self, count: usize, calm_ms: u64) -> bool {
+        (0..count).all(|thread| {
+            let merged = self.threads.iter().skip(thread).step_by(count);
+            let cpu = merged.map(|usage| usage.cpu.saturating_sub(usage.cpu_when_calm)).sum();
+            load(cpu, calm_ms) < PACK_BELOW
+        })
+    }
+}
+
+/// The fraction of a CPU that was used.
+fn load(cpu: Duration, passed_ms: u64) -> f64 {
+    cpu.div_duration_f64(Duration::from_millis(passed_ms))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn packing(count: usize, min: usize) -> Packing {
+        let mut packing = Packing::new(0, count);
+        packing.restart_at(min);
+        packing
+    }
+
+    /// Lets each thread use its percentage of a CPU for `ms`, and returns the active count.
+    fn run(packing: &mut Packing, ms: u64, percents: &[u64]) -> usize {
+        for _ in 0..ms / SAMPLE_MS {
+            let now_ms = packing.threads[0].sampled_ms + SAMPLE_MS;
+            for (thread, percent) in percents.iter().enumerate() {
+                let used = Duration::from_micros(percent * SAMPLE_MS * 10);
+                packing.on_sample(now_ms, thread, packing.threads[thread].cpu + used);
+            }
+        }
+        packing.active()
+    }
+
+    #[test]
+    fn each_overloaded_sample_doubles_the_threads() {
+        let mut packing = self::packing(6, 1);
+        assert_eq!(run(&mut packing, 10_000, &[65]), 1);
+        assert_eq!([(); 4].map(|()| run(&mut packing, SAMPLE_MS, &[90])), [2, 4, 6, 6]);
+    }
+
+    #[test]
+    fn a_lasting_low_load_gets_the_fewest_threads_that_carry_it() {
+        let cases = [([10, 10, 10, 10], 1), ([20, 20, 20, 20], 2), ([30, 5, 30, 5], 4)];
+        for (percents, expected) in cases {
+            let mut packing = self::packing(4, 1);
+            assert_eq!(run(&mut packing, 2 * SAMPLE_MS, &[90]), 4);
+            assert_eq!(run(&mut packing, PACK_AFTER_MS - SAMPLE_MS, &percents), 4);
+            assert_eq!(run(&mut packing, 2 * SAMPLE_MS, &percents), expected);
+        }
+    }
+
+    #[test]
+    fn recurring_bursts_keep_their_threads() {
+        let mut packing = self::packing(2, 1);
+        assert_eq!(run(&mut packing, SAMPLE_MS, &[90]), 2);
+        for _ in 0..10 {
+            assert_eq!(run(&mut packing, 1_000, &[1, 1]), 2);
+            assert_eq!(run(&mut packing, SAMPLE_MS, &[60, 60]), 2);
+        }
+    }
+
+    #[test]
+    fn the_minimum_is_kept_and_limited_to_the_threads_that_exist() {
+        let mut packing = self::packing(8, 3);
+        assert_eq!(run(&mut packing, SAMPLE_MS, &[90]), 6);
+        assert_eq!(run(&mut packing, 10_000, &[1]), 3);
+        assert_eq!(self::packing(2, 99).active(), 2);
+    }
+}
