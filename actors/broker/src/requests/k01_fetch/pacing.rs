@@ -8,8 +8,10 @@ use ottla_log::partition::FetchRequestPartition;
 
 use crate::storage::replies::ReadReply;
 
+/// A fetch of fewer partitions is never paused.
+const MIN_PARTITIONS: usize = 200;
 /// The pause is one millisecond for so many partitions, which is about ten times their cost.
-const PARTITIONS_PER_MS: usize = 200;
+const PARTITIONS_PER_MS: usize = 50;
 const MAX_PAUSE_MS: usize = 10;
 /// With more record bytes per partition than this, the records are the larger cost.
 const SPARSE_BYTES: u64 = 256;
@@ -21,10 +23,10 @@ pub(super) fn pause_ms(
     found: &[ReadReply],
     max_bytes: u32,
 ) -> u64 {
-    let pause_ms = (requested.len() / PARTITIONS_PER_MS).min(MAX_PAUSE_MS);
-    if pause_ms == 0 {
+    if requested.len() < MIN_PARTITIONS {
         return 0;
     }
+    let pause_ms = (requested.len() / PARTITIONS_PER_MS).min(MAX_PAUSE_MS);
     let mut total = 0;
     for (requested, outcome) in requested.iter().zip(found) {
         let Ok(outcome) = outcome else { return 0 };
@@ -79,9 +81,8 @@ mod tests {
 
     #[test]
     fn the_pause_grows_with_the_partitions() {
-        let pauses =
-            [199, 200, 1_000, 9_000].map(|count| pause(count, 99, 1 << 20, 1 << 20, false));
-        assert_eq!(pauses, [0, 1, 5, 10]);
+        let pauses = [199, 200, 350, 9_000].map(|count| pause(count, 99, 1 << 20, 1 << 20, false));
+        assert_eq!(pauses, [0, 4, 7, 10]);
     }
 
     #[test]
