@@ -104,6 +104,10 @@ struct Limit {
 pub(crate) struct ClientQuotas([Option<Limit>; QuotaKind::ALL.len()]);
 
 impl ClientQuotas {
+    pub(crate) fn has(&self, kind: QuotaKind) -> bool {
+        self.0[kind as usize].is_some()
+    }
+
     /// Removes one kind of quota.
     pub(crate) fn without(mut self, kind: QuotaKind) -> Self {
         self.0[kind as usize] = None;

@@ -31,6 +31,7 @@ use crate::partition::{FetchSessionCache, Partitions};
 use crate::protocol::{Listener, RequestCounts};
 use crate::replica::relocate::RelocationHandles;
 use crate::replica::{LostDirs, ReplicaHandles};
+use crate::request_time::RequestTime;
 use crate::storage::Storage;
 use crate::tls::Tls;
 use crate::transaction::TransactionsHandle;
@@ -85,6 +86,10 @@ pub struct Node {
     pub access: Option<AccessControl>,
     /// The usage of client quotas.
     pub quota_buckets: QuotaBuckets,
+    /// Whether consumers may be redirected to followers. Every follower's fetch needs to know.
+    pub is_rack_aware: bool,
+    /// The calibration of the time that requests are charged.
+    pub request_time: Arc<RequestTime>,
     /// Request metrics; `None` unless metrics are enabled.
     pub requests: Option<Arc<RequestCounts>>,
     /// The certificates and trust stores of the listeners that use TLS.
@@ -170,6 +175,7 @@ impl Node {
     /// The handles for a replica manager, with an empty set of replica fetchers.
     pub(crate) fn replica_handles(&self) -> ReplicaHandles {
         ReplicaHandles {
+            request_time: Arc::clone(&self.request_time),
             broker_id: self.broker_id,
             incarnation_id: self.incarnation_id,
             settings: Arc::clone(&self.settings),

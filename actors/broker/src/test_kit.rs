@@ -46,6 +46,8 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
         incarnation_id: ottla_runtime::new_id(),
         access: crate::access::AccessControl::new(&settings),
         quota_buckets: Default::default(),
+        request_time: Arc::default(),
+        is_rack_aware: crate::replica::is_rack_aware(&settings),
         broker_id,
         cluster_id: "test-cluster".into(),
         dynamic,

@@ -69,6 +69,7 @@ const MODULES: [Layers; 5] = [
             "throttle",
             "access",
             "client_quotas",
+            "request_time",
             "storage",
             "partition",
             "tls",

@@ -319,6 +319,8 @@ fn make_node(
         incarnation_id: ottla_runtime::new_id(),
         access: crate::access::AccessControl::new(&settings),
         quota_buckets: Default::default(),
+        request_time: Arc::default(),
+        is_rack_aware: crate::replica::is_rack_aware(&settings),
         broker_id,
         cluster_id: opened.cluster_id,
         dynamic,

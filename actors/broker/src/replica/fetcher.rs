@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use actix::prelude::*;
 use arc_swap::ArcSwap;
-use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
+use kafka_protocol::messages::{FetchRequest, FetchResponse, ListOffsetsRequest};
 use kafka_protocol::protocol::Request;
 use ottla_client::ClientError;
 use ottla_config::Settings;
@@ -15,12 +15,13 @@ use ottla_log::follower::{
     FollowerOutput, LogCommand, PartitionId,
 };
 use ottla_metadata::MetadataImage;
-use ottla_runtime::{DeadlineDriver, ExitNotice, Join, now, tell};
+use ottla_runtime::{Cores, DeadlineDriver, ExitNotice, Join, now, tell};
 use ottla_wire::base::BrokerId;
 
 use crate::controller::ControllerHandle;
 use crate::interbroker::{BrokerConnection, ConnectError, Connector};
 use crate::partition::{Partitions, Replicate};
+use crate::request_time::{RequestTime, received_seconds};
 use crate::storage::replies::ReplicateReply;
 use crate::throttle::Throttle;
 
@@ -79,6 +80,8 @@ pub(super) struct FetcherHandles {
     pub(super) controller: ControllerHandle,
     /// The follower throttle, which all fetchers of the broker share.
     pub(super) throttle: Arc<Throttle>,
+    pub(super) request_time: Arc<RequestTime>,
+    pub(super) cores: Arc<Cores>,
 }
 
 /// Sent by the replica manager to a replica fetcher: its partitions have changed.
@@ -163,6 +166,7 @@ impl ReplicaFetcher {
         for output in std::mem::take(&mut self.out) {
             match output {
                 FollowerOutput::Fetch(request) => self.call(*request, ctx, |fetcher, response| {
+                    fetcher.record_time(&response);
                     fetcher.machine.on_fetched(now(), response, &mut fetcher.out);
                 }),
                 FollowerOutput::ListOffsets(request) => {
@@ -228,6 +232,14 @@ impl ReplicaFetcher {
             }
             fetcher.run(ctx);
         }));
+    }
+
+    /// Counts the work of following, which would otherwise be charged to clients' request quotas.
+    fn record_time(&self, response: &FetchResponse) {
+        let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+        let bytes = partitions.filter_map(|it| it.records.as_ref()).map(bytes::Bytes::len).sum();
+        self.handles.request_time.record(received_seconds(bytes));
+        self.handles.cores.sample_load();
     }
 
     fn on_failure(&mut self, failure: FetchFailure) {

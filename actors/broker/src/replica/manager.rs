@@ -23,6 +23,7 @@ use crate::controller::{ApplyImage, ControllerHandle, ImageApplied, settings_und
 use crate::coordinator::CoordinatorHost;
 use crate::group::GroupsHandle;
 use crate::partition::Partitions;
+use crate::request_time::RequestTime;
 use crate::storage::Storage;
 use crate::transaction::TransactionsHandle;
 
@@ -42,6 +43,7 @@ pub(crate) struct ReplicaHandles {
     pub(crate) groups: GroupsHandle,
     pub(crate) transactions: TransactionsHandle,
     pub(crate) fetchers: Arc<Fetchers>,
+    pub(crate) request_time: Arc<RequestTime>,
     pub(crate) storage: Arc<Storage>,
     pub(crate) lost_dirs: Arc<LostDirs>,
     pub(crate) disk: Arc<dyn Disk>,

@@ -93,7 +93,7 @@ use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 use memory::{Cost, ResponseMemory};
 use ottla_runtime::sleep;
-pub use ottla_wire::codec::RequestHeader;
+pub(crate) use ottla_wire::codec::RequestHeader;
 use ottla_wire::codec::legacy::OldVersion;
 use ottla_wire::codec::{self, WireError};
 use table::Entry;
@@ -129,6 +129,8 @@ pub(crate) struct Request {
     memory: ResponseMemory,
     /// The client's quotas, if it has any.
     quotas: Option<Arc<ClientQuotas>>,
+    /// Whether any client has a quota, so that the time of every request is estimated.
+    is_metered: bool,
 }
 
 /// The body of a response.
@@ -148,8 +150,16 @@ impl Request {
     pub(crate) fn decode<T: Decodable + HeaderVersion + 'static>(
         &mut self,
     ) -> Result<T, RequestError> {
+        self.decode_with(|mut body, version| codec::decode(&mut body, version))
+    }
+
+    /// Like [`Self::decode`], with a decoder for the versions that `kafka-protocol` knows.
+    fn decode_with<T>(
+        &mut self,
+        decode: impl FnOnce(Bytes, i16) -> Result<T, WireError>,
+    ) -> Result<T, RequestError> {
         let body = self.decodable_body();
-        body.and_then(|mut body| codec::decode(&mut body, self.codec_version())).map_err(|error| {
+        body.and_then(|body| decode(body, self.codec_version())).map_err(|error| {
             let error = RequestError::Body(self.header.api_key, error);
             self.reply.reject(error.clone());
             error

@@ -439,11 +439,13 @@ impl Dispatcher for TableDispatcher {
             entry: &self.served[request.handler],
             memory: ResponseMemory::default(),
             quotas: None,
+            is_metered: !self.node.image.load().quotas().is_empty(),
         };
-        match self.quotas.of(&request) {
-            Some(quotas) => request.start_with_quotas(quotas),
-            None => request.start(),
+        if !request.is_metered {
+            return request.start();
         }
+        let quotas = self.quotas.of(&request);
+        request.start_metered(&self.node, quotas);
     }
 
     fn on_login(&self, connection: &ConnectionInfo, client_id: Option<&str>) {

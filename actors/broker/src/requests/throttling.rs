@@ -17,12 +17,8 @@ use tokio::time::Instant;
 
 use super::Request;
 use crate::client_quotas::ClientQuotas;
-
-/// The thread time of a request apart from its handler: the socket, and the actors that it reaches.
-const BASE_REQUEST_SECONDS: f64 = 25e-6;
-/// The thread time to receive and append a byte, and to send a byte of fetched records.
-const RECEIVED_BYTE_SECONDS: f64 = 1e-9;
-const FETCHED_BYTE_SECONDS: f64 = 0.2e-9;
+use crate::node::Node;
+use crate::request_time::{fetched_seconds, received_seconds};
 
 /// The quotas of a connection's latest client id, kept until the cluster's quotas change.
 #[derive(Default)]
@@ -40,10 +36,7 @@ impl QuotaCache {
     /// anybody can send its client id.
     pub(super) fn of(&self, request: &Request) -> Option<Arc<ClientQuotas>> {
         let (node, image) = (&request.node, request.node.image.load());
-        if image.quotas().is_empty()
-            || request.header.api_key == ApiKey::ApiVersions
-            || request.is_from_node()
-        {
+        if request.header.api_key == ApiKey::ApiVersions || request.is_from_node() {
             return None;
         }
         let client_id = request.header.client_id.as_deref().unwrap_or_default();
@@ -64,17 +57,23 @@ impl QuotaCache {
 }
 
 impl Request {
-    /// Starts a request that has `quotas`. A produce request is charged first, because the
-    /// connection starts the next one without waiting for its response.
-    pub(super) fn start_with_quotas(mut self, quotas: Arc<ClientQuotas>) {
-        self.quotas = Some(Arc::clone(&quotas));
+    /// Starts a request while any client has quotas. A produce request is charged first, because
+    /// the connection starts the next one without waiting for its response.
+    pub(super) fn start_metered(mut self, node: &Node, quotas: Option<Arc<ClientQuotas>>) {
+        self.quotas.clone_from(&quotas);
         if self.header.api_key == ApiKey::Produce {
             self.throttle(QuotaKind::Produce, self.body.len() as f64);
         }
-        let elsewhere = BASE_REQUEST_SECONDS + RECEIVED_BYTE_SECONDS * self.body.len() as f64;
-        let started = Instant::now();
+        let (elsewhere, started) = (received_seconds(self.body.len()), Instant::now());
         self.start();
-        quotas.charge(QuotaKind::Request, elsewhere + started.elapsed().as_secs_f64());
+        charge_time(node, quotas.as_deref(), elsewhere + started.elapsed().as_secs_f64());
+    }
+
+    /// Charges the time to send `bytes` of fetched records.
+    pub(super) fn charge_fetched(&self, bytes: usize) {
+        if self.is_metered {
+            charge_time(&self.node, self.quotas.as_deref(), fetched_seconds(bytes));
+        }
     }
 
     /// Charges `amount`, and pauses the connection until neither this quota nor the request quota
@@ -82,9 +81,8 @@ impl Request {
     #[inline]
     pub(super) fn throttle(&self, kind: QuotaKind, amount: f64) -> i32 {
         let Some(quotas) = &self.quotas else { return 0 };
-        let seconds = if kind == QuotaKind::Fetch { FETCHED_BYTE_SECONDS * amount } else { 0.0 };
         let (own_ms, request_ms) =
-            (quotas.charge(kind, amount), quotas.charge(QuotaKind::Request, seconds));
+            (quotas.charge(kind, amount), quotas.charge(QuotaKind::Request, 0.0));
         let time_ms = own_ms.max(request_ms);
         if time_ms > 0 {
             let cause = if own_ms == time_ms { kind } else { QuotaKind::Request };
@@ -119,6 +117,14 @@ impl Request {
             *field = i32::from_be_bytes(*field).max(time_ms).to_be_bytes();
         }
         bytes.into()
+    }
+}
+
+/// Records an estimate of thread time, and charges its calibrated value to the request quota.
+fn charge_time(node: &Node, quotas: Option<&ClientQuotas>, estimate: f64) {
+    node.request_time.record(estimate);
+    if let Some(quotas) = quotas.filter(|quotas| quotas.has(QuotaKind::Request)) {
+        quotas.charge(QuotaKind::Request, estimate * node.request_time.scale(&node.cores));
     }
 }
 

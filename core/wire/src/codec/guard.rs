@@ -29,7 +29,7 @@ use super::strings::{LONGEST_TEXT, Replacements, long_byte_fields};
 /// Declared array counts up to this value are always accepted, however few bytes follow.
 const SMALL_COUNT: usize = 4_096;
 /// The maximum accepted count, above the size of any array in a legitimate request.
-const MAX_COUNT: usize = 262_144;
+pub const MAX_COUNT: usize = 262_144;
 /// The maximum [`RequestSize::fields`]: enough for a Fetch of [`MAX_COUNT`] topics.
 pub(super) const MAX_FIELDS: usize = 8 * MAX_COUNT;
 /// The maximum [`RequestSize::text_bytes`]: a million partitions with the longest topic name.

@@ -16,6 +16,6 @@ mod strings;
 
 pub use error::WireError;
 pub use frame::{HeaderDecoder, RequestHeader, decode_header, encode_response};
-pub use guard::{RequestSize, decode, decode_classic, decode_response, measure};
+pub use guard::{MAX_COUNT, RequestSize, decode, decode_classic, decode_response, measure};
 pub use reason::reason;
 pub use strings::LONGEST_TEXT;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ApiKey;
-use kafka_protocol::protocol::StrBytes;
 use ottla_log::partition::{FetchContext, FetchedState, Isolation, PartitionError};
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{monotonic_ms, sleep};
@@ -31,7 +30,7 @@ pub(super) async fn serve(
     mut request: Request,
     context: FetchContext,
     mut limits: Limits,
-    rack: StrBytes,
+    rack: String,
 ) {
     if request.reply.is_rationed() {
         limits.max_wait_ms = limits.max_wait_ms.min(LOW_MEMORY_WAIT_MS);

@@ -22,7 +22,6 @@ use super::read::{FetchRead, follower_targets};
 use super::{Limits, Request, reject};
 use crate::node::Node;
 use crate::partition::{FollowerWatch, FollowerWatcher, OpenSession};
-use crate::replica::is_rack_aware;
 use crate::throttle::Limit;
 
 /// How long a partition's actor keeps the watcher of a follower's fetch session, which may have
@@ -55,7 +54,7 @@ pub(super) async fn serve(
     let mut budget = Budget::new(limits.max_bytes);
     let mut partitions = Vec::new();
     // Consumers that fetch from the follower wait for the high watermark, so propagate it promptly.
-    let propagates_promptly = is_rack_aware(&node.settings);
+    let propagates_promptly = node.is_rack_aware;
     let mut pause_ms = 1;
     loop {
         if !sessions.is_current(&open) {
@@ -98,7 +97,9 @@ pub(super) async fn serve(
     }
     partitions.extend(high_watermark_updates(&node, &mut open));
     let records = partitions.iter().filter_map(|partition| partition.records.as_ref());
-    open.on_response(records.map(|slice| u64::from(slice.length)).sum(), limits.max_bytes);
+    let bytes: u64 = records.map(|slice| u64::from(slice.length)).sum();
+    open.on_response(bytes, limits.max_bytes);
+    request.charge_fetched(bytes as usize);
     let response =
         FetchResponseData { session_id: open.id, partitions, ..FetchResponseData::default() };
     let segments = response.encode(version, request.header.correlation_id);

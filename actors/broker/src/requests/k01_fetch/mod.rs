@@ -23,6 +23,7 @@
 
 mod budget;
 mod consumer;
+mod decode;
 mod encode;
 mod follower;
 mod old_consumer;
@@ -30,15 +31,13 @@ mod pacing;
 mod read;
 mod replica_selector;
 
+use decode::{Parameters, decode};
 use encode::{FetchResponseData, PartitionResponse};
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::FetchRequest;
-use ottla_log::partition::{
-    FetchRequestPartition, Isolation, PartitionError, SessionRequest, TopicRef, dedup_partitions,
-};
+use ottla_log::partition::{FetchRequestPartition, Isolation, PartitionError};
 use ottla_metadata::acl::Resource;
 use ottla_metadata::quota::QuotaKind;
-use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
+use ottla_wire::base::BrokerId;
 
 use super::Request;
 
@@ -81,11 +80,10 @@ struct Limits {
 
 /// Starts the fetch, once the memory budget allows.
 pub(crate) fn handle(mut request: Request) {
-    let Ok(body) = request.decode::<FetchRequest>() else { return };
-    let version = request.header.version;
-    let limits = limits(&request, &body);
-    let rack = body.rack_id.clone();
-    let requested = session_request(version, body);
+    let decoded = request.decode_with(|body, version| decode(&body, version));
+    let Ok((parameters, requested)) = decoded else { return };
+    let (version, limits) = (request.header.version, limits(&request, &parameters));
+    let rack = parameters.rack;
     if version < BATCHES {
         let bytes = PARTITION_BYTES * requested.partitions.len();
         return request.with_memory(bytes, move |request| {
@@ -127,8 +125,9 @@ fn deny_follower(request: Request, partitions: Vec<FetchRequestPartition>) {
 
 /// Charges the records of `response` to the consumer's quota, and sends it.
 fn send_to_consumer(request: Request, mut response: FetchResponseData) {
-    if request.quotas.is_some() {
+    if request.is_metered {
         let bytes: usize = response.partitions.iter().map(PartitionResponse::record_bytes).sum();
+        request.charge_fetched(bytes);
         response.throttle_time_ms = request.throttle(QuotaKind::Fetch, bytes as f64);
     }
     let segments = response.encode(request.header.version, request.header.correlation_id);
@@ -144,12 +143,12 @@ fn reject(request: Request, error: ResponseError) {
     request.reply.send(segments);
 }
 
-fn limits(request: &Request, body: &FetchRequest) -> Limits {
+fn limits(request: &Request, body: &Parameters) -> Limits {
     let positive = |value: i32| u64::try_from(value).unwrap_or(0);
     // Cap the wait at the idle timeout: a connection that is silent for longer counts as unused.
     let idle_ms = u64::try_from(request.node.settings.connections_max_idle_ms);
     let longest_ms = idle_ms.unwrap_or(MAX_WAIT_MS).min(MAX_WAIT_MS);
-    let replica = body.replica_id.0.max(body.replica_state.replica_id.0);
+    let replica = body.replica_id;
     // No follower uses an old version, whatever replica id the client has put there.
     let replica = (replica >= 0 && request.header.version >= BATCHES).then_some(BrokerId(replica));
     let is_throttled = replica.is_none() && request.exceeds_fetch_quota();
@@ -169,40 +168,7 @@ fn limits(request: &Request, body: &FetchRequest) -> Limits {
             None => Isolation::from_wire(body.isolation_level),
         },
         replica,
-        broker_epoch: Some(body.replica_state.replica_epoch).filter(|epoch| *epoch >= 0),
+        broker_epoch: Some(body.replica_epoch).filter(|epoch| *epoch >= 0),
         allows_follower: request.header.version >= FOLLOWER_FETCHING,
-    }
-}
-
-fn session_request(version: i16, body: FetchRequest) -> SessionRequest {
-    let uses_topic_ids = version >= TOPIC_IDS;
-    let topic_ref = |name: &str, id| {
-        if uses_topic_ids { TopicRef::Id(id) } else { TopicRef::Name(name.into()) }
-    };
-    let mut partitions = Vec::new();
-    for topic in body.topics {
-        let named = topic_ref(topic.topic.as_str(), topic.topic_id);
-        partitions.extend(topic.partitions.iter().map(|requested| FetchRequestPartition {
-            topic: named.clone(),
-            partition: requested.partition,
-            fetch_offset: Offset(requested.fetch_offset),
-            max_bytes: requested.partition_max_bytes,
-            current_leader_epoch: LeaderEpoch(requested.current_leader_epoch),
-            last_fetched_epoch: LeaderEpoch(requested.last_fetched_epoch),
-            log_start: Offset(requested.log_start_offset),
-        }));
-    }
-    let mut forgotten = Vec::new();
-    for topic in body.forgotten_topics_data {
-        let named = topic_ref(topic.topic.as_str(), topic.topic_id);
-        forgotten.extend(topic.partitions.iter().map(|partition| (named.clone(), *partition)));
-    }
-    SessionRequest {
-        id: body.session_id,
-        epoch: body.session_epoch,
-        uses_topic_ids,
-        privileged: false,
-        partitions: dedup_partitions(partitions),
-        forgotten,
     }
 }

@@ -8,7 +8,6 @@ use ottla_wire::base::{BrokerId, TopicPartition};
 use super::super::targets;
 use crate::node::Node;
 use crate::partition::FindReadReplicas;
-use crate::replica::is_rack_aware;
 
 /// The replica selector for one consumer.
 pub(super) struct ReplicaSelector<'a> {
@@ -26,7 +25,7 @@ impl<'a> ReplicaSelector<'a> {
         image: &'a MetadataImage,
         rack: &'a str,
     ) -> Option<Self> {
-        (!rack.is_empty() && is_rack_aware(&node.settings)).then_some(Self { node, image, rack })
+        (!rack.is_empty() && node.is_rack_aware).then_some(Self { node, image, rack })
     }
 
     /// The preferred read replica of each partition, where it is not this broker: an in-sync
