@@ -5,7 +5,9 @@
 //! The benchmarks load this server like a broker, so its CPU time is the minimum that any broker
 //! would need for the same load on this machine.
 
+mod fetch;
 mod protocol;
+mod replication;
 mod server;
 mod topics;
 
@@ -14,6 +16,7 @@ use std::net::TcpListener;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+use replication::Cluster;
 use server::Server;
 use tokio::task::JoinHandle;
 
@@ -24,15 +27,18 @@ use crate::stop::Stop;
 /// Run the bare server: a performance baseline for brokers, not a broker itself.
 ///
 /// One thread does only the kernel work that every broker needs: receive, verify checksums, append,
-/// respond. It supports only the requests of `bench produce`, `conns` and `topics`, listens on
-/// loopback, trusts its client, offers no durability, cannot be consumed from, and removes its data
-/// on exit.
+/// replicate, respond. It supports only the requests of `bench produce`, `e2e`, `conns` and
+/// `topics`, and of librdkafka without a group. It listens on loopback, trusts its client, offers
+/// no durability, serves only the newest batches, and removes its data on exit.
 #[derive(Clone, Debug, clap::Args)]
 #[group(skip)]
 pub struct BareOptions {
     /// Port on 127.0.0.1; 0 picks a free port
     #[arg(long, value_name = "PORT", default_value_t = 0)]
     pub port: u16,
+    /// The ports of all servers of a cluster, including --port; each replicates every partition
+    #[arg(long, value_name = "PORT,PORT,…", value_delimiter = ',', requires = "port")]
+    pub cluster: Vec<u16>,
     /// Write the address to this file once the server is listening
     #[arg(long, value_name = "FILE")]
     pub port_file: Option<PathBuf>,
@@ -50,7 +56,11 @@ pub async fn bare(options: &BareOptions) -> Result<(), BenchError> {
     crate::raise_open_files();
     let stop = Stop::listen();
     let scratch = Scratch::new(options.dir.as_deref(), "bare")?;
-    let Serving { address, stop_tx, mut server } = Serving::start(options.port, &scratch.0)?;
+    let port = options.port;
+    let listener = TcpListener::bind(("127.0.0.1", port));
+    let listener = listener.map_err(BenchError::system(format!("cannot listen on port {port}")))?;
+    let Serving { address, stop_tx, mut server } =
+        Serving::start(listener, &options.cluster, &scratch.0)?;
     if let Some(path) = &options.port_file {
         write_atomically(path, &address).map_err(BenchError::system(path.display().to_string()))?;
     }
@@ -83,14 +93,16 @@ struct Serving {
 }
 
 impl Serving {
-    fn start(port: u16, dir: &Path) -> Result<Self, BenchError> {
-        let listen = || {
-            let listener = TcpListener::bind(("127.0.0.1", port))?;
-            let (stop_tx, stop_rx) = UnixStream::pair()?;
-            Ok((listener.local_addr()?.to_string(), stop_tx, Server::new(listener, stop_rx, dir)?))
-        };
-        let what = format!("cannot listen on 127.0.0.1:{port}");
-        let (address, stop_tx, server) = listen().map_err(BenchError::system(what))?;
+    /// Without `ports`, the server has no followers.
+    fn start(listener: TcpListener, ports: &[u16], dir: &Path) -> Result<Self, BenchError> {
+        let failed = || BenchError::system("cannot start the bare server");
+        let address = listener.local_addr().map_err(failed())?;
+        let ports = if ports.is_empty() { vec![address.port()] } else { ports.to_vec() };
+        let own = ports.iter().position(|port| *port == address.port());
+        let own = own.ok_or_else(|| BenchError::options("--cluster must include --port"))?;
+        let (stop_tx, stop_rx) = UnixStream::pair().map_err(failed())?;
+        let server = Server::new(listener, stop_rx, dir, Cluster { ports, own });
+        let (address, server) = (address.to_string(), server.map_err(failed())?);
         Ok(Self { address, stop_tx, server: tokio::task::spawn_blocking(|| server.run()) })
     }
 }
@@ -101,19 +113,54 @@ mod tests {
     use crate::Report;
 
     fn under_load(test: &str, words: &str) -> Report {
+        cluster_under_load(test, 1, words).0
+    }
+
+    /// Returns the result, and the bytes that each server still stores.
+    fn cluster_under_load(test: &str, nodes: usize, words: &str) -> (Report, Vec<u64>) {
         actix::System::new().block_on(async {
-            let scratch = Scratch::new(None, test).unwrap();
-            let Serving { address, stop_tx, server } = Serving::start(0, &scratch.0).unwrap();
-            let words = format!("{words} --bootstrap-server {address}");
+            let listeners: Vec<_> =
+                (0..nodes).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+            let ports: Vec<_> =
+                listeners.iter().map(|it| it.local_addr().unwrap().port()).collect();
+            let dirs: Vec<_> =
+                (0..nodes).map(|at| Scratch::new(None, &format!("{test}-{at}")).unwrap()).collect();
+            let servers = listeners.into_iter().zip(&dirs);
+            let servers: Vec<_> =
+                servers.map(|(it, dir)| Serving::start(it, &ports, &dir.0).unwrap()).collect();
+            let words = format!("{words} --bootstrap-server {}", servers[0].address);
             let words: Vec<String> = words.split_whitespace().map(str::to_owned).collect();
             let bench = crate::compare::parse(&words).unwrap();
             let report = bench.run_until(&Stop::listen(), None).await.unwrap();
-            let left = std::fs::read_dir(&scratch.0).unwrap().count();
-            assert_eq!(left, 0, "a run deletes its topics");
-            drop(stop_tx);
-            server.await.unwrap().unwrap();
-            report
+            let entries = |dir: &Path| std::fs::read_dir(dir).unwrap().map(Result::unwrap);
+            let stored = dirs.iter().map(|dir| {
+                let is_kept = words.iter().any(|word| word == "--keep");
+                assert_eq!(
+                    entries(&dir.0).count(),
+                    usize::from(is_kept),
+                    "a run deletes its topics"
+                );
+                let files = entries(&dir.0).flat_map(|topic| entries(&topic.path()));
+                files.map(|file| file.metadata().unwrap().len()).sum()
+            });
+            let stored = stored.collect();
+            for Serving { stop_tx, server, .. } in servers {
+                drop(stop_tx);
+                server.await.unwrap().unwrap();
+            }
+            (report, stored)
         })
+    }
+
+    #[test]
+    fn every_replica_stores_what_a_consumer_gets() {
+        for nodes in [1, 3] {
+            let words = "e2e --seconds 0.2 --warmup 0 --pairs 3 --acks all --keep";
+            let (report, stored) = cluster_under_load("bare-e2e", nodes, words);
+            let result = report.json();
+            assert!(report.is_valid() && result["delivered_ok"] == true, "{result}");
+            assert!(stored[0] > 0 && stored.iter().all(|it| *it == stored[0]), "{stored:?}");
+        }
     }
 
     #[test]

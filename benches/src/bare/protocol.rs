@@ -1,18 +1,22 @@
 //! The subset of the Kafka protocol that the bare server (the benchmarks' minimal baseline server)
-//! supports: one version of each request that the benchmarks send.
+//! supports: one version of each request that the benchmarks and librdkafka send.
 
 use std::fmt;
 use std::io::{self, IoSlice};
 
 use bytes::BufMut;
 
+use super::fetch::Fetch;
+use super::replication::{Cluster, REPLICATED, Round};
 use super::topics::{Topics, UNKNOWN_PARTITION};
 use crate::wire::{Api, EARLIEST, Fields, LATEST, Truncated, close_frame, put_length, put_string};
 
 /// The maximum request size.
 pub(super) const LARGEST: usize = 16 << 20;
 /// The maximum total size of the responses to requests received together.
-const MAX_RESPONSE_BYTES: usize = 8 << 20;
+const MAX_RESPONSE_BYTES: usize = 32 << 20;
+/// The maximum total size of the requests that wait for replication.
+const MAX_ROUND_BYTES: usize = 256 << 20;
 
 /// An API key and version.
 type KeyAndVersion = (i16, i16);
@@ -22,13 +26,24 @@ const METADATA: KeyAndVersion = (Api::METADATA.key, 4);
 const API_VERSIONS: KeyAndVersion = (Api::API_VERSIONS.key, 0);
 const CREATE_TOPICS: KeyAndVersion = (Api::CREATE_TOPICS.key, 4);
 const DELETE_TOPICS: KeyAndVersion = (Api::DELETE_TOPICS.key, 1);
-const ALL: [KeyAndVersion; 6] =
-    [PRODUCE, LIST_OFFSETS, METADATA, API_VERSIONS, CREATE_TOPICS, DELETE_TOPICS];
+const FETCH: KeyAndVersion = (Api::FETCH.key, 11);
+const FIND_COORDINATOR: KeyAndVersion = (10, 0);
+const INIT_PRODUCER_ID: KeyAndVersion = (22, 0);
+const ALL: [KeyAndVersion; 9] = [
+    PRODUCE,
+    FETCH,
+    LIST_OFFSETS,
+    METADATA,
+    FIND_COORDINATOR,
+    API_VERSIONS,
+    CREATE_TOPICS,
+    DELETE_TOPICS,
+    INIT_PRODUCER_ID,
+];
 
 const UNSUPPORTED_VERSION: i16 = 35;
 const UNSUPPORTED_TIMESTAMP: i16 = 43;
-/// The id of the only broker.
-const NODE: i32 = 1;
+const COORDINATOR_NOT_AVAILABLE: i16 = 15;
 
 /// The reason for closing a connection.
 #[derive(Debug)]
@@ -103,40 +118,59 @@ impl<'a> Batches<'a> {
     }
 }
 
-/// Handles all complete requests in `received` and writes the responses to `out`. Returns the
-/// number of bytes consumed.
+/// What the requests of one connection have led to.
+#[derive(Debug, Default)]
+pub(super) struct Outputs {
+    pub(super) responses: Vec<u8>,
+    /// The connection's last request, if that is a fetch. Any further request ends its wait.
+    pub(super) fetch: Option<Fetch>,
+    /// The writes of all connections that the followers have not been sent.
+    pub(super) round: Round,
+}
+
+/// Handles all complete requests in `received`. Returns the number of bytes consumed.
 pub(super) fn handle_requests(
     received: &[u8],
     topics: &mut Topics,
-    port: u16,
-    out: &mut Vec<u8>,
+    cluster: &Cluster,
+    outputs: &mut Outputs,
 ) -> Result<usize, CloseReason> {
     let (mut rest, mut batches) = (received, Batches::default());
+    let Outputs { responses: out, fetch, round } = outputs;
     while let Some(size) = frame_size(rest)? {
         let Some((frame, behind)) = rest.split_at_checked(size) else { break };
-        let begin = out.len();
+        rest = behind;
         let mut request = Fields::classic(frame);
         request.i32()?;
-        let (key, version, correlation) = (request.i16()?, request.i16()?, request.i32()?);
+        let (spoken, correlation) = ((request.i16()?, request.i16()?), request.i32()?);
         request.text()?;
-        out.put_i32(0);
-        out.put_i32(correlation);
-        let wanted = if (key, version) == PRODUCE {
-            produce(&mut request, topics, &mut batches, out)?
-        } else {
-            // append pending batches first: this request may delete their topic
+        if spoken != PRODUCE {
+            // append pending batches first: this request may read them or delete their topic
             batches.append(topics)?;
-            handle_other((key, version), &mut request, topics, port, out)?;
-            true
-        };
-        match out.get_mut(begin..) {
-            Some(response) if wanted => close_frame(response, 0),
-            _ => out.truncate(begin),
         }
-        if out.len() > MAX_RESPONSE_BYTES {
+        fetch.take().map_or(Ok(()), |earlier| earlier.respond(topics, out))?;
+        if spoken == FETCH {
+            *fetch = Some(Fetch::parse(&mut request, correlation)?);
+        } else {
+            let begin = out.len();
+            out.put_i32(0);
+            out.put_i32(correlation);
+            let wanted = match spoken {
+                PRODUCE => produce(&mut request, topics, &mut batches, out)?,
+                _ => handle_other(spoken, &mut request, topics, cluster, out).map(|()| true)?,
+            };
+            match out.get_mut(begin..) {
+                Some(response) if wanted || correlation == REPLICATED => close_frame(response, 0),
+                _ => out.truncate(begin),
+            }
+        }
+        let is_write = [PRODUCE, CREATE_TOPICS, DELETE_TOPICS].contains(&spoken);
+        if is_write && correlation != REPLICATED && cluster.ports.len() > 1 {
+            round.push(frame);
+        }
+        if out.len() > MAX_RESPONSE_BYTES || round.bytes.len() > MAX_ROUND_BYTES {
             return Err(CloseReason::TooLarge);
         }
-        rest = behind;
     }
     batches.append(topics)?;
     Ok(received.len() - rest.len())
@@ -163,8 +197,9 @@ fn produce<'a>(
             let index = request.i32()?;
             let length = request.count()?;
             let batch = request.take(length)?;
+            let round = topics.round;
             let taken = match topics.get(topic, index) {
-                Some(partition) => partition.assign_offsets(batch),
+                Some(partition) => partition.assign_offsets(batch, round),
                 None => Err(UNKNOWN_PARTITION),
             };
             if taken.is_ok() {
@@ -182,12 +217,12 @@ fn produce<'a>(
     Ok(acks != 0)
 }
 
-/// Handles every request other than Produce.
+/// Handles every request other than Produce and Fetch.
 fn handle_other(
     spoken: KeyAndVersion,
     request: &mut Fields<'_>,
     topics: &mut Topics,
-    port: u16,
+    cluster: &Cluster,
     out: &mut Vec<u8>,
 ) -> Result<(), CloseReason> {
     match spoken {
@@ -195,7 +230,14 @@ fn handle_other(
         // unsupported ApiVersions version: send the error in version 0, which every client can
         // parse
         (key, _) if key == API_VERSIONS.0 => versions(UNSUPPORTED_VERSION, out),
-        METADATA => return metadata(request, topics, port, out),
+        METADATA => return metadata(request, topics, cluster, out),
+        // librdkafka uses lz4 only with a broker that has this request; there are no groups
+        FIND_COORDINATOR => {
+            out.put_i16(COORDINATOR_NOT_AVAILABLE);
+            out.put_bytes(0, 10);
+        }
+        // every producer gets id 0 and epoch 0, since no sequence number is checked
+        INIT_PRODUCER_ID => out.put_bytes(0, 16),
         CREATE_TOPICS => create(request, topics, out)?,
         DELETE_TOPICS => {
             out.put_i32(0);
@@ -228,7 +270,8 @@ fn versions(code: i16, out: &mut Vec<u8>) {
     put_length(out, ALL.len());
     for (key, version) in ALL {
         out.put_i16(key);
-        out.put_i16(version);
+        // librdkafka detects features by old versions, and then uses the newest
+        out.put_i16(0);
         out.put_i16(version);
     }
 }
@@ -236,7 +279,7 @@ fn versions(code: i16, out: &mut Vec<u8>) {
 fn metadata(
     request: &mut Fields<'_>,
     topics: &Topics,
-    port: u16,
+    cluster: &Cluster,
     out: &mut Vec<u8>,
 ) -> Result<(), CloseReason> {
     let asked = request.i32()?;
@@ -246,28 +289,34 @@ fn metadata(
     // a null array requests all topics
     let names = if asked < 0 { topics.names().collect() } else { names? };
     out.put_i32(0);
-    put_length(out, 1);
-    out.put_i32(NODE);
-    put_string(out, "127.0.0.1");
-    out.put_i32(port.into());
-    // no rack
-    out.put_i16(-1);
+    let nodes = (1_i32..).take(cluster.ports.len());
+    put_length(out, cluster.ports.len());
+    for (node, port) in nodes.clone().zip(&cluster.ports) {
+        out.put_i32(node);
+        put_string(out, "127.0.0.1");
+        out.put_i32((*port).into());
+        // no rack
+        out.put_i16(-1);
+    }
     put_string(out, "bare");
-    out.put_i32(NODE);
+    // the controller
+    out.put_i32(1);
     put_length(out, names.len());
     for name in names {
-        let partitions = topics.partitions(name);
-        out.put_i16(if partitions.is_some() { 0 } else { UNKNOWN_PARTITION });
+        let partitions = topics.all(name).len();
+        out.put_i16(if partitions > 0 { 0 } else { UNKNOWN_PARTITION });
         put_string(out, name);
         out.put_i8(0);
-        let partitions = partitions.unwrap_or(0);
         put_length(out, partitions);
-        for partition in (0_i32..).take(partitions) {
+        for (partition, leader) in (0_i32..).zip(nodes.clone().cycle()).take(partitions) {
             out.put_i16(0);
             out.put_i32(partition);
-            out.put_i32(NODE);
+            out.put_i32(leader);
             // the replicas and the ISR
-            (0..2).for_each(|_| out.put_slice(&[0, 0, 0, 1, 0, 0, 0, 1]));
+            for _ in 0..2 {
+                put_length(out, cluster.ports.len());
+                nodes.clone().for_each(|node| out.put_i32(node));
+            }
         }
         if out.len() > MAX_RESPONSE_BYTES {
             return Err(CloseReason::TooLarge);
@@ -285,8 +334,8 @@ fn create(
     each(request, out, |request, out| {
         let (name, partitions, _) =
             (request.text()?.unwrap_or_default(), request.i32()?, request.i16()?);
-        // skip the replica assignments and the configs: there is one broker and nothing to
-        // configure
+        // skip the replica assignments and the configs: placement is fixed, and there is nothing
+        // to configure
         for _ in 0..request.count()? {
             request.i32()?;
             let nodes = request.count()?;

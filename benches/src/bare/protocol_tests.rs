@@ -10,7 +10,16 @@ use crate::compare::Scratch;
 use crate::options::RecordOptions;
 use crate::wire::{frames, parse_produce_response};
 
-const PORT: u16 = 9;
+/// Handles requests on a server without followers, and adds the responses to `out`.
+fn handle(received: &[u8], topics: &mut Topics, out: &mut Vec<u8>) -> Result<usize, CloseReason> {
+    let (cluster, mut outputs) = (Cluster { ports: vec![9], own: 0 }, Outputs::default());
+    let taken = handle_requests(received, topics, &cluster, &mut outputs)?;
+    out.extend(outputs.responses);
+    if let Some(fetch) = outputs.fetch {
+        fetch.respond(topics, out)?;
+    }
+    Ok(taken)
+}
 
 /// Creates one topic with two partitions in a scratch directory.
 fn topics(test: &str) -> (Topics, Scratch) {
@@ -61,7 +70,7 @@ fn whole_requests_are_answered_and_the_rest_waits() {
     let mut wanted = 0;
     for cut in 0..=all.len() {
         let mut out = Vec::new();
-        let taken = handle_requests(&all[..cut], &mut topics, PORT, &mut out).unwrap();
+        let taken = handle(&all[..cut], &mut topics, &mut out).unwrap();
         let whole = (0..=3).rev().find(|n| requests[..*n].concat().len() <= cut).unwrap();
         assert_eq!(taken, requests[..whole].concat().len());
         assert_eq!(codes(&out), [(0, 0), (1, 0), (2, UNKNOWN_PARTITION)][..whole]);
@@ -77,7 +86,7 @@ fn what_is_appended_is_what_came() {
     let first = produce_requests(1, &batch).swap_remove(0);
     let received = [first.clone(), first.clone(), produce_requests(0, &batch).concat()].concat();
     let mut out = Vec::new();
-    assert_eq!(handle_requests(&received, &mut topics, PORT, &mut out).unwrap(), received.len());
+    assert_eq!(handle(&received, &mut topics, &mut out).unwrap(), received.len());
     assert_eq!(codes(&out), [(0, 0), (0, 0)], "acks=0 gets no response");
     let written = |partition: &str| std::fs::read(scratch.0.join("1").join(partition)).unwrap();
     assert_eq!(written("0"), batch.repeat(3));
@@ -94,7 +103,7 @@ fn a_broken_batch_is_refused() {
     for bad in [broken, longer, batch()[..60].to_vec(), Vec::new()] {
         let mut out = Vec::new();
         let request = produce_requests(1, &bad.into()).swap_remove(0);
-        handle_requests(&request, &mut topics, PORT, &mut out).unwrap();
+        handle(&request, &mut topics, &mut out).unwrap();
         assert_eq!(codes(&out), [(0, 2)]);
     }
     assert_eq!(topics.get("t", 0).unwrap().end, 0);
@@ -105,19 +114,18 @@ fn versions_are_told_to_who_asks_in_another() {
     let (mut topics, _scratch) = topics("bare-versions");
     for (version, code) in [(0, 0), (3, UNSUPPORTED_VERSION)] {
         let mut out = Vec::new();
-        handle_requests(&request((18, version), &[]), &mut topics, PORT, &mut out).unwrap();
+        handle(&request((18, version), &[]), &mut topics, &mut out).unwrap();
         let mut fields = Fields::classic(&out);
         assert_eq!(fields.i32().map(|length| length as usize), Ok(out.len() - 4));
-        assert_eq!((fields.i32(), fields.i16(), fields.count()), (Ok(77), Ok(code), Ok(6)));
+        assert_eq!((fields.i32(), fields.i16(), fields.count()), (Ok(77), Ok(code), Ok(9)));
     }
 }
 
 #[test]
 fn what_it_does_not_know_or_cannot_hold_is_refused() {
     let (mut topics, _scratch) = topics("bare-refusals");
-    let mut refused =
-        |bytes: &[u8]| handle_requests(bytes, &mut topics, PORT, &mut Vec::new()).unwrap_err();
-    assert!(matches!(refused(&request((1, 11), &[])), CloseReason::Unknown(1, 11)));
+    let mut refused = |bytes: &[u8]| handle(bytes, &mut topics, &mut Vec::new()).unwrap_err();
+    assert!(matches!(refused(&request((1, 4), &[])), CloseReason::Unknown(1, 4)));
     assert!(matches!(refused(&[0xff; 4]), CloseReason::Malformed));
     assert!(matches!(refused(&[0x7f, 0, 0, 0]), CloseReason::TooLarge));
     let mut many = Vec::new();
@@ -132,20 +140,22 @@ fn bad_bytes_never_panic() {
     let list_offsets = [&[0; 5][..], &[0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 1], &[0xff; 12]].concat();
     let create = [&[0, 0, 0, 1, 0, 1, b'u', 0, 0, 0, 3, 0, 1][..], &[0; 13]].concat();
     let names = [0, 0, 0, 1, 0, 1, b'v', 0, 0, 0, 0];
+    let topic = [0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 1];
     let requests = [
         produce_requests(1, &batch()).concat(),
+        request(FETCH, &[&[0; 25][..], &topic, &[0; 28]].concat()),
         request(LIST_OFFSETS, &list_offsets),
         request(CREATE_TOPICS, &create),
         request(METADATA, &names),
         request(DELETE_TOPICS, &names),
     ];
     for request in requests {
-        handle_requests(&request, &mut topics, PORT, &mut Vec::new()).unwrap();
+        handle(&request, &mut topics, &mut Vec::new()).unwrap();
         for at in 0..request.len() {
             for value in [0, 1, 0x7f, 0x80, 0xff] {
                 let mut bad = request.clone();
                 bad[at] = value;
-                if let Ok(taken) = handle_requests(&bad, &mut topics, PORT, &mut Vec::new()) {
+                if let Ok(taken) = handle(&bad, &mut topics, &mut Vec::new()) {
                     assert!(taken <= bad.len());
                 }
             }
