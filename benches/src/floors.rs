@@ -97,6 +97,7 @@ fn all(data: &[u8], seconds: Duration, path: &Path) -> io::Result<Report> {
     report.number("crc_us_per_mb", checksum(data, seconds));
     report.number("crc_16kb_us_per_mb", checksum(small, seconds));
     report.number("sendfile_us_per_mb", send_file(seconds, path)?);
+    report.number("fsync_us", fsync(small, seconds, path)?);
     Ok(report)
 }
 
@@ -158,6 +159,20 @@ fn append(data: &[u8], span: Duration, path: &Path) -> io::Result<f64> {
     Ok(microseconds_per_mb(thread_cpu() - cpu, bytes))
 }
 
+/// Returns the elapsed µs to append `data` and fsync it.
+fn fsync(data: &[u8], span: Duration, path: &Path) -> io::Result<f64> {
+    let mut file = File::create(path)?;
+    // this one also waits for the deletion of the file's earlier content
+    file.sync_all()?;
+    let (begun, mut count) = (Instant::now(), 0);
+    while count == 0 || begun.elapsed() < span && count * (data.len() as u64) < FILE_LIMIT {
+        file.write_all(data)?;
+        file.sync_data()?;
+        count += 1;
+    }
+    Ok(begun.elapsed().as_secs_f64() * 1e6 / as_f64(count))
+}
+
 /// Returns the CPU µs to checksum a megabyte.
 fn checksum(data: &[u8], span: Duration) -> f64 {
     let (begun, cpu, mut bytes) = (Instant::now(), thread_cpu(), 0);
@@ -206,6 +221,7 @@ mod tests {
             "append_us_per_mb",
             "crc_us_per_mb",
             "sendfile_us_per_mb",
+            "fsync_us",
         ] {
             assert!(result[name].as_f64() > Some(0.0), "{name}: {result}");
         }

@@ -12,6 +12,7 @@
 //! and measures latency from the scheduled rather than the actual send time, so a broker stall
 //! counts against every request that it delayed.
 
+mod application;
 mod bare;
 mod batch;
 mod batching;
@@ -49,6 +50,7 @@ mod topics;
 mod usage;
 mod wire;
 
+pub use application::ApplicationOptions;
 pub use bare::{BareOptions, bare};
 pub use batching::BatchingOptions;
 pub use cold::ColdOptions;
@@ -85,6 +87,8 @@ pub enum Bench {
     #[expect(missing_docs, reason = "documented on the options type")]
     E2e(E2eOptions),
     #[expect(missing_docs, reason = "documented on the options type")]
+    Application(ApplicationOptions),
+    #[expect(missing_docs, reason = "documented on the options type")]
     Batching(BatchingOptions),
     #[expect(missing_docs, reason = "documented on the options type")]
     Conns(ConnsOptions),
@@ -111,6 +115,7 @@ impl Bench {
             Self::Produce(options) => &options.common,
             Self::Consume(options) => &options.common,
             Self::E2e(options) => &options.common,
+            Self::Application(options) => &options.common,
             Self::Batching(options) => &options.common,
             Self::Conns(options) => &options.common,
             Self::Topics(options) => &options.common,
@@ -128,6 +133,7 @@ impl Bench {
             Self::Produce(ProduceOptions { common, .. })
             | Self::Consume(ConsumeOptions { common, .. })
             | Self::E2e(E2eOptions { common, .. })
+            | Self::Application(ApplicationOptions { common, .. })
             | Self::Batching(BatchingOptions { common, .. })
             | Self::Conns(ConnsOptions { common, .. })
             | Self::Topics(TopicsOptions { common, .. })
@@ -189,6 +195,7 @@ impl Bench {
             Self::Produce(options) => produce::run(options, stop, embedder).await,
             Self::Consume(options) => consume::run(options, stop).await,
             Self::E2e(options) => e2e::run(options, stop).await,
+            Self::Application(options) => application::run(options, stop).await,
             Self::Batching(options) => batching::run(options, stop).await,
             Self::Conns(options) => conns::run(options, Protocol::Kafka, stop).await,
             Self::Topics(options) => topics::run(options, stop).await,

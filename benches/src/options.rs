@@ -78,7 +78,8 @@ pub struct RecordOptions {
     pub compression_type: Compression,
 }
 
-fn codec(text: &str) -> Result<Compression, &'static str> {
+/// Parses the name of a compression codec.
+pub(crate) fn codec(text: &str) -> Result<Compression, &'static str> {
     Compression::from_name(text).ok_or("expected one of none, gzip, snappy, lz4, zstd")
 }
 

@@ -152,6 +152,10 @@ const FIGURES: &[Figure] = &[
     ("append_us_per_mb", "a", |n| format!("in 1 MB {} µs", count(n))),
     ("crc_us_per_mb", "a", |n| format!("checksum {} µs", count(n))),
     ("sendfile_us_per_mb", "a", |n| format!("sent by sendfile {} µs", count(n))),
+    ("fsync_us", "fsync", |n| format!("{} for a small append", time(n))),
+    ("brokers_cpu_us", "CPU/record", |n| format!("brokers {} µs", digits(n))),
+    ("producer_cpu_us", "CPU/record", |n| format!("producer {} µs", digits(n))),
+    ("consumer_cpu_us", "CPU/record", |n| format!("consumer {} µs", digits(n))),
     ("reader_mb_per_s", "reader", |n| format!("{} MB/s", digits(n))),
     ("still_cached_pct", "reader", |n| match n {
         n if n > 0.0 => format!("{} % of the files still CACHED", digits(n)),

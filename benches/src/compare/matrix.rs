@@ -140,6 +140,13 @@ pub(super) const ROWS: &[Row] = &[
         "produce TIME --partitions 2 --in-flight 2 --record-size 10000 --batch-records 50 \
          --rate 39000",
     ),
+    row(
+        "fsync-100B-64conn",
+        "produce TIME --connections 64 --in-flight 1 --batch-records 1 --acks all \
+         --topic-config flush.messages=1",
+        None,
+    ),
+    row("application-30k-lz4-p12", "application TIME --partitions 12 --compression-type lz4", None),
     both("tail-1000-per-s", "e2e TIME --rate 1000", None).nats("nats e2e TIME --rate 1000"),
     both(
         "consume-1KBx16-p1-1conn",

@@ -47,6 +47,18 @@ fn what_producers_were_promised_is_stored() {
 }
 
 #[test]
+fn an_application_reads_all_that_it_writes() {
+    let broker = OttlaProcess::with_defaults();
+    let pid = broker.id().to_string();
+    let load = ["--partitions", "3", "--rate", "2000", "--compression-type", "lz4", "--pid", &pid];
+    let arguments = [&["application"], &SHORT[..], &load].concat();
+    let result = result(&bench(&arguments, &broker.bootstrap()));
+    assert_eq!(result["delivered_ok"], true, "{result}");
+    assert!(result["sent"].as_u64() > Some(0), "{result}");
+    assert!(result["brokers_cpu_us"].is_f64() && result["producer_cpu_us"].is_f64(), "{result}");
+}
+
+#[test]
 fn every_path_leads_into_the_log() {
     let broker = OttlaProcess::with_defaults();
     for path in ["client", "engine", "engine-encoded", "engine-here", "engine-here-sealed"] {
