@@ -14,13 +14,29 @@ const SPREAD_ABOVE: f64 = 0.7;
 const PACK_BELOW: f64 = 0.5;
 /// For how long the load must be that low.
 const PACK_AFTER_MS: u64 = 2_000;
+/// Threads are also deactivated if other processes leave them no CPUs: together they get less than
+/// the first figure per remaining thread, which wake-ups use up, and wait more than the second.
+const CONTENDED_CPU: f64 = 1.3;
+const CONTENDED_WAIT: f64 = 0.4;
+/// How long the threads stay deactivated then, before they are tried again.
+const RETRY_AFTER_MS: u64 = 2_000;
+
+/// The times of a thread since it started.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct ThreadTimes {
+    pub(super) cpu: Duration,
+    /// The time that it was runnable without a CPU.
+    pub(super) waited: Duration,
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Usage {
     sampled_ms: u64,
-    /// The thread's CPU time at its latest sample.
-    cpu: Duration,
-    /// The same at the start of the calm period.
+    times: ThreadTimes,
+    /// The fractions of the time since the sample before that the thread ran and waited for a CPU;
+    /// `None` if it was idle in between.
+    recent: Option<(f64, f64)>,
+    /// Its CPU time at the start of the calm period.
     cpu_when_calm: Duration,
 }
 
@@ -32,13 +48,23 @@ pub(super) struct Packing {
     active: usize,
     /// Since when no thread has been above `PACK_BELOW`.
     calm_since_ms: u64,
+    /// The number of consecutive samples at which the threads were contended.
+    contended: usize,
+    spread_from_ms: u64,
 }
 
 impl Packing {
     /// Keeps all of `count` threads active, until [`Self::restart_at`] allows fewer.
     pub(super) fn new(now_ms: u64, count: usize) -> Self {
         let usage = Usage { sampled_ms: now_ms, ..Usage::default() };
-        Self { threads: vec![usage; count], min: count, active: count, calm_since_ms: now_ms }
+        Self {
+            threads: vec![usage; count],
+            min: count,
+            active: count,
+            calm_since_ms: now_ms,
+            contended: 0,
+            spread_from_ms: 0,
+        }
     }
 
     pub(super) fn active(&self) -> usize {
@@ -53,44 +79,66 @@ impl Packing {
 
     /// The CPU time of all threads, as of their latest samples.
     pub(super) fn cpu_time(&self) -> Duration {
-        self.threads.iter().map(|usage| usage.cpu).sum()
+        self.threads.iter().map(|usage| usage.times.cpu).sum()
     }
 
-    /// Records the CPU time that `thread` has used since it started.
-    pub(super) fn on_sample(&mut self, now_ms: u64, thread: usize, cpu: Duration) {
+    /// Records the times of `thread`.
+    pub(super) fn on_sample(&mut self, now_ms: u64, thread: usize, times: ThreadTimes) {
         let usage = &mut self.threads[thread];
         // A thread's first sample may come at any time.
         let passed_ms = now_ms.saturating_sub(usage.sampled_ms).max(SAMPLE_MS);
-        let load = load(cpu.saturating_sub(usage.cpu), passed_ms);
-        (usage.sampled_ms, usage.cpu) = (now_ms, cpu);
+        let ran = load(times.cpu.saturating_sub(usage.times.cpu), passed_ms);
+        let waited = load(times.waited.saturating_sub(usage.times.waited), passed_ms);
+        (usage.sampled_ms, usage.times) = (now_ms, times);
+        usage.recent = (passed_ms <= 2 * SAMPLE_MS).then_some((ran, waited));
+        let previous = self.fewer().last().filter(|count| self.is_contended(now_ms, *count));
+        self.contended = previous.map_or(0, |_| self.contended + 1);
         let calm_ms = now_ms.saturating_sub(self.calm_since_ms);
-        if load > SPREAD_ABOVE {
+        if let Some(count) = previous.filter(|_| self.contended >= self.active) {
+            (self.active, self.contended) = (count, 0);
+            self.spread_from_ms = now_ms + RETRY_AFTER_MS;
+        } else if ran > SPREAD_ABOVE && now_ms >= self.spread_from_ms {
             self.active = (self.active * 2).min(self.threads.len());
-        } else if load < PACK_BELOW {
+        } else if ran < PACK_BELOW {
             if calm_ms < PACK_AFTER_MS {
                 return;
             }
-            let counts = std::iter::successors(Some(self.min), |count| Some(count * 2));
-            let mut fewer = counts.take_while(|count| *count < self.active);
-            self.active = fewer.find(|count| self.fits(*count, calm_ms)).unwrap_or(self.active);
+            let enough = self.fewer().find(|count| self.fits(*count, calm_ms));
+            self.active = enough.unwrap_or(self.active);
         }
         self.calm_since_ms = now_ms;
-        self.threads.iter_mut().for_each(|usage| usage.cpu_when_calm = usage.cpu);
+        self.threads.iter_mut().for_each(|usage| usage.cpu_when_calm = usage.times.cpu);
+    }
+
+    /// The possible numbers of threads below the current one, in ascending order.
+    fn fewer(&self) -> impl Iterator<Item = usize> {
+        let counts = std::iter::successors(Some(self.min), |count| Some(count * 2));
+        counts.take_while(|count| *count < self.active)
+    }
+
+    /// Whether the active threads all have work, but get little more CPU time than `count` could.
+    fn is_contended(&self, now_ms: u64, count: usize) -> bool {
+        let sums = self.threads[..self.active].iter().try_fold((0.0, 0.0), |sums, usage| {
+            let (ran, waited) =
+                usage.recent.filter(|_| now_ms <= usage.sampled_ms + 2 * SAMPLE_MS)?;
+            Some((sums.0 + ran / count as f64, sums.1 + waited / count as f64))
+        });
+        sums.is_some_and(|(ran, waited)| ran < CONTENDED_CPU && waited > CONTENDED_WAIT)
     }
 
     /// Whether `count` threads could have carried the load of the last `calm_ms`.
     fn fits(&self, count: usize, calm_ms: u64) -> bool {
         (0..count).all(|thread| {
             let merged = self.threads.iter().skip(thread).step_by(count);
-            let cpu = merged.map(|usage| usage.cpu.saturating_sub(usage.cpu_when_calm)).sum();
+            let cpu = merged.map(|usage| usage.times.cpu.saturating_sub(usage.cpu_when_calm)).sum();
             load(cpu, calm_ms) < PACK_BELOW
         })
     }
 }
 
-/// The fraction of a CPU that was used.
-fn load(cpu: Duration, passed_ms: u64) -> f64 {
-    cpu.div_duration_f64(Duration::from_millis(passed_ms))
+/// The fraction of `passed_ms` that `time` is.
+fn load(time: Duration, passed_ms: u64) -> f64 {
+    time.div_duration_f64(Duration::from_millis(passed_ms))
 }
 
 #[cfg(test)]
@@ -105,11 +153,17 @@ mod tests {
 
     /// Lets each thread use its percentage of a CPU for `ms`, and returns the active count.
     fn run(packing: &mut Packing, ms: u64, percents: &[u64]) -> usize {
+        run_waiting(packing, ms, percents, 0)
+    }
+
+    fn run_waiting(packing: &mut Packing, ms: u64, percents: &[u64], wait_percent: u64) -> usize {
+        let share = |percent: u64| Duration::from_micros(percent * SAMPLE_MS * 10);
         for _ in 0..ms / SAMPLE_MS {
             let now_ms = packing.threads[0].sampled_ms + SAMPLE_MS;
             for (thread, percent) in percents.iter().enumerate() {
-                let used = Duration::from_micros(percent * SAMPLE_MS * 10);
-                packing.on_sample(now_ms, thread, packing.threads[thread].cpu + used);
+                let ThreadTimes { cpu, waited } = packing.threads[thread].times;
+                let (cpu, waited) = (cpu + share(*percent), waited + share(wait_percent));
+                packing.on_sample(now_ms, thread, ThreadTimes { cpu, waited });
             }
         }
         packing.active()
@@ -141,6 +195,17 @@ mod tests {
             assert_eq!(run(&mut packing, 1_000, &[1, 1]), 2);
             assert_eq!(run(&mut packing, SAMPLE_MS, &[60, 60]), 2);
         }
+    }
+
+    #[test]
+    fn threads_that_only_share_a_cpu_are_packed_and_tried_again_later() {
+        let mut packing = self::packing(2, 1);
+        assert_eq!(run(&mut packing, SAMPLE_MS, &[98]), 2);
+        assert_eq!(run_waiting(&mut packing, 1_000, &[55, 55], 5), 2, "there are CPUs to spare");
+        assert_eq!(run_waiting(&mut packing, 1_000, &[69, 69], 30), 2, "they get more than one");
+        assert_eq!(run_waiting(&mut packing, 2 * SAMPLE_MS, &[50, 50], 40), 1);
+        assert_eq!(run(&mut packing, RETRY_AFTER_MS - 2 * SAMPLE_MS, &[98]), 1);
+        assert_eq!(run(&mut packing, 2 * SAMPLE_MS, &[98]), 2);
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! The state that the cores' threads share in order to follow the `Packing` of cores onto threads.
 
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -7,7 +9,7 @@ use actix_rt::ArbiterHandle;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::clock::{coarse_system_ms, system_monotonic_ms, thread_cpu_time};
-use super::packing::{Packing, SAMPLE_MS};
+use super::packing::{Packing, SAMPLE_MS, ThreadTimes};
 
 /// How long a stop waits for a poll, which a hung disk may block for good.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
@@ -82,9 +84,9 @@ impl Scheduler {
 
     #[cold]
     fn record_sample(&self, thread: usize) {
-        let (now_ms, cpu) = (system_monotonic_ms(), thread_cpu_time());
-        let mut packing = self.packing.lock();
-        packing.on_sample(now_ms, thread, cpu);
+        let times = ThreadTimes { cpu: thread_cpu_time(), waited: run_queue_time() };
+        let (now_ms, mut packing) = (system_monotonic_ms(), self.packing.lock());
+        packing.on_sample(now_ms, thread, times);
         if packing.active() != self.active() {
             self.active.store(packing.active(), Ordering::Relaxed);
             tracing::debug!(threads = packing.active(), "changed the number of active threads");
@@ -119,4 +121,15 @@ impl Scheduler {
             slot.arbiter.stop();
         }
     }
+}
+
+/// How long the calling thread has waited for a CPU; zero if the kernel does not tell.
+fn run_queue_time() -> Duration {
+    thread_local! {
+        static STATISTICS: Option<File> = File::open("/proc/thread-self/schedstat").ok();
+    }
+    let mut line = [0; 64];
+    let length = STATISTICS.with(|file| file.as_ref()?.read_at(&mut line, 0).ok());
+    let field = length.and_then(|length| str::from_utf8(&line[..length]).ok()?.split(' ').nth(1));
+    Duration::from_nanos(field.and_then(|field| field.parse().ok()).unwrap_or(0))
 }
