@@ -74,12 +74,17 @@ fn an_actor_follows_its_core_with_its_state_and_timer() {
     with_counters(async |cores, [counter, _]| {
         let (reply, fired) = oneshot::channel();
         tell(&counter, Later(reply));
-        assert_eq!(ask(&counter, Count(0)).await.unwrap(), Some(1));
-        cores.pack_down_to(1);
-        assert_eq!(ask(&counter, Count(1)).await.unwrap(), Some(0));
+        let mut numbers = 0..;
+        let mut ask_for_thread = async |threads| {
+            cores.pack_down_to(threads);
+            // A poll in progress would still take the next message.
+            cores.call_on(0, || ()).await.and(cores.call_on(1, || ()).await).unwrap();
+            ask(&counter, Count(numbers.next().unwrap())).await.unwrap()
+        };
+        assert_eq!(ask_for_thread(2).await, Some(1));
+        assert_eq!(ask_for_thread(1).await, Some(0));
         assert!(fired.await.unwrap().is_some());
-        cores.pack_down_to(2);
-        assert_eq!(ask(&counter, Count(2)).await.unwrap(), Some(1));
+        assert_eq!(ask_for_thread(2).await, Some(1));
     });
 }
 
@@ -108,14 +113,12 @@ fn a_saturated_thread_activates_another() {
     with_counters(async |cores, _| {
         cores.pack_down_to(1);
         let scheduler = Arc::clone(cores.scheduler().unwrap());
-        // On a busy machine, the thread may have to wait long for most of a CPU.
+        // On a busy machine the thread may never get most of a CPU, and then rightly stays alone.
         let saturate = move || {
-            let mut packing_cpu = Duration::ZERO;
-            while scheduler.active() == 1 && packing_cpu < Duration::from_millis(300) {
+            while scheduler.active() == 1 && scheduler.cpu_time() < Duration::from_millis(300) {
                 scheduler.sample(0);
-                packing_cpu = scheduler.cpu_time();
             }
-            (scheduler.active(), packing_cpu)
+            (scheduler.active(), scheduler.cpu_time())
         };
         let began = tokio::time::Instant::now();
         let (active, cpu) = cores.call_on(0, saturate).await.unwrap();

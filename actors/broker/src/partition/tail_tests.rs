@@ -10,8 +10,8 @@ use tokio::sync::oneshot;
 
 use super::*;
 use crate::partition::messages::DeleteRecords;
-use crate::partition::testing::{PanicNow, Rig, batch, spec};
-use crate::partition::{FetchWait, FollowerWatch, ReadyPartitions};
+use crate::partition::testing::{PanicNow, Rig, batch, spec, until};
+use crate::partition::{FetchWait, FollowerWatch, PartitionSpec, ReadyPartitions};
 
 fn a0() -> TopicPartition {
     TopicPartition::new("a", 0)
@@ -36,6 +36,12 @@ fn read(rig: &Rig, read: TailRead) -> Option<ReadOutcome> {
     rig.partitions.with_tail(&a0(), |tail| tail.read(&read)).expect("hosted")
 }
 
+/// Opens the partition, and waits for its tail, which is published just after the reply.
+async fn open(rig: &Rig, spec: PartitionSpec) {
+    rig.open(spec).await;
+    until(async || read(rig, at(0)).is_some()).await;
+}
+
 fn watch(rig: &Rig, seen: i64) -> (Arc<FetchWait>, oneshot::Receiver<()>) {
     let (wait, woken) = FetchWait::new(1);
     let isolation = Isolation::ReadUncommitted;
@@ -49,7 +55,7 @@ fn every_read_that_the_tail_serves_equals_that_of_the_log() {
     run(async |rig| {
         let mut small_segments = spec("a", 0);
         small_segments.log = Arc::new(LogConfig { segment_bytes: 2_000, ..LogConfig::default() });
-        rig.open(small_segments).await;
+        open(rig, small_segments).await;
         let bytes = |it: &ReadOutcome| it.records.as_ref().map(|it| it.read_to_vec().unwrap());
         for turn in 0..30 {
             // The later appends of a turn are written together.
@@ -72,7 +78,7 @@ fn every_read_that_the_tail_serves_equals_that_of_the_log() {
 #[test]
 fn a_read_takes_whole_batches_and_only_recent_ones() {
     run(async |rig| {
-        rig.open(spec("a", 0)).await;
+        open(rig, spec("a", 0)).await;
         for _ in 0..3 {
             rig.append(&a0(), 1, batch(1)).await.expect("appended");
         }
@@ -90,7 +96,7 @@ fn only_a_log_that_ends_in_the_current_epoch_skips_the_divergence_check() {
     run(async |rig| {
         let mut later = spec("a", 0);
         later.leadership.epoch = LeaderEpoch(3);
-        rig.open(later).await;
+        open(rig, later).await;
         let after = |epoch| {
             let request = ReadRequest { last_fetched_epoch: LeaderEpoch(epoch), ..at(0).request };
             read(rig, TailRead { request, ..at(0) }).is_some()
@@ -104,7 +110,7 @@ fn only_a_log_that_ends_in_the_current_epoch_skips_the_divergence_check() {
 #[test]
 fn a_watcher_is_woken_by_records_a_new_leader_and_the_death_of_the_actor() {
     run(async |rig| {
-        rig.open(spec("a", 0)).await;
+        open(rig, spec("a", 0)).await;
         let (_, mut woken) = watch(rig, 0);
         assert!(woken.try_recv().is_err());
         rig.append(&a0(), 1, batch(1)).await.expect("appended");
@@ -129,7 +135,7 @@ fn a_watcher_is_woken_by_records_a_new_leader_and_the_death_of_the_actor() {
 #[test]
 fn finished_fetches_do_not_accumulate_in_an_idle_partition() {
     run(async |rig| {
-        rig.open(spec("a", 0)).await;
+        open(rig, spec("a", 0)).await;
         let (_, woken) = watch(rig, 0);
         for _ in 0..1_000 {
             drop(watch(rig, 0).0.close());
@@ -146,7 +152,7 @@ fn finished_fetches_do_not_accumulate_in_an_idle_partition() {
 #[test]
 fn a_follower_cannot_wait_with_an_outdated_log_start_offset() {
     run(async |rig| {
-        rig.open(spec("a", 0)).await;
+        open(rig, spec("a", 0)).await;
         rig.append(&a0(), 1, batch(2)).await.expect("appended");
         let ready = Arc::<ReadyPartitions>::default();
         let watcher = |serial| FollowerWatcher { ready: Arc::clone(&ready), number: 0, serial };
