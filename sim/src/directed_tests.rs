@@ -175,22 +175,62 @@ async fn commit(cluster: &Cluster, brokers: &[HostId], group: &'static str, offs
     panic!("no coordinator among {brokers:?}");
 }
 
+fn stable_read(group: &'static str) -> OffsetFetchRequest {
+    OffsetFetchRequest::default()
+        .with_group_id(StrBytes::from(group).into())
+        .with_topics(None)
+        .with_require_stable(true)
+}
+
+/// Commits an offset for a group whose coordinator is not the active controller, which is never
+/// behind. Returns the group, its coordinator and the controller.
+async fn coordinator_and_controller(
+    cluster: &Cluster,
+) -> Result<(&'static str, HostId, HostId), String> {
+    cluster.clients.create_topics().await?;
+    let (admin, all) = (cluster.admin()?, cluster.members());
+    let offsets = [(TopicPartition::new(topics::TOPIC, 0), Offset(0))].into();
+    admin.alter_group_offsets("a", &offsets).await.expect("the offsets topic is created");
+    sleep(Duration::from_secs(1)).await;
+    let quorum = admin.describe_quorum().await.expect("a quorum");
+    let leader = quorum.topics[0].partitions[0].leader_id.0;
+    let controller = *all.iter().find(|id| i32::from(**id) == leader).expect("a member");
+    // The two groups have different coordinators.
+    let (group, coordinator) = match commit(cluster, &all, "a", 1).await {
+        id if id == controller => ("b", commit(cluster, &all, "b", 1).await),
+        id => ("a", id),
+    };
+    assert_ne!(coordinator, controller);
+    Ok((group, coordinator, controller))
+}
+
+/// librdkafka does not repeat an OffsetFetch after `NOT_COORDINATOR`.
+#[test]
+fn an_offset_fetch_outlasts_the_election_of_a_controller() {
+    for how in [Shutdown::Kill, Shutdown::Power] {
+        with_cluster(Fault::Kill, ALL_MACHINES, async move |cluster| {
+            let (group, coordinator, controller) = coordinator_and_controller(cluster).await?;
+            cluster.hold(controller).await.shut_down(how).await;
+            let reads = (0..20).map(async |step| {
+                sleep(Duration::from_millis(200) * step).await;
+                let connection = connect(cluster, coordinator).await;
+                let request = stable_read(group).with_require_stable(step % 2 == 0);
+                connection.call(7, &request, LIMIT).await.expect("a response").error_code
+            });
+            let codes = join_all(reads).await;
+            let loading = ResponseError::CoordinatorLoadInProgress.code();
+            assert!(codes.iter().all(|code| [0, loading].contains(code)), "{codes:?}");
+            assert_eq!(codes.last(), Some(&0));
+            Ok(())
+        });
+    }
+}
+
 #[test]
 fn a_replaced_coordinator_returns_no_outdated_stable_offset() {
     with_cluster(Fault::Kill, ALL_MACHINES, async |cluster| {
-        cluster.clients.create_topics().await?;
-        let (admin, all) = (cluster.admin()?, cluster.members());
-        let offsets = [(TopicPartition::new(topics::TOPIC, 0), Offset(0))].into();
-        admin.alter_group_offsets("a", &offsets).await.expect("the offsets topic is created");
-        sleep(Duration::from_secs(1)).await;
-        let controller = admin.describe_quorum().await.expect("a quorum");
-        let controller = controller.topics[0].partitions[0].leader_id.0;
-        // The two groups have different coordinators. The active controller is never behind.
-        let (group, old) = match commit(cluster, &all, "a", 1).await {
-            id if i32::from(id) == controller => ("b", commit(cluster, &all, "b", 1).await),
-            id => ("a", id),
-        };
-        assert_ne!(i32::from(old), controller);
+        let (group, old, _) = coordinator_and_controller(cluster).await?;
+        let all = cluster.members();
         let connection = connect(cluster, old).await;
         // The coordinator hands over its partitions, but hears nothing for most of its lease.
         let others: Vec<_> = all.into_iter().filter(|id| *id != old).collect();
@@ -199,11 +239,7 @@ fn a_replaced_coordinator_returns_no_outdated_stable_offset() {
         let read = async {
             commit(cluster, &others, group, 2).await;
             assert!(Instant::now() < heard_again, "the successor took too long");
-            let request = OffsetFetchRequest::default()
-                .with_group_id(StrBytes::from(group).into())
-                .with_topics(None)
-                .with_require_stable(true);
-            connection.call(7, &request, LIMIT).await
+            connection.call(7, &stable_read(group), LIMIT).await
         };
         let mut machine = cluster.hold(old).await;
         let ((), response) = join(machine.shut_down(Shutdown::Clean), read).await;

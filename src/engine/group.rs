@@ -271,8 +271,8 @@ impl Group {
             return router.call_coordinator(coordinator, request).await;
         }
         let is_stable_read = matches!(request, Request::Fetch { stable: true, .. });
-        if is_stable_read && !node.confirm_coordinators().await {
-            return Ok(request.error_response(ResponseError::NotCoordinator));
+        if is_stable_read && let Err(error) = node.confirm_coordinators().await {
+            return Ok(request.error_response(error));
         }
         let (sender, receiver) = oneshot::channel();
         // The caller may be gone; the request took effect regardless.

@@ -122,11 +122,22 @@ impl Node {
     }
 
     /// Stops the coordinators that other brokers have taken over by now, so that a read that
-    /// follows sees every completed write; returns false if the quorum cannot confirm that. A write
-    /// needs no such check, because a replaced leader cannot commit it.
-    pub async fn confirm_coordinators(&self) -> bool {
-        self.controller.cluster().is_none()
-            || self.may_coordinate() && self.controller.catch_up().await
+    /// follows sees every completed write. A write needs no such check, because a replaced leader
+    /// cannot commit it.
+    ///
+    /// # Errors
+    /// The quorum has not confirmed it. librdkafka does not repeat an OffsetFetch after
+    /// `NOT_COORDINATOR` and leaves the partitions stopped, so only a broker that stays out of
+    /// touch returns that error. This waits for the election of a controller instead.
+    pub async fn confirm_coordinators(&self) -> Result<(), ResponseError> {
+        if self.controller.cluster().is_none() {
+            return Ok(());
+        }
+        match (self.controller.catch_up().await, self.may_coordinate()) {
+            (true, true) => Ok(()),
+            (false, false) => Err(ResponseError::NotCoordinator),
+            _ => Err(ResponseError::CoordinatorLoadInProgress),
+        }
     }
 
     /// Returns the broker that coordinates the transactional id, creating the transaction topic if

@@ -157,8 +157,8 @@ impl ControllerHandle {
     /// Waits until this broker has applied all metadata that was committed before the call; returns
     /// whether it did so in time. The lease alone allows a broker to be seconds behind.
     pub(crate) async fn catch_up(&self) -> bool {
-        let confirmed = self.ask(|reply| Command::Broker(BrokerRequest::CatchUp, reply));
-        timeout(CATCH_UP_TIMEOUT, confirmed).await == Some(Ok(()))
+        let command = |reply| Command::Broker(BrokerRequest::CatchUp, reply);
+        self.ask_within(CATCH_UP_TIMEOUT, command).await.is_ok()
     }
 
     /// Transfers this broker's leaderships before it stops.
