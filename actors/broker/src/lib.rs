@@ -1,7 +1,7 @@
 //! The broker's actors. Each is a thin shell that applies the decisions of a state machine from the
 //! crates in `core/`.
 //!
-//! Arbiters and supervision are in `ottla-runtime`. [`protocol`] does network I/O, and [`requests`]
+//! Arbiters and supervision are in `ottla-runtime`. [`protocol`] does network I/O, and `requests`
 //! has one file per API key. A module with one kind of actor usually has `mod.rs` (the actor),
 //! `messages.rs`, `handlers.rs` and `outputs.rs`. ARCHITECTURE.md gives the import order.
 
