@@ -42,7 +42,7 @@ impl StorageActor {
         let job = if !slot.awaits_sync() && !slot.log.log().flush_due(now()) {
             slot.log.take_closed_flush_job(now())
         } else {
-            slot.log.take_flush_job(now())
+            slot.log.take_records_flush_job(now())
         };
         self.handles.used(id, &mut self.slots);
         match job {

@@ -105,7 +105,7 @@ impl Slot {
     /// Whether the log is fsynced up to `upto`, or as far as a truncation has left of that.
     pub(super) fn is_synced(&self, upto: Offset) -> bool {
         let log = self.log.log();
-        upto.min(log.log_end_offset()) <= log.recovery_point()
+        upto.min(log.log_end_offset()) <= log.flushed_offset()
     }
 
     /// Whether a reply or a pass waits for an fsync.

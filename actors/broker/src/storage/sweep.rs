@@ -30,7 +30,7 @@ pub(super) struct Sweep {
     pending: VecDeque<LogId>,
     /// The logs whose checkpoint entries may be stale.
     touched: Vec<LogId>,
-    /// The logs with records that `flush.ms` will fsync.
+    /// The logs with records or index entries that a timed flush will fsync.
     unsynced: Vec<LogId>,
     /// The logs with files that await deletion.
     deleting: Vec<LogId>,

@@ -15,15 +15,23 @@ use crate::storage::shortage::is_out_of_descriptors;
 use crate::storage::unsynced::Unsynced;
 use crate::storage::{DirHealth, Disk, StorageError};
 
+/// How often a log that is flushed continually also syncs its indexes. Syncing them with every
+/// flush would take three fsyncs instead of one, and recovery rebuilds them from the records.
+const INDEX_FLUSH_INTERVAL_MS: u64 = 1_000;
+
 /// A log's flush state.
 #[derive(Debug)]
 pub(super) struct FlushState {
-    /// The offset (exclusive) up to which everything is durable.
+    /// The offset (exclusive) up to which the records and their index entries are durable.
     recovery_point: Offset,
+    /// The offset (exclusive) up to which the records are durable; at least the recovery point.
+    flushed: Offset,
     /// The number of records appended since the last flush request.
     pending: u64,
     /// The time of the last flush request.
     last_ms: u64,
+    /// The time of the last flush request that covered the active segment's indexes.
+    indexes_ms: u64,
     /// Whether files were created since the last flush, so that the partition directory needs a
     /// sync.
     new_files: bool,
@@ -43,8 +51,10 @@ impl FlushState {
     pub(super) fn new(recovery_point: Offset, now: Tick) -> Self {
         Self {
             recovery_point,
+            flushed: recovery_point,
             pending: 0,
             last_ms: now.monotonic_ms,
+            indexes_ms: now.monotonic_ms,
             new_files: true,
             new_dir: true,
             sealed: false,
@@ -63,6 +73,7 @@ impl FlushState {
     /// entries are durable.
     pub(super) fn opened_at(&mut self, recovery_point: Offset, clean: bool) {
         self.recovery_point = recovery_point;
+        self.flushed = recovery_point;
         self.new_files = !clean;
         self.new_dir = !clean;
     }
@@ -70,6 +81,7 @@ impl FlushState {
     /// Records a truncation: offsets from `end` on will hold different data.
     pub(super) fn truncated(&mut self, end: Offset) {
         self.recovery_point = self.recovery_point.min(end);
+        self.flushed = self.flushed.min(end);
     }
 
     /// Records that an auxiliary file in the partition directory was replaced without a sync.
@@ -91,6 +103,15 @@ impl FlushState {
         self.sealed = true;
         self.new_files = true;
     }
+
+    /// Whether flushed records have index entries that may not be durable.
+    fn has_lagging_indexes(&self) -> bool {
+        self.recovery_point < self.flushed
+    }
+
+    fn is_index_flush_due(&self, now: Tick) -> bool {
+        now.monotonic_ms.saturating_sub(self.indexes_ms) >= INDEX_FLUSH_INTERVAL_MS
+    }
 }
 
 /// Files to fsync on a thread that may block. Report completion with [`Log::flushed`].
@@ -99,19 +120,21 @@ pub struct FlushJob {
     files: Vec<Unsynced>,
     sync_dir: bool,
     sync_parent: bool,
+    covers_indexes: bool,
     dir: Arc<Path>,
     stamp: Stamp,
     disk: Arc<dyn Disk>,
     health: Arc<DirHealth>,
-    /// Everything before this offset is durable once the job completes.
+    /// The records before this offset are durable once the job completes.
     pub upto: Offset,
 }
 
 /// The outcome of a [`FlushJob`].
 #[derive(Debug)]
 pub struct Flushed {
-    /// Everything that the log had before this offset when the job was created is durable.
+    /// The records that the log had before this offset when the job was created are durable.
     pub upto: Offset,
+    covers_indexes: bool,
     stamp: Stamp,
 }
 
@@ -119,7 +142,7 @@ impl FlushJob {
     /// Completes the job without syncing, for a caller that syncs the whole file system instead.
     #[must_use]
     pub fn skip(self) -> Flushed {
-        Flushed { upto: self.upto, stamp: self.stamp }
+        Flushed { upto: self.upto, covers_indexes: self.covers_indexes, stamp: self.stamp }
     }
 
     /// Syncs the files. A failure takes the log directory offline, because the kernel may have
@@ -153,11 +176,17 @@ impl FlushJob {
 }
 
 impl Log {
-    /// The offset (exclusive) up to which everything is durable: the value for the recovery point
-    /// checkpoint.
+    /// The offset (exclusive) up to which the records and their index entries are durable: the
+    /// value for the recovery point checkpoint.
     #[must_use]
     pub fn recovery_point(&self) -> Offset {
         self.flush.recovery_point
+    }
+
+    /// The offset (exclusive) up to which the records are durable.
+    #[must_use]
+    pub fn flushed_offset(&self) -> Offset {
+        self.flush.flushed
     }
 
     /// The number of records appended since the last flush request.
@@ -166,19 +195,42 @@ impl Log {
         self.flush.pending
     }
 
-    /// Whether `flush.messages` or `flush.ms` require a flush now.
+    /// Whether `flush.messages` or `flush.ms` require a flush now, or the indexes of flushed
+    /// records do.
     #[must_use]
     pub fn flush_due(&self, now: Tick) -> bool {
-        self.flush.pending > 0
+        let are_records_due = self.flush.pending > 0
             && (self.flush.pending >= self.config.flush_messages
-                || now.monotonic_ms.saturating_sub(self.flush.last_ms) >= self.config.flush_ms)
+                || now.monotonic_ms.saturating_sub(self.flush.last_ms) >= self.config.flush_ms);
+        are_records_due || self.flush.has_lagging_indexes() && self.flush.is_index_flush_due(now)
     }
 
-    /// Whether there are unflushed records that `flush.ms` will eventually flush.
+    /// Whether a flush will become due without further appends.
     #[must_use]
     pub fn awaits_timed_flush(&self) -> bool {
         const NEVER: u64 = i64::MAX as u64;
-        self.flush.pending > 0 && self.config.flush_ms < NEVER
+        self.flush.pending > 0 && self.config.flush_ms < NEVER || self.flush.has_lagging_indexes()
+    }
+
+    /// Returns the job that makes all records durable; `None` if they already are. Unlike
+    /// [`Log::take_flush_job`], it usually leaves the indexes and the recovery point as they are.
+    pub fn take_records_flush_job(&mut self, now: Tick) -> Result<Option<FlushJob>, StorageError> {
+        let state = &self.flush;
+        let has_only_appended = !(state.sealed || state.new_files || state.new_dir)
+            && state.recovery_point >= self.active.base_offset();
+        if !has_only_appended || state.is_index_flush_due(now) {
+            return self.take_flush_job(now, self.next_offset);
+        }
+        if state.flushed == self.next_offset {
+            return Ok(None);
+        }
+        self.env.health.check()?;
+        let (location, _, active) = self.parts();
+        let files = active.take_unsynced_records(location, false).into_iter().collect();
+        Ok(Some(FlushJob {
+            covers_indexes: false,
+            ..self.begin_flush(now, self.next_offset, files)
+        }))
     }
 
     /// Returns the job that makes everything before `upto` durable; `None` if it already is. For a
@@ -211,10 +263,19 @@ impl Log {
         // read and rebuilt from the log.
         let beside = std::mem::take(&mut self.flush.aux_files);
         files.extend(beside.into_iter().map(|name| Unsynced::Closed(self.dir.join(&*name))));
+        if upto == self.next_offset {
+            self.flush.indexes_ms = now.monotonic_ms;
+        }
+        Ok(Some(self.begin_flush(now, upto, files)))
+    }
+
+    /// Creates the job that syncs `files` and any new directory entries, and counts it as in flight.
+    fn begin_flush(&mut self, now: Tick, upto: Offset, files: Vec<Unsynced>) -> FlushJob {
         let job = FlushJob {
             files,
             sync_dir: self.flush.new_files,
             sync_parent: self.flush.new_dir,
+            covers_indexes: true,
             dir: Arc::clone(&self.dir),
             stamp: self.generation.stamp(),
             disk: Arc::clone(&self.env.disk),
@@ -232,7 +293,7 @@ impl Log {
             self.flush.pending = 0;
             self.flush.last_ms = now.monotonic_ms;
         }
-        Ok(Some(job))
+        job
     }
 
     /// The segments that start before an offset.
@@ -258,7 +319,10 @@ impl Log {
         self.flush.in_flight -= 1;
         if self.generation.accepts(&done.stamp) {
             let upto = if Bug::StaleSync.is_planted() { self.next_offset } else { done.upto };
-            self.flush.recovery_point = self.flush.recovery_point.max(upto);
+            self.flush.flushed = self.flush.flushed.max(upto);
+            if done.covers_indexes {
+                self.flush.recovery_point = self.flush.recovery_point.max(upto);
+            }
         }
         self.check_offsets();
     }
@@ -270,8 +334,10 @@ impl Log {
 
     /// Asserts the invariants of the log's offsets.
     pub(super) fn check_offsets(&self) {
-        let (start, end, synced) = (self.log_start, self.next_offset, self.flush.recovery_point);
+        let (start, end, synced) = (self.log_start, self.next_offset, self.flush.flushed);
         assert!(start <= end, "log start offset {start} exceeds log end offset {end}");
-        assert!(synced <= end, "recovery point {synced} exceeds log end offset {end}");
+        assert!(synced <= end, "flushed offset {synced} exceeds log end offset {end}");
+        let point = self.flush.recovery_point;
+        assert!(point <= synced, "recovery point {point} exceeds flushed offset {synced}");
     }
 }

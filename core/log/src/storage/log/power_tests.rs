@@ -26,6 +26,7 @@ enum Op {
     Roll,
     FlushRolled,
     FlushAll,
+    FlushRecords,
     WriteCheckpoints,
     AdvanceStart { percent: u8 },
     Retention,
@@ -46,6 +47,7 @@ fn op() -> impl Strategy<Value = Op> {
         1 => Just(Op::Roll),
         2 => Just(Op::FlushRolled),
         2 => Just(Op::FlushAll),
+        3 => Just(Op::FlushRecords),
         2 => Just(Op::WriteCheckpoints),
         1 => (0..100_u8).prop_map(|percent| Op::AdvanceStart { percent }),
         1 => Just(Op::Retention),
@@ -136,6 +138,11 @@ impl Run {
             }
             Op::FlushRolled => self.flush(now, self.log.active_base_offset())?,
             Op::FlushAll => self.flush(now, self.log.log_end_offset())?,
+            Op::FlushRecords => {
+                let job = self.log.take_records_flush_job(now)?;
+                self.complete(job)?;
+                assert_eq!(self.log.flushed_offset(), self.log.log_end_offset());
+            }
             Op::WriteCheckpoints => {
                 let start = self.log.log_start_offset().0;
                 self.dir.update_log_checkpoints(&self.log);
@@ -212,10 +219,15 @@ impl Run {
     }
 
     fn flush(&mut self, now: Tick, upto: Offset) -> Result<(), StorageError> {
-        if let Some(job) = self.log.take_flush_job(now, upto)? {
+        let job = self.log.take_flush_job(now, upto)?;
+        self.complete(job)
+    }
+
+    fn complete(&mut self, job: Option<FlushJob>) -> Result<(), StorageError> {
+        if let Some(job) = job {
             let upto = job.upto;
             self.log.flushed(job.run()?);
-            self.model.flushed = upto.0;
+            self.model.flushed = self.model.flushed.max(upto.0);
             if upto == self.log.log_end_offset() {
                 self.model.older.clear();
             }
@@ -374,6 +386,37 @@ fn check_offline(run: &mut Run) {
             rest = &rest[header.size_in_bytes()..];
         }
     }
+}
+
+const INDEXED_APPEND: Op = Op::Append { batches: 2, records: 1, filler: 150 };
+
+#[test]
+fn records_that_were_flushed_without_their_indexes_survive_any_power_loss() {
+    let round = [INDEXED_APPEND, Op::FlushRecords, Op::WriteCheckpoints];
+    let ops = round.repeat(5);
+    for call in 0..run_with_fault(&ops, None) {
+        run_with_fault(&ops, Some((call, Fault::PowerLoss)));
+    }
+}
+
+#[test]
+fn a_flush_of_records_takes_one_fsync_and_the_indexes_follow_a_second_later() {
+    let disk = CrashDisk::new();
+    let mut run = Run::start(&disk, Model::default()).unwrap();
+    for op in [INDEXED_APPEND, Op::FlushRecords, INDEXED_APPEND] {
+        run.step(op).unwrap();
+    }
+    let calls = disk.calls();
+    run.step(Op::FlushRecords).unwrap();
+    assert_eq!(disk.calls(), calls + 1);
+    assert_eq!((run.log.recovery_point(), run.log.flushed_offset()), (Offset(2), Offset(4)));
+    assert!(run.log.awaits_timed_flush() && !run.log.flush_due(Tick::at(run.model.ms)));
+
+    run.model.ms += 1_000;
+    assert!(run.log.flush_due(Tick::at(run.model.ms)));
+    run.step(Op::FlushRecords).unwrap();
+    assert_eq!(run.log.recovery_point(), Offset(4));
+    assert!(!run.log.awaits_timed_flush());
 }
 
 proptest! {

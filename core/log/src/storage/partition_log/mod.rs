@@ -165,6 +165,15 @@ impl PartitionLog {
         self.note_sync(job)
     }
 
+    /// See `Log::take_records_flush_job`.
+    ///
+    /// # Errors
+    /// Fails on a log directory error.
+    pub fn take_records_flush_job(&mut self, now: Tick) -> Result<Option<FlushJob>, StorageError> {
+        let job = self.log.take_records_flush_job(now);
+        self.note_sync(job)
+    }
+
     fn note_sync(
         &mut self,
         job: Result<Option<FlushJob>, StorageError>,

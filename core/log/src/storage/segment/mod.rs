@@ -390,16 +390,23 @@ impl Segment {
         files: &mut Vec<Unsynced>,
     ) {
         let base = self.base_offset;
-        if std::mem::take(&mut self.dirty) {
-            files.push(match self.file.clone() {
-                Some(file) if is_closed => Unsynced::Full(file, self.size),
-                Some(file) => Unsynced::Open(file),
-                None => Unsynced::Closed(location.path(base, names::LOG)),
-            });
-        }
+        files.extend(self.take_unsynced_records(location, is_closed));
         files.extend(self.offset_index.take_unsynced(location, base));
         files.extend(self.time_index.take_unsynced(location, base));
         files.extend(self.txn_index.take_unsynced(location, base));
+    }
+
+    /// Like [`Self::take_unsynced`], without the indexes.
+    pub(crate) fn take_unsynced_records(
+        &mut self,
+        location: LogLocation<'_>,
+        is_closed: bool,
+    ) -> Option<Unsynced> {
+        std::mem::take(&mut self.dirty).then(|| match self.file.clone() {
+            Some(file) if is_closed => Unsynced::Full(file, self.size),
+            Some(file) => Unsynced::Open(file),
+            None => Unsynced::Closed(location.path(self.base_offset, names::LOG)),
+        })
     }
 
     /// The age in milliseconds that counts against `segment.ms`: from the first batch's timestamp
