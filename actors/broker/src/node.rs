@@ -50,6 +50,8 @@ pub struct Node {
     pub dynamic: Arc<ArcSwap<Settings>>,
     /// The cluster metadata: immutable, replaced atomically.
     pub image: Arc<ArcSwap<MetadataImage>>,
+    /// Signals each replacement of `image`.
+    pub image_changes: tokio::sync::watch::Sender<()>,
     /// The metadata that was on disk at the start, until the node has registered.
     pub previous_image: arc_swap::ArcSwapOption<MetadataImage>,
     /// The cores: the actix arbiters that the broker's actors run on.

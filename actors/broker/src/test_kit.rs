@@ -43,6 +43,7 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
         brokers: brokers.clone(),
     });
     Arc::new(Node {
+        image_changes: Default::default(),
         incarnation_id: ottla_runtime::new_id(),
         access: crate::access::AccessControl::new(&settings),
         quota_buckets: Default::default(),

@@ -208,6 +208,18 @@ impl Clock {
         }
     }
 
+    /// Returns the time until the system's monotonic clock next reaches a multiple of `period`;
+    /// `None` for a virtual clock.
+    #[expect(clippy::disallowed_methods, reason = "this is where the time comes from")]
+    pub(super) fn until_multiple_of(&self, period: Duration) -> Option<Duration> {
+        if self.0.is_some() {
+            return None;
+        }
+        let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).ok()?;
+        let past = now.as_nanos().checked_rem(period.as_nanos())?;
+        Some(period - Duration::from_nanos(past.try_into().ok()?))
+    }
+
     /// Awaits `future`; returns `None` if `duration` passes first.
     pub async fn timeout<F: Future>(&self, duration: Duration, future: F) -> Option<F::Output> {
         match self.advanceable() {

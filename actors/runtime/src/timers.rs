@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, ActorStreamExt, wrap_future, wrap_stream};
 use actix::{Actor, AsyncContext, Context, SpawnHandle};
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::clock::Clock;
 
@@ -38,13 +39,23 @@ pub fn run_later<A: Actor<Context = Context<A>>>(
     ctx.spawn(wrap_future::<_, A>(over).map(|(), actor, ctx| f(actor, ctx)))
 }
 
-/// Calls `f` at every interval; only once if a clock advance skips several intervals.
+/// Calls `f` at every interval; only once if a pause or a clock advance skips several intervals.
+///
+/// On the system clock the calls are aligned to multiples of the interval, so that the timers of
+/// all actors on a thread share their wake-ups. The first call may therefore come early.
 pub fn run_interval<A: Actor<Context = Context<A>>>(
     ctx: &mut Context<A>,
     every: Duration,
     mut f: impl FnMut(&mut A, &mut Context<A>) + Send + 'static,
 ) -> SpawnHandle {
     let clock = Clock::here();
+    if let Some(delay) = clock.until_multiple_of(every) {
+        let mut timer = interval_at(Instant::now() + delay, every);
+        timer.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let ticks = futures_util::stream::poll_fn(move |task| timer.poll_tick(task).map(Some));
+        return ctx
+            .spawn(wrap_stream::<_, A>(ticks).map(move |_, actor, ctx| f(actor, ctx)).finish());
+    }
     if !clock.can_advance() {
         return ctx.run_interval(every, f);
     }

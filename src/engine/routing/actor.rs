@@ -1,17 +1,22 @@
 //! The router's actor and its messages.
 
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::task::{self, Poll};
 
 use actix::dev::ToEnvelope;
-use actix::{Actor, Addr, AsyncContext, Context, Handler, Message};
+use actix::{
+    Actor, ActorFuture, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, WrapFuture,
+};
 use arc_swap::ArcSwapOption;
 use futures_util::future::LocalBoxFuture;
 use kafka_protocol::messages::FetchResponse;
 use ottla_broker::interbroker::Connector;
-use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, tell};
-use ottla_wire::base::{BrokerId, HashMap, Offset};
+use ottla_broker::node::Node;
+use ottla_runtime::{Child, ExitNotice, LastResort, tell};
+use ottla_wire::base::{BrokerId, HashMap};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -20,9 +25,6 @@ use super::connections::Connections;
 use super::leaders::Leaders;
 use super::read_queue::{FETCH_VERSION, InFlightFetch, ReadQueue, RemoteRead};
 use crate::engine::EngineError;
-
-/// How often the actor checks for a new metadata image.
-const IMAGE_INTERVAL: Duration = Duration::from_millis(25);
 
 /// What the reads of one Fetch request have in common.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -38,7 +40,7 @@ struct FetchRoute {
 /// group calls are retried by their callers, and queued appends fail with a retriable error.
 pub(super) struct RouterActor {
     leaders: Leaders,
-    image_offset: Offset,
+    image_changes: watch::Sender<()>,
     connections: Rc<Connections>,
     reads: HashMap<FetchRoute, ReadQueue>,
     tasks: JoinSet<()>,
@@ -50,13 +52,14 @@ pub(super) struct RouterActor {
 pub(super) struct ActorHandle(Arc<ArcSwapOption<Addr<RouterActor>>>);
 
 impl ActorHandle {
-    pub(super) fn start(supervisor: &Supervisor, leaders: Leaders, connector: Connector) -> Self {
+    pub(super) fn start(node: &Node, leaders: Leaders, connector: Connector) -> Self {
+        let (supervisor, image_changes) = (&node.supervisor, node.image_changes.clone());
         let core = supervisor.cores().count() - 1;
         let child = Child::new("router", core, LastResort::KeepTrying, move |_, exit_notice| {
             let connections = Connections::new(leaders.clone(), connector.clone());
             RouterActor {
                 leaders: leaders.clone(),
-                image_offset: Offset::NONE,
+                image_changes: image_changes.clone(),
                 connections: Rc::new(connections),
                 reads: HashMap::default(),
                 tasks: JoinSet::new(),
@@ -86,31 +89,45 @@ impl Actor for RouterActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        ctx.run_interval(IMAGE_INTERVAL, |actor, _| actor.check_image());
+        ctx.spawn(Reaper);
+        self.follow_image(ctx);
     }
 }
 
-impl RouterActor {
-    fn check_image(&mut self) {
-        self.reap();
-        let offset = self.leaders.image().offset();
-        if std::mem::replace(&mut self.image_offset, offset) != offset {
-            self.connections.retain_live();
-            self.reads.retain(|_, queue| !queue.is_idle());
-            self.leaders.notify_changed();
-        }
-    }
+/// Frees the finished tasks. A task's panic restarts the actor, whose state it may have left
+/// incomplete.
+struct Reaper;
 
-    /// Frees the finished tasks. A task's panic restarts the actor, whose state it may have left
-    /// incomplete.
-    fn reap(&mut self) {
-        while let Some(ended) = self.tasks.try_join_next() {
+impl ActorFuture<RouterActor> for Reaper {
+    type Output = ();
+
+    fn poll(
+        self: Pin<&mut Self>,
+        actor: &mut RouterActor,
+        _: &mut Context<RouterActor>,
+        task: &mut task::Context<'_>,
+    ) -> Poll<()> {
+        while let Poll::Ready(Some(ended)) = actor.tasks.poll_join_next(task) {
             if let Err(error) = ended
                 && let Ok(panic) = error.try_into_panic()
             {
                 std::panic::resume_unwind(panic);
             }
         }
+        // An empty set needs no waker: the context polls this after the message that adds a task.
+        Poll::Pending
+    }
+}
+
+impl RouterActor {
+    /// Applies the current metadata image, and each later one.
+    fn follow_image(&mut self, ctx: &mut Context<Self>) {
+        let mut changes = self.image_changes.subscribe();
+        self.connections.retain_live();
+        self.reads.retain(|_, queue| !queue.is_idle());
+        self.leaders.notify_changed();
+        let changed = async move { changes.changed().await };
+        ctx.spawn(changed.into_actor(self).map(|_, actor, ctx| actor.follow_image(ctx)));
     }
 
     fn send_fetches(&mut self, route: FetchRoute, ctx: &mut Context<Self>) {

@@ -81,7 +81,7 @@ impl Router {
     pub(super) fn start(node: &Node, connector: Connector) -> Self {
         let leaders = Leaders::new(node.broker_id, Arc::clone(&node.image));
         Self {
-            actor: ActorHandle::start(&node.supervisor, leaders.clone(), connector),
+            actor: ActorHandle::start(node, leaders.clone(), connector),
             leaders,
             partitions: Arc::clone(&node.partitions),
             appends: RwLock::default(),

@@ -326,6 +326,7 @@ fn make_node(
         dynamic,
         settings,
         image,
+        image_changes: Default::default(),
         previous_image: Some(opened.last_image).into(),
         storage: Storage::start(&supervisor, opened.dirs, options),
         partitions,

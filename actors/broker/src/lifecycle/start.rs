@@ -68,8 +68,11 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<Import>) -> Result<(),
         }),
         bootstrap_users: node.logins.bootstrap_users(),
         publish: {
-            let current = Arc::clone(&node.image);
-            Arc::new(move |image| current.store(image))
+            let (current, changes) = (Arc::clone(&node.image), node.image_changes.clone());
+            Arc::new(move |image| {
+                current.store(image);
+                changes.send_replace(());
+            })
         },
         replicas: Arc::new(move |image| {
             if let Some(manager) = &*manager.load() {
