@@ -1,4 +1,4 @@
-//! Manages the connections of one core: adopts sockets, closes idle ones and drains all at
+//! Manages the connections of one thread: adopts sockets, closes idle ones and drains all at
 //! shutdown.
 
 use std::net::SocketAddr;
@@ -70,18 +70,18 @@ struct OpenConnection {
     outbox: Arc<Outbox>,
 }
 
-/// The actor that owns the connections of one core.
+/// The actor that owns the connections of one thread.
 ///
-/// A host runs on its core under the broker's supervisor and never blocks. If the host panics, its
+/// A host runs on its arbiter under the broker's supervisor and never blocks. If the host panics, its
 /// connections continue but are no longer checked for being idle or slow, and new connections go to
 /// the restarted host.
 pub(crate) struct ConnectionHost {
     handles: Arc<ConnectionHandles>,
-    core: usize,
+    thread: usize,
     hosts: Arc<Hosts>,
     rules: ConnectionRules,
     connections: HashMap<ConnectionId, OpenConnection>,
-    /// Makes the TLS handshakes of this core take turns.
+    /// Makes the TLS handshakes of this thread take turns.
     handshake_turn: Rc<tokio::sync::Mutex<()>>,
     sweep: Option<SpawnHandle>,
     /// Whether another check for slow connections that hold memory is scheduled.
@@ -92,18 +92,18 @@ pub(crate) struct ConnectionHost {
 }
 
 impl ConnectionHost {
-    /// Creates a host without connections on core `core`. `hosts` holds the hosts of all cores.
+    /// Creates a host without connections on `thread`. `hosts` holds the hosts of all threads.
     #[must_use]
     pub(crate) fn new(
         handles: Arc<ConnectionHandles>,
-        core: usize,
+        thread: usize,
         hosts: Arc<Hosts>,
         rules: ConnectionRules,
         exit_notice: ExitNotice,
     ) -> Self {
         Self {
             handles,
-            core,
+            thread,
             hosts,
             rules,
             connections: HashMap::default(),
@@ -147,7 +147,7 @@ impl ConnectionHost {
         let transport = Arc::new(Transport::new(adopt.incoming)?);
         self.hosts.gate.register(&transport);
         let (id, peer) = (adopt.info.id, adopt.info.peer);
-        let affinity = CoreAffinity::new(self.core, adopt.moves);
+        let affinity = CoreAffinity::new(self.thread, adopt.moves);
         let outbox = Outbox::new(Arc::clone(&transport), affinity);
         let outbox = Arc::new(outbox.with_counts(self.handles.requests.clone()));
         let connection = Connection::new(Parts {
@@ -160,7 +160,7 @@ impl ConnectionHost {
             permit: adopt.permit,
             moves: adopt.moves,
             core: adopt.core,
-            thread: self.core,
+            thread: self.thread,
             pending_input: adopt.pending_input,
             max_frame: self.rules.max_frame,
             max_in_flight: self.rules.max_in_flight,
@@ -173,7 +173,7 @@ impl ConnectionHost {
     }
 
     /// Starts the timer that periodically closes idle and slow connections and frees unused
-    /// buffers. There is one timer for all connections of a core, and none while there are no
+    /// buffers. There is one timer for all connections of a thread, and none while there are no
     /// connections.
     fn arm_sweep(&mut self, ctx: &mut Context<Self>) {
         if self.sweep.is_none() {

@@ -65,9 +65,9 @@ impl<'a> FetchRead<'a> {
     pub(super) fn thread(&self) -> Option<usize> {
         let cores = Some(&self.node.cores).filter(|cores| cores.active() > 1)?;
         let mut known = self.targets.iter().flatten();
-        let core = |target: &Target| cores.thread_of(cores.core_of(&target.partition));
-        let first = core(known.next()?);
-        known.all(|target| core(target) == first).then_some(first)
+        let thread = |target: &Target| cores.thread_of(cores.core_of(&target.partition));
+        let first = thread(known.next()?);
+        known.all(|target| thread(target) == first).then_some(first)
     }
 
     /// Waits until `min_bytes` are available, the wait times out or the client has `hung_up`, and
