@@ -270,8 +270,9 @@ impl Group {
         {
             return router.call_coordinator(coordinator, request).await;
         }
-        let is_stable_read = matches!(request, Request::Fetch { stable: true, .. });
-        if is_stable_read && let Err(error) = node.confirm_coordinators().await {
+        if let Request::Fetch { stable, .. } = request
+            && let Err(error) = node.confirm_coordinators(stable).await
+        {
             return Ok(request.error_response(error));
         }
         let (sender, receiver) = oneshot::channel();

@@ -123,16 +123,17 @@ impl Node {
         self.controller.cluster().is_none_or(|cluster| cluster.has_lease())
     }
 
-    /// Stops the coordinators that other brokers have taken over by now, so that a read that
-    /// follows sees every completed write. A write needs no such check, because a replaced leader
-    /// cannot commit it.
+    /// Waits until committed offsets may be read. For a `stable` read, this stops the coordinators
+    /// that other brokers have taken over by now, because an outdated offset would make an
+    /// exactly-once application process records again. Other reads wait only for an expired lease.
+    /// A write needs no such check, because a replaced leader cannot commit it.
     ///
     /// # Errors
     /// The quorum has not confirmed it. librdkafka does not repeat an OffsetFetch after
     /// `NOT_COORDINATOR` and leaves the partitions stopped, so only a broker that stays out of
     /// touch returns that error. This waits for the election of a controller instead.
-    pub async fn confirm_coordinators(&self) -> Result<(), ResponseError> {
-        if self.controller.cluster().is_none() {
+    pub async fn confirm_coordinators(&self, stable: bool) -> Result<(), ResponseError> {
+        if self.controller.cluster().is_none() || !stable && self.may_coordinate() {
             return Ok(());
         }
         match (self.controller.catch_up().await, self.may_coordinate()) {

@@ -63,10 +63,7 @@ fn fetch(request: Request, body: OffsetFetchRequest) {
 
 async fn serve(request: Request, groups: Vec<OffsetFetchRequestGroup>, stable: bool) {
     let calls = groups.iter().map(|group| group::Request::Fetch { group: group.clone(), stable });
-    // An outdated offset would make an exactly-once application process records again. Other reads
-    // wait only for an expired lease, which the next controller usually renews.
-    let must_confirm = stable || !request.node.may_coordinate();
-    let confirmed = if must_confirm { request.node.confirm_coordinators().await } else { Ok(()) };
+    let confirmed = request.node.confirm_coordinators(stable).await;
     let (request, responses): (_, Vec<_>) = if let Err(error) = confirmed {
         (request, calls.map(|call| call.error_response(error)).collect())
     } else {
