@@ -129,9 +129,8 @@ impl Node {
     /// A write needs no such check, because a replaced leader cannot commit it.
     ///
     /// # Errors
-    /// The quorum has not confirmed it. librdkafka does not repeat an OffsetFetch after
-    /// `NOT_COORDINATOR` and leaves the partitions stopped, so only a broker that stays out of
-    /// touch returns that error. This waits for the election of a controller instead.
+    /// The quorum has not confirmed it within the time that an election takes. The error is
+    /// `NOT_COORDINATOR` if the broker is still without its lease.
     pub async fn confirm_coordinators(&self, stable: bool) -> Result<(), ResponseError> {
         if self.controller.cluster().is_none() || !stable && self.may_coordinate() {
             return Ok(());
