@@ -250,6 +250,19 @@ fn the_indexes_match_the_records_after_a_crash_at_any_call() {
 }
 
 #[test]
+fn a_torn_first_batch_stays_truncated_after_a_clean_shutdown() {
+    for seed in 0..200 {
+        let (disk, mut log) = fresh();
+        write(&mut log, 1).unwrap();
+        let disk = disk.restart(Survival::Random(seed));
+        let log = open(&disk, LogState { lost_power: true, ..LogState::default() });
+        let (end, state) = (log.log().log_end_offset(), close(log));
+        let log = open(&disk.restart(Survival::Synced), state);
+        assert_eq!(log.log().log_end_offset(), end, "seed {seed}");
+    }
+}
+
+#[test]
 fn an_abort_is_not_forgotten_when_its_index_entry_meets_a_full_disk() {
     let (disk, _) = fresh();
     for failing in 0..3 {

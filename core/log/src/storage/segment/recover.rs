@@ -123,6 +123,11 @@ impl Segment {
         let scanned = self.scan(scan, start)?;
         if let Some(torn) = scanned.torn {
             self.truncate_file(location, torn.position)?;
+            if self.size == 0 {
+                // A flush covers only segments with offsets. If a power loss brought the torn bytes
+                // back after a clean shutdown, they would be taken for corruption.
+                self.sync(location)?;
+            }
         } else if self.size >= MIN_PREALLOCATE_SIZE {
             // Release the preallocated space that a crash leaves past the end.
             let path = location.path(base, names::LOG);
