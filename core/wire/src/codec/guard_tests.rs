@@ -189,7 +189,7 @@ fn lengths_below_zero_and_truncated_text_are_errors() {
 
 proptest! {
     /// Any small frame that the guarded `decode` accepts decodes to the same message with
-    /// `kafka-protocol` alone.
+    /// `kafka-protocol` alone, unless invalid UTF-8 was replaced.
     #[test]
     fn agrees_with_the_library_on_noise(
         noise in prop::collection::vec(prop_oneof![0u8..4, any::<u8>()], 0..200),
@@ -197,8 +197,15 @@ proptest! {
     ) {
         let noise = Bytes::from(noise);
         if let Ok(guarded) = decode::<MetadataRequest>(&mut noise.clone(), version) {
-            let plain = MetadataRequest::decode(&mut noise.clone(), version);
-            prop_assert_eq!(guarded, plain.unwrap());
+            match MetadataRequest::decode(&mut noise.clone(), version) {
+                Ok(plain) => prop_assert_eq!(guarded, plain),
+                Err(error) => {
+                    let topics = guarded.topics.iter().flatten();
+                    let mut names = topics.filter_map(|topic| topic.name.as_ref());
+                    let is_replaced = names.any(|name| name.contains(char::REPLACEMENT_CHARACTER));
+                    prop_assert!(is_replaced, "{error}");
+                }
+            }
         }
         let _ = decode::<OffsetCommitRequest>(&mut noise.clone(), version);
         let _ = decode::<JoinGroupRequest>(&mut noise.clone(), version);
