@@ -72,9 +72,9 @@ struct OpenConnection {
 
 /// The actor that owns the connections of one thread.
 ///
-/// A host runs on its arbiter under the broker's supervisor and never blocks. If the host panics, its
-/// connections continue but are no longer checked for being idle or slow, and new connections go to
-/// the restarted host.
+/// A host runs on its arbiter under the broker's supervisor and never blocks. If the host panics,
+/// its connections continue but are no longer checked for being idle or slow, and new connections
+/// go to the restarted host.
 pub(crate) struct ConnectionHost {
     handles: Arc<ConnectionHandles>,
     thread: usize,

@@ -269,7 +269,7 @@ impl Log {
         Ok(Some(self.begin_flush(now, upto, files)))
     }
 
-    /// Creates the job that syncs `files` and any new directory entries, and counts it as in flight.
+    /// Creates the job that syncs `files` and new directory entries, and counts it as in flight.
     fn begin_flush(&mut self, now: Tick, upto: Offset, files: Vec<Unsynced>) -> FlushJob {
         let job = FlushJob {
             files,
