@@ -10,6 +10,8 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+KAFKA_OPTIONS = "-Xmx1G -Xms1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20"
+
 
 @dataclass
 class Node:
@@ -27,6 +29,17 @@ def free_ports(count: int) -> list[int]:
     with ExitStack() as stack:
         sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
         return [it.getsockname()[1] for it in sockets]
+
+
+def broker_command(program: Path, file: Path) -> list[str]:
+    """The command that starts a broker. `program` is Ottla, or a directory with Kafka's jars."""
+    if not program.is_dir():
+        return [str(program), "start", str(file)]
+    logging = f"-Dlog4j2.configurationFile={Path(__file__).parent / 'kafka/log4j2.yaml'}"
+    java = ["java", *KAFKA_OPTIONS.split(), logging, "-cp", f"{program}/*"]
+    tool = ["kafka.tools.StorageTool", "format", "-t", "b3R0bGFBcHBMb2FkcyEhIQ", "-c", str(file)]
+    subprocess.run([*java, *tool], stdout=subprocess.DEVNULL, check=True)
+    return [*java, "kafka.Kafka", str(file)]
 
 
 @contextmanager
