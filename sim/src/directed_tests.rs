@@ -227,21 +227,6 @@ fn an_offset_fetch_outlasts_the_election_of_a_controller() {
 }
 
 #[test]
-fn an_offset_fetch_without_a_quorum_closes_its_connection() {
-    with_cluster(Fault::Kill, ALL_MACHINES, async |cluster| {
-        let (group, coordinator, _) = coordinator_and_controller(cluster).await?;
-        let connection = connect(cluster, coordinator).await;
-        for other in cluster.members().into_iter().filter(|id| *id != coordinator) {
-            cluster.hold(other).await.shut_down(Shutdown::Kill).await;
-        }
-        let (limit, begun) = (Duration::from_secs(60), Instant::now());
-        let response = connection.call(7, &stable_read(group), limit).await;
-        assert!(response.is_err() && begun.elapsed() < limit, "{response:?}");
-        Ok(())
-    });
-}
-
-#[test]
 fn a_replaced_coordinator_returns_no_outdated_stable_offset() {
     with_cluster(Fault::Kill, ALL_MACHINES, async |cluster| {
         let (group, old, _) = coordinator_and_controller(cluster).await?;

@@ -1,6 +1,10 @@
-//! `__consumer_offsets` reaches its configured replication factor without an operator.
+//! `__consumer_offsets` reaches its configured replication factor without an operator, and its
+//! offsets are read across failures.
 
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::{ApiVersionsRequest, GroupId, OffsetFetchRequest};
 use ottla_integration::OttlaCluster;
+use ottla_integration::raw::RawClient;
 
 use crate::cluster::{LINES, replicated, send};
 use crate::cluster_faults::{command_output, wait_for_line};
@@ -56,4 +60,25 @@ fn a_broker_that_is_down_at_creation_is_a_replica() {
     commit_end_offsets("t", &bootstrap);
     let described = command_output(&format!("topics --describe --topic {OFFSETS}"), &bootstrap);
     assert!(described.contains("ReplicationFactor: 3"), "{described}");
+}
+
+/// librdkafka does not repeat an OffsetFetch after `NOT_COORDINATOR`.
+#[test]
+fn without_a_quorum_each_client_gets_an_offset_fetch_error_that_it_retries() {
+    let mut cluster = OttlaCluster::start(3, &replicated());
+    (2..=3).for_each(|id| cluster.node(id).kill());
+    wait_for_line("controller quorum lost", || cluster.node(1).log());
+    let errors = [
+        ("librdkafka", ResponseError::CoordinatorLoadInProgress),
+        ("apache-kafka-java", ResponseError::NotCoordinator),
+    ];
+    for (software, error) in errors {
+        let mut client = RawClient::connect(cluster.node(1).port()).unwrap();
+        let versions = ApiVersionsRequest::default()
+            .with_client_software_name(software.into())
+            .with_client_software_version("1.0".into());
+        assert_eq!(client.call(3, &versions).unwrap().error_code, 0);
+        let fetch = OffsetFetchRequest::default().with_group_id(GroupId("g".into()));
+        assert_eq!(client.call(7, &fetch).unwrap().error_code, error.code(), "{software}");
+    }
 }

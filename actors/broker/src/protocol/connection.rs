@@ -45,7 +45,7 @@ pub(crate) enum CloseReason {
     Failed(io::ErrorKind),
     /// A frame had an invalid length.
     Frame(FrameError),
-    /// A request failed in a way that closes the connection.
+    /// A request failed in a way that Kafka handles by closing the connection.
     Request(RequestError),
     /// The peer did not log in, or its login has expired; holds the cause.
     Login(String),

@@ -50,7 +50,7 @@ pub(crate) enum Stage {
     AfterHandler,
 }
 
-/// Why a request closes the connection instead of getting a response.
+/// Why a request closes the connection instead of getting a response, as in Kafka.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum RequestError {
     /// The header cannot be parsed or has an unknown API key.
@@ -61,8 +61,6 @@ pub(crate) enum RequestError {
     UnsupportedVersion(ApiKey, i16),
     /// The body cannot be parsed.
     Body(ApiKey, WireError),
-    /// The request needs the controller quorum, and has no error code that all clients retry.
-    NoQuorum(ApiKey),
 }
 
 impl fmt::Display for RequestError {
@@ -74,7 +72,6 @@ impl fmt::Display for RequestError {
                 write!(f, "version {version} of api {key:?} is not supported")
             }
             Self::Body(key, error) => write!(f, "{key:?}: {error}"),
-            Self::NoQuorum(key) => write!(f, "{key:?}: the controller quorum is unreachable"),
         }
     }
 }

@@ -459,7 +459,7 @@ impl ReplySlot {
         self.core = Some(core);
     }
 
-    /// Closes the connection instead of responding.
+    /// Closes the connection because the request is invalid.
     pub(crate) fn reject(&mut self, error: RequestError) {
         if let Some((outbox, _)) = self.open.take() {
             outbox.fail(RequestFailure::Rejected(error));

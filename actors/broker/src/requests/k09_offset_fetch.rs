@@ -26,7 +26,6 @@ use ottla_metadata::acl::Resource;
 use ottla_wire::base::{HashMap, HashSet};
 
 use super::{Request, any_broker, group_call, zookeeper_offsets};
-use crate::protocol::RequestError;
 
 /// The first version whose request has several groups.
 const BATCHED: i16 = 8;
@@ -62,14 +61,17 @@ fn fetch(request: Request, body: OffsetFetchRequest) {
     actix_rt::spawn(serve(request, groups, stable));
 }
 
-async fn serve(mut request: Request, groups: Vec<OffsetFetchRequestGroup>, stable: bool) {
+async fn serve(request: Request, groups: Vec<OffsetFetchRequestGroup>, stable: bool) {
     let calls = groups.iter().map(|group| group::Request::Fetch { group: group.clone(), stable });
-    let confirmed = request.node.confirm_coordinators(stable).await;
-    if confirmed == Err(ResponseError::NotCoordinator) {
-        // librdkafka never repeats the request after that error, and leaves its partitions stopped.
-        // After a disconnect, every client looks up the coordinator and asks again.
-        return request.reply.reject(RequestError::NoQuorum(request.header.api_key));
-    }
+    let confirmed = request.node.confirm_coordinators(stable).await.map_err(|error| {
+        // librdkafka never repeats the request after NOT_COORDINATOR, and leaves its partitions
+        // stopped. Other clients need that error to look for a successor.
+        if request.session.is_librdkafka() {
+            ResponseError::CoordinatorLoadInProgress
+        } else {
+            error
+        }
+    });
     let (request, responses): (_, Vec<_>) = if let Err(error) = confirmed {
         (request, calls.map(|call| call.error_response(error)).collect())
     } else {
