@@ -327,8 +327,7 @@ fn apply_plan(
     plan: &Plan,
     dirs: &mut [LogDir],
 ) -> Result<(), StorageError> {
-    let quarantined = || plan.deleted_logs.iter().chain(&plan.abandon);
-    for log in quarantined() {
+    for log in plan.quarantined() {
         if let Some(dir) = dirs.iter_mut().find(|dir| dir.path() == log.dir) {
             dir.mark_stray_at_startup(&log.partition, fresh_id())?;
         }
@@ -338,8 +337,12 @@ fn apply_plan(
             tracing::warn!("{}: {what}", summarize_partitions(partitions.into_iter()));
         }
     };
-    let quarantined = quarantined().map(|log| &log.partition).collect();
-    warn_about(quarantined, "logs belong to no topic and were renamed to -stray");
+    let orphans = plan.deleted_logs.iter().chain(&plan.abandon).map(|log| &log.partition).collect();
+    warn_about(orphans, "logs belong to no topic and were renamed to -stray");
+    warn_about(
+        plan.replaced.iter().map(|log| &log.partition).collect(),
+        "logs were replaced while their directory was offline and were renamed to -stray",
+    );
     let taken = plan.import.iter().map(|log| &log.partition).collect();
     warn_about(taken, "logs were missing from the metadata and were imported into their topics");
     warn_about(plan.recreate.iter().collect(), "logs are missing and were recreated empty");

@@ -17,9 +17,13 @@ pub(super) fn check(asked: &StartupSettings) -> Section {
                 let what = "its log is missing: it will be recreated empty";
                 section.add(Severity::Warning, partition.to_string(), what, "");
             }
-            for log in plan.deleted_logs.iter().chain(&plan.abandon) {
+            for log in plan.quarantined() {
                 let place = log.dir.join(log.partition.dir_name()).display().to_string();
-                let what = "belongs to no topic: it will be quarantined by renaming";
+                let why = match plan.replaced.contains(log) {
+                    true => "was replaced while its directory was offline",
+                    false => "belongs to no topic",
+                };
+                let what = format!("{why}: it will be quarantined by renaming");
                 section.add(Severity::Warning, place, what, "");
             }
         }

@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use ottla_wire::base::TopicPartition;
-
+use super::duplicates::{check_duplicates, is_replaced, is_superseded};
 use super::{
     DirInventory, FoundLog, Inventory, Plan, StartupConflict, StartupSettings, UnknownLogsPolicy,
     lost,
@@ -164,6 +163,9 @@ fn sort_logs(
                 Claim::Topic if !is_takeover && is_superseded(seen, &log) => {
                     plan.deleted_logs.push(log);
                 }
+                Claim::Topic if !is_takeover && is_replaced(settings, seen, dir, &log) => {
+                    plan.replaced.push(log);
+                }
                 Claim::Topic => {}
             }
         }
@@ -187,35 +189,6 @@ fn sort_logs(
         UnknownLogsPolicy::SetAside => plan.abandon = unknown,
     }
     check_duplicates(seen, plan)
-}
-
-/// Whether `log` is the leftover of an earlier topic of the same name, whose successor has its log
-/// in another directory. A log with the current topic id never is, and one without a topic id only
-/// if the metadata assigns the partition to that other directory.
-fn is_superseded(seen: &Inventory, log: &FoundLog) -> bool {
-    let FoundLog { partition, topic_id, .. } = log;
-    let Some(image) = seen.metadata.as_ref().map(|metadata| &metadata.image) else { return false };
-    let Some(topic) = image.topic(&partition.topic) else { return false };
-    let Some(state) = image.partition(&partition.topic, partition.partition) else { return false };
-    let is_successor = |dir: &DirInventory| {
-        let found = dir.partitions.get(partition);
-        let is_assigned = dir.id().is_some_and(|id| state.directories.contains(&id));
-        found.is_some_and(|id| id.is_none_or(|id| id == topic.id))
-            && (topic_id.is_some() || is_assigned)
-    };
-    *topic_id != Some(topic.id)
-        && seen.dirs.iter().any(|dir| dir.path != log.dir && is_successor(dir))
-}
-
-/// Checks that no partition remains in two directories once the plan is applied.
-fn check_duplicates(seen: &Inventory, plan: &Plan) -> Result<(), StartupConflict> {
-    let mut homes = BTreeMap::new();
-    for (dir, partition) in plan.remaining_logs(seen) {
-        if let Some(first) = homes.insert(partition, dir) {
-            return duplicate_partition(seen, partition, first, dir);
-        }
-    }
-    Ok(())
 }
 
 /// Whether an earlier start has obtained the metadata of a takeover, but has not registered.
@@ -243,30 +216,6 @@ fn name_conflicts(metadata: Option<&MetadataScan>, unknown: &[FoundLog]) -> Opti
     };
     let logs: Vec<FoundLog> = unknown.iter().filter(other).cloned().collect();
     (!logs.is_empty()).then_some(logs)
-}
-
-/// Reports a partition present in two directories; the operator must choose which one to keep.
-fn duplicate_partition(
-    seen: &Inventory,
-    partition: &TopicPartition,
-    first: &Path,
-    second: &Path,
-) -> Result<(), StartupConflict> {
-    let image = seen.metadata.as_ref().map(|metadata| &metadata.image);
-    let assigned = image
-        .and_then(|image| image.partition(&partition.topic, partition.partition))
-        .map(|partition| partition.directories.clone())
-        .unwrap_or_default();
-    let dir = |path: &Path| seen.dirs.iter().find(|dir| dir.path == path);
-    let current = [first, second]
-        .into_iter()
-        .find(|path| dir(path).and_then(DirInventory::id).is_some_and(|id| assigned.contains(&id)));
-    Err(StartupConflict::Twofold {
-        partition: partition.clone(),
-        first: first.to_owned(),
-        second: second.to_owned(),
-        current: current.map(Path::to_owned),
-    })
 }
 
 /// How the metadata relates to a log.

@@ -82,7 +82,11 @@ fn missing(
 }
 
 /// Whether the directory was offline when the broker's metadata was last written.
-fn had_failed(settings: &StartupSettings, metadata: &MetadataScan, dir: &DirInventory) -> bool {
+pub(super) fn had_failed(
+    settings: &StartupSettings,
+    metadata: &MetadataScan,
+    dir: &DirInventory,
+) -> bool {
     let broker = metadata.image.broker(BrokerId(settings.node_id));
     let usable = broker.map_or(&[][..], |broker| &broker.log_dirs);
     !usable.is_empty() && dir.id().is_some_and(|id| !usable.contains(&id))

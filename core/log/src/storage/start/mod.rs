@@ -10,6 +10,7 @@
 
 mod conflict;
 mod decide;
+mod duplicates;
 mod inspect;
 mod locations;
 mod lost;
@@ -153,6 +154,8 @@ pub struct Plan {
     pub deleted_logs: Vec<FoundLog>,
     /// Logs of unknown topics that the operator has chosen to abandon, which are renamed too.
     pub abandon: Vec<FoundLog>,
+    /// Logs that were replaced while their directory was offline, which are renamed too.
+    pub replaced: Vec<FoundLog>,
     /// The ids of permanently lost log directories, whose partitions are recreated in other
     /// directories.
     pub lost_dirs: BTreeSet<Uuid>,
@@ -161,9 +164,14 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// The logs that are renamed to `-stray`.
+    pub fn quarantined(&self) -> impl Iterator<Item = &FoundLog> {
+        self.deleted_logs.iter().chain(&self.abandon).chain(&self.replaced)
+    }
+
     /// The logs that the plan does not rename, each with its log directory.
     fn remaining_logs<'a>(&self, seen: &'a Inventory) -> Vec<(&'a Path, &'a TopicPartition)> {
-        let renamed = self.deleted_logs.iter().chain(&self.abandon);
+        let renamed = self.quarantined();
         let renamed: BTreeSet<_> = renamed.map(|log| (log.dir.as_path(), &log.partition)).collect();
         let mut logs = Vec::new();
         for dir in &seen.dirs {

@@ -184,7 +184,7 @@ fn registered(known: &MetadataScan, broker: i32, log_dirs: &[Uuid]) -> MetadataS
 }
 
 #[test]
-fn a_second_copy_is_set_aside_only_if_it_is_of_an_earlier_topic() {
+fn of_two_online_copies_only_that_of_an_earlier_topic_is_quarantined() {
     let (current, other) = (Some(topic_id(0)), Some(topic_id(9)));
     let set_aside = |asked: &StartupSettings, in_a, in_b, has_snapshot| {
         let with = |dir, id| DirInventory { partitions: [(partition(0, 0), id)].into(), ..dir };
@@ -318,27 +318,39 @@ fn what_was_taken_out_of_a_directory_is_missed() {
 
 #[test]
 fn a_partition_that_a_failed_disk_never_got_begins_there_later() {
-    let mut image = metadata(&[&[B]]).image;
     for usable in [vec![A], vec![A, B]] {
-        let broker = MetadataRecord::RegisterBroker(RegisterBrokerRecord {
-            broker_id: BrokerId(1),
-            incarnation_id: Uuid::nil(),
-            broker_epoch: 0,
-            endpoints: Vec::new(),
-            features: Vec::new(),
-            rack: None,
-            fenced: false,
-            in_controlled_shutdown: false,
-            log_dirs: usable.clone(),
-        });
-        image = image.apply(&[broker]).unwrap().0;
-        let known = MetadataScan { image: image.clone(), ..MetadataScan::default() };
+        let known = registered(&metadata(&[&[B]]), 1, &usable);
         let closed = DirInventory { was_closed: true, ..home_of(dir("/a", A, &[])) };
         let plan = start(&asked(), vec![closed, dir("/b", B, &[])], known);
         match usable.contains(&B) {
             false => assert_eq!(plan.unwrap().recreate, [partition(0, 0)]),
             true => assert!(plan.unwrap_err().to_string().starts_with("/b is missing 1 partition")),
         }
+    }
+}
+
+#[test]
+fn a_log_that_was_replaced_while_its_directory_was_offline_is_quarantined() {
+    let dirs = || vec![home_of(dir("/a", A, &[(0, 0)])), dir("/b", B, &[(0, 0)])];
+    let old =
+        FoundLog { dir: "/b".into(), partition: partition(0, 0), topic_id: Some(topic_id(0)) };
+    for assigned in [A, Uuid::nil()] {
+        let known = registered(&replicated(&[&[assigned]], 2), 1, &[A]);
+        let plan = start(&asked(), dirs(), known.clone()).unwrap();
+        assert_eq!(plan.quarantined().collect::<Vec<_>>(), [&old]);
+        assert_eq!(plan.recreate, []);
+
+        let only_copy = vec![home_of(dir("/a", A, &[])), dir("/b", B, &[(0, 0)])];
+        assert_eq!(start(&asked(), only_copy, known).unwrap().replaced, []);
+    }
+    let undecided = [
+        ("both directories were online", registered(&replicated(&[&[A]], 2), 1, &[A, B])),
+        ("the offline directory is assigned", registered(&replicated(&[&[B]], 2), 1, &[A])),
+        ("there is no other replica", registered(&metadata(&[&[A]]), 1, &[A])),
+    ];
+    for (case, known) in undecided {
+        let outcome = start(&asked(), dirs(), known);
+        assert!(matches!(outcome, Err(StartupConflict::Twofold { .. })), "{case}: {outcome:?}");
     }
 }
 
