@@ -193,6 +193,20 @@ fn an_idle_group_has_no_lag_behind_markers_aborted_records_and_open_transactions
 }
 
 #[test]
+fn followers_describe_their_producers_so_any_broker_can_be_searched() {
+    let mut cluster = Observed::start_with(3, &unverified());
+    let address = cluster.nodes.node(1).bootstrap();
+    cluster.succeed("topics create t --replica-assignment 1:2:3", "");
+    transact(&address, "app", 1, End::Never);
+    for broker in 1..=3 {
+        let scope = format!("--topic t --partition 0 --broker-id {broker}");
+        let producers = json(&mut cluster, &format!("transactions describe-producers {scope}"));
+        assert!(producers[0]["producerId"].is_i64(), "broker {broker}: {producers}");
+        assert_eq!(json(&mut cluster, &format!("transactions find-hanging {scope}")), json!([]));
+    }
+}
+
+#[test]
 fn following_the_advice_aborts_a_hanging_transaction_and_spares_a_running_one() {
     let mut cluster = Observed::start_with(1, &unverified());
     let address = cluster.nodes.node(1).bootstrap();

@@ -196,7 +196,10 @@ impl Handler<DescribeProducers> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: DescribeProducers, _: &mut Context<Self>) {
-        let checked = self.machine.check_leader(LeaderEpoch::NONE);
+        let checked = match msg.leader_only {
+            true => self.machine.check_leader(LeaderEpoch::NONE),
+            false => Ok(()),
+        };
         match checked.and_then(|()| self.log()) {
             Ok(_) => self.tell_log(move |log| ListProducers { log, reply: msg.reply }),
             Err(refusal) => msg.reply.send(Err(refusal)),

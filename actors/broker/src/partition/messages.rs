@@ -179,6 +179,8 @@ pub(crate) struct EpochEnd {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct DescribeProducers {
+    /// Whether a follower must refuse. Clients may ask any replica, as in Kafka.
+    pub leader_only: bool,
     /// The reply port.
     pub reply: ReplyPort<DescribeProducersReply>,
 }

@@ -30,7 +30,7 @@ async fn serve(request: Request, body: DescribeProducersRequest) {
     });
     let requested: Vec<_> = requested.collect();
     let replies = request.fan_out(requested, reply_memory, |node, target, reply| {
-        targets::deliver(node, &target, DescribeProducers { reply });
+        targets::deliver(node, &target, DescribeProducers { leader_only: false, reply });
     });
     let Some((request, replies)) = replies.await else { return };
     let mut replies = replies.into_iter();

@@ -127,7 +127,7 @@ async fn check(transactions: TransactionsHandle, stalled: Vec<(TopicPartition, O
 
 async fn open_transactions(host: &TransactionHost, partition: &TopicPartition) -> Vec<Open> {
     let (reply, producers) = ReplyPort::oneshot();
-    host.partitions.send(partition, DescribeProducers { reply });
+    host.partitions.send(partition, DescribeProducers { leader_only: true, reply });
     let producers = producers.await.unwrap_or_default().into_iter();
     let open = producers.filter(|it| it.current_txn_start != Offset::NONE).map(|it| Open {
         partition: partition.clone(),
