@@ -24,8 +24,8 @@ pub(super) fn resolve(given: &mut ParsedArgs) -> Result<(), Stop> {
             return Ok(());
         }
         Ok(_) => format!(
-            "no broker is registered in ZooKeeper at {address}: start one with that \
-             zookeeper.connect, or"
+            "no broker is registered in ZooKeeper at {address} with a PLAINTEXT listener: start \
+             one with that zookeeper.connect, or"
         ),
         Err(error) => format!("cannot read the brokers from ZooKeeper at {address} ({error});"),
     };
