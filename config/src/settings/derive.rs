@@ -15,6 +15,7 @@ use crate::values::Values;
 pub(super) struct Derived {
     pub(super) node_id: i32,
     pub(super) log_dirs: Vec<PathBuf>,
+    pub(super) cordoned_log_dirs: Vec<PathBuf>,
     pub(super) metadata_log_dir: PathBuf,
     pub(super) listeners: Vec<Listener>,
     pub(super) spare_listeners: Vec<Listener>,
@@ -58,6 +59,7 @@ impl Derived {
             milliseconds(values, "log.roll.jitter.ms", None, "log.roll.jitter.hours")?;
         let derived = Self {
             node_id,
+            cordoned_log_dirs: cordoned_log_dirs(values, &log_dirs)?,
             log_dirs,
             metadata_log_dir,
             spare_listeners: listeners::spare(values, &addresses.listeners).into_iter().collect(),
@@ -143,6 +145,13 @@ fn log_dirs(values: &Values) -> Result<Vec<PathBuf>, SettingError> {
         None => values.read("log.dir")?,
     };
     Ok(dirs.into_iter().map(PathBuf::from).collect())
+}
+
+fn cordoned_log_dirs(values: &Values, log_dirs: &[PathBuf]) -> Result<Vec<PathBuf>, SettingError> {
+    let named: Vec<String> = values.read("cordoned.log.dirs")?;
+    let is_named =
+        |dir: &&PathBuf| named.iter().any(|it| it == "*" || dir.as_path() == it.as_str());
+    Ok(log_dirs.iter().filter(is_named).cloned().collect())
 }
 
 /// A duration in milliseconds, from the first of these keys that is set: `exact` (in milliseconds),

@@ -188,6 +188,8 @@ settings! {
         node_id: i32,
         /// The data directories: `log.dirs`, else `log.dir`.
         log_dirs: Vec<PathBuf>,
+        /// `cordoned.log.dirs`: those of `log_dirs` that receive no new replicas.
+        cordoned_log_dirs: Vec<PathBuf>,
         /// The directory for a new metadata log: `metadata.log.dir`, else the first data directory.
         metadata_log_dir: PathBuf,
         /// The listeners to open, excluding KRaft controller listeners.

@@ -48,11 +48,14 @@ pub(super) static KEYS: &[&[Definition]] = &[
             .default("3")
             .between(-131072, 22)
             .cluster_wide(),
-        key("cordoned.log.dirs", Kind::List, "Log directories that receive no new replicas.")
-            .default("")
-            .rule(Rule::Members(&[], MayBeEmpty::Yes))
-            .per_broker()
-            .noted("no effect yet; new partitions may be placed in any directory of log.dirs."),
+        key(
+            "cordoned.log.dirs",
+            Kind::List,
+            "Log directories that receive no new replicas; * for the whole broker.",
+        )
+        .default("")
+        .rule(Rule::Members(&[], MayBeEmpty::Yes))
+        .per_broker(),
         key(
             "default.replication.factor",
             Kind::Int,

@@ -103,7 +103,8 @@ pub fn unregister_broker(
         return rejected(ResponseError::InvalidRequest, text);
     }
     let record = MetadataRecord::UnregisterBroker { broker_id: broker, broker_epoch: known.epoch };
-    Decision { records: vec![record], response: Ok(()) }
+    let records = std::iter::once(record).chain(image.remove_cordon(broker)).collect();
+    Decision { records, response: Ok(()) }
 }
 
 /// Handles log directory failures on `broker`; `usable` lists the remaining directories. Partitions

@@ -129,6 +129,7 @@ fn replicas(
             let replicas: Vec<BrokerId> =
                 assignment.broker_ids.iter().map(|id| BrokerId(id.0)).collect();
             validate_manual(context.image, &replicas, Some(factor))?;
+            context.image.reject_cordoned(&replicas)?;
             Ok(replicas)
         })
         .collect()

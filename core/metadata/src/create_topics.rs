@@ -190,6 +190,7 @@ fn assigned(
         let replicas: Vec<BrokerId> =
             assignment.broker_ids.iter().map(|id| BrokerId(id.0)).collect();
         validate_manual(context.image, &replicas, replication_factor)?;
+        context.image.reject_cordoned(&replicas)?;
         replication_factor = Some(replicas.len());
         by_index.insert(index, new_partition(context.image, id, index, replicas)?);
     }

@@ -12,6 +12,7 @@ mod assignment;
 mod brokers;
 mod candidates;
 mod codec;
+mod cordon;
 mod create_partitions;
 mod create_topics;
 mod decision;
@@ -57,6 +58,7 @@ pub use brokers::{
     unregister_broker,
 };
 pub use codec::{CodecError, Writer};
+pub use cordon::CORDONED_LOG_DIRS;
 pub use create_partitions::create_partitions;
 pub use create_topics::{create_topics, too_many_partitions};
 pub use decision::{Decision, DecisionContext, MAX_PARTITIONS_PER_REQUEST};

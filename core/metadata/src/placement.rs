@@ -64,6 +64,7 @@ pub(super) struct Placer {
     racks: Vec<Rack>,
     total: usize,
     unfenced: usize,
+    cordoned: usize,
     epoch: usize,
     offset: usize,
 }
@@ -75,11 +76,15 @@ fn shuffle<T>(items: &mut [T], rng: &mut dyn RandomSource) {
 }
 
 impl Placer {
-    /// Creates a placer over the brokers of `image` that are not in controlled shutdown.
+    /// Creates a placer over the brokers of `image` that are not cordoned.
     pub(super) fn new(image: &MetadataImage, rng: &mut dyn RandomSource) -> Self {
         let mut by_name: BTreeMap<Option<String>, Rack> = BTreeMap::new();
-        let (mut total, mut unfenced) = (0, 0);
+        let (mut total, mut unfenced, mut cordoned) = (0, 0, 0);
         for broker in image.brokers().filter(|b| b.has_broker_role()) {
+            if image.is_cordoned(broker.id) {
+                cordoned += 1;
+                continue;
+            }
             let rack = by_name.entry(broker.rack.clone()).or_default();
             total += 1;
             if broker.fenced {
@@ -95,7 +100,7 @@ impl Placer {
             rack.unfenced.start(rng);
         }
         let offset = rng.below(racks.len());
-        Self { racks, total, unfenced, epoch: 0, offset }
+        Self { racks, total, unfenced, cordoned, epoch: 0, offset }
     }
 
     fn check(&self, replicas: usize) -> Result<(), String> {
@@ -116,8 +121,12 @@ impl Placer {
         replicas: usize,
         rng: &mut dyn RandomSource,
     ) -> Result<Vec<BrokerId>, ApiError> {
-        self.check(replicas)
-            .map_err(|why| ApiError::new(ResponseError::InvalidReplicationFactor, why))?;
+        self.check(replicas).map_err(|mut why| {
+            if self.cordoned > 0 {
+                why += &format!(", not counting {} with cordoned.log.dirs", self.cordoned);
+            }
+            ApiError::new(ResponseError::InvalidReplicationFactor, why)
+        })?;
         if self.epoch == self.unfenced && self.unfenced > 1 {
             shuffle(&mut self.racks, rng);
             for rack in &mut self.racks {

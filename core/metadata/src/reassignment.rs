@@ -153,6 +153,7 @@ fn reassign(
         });
     };
     validate_manual(image, target, None)?;
+    image.reject_cordoned(target.iter().filter(|id| !partition.replicas.contains(id)))?;
     if keeps_count && target.len() != before.len() {
         let text = "the reassignment would change the replication factor";
         return Err(ApiError::new(ResponseError::InvalidReplicationFactor, text));

@@ -148,7 +148,10 @@ impl ControllerRules for SettingsRules {
         };
         // Fenced brokers count: they catch up when they return. Brokers that register later are
         // added then.
-        let brokers = image.brokers().filter(|node| node.has_broker_role()).count();
+        let brokers = image
+            .brokers()
+            .filter(|node| node.has_broker_role() && !image.is_cordoned(node.id))
+            .count();
         topic.replication_factor =
             Settings::internal_replication_factor(topic.replication_factor, brokers);
         topic
@@ -233,6 +236,14 @@ fn validate_broker(
     let combined = static_settings
         .check_dynamic(cluster, own)
         .map_err(|error| refusal(ResponseError::InvalidRequest, &error))?;
+    // The controller knows no paths, and tells a fully cordoned broker by their number.
+    if let Some((key, dirs, _)) =
+        known.iter().find(|(key, ..)| *key == ottla_metadata::CORDONED_LOG_DIRS)
+        && !matches!(dirs.trim(), "" | "*")
+        && dirs.split(',').count() != combined.cordoned_log_dirs.len()
+    {
+        return Err(invalid_request(format!("{key} must be * or a list of entries of log.dirs")));
+    }
     if let Some(key) = combined.locked_by() {
         let text = format!("{key}: this value would prevent all clients from connecting");
         return Err(ApiError::new(ResponseError::InvalidConfig, text));

@@ -67,7 +67,7 @@ fn registration(node: &Node) -> RegisterBrokerRecord {
             security_protocol: protocol_id(listener.protocol),
         })
         .collect();
-    let record = RegisterBrokerRecord {
+    let mut record = RegisterBrokerRecord {
         broker_id: node.broker_id,
         incarnation_id: node.incarnation_id,
         endpoints,
@@ -76,6 +76,9 @@ fn registration(node: &Node) -> RegisterBrokerRecord {
         log_dirs: usable(node),
         ..RegisterBrokerRecord::default()
     };
+    if node.settings.cordoned_log_dirs == node.settings.log_dirs {
+        record.cordon();
+    }
     if serves(node) { record } else { record.controller_only() }
 }
 

@@ -237,8 +237,9 @@ async fn execute(
     let deleting = plan.delete.iter().map(|partition| partitions.stop(partition, true));
     let closing = plan.close.iter().map(|partition| partitions.stop(partition, false));
     join_all(deleting.chain(closing)).await;
+    let cordoned = handles.dynamic.load().cordoned_log_dirs.clone();
     let mut placement =
-        Placement::new(&handles.storage, partitions.relocations(), &handles.lost_dirs);
+        Placement::new(&handles.storage, partitions.relocations(), &handles.lost_dirs, &cordoned);
     let (mut starting, mut chosen) = (Vec::new(), Vec::new());
     for Hosted { spec, directory } in plan.host {
         let (partition, topic_id) = (spec.partition.clone(), spec.topic_id);

@@ -1,6 +1,7 @@
 //! Chooses the log directory of a replica.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_wire::base::{HashMap, TopicPartition};
@@ -38,6 +39,7 @@ pub(super) struct Placement<'a> {
     storage: &'a Storage,
     lost: &'a LostDirs,
     relocations: &'a Relocations,
+    cordoned: &'a [PathBuf],
     logs: HashMap<Uuid, usize>,
 }
 
@@ -46,9 +48,10 @@ impl<'a> Placement<'a> {
         storage: &'a Storage,
         relocations: &'a Relocations,
         lost: &'a LostDirs,
+        cordoned: &'a [PathBuf],
     ) -> Self {
         let logs = storage.dirs().iter().map(|dir| (dir.id(), dir.log_count())).collect();
-        Self { storage, lost, relocations, logs }
+        Self { storage, lost, relocations, cordoned, logs }
     }
 
     /// The directory of `partition`: the one requested by AlterReplicaLogDirs, else the one that
@@ -72,7 +75,11 @@ impl<'a> Placement<'a> {
             }
             None => {
                 let online = self.storage.dirs().iter().filter(|dir| dir.is_online());
-                online.min_by_key(|dir| self.logs.get(&dir.id()).copied().unwrap_or(0))?
+                // The replica is already assigned to this broker, so a cordon is only a preference.
+                online.min_by_key(|dir| {
+                    let is_cordoned = self.cordoned.iter().any(|it| it == dir.log_dir().path());
+                    (is_cordoned, self.logs.get(&dir.id()).copied().unwrap_or(0))
+                })?
             }
         };
         *self.logs.entry(dir.id()).or_default() += 1;

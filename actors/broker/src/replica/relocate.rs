@@ -22,7 +22,7 @@ use ottla_metadata::{DirectoryAssignment, MetadataImage};
 use ottla_runtime::{Cores, ReplyPort, blocking, new_id, now, sleep};
 use ottla_wire::base::{BrokerId, Offset, TopicPartition};
 
-use crate::controller::{BrokerRequest, ControllerHandle};
+use crate::controller::{BrokerRequest, ControllerHandle, settings_under};
 use crate::partition::{Partitions, ReadForFutureReplica, Relocate, Relocated, Relocation};
 use crate::storage::replies::ReadReply;
 use crate::storage::{CleaningPause, Storage, StorageDir};
@@ -51,7 +51,7 @@ pub(crate) struct RelocationHandles {
 /// Moves a replica to the log directory with this path (AlterReplicaLogDirs).
 ///
 /// # Errors
-/// The directory is unknown or offline, or this broker does not host the replica yet.
+/// The directory is unknown, offline or cordoned, or this broker does not host the replica yet.
 pub(crate) fn request_move(
     handles: &RelocationHandles,
     partition: &TopicPartition,
@@ -76,6 +76,12 @@ pub(crate) fn request_move(
         }
         here => here.map(state),
     };
+    let settings = settings_under(&handles.settings, &image, handles.broker_id);
+    if let Some(named) = named.filter(|dir| settings.cordoned_log_dirs.contains(dir))
+        && handles.partitions.dir(partition).is_none_or(|dir| dir.log_dir().path() != named)
+    {
+        return Err(ResponseError::InvalidReplicaAssignment);
+    }
     let relocations = handles.partitions.relocations();
     match decide(DirMoveRequest { partition, directory, is_known, here }) {
         DirMoveDecision::Move(Dir(target)) => {
