@@ -113,6 +113,13 @@ pub(super) static KEYS: &[Definition] = &[
     .default("refuse")
     .rule(Rule::OneOf(&["refuse", "make-anew"])),
     key(
+        "ottla.reassignment.saved.throttles",
+        Kind::String,
+        "Written by ottla cluster balance and decommission: the throttles that they restore when \
+         their reassignments have completed.",
+    )
+    .cluster_wide(),
+    key(
         "ottla.request.memory.bytes",
         Kind::Long,
         "Memory budget in bytes for all in-flight requests and their responses, when \

@@ -71,6 +71,42 @@ fn a_running_voter_is_drained_demoted_and_unregistered() {
 }
 
 #[test]
+fn a_resumed_decommission_keeps_the_cordon_and_restores_permanent_throttles() {
+    let options = stall_tolerant(replicated()).set("min.insync.replicas", 1);
+    let mut cluster = OttlaCluster::start_single(&options);
+    cluster.join(&options, false);
+    let first = cluster.node(1).bootstrap();
+    for (topic, replicas) in [("all", "*"), ("one", "0:1")] {
+        let throttle = format!("--config leader.replication.throttled.replicas={replicas}");
+        let create = format!("topics create {topic} --replica-assignment 2 {throttle}");
+        assert_says(&first, &create, "Created");
+    }
+    let rate = "configs --alter --broker 1 --add-config leader.replication.throttled.rate=77MB";
+    assert_says(&first, rate, "Completed");
+    let settings = || {
+        ["--broker 1", "--broker-defaults", "--topic all", "--topic one"]
+            .map(|entity| command_output(&format!("configs --describe {entity}"), &first))
+    };
+    let before = settings();
+    assert!(before[0].contains("=77000000"), "{before:?}");
+
+    assert_says(&first, "cluster decommission 2 --throttle 9000000 --timeout 0", "no progress");
+    assert_ne!(settings(), before);
+    assert_says(&first, "cluster decommission 2 --no-wait", "Broker 2 has no replicas");
+    wait_for("the permanent throttles", LIMIT, || (settings() == before).then_some(()));
+    assert_says(&first, "topics create new --replica-assignment 2", "cordoned.log.dirs");
+    assert_says(&first, "topics create new --replication-factor 2", "cordoned.log.dirs");
+    assert_says(&first, "cluster balance --sample 0", "no reassignment is needed");
+
+    assert_says(
+        &first,
+        "configs --alter --broker 2 --delete-config cordoned.log.dirs",
+        "Completed",
+    );
+    wait_for_line("Created", || command_output("topics create new --replica-assignment 2", &first));
+}
+
+#[test]
 fn a_dead_broker_is_replaced_unless_it_has_the_only_copy() {
     let options = stall_tolerant(replicated());
     let mut cluster = OttlaCluster::start(3, &options);

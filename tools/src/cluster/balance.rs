@@ -17,6 +17,7 @@ use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, counted, left, widest};
 use crate::reassignment::log_dir_moves::Dirs;
 use crate::reassignment::placement_file::{PlacementFile, print_plan};
 use crate::reassignment::spread::{self, Placement, Planner};
+use crate::reassignment::temporary_throttle::TemporaryThrottle;
 use crate::reassignment::throttles;
 
 /// Adds the options of `balance` to the connection options.
@@ -53,10 +54,11 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
     given.exclude("no-wait", &["throttle"])?;
     let (rate, mut waiter) = (moves::throttle(given)?, Waiter::new(given)?);
     let window = Duration::from_secs(given.number::<u32>("sample")?.unwrap_or(0).into());
-    let state = ClusterState::fetch(admin).await?;
+    let state = ClusterState::fetch_for_planning(admin).await?;
     let excluded = excluded(given, &state)?;
     let mut planner = state.planner(&excluded);
-    check_brokers(&planner)?;
+    check_brokers(&planner, &state)?;
+    let mut throttle = TemporaryThrottle::new(admin);
     planner.replicas = replication_factors(admin, given, &planner, &state).await?;
     let window = if state.brokers.len() > 1 { window } else { Duration::ZERO };
     let load = Load::measure(admin, &state, window).await?;
@@ -80,8 +82,8 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
         print_plan(given, [&current, &proposed], false, out)?;
     }
     if is_balanced {
-        if given.has("execute") && rate.is_some() {
-            clear_throttles(admin, &state, out).await?;
+        if given.has("execute") {
+            throttle.undo(&state.moving_topics(), out).await?;
         }
         let is_complete = state.partitions.values().all(|it| !is_skipped(&state, it));
         return out.line(match is_complete {
@@ -108,7 +110,7 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
         let moving = state.partitions.iter().filter(|(_, it)| it.is_moving());
         let after = moving.map(|(at, it)| (at.clone(), it.target())).chain(targets.clone());
         let reassignment = throttles::Reassignment { before: &before, after: &after.collect() };
-        throttles::set(admin, reassignment, rate, out).await?;
+        throttle.set(reassignment, rate, out).await?;
     }
     let begun = moves::start(admin, &state, targets, out).await;
     print_plan(given, [&current, &proposed], begun.is_ok(), out)?;
@@ -121,22 +123,10 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
             waiter.pause_for_moves(admin, &state, Partition::is_moving, out).await?;
             state = waiter.fetch(admin, out).await?;
         }
-        if rate.is_some() {
-            clear_throttles(admin, &state, out).await?;
-        }
+        throttle.undo(&state.moving_topics(), out).await?;
     }
     moves::elect_preferred_leaders(admin, out).await?;
     begun
-}
-
-/// Removes the reassignment throttles, including those of an interrupted run.
-async fn clear_throttles(admin: &Admin, state: &ClusterState, out: &mut Out) -> Result<(), Stop> {
-    let topics = state.partitions.keys().map(|at| at.topic.to_string()).collect();
-    let throttled = throttles::throttled_brokers(admin, &topics).await?;
-    if throttled.is_empty() {
-        return Ok(());
-    }
-    throttles::clear(admin, &throttled.into_keys().collect(), out).await
 }
 
 /// The ids in `--exclude`.
@@ -153,13 +143,15 @@ fn excluded(given: &ParsedArgs, state: &ClusterState) -> Result<Vec<i32>, Stop> 
 }
 
 /// Fails unless all brokers that are to keep replicas are running.
-fn check_brokers(planner: &Planner) -> Result<(), Stop> {
-    match planner.unavailable.keys().next() {
+fn check_brokers(planner: &Planner, state: &ClusterState) -> Result<(), Stop> {
+    match planner.unavailable.keys().find(|id| !state.is_live_broker(**id)) {
         Some(id) => Err(Stop::error(format!(
             "broker {id} is fenced: start it or, if it is gone for good, remove it with \
              `ottla cluster decommission {id}`"
         ))),
-        None if planner.brokers.is_empty() => Err(Stop::error("--exclude leaves no broker")),
+        None if planner.brokers.is_empty() => {
+            Err(Stop::error("every broker is excluded or cordoned"))
+        }
         None => Ok(()),
     }
 }
@@ -249,6 +241,9 @@ fn print_moves(
     out: &mut Out,
 ) -> Result<(), Stop> {
     out.line("")?;
+    if targets.len() > moves::MAX_LISTED {
+        return moves::print_by_topic(targets, sizes, out);
+    }
     for (at, replicas) in targets {
         let size = megabytes(sizes.get(at).copied().unwrap_or(0));
         let moved = spread::moves(before.get(at).map_or(&[][..], Vec::as_slice), replicas);

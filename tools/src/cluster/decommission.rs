@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
+use ottla_client::admin::{ConfigChange, ResourceKind};
 use ottla_client::{Admin, ClientError};
+use ottla_metadata::CORDONED_LOG_DIRS;
 use ottla_wire::base::TopicPartition;
 use serde_json::json;
 use uuid::Uuid;
@@ -18,13 +20,14 @@ use super::moves::{self, Waiter};
 use super::state::{ClusterState, Partition, some_of};
 use crate::kit::{Out, ParsedArgs, Spec, Stop, counted};
 use crate::reassignment::spread::Placement;
-use crate::reassignment::throttles::{self, Reassignment};
+use crate::reassignment::temporary_throttle::TemporaryThrottle;
+use crate::reassignment::throttles::Reassignment;
 
 /// Adds the options of `decommission` to the connection options.
 pub(super) fn spec(connection: Spec) -> Spec {
     let spec = connection
         .examples(&["4", "4 --throttle 50000000"])
-        .max_positionals(1)
+        .argument("ID")
         .flag("dry-run", "Only check that the broker can be removed, and show the moves.")
         .ottla_only()
         .flag("no-wait", "Do not wait for a drained broker to be stopped.")
@@ -52,6 +55,7 @@ fn next_step(state: &ClusterState, id: i32, load: &Load) -> Result<Step, String>
     check_quorum(state, id)?;
     check_leaders(state, id)?;
     let targets = plan(state, id, load)?;
+    check_racks(state, id, &targets)?;
     let is_running = match state.brokers.get(&id) {
         Some(broker) => !broker.is_fenced,
         None => state.observers.get(&id) == Some(&true),
@@ -110,6 +114,49 @@ fn check_leaders(state: &ClusterState, id: i32) -> Result<(), String> {
     }
 }
 
+/// The racks of these brokers.
+fn racks<'a>(state: &'a ClusterState, brokers: &[i32]) -> BTreeSet<&'a str> {
+    brokers.iter().filter_map(|id| state.brokers.get(id)?.rack.as_deref()).collect()
+}
+
+/// The partitions that `targets` would leave in fewer racks.
+fn losing_a_rack<'a>(
+    state: &'a ClusterState,
+    targets: &'a Placement,
+) -> impl Iterator<Item = (&'a TopicPartition, &'a Vec<i32>)> {
+    targets.iter().filter(|(at, replicas)| {
+        let before = state.partitions.get(*at).map(Partition::target).unwrap_or_default();
+        racks(state, replicas).len() < racks(state, &before).len()
+    })
+}
+
+/// Fails if a partition would lose a rack only because a broker is down.
+fn check_racks(state: &ClusterState, id: i32, targets: &Placement) -> Result<(), String> {
+    for (at, replicas) in losing_a_rack(state, targets) {
+        let used = racks(state, replicas);
+        for (other, broker) in state.brokers.iter().filter(|it| *it.0 != id && it.1.is_fenced) {
+            if let Some(rack) = broker.rack.as_deref().filter(|rack| !used.contains(rack)) {
+                return Err(format!(
+                    "{at} would span fewer racks, because broker {other} in rack {rack} is down: \
+                     start it or, if it is gone for good, run `ottla cluster unregister --id \
+                     {other}`"
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Keeps new partitions off a running broker. Unregistering it removes the setting.
+async fn cordon(admin: &Admin, id: i32, out: &mut Out) -> Result<(), Stop> {
+    let change = [ConfigChange::Set(CORDONED_LOG_DIRS.into(), "*".into())];
+    admin.alter_configs(ResourceKind::Broker, &id.to_string(), &change).await??;
+    out.line(format!(
+        "Cordoned broker {id}. To keep it after all, run `ottla configs --alter --broker {id} \
+         --delete-config {CORDONED_LOG_DIRS}`"
+    ))
+}
+
 /// The reassignments that have yet to be started in order to drain the broker.
 fn plan(state: &ClusterState, id: i32, load: &Load) -> Result<Placement, String> {
     let before = state.targets();
@@ -135,7 +182,7 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
     let id = given.positional().first().and_then(|word| word.parse::<i32>().ok());
     let id = id.ok_or_else(|| given.usage("give the id of the broker to decommission"))?;
     let (mut rate, mut waiter) = (moves::throttle(given)?, Waiter::new(given)?);
-    let mut state = ClusterState::fetch(admin).await?;
+    let mut state = ClusterState::fetch_for_planning(admin).await?;
     let load = Load::measure(admin, &state, Duration::ZERO).await?;
     let refusal = |why| Stop::error(format!("cannot decommission broker {id}: {why}"));
     let mut step = next_step(&state, id, &load).map_err(refusal)?;
@@ -143,27 +190,37 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
         let voters = counted(state.voters.len() - 1, "voter");
         eprintln!("WARN {voters} will remain, so any failure stops the quorum: add a controller");
     }
+    if let Step::Reassign(targets) = &step
+        && let Some(partitions) = some_of(losing_a_rack(&state, targets).map(|(at, _)| at))
+    {
+        eprintln!("WARN {partitions} will span fewer racks: no other rack has a broker available");
+    }
     if given.has("dry-run") {
-        return print_dry_run(given, id, &step, out);
+        return print_dry_run(given, id, &step, &load, out);
     }
     given.confirm_change(admin, &format!("Decommission broker {id}")).await?;
+    if state.brokers.get(&id).is_some_and(|it| !it.is_fenced && !it.is_cordoned) {
+        cordon(admin, id, out).await?;
+    }
+    let mut throttle = TemporaryThrottle::new(admin);
     let (requested_rate, mut is_drained) = (rate, false);
     loop {
         if matches!(step, Step::Reassign(_) | Step::AwaitMoves) {
             is_drained = false;
         } else if !std::mem::replace(&mut is_drained, true) {
-            clear_throttles(admin, &state, id, out).await?;
+            throttle.undo(&state.moving_topics(), out).await?;
         }
         match step {
             Step::Reassign(targets) => {
                 rate = None;
-                set_throttles(admin, &state, id, &targets, requested_rate, out).await?;
+                set_throttles(&mut throttle, &state, id, &targets, requested_rate, out).await?;
                 moves::start(admin, &state, &targets, out).await?;
                 waiter.pause(format!("Draining broker {id}"), out).await?;
             }
             Step::AwaitMoves => {
                 // A repeated command may bring a new rate for the reassignments in progress.
-                set_throttles(admin, &state, id, &Placement::new(), rate.take(), out).await?;
+                set_throttles(&mut throttle, &state, id, &Placement::new(), rate.take(), out)
+                    .await?;
                 waiter.pause_for_moves(admin, &state, |it| it.replicas.contains(&id), out).await?;
             }
             Step::RemoveVoter => {
@@ -196,7 +253,10 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
         }
         // From here on an obstacle may be brief, such as a leader election, so wait it out.
         step = loop {
-            state = waiter.fetch(admin, out).await?;
+            let before = std::mem::replace(&mut state, waiter.fetch(admin, out).await?);
+            for (id, broker) in &mut state.brokers {
+                broker.is_cordoned = before.brokers.get(id).is_some_and(|it| it.is_cordoned);
+            }
             match next_step(&state, id, &load) {
                 Ok(step) => break step,
                 Err(why) => waiter.pause(format!("Broker {id} must wait: {why}"), out).await?,
@@ -205,11 +265,23 @@ pub(super) async fn run(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Res
     }
 }
 
-fn print_dry_run(given: &ParsedArgs, id: i32, step: &Step, out: &mut Out) -> Result<(), Stop> {
+fn print_dry_run(
+    given: &ParsedArgs,
+    id: i32,
+    step: &Step,
+    load: &Load,
+    out: &mut Out,
+) -> Result<(), Stop> {
     let mut rows = Vec::new();
     if let Step::Reassign(targets) = step {
+        let is_summarised = targets.len() > moves::MAX_LISTED;
+        if is_summarised {
+            moves::print_by_topic(targets, &load.sizes, out)?;
+        }
         for (at, replicas) in targets {
-            out.line(format!("{at}: to brokers {replicas:?}"))?;
+            if !is_summarised {
+                out.line(format!("{at}: to brokers {replicas:?}"))?;
+            }
             rows.push(
                 json!({"topic": &*at.topic, "partition": at.partition, "replicas": replicas}),
             );
@@ -222,7 +294,7 @@ fn print_dry_run(given: &ParsedArgs, id: i32, step: &Step, out: &mut Out) -> Res
 
 /// Throttles the moves off the broker: those in progress, and the `new` ones.
 async fn set_throttles(
-    admin: &Admin,
+    throttle: &mut TemporaryThrottle<'_>,
     state: &ClusterState,
     id: i32,
     new: &Placement,
@@ -234,32 +306,7 @@ async fn set_throttles(
     let before = own().map(|(at, it)| (at.clone(), it.original())).collect();
     let mut after: Placement = own().map(|(at, it)| (at.clone(), it.target())).collect();
     after.extend(new.clone());
-    throttles::set(admin, Reassignment { before: &before, after: &after }, rate, out).await
-}
-
-/// Removes the throttles that name the broker, including those of an interrupted run.
-async fn clear_throttles(
-    admin: &Admin,
-    state: &ClusterState,
-    id: i32,
-    out: &mut Out,
-) -> Result<(), Stop> {
-    let topics = |test: fn(&Partition) -> bool| -> BTreeSet<String> {
-        let all = state.partitions.iter().filter(|(_, it)| test(it));
-        all.map(|(at, _)| at.topic.to_string()).collect()
-    };
-    let throttled = throttles::throttled_brokers(admin, &topics(|_| true)).await?;
-    let moving = topics(Partition::is_moving);
-    let own = throttled.iter().filter(|(topic, ids)| ids.contains(&id) && !moving.contains(*topic));
-    let own: BTreeSet<String> = own.map(|(topic, _)| topic.clone()).collect();
-    if own.is_empty() {
-        Ok(())
-    } else if own.len() < throttled.len() {
-        // The other throttled topics still need the brokers' rates.
-        throttles::clear_topics(admin, &own, out).await
-    } else {
-        throttles::clear(admin, &own, out).await
-    }
+    throttle.set(Reassignment { before: &before, after: &after }, rate, out).await
 }
 
 /// Runs `unregister`. Under Kafka's script name it does not check for replicas, like Kafka's tool.
@@ -348,6 +395,20 @@ mod tests {
         assert_eq!(step(&state, 3), Ok(Step::AwaitStop));
         state.kill(3);
         assert_eq!(step(&state, 3), Ok(Step::Unregister));
+    }
+
+    #[test]
+    fn replicas_keep_their_racks_and_avoid_cordoned_brokers() {
+        let mut state = ClusterState::example(5, &[&[1, 3]]);
+        for (id, broker) in &mut state.brokers {
+            broker.rack = Some(if *id < 3 { "a" } else { "b" }.to_owned());
+            broker.is_cordoned = *id == 4;
+        }
+        assert_eq!(step(&state, 3), Ok(reassign(&[1, 5])));
+        state.kill(5);
+        assert!(step(&state, 3).expect_err("refused").contains("broker 5 in rack b is down"));
+        state.brokers.remove(&5);
+        assert_eq!(step(&state, 3), Ok(reassign(&[1, 2])));
     }
 
     #[test]

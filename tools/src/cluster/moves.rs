@@ -1,12 +1,14 @@
 //! Runs reassignments for `balance` and `decommission`: starts them, reports their progress, and
 //! elects preferred leaders.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
 use ottla_client::Admin;
+use ottla_metadata::is_internal_topic;
 
-use super::load::{megabytes, replica_sizes};
+use super::load::{Amounts, megabytes, replica_sizes};
 use super::state::{ClusterState, Partition, some_of};
 use crate::kafka::reassign_partitions::start_reassignments;
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, counted};
@@ -16,6 +18,9 @@ use crate::reassignment::spread::Placement;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The minimum time between two reports of copy progress. Each asks every broker for its sizes.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A plan for more partitions than this is summarised by topic.
+pub(super) const MAX_LISTED: usize = 10;
 
 /// Adds the options of a command that moves replicas and waits for them.
 pub(super) fn with_options(spec: Spec) -> Spec {
@@ -38,6 +43,28 @@ pub(super) fn throttle(given: &ParsedArgs) -> Result<Option<i64>, Stop> {
         Some(..1) => Err(Stop::error("--throttle must be at least 1 byte per second")),
         rate => Ok(rate),
     }
+}
+
+/// Prints how many partitions of each topic change, internal topics last.
+pub(super) fn print_by_topic(
+    targets: &Placement,
+    sizes: &Amounts,
+    out: &mut Out,
+) -> Result<(), Stop> {
+    let mut topics = BTreeMap::<_, (usize, u64)>::new();
+    for at in targets.keys() {
+        let (count, size) = topics.entry((is_internal_topic(&at.topic), &at.topic)).or_default();
+        *count += 1;
+        *size += sizes.get(at).copied().unwrap_or(0);
+    }
+    for ((_, topic), (count, size)) in topics {
+        out.line(format!(
+            "{topic}: {} to reassign, {}",
+            counted(count, "partition"),
+            megabytes(size)
+        ))?;
+    }
+    Ok(())
 }
 
 /// Starts reassignments to `targets`.
@@ -116,7 +143,8 @@ impl Waiter {
         if self.changed.elapsed() >= self.timeout {
             return Err(Stop::error(format!(
                 "no progress for {} s: {}\nReassignments that have started continue, with their \
-                 throttle. Run the command again to resume.",
+                 throttle; under a low one they advance in bursts. Run the command again to \
+                 resume, if need be with a longer --timeout.",
                 self.timeout.as_secs(),
                 self.status
             )));

@@ -1,11 +1,13 @@
 //! A snapshot of the brokers, partitions and metadata quorum, for commands that change a cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_client::Admin;
+use ottla_client::admin::ResourceKind;
 use ottla_client::messages::DescribeQuorumResponse;
 use ottla_client::messages::describe_quorum_response::ReplicaState;
+use ottla_metadata::CORDONED_LOG_DIRS;
 use ottla_wire::base::TopicPartition;
 
 use crate::kit::{NO_QUORUM, Stop, counted, is_without_quorum};
@@ -35,6 +37,7 @@ async fn describe_quorum(admin: &Admin) -> Result<DescribeQuorumResponse, Stop> 
 pub(super) struct Broker {
     pub(super) rack: Option<String>,
     pub(super) is_fenced: bool,
+    pub(super) is_cordoned: bool,
 }
 
 /// The replicas of a partition.
@@ -83,7 +86,10 @@ impl ClusterState {
         let mut state = Self::default();
         for broker in admin.describe_cluster_with(true).await?.brokers {
             let rack = broker.rack.as_ref().map(|rack| rack.as_str().to_owned());
-            state.brokers.insert(broker.broker_id.0, Broker { rack, is_fenced: broker.is_fenced });
+            state.brokers.insert(
+                broker.broker_id.0,
+                Broker { rack, is_fenced: broker.is_fenced, is_cordoned: false },
+            );
         }
         state.read_quorum(&quorum);
         // List reassignments before and after the topics. One that starts or completes in between
@@ -110,6 +116,28 @@ impl ClusterState {
             }
         }
         Ok(state)
+    }
+
+    /// Like [`fetch`](Self::fetch), but also asks each running broker whether it is cordoned.
+    pub(super) async fn fetch_for_planning(admin: &Admin) -> Result<Self, Stop> {
+        let mut state = Self::fetch(admin).await?;
+        for (id, broker) in state.brokers.iter_mut().filter(|(_, it)| !it.is_fenced) {
+            let all =
+                admin.describe_configs(ResourceKind::Broker, &[id.to_string()], false).await?;
+            let all: Vec<_> = all.into_iter().flatten().flatten().collect();
+            let of = |key: &str| all.iter().find(|it| it.name == key)?.value.as_deref();
+            let count = |dirs: &str| dirs.split(',').filter(|it| !it.trim().is_empty()).count();
+            let cordoned = of(CORDONED_LOG_DIRS).unwrap_or_default();
+            broker.is_cordoned =
+                cordoned == "*" || count(cordoned) >= of("log.dirs").map_or(0, count).max(1);
+        }
+        Ok(state)
+    }
+
+    /// The topics with a reassignment in progress.
+    pub(super) fn moving_topics(&self) -> BTreeSet<String> {
+        let moving = self.partitions.iter().filter(|(_, it)| it.is_moving());
+        moving.map(|(at, _)| at.topic.to_string()).collect()
     }
 
     fn read_quorum(&mut self, response: &DescribeQuorumResponse) {
@@ -139,12 +167,13 @@ impl ClusterState {
         self.partitions.iter().map(|(at, it)| (at.clone(), it.target())).collect()
     }
 
-    /// A planner that moves replicas off the `excluded` and the unregistered brokers, to unfenced
-    /// ones.
+    /// A planner that moves replicas off the `excluded` and the unregistered brokers, to those that
+    /// are neither fenced nor cordoned.
     pub(super) fn planner(&self, excluded: &[i32]) -> Planner {
-        let racks = |fenced: bool| {
+        let racks = |unavailable: bool| {
             let all = self.brokers.iter().filter(|(id, _)| !excluded.contains(id));
-            let all = all.filter(|(_, broker)| broker.is_fenced == fenced);
+            let all =
+                all.filter(|(_, broker)| (broker.is_fenced || broker.is_cordoned) == unavailable);
             all.map(|(id, broker)| (*id, broker.rack.clone())).collect()
         };
         Planner { brokers: racks(false), unavailable: racks(true), ..Planner::default() }

@@ -218,7 +218,7 @@ async fn execute(admin: &Admin, given: &ParsedArgs, out: &mut Out) -> Result<(),
     if let Some(rate) = given.number::<i64>("throttle")?.filter(|rate| *rate >= 0) {
         // Set the throttle before the first record is replicated.
         let reassignment = throttles::Reassignment { before: &now.brokers, after: targets };
-        throttles::set(admin, reassignment, rate, out).await?;
+        throttles::set(admin, reassignment, rate, &throttles::Throttles::new(), out).await?;
         out.line("Run --verify until all moves are done: it takes the throttle away then.")?;
     }
     let rate = given.number::<i64>("replica-alter-log-dirs-throttle")?;

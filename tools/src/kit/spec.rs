@@ -152,6 +152,8 @@ pub struct Spec {
     pub allows_no_args: bool,
     /// The maximum number of positional arguments.
     pub max_positionals: usize,
+    /// The placeholder in the help for a positional argument that belongs to no option.
+    pub argument: Option<&'static str>,
     /// Whether all words after the first positional argument are positional too, even with dashes.
     pub is_verbatim_after_positional: bool,
     /// Whether `--bootstrap-server` is the only required option, so that the command can run
@@ -183,6 +185,7 @@ impl Spec {
             options: Vec::new(),
             allows_no_args: false,
             max_positionals: 0,
+            argument: None,
             is_verbatim_after_positional: false,
             address_is_enough: false,
             positional_address: false,
@@ -244,6 +247,12 @@ impl Spec {
     pub fn allow_no_args(mut self) -> Self {
         self.allows_no_args = true;
         self
+    }
+
+    /// Accepts one positional argument, which the help shows as `placeholder`.
+    pub(crate) fn argument(mut self, placeholder: &'static str) -> Self {
+        self.argument = Some(placeholder);
+        self.max_positionals(1)
     }
 
     /// Sets the maximum number of positional arguments.

@@ -43,7 +43,8 @@ fn page(spec: &Spec, program: &str) -> String {
 /// Renders the help for `ottla NAME`: common options first and examples last. Rare options appear
 /// only with `all`.
 fn native_page(spec: &Spec, program: &str, all: bool) -> String {
-    let word = spec.positional.map_or(String::new(), |(_, word)| format!(" {word}"));
+    let word = spec.positional.map(|(_, word)| word).or(spec.argument);
+    let word = word.map_or(String::new(), |word| format!(" {word}"));
     let what = match spec.default_command {
         Some(_) => " [COMMAND]",
         None if spec.commands.is_empty() => "",

@@ -3,4 +3,5 @@
 pub(crate) mod log_dir_moves;
 pub(crate) mod placement_file;
 pub(crate) mod spread;
+pub(crate) mod temporary_throttle;
 pub(crate) mod throttles;

@@ -9,15 +9,18 @@ use ottla_client::admin::{ConfigChange, ResourceKind};
 use super::spread::Placement;
 use crate::kit::{Out, Stop, exception};
 
-const RATES: [&str; 2] =
+pub(super) const RATES: [&str; 2] =
     ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
-const REPLICAS: [&str; 2] =
+pub(super) const REPLICAS: [&str; 2] =
     ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
+
+/// The leader's and the follower's throttle setting, by topic or broker. An unset one is empty.
+pub(crate) type Throttles = BTreeMap<String, [String; 2]>;
 
 /// The setting that throttles moves between a broker's log directories.
 const BETWEEN_DIRS: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 
-async fn alter(
+pub(super) async fn alter(
     admin: &Admin,
     kind: ResourceKind,
     name: &str,
@@ -34,11 +37,13 @@ pub(crate) struct Reassignment<'a> {
     pub(crate) after: &'a Placement,
 }
 
-/// Throttles the reassignment to `rate` bytes per second, both from and to each broker.
+/// Throttles the reassignment to `rate` bytes per second, both from and to each broker. The
+/// replicas that `kept` lists for a topic stay throttled.
 pub(crate) async fn set(
     admin: &Admin,
     reassignment: Reassignment<'_>,
     rate: i64,
+    kept: &Throttles,
     out: &mut Out,
 ) -> Result<(), Stop> {
     let mut topics: BTreeMap<&str, [Vec<String>; 2]> = BTreeMap::new();
@@ -52,10 +57,16 @@ pub(crate) async fn set(
         followers.extend(new.map(pair));
         brokers.extend(sources.iter().chain(targets));
     }
-    for (topic, replicas) in &topics {
-        let named = REPLICAS.iter().zip(replicas).filter(|(_, pairs)| !pairs.is_empty());
-        let changes: Vec<_> =
-            named.map(|(key, pairs)| ConfigChange::Set((*key).into(), pairs.join(","))).collect();
+    for (topic, replicas) in topics {
+        let kept = kept.get(topic).cloned().unwrap_or_default();
+        let mut changes = Vec::new();
+        for ((key, mut pairs), kept) in REPLICAS.into_iter().zip(replicas).zip(kept) {
+            if !pairs.is_empty() && kept != "*" {
+                pairs.retain(|pair| !kept.split(',').any(|it| it.trim() == pair));
+                pairs.extend((!kept.is_empty()).then_some(kept));
+                changes.push(ConfigChange::Set(key.into(), pairs.join(",")));
+            }
+        }
         alter(admin, ResourceKind::Topic, topic, &changes).await?;
     }
     // A broker's settings are changed through that broker, and one that is down copies nothing.
@@ -82,26 +93,6 @@ pub(crate) async fn set_for_dirs(
     out.line(format!("Copies between log directories are held to {rate} B/s on each broker"))
 }
 
-/// For each of these topics that has throttled replicas, returns the brokers that they are on.
-/// Topics that are throttled with `*`, which no reassignment sets, are left out.
-pub(crate) async fn throttled_brokers(
-    admin: &Admin,
-    topics: &BTreeSet<String>,
-) -> Result<BTreeMap<String, BTreeSet<i32>>, Stop> {
-    let names: Vec<String> = topics.iter().cloned().collect();
-    let settings = admin.describe_configs(ResourceKind::Topic, &names, false).await?;
-    let throttled = names.into_iter().zip(settings).filter_map(|(topic, entries)| {
-        // An error means that the topic has been deleted.
-        let entries = entries.ok()?;
-        let lists = entries.iter().filter(|entry| REPLICAS.contains(&entry.name.as_str()));
-        let pairs = lists.filter_map(|entry| entry.value.as_deref()).flat_map(|it| it.split(','));
-        let ids = pairs.filter_map(|pair| pair.split_once(':')?.1.trim().parse().ok());
-        let ids: BTreeSet<i32> = ids.collect();
-        (!ids.is_empty()).then_some((topic, ids))
-    });
-    Ok(throttled.collect())
-}
-
 /// Removes all throttles from these topics and from all brokers.
 pub(crate) async fn clear(
     admin: &Admin,
@@ -118,20 +109,6 @@ pub(crate) async fn clear(
     for broker in &names {
         alter(admin, ResourceKind::Broker, broker, &changes).await?;
     }
-    clear_topics(admin, topics, out).await
-}
-
-/// The plural ending for this count.
-fn s(count: usize) -> &'static str {
-    if count == 1 { "" } else { "s" }
-}
-
-/// Removes the throttles from these topics, and leaves the brokers' rates in place.
-pub(crate) async fn clear_topics(
-    admin: &Admin,
-    topics: &BTreeSet<String>,
-    out: &mut Out,
-) -> Result<(), Stop> {
     let listed = topics.iter().map(String::as_str).collect::<Vec<_>>().join(",");
     out.line(format!("Clearing topic-level throttles on topic{} {listed}", s(topics.len())))?;
     let changes = REPLICAS.map(|key| ConfigChange::Delete(key.into()));
@@ -139,4 +116,9 @@ pub(crate) async fn clear_topics(
         alter(admin, ResourceKind::Topic, topic, &changes).await?;
     }
     Ok(())
+}
+
+/// The plural ending for this count.
+fn s(count: usize) -> &'static str {
+    if count == 1 { "" } else { "s" }
 }
