@@ -252,6 +252,12 @@ fn hosts_are_upgraded_one_at_a_time_and_only_when_healthy() {
     hosts.assert_says("start --binary a", "All brokers are ready");
     let first = format!("127.0.0.1:{}", hosts.port);
     assert_says(&first, "topics --create --topic t --partitions 3", "Created");
+    assert!(!hosts.run("start --binary a").contains("without the changes"));
+    let file = hosts.dir.path().join("hosts");
+    let changed = fs::read_to_string(&file).expect("hosts").replace('\n', " num.partitions=7\n");
+    fs::write(file, changed).expect("written");
+    hosts.assert_says("start --binary a", "runs already, without the changes to num.partitions");
+    hosts.list(&[1, 2, 3]);
     let before = [1, 2, 3].map(|id| hosts.pid(id));
     hosts.assert_says("restart --binary b", "All nodes have been restarted");
     for id in 1..=3 {

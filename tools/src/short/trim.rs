@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::Admin;
+use kafka_protocol::error::ResponseError;
 use ottla_client::admin::OffsetSpec;
+use ottla_client::{Admin, ClientError};
 use ottla_wire::base::{Offset, TopicPartition};
 use serde_json::{Value, json};
 
@@ -64,7 +65,14 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         let before: BTreeMap<_, _> =
             before.map(|(at, (_, to))| (at.clone(), Offset(*to))).collect();
         for (at, result) in admin.delete_records_of(&before).await? {
-            result.map_err(|error| Stop::error(format!("{at}: {error}")))?;
+            result.map_err(|error| match error {
+                ClientError::Refused(ResponseError::PolicyViolation) => Stop::error(format!(
+                    "{topic} was not trimmed: its cleanup.policy does not include delete. A \
+                     compacted topic keeps the last record of each key, until a null value \
+                     deletes it"
+                )),
+                error => Stop::error(format!("{at}: {error}")),
+            })?;
         }
         if output == Output::Table {
             return out.line(format!("Deleted {what} on {}.", given.cluster_label()));

@@ -10,6 +10,7 @@ mod remote;
 mod restart;
 mod security;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -27,6 +28,9 @@ use crate::secure::Secrets;
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often to poll for readiness.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Precedes the settings of the hosts file that a running node lacks.
+const OUTDATED: &str = "without the changes to";
 
 /// The result of a command on one host: its state, or an error message.
 type Outcome = Result<String, String>;
@@ -168,7 +172,10 @@ fn start(remote: &Remote, hosts: &[Host], given: &ParsedArgs, out: &mut Out) -> 
     let outcomes = in_parallel(&nodes, |node| {
         let installation = node.installation.as_ref().map_err(String::clone)?;
         if installation.is_running {
-            return Ok("runs already".to_owned());
+            return match changed_keys(&installation.properties, &node.properties).as_str() {
+                "" => Ok("runs already".to_owned()),
+                keys => Ok(format!("runs already, {OUTDATED} {keys}")),
+            };
         }
         remote.install(node.host, installation, &binary)?;
         remote.configure(node.host, &node.properties, secrets.as_ref())?;
@@ -176,9 +183,22 @@ fn start(remote: &Remote, hosts: &[Host], given: &ParsedArgs, out: &mut Out) -> 
     });
     report(hosts, &outcomes, given, out)?;
     block_on(wait_for_brokers(hosts, client))?;
+    if outcomes.iter().flatten().any(|state| state.contains(OUTDATED)) {
+        eprintln!(
+            "WARN running nodes keep their settings: `ottla cluster restart` applies the changes"
+        );
+    }
     let login = secrets.map(|it| format!(" --command-config {}", it.admin_file().display()));
     let (servers, login) = (bootstrap_servers(hosts), login.unwrap_or_default());
     out.line(format!("All brokers are ready: --bootstrap-server {servers}{login}"))
+}
+
+/// Lists the keys that differ between two generated properties files.
+fn changed_keys(before: &str, after: &str) -> String {
+    let [before, after] = [before, after].map(|text| text.lines().collect::<BTreeSet<_>>());
+    let changed = before.symmetric_difference(&after).filter(|line| !line.starts_with('#'));
+    let keys: BTreeSet<_> = changed.filter_map(|line| Some(line.split_once('=')?.0)).collect();
+    Vec::from_iter(keys).join(", ")
 }
 
 /// Waits until all brokers have joined the cluster.
