@@ -119,6 +119,13 @@ groups:
           summary: "An overdue transaction blocks read_committed consumers in {{ $value }} partitions of {{ $labels.job }}"
           description: Their lag does not show this. `ottla transactions` explains it, and says how to abort it.
 
+      - alert: OttlaLongTransaction
+        expr: max by (job) (ottla_last_stable_offset_held_seconds{job=~"ottla.*"}) > 120
+        labels: { severity: warning }
+        annotations:
+          summary: "A transaction has blocked read_committed consumers of {{ $labels.job }} for {{ $value | humanizeDuration }}"
+          description: Its producer may have died. `ottla transactions` names it, and says how to abort it.
+
       - alert: OttlaConsumerLag
         expr: max by (job, group) (kafka_consumergroup_group_max_lag_seconds{job=~"ottla.*"}) > 600
         for: 5m

@@ -99,7 +99,7 @@ const UNCLEAN_ELECTION: [&str; 3] = ["NodeDown", "BrokerFenced", "UncleanLeaderE
 const DISK_FAILED: [&str; 3] = ["LogDirectoryOffline", "OfflineReplicas", "OfflinePartitions"];
 const CONSUMER_BEHIND: [&str; 1] = ["ConsumerLag"];
 const CLEANER_STUCK: [&str; 1] = ["LogCleanerStuck"];
-const TRANSACTION_HANGS: [&str; 1] = ["HangingTransaction"];
+const TRANSACTION_HANGS: [&str; 2] = ["HangingTransaction", "LongTransaction"];
 
 #[test]
 fn every_alert_is_caused_by_a_test() {
@@ -198,7 +198,14 @@ fn a_hanging_transaction_raises_an_alert_until_it_is_aborted() {
     cluster.succeed("topics create t", "");
     let healthy = cluster.scrape();
     hang(&cluster.nodes.node(1).bootstrap());
-    let hanging = cluster.wait_for_metric(LATE, 1.0);
+    let mut hanging = cluster.wait_for_metric(LATE, 1.0);
+    assert_alerts(&healthy, &hanging, &TRANSACTION_HANGS[..1]);
+    // The test does not wait for minutes, so it scales the age that the broker has reported.
+    for (series, value) in hanging.iter_mut().flatten().flat_map(|page| &mut page.0) {
+        if series == "ottla_last_stable_offset_held_seconds" {
+            *value *= 1e6;
+        }
+    }
     assert_alerts(&healthy, &hanging, &TRANSACTION_HANGS);
     cluster.succeed("transactions --abort", "");
     assert_alerts(&hanging, &cluster.wait_for_metric(LATE, 0.0), &[]);

@@ -17,6 +17,7 @@ use ottla_integration::{OttlaCluster, OttlaOptions, poll_until};
 use serde_json::{Value, json};
 
 use crate::cli::linked;
+use crate::cluster_faults::{command_output, wait_for_line};
 use crate::monitoring::{Observed, monitored};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -190,6 +191,30 @@ fn an_idle_group_has_no_lag_behind_markers_aborted_records_and_open_transactions
         ["transaction", "clean", "compact"].iter().any(|word| it.to_string().contains(word))
     };
     assert_eq!(findings.filter(is_ours).count(), 0, "{report}");
+}
+
+#[test]
+fn commands_name_the_transaction_that_holds_records_back() {
+    let mut cluster = Observed::start_with(1, &unverified());
+    let address = cluster.nodes.node(1).bootstrap();
+    cluster.succeed("topics create t", "");
+    cluster.succeed("groups g --reset-offsets --topic t --to-earliest --execute", "");
+    transact(&address, "billing-1", 1, End::Never);
+    cluster.succeed("produce t", "a\nb\n");
+    for words in
+        ["groups", "groups describe g", "top --once --interval 0.05", "consume t --timeout-ms 1"]
+    {
+        wait_for_line("3 held back by billing-1", || command_output(words, &address));
+    }
+    let skipped = command_output("transactions --abort", &address);
+    assert!(skipped.contains("not aborted") && skipped.contains("it is running"), "{skipped}");
+    cluster.succeed("transactions --abort --transactional-id billing-1", "");
+    cluster.wait_for_metric(STABLE_OFFSET_LAG, 0.0);
+    // The last offset is now a marker.
+    assert_eq!(cluster.succeed("consume t --tail 1 --max-messages 1", ""), "b\n");
+    assert_eq!(cluster.succeed("consume t --tail 9 --partition 0 --max-messages 1", ""), "a\n");
+    assert_eq!(cluster.succeed("consume t --since 1h --max-messages 2", ""), "a\nb\n");
+    assert_eq!(cluster.succeed("consume t --since 0s --timeout-ms 200", ""), "");
 }
 
 #[test]

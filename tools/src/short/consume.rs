@@ -1,15 +1,21 @@
 //! `ottla consume TOPIC`: an everyday shorthand for `ottla console-consumer` that starts at the
 //! earliest offset, skips aborted records, and joins no group unless one is named.
 
+use std::time::Duration;
+
 use ottla_client::Admin;
 use ottla_client::admin::OffsetSpec;
 
 use crate::kafka::console_consumer;
-use crate::kit::{self, Added, Out, ParsedArgs, Spec, Stop, Tool, block_on};
+use crate::kafka::transactions::HeldBack;
+use crate::kit::{self, Added, Out, ParsedArgs, Spec, Stop, Tool, block_on, lag};
 
 /// The definition of `ottla consume`.
 pub const TOOL: Tool =
     Tool { name: "consume", about: "Print the records of a topic from the beginning", spec, run };
+
+/// How long the search for open transactions may delay the first record.
+const WARNING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The options shown in the help: those needed to inspect records.
 const SHOWN: [&str; 13] = [
@@ -67,6 +73,15 @@ async fn check_start(given: &ParsedArgs, topic: &str) -> Result<(), Stop> {
     let admin = Admin::start(given.client_with(&given.properties()?)?)?;
     let only = given.number("partition")?;
     let partitions = kit::partitions(&admin, topic, only).await?;
+    if given.value("isolation-level")? == Some("read_committed") {
+        let warning = async {
+            let ends = lag::offsets(&admin, partitions.iter(), OffsetSpec::Latest).await?;
+            HeldBack::warn(&admin, &ends, &lag::stable_offsets(&admin, ends.keys()).await?).await;
+            Ok::<_, Stop>(())
+        };
+        // An offline partition must not delay reading the others.
+        _ = tokio::time::timeout(WARNING_TIMEOUT, warning).await;
+    }
     let Some(at) = only.and(partitions.first()) else { return Ok(()) };
     let Some(Ok(wanted)) = given.value("offset")?.map(str::parse::<i64>) else { return Ok(()) };
     let offset = async |spec| {

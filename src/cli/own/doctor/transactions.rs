@@ -8,8 +8,9 @@ use ottla_tools::kafka::transactions::{Scope, Standing, Survey};
 
 use super::report::Section;
 
-/// A transaction that is within its timeout gets a note once it is this old.
-const LONG_RUNNING_MS: i64 = 5 * 60_000;
+/// A transaction that is within its timeout gets a warning once it is older than Kafka's default
+/// timeout.
+const LONG_RUNNING_MS: i64 = 60_000;
 
 /// Reports hanging and overdue transactions. Returns `None` if no transaction is open.
 pub(super) async fn check(admin: &Admin) -> Option<Section> {
@@ -28,10 +29,10 @@ pub(super) async fn check(admin: &Admin) -> Option<Section> {
     for open in &open {
         let severity = if open.is_stuck(now_ms) {
             Severity::Error
-        } else if matches!(open.standing, Standing::Unknown(_)) {
+        } else if matches!(open.standing, Standing::Unknown(_))
+            || open.start_time_ms().is_some_and(|at| now_ms - at > LONG_RUNNING_MS)
+        {
             Severity::Warning
-        } else if open.start_time_ms().is_some_and(|at| now_ms - at > LONG_RUNNING_MS) {
-            Severity::Note
         } else {
             continue;
         };

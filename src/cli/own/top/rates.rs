@@ -253,6 +253,7 @@ impl View {
             "offlinePartitions": self.health.offline.len(),
             "underReplicatedPartitions": self.health.under_replicated,
             "brokersDown": self.health.down,
+            "heldBack": self.health.held_back.as_ref().map_or(0, |held| held.offsets),
             "quorumLost": self.health.quorum_lost,
             "topics": topics.collect::<Vec<_>>(),
             "groups": groups.collect::<Vec<_>>(),

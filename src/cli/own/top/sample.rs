@@ -10,6 +10,7 @@ use kafka_protocol::messages::metadata_response::{
 use ottla_client::admin::{GroupDescription, Reassignment};
 use ottla_client::{Admin, ClientError};
 use ottla_coordinator::group::{Lag, LagOffsets};
+use ottla_tools::kafka::transactions::HeldBack;
 use ottla_tools::kit::{GroupSample, LagQuery, LagSample, counted, is_quorum_lost, reach};
 use ottla_wire::base::{Offset, TopicPartition, host_and_port};
 
@@ -39,6 +40,8 @@ pub(crate) struct Health {
     /// The brokers that host replicas and are unreachable.
     pub(crate) down: BTreeSet<i32>,
     pub(crate) quorum_lost: bool,
+    /// What open transactions hide from the groups.
+    pub(crate) held_back: Option<HeldBack>,
 }
 
 impl Health {
@@ -51,8 +54,8 @@ impl Health {
             (!self.offline.is_empty(), counted(self.offline.len(), "offline partition")),
             (self.under_replicated > 0, format!("{} under-replicated", self.under_replicated)),
         ];
-        let wrong: Vec<_> =
-            parts.into_iter().filter_map(|(is_so, text)| is_so.then_some(text)).collect();
+        let wrong = parts.into_iter().filter_map(|(is_so, text)| is_so.then_some(text));
+        let wrong: Vec<_> = wrong.chain(self.held_back.as_ref().map(ToString::to_string)).collect();
         (!wrong.is_empty()).then(|| wrong.join(" · "))
     }
 }
@@ -90,6 +93,7 @@ pub(crate) async fn take(admin: &Admin) -> Result<Sample, ClientError> {
     let at = Instant::now();
     let query = LagQuery { groups: &groups, topics: &topics, down: &health.down, all_ends: true };
     let LagSample { groups, ends, stable_ends } = query.measure(admin).await?;
+    health.held_back = HeldBack::find(admin, &ends, &stable_ends).await;
     Ok(Sample { at, ends, stable_ends, health, groups })
 }
 

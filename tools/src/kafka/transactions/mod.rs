@@ -5,13 +5,16 @@
 //! | `commands` | the subcommands of Kafka's tool |
 //! | `survey` | finds open transactions, and what their coordinators know of them |
 //! | `explain` | puts that into words |
+//! | `held` | sums it up for the commands that show lag |
 //! | `open` | Ottla's own subcommand, which shows and aborts them |
 
 mod commands;
 mod explain;
+mod held;
 mod open;
 mod survey;
 
+pub use held::HeldBack;
 pub use survey::{OpenTransaction, Scope, Standing, Survey};
 
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
@@ -102,10 +105,11 @@ fn hanging_spec() -> Spec {
 fn open_spec() -> Spec {
     scoped()
         .value("producer-id", Kind::Long, "id", "Only the transactions of this producer.")
+        .value("transactional-id", Kind::Text, "id", "Only the transactions with this id.")
         .flag(
             "abort",
-            "Abort the transactions that no coordinator will end. With --producer-id, also one \
-             that is still running.",
+            "Abort the transactions that no coordinator will end. With --transactional-id or \
+             --producer-id, also one that is still running.",
         )
         .output()
         .yes()

@@ -33,13 +33,17 @@ impl Call<'_> {
         let producer = self.options.number::<i64>("producer-id")?;
         let mut survey = Survey::take(self.admin, &self.scope()?).await?;
         survey.open.retain(|it| producer.is_none_or(|id| id == it.producer.producer_id));
+        let name = self.options.value("transactional-id")?;
+        survey.open.retain(|it| {
+            name.is_none_or(|name| it.standing.description().is_some_and(|it| it.id == name))
+        });
         if let Some(first) = survey.unavailable.first() {
             let partitions = counted(survey.unavailable.len(), "unavailable partition");
             eprintln!("WARN {partitions} could not be searched, including {first}");
             out.fail();
         }
         match self.options.has("abort") {
-            true => self.abort_all(survey.open, producer.is_some(), out).await,
+            true => self.abort_all(survey.open, producer.is_some() || name.is_some(), out).await,
             false => self.show(&survey, out).await,
         }
     }
@@ -90,10 +94,12 @@ impl Call<'_> {
         let is_expected = |it: &OpenTransaction| {
             !is_named && !it.is_stuck(now_ms()) && !matches!(it.standing, Standing::Unknown(_))
         };
-        for open in kept.iter().filter(|it| !is_expected(it)) {
+        for open in &kept {
             let (at, summary) = (&open.partition, open.summary(now_ms()));
             eprintln!("{at}: not aborted: {summary}\n  {}", open.advice());
-            out.fail();
+            if !is_expected(open) {
+                out.fail();
+            }
         }
         if !chosen.is_empty() {
             self.confirm(&format!("Abort {}", counted(chosen.len(), "open transaction"))).await?;

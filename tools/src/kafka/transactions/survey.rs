@@ -151,12 +151,24 @@ impl Survey {
         let led = || selected.iter().filter(|it| it.has_leader).map(|it| &it.partition);
         let ends = offsets(admin, led(), OffsetSpec::Latest).await?;
         let stable_ends = stable_offsets(admin, ends.keys()).await?;
+        let mut survey = Self::between(admin, ends, &stable_ends).await?;
+        let all = selected.iter().map(|it| &it.partition);
+        survey.unavailable.extend(all.filter(|at| !stable_ends.contains_key(*at)).cloned());
+        Ok(survey)
+    }
+
+    /// Searches the partitions whose last stable offset is behind their high watermark in `ends`.
+    pub(super) async fn between(
+        admin: &Admin,
+        ends: BTreeMap<TopicPartition, Offset>,
+        stable_ends: &BTreeMap<TopicPartition, Offset>,
+    ) -> Result<Self, ClientError> {
         let held = stable_ends.iter().filter(|(at, stable)| ends.get(*at) > Some(*stable));
         let held: Vec<_> = held.map(|(at, _)| at.clone()).collect();
-        let all = selected.iter().map(|it| &it.partition);
-        let mut unavailable: Vec<_> =
-            all.filter(|at| !stable_ends.contains_key(*at)).cloned().collect();
-        let mut open = Vec::new();
+        let (mut open, mut unavailable) = (Vec::new(), Vec::new());
+        if held.is_empty() {
+            return Ok(Self { open, ends, unavailable });
+        }
         for (at, producers) in admin.describe_producers(&held).await? {
             match producers {
                 Ok(producers) => open.extend(open_in(&at, &producers)),
