@@ -16,7 +16,6 @@ const HEADINGS: [(&str, &[&str]); 7] = [
             "logs",
             "config",
             "init",
-            "users",
             "cluster",
             "server-start",
             "server-stop",
@@ -29,7 +28,7 @@ const HEADINGS: [(&str, &[&str]); 7] = [
         &["topics", "consume", "produce", "trim", "configs", "get-offsets", "cat"],
     ),
     ("Groups", &["groups", "consumer-groups"]),
-    ("Security", &["acls"]),
+    ("Security", &["users", "acls"]),
     ("Diagnostics", &["top", "doctor", "transactions", "log-dirs", "dump-log"]),
     (
         "Benchmarks and simulation",
@@ -71,8 +70,9 @@ pub(crate) fn with_headings(line: Command) -> Command {
     for (heading, names) in HEADINGS {
         // Writing to a `String` cannot fail.
         _ = write!(text, "\n{heading}:\n");
+        let width = names.iter().map(|name| name.len()).fold(20, usize::max);
         for name in names {
-            _ = writeln!(text, "  {name:<20} {}", about(name));
+            _ = writeln!(text, "  {name:<width$} {}", about(name));
         }
     }
     _ = write!(text, "\nAlso: {}\n\n{{options}}\n", REST.join(", "));

@@ -1,7 +1,7 @@
 //! `ottla context`: named clusters, one of which is the default for all commands.
 
-use ottla_tools::kit::check_address;
 use ottla_tools::kit::contexts::{Context, Contexts};
+use ottla_tools::kit::{Properties, check_address};
 
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
@@ -22,8 +22,8 @@ enum Action {
     Add {
         /// The context name
         name: String,
-        /// The bootstrap servers: host:port, comma-separated
-        #[arg(value_name = "host:port", required_unless_present = "bootstrap_server")]
+        /// The bootstrap servers: host:port, comma-separated [default: those of --command-config]
+        #[arg(value_name = "host:port", required_unless_present_any = ["bootstrap_server", "command_config"])]
         address: Option<String>,
         /// The bootstrap servers, given as an option as in other commands
         #[arg(long, value_name = "host:port", conflicts_with = "address")]
@@ -55,7 +55,10 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     let mut contexts = Contexts::load().map_err(Failure::Context)?;
     let done = match &arguments.action {
         Action::Add { name, address, bootstrap_server, command_config, protected } => {
-            let address = address.as_deref().or(bootstrap_server.as_deref()).unwrap_or_default();
+            let address = match address.as_ref().or(bootstrap_server.as_ref()) {
+                Some(address) => address.clone(),
+                None => address_in(command_config.as_deref().unwrap_or_default())?,
+            };
             address
                 .split(',')
                 .map(str::trim)
@@ -65,7 +68,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
             // protected even without `--protected`.
             let protected = *protected || contexts.all.get(name).is_some_and(|it| it.protected);
             let context = Context {
-                bootstrap_server: address.to_owned(),
+                bootstrap_server: address.clone(),
                 command_config: command_config.as_deref().map(absolute_path).transpose()?,
                 protected,
             };
@@ -92,6 +95,14 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
     // The confirmation goes to stderr, because scripts rely on stdout being empty.
     eprintln!("{done}");
     arguments.output.print("", &json(&contexts))
+}
+
+/// Reads `bootstrap.servers` from a client properties file.
+fn address_in(path: &str) -> Result<String, Failure> {
+    let file = Properties::file(path)
+        .map_err(|stop| Failure::Context(stop.message().unwrap_or(path).to_owned()))?;
+    let missing = || Failure::Context(format!("{path} has no bootstrap.servers: give the address"));
+    file.get("bootstrap.servers").map(str::to_owned).ok_or_else(missing)
 }
 
 /// Makes the path absolute, because commands that use the context run in other directories.

@@ -23,17 +23,25 @@ const RESTART_DELAY: Duration = Duration::from_secs(5);
 
 pub(crate) fn spec() -> Spec {
     Spec::argparse4j()
-        .examples(&["3", "5 --port 19092"])
-        .max_positionals(1)
+        .examples(&["3", "5 --port 19092", "--override ottla.metrics.listener=localhost:9404"])
+        .argument("[BROKERS]")
         .value(
             "port",
             Kind::Integer,
             "port",
-            "The port of the first broker; the others use the following ports.",
+            "The port of the first broker; the others use the following ports. The controller \
+             listeners are 100 higher: 9192 to 9194 by default.",
         )
         .default("9092")
         .value("data", Kind::File, "dir", "The directory for the brokers' data and logs.")
         .default("dev-cluster")
+        .value(
+            "override",
+            Kind::Text,
+            "key=value",
+            "A setting for all brokers; repeatable. The port of ottla.metrics.listener is that of \
+             the first broker.",
+        )
 }
 
 pub(crate) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
@@ -58,8 +66,16 @@ pub(crate) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     }
     let cannot = |error| Stop::error(format!("cannot write {}: {error}", dir.display()));
     fs::create_dir_all(&dir).map_err(cannot)?;
-    let mut brokers: Vec<_> =
-        (1..=count).map(|id| Broker { id, count, port, dir: dir.clone(), child: None }).collect();
+    let mut brokers: Vec<_> = (1..=count)
+        .map(|id| Broker {
+            id,
+            count,
+            port,
+            dir: dir.clone(),
+            overrides: overrides(given, id),
+            child: None,
+        })
+        .collect();
     block_on(async {
         let watched = tokio::select! {
             watched = watch(&mut brokers, out) => watched,
@@ -71,6 +87,18 @@ pub(crate) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         brokers.iter_mut().for_each(Broker::wait);
         watched
     })
+}
+
+/// The `--override` settings of broker `id`, which needs a metrics port of its own.
+fn overrides(given: &ParsedArgs, id: u16) -> Vec<String> {
+    let with_own_port = |setting: &str| {
+        let (start, port) = setting.rsplit_once([':', '='])?;
+        let port = port.parse::<u16>().ok().filter(|port| *port > 0)?.checked_add(id - 1)?;
+        let start = setting.get(..=start.len())?;
+        start.starts_with("ottla.metrics.listener=").then(|| format!("{start}{port}"))
+    };
+    let all = given.values("override").into_iter();
+    all.map(|it| with_own_port(it).unwrap_or_else(|| it.to_owned())).collect()
 }
 
 async fn watch(brokers: &mut [Broker], out: &mut Out) -> Result<(), Stop> {
@@ -120,6 +148,7 @@ struct Broker {
     count: u16,
     port: u16,
     dir: PathBuf,
+    overrides: Vec<String>,
     child: Option<Child>,
 }
 
@@ -165,8 +194,8 @@ impl Broker {
         let errors = log.try_clone().map_err(failed)?;
         let mut command = Command::new(std::env::current_exe().map_err(failed)?);
         command.arg("start").arg("--port-file").arg(self.file("port"));
-        for setting in settings {
-            command.args(["--override", &setting]);
+        for setting in settings.iter().chain(&self.overrides) {
+            command.args(["--override", setting]);
         }
         command.stdin(Stdio::null()).stdout(log).stderr(errors);
         self.child = Some(command.spawn().map_err(failed)?);

@@ -76,6 +76,8 @@ impl ParsedArgs {
         let mut config = ClientConfig::new(bootstrap);
         properties.client(&mut config)?;
         reach::remember_cluster(&config);
+        let protocol = properties.get("security.protocol").unwrap_or("PLAINTEXT");
+        reach::IS_PLAINTEXT.set(protocol.to_ascii_uppercase().ends_with("PLAINTEXT"));
         for address in &config.bootstrap {
             reach::check_address(address)
                 .map_err(|why| Stop::error(format!("bootstrap.servers: {why}")))?;

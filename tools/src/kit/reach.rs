@@ -2,7 +2,7 @@
 //! be the address that the user typed, because the bootstrap broker redirects clients to the
 //! `advertised.listeners`.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io::ErrorKind;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use ottla_client::{
     Admin, ClientConfig, ClientError, Connection, STARTUP_PROBE_CLIENT_ID, STARTUP_TAG, Transport,
 };
 use ottla_wire::base::host_and_port;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
@@ -28,6 +29,8 @@ const STARTUP_PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 thread_local! {
     /// The client configuration of the cluster that the command uses.
     static CLUSTER: RefCell<Option<ClientConfig>> = const { RefCell::new(None) };
+    /// Whether that configuration is known to use no TLS.
+    pub(super) static IS_PLAINTEXT: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Records which cluster the command uses, so that `explain` can probe its addresses if the command
@@ -51,11 +54,20 @@ pub(super) async fn explain() {
             eprintln!("WARN {address} is starting: {delay}; still trying");
         }
     }
+    let bootstrap = config.bootstrap.clone();
     let Ok(admin) = Admin::start(config) else { return };
     let cluster = match admin.describe_cluster().await {
         Ok(cluster) => cluster,
         Err(_) if delays.iter().any(Option::is_some) => return,
         Err(ClientError::TimedOut | ClientError::Disconnected) => {
+            let probes = bootstrap.iter().map(|address| speaks_tls(address));
+            if IS_PLAINTEXT.get() && !join_all(probes).await.contains(&false) {
+                eprintln!(
+                    "{addresses} needs TLS: pass --command-config with its security.protocol"
+                );
+                // Retrying cannot help, and nothing has been sent.
+                std::process::exit(1);
+            }
             return eprintln!("WARN {addresses} {NO_BROKER}; still trying");
         }
         Err(error @ ClientError::Connect { kind: ErrorKind::InvalidData, .. }) => {
@@ -72,6 +84,18 @@ pub(super) async fn explain() {
     if is_quorum_lost(&admin).await {
         warn_of_lost_quorum();
     }
+}
+
+/// Whether the address answers an empty ClientHello with a TLS alert.
+async fn speaks_tls(address: &str) -> bool {
+    const EMPTY_CLIENT_HELLO: [u8; 9] = [0x16, 3, 1, 0, 4, 1, 0, 0, 0];
+    const ALERT_RECORD: u16 = 0x1503;
+    let probe = async {
+        let mut stream = TcpStream::connect(address).await?;
+        stream.write_all(&EMPTY_CLIENT_HELLO).await?;
+        stream.read_u16().await
+    };
+    matches!(timeout(DIAGNOSIS_DELAY, probe).await, Ok(Ok(ALERT_RECORD)))
 }
 
 /// What the node at this client address waits for, if it is an Ottla node that is still starting.

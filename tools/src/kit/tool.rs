@@ -96,7 +96,7 @@ fn is_interactive() -> bool {
 /// Binds the positional argument to its option, and adds the command's default options.
 fn complete(given: &mut ParsedArgs) -> Result<(), Stop> {
     let object = given.spec.positional.map(|(option, _)| option);
-    if let Some(option) = object.or_else(|| take_verb(given)) {
+    if let Some(option) = take_verb(given).or(object) {
         let mut words = std::mem::take(&mut given.positional).into_iter();
         if !given.has(option)
             && let Some(word) = words.next()
@@ -129,6 +129,10 @@ fn take_verb(given: &mut ParsedArgs) -> Option<&'static str> {
     let verbs = given.spec.verbs;
     let first = given.positional.first().filter(|_| !verbs.iter().any(|verb| given.has(verb)))?;
     let verb = verbs.iter().find(|verb| *verb == first)?;
+    // Where the first word may also be a name, a lone `delete` is a name.
+    if given.spec.positional.is_some() && given.positional.len() == 1 && *verb != "list" {
+        return None;
+    }
     given.positional.remove(0);
     given.add(verb, "");
     Some(given.spec.verb_object)

@@ -6,9 +6,10 @@ use std::time::Duration;
 use ottla_client::Admin;
 use ottla_client::admin::OffsetSpec;
 
-use crate::kafka::console_consumer;
+use crate::clients::producing::now_ms;
+use crate::kafka::console_consumer::{self, Start};
 use crate::kafka::transactions::HeldBack;
-use crate::kit::{self, Added, Out, ParsedArgs, Spec, Stop, Tool, block_on, lag};
+use crate::kit::{self, Added, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, lag};
 
 /// The definition of `ottla consume`.
 pub const TOOL: Tool =
@@ -18,8 +19,10 @@ pub const TOOL: Tool =
 const WARNING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The options shown in the help: those needed to inspect records.
-const SHOWN: [&str; 13] = [
+const SHOWN: [&str; 15] = [
     "new",
+    "tail",
+    "since",
     "max-messages",
     "timeout-ms",
     "key",
@@ -39,6 +42,8 @@ fn spec() -> Spec {
         example: "orders",
         examples: &[
             "orders --new",
+            "orders --tail 5",
+            "orders --since 1h",
             "orders --max-messages 10 --key",
             "orders --partition 0 --offset 500",
             "orders --group billing",
@@ -47,6 +52,10 @@ fn spec() -> Spec {
         ..(console_consumer::TOOL.spec)()
     };
     spec.flag("new", "Print only records produced from now on.")
+        .ottla_only()
+        .value("tail", Kind::Integer, "count", "Start with the last records of each partition.")
+        .ottla_only()
+        .value("since", Kind::Text, "time", "Start at an age (30m, 2h, 7d) or a UTC time.")
         .ottla_only()
         .flag("key", "Print the key before the value.")
         .ottla_only()
@@ -59,10 +68,15 @@ fn spec() -> Spec {
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     kit::exception::hide_class_names();
+    given.exclude("tail", &["since", "new", "offset", "group", "include"])?;
+    given.exclude("since", &["new", "offset", "group", "include"])?;
+    let since = given.value("since")?.map(|text| kit::times::moment(text, now_ms())).transpose();
+    let since = since.map_err(|why| given.usage(&format!("--since: {why}")))?;
+    let start = given.number("tail")?.map(Start::Tail).or(since.map(Start::Since));
     if let Some(topic) = given.value("topic")? {
         block_on(check_start(given, topic))?;
     }
-    console_consumer::run_without_generated_group(given, out)
+    console_consumer::run_without_generated_group(given, start, out)
 }
 
 /// Validates the topic, partition and offset. After a typo the consumer would wait forever, and the

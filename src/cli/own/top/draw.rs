@@ -7,7 +7,7 @@ use ratatui::style::{Modifier, Style};
 use ratatui::text::Line;
 use ratatui::widgets::{Block, Paragraph, Row, Table};
 
-use super::rates::{View, format_rate};
+use super::rates::{View, format_consumed, format_rate};
 
 /// The width of a number column: `12.3M`, or an offset of ten digits.
 const NUMBER: u16 = 10;
@@ -57,8 +57,11 @@ pub(super) fn draw(frame: &mut Frame<'_>, title: &Title<'_>, view: &View) {
     frame.render_widget(Paragraph::new(vec![first, Line::raw(health), Line::raw(second)]), head);
 
     let rows = view.topics.iter().map(|row| {
-        let numbers =
-            [row.partitions.to_string(), format_rate(row.produced), format_rate(row.consumed)];
+        let numbers = [
+            row.partitions.to_string(),
+            format_rate(row.produced),
+            format_consumed(row.consumed, row.awaits_commit),
+        ];
         cells(&row.name, &numbers)
     });
     table(frame, topics, "topics", &["topic", "partitions", "in/s", "out/s"], rows.collect());
@@ -66,7 +69,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, title: &Title<'_>, view: &View) {
         let numbers = [
             row.state.clone(),
             row.lag.to_string(),
-            format_rate(row.consumed),
+            format_consumed(row.consumed, row.awaits_commit),
             row.until_done_text(),
         ];
         cells(&row.name, &numbers)

@@ -63,6 +63,8 @@ pub(super) struct TopicRow {
     pub(super) produced: f64,
     /// Records consumed (committed) per second, summed over all groups.
     pub(super) consumed: f64,
+    /// Whether a group's share of `consumed` is not known yet.
+    pub(super) awaits_commit: bool,
 }
 
 /// The lag and rate of a group.
@@ -74,6 +76,8 @@ pub(super) struct GroupRow {
     pub(super) has_committed: bool,
     /// Records consumed (committed) per second.
     pub(super) consumed: f64,
+    /// Whether the group may be consuming, but has not been observed for a whole commit interval.
+    pub(super) awaits_commit: bool,
     pub(super) outlook: Outlook,
 }
 
@@ -153,6 +157,15 @@ impl View {
                 }
                 arriving += produced_in(at);
             }
+            row.awaits_commit = group.members > 0
+                && row.consumed <= 0.0
+                && group.lag.value() != Some(0)
+                && seconds < MIN_OBSERVATION.as_secs_f64();
+            for at in group.committed.keys() {
+                if let Some(topic) = topics.get_mut(&*at.topic) {
+                    topic.awaits_commit |= row.awaits_commit;
+                }
+            }
             let has_committed =
                 |it: &&Sample| it.groups.get(name).is_some_and(|it| !it.committed.is_empty());
             let before = earlier.iter().find(has_committed).unwrap_or(now);
@@ -180,7 +193,7 @@ impl View {
         let mut text = format!(
             "{} records/s in, {} records/s out over {:.1} s, {} offline partitions\n{}\n",
             format_rate(self.produced),
-            format_rate(self.consumed),
+            format_consumed(self.consumed, self.groups.iter().any(|it| it.awaits_commit)),
             self.seconds,
             self.health.offline.len(),
             self.health.summary().map(|line| line + "\n").unwrap_or_default()
@@ -191,7 +204,8 @@ impl View {
         ));
         for row in self.topics.iter().take(rows) {
             let (name, partitions) = (&row.name, row.partitions);
-            let (produced, consumed) = (format_rate(row.produced), format_rate(row.consumed));
+            let (produced, consumed) =
+                (format_rate(row.produced), format_consumed(row.consumed, row.awaits_commit));
             text.push_str(&format!("{name:<40} {partitions:>10} {produced:>12} {consumed:>12}\n"));
         }
         text.push_str(&format!(
@@ -200,7 +214,8 @@ impl View {
         ));
         for row in self.groups.iter().take(rows) {
             let (name, state, lag) = (&row.name, &row.state, row.lag.to_string());
-            let (consumed, until) = (format_rate(row.consumed), row.until_done_text());
+            let (consumed, until) =
+                (format_consumed(row.consumed, row.awaits_commit), row.until_done_text());
             text.push_str(&format!(
                 "{name:<40} {state:>20} {lag:>12} {consumed:>12} {until:>10}\n"
             ));
@@ -303,6 +318,11 @@ impl GroupRow {
             Outlook::DoneIn(seconds) => format!("{:.0} h", seconds / 3_600.0),
         }
     }
+}
+
+/// Formats a consumption rate, which is unknown until a commit has been seen.
+pub(super) fn format_consumed(rate: f64, awaits_commit: bool) -> String {
+    if awaits_commit && rate <= 0.0 { "?".to_owned() } else { format_rate(rate) }
 }
 
 /// Formats a rate compactly.
@@ -423,5 +443,16 @@ mod tests {
         assert_eq!(format_rate(999.94), "999.9");
         assert_eq!(format_rate(12_345.0), "12.3k");
         assert_eq!(format_rate(2_000_000.0), "2.0M");
+    }
+
+    #[test]
+    fn an_active_group_has_an_unknown_rate_until_it_commits() {
+        let first = super::super::sample::example(std::time::Instant::now(), &[(0, 9)], &[(0, 1)]);
+        let awaits = |seconds, members| {
+            let mut now = Sample { at: first.at + Duration::from_secs(seconds), ..first.clone() };
+            now.groups.values_mut().for_each(|group| group.members = members);
+            View::between(&first, &now).text(1).contains("? records/s out")
+        };
+        assert!(awaits(1, 1) && !awaits(1, 0) && !awaits(20, 1));
     }
 }

@@ -10,6 +10,7 @@ mod format;
 mod options;
 mod output;
 mod standalone;
+mod start;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -25,6 +26,7 @@ use ottla_wire::base::{Offset, TopicPartition};
 use output::Output;
 use regex::Regex;
 use standalone::assign_all;
+pub(crate) use start::Start;
 use tokio::time::{sleep, timeout};
 
 use crate::kit::{
@@ -63,20 +65,29 @@ enum End {
 }
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
-    consume(given, &Options::read(given, out)?, out)
+    consume(given, &Options::read(given, out)?, None, out)
 }
 
 /// Runs the command, but joins a group only if the user names one. That spares the wait for the
 /// first rebalance, and leaves no empty group behind.
-pub(crate) fn run_without_generated_group(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+pub(crate) fn run_without_generated_group(
+    given: &ParsedArgs,
+    start: Option<Start>,
+    out: &mut Out,
+) -> Result<(), Stop> {
     let mut options = Options::read(given, out)?;
-    if options.is_group_generated {
+    if options.is_group_generated || start.is_some() {
         options.consumer.group = None;
     }
-    consume(given, &options, out)
+    consume(given, &options, start, out)
 }
 
-fn consume(given: &ParsedArgs, options: &Options, out: &mut Out) -> Result<(), Stop> {
+fn consume(
+    given: &ParsedArgs,
+    options: &Options,
+    start: Option<Start>,
+    out: &mut Out,
+) -> Result<(), Stop> {
     // Flush the warnings first: records are written through a different handle.
     io::Write::flush(out)?;
     let include = match &options.source {
@@ -104,6 +115,15 @@ fn consume(given: &ParsedArgs, options: &Options, out: &mut Out) -> Result<(), S
             options.consumer.group.is_none() && !matches!(options.source, Source::Partition(..));
         if !is_standalone {
             subscribe(&consumer, &options.source, include.clone()).map_err(fatal)?;
+        }
+        if let Some(start) = start {
+            let mut partitions = Vec::from_iter(consumer.assignment());
+            if let Source::Topic(topic) = &options.source {
+                let indexes = consumer.partitions_for(topic).await.map_err(fatal)?;
+                partitions
+                    .extend(indexes.iter().map(|it| TopicPartition::new(topic.as_str(), *it)));
+            }
+            start.assign(&consumer, &partitions).await.map_err(fatal)?;
         }
         let is_wanted = |topic: &str| match &include {
             Some(_) if options.consumer.exclude_internal_topics && is_internal_topic(topic) => {
