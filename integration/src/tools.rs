@@ -21,6 +21,8 @@ pub enum Missing {
     Program(&'static str, &'static str),
     /// The package manager failed: its command and its output.
     Fetch(String, String),
+    /// The kernel does not let this user mount in a namespace.
+    UserNamespaces,
 }
 
 impl std::fmt::Display for Missing {
@@ -30,6 +32,7 @@ impl std::fmt::Display for Missing {
                 write!(f, "{name} is not installed: apt-get install {package}")
             }
             Self::Fetch(command, text) => write!(f, "`{command}` failed: {text}"),
+            Self::UserNamespaces => f.write_str("this user may not mount in a user namespace"),
         }
     }
 }
@@ -230,6 +233,11 @@ pub fn or_skip<T>(kit: Result<T, Missing>) -> Option<T> {
             None
         }
     }
+}
+
+/// Skips a test that needs a terminal, like [`or_skip`].
+pub fn skip_without_script() {
+    or_skip::<()>(Err(Missing::Program("script", "bsdutils")));
 }
 
 pub(crate) fn sources() -> PathBuf {

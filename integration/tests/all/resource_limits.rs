@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use ottla_integration::records::{create_topic, delete_topic, produce, read_all};
+use ottla_integration::tools::{Missing, or_skip};
 use ottla_integration::{BareClient, OttlaOptions, OttlaProcess, wait_for};
 use rustix::process::getuid;
 use tempfile::TempDir;
@@ -152,14 +153,14 @@ impl SmallDisk {
         let mut command = Command::new("unshare");
         command.args(["--user", "--map-root-user", "--mount", "sh", "-c", script]);
         command.arg(dir.path()).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut holder = command.spawn().ok()?;
+        let mut holder =
+            or_skip(command.spawn().map_err(|_| Missing::Program("unshare", "util-linux")))?;
         let mut said = String::new();
         let mut lines = BufReader::new(holder.stdout.take().expect("piped"));
         lines.read_line(&mut said).expect("it says something, or ends");
         if said.is_empty() {
             holder.wait().expect("it has ended");
-            eprintln!("skipped: this user may not mount in a namespace of its own");
-            return None;
+            return or_skip(Err(Missing::UserNamespaces));
         }
         Some(Self { holder, dir })
     }

@@ -58,7 +58,7 @@ fn closing_the_terminal_stops_the_broker_in_order() {
     script.args(["-qec", &format!("bash -c '{line}'"), "/dev/null"]).stdin(Stdio::piped());
     let mut terminal = match script.stdout(Stdio::null()).spawn() {
         Ok(terminal) => terminal,
-        Err(_) => return eprintln!("skipped: script is not installed: apt-get install bsdutils"),
+        Err(_) => return ottla_integration::tools::skip_without_script(),
     };
     wait_for("the port file", LIMIT, || fs::read_to_string(&port).ok());
     terminal.kill().expect("a child");

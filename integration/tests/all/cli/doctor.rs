@@ -155,7 +155,7 @@ fn on_a_terminal(bootstrap: &str, end: &[u8]) -> String {
 #[test]
 fn top_gives_the_terminal_back() {
     if Command::new("script").arg("--version").stdout(Stdio::null()).status().is_err() {
-        eprintln!("skipped: script is not installed: apt-get install bsdutils");
+        ottla_integration::tools::skip_without_script();
         return;
     }
     let broker = Broker::start(&[]);

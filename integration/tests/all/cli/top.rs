@@ -34,7 +34,7 @@ impl Terminal {
         let mut script = match command.spawn() {
             Ok(script) => script,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                eprintln!("skipped: script is not installed: apt-get install bsdutils");
+                ottla_integration::tools::skip_without_script();
                 return None;
             }
             Err(error) => panic!("script does not run: {error}"),

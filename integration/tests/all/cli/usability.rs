@@ -121,7 +121,7 @@ fn what_is_deleted_is_said_and_asked_for_on_a_terminal() {
     assert!(silent.status.success() && silent.stdout.is_empty(), "{silent:?}");
 
     let Some((code, said)) = place.on_terminal("topics --delete --topic c", "n\n") else {
-        return eprintln!("skipped: script is not installed: apt-get install bsdutils");
+        return ottla_integration::tools::skip_without_script();
     };
     let question = format!("Delete topic c (1 partition) on prod ({})?", place.broker.bootstrap());
     assert!(code == Some(1) && said.contains(&question), "{said}");

@@ -182,6 +182,7 @@ mod tests {
         let seen = match run.env("TERM", "xterm").stdin(Stdio::null()).output() {
             Ok(seen) => String::from_utf8_lossy(&seen.stdout).into_owned(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                assert_ne!(std::env::var("CI").as_deref(), Ok("true"), "script is not installed");
                 return eprintln!("skipped: script is not installed: apt-get install bsdutils");
             }
             Err(error) => panic!("script does not run: {error}"),

@@ -140,6 +140,8 @@ fn brought(log: &mut Log, start: Offset, max_bytes: u32) -> Option<ColdRange> {
     }
     range.direct = true;
     range.warm().unwrap();
+    let is_required = std::env::var("CI").is_ok_and(|value| value == "true");
+    assert!(range.buffer.is_some() || !is_required, "TMPDIR does not support direct I/O");
     range.buffer.is_some().then_some(range)
 }
 
