@@ -70,6 +70,8 @@ fn the_engine_comes_without_what_only_the_program_needs() {
         "ratatui",
     ];
     assert_eq!(unwanted.into_iter().find(has), None);
+    let library = features(&["--package", "ottla", "--no-default-features", "--edges", "normal"]);
+    assert_eq!(library.iter().find(|line| line.contains("test-util")), None);
 }
 
 /// Each package that cargo builds for `selection`, with its features.

@@ -91,7 +91,7 @@ fn migrating_actors_spawn_no_futures_into_their_contexts() {
     const MODULES: [&str; 4] = ["partition/", "storage/", "coordinator/", "transaction/markers"];
     const SPAWNS: &str = "ctx.spawn( ctx.wait( ctx.run_ ctx.notify ctx.add_ .spawn(ctx .wait(ctx \
         into_actor( wrap_future wrap_stream ActorFuture ActorResponse AtomicResponse \
-        ResponseActFuture";
+        ResponseActFuture context.spawn( context.wait( context.run_ context.notify context.add_";
     let mut problems = Vec::new();
     for (path, text) in rust_sources() {
         let module = path.strip_prefix("actors/broker/src/").unwrap_or_default();
