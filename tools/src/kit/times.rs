@@ -1,5 +1,9 @@
 //! Parses and formats dates and durations as the Java tools do.
 
+use time::{Date, Duration, Month, OffsetDateTime};
+
+const EPOCH: Date = OffsetDateTime::UNIX_EPOCH.date();
+
 /// Parses a `--to-datetime` value into epoch milliseconds: `yyyy-MM-ddTHH:mm:ss.SSS`, with an
 /// optional time zone (UTC by default).
 ///
@@ -46,10 +50,9 @@ fn read_date_time(date: &str, time: &str) -> Option<i64> {
     let mut number = |max: i64| digits(clock.next()?).filter(|number| *number <= max);
     let (hour, minute, second) = (number(23)?, number(59)?, number(59)?);
     let millis = digits(millis).filter(|millis| *millis <= 999)?;
-    if month < 1 || day < 1 || day > days_in(year, month) {
-        return None;
-    }
-    let minutes = (days_since_epoch(year, month, day) * 24 + hour) * 60 + minute;
+    let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
+    let date = Date::from_calendar_date(year.try_into().ok()?, month, day.try_into().ok()?).ok()?;
+    let minutes = ((date - EPOCH).whole_days() * 24 + hour) * 60 + minute;
     Some(((minutes - zone_minutes(zone)?) * 60 + second) * 1_000 + millis)
 }
 
@@ -69,30 +72,6 @@ fn zone_minutes(zone: &str) -> Option<i64> {
         None => 0,
     };
     Some(sign * (hours * 60 + minutes))
-}
-
-fn is_leap(year: i64) -> bool {
-    year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)
-}
-
-fn days_in(year: i64, month: i64) -> i64 {
-    match month {
-        2 if is_leap(year) => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
-}
-
-/// Returns the days since 1970-01-01, computed with years that start in March.
-fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let month = (month + 9) % 12;
-    let day_of_year = (153 * month + 2) / 5 + day - 1;
-    let era = year.div_euclid(400);
-    let year_of_era = year.rem_euclid(400);
-    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    era * 146_097 + day_of_era - 719_468
 }
 
 /// Parses a `--by-duration` value (`PnDTnHnMn.nS`, ISO 8601) into milliseconds.
@@ -164,7 +143,8 @@ fn scaled(amount: &str, unit: i64) -> Option<i64> {
 /// Formats a time in UTC, using the date and time letters of Java's `SimpleDateFormat`.
 pub(crate) fn date(format: &str, ms: i64) -> String {
     let (days, in_day) = (ms.div_euclid(86_400_000), ms.rem_euclid(86_400_000));
-    let (year, month, day) = civil(days);
+    let (year, month, day) = EPOCH.saturating_add(Duration::days(days)).to_calendar_date();
+    let (year, month, day) = (i64::from(year), i64::from(u8::from(month)), i64::from(day));
     let mut out = String::new();
     let mut letters = format.chars().peekable();
     while let Some(letter) = letters.next() {
@@ -189,20 +169,6 @@ pub(crate) fn date(format: &str, ms: i64) -> String {
         out.push_str(&format!("{value:0width$}"));
     }
     out
-}
-
-/// Converts days since 1970 to year, month and day in the proleptic Gregorian calendar.
-fn civil(days: i64) -> (i64, i64, i64) {
-    // Count from 1 March of year 0, so that a leap day is the last day of its year.
-    let days = days + 719_468;
-    let era = days.div_euclid(146_097);
-    let of_era = days.rem_euclid(146_097);
-    let year = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    (year + era * 400 + i64::from(month <= 2), month, day)
 }
 
 #[cfg(test)]

@@ -15,15 +15,14 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
-use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, TopicName};
+use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use ottla_coordinator::group::{self, Response};
 use ottla_metadata::MetadataImage;
 use ottla_metadata::acl::Resource;
 use ottla_runtime::monotonic_ms;
-use ottla_wire::base::HashMap;
 use uuid::Uuid;
 
-use super::{Request, any_broker, group_call, zookeeper_offsets};
+use super::{Request, any_broker, group_call, unknown_partitions, zookeeper_offsets};
 use crate::changes::Requester;
 
 /// Rejects unknown partitions and forwards the rest to the group coordinator.
@@ -100,17 +99,18 @@ pub(super) fn split_unknown(
     for topic in &mut body.topics {
         topic.topic_id = image.topic(&topic.name).map(|topic| topic.id).unwrap_or_default();
         let denied = authorize(&topic.name).err();
-        let code = denied.unwrap_or(ResponseError::UnknownTopicOrPartition).code();
-        let mut partitions = Vec::new();
-        topic.partitions.retain(|partition| {
-            let index = partition.partition_index;
-            let exists = denied.is_none() && image.partition(&topic.name, index).is_some();
-            if !exists {
-                let part = OffsetCommitResponsePartition::default().with_partition_index(index);
-                partitions.push(part.with_error_code(code));
-            }
-            exists
-        });
+        let partitions = unknown_partitions::split(
+            image,
+            &topic.name,
+            denied,
+            &mut topic.partitions,
+            |it| it.partition_index,
+            |index, code| {
+                OffsetCommitResponsePartition::default()
+                    .with_partition_index(index)
+                    .with_error_code(code)
+            },
+        );
         if !partitions.is_empty() {
             let name = topic.name.clone();
             let topic = OffsetCommitResponseTopic::default().with_name(name);
@@ -121,27 +121,12 @@ pub(super) fn split_unknown(
     unknown
 }
 
-/// Merges the errors for `unknown` partitions into the coordinator's response: one entry per topic,
-/// with the unknown partitions first, as Kafka does.
+/// Merges the errors for `unknown` partitions into the coordinator's response.
 pub(super) fn merge(
     mut response: OffsetCommitResponse,
     unknown: Vec<OffsetCommitResponseTopic>,
 ) -> OffsetCommitResponse {
-    let answered = std::mem::replace(&mut response.topics, unknown);
-    let names = response.topics.iter().map(|topic| topic.name.clone());
-    let mut positions: HashMap<TopicName, usize> = HashMap::default();
-    for (position, name) in names.enumerate() {
-        // For a duplicated topic, use its first entry.
-        positions.entry(name).or_insert(position);
-    }
-    for topic in answered {
-        match positions.get(&topic.name).and_then(|position| response.topics.get_mut(*position)) {
-            Some(refused) => refused.partitions.extend(topic.partitions),
-            None => {
-                positions.insert(topic.name.clone(), response.topics.len());
-                response.topics.push(topic);
-            }
-        }
-    }
+    response.topics =
+        unknown_partitions::merge(unknown, response.topics, |it| (&it.name, &mut it.partitions));
     response
 }

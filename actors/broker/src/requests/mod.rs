@@ -79,6 +79,7 @@ mod targets;
 mod throttling;
 mod tls_changes;
 mod transaction_errors;
+mod unknown_partitions;
 mod voters;
 mod zookeeper_offsets;
 

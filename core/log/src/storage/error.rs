@@ -157,13 +157,6 @@ impl StorageError {
         Self::io("start on", dir, io::Error::new(io::ErrorKind::StorageFull, why))
     }
 
-    /// Whether this error makes the log directory unusable, unlike an invalid request, a transient
-    /// resource shortage or a full disk.
-    #[must_use]
-    pub fn is_fatal_to_dir(&self) -> bool {
-        matches!(self, Self::Offline { .. }) || self.trouble() == Some(ErrorClass::Damage)
-    }
-
     /// The class of the underlying I/O error; `None` if this is not an I/O error.
     #[must_use]
     pub fn trouble(&self) -> Option<ErrorClass> {

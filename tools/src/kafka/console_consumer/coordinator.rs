@@ -1,5 +1,7 @@
 //! Formats `__consumer_offsets` records as JSON, with the fields in the order of Kafka's schemas.
 
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use ottla_client::ConsumerRecord;
 use ottla_coordinator::group::{CommittedOffset, GroupMetadata, GroupRecord, MemberMetadata};
 
@@ -68,7 +70,7 @@ fn committed(value: &CommittedOffset, version: i16) -> String {
         fields.push(("expireTimestamp", value.expire_timestamp.unwrap_or(-1).to_string()));
     }
     if version >= 4 && !value.topic_id.is_nil() {
-        let id = base64(value.topic_id.as_bytes(), URL_SAFE);
+        let id = URL_SAFE.encode(value.topic_id.as_bytes());
         fields.push(("topicId", quoted(id.trim_end_matches('='))));
     }
     object(&fields)
@@ -102,8 +104,8 @@ fn member(member: &MemberMetadata, version: i16) -> String {
         fields.push(("rebalanceTimeout", member.rebalance_timeout.to_string()));
     }
     fields.push(("sessionTimeout", member.session_timeout.to_string()));
-    fields.push(("subscription", quoted(&base64(&member.subscription, STANDARD))));
-    fields.push(("assignment", quoted(&base64(&member.assignment, STANDARD))));
+    fields.push(("subscription", quoted(&STANDARD.encode(&member.subscription))));
+    fields.push(("assignment", quoted(&STANDARD.encode(&member.assignment))));
     object(&fields)
 }
 
@@ -130,44 +132,4 @@ fn quoted(text: &str) -> String {
     }
     out.push('"');
     out
-}
-
-/// The last two characters of the two base64 alphabets.
-const STANDARD: [char; 2] = ['+', '/'];
-const URL_SAFE: [char; 2] = ['-', '_'];
-
-fn base64(bytes: &[u8], last: [char; 2]) -> String {
-    let digit = |six: u32| match six & 63 {
-        n @ 0..26 => char::from_u32(n + 65),
-        n @ 26..52 => char::from_u32(n - 26 + 97),
-        n @ 52..62 => char::from_u32(n - 52 + 48),
-        62 => Some(last[0]),
-        _ => Some(last[1]),
-    };
-    let mut out = String::new();
-    for chunk in bytes.chunks(3) {
-        let byte = |at: usize| u32::from(chunk.get(at).copied().unwrap_or(0));
-        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for place in 0..4_usize {
-            let digit = digit(bits >> (18 - 6 * place)).unwrap_or('=');
-            out.push(if place <= chunk.len() { digit } else { '=' });
-        }
-    }
-    out
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bytes_and_text_are_written_as_jackson_writes_them() {
-        for (bytes, text) in
-            [("", ""), ("M", "TQ=="), ("Ma", "TWE="), ("Man", "TWFu"), ("??>", "Pz8+")]
-        {
-            assert_eq!(base64(bytes.as_bytes(), STANDARD), text);
-        }
-        assert_eq!(base64(b"\xff\xff\xfe", URL_SAFE), "___-");
-        assert_eq!(quoted("a\"\\\n\u{1}é"), "\"a\\\"\\\\\\n\\u0001é\"");
-    }
 }

@@ -14,6 +14,9 @@
 
 use std::path::{Path, PathBuf};
 
+use base64::Engine;
+use base64::alphabet::URL_SAFE;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use uuid::Uuid;
 
 use super::{Owner, layout};
@@ -22,8 +25,9 @@ use crate::storage::{Disk, StorageError};
 
 const FILE: &str = "meta.properties";
 const MAX_FILE: usize = 64 << 10;
-/// The URL-safe base64 alphabet (RFC 4648 section 5), as used by `Uuid.toString`.
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+/// Like Java's decoder, this ignores the spare bits of the last digit. Hand-written ids set them.
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
 /// The owner and id of a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,35 +43,13 @@ pub struct MetaProperties {
 /// Formats a UUID as Kafka does: 22 base64 characters.
 #[must_use]
 pub fn base64_uuid(id: Uuid) -> String {
-    // The UUID's 128 bits fill 21 base64 digits of 6 bits each; the remaining 2 bits are the high
-    // bits of the 22nd digit.
-    let bits = id.as_u128();
-    (0..22)
-        .map(|digit| {
-            let value = match 128_u32.checked_sub(6 * (digit + 1)) {
-                Some(shift) => bits >> shift,
-                None => bits << 4,
-            };
-            let at = usize::try_from(value & 0x3f).unwrap_or(0);
-            char::from(ALPHABET.get(at).copied().unwrap_or(b'A'))
-        })
-        .collect()
+    BASE64.encode(id)
 }
 
 /// Parses a UUID in Kafka's base64 format.
 #[must_use]
 pub fn parse_base64_uuid(text: &str) -> Option<Uuid> {
-    let text = text.trim_end_matches('=');
-    if text.len() != 22 {
-        return None;
-    }
-    let mut bits: u128 = 0;
-    for (at, byte) in text.bytes().enumerate() {
-        let value = ALPHABET.iter().position(|letter| *letter == byte)?;
-        let value = u128::try_from(value).ok()?;
-        bits = if at < 21 { (bits << 6) | value } else { (bits << 2) | (value >> 4) };
-    }
-    Some(Uuid::from_u128(bits))
+    Uuid::from_slice(&BASE64.decode(text.trim_end_matches('=')).ok()?).ok()
 }
 
 /// The path of a directory's `meta.properties`.
