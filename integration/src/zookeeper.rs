@@ -24,7 +24,12 @@ impl ZooKeeperProcess {
     /// Starts a server and waits until it is ready.
     #[track_caller]
     pub fn start() -> Self {
-        let dir = tempfile::tempdir().expect("a temporary directory");
+        Self::start_in(tempfile::tempdir().expect("a temporary directory"))
+    }
+
+    /// Like [`start`](Self::start), with the data in `dir/data`.
+    #[track_caller]
+    pub fn start_in(dir: TempDir) -> Self {
         let (child, port) = launch(&dir, free_ports(1)[0]);
         Self { child, port, dir }
     }

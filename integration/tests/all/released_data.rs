@@ -10,11 +10,15 @@
 //! of a cluster whose metadata log also holds a deleted topic, a reassignment, a failover and the
 //! unregistration of broker 4. For the `stopped` data, that cluster was shut down node by node, so
 //! its partitions have eligible leader replicas (ELR).
+//!
+//! `format-3.tar.gz` is such a cluster too. Its topic `transacted` has the numbers 1 to 10 between
+//! aborted transactions and an open one, and `compacted` has been cleaned down to 1 to 3. The user
+//! `alice` has a password, a quota and an ACL, and the directory `zookeeper` the znode `/kept`.
 
 use std::path::Path;
 use std::process::Command;
 
-use ottla_integration::{OttlaCluster, OttlaOptions, OttlaProcess, binary};
+use ottla_integration::{OttlaCluster, OttlaOptions, OttlaProcess, ZooKeeperProcess, binary};
 use tempfile::TempDir;
 
 use crate::cli::ottla;
@@ -30,7 +34,10 @@ fn tool(broker: &OttlaProcess, line: &str) -> String {
 }
 
 fn numbers(broker: &OttlaProcess, topic: &str, count: u32) {
-    let words = format!("console-consumer --topic {topic} --from-beginning --max-messages {count}");
+    let words = format!(
+        "console-consumer --topic {topic} --from-beginning --max-messages {count} \
+         --isolation-level read_committed"
+    );
     let output = tool(broker, &words);
     let mut found: Vec<u32> = output.lines().map(|line| line.parse().expect("a number")).collect();
     found.sort_unstable();
@@ -131,4 +138,42 @@ fn what_a_stopped_cluster_left_opens_whole() {
 #[test]
 fn what_a_killed_cluster_left_opens_whole() {
     cluster_opens_whole("killed");
+}
+
+#[test]
+fn transactions_users_acls_and_znodes_of_format_3_open_intact() {
+    for state in ["stopped", "killed"] {
+        let dir = unpack("format-3.tar.gz");
+        let options = OttlaOptions::default()
+            .set("offsets.retention.minutes", i32::MAX)
+            .set("group.initial.rebalance.delay.ms", 0)
+            .set("transaction.abort.timed.out.transaction.cleanup.interval.ms", 200)
+            .set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+            .set("super.users", "User:ANONYMOUS");
+        let data = |id| dir.path().join(format!("{state}/node-{id}"));
+        let mut cluster =
+            OttlaCluster::start_each(&[1, 2, 3].map(|id| options.clone().data_dir(data(id))));
+        for topic in ["plain", "packed", "transacted", "compacted", "__consumer_offsets"] {
+            cluster.wait_for_isr(topic, 3);
+        }
+        for id in [1, 2] {
+            let node = cluster.node(id);
+            assert_intact(node);
+            numbers(node, "transacted", 10);
+            numbers(node, "compacted", 3);
+            let user = tool(node, "configs --describe --user alice");
+            assert!(user.contains("SCRAM-SHA-512") && user.contains("123456"), "{user}");
+            assert!(tool(node, "acls --list").contains("User:alice"));
+            let log = node.log();
+            assert!(!log.contains("ERROR") && !log.contains("quarantin"), "{log}");
+            node.stop();
+        }
+        drop(cluster);
+
+        let znodes = dir.path().join(state).join("zookeeper");
+        std::fs::rename(znodes, dir.path().join("data")).expect("ZooKeeper's data");
+        let zookeeper = ZooKeeperProcess::start_in(dir);
+        let words = [zookeeper.address(), "get".to_owned(), "/kept".to_owned()];
+        assert!(ottla("zookeeper-shell", &words, "").out.contains("released"));
+    }
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use ottla_integration::raw::RawClient;
 use ottla_integration::{OttlaCluster, binary, tools, wait_for};
+use ottla_metadata::MetadataLevel;
 use serde_json::json;
 
 use crate::cluster::{LINES, assert_has, replicated, send};
@@ -28,6 +29,11 @@ const LIMIT: Duration = Duration::from_secs(60);
 
 fn previous_release() -> PathBuf {
     std::env::var_os(binary::PREVIOUS).expect("OTTLA_PREVIOUS_BIN names a binary").into()
+}
+
+/// The level of a cluster that runs the previous release. Level 1 had no name yet.
+fn previous_level(bootstrap: &str) -> i16 {
+    metadata_level(bootstrap).parse().unwrap_or(1)
 }
 
 /// An idempotent producer that writes numbered records with acks=all until it is finished.
@@ -120,16 +126,18 @@ fn a_cluster_is_upgraded_node_by_node_under_load() {
     send(&mut cluster, MOVED, 0, |_| {});
     commit_end_offsets(MOVED, &bootstrap);
     let load = Load::start(&bootstrap);
+    let (before, latest) = (previous_level(&first), MetadataLevel::LATEST.0);
 
     replace_binary(&mut cluster, 1, None);
     make_changes(&mut cluster, 1, "one-new", [2, 3]);
     make_changes(&mut cluster, 3, "two-old", [3, 1]);
     let status = wait_for_status(&bootstrap, |it| it["status"] == "healthy");
-    assert_eq!(of_nodes(&status, "supportedLevel"), json!([4, 1, 1]));
-    let refused = command_output("features upgrade --feature ottla.metadata.level=2", &first);
+    assert_eq!(of_nodes(&status, "supportedLevel"), json!([latest, before, before]));
+    let upgrade = format!("features upgrade --feature ottla.metadata.level={}", before + 1);
+    let refused = command_output(&upgrade, &first);
     assert!(refused.contains("not supported by node 2, 3"), "{refused}");
 
-    // At level 1 a node can be rolled back, also to a snapshot in which replicas have left the ISR.
+    // Until the level rises a node can be rolled back, also to a snapshot with a shrunken ISR.
     cluster.node(3).kill();
     cluster.wait_for_isr(LOADED, 2);
     fill_metadata_log(&mut cluster, 1);
@@ -148,10 +156,10 @@ fn a_cluster_is_upgraded_node_by_node_under_load() {
         cluster.wait_for_isr(LOADED, 3);
         wait_for_status(&bootstrap, |it| it["status"] == "healthy");
     }
-    assert_eq!(metadata_level(&first), "1");
+    assert_eq!(metadata_level(&first), before.to_string());
 
     replace_binary(&mut cluster, 3, None);
-    wait_for_status(&bootstrap, |it| it["status"] == "healthy" && it["metadataLevel"] == 4);
+    wait_for_status(&bootstrap, |it| it["status"] == "healthy" && it["metadataLevel"] == latest);
     let count = load.finish();
     assert_has(&cluster, LOADED, 0..count);
     assert_has(&cluster, MOVED, 0..LINES);
@@ -162,7 +170,7 @@ fn a_cluster_is_upgraded_node_by_node_under_load() {
         assert!(settings.contains("retention.ms=123456789"), "{settings}");
     }
 
-    // At level 4 the previous release refuses to start, and leaves the data usable.
+    // At the new level the previous release refuses to start, and leaves the data usable.
     cluster.node(3).stop();
     let data = cluster.node(3).data_dir();
     let old = cluster.node(3).options().clone().data_dir(data).binary(previous_release());
@@ -189,12 +197,13 @@ fn a_controller_of_the_previous_release_holds_the_level_and_gets_no_replicas() {
         text.split_once(r#""id": 9"#).map(|(_, rest)| rest.to_owned()).unwrap_or_default()
     });
 
+    let before = previous_level(&bootstrap);
     cluster.node(1).stop();
     cluster.node(1).set_binary(None);
     cluster.node(1).start_again();
     let status = wait_for_status(&bootstrap, |it| it["status"] == "healthy");
     assert_eq!(of_nodes(&status, "roles"), json!([["broker", "controller"], ["controller"]]));
-    assert_eq!(status["metadataLevel"], 1);
+    assert_eq!(status["metadataLevel"], before);
     let refused = command_output("topics --create --topic t --replica-assignment 1:9", &bootstrap);
     assert!(refused.contains("only a controller"), "{refused}");
 }
