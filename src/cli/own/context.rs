@@ -23,7 +23,8 @@ enum Action {
         /// The context name
         name: String,
         /// The bootstrap servers: host:port, comma-separated [default: those of --command-config]
-        #[arg(value_name = "host:port", required_unless_present_any = ["bootstrap_server", "command_config"])]
+        #[arg(value_name = "host:port")]
+        #[arg(required_unless_present_any = ["bootstrap_server", "command_config"])]
         address: Option<String>,
         /// The bootstrap servers, given as an option as in other commands
         #[arg(long, value_name = "host:port", conflicts_with = "address")]

@@ -29,7 +29,7 @@ pub(crate) const START: Tool = Tool {
 
 pub(crate) const STOP: Tool = Tool {
     name: "zookeeper-server-stop",
-    about: "Stop your ZooKeeper servers, or the one that was started with a given file",
+    about: "Stop your ZooKeeper servers, or the one started with a given file",
     spec: stop_spec,
     run: stop,
 };
