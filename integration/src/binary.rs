@@ -37,6 +37,14 @@ fn build() -> PathBuf {
     let profile = profile_dir();
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     cargo.current_dir(workspace_dir()).args(["build", "--quiet", "--workspace", "--bin", "ottla"]);
+    // Cargo has set these for this test. ring's build script watches them, so passing them on would
+    // rebuild it and everything above it.
+    for (name, _) in std::env::vars_os() {
+        let prefixes = ["CARGO_PKG_", "CARGO_MANIFEST_"];
+        if prefixes.iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            cargo.env_remove(name);
+        }
+    }
     cargo.arg("--target-dir").arg(target_dir());
     if profile.ends_with("release") {
         cargo.arg("--release");
