@@ -158,7 +158,7 @@ impl Inbox {
 /// A future for the result of one record. Dropping it does not cancel the send.
 #[must_use = "a record may fail"]
 #[derive(Debug)]
-pub struct Delivery(oneshot::Receiver<Outcome>);
+pub struct Delivery(pub(super) oneshot::Receiver<Outcome>);
 
 impl Future for Delivery {
     type Output = Outcome;

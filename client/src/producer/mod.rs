@@ -2,6 +2,7 @@
 //! sends the resulting requests, and delivers each record's result.
 
 mod conditional;
+mod encoded;
 mod handle;
 mod handlers;
 pub mod messages;

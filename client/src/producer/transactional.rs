@@ -4,6 +4,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use ottla_wire::base::TopicPartition;
+use ottla_wire::record::BatchBuilder;
 use tokio::sync::oneshot;
 
 use super::transactions::{Command, Transact};
@@ -95,6 +97,17 @@ impl TransactionalProducer {
     ) -> Result<(), TransactionError> {
         self.check_open()?;
         self.producer.send_with(record, call).await.map_err(|error| self.fail(error))
+    }
+
+    /// Adds an encoded batch to the transaction. Internal to Ottla.
+    #[doc(hidden)]
+    pub async fn send_batch(
+        &self,
+        partition: TopicPartition,
+        batch: BatchBuilder,
+    ) -> Result<Delivery, TransactionError> {
+        self.check_open()?;
+        self.producer.send_batch(partition, batch).await.map_err(|error| self.fail(error))
     }
 
     /// Sends all records enqueued so far and waits for their results.

@@ -5,7 +5,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use ottla_wire::record::{BatchBuilder, BatchIter, Record, RecordIter};
 
-use super::{AccumulatorConfig, NewRecord};
+use super::{AccumulatorConfig, NewRecord, WholeBatch};
 
 /// The producer id, epoch and base sequence of an idempotent batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub(super) struct Batch<W> {
     /// with. `builder` is empty once this is set.
     encoded: Option<(Bytes, Option<Sequence>)>,
     waiters: Vec<(W, i64)>,
-    /// The number of records. A conditional batch has one waiter for all of them.
+    /// The number of records. A conditional or encoded batch has one waiter for all of them.
     count: usize,
     /// Whether the batch is written only at an expected offset. It is never split.
     pub(super) is_conditional: bool,
@@ -85,10 +85,16 @@ impl<W> Batch<W> {
         self.waiters.push((waiter, timestamp));
     }
 
-    /// Adds the remaining records of a conditional batch, and closes it.
-    pub(super) fn close_conditional(&mut self, rest: &[NewRecord], now_ms: i64) {
-        rest.iter().for_each(|record| self.push(record, record.timestamp.unwrap_or(now_ms)));
-        (self.is_conditional, self.is_open) = (true, false);
+    /// Completes a conditional or encoded batch, and closes it.
+    pub(super) fn close_whole(&mut self, whole: WholeBatch, now_ms: i64) {
+        match whole {
+            WholeBatch::Conditional(rest) => {
+                rest.iter().for_each(|it| self.push(it, it.timestamp.unwrap_or(now_ms)));
+                self.is_conditional = true;
+            }
+            WholeBatch::Encoded(batch) => (self.count, self.builder) = (batch.len(), *batch),
+        }
+        self.is_open = false;
     }
 
     fn push(&mut self, record: &NewRecord, timestamp: i64) {
@@ -122,9 +128,9 @@ impl<W> Batch<W> {
         bytes
     }
 
-    /// Whether the batch can be split in two.
+    /// Whether the batch can be split in two, each with its own waiters.
     pub(super) fn can_split(&self) -> bool {
-        self.len() > 1 && self.encoded.is_some() && !self.is_conditional
+        self.waiters.len() > 1 && self.encoded.is_some()
     }
 
     /// Splits the batch into two halves, in order.

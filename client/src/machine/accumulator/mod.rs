@@ -33,7 +33,7 @@ pub use error::ProduceError;
 use ottla_wire::base::{
     BrokerId, HashMap, Offset, ProducerEpoch, ProducerId, Tick, TopicName, TopicPartition,
 };
-use ottla_wire::record::Header;
+use ottla_wire::record::{BatchBuilder, Header};
 use queue::Queue;
 pub(crate) use responses::PartitionResponse;
 
@@ -150,9 +150,17 @@ struct Unresolved<W> {
     number: u64,
     accepted_ms: u64,
     record: NewRecord,
-    /// If the record begins a conditional batch: the batch's other records.
-    rest: Option<Vec<NewRecord>>,
+    /// Set if the record stands for a batch of its own.
+    whole: Option<WholeBatch>,
     waiter: W,
+}
+
+/// Records that are sent as one batch, with one waiter.
+enum WholeBatch {
+    /// The records after the first of a conditional batch.
+    Conditional(Vec<NewRecord>),
+    /// A batch that the caller encoded. The accompanying record only names the partition.
+    Encoded(Box<BatchBuilder>),
 }
 
 /// The records that wait for one topic, in order.
@@ -247,7 +255,7 @@ impl<W> Accumulator<W> {
         self.accept(
             now,
             metadata,
-            Unresolved { number, accepted_ms, record, rest: None, waiter },
+            Unresolved { number, accepted_ms, record, whole: None, waiter },
             out,
         );
     }
@@ -263,8 +271,26 @@ impl<W> Accumulator<W> {
         waiter: W,
         out: &mut Outputs<W>,
     ) {
-        let (number, accepted_ms, rest) = (self.next_number, now.monotonic_ms, Some(rest));
-        self.accept(now, metadata, Unresolved { number, accepted_ms, record, rest, waiter }, out);
+        let (number, accepted_ms) = (self.next_number, now.monotonic_ms);
+        let whole = Some(WholeBatch::Conditional(rest));
+        self.accept(now, metadata, Unresolved { number, accepted_ms, record, whole, waiter }, out);
+    }
+
+    /// Accepts an encoded batch. The result of its first record stands for all.
+    pub(crate) fn on_batch(
+        &mut self,
+        now: Tick,
+        metadata: &Metadata,
+        to: &TopicPartition,
+        batch: BatchBuilder,
+        waiter: W,
+        out: &mut Outputs<W>,
+    ) {
+        let (topic, partition) = (to.topic.to_string(), Some(to.partition));
+        let record = NewRecord { topic, partition, ..NewRecord::default() };
+        let (number, accepted_ms) = (self.next_number, now.monotonic_ms);
+        let whole = Some(WholeBatch::Encoded(Box::new(batch)));
+        self.accept(now, metadata, Unresolved { number, accepted_ms, record, whole, waiter }, out);
     }
 
     fn accept(
@@ -274,7 +300,11 @@ impl<W> Accumulator<W> {
         waiting: Unresolved<W>,
         out: &mut Outputs<W>,
     ) {
-        let rest: usize = waiting.rest.iter().flatten().map(NewRecord::weight).sum();
+        let rest = match &waiting.whole {
+            None => 0,
+            Some(WholeBatch::Conditional(rest)) => rest.iter().map(NewRecord::weight).sum(),
+            Some(WholeBatch::Encoded(batch)) => batch.size_in_bytes(),
+        };
         let (size, limit) = (waiting.record.weight() + rest, self.config.max_request_size);
         if size > limit {
             let result = Err(ProduceError::TooLarge { size, limit });
@@ -443,7 +473,7 @@ impl<W> Accumulator<W> {
         let timestamp = *record.timestamp.get_or_insert(now.wall_ms);
         let weight = record.weight();
         let queue = self.partitions.entry(partition.clone()).or_default();
-        if waiting.rest.is_some() {
+        if waiting.whole.is_some() {
             queue.close_open();
         }
         let joined = queue.open_for(weight, self.config.batch_size);
@@ -452,8 +482,8 @@ impl<W> Accumulator<W> {
             queue.push(Batch::open(number, waiting.accepted_ms));
         }
         queue.append(waiting.record, timestamp, waiting.waiter);
-        if let Some(rest) = &waiting.rest {
-            queue.close_conditional(rest, now.wall_ms);
+        if let Some(whole) = waiting.whole {
+            queue.close_whole(whole, now.wall_ms);
         }
         let full = queue.close_full(self.config.batch_size);
         if joined {

@@ -92,10 +92,10 @@ impl<W> Queue<W> {
         }
     }
 
-    /// Completes the conditional batch that was just begun.
-    pub(super) fn close_conditional(&mut self, rest: &[NewRecord], now_ms: i64) {
+    /// Completes the conditional or encoded batch that was just begun.
+    pub(super) fn close_whole(&mut self, whole: super::WholeBatch, now_ms: i64) {
         if let Some(last) = self.waiting.back_mut() {
-            last.close_conditional(rest, now_ms);
+            last.close_whole(whole, now_ms);
         }
     }
 
