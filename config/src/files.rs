@@ -35,6 +35,37 @@ pub fn read_properties(path: &Path) -> Result<Vec<(String, String)>, SettingErro
     properties(path, &saved.text())
 }
 
+/// Reads a client's property file as the client that it was written for does: a file with
+/// librdkafka's credentials is UTF-8 without escapes, and any other is read as Java reads it.
+///
+/// # Errors
+/// The file cannot be read, or has a syntax error.
+#[doc(hidden)]
+pub fn read_client_properties(path: &Path) -> Result<Vec<(String, String)>, SettingError> {
+    let saved = FileContents::read(path).map_err(unreadable(path))?;
+    librdkafka_properties(&saved.bytes).map_or_else(|| properties(path, &saved.text()), Ok)
+}
+
+/// Parses `key=value` lines. Returns `None` unless the file is meant for librdkafka.
+fn librdkafka_properties(bytes: &[u8]) -> Option<Pairs> {
+    const LIBRDKAFKA: [&str; 4] =
+        ["sasl.password", "sasl.oauthbearer.client.secret", "ssl.ca.location", "ssl.key.location"];
+    let lines = str::from_utf8(bytes).ok()?.lines().map(str::trim);
+    let mut pairs = Pairs::new();
+    for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let (key, value) = line.split_once('=')?;
+        let (key, value) = (key.trim(), value.trim());
+        let is_secret = key.ends_with(".password") || key.ends_with(".secret");
+        // An escape in an address or a PEM text shows that the file has Java's syntax.
+        if key == "sasl.jaas.config" || !is_secret && key != "sasl.username" && value.contains('\\')
+        {
+            return None;
+        }
+        pairs.push((key.to_owned(), value.to_owned()));
+    }
+    pairs.iter().any(|(key, _)| LIBRDKAFKA.contains(&key.as_str())).then_some(pairs)
+}
+
 /// [`read_properties`] for a file that is UTF-8 unless a byte-order mark says otherwise.
 pub(crate) fn read_properties_as_utf8(path: &Path) -> Result<Pairs, SettingError> {
     properties(path, &read_text(path).map_err(unreadable(path))?)

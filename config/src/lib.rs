@@ -24,8 +24,9 @@ pub use definition::{
     Definition, Importance, Kind, MayBeEmpty, Rule, Scope, Standing, Synonym, Update,
 };
 pub use error::SettingError;
-pub use files::{line_of, read_properties, read_text};
+pub use files::{line_of, read_client_properties, read_properties, read_text};
 pub use listener::{Listener, ProtocolMap, SecurityProtocol};
+pub use load::providers::resolve_client_property;
 pub use load::{Beside, LoadError, Loaded, Notice, Sources, closest, jaas_file};
 pub use log_level::{log_filter, log_level};
 pub use settings::{

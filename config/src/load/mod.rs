@@ -3,7 +3,7 @@
 mod environment;
 mod legacy;
 mod notice;
-mod providers;
+pub(crate) mod providers;
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -5,6 +5,7 @@
 //! the value. Ottla rejects it, because a rack or a directory named after the placeholder looks
 //! valid and is never what the operator meant.
 
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;
 
@@ -36,7 +37,7 @@ pub(super) fn resolve(
     notices: &mut Vec<Notice>,
 ) -> Vec<SettingError> {
     let written = values.clone();
-    let providers = Providers { values: &written, environment };
+    let providers = Providers { text_of: &|key| written.text(key), environment };
     let mut unresolved = Vec::new();
     for (key, given) in written.fixed() {
         if is_provider_key(key) || placeholder::find(&given.text).is_none() {
@@ -61,9 +62,35 @@ pub(super) fn resolve(
     errors
 }
 
+/// Replaces the placeholders in `text`, a value among a client's `properties`. One that names no
+/// listed provider stays as it is, as in Kafka's clients: it may be part of a password.
+///
+/// # Errors
+/// Returns why a placeholder cannot be resolved.
+#[doc(hidden)]
+pub fn resolve_client_property(
+    properties: &BTreeMap<String, String>,
+    environment: &[(String, String)],
+    text: &str,
+) -> Result<String, String> {
+    let providers =
+        Providers { text_of: &|key| properties.get(key).map(String::as_str), environment };
+    let (mut resolved, mut rest) = (String::new(), text);
+    while let Some(found) = placeholder::find(rest) {
+        if providers.is_listed(found.provider) {
+            resolved.push_str(found.before);
+            resolved.push_str(&providers.look_up(&found)?);
+        } else {
+            resolved.push_str(rest.strip_suffix(found.after).unwrap_or(rest));
+        }
+        rest = found.after;
+    }
+    Ok(resolved + rest)
+}
+
 /// The configured providers. Errors are reasons for the operator, and never quote a resolved value.
 struct Providers<'a> {
-    values: &'a Values,
+    text_of: &'a dyn Fn(&str) -> Option<&'a str>,
     environment: &'a [(String, String)],
 }
 
@@ -91,11 +118,14 @@ impl Providers<'_> {
         Ok(resolved + rest)
     }
 
+    fn is_listed(&self, name: &str) -> bool {
+        let names = (self.text_of)(PROVIDERS);
+        names.is_some_and(|names| names.split(',').any(|listed| listed.trim() == name))
+    }
+
     fn look_up(&self, found: &Placeholder<'_>) -> Result<String, String> {
         let name = found.provider;
-        let names = self.values.text(PROVIDERS).unwrap_or_default();
-        let is_listed = names.split(',').any(|listed| listed.trim() == name);
-        let Some(class) = self.setting(name, "class").filter(|_| is_listed) else {
+        let Some(class) = self.setting(name, "class").filter(|_| self.is_listed(name)) else {
             let class = match name {
                 "file" => "File",
                 "dir" | "directory" => "Directory",
@@ -119,7 +149,7 @@ impl Providers<'_> {
 
     /// The value of `config.providers.PROVIDER.SUFFIX`, unless it is empty.
     fn setting(&self, provider: &str, suffix: &str) -> Option<&str> {
-        let text = self.values.text(&format!("{PROVIDERS}.{provider}.{suffix}"));
+        let text = (self.text_of)(&format!("{PROVIDERS}.{provider}.{suffix}"));
         text.map(str::trim).filter(|text| !text.is_empty())
     }
 
