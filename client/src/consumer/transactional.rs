@@ -44,7 +44,8 @@ impl Consumer {
     }
 
     /// Moves all assigned partitions back to the group's committed offsets, to read the input of an
-    /// aborted transaction again. A partition without a committed offset follows the reset policy.
+    /// aborted transaction again. A partition without a committed offset returns to where this
+    /// consumer began to read it.
     ///
     /// # Errors
     /// The consumer has no group.

@@ -146,15 +146,16 @@ impl Fetcher {
         partitions
     }
 
-    /// Applies the group's committed offsets. Partitions without one follow the reset policy.
+    /// Applies the group's committed offsets. A partition without one returns to where reading
+    /// began, or else follows the reset policy.
     pub(crate) fn on_committed(&mut self, id: u64, offsets: &BTreeMap<TopicPartition, Position>) {
         for partition in self.finish_lookup(id).into_keys() {
             let version = self.new_version();
             let Some(state) = self.partitions.get_mut(&partition) else { continue };
-            match offsets.get(&partition) {
+            match offsets.get(&partition).copied().or(state.start.map(Position::at)) {
                 Some(position) => {
                     let leader = state.leader_epoch;
-                    state.move_to(*position, leader, version);
+                    state.move_to(position, leader, version);
                 }
                 None => state.reset(Phase::Policy, version),
             }
@@ -251,7 +252,9 @@ impl Fetcher {
         match (may_reset, known) {
             (true, true) => {
                 let leader = state.leader_epoch;
+                let start = state.start.min(Some(end));
                 state.move_to(Position::at(end), leader, version);
+                state.start = start;
                 state.position.epoch = LeaderEpoch(epoch);
             }
             (true, false) => state.reset(Phase::Policy, version),

@@ -85,6 +85,9 @@ pub(super) struct Partition {
     pub(super) position: Position,
     /// The position at the start of the application's last poll.
     pub(super) processed: Option<Position>,
+    /// Where reading began, or the target of the latest seek. It stands in for a missing committed
+    /// offset after an aborted transaction, because the reset policy could skip the aborted input.
+    pub(super) start: Option<Offset>,
     /// The next fetch offset, after all buffered data.
     pub(super) next_fetch: Offset,
     /// The bytes fetched but not yet consumed.
@@ -113,6 +116,7 @@ impl Partition {
             paused: false,
             position: Position::at(Offset::NONE),
             processed: None,
+            start: None,
             next_fetch: Offset::NONE,
             buffered: 0,
             lookup_in_flight: false,
@@ -146,6 +150,7 @@ impl Partition {
         let needs_validation = position.epoch.0 >= 0 && leader > position.epoch;
         self.reset(if needs_validation { Phase::Validate } else { Phase::Ready }, version);
         self.position = position;
+        self.start = Some(position.offset);
         self.processed = Some(position);
         self.next_fetch = position.offset;
         self.leader_epoch = leader;

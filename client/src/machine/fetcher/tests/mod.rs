@@ -368,3 +368,23 @@ fn a_broker_that_is_gone_is_asked_again_a_little_later() {
     lost.assign(&set(&[0]), false);
     assert_eq!(poll(&mut lost, 0, &nobody), [Output::NeedMetadata("t".into())]);
 }
+
+#[test]
+fn seek_to_committed_without_a_commit_rereads_the_aborted_input() {
+    let (metadata, mut fetcher) = (metadata(&[(1, 1)]), fetcher(ResetPolicy::Latest));
+    let find_no_commit = |fetcher: &mut Fetcher| {
+        let [Output::Committed { id, .. }] = poll(fetcher, 0, &metadata)[..] else { panic!() };
+        fetcher.on_committed(id, &BTreeMap::new());
+    };
+    fetcher.assign(&set(&[0]), true);
+    find_no_commit(&mut fetcher);
+    let [Output::ListOffsets { id, .. }] = poll(&mut fetcher, 0, &metadata)[..] else { panic!() };
+    fetcher.on_offsets(Tick::at(0), id, &offset(0, 0, 7), &mut Outputs::new());
+    let (id, _) = the_fetch(&poll(&mut fetcher, 0, &metadata));
+    let response = fetched(0, vec![data(0, 0, Some(records(7, 3)))]);
+    fetcher.on_fetched(Tick::at(0), id, &response, &mut Outputs::new());
+    assert_eq!(fetcher.take(10).unwrap().len(), 3);
+    fetcher.seek_to_committed();
+    find_no_commit(&mut fetcher);
+    assert_eq!(fetcher.position(&tp(0)), Some(Position::at(Offset(7))));
+}
