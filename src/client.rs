@@ -38,11 +38,16 @@
 // This list is the client's public API. Everything else that `ottla-client` exports is only for the
 // broker's own use.
 pub use ottla_client::{
-    Acks, Admin, AppendAtError, ByteStream, ClientConfig, ClientError, Compression, Consumer,
-    ConsumerConfig, ConsumerError, ConsumerRecord, Delivery, FetchError, GroupOffsets, Header,
-    Identity, IsolationLevel, MembershipConfig, NewRecord, Offset, Partitions, Position,
-    ProduceError, Producer, ProducerConfig, RecordMetadata, ResetPolicy, Route, Security,
-    SecurityError, SeekTo, Tcp, TopicPartition, TransactionCause, TransactionConfig,
-    TransactionError, TransactionInput, TransactionalProducer, Transport, admin, consumer,
-    messages, producer,
+    AccumulatorConfig, Acks, Admin, AppendAtError, Assignor, BoxError, BrokerId, ByteStream,
+    Client, ClientBuilder, ClientConfig, ClientError, Codec, CodecError, Compression, Consumer,
+    ConsumerBuilder, ConsumerConfig, ConsumerError, ConsumerHandle, ConsumerRecord, ConsumerStatus,
+    Delivery, Encode, Error, ErrorPolicy, FetchError, FetcherConfig, GroupOffsets, HandlerResult,
+    Header, Identity, IsolationLevel, Json, LeaderEpoch, Member, MemberAssignment,
+    MemberSubscription, MembershipConfig, NewRecord, Offset, Output, PartitionAssignor,
+    PartitionCounts, Partitions, Permanent, Position, ProduceError, Producer, ProducerConfig,
+    Record, RecordError, RecordHandler, RecordMetadata, ResetPolicy, Route, Security,
+    SecurityError, SeekTo, Strategy, Table, TableBuilder, TaskState, Tcp, TimestampType, Topic,
+    TopicName, TopicPartition, TransactionCause, TransactionConfig, TransactionError,
+    TransactionInput, TransactionalProducer, Transport, UnknownReset, WeakClient, WireError, admin,
+    consumer, messages, producer,
 };

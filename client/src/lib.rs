@@ -4,6 +4,9 @@
 //!
 //! Internal to Ottla: only what `ottla::client` re-exports is a stable API.
 //!
+//! [`Client`] is the application API on top of these three handles, and [`task`] runs its consumers
+//! and tables.
+//!
 //! ```text
 //! Producer ─► inbox ─► ProducerActor ─► Accumulator (crate::machine) ─► Cluster ─► Connection
 //! Consumer ─► state ─► ConsumerActor ─► Fetcher (crate::machine) ─────► Cluster ─► Connection
@@ -11,6 +14,7 @@
 //! ```
 
 pub mod admin;
+mod app;
 mod cluster;
 mod config;
 mod connection;
@@ -20,7 +24,9 @@ mod http;
 mod login;
 pub mod machine;
 pub mod producer;
+mod properties;
 mod security;
+pub mod task;
 mod throttle;
 mod transport;
 
@@ -30,6 +36,11 @@ mod kafka_tests;
 mod mock_broker;
 
 pub use admin::Admin;
+pub use app::{
+    BoxError, Client, ClientBuilder, ConsumerBuilder, ConsumerHandle, ConsumerStatus, Error,
+    HandlerResult, Output, Permanent, Record, RecordHandler, Table, TableBuilder, Topic,
+    WeakClient,
+};
 pub use cluster::Route;
 pub use config::ClientConfig;
 pub use connection::{
@@ -42,17 +53,26 @@ pub use http::HttpEndpoint;
 pub use kafka_protocol::messages;
 pub use login::Login;
 pub use login::stream::log_in;
-pub use ottla_wire::base::{Offset, TopicPartition};
-pub use ottla_wire::record::{Compression, Header};
+pub use ottla_codec::{Codec, CodecError, Encode, Json};
+pub use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicName, TopicPartition};
+pub use ottla_wire::codec::WireError;
+pub use ottla_wire::record::{Compression, Header, RecordError, TimestampType};
 pub use producer::{
     Acks, AppendAtError, Delivery, Producer, ProducerConfig, TransactionalProducer,
 };
+pub use properties::{Properties, PropertyError};
 pub use security::{Security, SecurityError};
+pub use task::{ErrorPolicy, TaskState};
 pub use transport::{ByteStream, Tcp, Transport};
 
-pub use crate::machine::accumulator::{NewRecord, ProduceError, RecordMetadata};
+pub use crate::machine::Strategy;
+pub use crate::machine::accumulator::{AccumulatorConfig, NewRecord, ProduceError, RecordMetadata};
+pub use crate::machine::assignor::{
+    Assignor, Member, MemberAssignment, MemberSubscription, PartitionAssignor, PartitionCounts,
+};
 pub use crate::machine::fetcher::{
-    ConsumerRecord, FetchError, IsolationLevel, Position, ResetPolicy, SeekTo,
+    ConsumerRecord, FetchError, FetcherConfig, IsolationLevel, Position, ResetPolicy, SeekTo,
+    UnknownReset,
 };
 pub use crate::machine::membership::{Identity, MembershipConfig, Partitions};
 pub use crate::machine::transactor::{

@@ -92,8 +92,8 @@ pub struct Call(Work);
 /// The actor that owns the connections of one admin client.
 ///
 /// The actor lives on the thread that started it and is owned by its [`Admin`] handles; its mailbox
-/// holds 16 messages. It never blocks, because each call runs as its own task. It is not restarted:
-/// a panic fails the in-flight calls, each with an error.
+/// holds 16 messages. It never blocks, because each call runs as its own task. A panic fails the
+/// in-flight calls; a [`Client`](crate::Client) then replaces its admin client.
 pub struct AdminActor {
     cluster: Rc<Cluster>,
 }
@@ -209,6 +209,11 @@ impl Admin {
         });
         tell(&*self.actor, Call(work));
         response.await.unwrap_or(Err(ClientError::Closed))
+    }
+
+    /// Whether the admin client still accepts calls.
+    pub(crate) fn is_running(&self) -> bool {
+        self.actor.connected() && !self.calls.is_closed()
     }
 
     /// Stops accepting calls and waits for those in flight.

@@ -23,7 +23,6 @@ use super::outputs::text;
 use super::{ConsumerActor, ConsumerError};
 use crate::ClientError;
 use crate::cluster::{Cluster, Lane, Route};
-use crate::machine::assignor::Assignor;
 use crate::machine::assignor::protocol::PROTOCOL_TYPE;
 use crate::machine::membership::{
     AutoCommit, Identity, Membership, MembershipConfig, Output, Outputs, Partitions,
@@ -249,7 +248,7 @@ impl ConsumerActor {
         })
     }
 
-    fn join(&mut self, id: u64, protocols: Vec<(Assignor, Bytes)>, ctx: &mut Context<Self>) {
+    fn join(&mut self, id: u64, protocols: Vec<(String, Bytes)>, ctx: &mut Context<Self>) {
         let Some(group) = &self.group else { return };
         let (config, identity) = (group.membership.config().clone(), group.membership.identity());
         self.spawn_request(ctx, async move |cluster| {
@@ -266,7 +265,7 @@ impl ConsumerActor {
     fn sync(
         &mut self,
         id: u64,
-        assignor: Assignor,
+        assignor: String,
         assignments: Vec<(String, Bytes)>,
         ctx: &mut Context<Self>,
     ) {
@@ -277,7 +276,7 @@ impl ConsumerActor {
             let rebalance_timeout = rebalance_timeout.saturating_add(JOIN_SLACK);
             let timeout = cluster.config().request_timeout.max(rebalance_timeout);
             let route = Route::Coordinator(config.group.clone());
-            let build = |_| sync_request(&config, &identity, assignor, &assignments);
+            let build = |_| sync_request(&config, &identity, &assignor, &assignments);
             let response = cluster.call_on(Lane::Group, &route, i16::MAX, timeout, build).await;
             Completion::Synced { id, response }
         });
@@ -311,13 +310,14 @@ impl ConsumerActor {
 
     /// Refreshes the topics' metadata, so that the group leader does not assign deleted partitions.
     fn describe_for_group(&mut self, topics: BTreeSet<TopicName>, ctx: &mut Context<Self>) {
+        let shared = Arc::clone(&self.hold.0);
         self.spawn_request(ctx, async move |cluster| {
             let topics: Vec<TopicName> = topics.into_iter().collect();
             let create = cluster.config().auto_create_topics;
             let failed = loop {
                 match cluster.refresh(Some(&topics), create).await {
                     Ok(failed) => break failed,
-                    Err(error) if error.is_retriable() => {
+                    Err(error) if error.is_retriable() && !shared.lock().closed => {
                         tokio::time::sleep(cluster.config().retry_backoff).await;
                     }
                     Err(_) => break Vec::new(),
@@ -393,11 +393,11 @@ fn join_request(
     version: i16,
     config: &MembershipConfig,
     identity: &Identity,
-    protocols: &[(Assignor, Bytes)],
+    protocols: &[(String, Bytes)],
 ) -> JoinGroupRequest {
     let protocols = protocols.iter().map(|(assignor, metadata)| {
         JoinGroupRequestProtocol::default()
-            .with_name(text(assignor.name()))
+            .with_name(text(assignor))
             .with_metadata(metadata.clone())
     });
     let milliseconds = |ms: u64| i32::try_from(ms).unwrap_or(i32::MAX);
@@ -418,7 +418,7 @@ fn join_request(
 fn sync_request(
     config: &MembershipConfig,
     identity: &Identity,
-    assignor: Assignor,
+    assignor: &str,
     assignments: &[(String, Bytes)],
 ) -> SyncGroupRequest {
     let assignments = assignments.iter().map(|(id, assignment)| {
@@ -432,6 +432,6 @@ fn sync_request(
         .with_member_id(text(&identity.member_id))
         .with_group_instance_id(identity.instance_id.as_deref().map(text))
         .with_protocol_type(Some(text(PROTOCOL_TYPE)))
-        .with_protocol_name(Some(text(assignor.name())))
+        .with_protocol_name(Some(text(assignor)))
         .with_assignments(assignments.collect())
 }

@@ -14,13 +14,13 @@ use tokio::time::Instant;
 
 use super::group::{Group, SubscribedTopics};
 use super::lookups::{self, TimedOffset};
-use super::messages::{End, Gone, Look, Question, Work};
+use super::messages::{End, RunLookup, StateChanged, Stop, Work};
 use super::shared::{Shared, State};
 use super::{ConsumerActor, ConsumerConfig, ConsumerError};
 use crate::cluster::Cluster;
 use crate::machine::Fetcher;
 use crate::machine::fetcher::{ConsumerRecord, FetchError, IsolationLevel, Position, SeekTo};
-use crate::{ClientConfig, ClientError};
+use crate::{ClientConfig, ClientError, PartitionAssignor};
 
 /// The maximum number of offset and metadata lookups that a consumer has in flight for the
 /// application. Further callers wait.
@@ -39,7 +39,7 @@ pub struct Consumer {
     pub(super) max_poll_records: usize,
     isolation: IsolationLevel,
     pub(super) group: Option<String>,
-    client: ClientConfig,
+    pub(super) client: ClientConfig,
 }
 
 impl Consumer {
@@ -49,13 +49,34 @@ impl Consumer {
     /// # Errors
     /// No bootstrap address is valid.
     pub fn start(config: ConsumerConfig) -> Result<Self, ClientError> {
+        Self::start_with(config, None)
+    }
+
+    /// Like [`start`](Self::start), with an assignor that replaces the configured ones.
+    ///
+    /// # Errors
+    /// No bootstrap address is valid.
+    pub fn start_with_assignor(
+        config: ConsumerConfig,
+        assignor: Arc<dyn PartitionAssignor>,
+    ) -> Result<Self, ClientError> {
+        Self::start_with(config, Some(assignor))
+    }
+
+    pub(crate) fn start_with(
+        config: ConsumerConfig,
+        assignor: Option<Arc<dyn PartitionAssignor>>,
+    ) -> Result<Self, ClientError> {
         if config.client.endpoints().next().is_none() {
             return Err(ClientError::NoAddress);
         }
         let isolation = config.fetching.isolation;
         let (group_id, exclude) = (config.group.as_ref(), config.exclude_internal_topics);
         let group_id = group_id.map(|group| group.group.clone());
-        let group = config.group.map(|group| Group::new(group, config.auto_commit, exclude));
+        let mut group = config.group.map(|group| Group::new(group, config.auto_commit, exclude));
+        if let (Some(group), Some(assignor)) = (&mut group, assignor) {
+            group.membership.use_assignor(assignor);
+        }
         let shared = Shared::new(Fetcher::new(config.fetching));
         let cluster = Cluster::new(config.client.clone());
         let actor = ConsumerActor::new(Arc::clone(&shared), cluster, group);
@@ -340,8 +361,8 @@ impl Consumer {
         &self,
         work: impl AsyncFnOnce(std::rc::Rc<Cluster>) -> Result<T, ClientError> + Send + 'static,
     ) -> Result<T, ConsumerError> {
-        let questions = Arc::clone(&self.lookup_permits);
-        let permit = questions.acquire_owned().await.map_err(|_| ClientError::Closed)?;
+        let permits = Arc::clone(&self.lookup_permits);
+        let permit = permits.acquire_owned().await.map_err(|_| ClientError::Closed)?;
         let (sender, response) = oneshot::channel();
         let limit = self.client.api_timeout;
         let work: Work = Box::new(move |cluster| {
@@ -352,7 +373,7 @@ impl Consumer {
                 drop(permit);
             })
         });
-        tell(&*self.actor, Question(work));
+        tell(&*self.actor, RunLookup(work));
         Ok(response.await.unwrap_or(Err(ClientError::Closed))?)
     }
 
@@ -383,7 +404,7 @@ impl Consumer {
             wake
         };
         if wake {
-            tell(&*self.actor, Look);
+            tell(&*self.actor, StateChanged);
         }
     }
 }
@@ -392,7 +413,7 @@ impl Drop for Consumer {
     fn drop(&mut self) {
         // Stop the actor explicitly, because its pending timers would keep it alive. After `close`,
         // the actor has already stopped and this message is dropped.
-        tell(&*self.actor, Gone);
+        tell(&*self.actor, Stop);
     }
 }
 

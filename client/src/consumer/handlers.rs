@@ -13,7 +13,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, TopicName, TopicPartition};
 use super::commit::{self, Offsets};
 use super::group::{self, Group};
 use super::listener::Rebalance;
-use super::messages::{Answered, Commit, Completion, End, Gone, Look, Question};
+use super::messages::{Answered, Commit, Completion, End, RunLookup, StateChanged, Stop};
 use super::{ConsumerActor, ConsumerError};
 use crate::ClientError;
 use crate::cluster::{Cluster, Lane, Route};
@@ -26,18 +26,18 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// that the group subscribes to is missing from the metadata.
 const MISSING_TOPIC_MS: u64 = 1_000;
 
-impl Handler<Look> for ConsumerActor {
+impl Handler<StateChanged> for ConsumerActor {
     type Result = ();
 
-    fn handle(&mut self, _: Look, ctx: &mut Context<Self>) {
+    fn handle(&mut self, _: StateChanged, ctx: &mut Context<Self>) {
         self.drive(Outputs::new(), membership::Outputs::new(), ctx);
     }
 }
 
-impl Handler<Question> for ConsumerActor {
+impl Handler<RunLookup> for ConsumerActor {
     type Result = ();
 
-    fn handle(&mut self, Question(work): Question, _: &mut Context<Self>) {
+    fn handle(&mut self, RunLookup(work): RunLookup, _: &mut Context<Self>) {
         actix_rt::spawn(work(Rc::clone(&self.cluster)));
     }
 }
@@ -65,10 +65,10 @@ impl Handler<Commit> for ConsumerActor {
     }
 }
 
-impl Handler<Gone> for ConsumerActor {
+impl Handler<Stop> for ConsumerActor {
     type Result = ();
 
-    fn handle(&mut self, _: Gone, ctx: &mut Context<Self>) {
+    fn handle(&mut self, _: Stop, ctx: &mut Context<Self>) {
         ctx.stop();
     }
 }

@@ -22,7 +22,7 @@ use crate::machine::membership::Partitions;
 /// message covers any number of changes, and there is no reply.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct Look;
+pub struct StateChanged;
 
 pub(super) type Work = Box<dyn FnOnce(Rc<Cluster>) -> LocalBoxFuture<'static, ()> + Send>;
 
@@ -31,13 +31,13 @@ pub(super) type Work = Box<dyn FnOnce(Rc<Cluster>) -> LocalBoxFuture<'static, ()
 /// lookups are in flight.
 #[derive(Message)]
 #[rtype(result = "()")]
-pub struct Question(pub(super) Work);
+pub struct RunLookup(pub(super) Work);
 
 /// Tells the `ConsumerActor` to stop immediately, because the `Consumer` handle was dropped. Sent
 /// once, with no reply.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct Gone;
+pub struct Stop;
 
 /// The callback that receives the result of a commit.
 pub(super) type Committed = Box<dyn FnOnce(Result<(), ConsumerError>) + Send>;
@@ -122,3 +122,6 @@ pub(super) enum Completion {
         response: Result<Vec<(TopicName, i16)>, ClientError>,
     },
 }
+
+// The names that earlier releases exported.
+pub use self::{RunLookup as Question, StateChanged as Look, Stop as Gone};

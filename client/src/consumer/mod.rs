@@ -13,6 +13,7 @@ mod lookups;
 pub mod messages;
 mod outputs;
 mod shared;
+mod supervised;
 mod transactional;
 
 use std::collections::BTreeSet;
@@ -40,8 +41,8 @@ use crate::machine::membership;
 ///
 /// The actor lives on the thread that started it and is owned by its [`Consumer`] handle. Its
 /// mailbox holds 16 messages; one wake-up message covers any number of changes to the state that it
-/// shares with the handle. The actor never blocks. It is not restarted: a panic closes the
-/// consumer, and every call on its handle then fails.
+/// shares with the handle. The actor never blocks. A panic closes the consumer, and every call on
+/// its handle then fails; supervised consumers and tables replace it.
 pub struct ConsumerActor {
     hold: CloseGuard,
     cluster: Rc<Cluster>,

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{AsyncContext, Context};
@@ -45,9 +46,14 @@ impl ConsumerActor {
     /// Fetches the group's committed offsets. Without a group, there are none.
     fn committed(&mut self, id: u64, partitions: Vec<TopicPartition>, ctx: &mut Context<Self>) {
         let group = self.rebalance().map(|rebalance| rebalance.group);
+        let shared = Arc::clone(&self.hold.0);
         self.spawn_request(ctx, async move |cluster| {
             let response = match group {
-                Some(group) => commit::committed(&cluster, &group, &partitions).await,
+                Some(group) => tokio::select! {
+                    biased;
+                    found = commit::committed(&cluster, &group, &partitions) => found,
+                    () = shared.closed() => Err(crate::ClientError::Closed),
+                },
                 None => Ok(Offsets::new()),
             };
             Completion::Committed { id, response }

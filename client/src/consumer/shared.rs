@@ -96,6 +96,17 @@ impl Shared {
         Arc::new(Self { state: Mutex::new(state), changed: Notify::new() })
     }
 
+    /// Waits until the actor has stopped.
+    pub(super) async fn closed(&self) {
+        loop {
+            let changed = self.changed.notified();
+            if self.lock().closed {
+                return;
+            }
+            changed.await;
+        }
+    }
+
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock()
     }

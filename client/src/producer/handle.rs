@@ -16,7 +16,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::ProducerActor;
 use super::conditional::Rejected;
-use super::messages::{Abort, Flush, Gone, Hurry, Wake};
+use super::messages::{Abort, Close, Flush, SkipLinger, Wake};
 use super::transactions::Transactions;
 use crate::cluster::Cluster;
 use crate::machine::accumulator::{
@@ -175,7 +175,7 @@ impl Drop for Link {
     fn drop(&mut self) {
         // Tell the actor that the last handle is gone, because its pending timers would keep it
         // alive. If the actor has already stopped after `close`, this message is dropped.
-        tell(&self.0, Gone);
+        tell(&self.0, Close);
     }
 }
 
@@ -286,7 +286,12 @@ impl Producer {
             tell(&self.link.0, Abort(ProduceError::Closed));
             self.flush().await;
         }
-        tell(&self.link.0, Gone);
+        tell(&self.link.0, Close);
+    }
+
+    /// Whether the producer still accepts records.
+    pub(crate) fn is_running(&self) -> bool {
+        self.link.0.connected() && !self.buffer.is_closed()
     }
 
     pub(super) fn tell<M>(&self, message: M)
@@ -340,7 +345,7 @@ impl Producer {
             return Ok(permit);
         }
         // Send lingering batches now, to free buffer space sooner.
-        tell(&self.link.0, Hurry);
+        tell(&self.link.0, SkipLinger);
         let permit = Arc::clone(&self.buffer).acquire_many_owned(self.permits(footprint));
         match tokio::time::timeout(self.max_block, permit).await {
             Ok(permit) => permit.map_err(|_| ProduceError::Closed),

@@ -5,7 +5,7 @@ use ottla_runtime::{monotonic_ms, now};
 use ottla_wire::base::{ProducerEpoch, ProducerId};
 
 use super::ProducerActor;
-use super::messages::{Abort, Completion, Finished, Flush, Gone, Hurry, Wake};
+use super::messages::{Abort, Close, Completion, Finished, Flush, SkipLinger, Wake};
 use crate::ClientError;
 use crate::machine::accumulator::{Outputs, ProduceError};
 
@@ -19,10 +19,10 @@ impl Handler<Wake> for ProducerActor {
     }
 }
 
-impl Handler<Hurry> for ProducerActor {
+impl Handler<SkipLinger> for ProducerActor {
     type Result = ();
 
-    fn handle(&mut self, _: Hurry, ctx: &mut Context<Self>) {
+    fn handle(&mut self, _: SkipLinger, ctx: &mut Context<Self>) {
         let mut outputs = Outputs::new();
         self.take_inbox(&mut outputs);
         self.machine.skip_linger();
@@ -54,10 +54,10 @@ impl Handler<Abort> for ProducerActor {
     }
 }
 
-impl Handler<Gone> for ProducerActor {
+impl Handler<Close> for ProducerActor {
     type Result = ();
 
-    fn handle(&mut self, _: Gone, ctx: &mut Context<Self>) {
+    fn handle(&mut self, _: Close, ctx: &mut Context<Self>) {
         let mut outputs = Outputs::new();
         self.take_inbox(&mut outputs);
         // No more records will arrive, so send the open batches without waiting for `linger.ms`.

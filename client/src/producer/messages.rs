@@ -18,7 +18,7 @@ pub struct Wake;
 /// waiting for `linger.ms`. Sent by a `Producer` handle, with no reply.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct Hurry;
+pub struct SkipLinger;
 
 /// Makes the `ProducerActor` send all pending records. Sent by a `Producer` handle, with no reply;
 /// the oneshot channel is notified when each of those records has its result.
@@ -36,7 +36,7 @@ pub struct Abort(pub(super) ProduceError);
 /// stops as soon as every record has completed. There is no reply.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub struct Gone;
+pub struct Close;
 
 /// Tells the `ProducerActor` that a request has completed. Sent by the task that the actor spawned
 /// for the request, with no reply.
@@ -54,3 +54,6 @@ pub(super) enum Completion {
     /// The result of an InitProducerId request.
     ProducerIdInitialized(Result<InitProducerIdResponse, ClientError>),
 }
+
+// The names that earlier releases exported.
+pub use self::{Close as Gone, SkipLinger as Hurry};

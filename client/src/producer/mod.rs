@@ -34,8 +34,8 @@ use crate::machine::accumulator::{Outputs, ProduceError};
 /// The actor lives on the thread that started it. It stops once the producer is closed or its last
 /// [`Producer`] handle is dropped, and every record has completed. Its mailbox holds 16 messages;
 /// records arrive through a separate queue (`Inbox`), and one wake-up message covers any number of
-/// them. The actor never blocks. It is not restarted: a panic fails the future of every pending
-/// record.
+/// them. The actor never blocks. A panic fails the future of every pending record; a
+/// [`Client`](crate::Client) then replaces its producer.
 pub struct ProducerActor {
     machine: Accumulator<Waiter>,
     cluster: Rc<Cluster>,

@@ -9,9 +9,10 @@ use crate::packages::cargo;
 use crate::tidy::{fail_on, rust_sources};
 
 /// The workspace's crates in dependency order: each may depend only on those before it.
-const CRATES: [&str; 19] = [
+const CRATES: [&str; 20] = [
     "ottla-config",
     "ottla-wire",
+    "ottla-codec",
     "ottla-sasl",
     "ottla-metadata",
     "ottla-cluster",
@@ -35,9 +36,10 @@ const CRATES: [&str; 19] = [
 const PUBLIC: [&str; 2] = ["ottla", "ottla-config"];
 
 /// The crates without a runtime, a socket or a clock.
-const PURE: [&str; 7] = [
+const PURE: [&str; 8] = [
     "ottla-config",
     "ottla-wire",
+    "ottla-codec",
     "ottla-sasl",
     "ottla-metadata",
     "ottla-cluster",

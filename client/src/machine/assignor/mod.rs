@@ -4,6 +4,7 @@
 //! decide as Kafka's do and use the same wire format (see [`protocol`]), so that Java consumers and
 //! ours can share a group.
 
+mod custom;
 pub mod protocol;
 mod range;
 mod round_robin;
@@ -11,6 +12,8 @@ mod sticky;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(crate) use custom::AnyAssignor;
+pub use custom::{MemberAssignment, MemberSubscription, PartitionAssignor};
 use ottla_wire::base::{TopicName, TopicPartition};
 pub use protocol::{ProtocolError, Subscription};
 

@@ -15,7 +15,7 @@ use kafka_protocol::protocol::{Encodable, StrBytes};
 use ottla_wire::base::{TopicName, TopicPartition};
 use ottla_wire::codec;
 
-use super::{Assignor, Member};
+use super::{Assignor, Member, MemberAssignment};
 
 /// The consumer protocol version that this client writes, and the highest that it knows.
 const VERSION: i16 = 3;
@@ -60,19 +60,27 @@ impl Subscription {
     /// Encodes the JoinGroup metadata for `assignor`.
     #[must_use]
     pub fn encode(&self, assignor: Assignor) -> Bytes {
+        let user_data = self.user_data(assignor, &self.owned_by_topic());
+        self.encode_with(assignor.is_cooperative(), user_data)
+    }
+
+    fn owned_by_topic(&self) -> BTreeMap<&TopicName, Vec<i32>> {
         let mut grouped: BTreeMap<&TopicName, Vec<i32>> = BTreeMap::new();
         for partition in &self.owned {
             grouped.entry(&partition.topic).or_default().push(partition.partition);
         }
-        let user_data = self.user_data(assignor, &grouped);
-        let owned = grouped.into_iter().map(|(topic, partitions)| {
+        grouped
+    }
+
+    pub(super) fn encode_with(&self, is_cooperative: bool, user_data: Option<Bytes>) -> Bytes {
+        let owned = self.owned_by_topic().into_iter().map(|(topic, partitions)| {
             subscribed::TopicPartition::default()
                 .with_topic(text(topic).into())
                 .with_partitions(partitions)
         });
         // With a non-cooperative (eager) assignor, a member revokes all its partitions before it
         // joins, so it reports none as owned.
-        let owned = if assignor.is_cooperative() { owned.collect() } else { Vec::new() };
+        let owned = if is_cooperative { owned.collect() } else { Vec::new() };
         let message = ConsumerProtocolSubscription::default()
             .with_topics(self.topics.iter().map(|topic| text(topic)).collect())
             .with_user_data(user_data)
@@ -113,6 +121,16 @@ impl Subscription {
     /// # Errors
     /// The bytes are not a subscription.
     pub fn decode(bytes: &Bytes, assignor: Assignor) -> Result<Self, ProtocolError> {
+        let (mut subscription, user_data) = Self::decode_with_user_data(bytes)?;
+        if let Some(user_data) = user_data {
+            subscription.read_user_data(assignor, &user_data);
+        }
+        Ok(subscription)
+    }
+
+    pub(super) fn decode_with_user_data(
+        bytes: &Bytes,
+    ) -> Result<(Self, Option<Bytes>), ProtocolError> {
         let (mut body, version) = split_version(bytes)?;
         let message: ConsumerProtocolSubscription =
             codec::decode_classic(&mut body, version).map_err(|_| ProtocolError::Malformed)?;
@@ -120,16 +138,13 @@ impl Subscription {
             let name = TopicName::from(topic.topic.as_str());
             topic.partitions.iter().map(move |p| TopicPartition::new(TopicName::clone(&name), *p))
         });
-        let mut subscription = Self {
+        let subscription = Self {
             topics: message.topics.iter().map(|topic| TopicName::from(topic.as_str())).collect(),
             owned: owned.collect(),
             generation: message.generation_id,
             rack: message.rack_id.map(|rack| rack.as_str().to_owned()),
         };
-        if let Some(user_data) = message.user_data {
-            subscription.read_user_data(assignor, &user_data);
-        }
-        Ok(subscription)
+        Ok((subscription, message.user_data))
     }
 
     /// Reads a sticky assignor's `user_data` field into this subscription. Malformed data is
@@ -178,6 +193,13 @@ fn sticky_user_data(mut bytes: &[u8]) -> Option<(Vec<TopicPartition>, i32)> {
 /// Encodes a member's assignment for SyncGroup.
 #[must_use]
 pub fn encode_assignment(partitions: &[TopicPartition]) -> Bytes {
+    encode_assignment_with(partitions, None)
+}
+
+pub(super) fn encode_assignment_with(
+    partitions: &[TopicPartition],
+    user_data: Option<Bytes>,
+) -> Bytes {
     let mut grouped: Vec<assigned::TopicPartition> = Vec::new();
     let mut places: BTreeMap<&TopicName, usize> = BTreeMap::new();
     for partition in partitions {
@@ -190,7 +212,8 @@ pub fn encode_assignment(partitions: &[TopicPartition]) -> Bytes {
             group.partitions.push(partition.partition);
         }
     }
-    with_version(&ConsumerProtocolAssignment::default().with_assigned_partitions(grouped))
+    let message = ConsumerProtocolAssignment::default().with_assigned_partitions(grouped);
+    with_version(&message.with_user_data(user_data))
 }
 
 /// Decodes the assignment from the group leader. Empty bytes are an empty assignment.
@@ -198,8 +221,13 @@ pub fn encode_assignment(partitions: &[TopicPartition]) -> Bytes {
 /// # Errors
 /// The bytes are not an assignment.
 pub fn decode_assignment(bytes: &Bytes) -> Result<Vec<TopicPartition>, ProtocolError> {
+    decode_member_assignment(bytes).map(|assignment| assignment.partitions)
+}
+
+/// Like [`decode_assignment`], with the assignor's user data.
+pub(crate) fn decode_member_assignment(bytes: &Bytes) -> Result<MemberAssignment, ProtocolError> {
     if bytes.is_empty() {
-        return Ok(Vec::new());
+        return Ok(MemberAssignment::default());
     }
     let (mut body, version) = split_version(bytes)?;
     let message: ConsumerProtocolAssignment =
@@ -208,7 +236,7 @@ pub fn decode_assignment(bytes: &Bytes) -> Result<Vec<TopicPartition>, ProtocolE
         let name = TopicName::from(topic.topic.as_str());
         topic.partitions.iter().map(move |p| TopicPartition::new(TopicName::clone(&name), *p))
     });
-    Ok(partitions.collect())
+    Ok(MemberAssignment { partitions: partitions.collect(), user_data: message.user_data })
 }
 
 fn with_version<T: Encodable>(message: &T) -> Bytes {

@@ -40,10 +40,4 @@ impl MembershipConfig {
             rack: None,
         }
     }
-
-    /// Whether members keep their partitions during a rebalance, which requires every assignor to
-    /// be cooperative (KIP-429).
-    pub(super) fn is_cooperative(&self) -> bool {
-        !self.assignors.is_empty() && self.assignors.iter().all(|a| a.is_cooperative())
-    }
 }

@@ -15,7 +15,8 @@ mod commit;
 mod config;
 mod responses;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use bytes::Bytes;
 pub(crate) use commit::AutoCommit;
@@ -24,7 +25,9 @@ use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{Tick, TopicName, TopicPartition};
 
 use super::Metadata;
-use super::assignor::{Assignor, Member, PartitionCounts, Subscription, protocol};
+use super::assignor::{
+    AnyAssignor, Assignor, MemberSubscription, PartitionAssignor, PartitionCounts, Subscription,
+};
 
 /// A sorted set of partitions.
 pub type Partitions = BTreeSet<TopicPartition>;
@@ -62,7 +65,7 @@ pub(crate) enum Output {
         /// The request id.
         id: u64,
         /// The subscription for each assignor.
-        protocols: Vec<(Assignor, Bytes)>,
+        protocols: Vec<(String, Bytes)>,
     },
     /// Refresh the metadata of these topics, then call [`Membership::on_topics`].
     NeedTopics(BTreeSet<TopicName>),
@@ -71,7 +74,7 @@ pub(crate) enum Output {
         /// The request id.
         id: u64,
         /// The assignor that the group agreed on.
-        assignor: Assignor,
+        assignor: String,
         /// Each member's assignment; empty unless this member is the group leader.
         assignments: Vec<(String, Bytes)>,
     },
@@ -102,7 +105,7 @@ enum Stage {
     Idle,
     Revoking(Partitions, Next),
     Joining(u64),
-    Choosing(Vec<Member>),
+    Choosing(Vec<MemberSubscription>),
     Syncing(u64),
     Synced(Partitions),
     Assigning(Partitions),
@@ -112,11 +115,13 @@ enum Stage {
 #[derive(Debug)]
 pub(crate) struct Membership {
     config: MembershipConfig,
+    /// The assignors that the member offers, in order of preference.
+    assignors: Vec<AnyAssignor>,
     stage: Stage,
     member_id: String,
     generation: i32,
     /// The assignor that the group agreed on.
-    assignor: Option<Assignor>,
+    assignor: Option<AnyAssignor>,
     is_leader: bool,
     /// The subscribed topics, and those sent in the last JoinGroup.
     topics: BTreeSet<TopicName>,
@@ -148,6 +153,7 @@ impl Membership {
     #[must_use]
     pub(crate) fn new(config: MembershipConfig) -> Self {
         Self {
+            assignors: config.assignors.iter().copied().map(AnyAssignor::BuiltIn).collect(),
             config,
             stage: Stage::Idle,
             member_id: String::new(),
@@ -169,6 +175,17 @@ impl Membership {
             counts: PartitionCounts::new(),
             next_id: 0,
         }
+    }
+
+    /// Offers this assignor instead of the configured ones.
+    pub(crate) fn use_assignor(&mut self, assignor: Arc<dyn PartitionAssignor>) {
+        self.assignors = vec![AnyAssignor::Custom(assignor)];
+    }
+
+    /// Whether members keep their partitions during a rebalance, which requires every assignor to
+    /// be cooperative (KIP-429).
+    fn is_cooperative(&self) -> bool {
+        !self.assignors.is_empty() && self.assignors.iter().all(AnyAssignor::is_cooperative)
     }
 
     /// The membership settings.
@@ -381,7 +398,7 @@ impl Membership {
     fn prepare_join(&mut self, out: &mut Outputs) {
         self.rejoin = false;
         let lost = std::mem::take(&mut self.lost);
-        let given: Partitions = if lost || !self.config.is_cooperative() {
+        let given: Partitions = if lost || !self.is_cooperative() {
             std::mem::take(&mut self.owned)
         } else {
             let unwanted = |partition: &TopicPartition| !self.topics.contains(&partition.topic);
@@ -400,11 +417,11 @@ impl Membership {
     fn join(&mut self, out: &mut Outputs) {
         let id = self.id();
         self.joined_topics = self.topics.clone();
-        let protocols = self.config.assignors.iter().map(|assignor| {
+        let protocols = self.assignors.iter().map(|assignor| {
             // The eager `Sticky` assignor needs the member's previous assignment. Those partitions
             // were just revoked, so take them from `last` instead of `owned`.
             let (owned, generation) = match assignor {
-                Assignor::Sticky => (&self.last.0, self.last.1),
+                AnyAssignor::BuiltIn(Assignor::Sticky) => (&self.last.0, self.last.1),
                 _ => (&self.owned, self.last.1),
             };
             let subscription = Subscription {
@@ -413,7 +430,7 @@ impl Membership {
                 generation,
                 rack: self.config.rack.clone(),
             };
-            (*assignor, subscription.encode(*assignor))
+            (assignor.name().to_owned(), assignor.encode(&subscription))
         });
         let protocols = protocols.collect();
         self.stage = Stage::Joining(id);
@@ -481,12 +498,6 @@ fn count(metadata: &Metadata, topics: &BTreeSet<TopicName>) -> PartitionCounts {
     let counted =
         topics.iter().filter_map(|topic| Some((topic.clone(), counted(metadata, topic)?)));
     counted.collect()
-}
-
-/// Encodes the group leader's assignments for SyncGroup.
-fn encoded(assignment: &BTreeMap<String, Vec<TopicPartition>>) -> Vec<(String, Bytes)> {
-    let each = assignment.iter();
-    each.map(|(id, given)| (id.clone(), protocol::encode_assignment(given))).collect()
 }
 
 #[cfg(test)]

@@ -4,9 +4,9 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{JoinGroupResponse, SyncGroupResponse};
 use ottla_wire::base::Tick;
 
-use super::{Membership, Output, Outputs, Stage, count, encoded};
+use super::{Membership, Output, Outputs, Stage, count};
 use crate::machine::Metadata;
-use crate::machine::assignor::{Assignor, Member, Subscription, protocol};
+use crate::machine::assignor::protocol;
 
 impl Membership {
     /// Handles a JoinGroup response; `None` if there was no response.
@@ -30,27 +30,25 @@ impl Membership {
             return self.on_error(now, error, out);
         }
         let name = response.protocol_name.as_ref().map_or("", |name| name.as_str());
-        let agreed = Assignor::from_name(name);
-        let Some(assignor) = agreed.filter(|a| self.config.assignors.contains(a)) else {
+        let Some(assignor) = self.assignors.iter().find(|it| it.name() == name).cloned() else {
             return self.fail(ResponseError::InconsistentGroupProtocol, out);
         };
         self.member_id = response.member_id.as_str().to_owned();
         self.generation = response.generation_id;
         self.heartbeat_at = now.monotonic_ms.saturating_add(self.config.heartbeat_interval_ms);
-        self.assignor = Some(assignor);
+        self.assignor = Some(assignor.clone());
         self.is_leader = response.leader.as_str() == self.member_id;
         self.counts.clear();
         self.led.clear();
         if !self.is_leader || response.skip_assignment {
-            return self.sync(assignor, Vec::new(), out);
+            return self.sync(assignor.name().to_owned(), Vec::new(), out);
         }
         let members = response.members.iter().filter_map(|member| {
             // A member whose subscription cannot be decoded gets no partitions.
-            let subscription = Subscription::decode(&member.metadata, assignor).ok()?;
             let instance = member.group_instance_id.as_ref().map(|id| id.as_str().to_owned());
-            Some(subscription.into_member(member.member_id.as_str().to_owned(), instance))
+            assignor.decode(member.member_id.as_str().to_owned(), instance, &member.metadata).ok()
         });
-        let members: Vec<Member> = members.collect();
+        let members: Vec<_> = members.collect();
         let topics = members.iter().flat_map(|member| member.topics.iter().cloned()).collect();
         self.stage = Stage::Choosing(members);
         out.push(Output::NeedTopics(topics));
@@ -59,20 +57,20 @@ impl Membership {
     /// Computes the assignment as group leader, once the metadata of the group's topics has
     /// arrived.
     pub(crate) fn on_topics(&mut self, metadata: &Metadata, out: &mut Outputs) {
-        let (Stage::Choosing(members), Some(assignor)) = (&self.stage, self.assignor) else {
+        let (Stage::Choosing(members), Some(assignor)) = (&self.stage, &self.assignor) else {
             return;
         };
         let topics = members.iter().flat_map(|member| member.topics.iter().cloned()).collect();
         let counts = count(metadata, &topics);
         self.led = topics;
-        let assignments = encoded(&assignor.assign(&counts, members));
+        let assignments = assignor.assign(&counts, members);
         self.counts = counts;
-        self.sync(assignor, assignments, out);
+        self.sync(assignor.name().to_owned(), assignments, out);
     }
 
     fn sync(
         &mut self,
-        assignor: Assignor,
+        assignor: String,
         assignments: Vec<(String, bytes::Bytes)>,
         out: &mut Outputs,
     ) {
@@ -96,12 +94,15 @@ impl Membership {
         if let Some(error) = ResponseError::try_from_code(response.error_code) {
             return self.on_error(now, error, out);
         }
-        let Ok(assigned) = protocol::decode_assignment(&response.assignment) else {
+        let Ok(assigned) = protocol::decode_member_assignment(&response.assignment) else {
             return self.fail(ResponseError::InconsistentGroupProtocol, out);
         };
+        if let Some(assignor) = &self.assignor {
+            assignor.on_assignment(&assigned, self.generation);
+        }
         // Accept the assignment without checking it against the current subscription: the group
         // leader may have computed it from an older one.
-        self.stage = Stage::Synced(assigned.into_iter().collect());
+        self.stage = Stage::Synced(assigned.partitions.into_iter().collect());
         self.heartbeat_at = now.monotonic_ms.saturating_add(self.config.heartbeat_interval_ms);
     }
 

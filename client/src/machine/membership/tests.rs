@@ -9,6 +9,7 @@ use kafka_protocol::messages::{JoinGroupResponse, MetadataResponse, SyncGroupRes
 use kafka_protocol::protocol::StrBytes;
 
 use super::*;
+use crate::machine::assignor::protocol;
 
 fn tp(index: i32) -> TopicPartition {
     TopicPartition::new("t", index)

@@ -1,0 +1,254 @@
+//! A worker owns one handler. It takes records from the window, retries them, applies the error
+//! policy, and rebuilds the handler after a panic.
+
+use std::cell::{Cell, RefCell};
+use std::marker::PhantomData;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use futures_util::future::LocalBoxFuture;
+use ottla_runtime::monotonic_ms;
+use tokio::sync::Notify;
+
+use super::status::{Activity, Status};
+use super::window::{Admission, Job, Window};
+use super::{BoxError, Output, Permanent, Record, RecordHandler};
+use crate::task::{catch_panic, dead_letter};
+use crate::{Codec, ConsumerRecord, Error, ErrorPolicy, NewRecord, ProduceError};
+
+/// How long a worker takes further records before it lets the session fetch and commit.
+pub(super) const TIME_SLICE_MS: u64 = 5;
+
+/// What a session and its workers share.
+pub(super) struct Work {
+    pub(super) status: Arc<Status>,
+    pub(super) window: RefCell<Window>,
+    /// The error that stops the consumer.
+    pub(super) failure: RefCell<Option<Error>>,
+    /// Whether output has left the window and is not committed yet.
+    pub(super) is_writing: Cell<bool>,
+    /// Asks the session to commit at once.
+    pub(super) commit_now: Notify,
+    /// Notified after each commit, and when the session begins to drain.
+    pub(super) changed: Notify,
+}
+
+/// A worker, whatever its handler's type.
+pub(super) trait Worker {
+    /// Handles `job` and, for one time slice, the records after it.
+    fn run(self: Box<Self>, job: Job) -> LocalBoxFuture<'static, Box<dyn Worker>>;
+}
+
+/// Creates the worker with a given index.
+pub(super) type WorkerFactory = Rc<dyn Fn(Rc<Work>, usize) -> Box<dyn Worker>>;
+
+pub(super) fn factory<K: Codec, V: Codec, H: RecordHandler<K, V>>(
+    handlers: impl Fn() -> H + 'static,
+) -> WorkerFactory {
+    let handlers: Rc<dyn Fn() -> H> = Rc::new(handlers);
+    Rc::new(move |work, index| {
+        let factory = Rc::clone(&handlers);
+        Box::new(TypedWorker { work, index, factory, handler: None, types: PhantomData::<(K, V)> })
+    })
+}
+
+struct TypedWorker<K, V, H> {
+    work: Rc<Work>,
+    index: usize,
+    factory: Rc<dyn Fn() -> H>,
+    handler: Option<H>,
+    types: PhantomData<(K, V)>,
+}
+
+impl<K: Codec, V: Codec, H: RecordHandler<K, V>> Worker for TypedWorker<K, V, H> {
+    fn run(mut self: Box<Self>, mut job: Job) -> LocalBoxFuture<'static, Box<dyn Worker>> {
+        Box::pin(async move {
+            let until = monotonic_ms() + TIME_SLICE_MS;
+            while let Some(output) = self.process(&job.record).await {
+                self.activity().is_retrying.store(false, Relaxed);
+                let mut window = self.work.window.borrow_mut();
+                window.finish(&job, output);
+                if monotonic_ms() >= until {
+                    break;
+                }
+                let Some(next) = window.take() else { break };
+                job = next;
+            }
+            self as Box<dyn Worker>
+        })
+    }
+}
+
+impl<K: Codec, V: Codec, H: RecordHandler<K, V>> TypedWorker<K, V, H> {
+    /// Returns what to write for a record, or `None` to leave the record unfinished.
+    async fn process(&mut self, raw: &ConsumerRecord) -> Option<Vec<NewRecord>> {
+        let mut attempts = 0_u32;
+        loop {
+            attempts = attempts.saturating_add(1);
+            if self.handler.is_none() {
+                self.handler = Some(Box::pin(self.start_handler(raw)).await?);
+            }
+            let record = match Record::decode(raw) {
+                Ok(record) => record,
+                Err(cause) => return self.work.give_up(raw, cause, attempts),
+            };
+            let (handler, mut output) = (self.handler.as_mut()?, Output::new());
+            self.work.status.workers[self.index].begin(raw);
+            let result = catch_panic(async { handler.handle(record, &mut output).await }).await;
+            let result = match result {
+                // The handler's state assumes output that cannot be written.
+                Ok(Ok(())) => self.work.check(&output).inspect_err(|_| self.discard_handler()),
+                Ok(failed) => failed,
+                Err(panic) => {
+                    self.discard_handler();
+                    Err(panic.into())
+                }
+            };
+            self.activity().end(result.is_ok());
+            let Err(cause) = result else { return Some(output.0) };
+            match cause.downcast::<Permanent>() {
+                Ok(permanent) => return self.work.give_up(raw, permanent.0, attempts),
+                Err(cause) if attempts > self.work.status.options.retries => {
+                    return self.work.give_up(raw, cause, attempts);
+                }
+                Err(cause) => Box::pin(self.back_off(raw, cause, attempts)).await?,
+            }
+        }
+    }
+
+    /// Builds a handler. A failure is not the record's fault, so the error policy does not apply.
+    async fn start_handler(&self, next: &ConsumerRecord) -> Option<H> {
+        if self.work.status.options.concurrency == 1 {
+            self.work.output_committed().await?;
+        }
+        let mut failures = 0_u32;
+        loop {
+            self.activity().begin(next);
+            let started = catch_panic(async {
+                let mut handler = (self.factory)();
+                handler.started().await.map(|()| handler)
+            });
+            let started = started.await.unwrap_or_else(|panic| Err(panic.into()));
+            self.activity().end(false);
+            let cause = match started {
+                Ok(handler) => return Some(handler),
+                Err(cause) => format!("cannot start the handler: {cause}"),
+            };
+            failures = failures.saturating_add(1);
+            self.back_off(next, cause.into(), failures).await?;
+        }
+    }
+
+    fn discard_handler(&mut self) {
+        self.work.status.progress.lock().restarts += 1;
+        // The destructor of a broken handler may panic too; the first failure is the one to report.
+        _ = catch_unwind(AssertUnwindSafe(|| drop(self.handler.take())));
+    }
+
+    /// Waits before a retry. Returns `None` if the session begins to drain.
+    async fn back_off(
+        &self,
+        record: &ConsumerRecord,
+        cause: BoxError,
+        failures: u32,
+    ) -> Option<()> {
+        let Work { status, changed, .. } = &*self.work;
+        status.report(Error::of_record(record, cause), "retrying a record");
+        self.activity().is_retrying.store(true, Relaxed);
+        let draining = async {
+            while !self.work.is_draining() {
+                changed.notified().await;
+            }
+        };
+        // A backoff of zero must still let the session run.
+        tokio::task::yield_now().await;
+        tokio::time::timeout(status.options.backoff.delay(failures), draining).await.err().map(drop)
+    }
+}
+
+impl<K, V, H> TypedWorker<K, V, H> {
+    fn activity(&self) -> &Activity {
+        &self.work.status.workers[self.index]
+    }
+}
+
+impl<K, V, H> Drop for TypedWorker<K, V, H> {
+    fn drop(&mut self) {
+        self.activity().end(false);
+        self.activity().is_retrying.store(false, Relaxed);
+    }
+}
+
+impl Work {
+    pub(super) fn new(status: Arc<Status>) -> Rc<Self> {
+        Rc::new(Self {
+            window: RefCell::new(Window::new(status.options.concurrency)),
+            status,
+            failure: RefCell::new(None),
+            is_writing: Cell::new(false),
+            commit_now: Notify::new(),
+            changed: Notify::new(),
+        })
+    }
+
+    fn is_draining(&self) -> bool {
+        self.window.borrow().admission != Admission::All
+    }
+
+    /// Waits until all output is committed. Returns `None` if the session begins to drain.
+    async fn output_committed(&self) -> Option<()> {
+        while self.is_writing.get() || !self.window.borrow().finished().output.is_empty() {
+            if self.is_draining() {
+                return None;
+            }
+            self.commit_now.notify_one();
+            self.changed.notified().await;
+        }
+        Some(())
+    }
+
+    /// Rejects oversized output here, where the input that caused it is known.
+    #[inline]
+    fn check(&self, output: &Output) -> Result<(), BoxError> {
+        let limit = self.status.options.settings.producer.batching.max_request_size;
+        let Some(large) = output.0.iter().find(|it| it.weight() > limit) else { return Ok(()) };
+        let cause = ProduceError::TooLarge { size: large.weight(), limit };
+        Err(Permanent::error(Error::Send { topic: large.topic.clone(), cause }))
+    }
+
+    /// Applies the error policy. Returns what to write for the record, unless the consumer stops.
+    fn give_up(
+        &self,
+        record: &ConsumerRecord,
+        mut cause: BoxError,
+        attempts: u32,
+    ) -> Option<Vec<NewRecord>> {
+        let options = &self.status.options;
+        let passed = match &options.policy {
+            ErrorPolicy::Stop => None,
+            ErrorPolicy::Skip => Some((Vec::new(), "skipping a record")),
+            ErrorPolicy::DeadLetter(topic) => {
+                let letter =
+                    dead_letter(topic, &options.group, record, &cause.to_string(), attempts);
+                let output = Output(vec![letter]);
+                match self.check(&output) {
+                    Ok(()) => Some((output.0, "sending a record to the dead-letter topic")),
+                    Err(error) => {
+                        cause = format!("{cause}; {error}").into();
+                        None
+                    }
+                }
+            }
+        };
+        let error = Error::of_record(record, cause);
+        let Some((output, reaction)) = passed else {
+            self.failure.borrow_mut().get_or_insert(error);
+            return None;
+        };
+        self.status.report(error, reaction);
+        self.status.progress.lock().failed += 1;
+        Some(output)
+    }
+}

@@ -1,0 +1,125 @@
+//! The admin requests behind topics, consumers and tables.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::MetadataRequest;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+use kafka_protocol::protocol::StrBytes;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
+
+use crate::admin::{NewTopic, OffsetSpec, Refusal};
+use crate::{Client, ClientError, Error, Offset, Route, TopicPartition};
+
+/// How often a topic is looked up before it counts as missing. Brokers learn of a new topic at
+/// different times.
+const UNKNOWN_TOPIC_ATTEMPTS: u32 = 10;
+
+/// The partition count of each topic in use, and when it was looked up.
+pub(super) type PartitionCache = Mutex<BTreeMap<String, (i32, Instant)>>;
+
+impl Client {
+    /// Checks that a broker responds.
+    pub(super) async fn ping(&self) -> Result<(), Error> {
+        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
+        self.admin().await?.ask(Route::Any, request).await?;
+        Ok(())
+    }
+
+    /// Asks once for a topic's partition count.
+    pub(super) async fn describe(&self, topic: &str, auto_create: bool) -> Result<i32, Error> {
+        let topic = topic.to_owned();
+        let name = StrBytes::from_string(topic.clone()).into();
+        let request = MetadataRequest::default()
+            .with_topics(Some(vec![MetadataRequestTopic::default().with_name(Some(name))]))
+            .with_allow_auto_topic_creation(auto_create);
+        let response = self.admin().await?.ask(Route::Any, request).await?;
+        let found = response.topics.first().ok_or(ClientError::NotKnown)?;
+        let count = i32::try_from(found.partitions.len()).unwrap_or(i32::MAX);
+        let mut cache = self.0.partition_counts.lock();
+        cache.remove(&topic);
+        match ResponseError::try_from_code(found.error_code) {
+            None if count > 0 => {
+                cache.insert(topic, (count, Instant::now()));
+                Ok(count)
+            }
+            Some(error) if !error.is_retriable() => {
+                Err(Error::Topic { topic, cause: Refusal { error, message: None } })
+            }
+            _ => Err(Error::UnknownTopic(topic)),
+        }
+    }
+
+    /// Looks up the partition count of a topic that may have just been created.
+    pub(super) async fn partition_count(&self, topic: &str) -> Result<i32, Error> {
+        for _ in 1..UNKNOWN_TOPIC_ATTEMPTS {
+            match self.describe(topic, false).await {
+                Err(Error::UnknownTopic(_)) => sleep(self.config().retry_backoff).await,
+                result => return result,
+            }
+        }
+        self.describe(topic, false).await
+    }
+
+    /// Like [`Self::partition_count`], but waits up to `max.block.ms` for the topic and a broker.
+    async fn await_topic(&self, topic: &str, auto_create: bool) -> Result<i32, Error> {
+        let (started, limit) = (Instant::now(), self.0.settings.producer.batching.max_block_ms);
+        loop {
+            match self.describe(topic, auto_create).await {
+                Err(error)
+                    if (error.is_retriable() || matches!(error, Error::UnknownTopic(_)))
+                        && started.elapsed().as_millis() < limit.into() => {}
+                result => return result,
+            }
+            sleep(self.config().retry_backoff).await;
+        }
+    }
+
+    /// The partition count by which to route records; at most `metadata.max.age.ms` old.
+    pub(super) async fn cached_partition_count(&self, topic: &str) -> Result<i32, Error> {
+        let cached = self.0.partition_counts.lock().get(topic).copied();
+        match cached {
+            Some((count, at)) if at.elapsed() < self.config().metadata_max_age => Ok(count),
+            _ => self.await_topic(topic, self.config().auto_create_topics).await,
+        }
+    }
+
+    pub(super) async fn partitions(&self, topic: &str) -> Result<Vec<TopicPartition>, Error> {
+        let count = self.partition_count(topic).await?;
+        Ok((0..count).map(|index| TopicPartition::new(topic, index)).collect())
+    }
+
+    /// Creates a topic unless it exists. It looks first, because that needs no right to create.
+    pub(super) async fn ensure_topic(&self, new: NewTopic) -> Result<(), Error> {
+        let name = match self.describe(&new.name, false).await {
+            Err(Error::UnknownTopic(name)) => name,
+            result => return result.map(drop),
+        };
+        match self.admin().await?.create_topics(&[new], false).await?.pop() {
+            Some((topic, Err(cause))) if cause.error != ResponseError::TopicAlreadyExists => {
+                Err(Error::Topic { topic, cause })
+            }
+            _ => self.await_topic(&name, false).await.map(drop),
+        }
+    }
+
+    /// Looks up the log start offset or the high watermark of each partition.
+    pub(crate) async fn offsets(
+        &self,
+        partitions: &[TopicPartition],
+        spec: OffsetSpec,
+    ) -> Result<BTreeMap<TopicPartition, Offset>, Error> {
+        let wanted = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
+        let unknown = Err(ClientError::Refused(ResponseError::UnknownTopicOrPartition));
+        let mut found = BTreeMap::new();
+        for _ in 0..UNKNOWN_TOPIC_ATTEMPTS {
+            found = self.admin().await?.offsets(&wanted).await?;
+            if !found.values().any(|result| *result == unknown) {
+                break;
+            }
+        }
+        let found = found.into_iter();
+        found.map(|(name, it)| Ok((name, it?.ok_or(ClientError::NotKnown)?.offset))).collect()
+    }
+}

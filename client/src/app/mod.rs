@@ -1,0 +1,20 @@
+//! The application API: one [`Client`] handle with typed topics, supervised consumers and tables.
+
+mod builder;
+mod client;
+mod consume;
+mod error;
+mod lookups;
+mod send_all;
+mod table;
+mod topic;
+
+pub use builder::ClientBuilder;
+pub use client::{Client, WeakClient};
+pub use consume::{
+    BoxError, ConsumerBuilder, ConsumerHandle, ConsumerStatus, HandlerResult, Output, Permanent,
+    Record, RecordHandler,
+};
+pub use error::Error;
+pub use table::{Table, TableBuilder};
+pub use topic::Topic;

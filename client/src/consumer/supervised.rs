@@ -1,0 +1,66 @@
+//! The methods of the consumer handle that supervised consumers and tables build on.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_runtime::tell;
+use ottla_wire::base::{Offset, TopicPartition};
+use tokio::sync::oneshot;
+
+use super::messages::End;
+use super::{Consumer, ConsumerError, Offsets, commit, group};
+use crate::cluster::Cluster;
+use crate::{ConsumerRecord, Identity, Position, SeekTo};
+
+impl Consumer {
+    /// Waits for records. With a `limit` of 0 it takes none, but still lets the group rebalance.
+    pub(crate) async fn poll_at_most(
+        &self,
+        limit: usize,
+    ) -> Result<Vec<ConsumerRecord>, ConsumerError> {
+        self.read(limit.min(self.max_poll_records), None, |_| {}).await
+    }
+
+    /// The known positions; none while the assignment changes.
+    pub(crate) fn positions(&self) -> BTreeMap<TopicPartition, Position> {
+        let state = self.shared.lock();
+        if state.changing_assignment { BTreeMap::new() } else { state.fetcher.positions() }
+    }
+
+    /// Adds a partition to a manual assignment, at an offset or else at its beginning.
+    pub(crate) fn assign_at(&self, partition: &TopicPartition, from: Option<Offset>) {
+        self.change(|state| {
+            let all: BTreeSet<_> = state.fetcher.assignment().chain([partition]).cloned().collect();
+            state.fetcher.assign(&all, false);
+            match from {
+                Some(offset) => state.fetcher.seek(partition, Position::at(offset)),
+                None => state.fetcher.seek_to(partition, SeekTo::Beginning),
+            };
+        });
+    }
+
+    /// Commits offsets in the generation of `member`, even if a later one has begun.
+    pub(crate) async fn commit_as(
+        &self,
+        member: Identity,
+        offsets: Offsets,
+    ) -> Result<(), ConsumerError> {
+        let group = self.group.clone().ok_or(ConsumerError::NoGroup)?;
+        self.run_lookup(async move |cluster| {
+            Ok(commit::commit_with_retries(&cluster, &group, &member, &offsets).await)
+        })
+        .await?
+    }
+
+    /// Like [`close`](Self::close), but also leaves the group if the actor has died, so that the
+    /// group need not wait for its session to time out.
+    pub(crate) async fn shut_down(&self) {
+        let (sender, done) = oneshot::channel();
+        tell(&*self.actor, End(sender));
+        if done.await.is_err()
+            && let (Some(id), Some(member)) = (&self.group, self.group_metadata())
+            && member.instance_id.is_none()
+        {
+            group::leave(&Cluster::new(self.client.clone()), id, &member).await;
+        }
+    }
+}
