@@ -89,7 +89,7 @@ fn failed(verb: ErrorVerb, error: &(impl std::error::Error + 'static)) -> RaftSt
 
 impl LogStore {
     /// Opens the log in `dir`, and scans all of it, which is the part since the last snapshot. Only
-    /// the last entry may be torn, since each was synced before it was acknowledged. Other damage
+    /// the last write may be torn, since each was synced before it was acknowledged. Other damage
     /// is an error unless the snapshot covers it.
     pub(super) fn open(
         env: LogEnv,
@@ -121,6 +121,10 @@ impl LogStore {
             }
             log.advance_log_start(next)?;
             last = last.max(Some(purged));
+        }
+        // A killed process may have left entries unsynced, which from now on count as stored.
+        if let Some(job) = log.take_flush_job(now, log.log_end_offset())? {
+            log.flushed(job.run()?);
         }
         let vote = quorum_state::load(&*env.disk, dir)?;
         Ok(Self(Arc::new(Mutex::new(Inner {

@@ -119,6 +119,7 @@ fn records_of(image: &MetadataImage, step: &Step) -> Vec<MetadataRecord> {
         }
         3 if step.flag => restart_with(image, id.0, LogCondition::Crashed),
         3 => restart_with(image, id.0, LogCondition::Incomplete),
+        4 if step.flag => restart_with(image, id.0, LogCondition::Restored),
         4 => restart_with(image, id.0, LogCondition::Lost),
         5 => alter_isr(image, partition.leader, &[isr_change(Vec::new())]),
         16 => {

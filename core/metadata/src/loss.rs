@@ -28,9 +28,11 @@ pub enum LogCondition {
     /// The process crashed, but nothing indicates a loss. The page cache normally survives that,
     /// so the log is doubted only as far as the other replicas can be consulted in time.
     Crashed,
-    /// Recent records are probably missing: after a power loss or a failed fsync, or because the
-    /// log is an older copy.
+    /// Records may be missing, as after a power loss or a failed fsync. Those that remain were in
+    /// the log when the process ended, because truncations are synced.
     Incomplete,
+    /// The log may be an older copy, and so may also have records that were truncated since.
+    Restored,
     /// The log is gone.
     Lost,
 }
@@ -64,6 +66,9 @@ impl LossReport {
         let name = TopicPartition::new(Arc::clone(&partition.topic.name), partition.index);
         match self.logs.get(&name).copied().unwrap_or(self.others) {
             LogCondition::Incomplete if Bug::PowerLossIgnored.is_planted() => LogCondition::Intact,
+            LogCondition::Incomplete if Bug::PowerLossTakenForRestore.is_planted() => {
+                LogCondition::Restored
+            }
             LogCondition::Lost if Bug::EmptyDiskLeader.is_planted() => LogCondition::Intact,
             condition => condition,
         }
@@ -141,7 +146,7 @@ impl Loss<'_> {
     /// that may be another one, so the metadata remembers that until the replica has caught up.
     fn demote(&self, partition: PartitionRef<'_>) -> Option<MetadataRecord> {
         let removal = self.remove(partition);
-        if self.condition <= LogCondition::Crashed
+        if self.condition < LogCondition::Restored
             || partition.image.metadata_level() < MetadataLevel::REPLICA_RECOVERY
         {
             return removal;

@@ -310,7 +310,7 @@ fn uncommitted_records_of_a_higher_epoch_lose_against_a_later_isr_member() {
         cluster.fence(&[2]);
         let before = cluster.clone();
         for id in [1, 2, 3] {
-            cluster.restart(id, LogCondition::Incomplete, &before);
+            cluster.restart(id, LogCondition::Restored, &before);
         }
         cluster.report(1, 0, others_end);
         cluster.report(3, 0, others_end);
@@ -327,9 +327,12 @@ fn a_later_isr_member_wins_with_older_records_only_if_its_log_cannot_be_a_backup
     let mut newer = older.clone();
     newer.epochs.push(EpochStart { epoch: LeaderEpoch(1), start: Offset(100) });
     let crashed = [LogCondition::Crashed].as_slice();
-    let restored = [LogCondition::Incomplete].as_slice();
-    let restored_and_restarted = [LogCondition::Incomplete, LogCondition::Intact].as_slice();
-    for (starts, leader) in [(crashed, 1), (restored, 2), (restored_and_restarted, 2)] {
+    let lost_power = [LogCondition::Incomplete].as_slice();
+    let restored = [LogCondition::Restored].as_slice();
+    let restored_and_restarted = [LogCondition::Restored, LogCondition::Intact].as_slice();
+    for (starts, leader) in
+        [(crashed, 1), (lost_power, 1), (restored, 2), (restored_and_restarted, 2)]
+    {
         let mut cluster = Cluster::new(1);
         cluster.fence(&[3, 2]);
         let before = cluster.clone();
@@ -350,7 +353,7 @@ fn a_backup_is_suspect_although_the_partition_had_a_leader_when_it_was_restored(
     let mut cluster = Cluster::new(1);
     cluster.fence(&[3, 2]);
     let before = cluster.clone();
-    cluster.restart(2, LogCondition::Incomplete, &before);
+    cluster.restart(2, LogCondition::Restored, &before);
     cluster.restart(3, LogCondition::Crashed, &before);
     cluster.restart(1, LogCondition::Lost, &before);
     let older = LogExtent { high_watermark: Offset(100), ..extent(0, 0, 110) };

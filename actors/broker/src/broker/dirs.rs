@@ -347,8 +347,12 @@ fn apply_plan(
     warn_about(taken, "logs were missing from the metadata and were imported into their topics");
     warn_about(plan.recreate.iter().collect(), "logs are missing and were recreated empty");
     // Opening the logs removes the signs of these losses, perhaps before they are reported.
-    for dir in dirs.iter().filter(|dir| dir.may_have_lost_writes() || !plan.recreate.is_empty()) {
-        dir.revoke_incarnation()?;
+    for dir in dirs.iter() {
+        if !plan.recreate.is_empty() {
+            dir.revoke_incarnation()?;
+        } else if dir.may_have_lost_writes() {
+            dir.record_lost_writes()?;
+        }
     }
     let notes = notes(disk, seen, dirs);
     for dir in dirs {

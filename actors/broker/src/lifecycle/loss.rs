@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::{Either, join_all};
-use ottla_log::storage::{Incarnation, LogDir};
+use ottla_log::storage::{Continuity, Incarnation, LogDir};
 use ottla_metadata::{BrokerImage, LogCondition, LossReport, MetadataImage, MetadataLevel};
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicPartition};
 use uuid::Uuid;
@@ -45,7 +45,10 @@ impl DirEvidence {
     }
 
     fn condition(self, is_outdated: bool) -> LogCondition {
+        let may_be_copy =
+            self.incarnation.is_some_and(|it| it.continuity == Continuity::MaybeCopied);
         match (is_outdated || self.lost_writes, self.was_clean) {
+            (true, _) if is_outdated || may_be_copy => LogCondition::Restored,
             (true, _) => LogCondition::Incomplete,
             (false, false) => LogCondition::Crashed,
             (false, true) => LogCondition::Intact,
@@ -160,20 +163,20 @@ async fn log_condition(
         return (partition, Some(LogCondition::Intact));
     }
     let mut condition = dirs.get(&dir.id()).copied().unwrap_or_default();
-    if condition == LogCondition::Incomplete && node.lost_dirs.is_fresh_start {
+    if condition >= LogCondition::Incomplete && node.lost_dirs.is_fresh_start {
         // An earlier start on the new disk created this log but did not get to register.
         condition = LogCondition::Lost;
     }
-    if has_lost_tail(node, dir.log_dir(), &partition).await {
+    if lacks_records(node, dir.log_dir(), &partition).await {
         condition = condition.max(LogCondition::Incomplete);
     }
     (partition, Some(condition))
 }
 
-async fn has_lost_tail(node: &Node, dir: &LogDir, partition: &TopicPartition) -> bool {
+async fn lacks_records(node: &Node, dir: &LogDir, partition: &TopicPartition) -> bool {
     let reached = dir.state_of(partition).end;
     let extent = node.partitions.extent(partition, LeaderEpoch::NONE).await;
-    dir.progress().has_truncated(partition) || !extent.is_ok_and(|log| log.end >= reached)
+    dir.progress().is_incomplete(partition) || !extent.is_ok_and(|log| log.end >= reached)
 }
 
 /// The condition of a log that Kafka should have left. If Kafka's `isr` has other members, the logs
@@ -187,8 +190,9 @@ async fn kafka_log_condition(
     let Some(dir) = dir.filter(|dir| dir.is_from_kafka(&partition)) else {
         return (partition, Some(LogCondition::Lost));
     };
-    let condition = if has_lost_tail(node, dir, &partition).await {
-        LogCondition::Incomplete
+    let condition = if lacks_records(node, dir, &partition).await {
+        // Kafka leaves nothing that tells a power loss from a restore.
+        LogCondition::Restored
     } else if dir.was_clean() && isr == [node.broker_id] {
         LogCondition::Intact
     } else {
@@ -246,7 +250,7 @@ mod tests {
         let incarnation = Some(Incarnation {
             id: Uuid::from_u128(run.into()),
             has_stopped,
-            is_undisturbed: true,
+            continuity: Continuity::Undisturbed,
         });
         DirEvidence { was_clean: false, lost_writes: false, incarnation }
     }

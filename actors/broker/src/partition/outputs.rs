@@ -54,6 +54,7 @@ impl PartitionActor {
         self.publish(None);
         self.apply_outputs();
         self.wake_tail_watchers();
+        self.machine.validate();
         let bounds = self.machine.bounds();
         self.high_watermark.set(bounds.high_watermark);
         self.cell.traffic.set_bounds(bounds);

@@ -247,6 +247,10 @@ fn open(dir: &StorageDir, attach: &Attach) -> Result<PartitionLog, StorageError>
     } else {
         PartitionLog::open(&open, spec.rules.clone())?.0
     };
+    if log.log().lost_tail_start().is_some() {
+        // Above the recovery point, the next recovery would end the log at the skipped offsets.
+        log_dir.checkpoint_recovery_point(&spec.partition, log.log().recovery_point())?;
+    }
     if let Some(high_watermark) = log_dir.checkpoint(Checkpoint::HighWatermark, &spec.partition) {
         log.load_unreplicated(open.now, high_watermark)?;
     }

@@ -9,6 +9,7 @@ use std::collections::VecDeque;
 
 use ottla_log::storage::{ColdRange, Flushed, ScanResult, StorageError};
 use ottla_runtime::ReplyPort;
+use ottla_wire::base::is_validating;
 
 use super::StorageActor;
 use super::extent::FindExtent;
@@ -18,7 +19,7 @@ use super::messages::{
     MoveLogStart, ReadLog, Reconfigure,
 };
 use super::replace::{ReplaceDone, ReplaceSegments};
-use super::slot::Slot;
+use super::slot::{Place, Slot};
 use super::swap::SwapLog;
 
 /// An operation on one log.
@@ -241,6 +242,11 @@ impl StorageActor {
             LogOp::WrittenBack(result) => self.write_back_done(id, result),
             LogOp::Scanned(found) => self.scan_done(id, *found),
             LogOp::Replaced(done) => self.replaced(id, *done),
+        }
+        if is_validating()
+            && let Place::Here(slot) = self.slots.locate(id)
+        {
+            slot.log.validate_state();
         }
     }
 }

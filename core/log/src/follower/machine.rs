@@ -216,12 +216,14 @@ impl FollowerMachine {
 
     /// Starts the next step, unless one is in flight.
     pub fn poll(&mut self, now: Tick, conditions: Conditions, out: &mut Vec<FollowerOutput>) {
-        if !matches!(self.phase, Phase::Idle { .. }) {
-            return;
+        if matches!(self.phase, Phase::Idle { .. }) {
+            self.take_assignments(out);
+            // The next request empties the session's lists.
+            self.validate();
+            self.phase = self.next_phase(now.monotonic_ms, conditions, out);
+        } else {
+            self.validate();
         }
-        self.take_assignments(out);
-        self.check();
-        self.phase = self.next_phase(now.monotonic_ms, conditions, out);
     }
 
     fn next_phase(
@@ -377,20 +379,5 @@ impl FollowerMachine {
         } else if self.waiting.insert(id) {
             self.session.remove(id);
         }
-    }
-
-    /// Asserts the invariants that can be checked without visiting every partition.
-    fn check(&self) {
-        let (all, waiting) = (self.partitions.len(), self.waiting.len());
-        assert!(waiting <= all && self.lagging.len() <= all, "an unassigned partition is tracked");
-        assert!(
-            self.session.changed.len() <= all - waiting,
-            "a waiting partition is in the session"
-        );
-        assert!(
-            !self.session.is_full() || self.session.forgotten.is_empty(),
-            "a full fetch removes partitions"
-        );
-        assert!(self.size.limit() <= self.config.response_max_bytes, "the fetch size is too large");
     }
 }

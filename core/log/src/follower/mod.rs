@@ -18,6 +18,7 @@ mod session;
 #[cfg(test)]
 mod tests;
 mod types;
+mod validate;
 
 pub use machine::FollowerMachine;
 pub use types::{

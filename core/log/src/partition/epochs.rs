@@ -1,6 +1,6 @@
 //! The start offset of each leader epoch, like Kafka's `LeaderEpochFileCache` (KIP-101, KIP-279).
 
-use ottla_wire::base::{LeaderEpoch, Offset};
+use ottla_wire::base::{LeaderEpoch, Offset, is_validating};
 
 /// One leader epoch and the first offset written in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,12 +101,14 @@ impl LeaderEpochCache {
         changed
     }
 
-    /// Asserts the invariant that lookups rely on: epochs and start offsets only rise. Only debug
-    /// builds check, because it visits every entry.
-    fn check(&self) {
+    /// Asserts the invariant that lookups rely on: epochs and start offsets only rise.
+    pub(crate) fn check(&self) {
+        if !is_validating() {
+            return;
+        }
         let rises =
             |a: &EpochEntry, b: &EpochEntry| a.epoch < b.epoch && a.start_offset < b.start_offset;
-        debug_assert!(self.entries.is_sorted_by(rises), "epochs do not rise: {:?}", self.entries);
+        assert!(self.entries.is_sorted_by(rises), "epochs do not rise: {:?}", self.entries);
     }
 }
 

@@ -303,10 +303,10 @@ pub struct PartitionMachine<A, W> {
     pub(super) bounds: LogBounds,
     pub(super) purgatory: Purgatory<A, W>,
     /// Follower fetches that wait for the log end offset to advance, not the high watermark.
-    followers: Purgatory<A, W>,
+    pub(super) followers: Purgatory<A, W>,
     /// `read_committed` fetches, which wait for the last stable offset to advance.
     pub(super) stable: Purgatory<A, W>,
-    unstable: UnstableOffsets,
+    pub(super) unstable: UnstableOffsets,
     /// DeleteRecords replies that wait for the ISR.
     pub(super) deletions: Vec<PendingAck<A>>,
 }
@@ -449,7 +449,6 @@ impl<A, W> PartitionMachine<A, W> {
         } else if let Some(leading) = self.role.leading() {
             leading.retain_followers(&self.leadership.replicas);
         }
-        assert_eq!(self.is_leader(), self.leadership.leader == self.local, "stale role");
         self.advance_high_watermark(out);
         self.complete_deletions(out);
     }

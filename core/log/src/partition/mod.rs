@@ -36,6 +36,7 @@ mod resignation;
 mod role;
 mod session_cache;
 mod transactions;
+mod validate;
 mod verification;
 
 #[cfg(test)]

@@ -167,6 +167,20 @@ impl<A, W> Purgatory<A, W> {
         if self.timers.is_empty() { None } else { self.timers.next_deadline() }
     }
 
+    /// Asserts that every item has a timer, that none waits for an offset below `reached`, and that
+    /// no reply waits for one beyond `written`.
+    pub(super) fn validate(&self, reached: Offset, written: Offset) {
+        assert_eq!(self.timers.len(), self.acks.len() + self.watchers.len(), "stray timers");
+        assert_eq!(self.requests.len(), self.watchers.len(), "stray requests");
+        if let Some((seen, _)) = self.watchers.keys().next() {
+            assert!(*seen >= reached, "a fetch at {seen} was not woken at {reached}");
+        }
+        for (required, _) in self.acks.keys().take(1).chain(self.acks.keys().next_back()) {
+            let is_pending = reached < *required && *required <= written;
+            assert!(is_pending, "a reply waits for {required}, outside {reached} to {written}");
+        }
+    }
+
     /// The numbers of parked replies and watchers.
     #[must_use]
     pub(crate) fn len(&self) -> (usize, usize) {

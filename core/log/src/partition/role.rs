@@ -73,6 +73,15 @@ impl Role {
 }
 
 impl Leading {
+    /// Asserts that the state is bounded, and covers only followers.
+    pub(super) fn validate(&self, leadership: &Leadership) {
+        assert!(self.uncommitted.len() <= MAX_TRACKED_APPENDS, "too many appends are tracked");
+        for id in self.followers.keys().filter(|_| leadership.is_consistent()) {
+            let is_follower = *id != leadership.leader && leadership.replicas.contains(id);
+            assert!(is_follower, "broker {id} is tracked as a follower of {leadership:?}");
+        }
+    }
+
     /// Records an append of `bytes` that ends at `end`.
     pub(super) fn appended(&mut self, end: Offset, bytes: u64) {
         let mut written = (end, bytes);

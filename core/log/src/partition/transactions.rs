@@ -116,6 +116,15 @@ impl UnstableOffsets {
         unstable.fold(high_watermark, Offset::min)
     }
 
+    /// Asserts the order on which the last stable offset relies.
+    pub(crate) fn validate(&self) {
+        let all = &self.unreplicated;
+        let rises = all
+            .iter()
+            .is_sorted_by(|a, b| a.first_offset < b.first_offset && a.last_offset < b.last_offset);
+        assert!(rises && all.len() <= MAX_UNREPLICATED, "unordered transactions: {all:?}");
+    }
+
     /// Applies the effect of an append.
     pub(crate) fn apply(&mut self, change: TransactionChange) {
         self.first_open = change.first_open;

@@ -27,6 +27,7 @@
 //!     00000000000000000042.log.aside        records that recovery or a truncation removed but kept
 //!     leader-epoch-checkpoint               the start offset of each leader epoch
 //!     partition.metadata                    the topic's id
+//!     ottla.segments                        the closed segments, to recognise a lost one
 //!     ottla.moved                           the log directory that this log was moved to
 //!   <topic>-<partition>.<uuid>-future/      a future replica, copied from another log directory
 //! ```
@@ -67,9 +68,9 @@ mod unsynced;
 
 pub use config::LogConfig;
 pub use dir::{
-    Checkpoint, CleanerState, DirOrigin, Incarnation, LogDir, MetaProperties, Owner, base64_uuid,
-    complete_interrupted_moves, create_dir_durably, parse_base64_uuid, read_partition_metadata,
-    write_partition_metadata,
+    Checkpoint, CleanerState, Continuity, DirOrigin, Incarnation, LogDir, MetaProperties, Owner,
+    base64_uuid, complete_interrupted_moves, create_dir_durably, parse_base64_uuid,
+    read_partition_metadata, write_partition_metadata,
 };
 pub(crate) use dir::{EpochStart, read_leader_epochs};
 pub use disk::{DirEntry, DirLock, Disk, DiskFile, FileStat, OpenMode};

@@ -34,6 +34,8 @@ pub(crate) const STRAY_DIR: &str = "-stray";
 pub(crate) const PARTITION_METADATA: &str = "partition.metadata";
 /// The file with the leader epochs' start offsets.
 pub(crate) const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
+/// The file that lists a log's closed segments.
+pub(crate) const MANIFEST: &str = "ottla.segments";
 /// The directory of the metadata log; not a topic's.
 pub const METADATA_LOG_DIR: &str = "__cluster_metadata-0";
 /// The marker file that names the log directory to which a partition's log was moved.

@@ -10,6 +10,7 @@ mod principal;
 mod retriable;
 mod thread;
 mod tick;
+mod validation;
 mod wheel;
 
 pub use address::host_and_port;
@@ -25,4 +26,5 @@ pub use principal::Principal;
 pub use retriable::Retriable;
 pub use thread::{allow_blocking, may_block, without_blocking};
 pub use tick::Tick;
+pub use validation::{enable_validation, is_validating};
 pub use wheel::{TimerId, TimerWheel};

@@ -59,6 +59,12 @@ pub enum Bug {
     LaggardLeads,
     /// A replica is trusted after a crash because the boot id is unchanged.
     BootIdTrusted,
+    /// Recovery after a power loss keeps the batches that follow a lost page.
+    HoleStaysInLog,
+    /// A log that lacks segments counts as complete, and starts at the first file found.
+    MissingSegmentIgnored,
+    /// An election takes a log that has lost power for an old backup.
+    PowerLossTakenForRestore,
     /// A transaction coordinator sends markers before its decision is committed.
     MarkerBeforeCommit,
     /// A marker is acknowledged when it is appended, before the high watermark has passed it.
@@ -73,7 +79,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 31] = [
+    pub const ALL: [Self; 34] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -100,6 +106,9 @@ impl Bug {
         Self::RecreatedLogLeads,
         Self::LaggardLeads,
         Self::BootIdTrusted,
+        Self::HoleStaysInLog,
+        Self::MissingSegmentIgnored,
+        Self::PowerLossTakenForRestore,
         Self::MarkerBeforeCommit,
         Self::MarkerCountedAtAppend,
         Self::AbortedRecordWinsKeyMap,

@@ -105,12 +105,13 @@ impl Fixture {
         self.log.set_config(Arc::new(config), rules());
     }
 
-    /// Loses power and opens the log again.
+    /// Crashes and opens the log again.
     pub(super) fn restart(&mut self, survival: Survival) {
         let (config, recovery_point) =
             (self.log.log().config().clone(), self.log.log().recovery_point());
         self.disk = self.disk.restart(survival);
-        let state = LogState { recovery_point, lost_power: true, ..LogState::default() };
+        let lost_power = survival != Survival::Written;
+        let state = LogState { recovery_point, lost_power, ..LogState::default() };
         self.log = open(&self.disk, config, state);
     }
 

@@ -37,6 +37,23 @@ fn only_what_was_synced_is_certain() {
 }
 
 #[test]
+fn any_subset_of_the_unsynced_sectors_may_be_lost_also_after_a_kill() {
+    let disk = CrashDisk::new();
+    let file = write(&disk, "/f", &[1; 500]);
+    file.sync_data().unwrap();
+    disk.sync_dir(Path::new("/")).unwrap();
+    file.write_at(&[IoSlice::new(&[2; 1000])], 500).unwrap();
+    let killed = disk.restart(Survival::Written);
+    let outcomes = (0..1000).map(|seed| {
+        let left = killed.copy(Survival::Random(seed));
+        let content = left.read_small(Path::new("/f"), 2000).unwrap().unwrap();
+        assert!(content.starts_with(&[1; 500]));
+        [511, 512, 1024].map(|at| content.get(at) == Some(&2))
+    });
+    assert_eq!(outcomes.collect::<std::collections::BTreeSet<_>>().len(), 8);
+}
+
+#[test]
 fn a_full_disk_writes_half() {
     let disk = CrashDisk::new();
     disk.create_dir_all(Path::new("/")).unwrap();

@@ -1,10 +1,12 @@
 //! A test disk that tracks written and synced bytes separately and can lose power at any call.
 //!
 //! Everything is in memory. Each file keeps its synced contents and every write since; each
-//! directory keeps its durable entries and every change since. A power loss preserves the synced
-//! state plus a prefix of the pending operations, with the last write torn. This is exactly what
-//! POSIX guarantees: `sync_data` makes data durable, `sync_dir` makes a directory's entries
-//! durable, and neither implies the other.
+//! directory keeps its durable entries and every change since. `sync_data` makes data durable,
+//! `sync_dir` makes a directory's entries durable, and neither implies the other.
+//!
+//! Write-back has no order, so a power loss may take any unsynced sector of a file and leave later
+//! ones. Changes to one directory, and to the size of one file, survive in order, as in a journal.
+//! The death of a process syncs nothing.
 
 mod errno;
 mod file;
@@ -41,7 +43,7 @@ pub enum Survival {
     Written,
     /// Only synced data.
     Synced,
-    /// Synced data plus, for each file and directory, a prefix of the rest chosen by this seed.
+    /// Synced data plus a part of the rest, chosen by this seed.
     Random(u64),
 }
 
@@ -81,6 +83,7 @@ impl CrashDisk {
     #[must_use]
     pub fn remount(&self, survival: Survival) -> Self {
         let disk = self.restart(survival);
+        disk.write_back();
         let mut state = disk.state.lock();
         (state.boots, state.uncached) = (self.state.lock().boots, state.tree.inodes());
         drop(state);
@@ -97,7 +100,8 @@ impl CrashDisk {
         });
         let tree = state.tree.survive(survival, &mut rng);
         let boots = state.boots + u64::from(survival != Survival::Written);
-        let (file_copies, uncached) = (state.file_copies, state.uncached.clone());
+        let uncached = if boots == state.boots { state.uncached.clone() } else { tree.inodes() };
+        let file_copies = state.file_copies;
         let state = State { tree, boots, file_copies, uncached, ..State::default() };
         Self { state: Arc::new(Mutex::new(state)) }
     }
@@ -109,6 +113,11 @@ impl CrashDisk {
         let copy = self.copy(Survival::Written);
         copy.state.lock().file_copies += 1;
         copy
+    }
+
+    /// Makes everything durable, as the kernel does by itself in time.
+    pub fn write_back(&self) {
+        self.state.lock().tree.write_back();
     }
 
     /// Counts a mutating call and applies any fault injected for it.

@@ -25,7 +25,7 @@ pub(super) struct State {
     pub(super) boots: u64,
     /// How often the files were copied to make this disk.
     pub(super) file_copies: u64,
-    /// The files that have not been read or written since a remount emptied the page cache.
+    /// The files that have not been read or written since the page cache was emptied.
     pub(super) uncached: BTreeSet<u64>,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct State {
 const ROOT: u64 = 0;
 
 /// Files and directories.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Tree {
     files: HashMap<u64, FileData>,
     /// All directories, including removed and unreachable ones, because a crash may undo the
@@ -49,7 +49,7 @@ impl Default for Tree {
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct FileData {
     /// The contents as of the last sync.
     synced: Vec<u8>,
@@ -72,7 +72,7 @@ enum Node {
     Dir(u64),
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct DirData {
     synced: BTreeMap<String, Node>,
     pending: Vec<Change>,
@@ -100,6 +100,21 @@ impl Op {
                 }
             }
             Self::SetLen(len) => content.resize(*len, 0),
+        }
+    }
+
+    /// Like [`Self::apply`], but the sectors for which `is_lost` holds keep their contents, which
+    /// are zeros where the file grows.
+    fn apply_except(&self, content: &mut Vec<u8>, mut is_lost: impl FnMut(usize) -> bool) {
+        let Self::Write(at, bytes) = self else { return self.apply(content) };
+        content.resize(content.len().max(at + bytes.len()), 0);
+        let (head, rest) = bytes.split_at(bytes.len().min(SECTOR - at % SECTOR));
+        let mut position = *at;
+        for part in std::iter::once(head).chain(rest.chunks(SECTOR)) {
+            if !is_lost(position / SECTOR) {
+                Self::Write(position, part.to_vec()).apply(content);
+            }
+            position += part.len();
         }
     }
 
@@ -294,8 +309,20 @@ impl Tree {
         Ok(())
     }
 
-    /// Returns the tree that survives a power loss.
+    pub(super) fn write_back(&mut self) {
+        for FileData { synced, pending, .. } in self.files.values_mut() {
+            pending.drain(..).for_each(|op| op.apply(synced));
+        }
+        for DirData { synced, pending, .. } in self.dirs.values_mut() {
+            pending.drain(..).for_each(|change| change.apply(synced));
+        }
+    }
+
+    /// Returns the tree that survives a crash.
     pub(super) fn survive(&self, survival: Survival, rng: &mut Rng) -> Self {
+        if survival == Survival::Written {
+            return self.clone();
+        }
         let mut tree = Self { next_inode: self.next_inode, ..Self::default() };
         // Iterate in inode order, so that a seed always gives the same disk.
         let inodes: BTreeMap<_, _> = self.files.iter().collect();
@@ -322,17 +349,24 @@ impl Tree {
 impl FileData {
     fn survive(&self, survival: Survival, rng: &mut Rng) -> Vec<u8> {
         let mut content = self.synced.clone();
-        match survival {
-            Survival::Written => return self.live.clone(),
-            Survival::Synced => {}
-            Survival::Random(_) => {
-                let kept = rng.usize(..=self.pending.len());
-                self.pending.iter().take(kept).for_each(|op| op.apply(&mut content));
-                if let Some(next @ Op::Write(_, bytes)) = self.pending.get(kept) {
-                    let torn = next.torn(rng.usize(..=bytes.len()), rng.bool());
-                    torn.apply(&mut content);
-                }
+        if survival == Survival::Synced || self.pending.is_empty() {
+            return content;
+        }
+        let kept = rng.usize(..=self.pending.len());
+        if rng.bool() {
+            self.pending.iter().take(kept).for_each(|op| op.apply(&mut content));
+            if let Some(next @ Op::Write(_, bytes)) = self.pending.get(kept) {
+                next.torn(rng.usize(..=bytes.len()), rng.bool()).apply(&mut content);
             }
+            return content;
+        }
+        // A sector that misses one write was last written back before it, and misses the rest too.
+        let (odds, mut stale) = (2_u32 << rng.u8(..4), BTreeSet::new());
+        for op in self.pending.iter().take(if rng.bool() { kept } else { usize::MAX }) {
+            op.apply_except(&mut content, |sector| {
+                stale.extend((rng.u32(..odds) == 0).then_some(sector));
+                stale.contains(&sector)
+            });
         }
         content
     }
@@ -341,13 +375,9 @@ impl FileData {
 impl DirData {
     fn survive(&self, survival: Survival, rng: &mut Rng) -> BTreeMap<String, Node> {
         let mut names = self.synced.clone();
-        match survival {
-            Survival::Written => return self.live.clone(),
-            Survival::Synced => {}
-            Survival::Random(_) => {
-                let kept = rng.usize(..=self.pending.len());
-                self.pending.iter().take(kept).for_each(|change| change.apply(&mut names));
-            }
+        if survival != Survival::Synced {
+            let kept = rng.usize(..=self.pending.len());
+            self.pending.iter().take(kept).for_each(|change| change.apply(&mut names));
         }
         names
     }

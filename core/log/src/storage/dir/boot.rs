@@ -60,6 +60,12 @@ impl Boot {
     }
 }
 
+/// Whether the machine has rebooted or the disk has failed since the directory was last recovered.
+pub(super) fn has_changed(disk: &dyn Disk, dir: &Path) -> bool {
+    let before = layout::read_text(disk, &dir.join(BOOT), MAX_FILE).unwrap_or_default();
+    !before.is_empty() && disk.boot_id().is_some_and(|now| now != before.trim())
+}
+
 /// Makes the next [`Boot::detect`] report a power loss, until every log has been recovered.
 ///
 /// The write needs no sync, which a failing disk would refuse: it only has to last as long as the

@@ -43,7 +43,7 @@ impl LogDir {
     }
 
     /// Durably records that a log is synced at least up to `offset`. Blocks on fsync.
-    pub(in crate::storage) fn checkpoint_recovery_point(
+    pub fn checkpoint_recovery_point(
         &self,
         partition: &TopicPartition,
         offset: Offset,

@@ -256,7 +256,7 @@ fn the_incarnation_outlasts_an_aborted_start_until_it_is_revoked() {
     let dir = open_data(&disk);
     assert_eq!(
         dir.previous_incarnation(),
-        Some(Incarnation { id, has_stopped: false, is_undisturbed: true })
+        Some(Incarnation { id, has_stopped: false, continuity: Continuity::Undisturbed })
     );
     dir.record_incarnation(id).unwrap();
     dir.mark_clean(-1).unwrap();
@@ -266,7 +266,7 @@ fn the_incarnation_outlasts_an_aborted_start_until_it_is_revoked() {
     assert!(!dir.was_clean());
     assert_eq!(
         dir.previous_incarnation(),
-        Some(Incarnation { id, has_stopped: true, is_undisturbed: true })
+        Some(Incarnation { id, has_stopped: true, continuity: Continuity::Undisturbed })
     );
     dir.revoke_incarnation().unwrap();
     drop(dir);
@@ -297,4 +297,20 @@ fn a_remount_is_recovered_like_a_power_loss_even_if_the_first_start_crashes() {
     dir.write_checkpoints().unwrap();
     drop(dir);
     assert!(!open_data(&disk).state_of(&partition).lost_power);
+}
+
+#[test]
+fn a_power_loss_is_distinguished_from_a_copy_until_a_process_registers() {
+    let continuity = |disk: &CrashDisk| open_data(disk).previous_incarnation().unwrap().continuity;
+    let disk = CrashDisk::new();
+    open_data(&disk).record_incarnation(Uuid::from_u128(7)).unwrap();
+    assert_eq!(continuity(&disk.remount(Survival::Synced)), Continuity::MaybeCopied);
+    let disk = disk.restart(Survival::Synced);
+    assert_eq!(continuity(&disk.copy_files()), Continuity::MaybeCopied);
+    let dir = open_data(&disk);
+    dir.record_lost_writes().unwrap();
+    dir.mark_clean(-1).unwrap();
+    drop(dir);
+    assert!(open_data(&disk).may_have_lost_writes());
+    assert_eq!(continuity(&disk), Continuity::Interrupted);
 }

@@ -2,9 +2,9 @@
 //! from a backup is recognised even if the metadata is stored elsewhere.
 //!
 //! The file also shows whether the logs are exactly as a crashed process left them, which the boot
-//! id cannot prove. A running broker keeps the file in the page cache, so if it is not there, the
-//! volume was probably detached or restored from a snapshot. And the file holds the identity of
-//! `meta.properties`, which differs in a copy of the directory.
+//! id cannot prove. A running broker keeps the file in the page cache, so if it is not there and
+//! no reboot explains that, the volume was detached or restored from a snapshot. And the file holds
+//! the identity of `meta.properties`, which differs in a copy of the directory.
 //!
 //! ```text
 //! kteH49QzS3qKPk6pUjnFVA stopped 1766736000123456789
@@ -15,7 +15,7 @@ use std::path::Path;
 
 use uuid::Uuid;
 
-use super::{LogDir, base64_uuid, layout, meta, parse_base64_uuid};
+use super::{LogDir, base64_uuid, boot, layout, meta, parse_base64_uuid};
 use crate::storage::{Disk, OpenMode, StorageError};
 
 const FILE: &str = "ottla.incarnation";
@@ -23,6 +23,18 @@ const FILE: &str = "ottla.incarnation";
 const MAX_FILE: usize = 1 << 10;
 const RUNNING: &str = "running";
 const STOPPED: &str = "stopped";
+const INTERRUPTED: &str = "interrupted";
+
+/// How the files of a directory relate to those that its last process left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Continuity {
+    /// They are the same files, and their page cache has outlived the process.
+    Undisturbed,
+    /// They are the same files, but a reboot or a disk failure may have taken unsynced writes.
+    Interrupted,
+    /// They may be a copy from any moment of that process's run.
+    MaybeCopied,
+}
 
 /// The registered process that last used a log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,14 +44,14 @@ pub struct Incarnation {
     /// Whether that process closed the directory. Unlike the clean shutdown marker, this survives a
     /// start that is aborted before it registers.
     pub has_stopped: bool,
-    /// Whether these are the files that the process wrote, and its page cache has outlived it.
-    pub is_undisturbed: bool,
+    /// What has happened to its files since.
+    pub continuity: Continuity,
 }
 
 impl Incarnation {
     /// Whether the files may lack what the process had written but not synced.
     pub(super) fn may_have_lost_writes(self) -> bool {
-        !self.is_undisturbed && !self.has_stopped
+        self.continuity != Continuity::Undisturbed && !self.has_stopped
     }
 }
 
@@ -49,9 +61,15 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Option<Incarnation> {
     let was_cached = disk.open(&path, OpenMode::Read).ok()?.is_resident(0);
     let text = layout::read_text(disk, &path, MAX_FILE).ok()?;
     let mut words = text.split_whitespace();
-    let (id, has_stopped) = (parse_base64_uuid(words.next()?)?, words.next()? == STOPPED);
+    let (id, state) = (parse_base64_uuid(words.next()?)?, words.next()?);
     let is_original = words.next()?.parse() == Ok(identity(disk, dir));
-    Some(Incarnation { id, has_stopped, is_undisturbed: was_cached && is_original })
+    let continuity = match (is_original, was_cached) {
+        (true, _) if state == INTERRUPTED => Continuity::Interrupted,
+        (true, true) => Continuity::Undisturbed,
+        (true, false) if boot::has_changed(disk, dir) => Continuity::Interrupted,
+        _ => Continuity::MaybeCopied,
+    };
+    Some(Incarnation { id, has_stopped: state == STOPPED, continuity })
 }
 
 /// A number that differs for a copy of the directory; 0 if the file system has none.
@@ -89,6 +107,18 @@ impl LogDir {
         }
     }
 
+    /// Like [`Self::revoke_incarnation`], for a directory that [may have lost
+    /// writes](Self::may_have_lost_writes). It keeps the evidence that the files are not a copy.
+    ///
+    /// # Errors
+    /// Fails if the file can be neither written nor removed.
+    pub fn record_lost_writes(&self) -> Result<(), StorageError> {
+        match self.previous_incarnation.filter(|it| it.continuity != Continuity::MaybeCopied) {
+            Some(last) if self.write_incarnation(last.id, INTERRUPTED).is_ok() => Ok(()),
+            _ => self.revoke_incarnation(),
+        }
+    }
+
     /// Reads the file, so that the records passing through the page cache do not evict it.
     pub(super) fn keep_incarnation_cached(&self) {
         if self.incarnation.get().is_some() {
@@ -99,8 +129,11 @@ impl LogDir {
     /// Whether writes of the previous process may be missing from any log of this directory.
     #[must_use]
     pub fn may_have_lost_writes(&self) -> bool {
-        let is_disturbed = self.previous_incarnation.is_some_and(Incarnation::may_have_lost_writes);
-        self.lost_power() || is_disturbed && !self.was_clean
+        let disturbed = self.previous_incarnation.filter(|last| last.may_have_lost_writes());
+        // A start that stopped cleanly before it registered has not reported the interruption.
+        self.lost_power()
+            || disturbed
+                .is_some_and(|it| !self.was_clean || it.continuity == Continuity::Interrupted)
     }
 
     pub(super) fn record_stop(&self) -> Result<(), StorageError> {

@@ -21,7 +21,7 @@ pub use checkpoint::Checkpoint;
 pub(super) use checkpoint::read as read_checkpoint;
 pub use cleaner::CleanerState;
 pub(crate) use epochs::{EpochStart, read_leader_epochs, write_leader_epochs};
-pub use incarnation::Incarnation;
+pub use incarnation::{Continuity, Incarnation};
 pub use layout::{read_partition_metadata, write_partition_metadata};
 pub(super) use layout::{read_text, write_unsynced};
 pub use meta::{MetaProperties, base64_uuid, parse_base64_uuid};

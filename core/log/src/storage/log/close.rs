@@ -12,6 +12,7 @@ impl Log {
     /// requires. Returns the flush that must succeed before the directory may be marked clean.
     pub fn close(&mut self, now: Tick) -> Result<Option<FlushJob>, StorageError> {
         self.env.health.check()?;
+        self.complete_manifest()?;
         let (location, _, active) = self.parts();
         match active.seal(location) {
             // A corrupt index is rebuilt when the segment is next read.

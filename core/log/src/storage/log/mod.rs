@@ -23,6 +23,7 @@ mod corruption_scan;
 mod flush;
 mod generation;
 mod leftovers;
+mod manifest;
 mod progress;
 mod quarantine;
 mod read;
@@ -36,6 +37,7 @@ mod snapshots;
 mod times;
 mod truncate;
 mod truncation;
+mod validate;
 mod write_back;
 
 use std::collections::VecDeque;
@@ -114,6 +116,8 @@ pub struct Log {
     /// If the log's newest records were lost and the log end offset was moved past their offsets,
     /// the offset at which the surviving records end. Any append or truncation clears it.
     lost_from: Option<Offset>,
+    /// Whether the manifest has to be written again.
+    is_manifest_behind: bool,
     /// The time of the last append since the log was opened.
     appended_ms: Option<u64>,
     flush: flush::FlushState,
@@ -165,6 +169,7 @@ impl Log {
             log_start: first,
             next_offset,
             lost_from: None,
+            is_manifest_behind: false,
             appended_ms: None,
             flush: flush::FlushState::new(next_offset, now),
             write_back,
@@ -275,14 +280,6 @@ impl Log {
     /// its files.
     fn parts(&mut self) -> (LogLocation<'_>, &mut VecDeque<Segment>, &mut Segment) {
         (LogLocation { disk: &*self.env.disk, dir: &self.dir }, &mut self.closed, &mut self.active)
-    }
-
-    /// Asserts that the segments are in offset order and that the first one is not above the log
-    /// start offset. Only debug builds check, because it visits every segment.
-    fn check_segments(&self) {
-        debug_assert!(self.base_offsets().is_sorted(), "segments of {} unordered", self.partition);
-        let (first, start) = (self.first_base_offset(), self.log_start);
-        debug_assert!(first <= start, "first segment at {first} is above log start offset {start}");
     }
 
     /// Takes the log directory offline if `result` indicates a disk failure. As after any other

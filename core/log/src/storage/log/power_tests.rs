@@ -311,6 +311,7 @@ fn check_lookups(log: &mut Log, content: &History, context: &str) {
 fn check_found(disk: &CrashDisk, model: &Model, context: &str) {
     let now = Tick::at(model.ms + 1);
     let (dir, mut log) = open(disk, now).unwrap_or_else(|error| panic!("{context}: {error}"));
+    assert!(!log.closed.iter().any(Segment::ends_short), "{context}: a segment counts as lost");
     let found = content(&mut log);
     let (start, end) = (log.log_start_offset().0, log.log_end_offset().0);
     let prefix = |history: &History| {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use ottla_wire::base::{HashSet, TopicPartition};
 use parking_lot::Mutex;
 
-use super::Recovery;
+use super::{Log, Recovery};
 
 /// Recovery progress is logged each time this many more bytes have been scanned, which takes a few
 /// seconds.
@@ -28,8 +28,8 @@ pub struct RecoveryProgress {
     bytes_done: AtomicU64,
     /// The bytes truncated.
     bytes_truncated: AtomicU64,
-    /// The logs that were truncated.
-    truncated: Mutex<HashSet<TopicPartition>>,
+    /// The logs that were truncated or found damaged.
+    incomplete: Mutex<HashSet<TopicPartition>>,
 }
 
 impl RecoveryProgress {
@@ -57,15 +57,16 @@ impl RecoveryProgress {
         }
     }
 
-    /// Whether recovery removed a torn tail from a partition's log.
+    /// Whether recovery removed a torn tail from a partition's log, or found damage in it.
     #[must_use]
-    pub fn has_truncated(&self, partition: &TopicPartition) -> bool {
-        self.truncated.lock().contains(partition)
+    pub fn is_incomplete(&self, partition: &TopicPartition) -> bool {
+        self.incomplete.lock().contains(partition)
     }
 
-    pub(super) fn log_is_open(&self, partition: &TopicPartition, recovery: &Recovery) {
-        if recovery.truncated_bytes > 0 {
-            self.truncated.lock().insert(partition.clone());
+    pub(super) fn log_is_open(&self, log: &Log, recovery: &Recovery) {
+        let mut segments = log.closed.iter().chain([&log.active]);
+        if recovery.truncated_bytes > 0 || segments.any(|it| !it.corruptions().is_empty()) {
+            self.incomplete.lock().insert(log.partition.clone());
         }
         self.bytes_truncated.fetch_add(recovery.truncated_bytes, Ordering::Relaxed);
         if recovery.segments > 0 {

@@ -112,8 +112,19 @@ fn copy_tail(
         Err(StorageError::Corrupt { .. }) => (base, 0),
         Err(error) => return Err(error),
     };
+    copy_range(env, location, base, position..segment.size(), first_offset)
+}
+
+/// Copies `bytes` of the segment at `base`, which start with the batch at `first_offset`.
+pub(super) fn copy_range(
+    env: &LogEnv,
+    location: LogLocation<'_>,
+    base: Offset,
+    bytes: std::ops::Range<u32>,
+    first_offset: Offset,
+) -> Result<Option<KeptFile>, StorageError> {
     let Some(file) = open_if_present(location, base)? else { return Ok(None) };
-    let bytes = u64::from(position)..u64::from(segment.size());
+    let bytes = u64::from(bytes.start)..u64::from(bytes.end);
     let source = Source { file: &*file, path: &location.path(base, names::LOG), bytes };
     let path = write_quarantined(env, location, first_offset, &source)?;
     Ok(Some(KeptFile { first_offset, path }))

@@ -226,6 +226,9 @@ fn read_segment(
 ) -> Result<Option<LogSlice>, StorageError> {
     // The read may have started in a gap at the end of an earlier segment.
     if let Some(damage) = segment.corruption_at(range.start.max(segment.base_offset())) {
+        if damage.problem == Problem::Missing {
+            return Ok(None);
+        }
         return Err(StorageError::Damaged {
             path: location.path(segment.base_offset(), names::LOG),
             position: damage.position.into(),

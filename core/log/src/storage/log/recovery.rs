@@ -1,10 +1,10 @@
 //! Opening a log: quickly after a clean shutdown, otherwise by scanning from the recovery point.
 //!
-//! Synced data cannot be torn, so recovery only truncates trailing bytes that are not a valid batch
-//! and come after the last sync. Everything else stays in place: reads skip corrupt ranges and
-//! missing segments, as in Kafka. A power loss is the exception, because the recovered log must
-//! then be a prefix of what was written. If a segment has lost its last records, the segments after
-//! it are quarantined, that is, renamed to `.log.aside`.
+//! A power loss may take any unsynced page, and the recovered log must be a prefix of what was
+//! written, because a lost batch may be the marker that gives later ones their meaning. So the log
+//! then ends at the first invalid or missing batch above the recovery point, and the valid ones
+//! after it are quarantined in `.log.aside` files. The crash of a process can only tear the last
+//! write. Any other defect is damage to data that was complete: it stays in place, to be repaired.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -14,12 +14,12 @@ use ottla_wire::base::{Bug, HashSet, Offset, Tick, TopicPartition};
 use ottla_wire::record::{BatchHeader, Marker};
 
 use super::progress::RecoveryProgress;
-use super::quarantine::KeptFile;
+use super::quarantine::{KeptFile, copy_range};
 use super::truncation::{Truncated, TruncationReason};
-use super::{Log, LogEnv, LogState, leftovers, roll};
+use super::{Log, LogEnv, LogState, leftovers, manifest, roll};
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, FileKind};
-use crate::storage::segment::{BatchVisitor, Corruption, MAX_SIZE, Scan, Segment};
+use crate::storage::segment::{BatchVisitor, Corruption, KeepRest, MAX_SIZE, Scan, Segment};
 use crate::storage::{DirEntry, LogConfig, StorageError};
 
 /// Statistics on opening a log.
@@ -110,7 +110,7 @@ impl Log {
                 "repaired log during recovery: removed an invalid tail or rebuilt indexes"
             );
         }
-        open.progress.log_is_open(&open.partition, &recovery);
+        open.progress.log_is_open(&log, &recovery);
         Ok((log, recovery))
     }
 }
@@ -121,6 +121,8 @@ struct Opening<'a> {
     segments: VecDeque<Segment>,
     /// The base offsets of non-empty segments with an index that is missing or has an invalid size.
     unindexed: HashSet<Offset>,
+    /// The contents of the manifest.
+    listed: manifest::Listed,
     end: Offset,
     /// Whether the last segment's end offset and timestamps have been loaded.
     end_is_loaded: bool,
@@ -145,7 +147,11 @@ impl<'a> Opening<'a> {
                 _ => None,
             };
         }
+        let listed = manifest::read(location, files)?;
+        let settled = logs.keys().last().copied().min(Some(open.state.recovery_point));
         let orphans = files.iter().filter(|file| match names::classify(&file.name) {
+            // The markers of a missing segment may have aborted records of earlier ones.
+            FileKind::TxnIndex(base) if listed.contains_key(&base) && Some(base) < settled => false,
             FileKind::Index(base) | FileKind::TimeIndex(base) | FileKind::TxnIndex(base) => {
                 !logs.contains_key(&base)
             }
@@ -170,7 +176,7 @@ impl<'a> Opening<'a> {
         }
         let recovery = Recovery::default();
         let end = open.state.log_start;
-        Ok(Self { open, segments, unindexed, end, end_is_loaded: false, recovery })
+        Ok(Self { open, segments, unindexed, listed, end, end_is_loaded: false, recovery })
     }
 
     /// Loads the log after a clean shutdown: trusts everything and reads only the end of the last
@@ -289,11 +295,14 @@ impl<'a> Opening<'a> {
             let start = if begun { Offset::ZERO } else { point };
             let may_be_torn = !clean && (next.is_none() || lost_power);
             let mut begin = Begin { inner: visitor, begun: &mut begun };
+            let (open, size) = (self.open, segment.size());
+            let keep_rest: KeepRest<'_> = &|hole| keep_after(open, base, size, hole);
             let mut scan = Scan {
                 location,
                 interval: self.open.config.index_interval_bytes,
                 limit: next,
                 torn_from: may_be_torn.then_some(synced),
+                keep_rest: (lost_power && !Bug::HoleStaysInLog.is_planted()).then_some(keep_rest),
                 visitor: &mut begin,
                 progress: &count,
             };
@@ -389,6 +398,7 @@ impl<'a> Opening<'a> {
         };
         let point =
             if open.state.clean { self.end } else { open.state.recovery_point.min(self.end) };
+        manifest::mark_losses(open, &self.listed, &mut self.segments, active.base_offset())?;
         let lost_from = self.lost_from(&active);
         self.segments.iter_mut().for_each(Segment::close);
         let mut log = Log::assemble(
@@ -402,6 +412,7 @@ impl<'a> Opening<'a> {
         );
         log.opened_at(self.end, point, open.state);
         log.lost_from = lost_from;
+        log.adopt_manifest(&self.listed)?;
         if log.skip_lost_tail(open.now, open.state.end)? {
             // The log end offset was just moved past lost records, which leaves an offset gap.
             // Flush now, so that the next recovery does not mistake that gap for a new loss and
@@ -410,7 +421,7 @@ impl<'a> Opening<'a> {
                 log.flushed(job.run()?);
             }
         }
-        log.check_segments();
+        log.validate();
         log.log_all_corruption();
         Ok(log)
     }
@@ -422,7 +433,7 @@ impl Opening<'_> {
     fn lost_from(&mut self, active: &Segment) -> Option<Offset> {
         let location = self.location();
         // This holds for a compacted log too: a cleaner keeps the last batch that it has seen.
-        let last = self.segments.back_mut().filter(|_| active.size() == 0)?;
+        let last = self.segments.back_mut().filter(|it| active.size() == 0 && !it.ends_short())?;
         // Report no gap if the last closed segment cannot be read, because it has then lost more
         // than its newest records.
         last.load_end(location).ok().filter(|end| *end < active.base_offset())
@@ -444,6 +455,26 @@ impl Opening<'_> {
         }
         Ok(last)
     }
+}
+
+/// Quarantines the batches that follow `hole` in the segment of `size` bytes at `base`.
+fn keep_after(
+    open: &OpenLog<'_>,
+    base: Offset,
+    size: u32,
+    hole: &Corruption,
+) -> Result<(), StorageError> {
+    let Some(next) = hole.next else { return Ok(()) };
+    let location = LogLocation { disk: &*open.env.disk, dir: open.dir };
+    if let Some(kept) = copy_range(&open.env, location, base, hole.end..size, next)? {
+        tracing::warn!(
+            partition = %open.partition,
+            "a power loss destroyed the unsynced offsets {} to {}, so the log ends there. Later \
+             records were kept; read them with `ottla dump-log --print-data-log --files {}`",
+            hole.from, next.plus(-1), kept.path.display()
+        );
+    }
+    Ok(())
 }
 
 /// Wraps a visitor to announce the scan's start offset just before the first batch.

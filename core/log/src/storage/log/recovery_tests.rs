@@ -292,6 +292,58 @@ fn assert_rest_is_set_aside(compact: bool) {
 }
 
 #[test]
+fn a_lost_page_ends_the_log_only_above_the_recovery_point() {
+    for (segment, recovery_point) in [(0, 0), (2, 0), (2, 100), (0, 100)] {
+        let (mut fixture, log) = Fixture::new();
+        let base = log.base_offsets().nth(segment).unwrap();
+        drop(log);
+        let path = fixture.segment(base, names::LOG);
+        let content = fixture.read(&path);
+        let batch = BatchHeader::parse(&content).unwrap().size_in_bytes();
+        fixture.write(&path, 1024, &[0; 512]);
+        let recovery_point = Offset(recovery_point);
+        let state = LogState { lost_power: true, recovery_point, ..LogState::default() };
+        let (mut log, _) = fixture.open_as(state);
+        if base < recovery_point {
+            assert_eq!(readable(&mut log).last(), Some(&198));
+            continue;
+        }
+        let offset_of = |index: usize| base.plus(2 * i64::try_from(index).unwrap());
+        check(&mut log, offset_of(1024 / batch).0);
+        let next = 1536_usize.div_ceil(batch);
+        let kept = fixture.read(&fixture.segment(offset_of(next), "log.aside"));
+        assert_eq!(kept, content[next * batch..]);
+    }
+}
+
+#[test]
+fn a_lost_or_shortened_segment_is_damage_at_every_start_until_it_is_back() {
+    for (segment, batches_left) in [(0, None), (1, None), (0, Some(0)), (1, Some(3))] {
+        let (mut fixture, mut log) = Fixture::new();
+        log.close(Tick::at(2)).unwrap();
+        let base = log.base_offsets().nth(segment).unwrap();
+        let path = fixture.segment(base, names::LOG);
+        let content = fixture.read(&path);
+        for suffix in [names::LOG, names::INDEX, names::TIME_INDEX] {
+            RealDisk.remove_file(&fixture.segment(base, suffix)).unwrap();
+        }
+        if let Some(count) = batches_left {
+            let batch = BatchHeader::parse(&content).unwrap().size_in_bytes();
+            fixture.write(&path, 0, &content[..count * batch]);
+        }
+        let mut damage = |clean| {
+            let (log, _) = fixture.open(200, clean);
+            assert_eq!((log.log_start_offset(), log.log_end_offset()), (Offset(0), Offset(200)));
+            log.closed.iter().flat_map(Segment::corruptions).map(|it| it.from).collect::<Vec<_>>()
+        };
+        let from = base.plus(2 * i64::try_from(batches_left.unwrap_or(0)).unwrap());
+        assert_eq!([true, false, true].map(&mut damage), [[from]; 3]);
+        fixture.write(&path, 0, &content);
+        assert_eq!(readable(&mut fixture.open(200, true).0).len(), 100);
+    }
+}
+
+#[test]
 fn no_offset_comes_twice_when_the_newest_segments_are_gone() {
     let (mut fixture, log) = Fixture::new();
     let bases: Vec<Offset> = log.base_offsets().collect();

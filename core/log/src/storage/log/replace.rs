@@ -294,6 +294,7 @@ impl Log {
             return Err(ReplaceError::Stale);
         }
         let range = replacement.range();
+        self.unlist_replaced(&range, replacement.new.first().map_or(0, |first| first.size))?;
         self.open_files.retain(|base| !range.contains(base));
         // Forget all state of the old segments, so that no flush touches their files.
         for segment in self.closed.iter_mut().filter(|it| range.contains(&it.base_offset())) {
@@ -310,6 +311,7 @@ impl Log {
         done: Replaced,
     ) -> Result<(), ReplaceError> {
         let range = self.replacing.take().expect("a replacement has begun");
+        self.is_manifest_behind |= done.deleted.is_err();
         let deleted = done.deleted?;
         let first = self.closed.partition_point(|it| it.base_offset() < range.start);
         let end = self.closed.partition_point(|it| it.base_offset() < range.end);
@@ -320,7 +322,8 @@ impl Log {
         self.closed.truncate(first);
         self.closed.extend(done.new.into_iter().chain(later));
         self.delete_later(now, deleted);
-        self.check_segments();
+        self.list_segments(range)?;
+        self.validate();
         Ok(())
     }
 

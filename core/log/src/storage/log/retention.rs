@@ -114,6 +114,7 @@ impl Log {
     ) -> Result<Retired, StorageError> {
         self.env.health.check()?;
         self.check_not_replacing(None)?;
+        self.complete_manifest()?;
         let mut retired = Retired::default();
         let before_start = self.count_before_start(settled);
         self.retire_first(now, before_start, Reason::LogStart, &mut retired)?;
@@ -204,6 +205,9 @@ impl Log {
             rolled.or_else(StorageError::ignore_if_transient)?;
         }
         let count = count.min(self.closed.len());
+        if count > 0 {
+            self.unlist_segments(..self.end_of(count - 1))?;
+        }
         for _ in 0..count {
             let next_base = self.closed.get(1).unwrap_or(&self.active).base_offset();
             let Some(mut segment) = self.closed.pop_front() else { break };
@@ -220,7 +224,7 @@ impl Log {
         }
         if count > 0 {
             self.check_offsets();
-            self.check_segments();
+            self.validate();
             tracing::debug!(
                 partition = %self.partition,
                 segments = count,

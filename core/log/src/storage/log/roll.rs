@@ -108,6 +108,7 @@ impl Log {
         self.closed.push_back(full);
         self.note_open(base_of_full);
         self.flush.rolled();
+        self.list_segments(base_of_full..)?;
         debug_assert!(base_of_full <= base, "segment {base} rolled after segment {base_of_full}");
         tracing::debug!(partition = %self.partition, base_offset = %base, "rolled a new segment");
         Ok(base)

@@ -36,6 +36,9 @@ impl Log {
         let (cause, old_end) = (cause.into(), self.next_offset);
         let mut kept = self.keep_if_committed(offset, cause)?;
         let removes = self.active.base_offset() > offset;
+        if removes {
+            self.unlist_segments(self.segment_base(offset)..)?;
+        }
         // Delete from the end, so that the remaining segments are always a prefix of the log.
         while self.active.base_offset() > offset {
             let Some(previous) = self.closed.pop_back() else { break };
@@ -77,6 +80,11 @@ impl Log {
         let start = found.map_or(offset, |found| found.base_offset.min(offset));
         for at in (0..=at).rev() {
             let end = self.with_segment(at, |location, segment| {
+                // A log that ended among missing offsets would never fetch the first of them.
+                let damage = segment.corruption_at(start.plus(-1));
+                if let Some(damage) = damage.filter(|it| it.position == segment.size()) {
+                    return Ok(Some(damage.from));
+                }
                 // Corrupt records are not a gap.
                 let is_whole = segment.corruptions().is_empty();
                 if is_whole { segment.end_before(location, start) } else { Ok(Some(start)) }
@@ -105,6 +113,7 @@ impl Log {
         let (cause, old_end) = (cause.into(), self.next_offset);
         let mut kept = self.keep_if_committed(offset, cause)?;
         let reuses_name = self.base_offsets().any(|base| base == offset);
+        self.unlist_segments(..)?;
         let fresh = self.fresh_segment(now, offset)?;
         let mut last = std::mem::replace(&mut self.active, fresh);
         let mut removed = self.remove_segment(now, &mut last, &mut kept);
@@ -207,6 +216,6 @@ impl Log {
         self.log_start = self.log_start.min(end);
         self.flush.truncated(end);
         self.check_offsets();
-        self.check_segments();
+        self.validate();
     }
 }

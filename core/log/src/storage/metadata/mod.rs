@@ -1,6 +1,6 @@
 //! Reads and validates the metadata log without opening it.
 //!
-//! Every entry was synced before it was acknowledged, so only the last one may be torn. Any other
+//! Every entry was synced before it was acknowledged, so only the last write may be torn. Any other
 //! defect is corruption, and nothing here truncates it. Entries covered by a snapshot are not
 //! needed; if they are corrupt, [`drop_corrupt_prefix`] removes them before the log is opened.
 

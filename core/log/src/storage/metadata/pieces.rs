@@ -96,3 +96,41 @@ fn is_torn(rest: &[u8], position: usize) -> bool {
     let (head, tail) = rest.split_at(first.min(rest.len()));
     std::iter::once(head).chain(tail.chunks(SECTOR)).any(|sector| sector.iter().all(|b| *b == 0))
 }
+
+/// The position of the first entry that a power loss took from the last write to a segment, if
+/// valid entries of that write follow. The entries of one write share their timestamp, and none is
+/// acknowledged before all are synced. Those below `needed` are in a snapshot.
+pub(super) fn hole_in_last_write(bytes: &[u8], base: Offset, needed: Offset) -> Option<usize> {
+    let pieces = pieces(bytes, base);
+    let (mut next, mut hole, mut written_at) = (base, None, None);
+    for (at, piece) in pieces.iter().enumerate() {
+        match (piece, pieces.get(at + 1)) {
+            (Piece::Valid { header, .. }, _) if hole.is_none() => next = header.next_offset(),
+            (Piece::Valid { header, .. }, _) => {
+                if *written_at.get_or_insert(header.max_timestamp) != header.max_timestamp {
+                    return None;
+                }
+            }
+            (Piece::Bad { position, .. }, Some(Piece::Valid { position: end, .. }))
+                if hole.is_none() && next >= needed =>
+            {
+                // The sector may reach into the leading zeros of the next entry's offset.
+                let range = bytes.get(*position..end.next_multiple_of(SECTOR).min(bytes.len()))?;
+                let (head, rest) = range.split_at_checked(SECTOR - position % SECTOR)?;
+                let is_blank = |sector: &[u8]| sector.iter().all(|byte| *byte == 0);
+                let is_head_lost = is_blank(head) && !is_start_of_entry(head, next);
+                if !is_head_lost && !rest.chunks_exact(SECTOR).any(is_blank) {
+                    return None;
+                }
+                hole = Some(*position);
+            }
+            (Piece::Bad { .. }, _) => {}
+        }
+    }
+    hole
+}
+
+/// Whether an intact entry at `offset` may start with `zeros`: its offset and a small length.
+fn is_start_of_entry(zeros: &[u8], offset: Offset) -> bool {
+    [&offset.0.to_be_bytes()[..], &[0; 3]].concat().starts_with(zeros)
+}

@@ -10,7 +10,7 @@ use ottla_metadata::{
 use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::{BatchIter, RecordIter, decompress, verify_crc};
 
-use super::pieces::{Piece, pieces};
+use super::pieces::{Piece, hole_in_last_write, pieces};
 use super::{MetadataFault, MetadataScan};
 use crate::storage::names::{self, FileKind};
 use crate::storage::{Disk, Problem, StorageError};
@@ -105,7 +105,10 @@ fn scan(disk: &dyn Disk, files: &Files, was_closed: bool) -> Result<Reading, Sto
     }
     let bounds = files.segments.iter().skip(1).map(|(base, _)| *base).map(Some).chain([None]);
     for ((base, path), bound) in files.segments.iter().zip(bounds) {
-        let bytes = read_file(disk, path)?;
+        let mut bytes = read_file(disk, path)?;
+        if bound.is_none() && !was_closed {
+            bytes.truncate(hole_in_last_write(&bytes, *base, needed).unwrap_or(bytes.len()));
+        }
         reading.segment(&bytes, *base, bound, path, was_closed);
     }
     reading.unsupported.take().map_or(Ok(reading), Err)

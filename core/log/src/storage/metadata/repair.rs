@@ -1,11 +1,11 @@
-//! Removes corrupt metadata log entries that a snapshot covers.
+//! Removes corrupt metadata log entries that a snapshot covers, or that were never acknowledged.
 
 use std::io::IoSlice;
 use std::path::Path;
 
 use ottla_wire::base::Offset;
 
-use super::pieces::{Piece, pieces};
+use super::pieces::{Piece, hole_in_last_write, pieces};
 use super::read::{Files, fault_of, read_file};
 use crate::storage::names::{self, FileKind};
 use crate::storage::{Disk, OpenMode, StorageError};
@@ -25,6 +25,15 @@ pub fn drop_corrupt_prefix(disk: &dyn Disk, dir: &Path) -> Result<bool, StorageE
         return Err(fault.into());
     }
     let needed = files.needed_from();
+    if let Some((base, path)) = files.segments.last()
+        && let Some(position) = hole_in_last_write(&read_file(disk, path)?, *base, needed)
+    {
+        let file = disk.open(path, OpenMode::Write);
+        let cut = file.and_then(|it| it.set_len(position as u64).and_then(|()| it.sync_data()));
+        cut.map_err(|error| StorageError::io("truncate", path, error))?;
+        let file = path.display();
+        tracing::warn!(%file, position, "truncated the metadata log: its last write was torn");
+    }
     let bounds = files.segments.iter().skip(1).map(|(base, _)| *base).map(Some).chain([None]);
     let mut damaged = false;
     let mut kept = Vec::new();

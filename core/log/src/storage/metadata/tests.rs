@@ -102,6 +102,23 @@ fn only_the_end_may_be_torn_and_only_after_a_crash() {
 }
 
 #[test]
+fn only_the_last_write_may_lack_a_sector() {
+    let mut log = entries(0, 30).concat();
+    log[1024..1536].fill(0);
+    let intact = (0..30).rfind(|end| entries(0, *end).concat().len() <= 1024).unwrap();
+    let disk = with_log(&log);
+    assert!(read(&disk, true).fault.is_some());
+    assert_eq!(read(&disk, false).fault, None);
+    drop_corrupt_prefix(&disk, Path::new(DIR)).unwrap();
+    let seen = read(&disk, true);
+    assert_eq!((seen.fault, seen.image.topic_count()), (None, usize::try_from(intact).unwrap()));
+
+    let later = encode_entry(&LogEntry::Records(vec![topic(30)]), Offset(30), LeaderEpoch(1), 8);
+    log.extend_from_slice(&later);
+    assert!(read(&with_log(&log), false).fault.is_some());
+}
+
+#[test]
 fn entries_that_are_gone_are_missed() {
     let disk = CrashDisk::new();
     put(&disk, "00000000000000000000.log", &entries(0, 3).concat());

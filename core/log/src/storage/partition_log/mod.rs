@@ -16,6 +16,7 @@ mod queries;
 mod replace;
 mod replay;
 mod transactions;
+mod validate;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

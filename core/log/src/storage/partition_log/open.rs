@@ -77,7 +77,8 @@ impl PartitionLog {
             open,
             snapshots: &on_disk,
             replay: Replay::new(Offset::ZERO, ProducerStates::new(rules.producer_expiration_ms)),
-            epochs: Epochs::new(epochs, open),
+            epochs: Epochs::new(epochs.clone(), open),
+            checkpointed: epochs,
             scanned_from: None,
         };
         let (mut log, recovery) = Log::open_listed(open, &files, &mut rebuild)?;
@@ -272,6 +273,8 @@ struct Rebuild<'a> {
     snapshots: &'a BTreeSet<Offset>,
     replay: Replay,
     epochs: Epochs,
+    /// The leader epochs in the checkpoint file.
+    checkpointed: LeaderEpochCache,
     scanned_from: Option<Offset>,
 }
 
@@ -295,6 +298,15 @@ impl BatchVisitor for Rebuild<'_> {
     }
 
     fn visit(&mut self, header: &BatchHeader) {
+        // No checksum covers a batch's leader epoch. If this batch and the checkpoint agree, a
+        // higher epoch before it was corrupt.
+        let epoch = Some(header.partition_leader_epoch);
+        if epoch < self.epochs.cache.latest_epoch()
+            && epoch == self.checkpointed.epoch_for_offset(header.base_offset)
+        {
+            self.epochs.cache.clone_from(&self.checkpointed);
+            self.epochs.cache.truncate_from_end(header.next_offset());
+        }
         self.epochs.visit(header);
         self.replay.visit(header);
     }

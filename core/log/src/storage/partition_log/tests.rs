@@ -105,6 +105,17 @@ fn offsets_and_epochs_are_stamped() {
 }
 
 #[test]
+fn recovery_does_not_adopt_a_corrupt_leader_epoch() {
+    let (disk, mut log) = fresh();
+    for epoch in [3, 3, 5] {
+        append(&mut log, epoch, batch(-1, -1, -1, 1)).expect("appended");
+    }
+    let file = disk.open(&Path::new(DIR).join("00000000000000000000.log"), OpenMode::Write);
+    file.expect("opens").write_at(&[std::io::IoSlice::new(&[1])], 13).expect("written");
+    assert_eq!(open(&disk.restart(Survival::Written), LogState::default()).epochs(), log.epochs());
+}
+
+#[test]
 fn a_duplicate_is_answered_with_its_offsets_and_not_written() {
     let (_, mut log) = fresh();
     append(&mut log, 0, batch(7, 0, 0, 2)).expect("appended");

@@ -309,6 +309,7 @@ fn missing_and_torn_indexes_are_rebuilt_even_if_that_is_interrupted() {
     for damage in damages {
         let damaged = disk.copy(Survival::Written);
         intact.iter().for_each(|(path, bytes)| damage(&damaged, path, bytes.len() as u64));
+        damaged.write_back();
         let repaired = damaged.copy(Survival::Written);
         assert_matches_records(&mut open(&repaired, state));
         assert_eq!(txn_indexes(&repaired), intact);

@@ -11,6 +11,7 @@
 //!
 //! There is no padding before, between or after the batches.
 
+mod lost;
 mod read;
 mod reader;
 mod recent;
@@ -26,7 +27,7 @@ use std::sync::Arc;
 
 use ottla_wire::base::Offset;
 pub use recover::BatchVisitor;
-pub(crate) use recover::{Scan, read_marker};
+pub(crate) use recover::{KeepRest, Scan, read_marker};
 pub(crate) use rescan::ScanState;
 pub(crate) use scanner::{Corruption, Part, ScanStart, SegmentScanner};
 pub(crate) use truncate::unused_quarantine_path;

@@ -1,8 +1,9 @@
 //! Sequential scan of a segment, when its log is opened or a read has hit corruption.
 //!
 //! Every batch is checked for size, checksum and ascending offsets. After an unclean shutdown a
-//! torn tail is truncated; any other corruption stays in the file and is recorded. The indexes are
-//! rebuilt as appends would have built them.
+//! torn tail is truncated, and after a power loss that tail starts at the first invalid batch that
+//! was not synced. Any other corruption stays in the file and is recorded. The indexes are rebuilt
+//! as appends would have built them.
 
 use std::sync::Arc;
 
@@ -57,6 +58,9 @@ impl BatchVisitor for () {
     fn visit(&mut self, _header: &BatchHeader) {}
 }
 
+/// Saves the valid batches that follow a corrupt range, before they are truncated.
+pub(crate) type KeepRest<'a> = &'a dyn Fn(&Corruption) -> Result<(), StorageError>;
+
 /// The parameters of a segment scan.
 pub(crate) struct Scan<'a> {
     pub(crate) location: LogLocation<'a>,
@@ -67,6 +71,8 @@ pub(crate) struct Scan<'a> {
     /// An invalid tail is truncated if it starts at or after this offset; earlier data was synced
     /// and cannot be torn. `None` if the segment was written completely.
     pub(crate) torn_from: Option<Offset>,
+    /// Set if any unsynced page may be lost, so that a torn tail may contain valid batches.
+    pub(crate) keep_rest: Option<KeepRest<'a>>,
     pub(crate) visitor: &'a mut dyn BatchVisitor,
     /// A progress callback that receives the number of bytes read.
     pub(crate) progress: &'a dyn Fn(u64),
@@ -120,14 +126,13 @@ impl Segment {
         };
         // Count the bytes before the scan's start, which need no validation, as recovery progress.
         (scan.progress)(u64::from(start.position));
-        let scanned = self.scan(scan, start)?;
-        if let Some(torn) = scanned.torn {
+        let mut scanned = self.scan(scan, start)?;
+        if let Some(torn) = &mut scanned.torn {
+            scan.keep_rest.map_or(Ok(()), |keep| keep(torn))?;
+            torn.end = self.size;
             self.truncate_file(location, torn.position)?;
-            if self.size == 0 {
-                // A flush covers only segments with offsets. If a power loss brought the torn bytes
-                // back after a clean shutdown, they would be taken for corruption.
-                self.sync(location)?;
-            }
+            // Another power loss must not bring the old bytes back between new batches.
+            self.sync(location)?;
         } else if self.size >= MIN_PREALLOCATE_SIZE {
             // Release the preallocated space that a crash leaves past the end.
             let path = location.path(base, names::LOG);
@@ -202,11 +207,11 @@ impl Segment {
                 }
                 Part::Corruption(corruption) => {
                     let may_be_torn = scan.torn_from.is_some_and(|from| corruption.from >= from);
-                    if corruption.next.is_none() && may_be_torn {
+                    if may_be_torn && (corruption.next.is_none() || scan.keep_rest.is_some()) {
                         torn = Some(corruption);
-                    } else {
-                        self.corruptions.push(corruption);
+                        break;
                     }
+                    self.corruptions.push(corruption);
                 }
             }
         }

@@ -58,7 +58,8 @@ impl Segment {
         found.size = there;
         found.file = Some(file);
         let (visitor, progress) = (&mut (), &|_| {});
-        let mut scan = Scan { location, interval, limit, torn_from: None, visitor, progress };
+        let mut scan =
+            Scan { location, interval, limit, torn_from: None, keep_rest: None, visitor, progress };
         let scanned = found.scan(&mut scan, ScanStart::of_segment(base))?;
         if there < size {
             let (problem, from) = (Problem::Truncated, scanned.end_offset);

@@ -17,6 +17,8 @@ impl Segment {
         location: LogLocation<'_>,
         offset: Offset,
     ) -> Result<Option<Offset>, StorageError> {
+        // The segment becomes the active one, so nothing is missing after its last byte.
+        self.corruptions.retain(|corruption| corruption.position < self.size);
         let Some(found) = self.find(location, offset)? else { return Ok(None) };
         let base = self.base_offset;
         let bound = relative(base, found.base_offset);

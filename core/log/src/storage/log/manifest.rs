@@ -1,0 +1,159 @@
+//! The manifest, `ottla.segments`: the closed segments in which a log has records.
+//!
+//! The files alone do not show that a segment is lost: without its first one a log looks as if
+//! retention had run, and without another as if it had been compacted. So a segment is listed when
+//! it is closed, and unlisted before it is changed on purpose. A crash may drop lines, which the
+//! next start adds again, but never leaves one too many. The last line about a segment counts.
+//!
+//! ```text
+//! 00000000000000004711 0000065536      base offset, and the least size of the intact file
+//! ```
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::IoSlice;
+use std::ops::{Range, RangeBounds};
+
+use ottla_metadata::CLUSTER_METADATA;
+use ottla_wire::base::{Bug, Offset};
+
+use super::{Log, OpenLog, leftovers};
+use crate::storage::index::LogLocation;
+use crate::storage::names::{self, MANIFEST};
+use crate::storage::segment::Segment;
+use crate::storage::{DirEntry, OpenMode, StorageError};
+
+/// The size of a line in bytes.
+const LINE: usize = 32;
+/// The largest manifest that is read: eight million segments.
+const MAX_BYTES: usize = 256 << 20;
+
+/// The least size of each segment, by base offset.
+pub(super) type Listed = BTreeMap<Offset, u32>;
+
+/// Reads the intact lines of the manifest, if it is among `files`.
+pub(super) fn read(location: LogLocation<'_>, files: &[DirEntry]) -> Result<Listed, StorageError> {
+    if Bug::MissingSegmentIgnored.is_planted() || !files.iter().any(|file| file.name == MANIFEST) {
+        return Ok(Listed::new());
+    }
+    let path = location.dir.join(MANIFEST);
+    let content = location.disk.read_small(&path, MAX_BYTES);
+    let content = content.map_err(|error| StorageError::io("read", &path, error))?;
+    let parse = |line: &[u8]| {
+        let (base, size) = str::from_utf8(line).ok()?.strip_suffix('\n')?.split_once(' ')?;
+        Some((Offset(base.parse().ok().filter(|base| *base >= 0)?), size.parse().ok()?))
+    };
+    Ok(content.iter().flat_map(|content| content.chunks_exact(LINE)).filter_map(parse).collect())
+}
+
+/// Marks the `listed` segments whose files are gone or too short as damaged. One that is gone gets
+/// an empty placeholder in `closed`, which keeps the log start offset where it was.
+pub(super) fn mark_losses(
+    open: &OpenLog<'_>,
+    listed: &Listed,
+    closed: &mut VecDeque<Segment>,
+    active_base: Offset,
+) -> Result<(), StorageError> {
+    let location = LogLocation { disk: &*open.env.disk, dir: open.dir };
+    for (&base, &size) in listed.range(..active_base).rev() {
+        let next = closed.partition_point(|segment| segment.base_offset() <= base);
+        let end = closed.get(next).map_or(active_base, Segment::base_offset);
+        if end <= open.state.log_start {
+            break;
+        }
+        if let Some(found) = next.checked_sub(1).and_then(|at| closed.get_mut(at)) {
+            if found.base_offset() == base {
+                if found.size() < size {
+                    found.mark_short(location, end, open.config.index_interval_bytes)?;
+                }
+                continue;
+            }
+            // Kafka and earlier releases merge segments without updating the manifest.
+            if found.readable_end(location) > base {
+                continue;
+            }
+        }
+        location.open(base, names::LOG, OpenMode::Create)?;
+        closed.insert(next, Segment::missing(base));
+    }
+    Ok(())
+}
+
+impl Log {
+    /// The entries for the closed segments whose base offset `is_wanted`.
+    fn manifest_entries(&self, is_wanted: impl Fn(&Offset) -> bool) -> Listed {
+        let entry = |it: &Segment| (it.base_offset(), it.size() + u32::from(it.ends_short()));
+        let all = self.closed.iter().map(entry);
+        all.filter(|(base, size)| *size > 0 && is_wanted(base)).collect()
+    }
+
+    /// Corrects the manifest of a log that has just been opened, which holds `listed`.
+    pub(super) fn adopt_manifest(&mut self, listed: &Listed) -> Result<(), StorageError> {
+        self.is_manifest_behind = self.manifest_entries(|_| true) != *listed;
+        self.complete_manifest()
+    }
+
+    /// Writes the manifest again if it lacks segments, as it may after a full disk.
+    pub(super) fn complete_manifest(&mut self) -> Result<(), StorageError> {
+        match self.is_manifest_behind && self.replacing.is_none() {
+            true => self.unlist_segments(..Offset::ZERO),
+            false => Ok(()),
+        }
+    }
+
+    /// Adds the closed segments with these base offsets to the manifest.
+    pub(super) fn list_segments(
+        &mut self,
+        bases: impl RangeBounds<Offset>,
+    ) -> Result<(), StorageError> {
+        let entries = self.manifest_entries(|base| bases.contains(base));
+        self.append_to_manifest(&entries).or_else(StorageError::ignore_if_transient)
+    }
+
+    /// Takes the segments with these base offsets out of the manifest, before they are removed.
+    pub(super) fn unlist_segments(
+        &mut self,
+        bases: impl RangeBounds<Offset>,
+    ) -> Result<(), StorageError> {
+        self.remove_manifest()?;
+        let kept = self.manifest_entries(|base| !bases.contains(base));
+        // Deleting segments is the remedy for a full disk, so it must not need space.
+        self.append_to_manifest(&kept).or_else(StorageError::ignore_if_transient)
+    }
+
+    /// Leaves what holds both before and after `bases` are replaced with segments of which the
+    /// first has `first_size` bytes. A loss is thus still known if its repair is interrupted.
+    pub(super) fn unlist_replaced(
+        &mut self,
+        bases: &Range<Offset>,
+        first_size: u32,
+    ) -> Result<(), StorageError> {
+        let mut kept = self.manifest_entries(|base| *base == bases.start || !bases.contains(base));
+        kept.entry(bases.start).and_modify(|size| *size = first_size.min(*size));
+        self.remove_manifest()?;
+        self.append_to_manifest(&kept)
+    }
+
+    fn remove_manifest(&mut self) -> Result<(), StorageError> {
+        // Unlike a write, an unlink reaches the disk before later renames without any sync.
+        let removed = leftovers::remove(self.parts().0, MANIFEST);
+        self.poison(removed)?;
+        self.is_manifest_behind = false;
+        Ok(())
+    }
+
+    fn append_to_manifest(&mut self, entries: &Listed) -> Result<(), StorageError> {
+        // The metadata log has no gaps and starts at its snapshot, so any loss is evident.
+        if entries.is_empty() || *self.partition.topic == *CLUSTER_METADATA {
+            return Ok(());
+        }
+        let lines = entries.iter().map(|(base, size)| format!("{:020} {size:010}\n", base.0));
+        let (text, path) = (lines.collect::<Vec<_>>().concat(), self.dir.join(MANIFEST));
+        let written = self.env.disk.open(&path, OpenMode::Create).and_then(|file| {
+            let end = file.len()? / LINE as u64 * LINE as u64;
+            file.write_at(&[IoSlice::new(text.as_bytes())], end)
+        });
+        self.flush.replaced(MANIFEST);
+        self.is_manifest_behind |= written.is_err();
+        self.poison(written.map_err(|error| StorageError::io("write", &path, error)))
+    }
+}
