@@ -135,7 +135,9 @@ fn writes_resume_at_once_after_every_replica_has_lost_its_tail() {
         cluster.clients.write_to_all().await?;
         assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
         let disk = machines[0].disk();
-        let has_gap = |it: &TopicPartition| disk.batches(it) != disk.recoverable_batches(it);
+        // each batch has one offset
+        let has_gap =
+            |it: &TopicPartition| disk.batches(it).into_keys().zip(0..).any(|(a, b)| a != b);
         assert!(topics::partitions().iter().any(has_gap), "no offsets were skipped");
         Ok(())
     });

@@ -15,7 +15,7 @@ use ottla_log::storage::{
 };
 use ottla_runtime::random;
 use ottla_wire::base::TopicPartition;
-use ottla_wire::record::{BatchHeader, BatchIter, verify_crc};
+use ottla_wire::record::{BatchIter, verify_crc};
 use parking_lot::Mutex;
 
 use crate::trace::Trace;
@@ -31,6 +31,37 @@ pub(crate) const ROOT: &str = "/data";
 
 /// The intact batches of one replica, by base offset.
 pub(crate) type Batches = BTreeMap<i64, Bytes>;
+
+/// A `.log` file.
+#[derive(Clone, Debug)]
+pub(crate) struct SegmentFile {
+    pub(crate) base: i64,
+    pub(crate) path: PathBuf,
+    pub(crate) content: Bytes,
+}
+
+impl SegmentFile {
+    /// The intact batches, including those after a damaged range.
+    pub(crate) fn batches(&self) -> Vec<(i64, Bytes)> {
+        let (mut batches, mut position, mut next) = (Vec::new(), 0, self.base);
+        while position < self.content.len() {
+            let found = BatchIter::new(&self.content[position..]).next().and_then(Result::ok);
+            let found = found.filter(|it| it.header.base_offset.0 >= next);
+            let Some(batch) = found.filter(|it| verify_crc(it.bytes).is_ok()) else {
+                position += 1;
+                continue;
+            };
+            batches.push((batch.header.base_offset.0, self.content.slice_ref(batch.bytes)));
+            (position, next) = (position + batch.bytes.len(), batch.header.next_offset().0);
+        }
+        batches
+    }
+
+    /// Whether every byte belongs to an intact batch.
+    pub(crate) fn is_intact(&self) -> bool {
+        self.batches().iter().map(|(_, batch)| batch.len()).sum::<usize>() == self.content.len()
+    }
+}
 
 /// The file system of one machine. Clones share the same state.
 #[derive(Clone)]
@@ -75,6 +106,11 @@ impl SimDisk {
         Self { disk: self.disk.copy_files(), ..Self::new(self.trace.clone()) }
     }
 
+    /// Makes all that was written durable, as the kernel does by itself in time.
+    pub(crate) fn write_back(&self) {
+        self.disk.write_back();
+    }
+
     /// Returns the paths of the subdirectories of `dir`.
     pub(crate) fn subdirs(&self, dir: &Path) -> Vec<PathBuf> {
         let entries = self.disk.list(dir).unwrap_or_default().into_iter();
@@ -104,30 +140,23 @@ impl SimDisk {
         self.disk.list(dir).unwrap_or_default().iter().any(|file| file.name.ends_with(".log"))
     }
 
-    /// Reads the batches of this machine's replica of `partition` that have a valid checksum.
-    pub(crate) fn batches(&self, partition: &TopicPartition) -> Batches {
-        let mut batches = Batches::new();
-        for (_, dir) in self.replicas().into_iter().filter(|(other, _)| other == partition) {
-            let files = self.disk.list(&dir).unwrap_or_default();
-            for file in files.iter().filter(|file| file.name.ends_with(".log")) {
-                let content = Bytes::from(self.content(&dir.join(&file.name)).unwrap_or_default());
-                let all = BatchIter::new(&content).map_while(Result::ok);
-                for batch in all.filter(|batch| verify_crc(batch.bytes).is_ok()) {
-                    batches.insert(batch.header.base_offset.0, content.slice_ref(batch.bytes));
-                }
-            }
-        }
-        batches
+    /// Returns the segment files of this machine's replica of `partition`, oldest first.
+    pub(crate) fn segment_files(&self, partition: &TopicPartition) -> Vec<SegmentFile> {
+        let dirs = self.replicas().into_iter().filter(|(other, _)| other == partition);
+        let files = dirs.flat_map(|(_, dir)| {
+            self.disk.list(&dir).unwrap_or_default().into_iter().filter_map(move |file| {
+                let base = file.name.strip_suffix(".log")?.parse().ok()?;
+                let path = dir.join(file.name);
+                Some(SegmentFile { base, content: self.content(&path).ok()?.into(), path })
+            })
+        });
+        files.collect()
     }
 
-    /// Like [`Self::batches`], up to the first missing offset: recovery keeps nothing beyond it.
-    pub(crate) fn recoverable_batches(&self, partition: &TopicPartition) -> Batches {
-        let mut next = None;
-        let is_next = |(base, batch): &(i64, Bytes)| {
-            let end = BatchHeader::parse(batch).map_or(-1, |header| header.next_offset().0);
-            next.replace(end).is_none_or(|next| next == *base)
-        };
-        self.batches(partition).into_iter().take_while(is_next).collect()
+    /// Reads the intact batches of this machine's replica of `partition`. Those in quarantined
+    /// files do not count, because no consumer gets them.
+    pub(crate) fn batches(&self, partition: &TopicPartition) -> Batches {
+        self.segment_files(partition).iter().flat_map(SegmentFile::batches).collect()
     }
 
     /// Returns the log end offset of this machine's replica of `partition`, if it has a segment.

@@ -74,6 +74,12 @@ pub enum Fault {
     WipeDisk,
     /// The operator removes the directory of one replica.
     WipePartition,
+    /// Bits flip in closed segments of one broker, and stay so unless the cluster repairs them.
+    FlipBits,
+    /// One broker loses closed segments, or their last batches, for good.
+    LoseSegments,
+    /// Two leaders in a row die with uncommitted records, and then their successor loses power.
+    TwoElections,
     /// One or all voters are nodes without the broker role.
     ControllerOnly,
     /// The nodes have `controller.quorum.bootstrap.servers` instead of a voter list.
@@ -142,7 +148,7 @@ impl Fault {
 }
 
 /// All faults, with their names.
-pub const FAULTS: [(&str, Fault); 44] = [
+pub const FAULTS: [(&str, Fault); 47] = [
     ("kill", Fault::Kill),
     ("power", Fault::Power),
     ("restart", Fault::Restart),
@@ -176,6 +182,9 @@ pub const FAULTS: [(&str, Fault); 44] = [
     ("duplicate-id", Fault::DuplicateId),
     ("wipe-disk", Fault::WipeDisk),
     ("wipe-partition", Fault::WipePartition),
+    ("flip-bits", Fault::FlipBits),
+    ("lose-segments", Fault::LoseSegments),
+    ("two-elections", Fault::TwoElections),
     ("controller-only", Fault::ControllerOnly),
     ("bootstrap-servers", Fault::BootstrapServers),
     ("metadata-dir", Fault::MetadataDir),

@@ -50,7 +50,7 @@ use std::time::Duration;
 use cluster::Cluster;
 pub use fault::{FAULTS, Fault};
 pub use minimize::minimize;
-use ottla_wire::base::Tick;
+use ottla_wire::base::{Tick, enable_validation};
 pub use plan::Event;
 pub use workload::{WORKLOADS, Workload};
 
@@ -150,6 +150,8 @@ fn on_simulation_thread<T: Send + 'static>(
 ) -> Result<T, String> {
     let thread = std::thread::Builder::new().name(format!("seed-{seed}"));
     let thread = thread.spawn(move || {
+        enable_validation();
+        check::panics::record();
         let system = actix_rt::System::with_tokio_rt(|| {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_time()
@@ -173,7 +175,7 @@ async fn simulate(seed: u64, options: &Options, plan: &[Event]) -> Outcome {
     let ledger = env.ledger.borrow();
     let records = history.acknowledged() + ledger.acknowledged();
     let (transactions, compacted) = (ledger.transactions.committed(), ledger.compacted());
-    let mut violations = env.net.violations();
+    let mut violations = [check::panics::take(), env.net.violations()].concat();
     violations.extend(history.check(logs.as_ref()));
     violations.extend(ledger.check());
     let (trace, steps) = env.trace.sum();

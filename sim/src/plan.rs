@@ -109,8 +109,7 @@ fn draw_zookeeper_faults(seed: u64, options: &Options) -> Vec<Event> {
 /// Schedules about one machine fault every eight seconds, sometimes several at once.
 fn draw_machine_faults(seed: u64, options: &Options) -> Vec<Event> {
     let Options { length, machines, .. } = *options;
-    // never remove a segment (`Fault::Gap`) in a cluster: a leader would pass the gap on to
-    // followers that have not fetched that range yet
+    // a cluster gets `Fault::LoseSegments` instead of `Fault::Gap`, and must repair the gap itself
     let fits = |fault: &&Fault| match machines {
         1 => fault.applies_to_single_broker(),
         _ => **fault != Fault::Gap,

@@ -10,8 +10,6 @@ use crate::workload::Workload;
 
 /// The `min.insync.replicas` with which a cluster is formed.
 pub(crate) const MIN_ISR: usize = 2;
-/// A retention time that outlasts every run, whatever the clock skew.
-const ONE_YEAR_MS: u64 = 365 * 24 * 60 * 60 * 1_000;
 
 /// The settings of a run, derived from its seed.
 #[derive(Clone, Debug)]
@@ -31,8 +29,8 @@ pub(crate) struct RunConfig {
     /// Whether the disks are read around each commit, which makes a run slower.
     pub(crate) inspects_commits: bool,
     workloads: Vec<Workload>,
-    /// How long tombstones and markers are retained, unless that outlasts the run.
-    tombstone_ms: Option<u64>,
+    /// How long tombstones and markers are retained.
+    tombstone_ms: u64,
     /// Whether the cleaner's key map holds only a part of the keys.
     has_small_key_map: bool,
     /// Whether the cleaner leaves recent records alone.
@@ -72,9 +70,6 @@ impl RunConfig {
         let polls_offsets = machines > 1 && rng.u8(..6) == 0;
         let has = |fault| plan.iter().any(|event| event.fault == fault);
         let has_clock_skew = has(Fault::Clock);
-        // As in Kafka, a replica that returns with files older than `delete.retention.ms` may have
-        // missed tombstones and markers for good.
-        let has_old_files = [Fault::RestoreNode, Fault::RestoreLogs, Fault::DuplicateId].map(has);
         let tombstone_ms = [2_000, 5_000][rng.usize(..2)];
         Self {
             pace_ms,
@@ -85,7 +80,7 @@ impl RunConfig {
             polls_offsets,
             inspects_commits: rng.u8(..4) == 0 && machines > 1,
             workloads: options.workloads.clone(),
-            tombstone_ms: (!has_old_files.contains(&true)).then_some(tombstone_ms),
+            tombstone_ms,
             has_small_key_map: rng.u8(..3) == 0,
             // the lag would last until a clock that is behind reaches the records' timestamps
             has_compaction_lag: rng.u8(..4) == 0 && !has_clock_skew,
@@ -100,22 +95,21 @@ impl RunConfig {
 
     /// How long a tombstone must stay after it was sent. A skewed clock voids the guarantee.
     pub(crate) fn guaranteed_tombstone_ms(&self) -> u64 {
-        self.tombstone_ms.map_or(ONE_YEAR_MS, |ms| if self.has_clock_skew { 0 } else { ms })
+        if self.has_clock_skew { 0 } else { self.tombstone_ms }
     }
 
     /// Whether tombstones must be gone soon after the run.
     pub(crate) fn removes_tombstones(&self) -> bool {
-        self.tombstone_ms.is_some() && !self.has_clock_skew
+        !self.has_clock_skew
     }
 
     /// Returns the settings with which the cleaner runs many times, also on the internal topics.
     fn cleaner_settings(&self) -> Vec<(&'static str, String)> {
-        let tombstone_ms = self.tombstone_ms.unwrap_or(ONE_YEAR_MS);
         let mut settings = vec![
             ("log.roll.ms", "3000".to_owned()),
             ("log.cleaner.backoff.ms", "700".to_owned()),
             ("log.cleaner.min.cleanable.ratio", "0".to_owned()),
-            ("log.cleaner.delete.retention.ms", tombstone_ms.to_string()),
+            ("log.cleaner.delete.retention.ms", self.tombstone_ms.to_string()),
         ];
         if self.has_small_key_map {
             settings.push(("log.cleaner.dedupe.buffer.size", "192".to_owned()));

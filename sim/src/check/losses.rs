@@ -3,7 +3,7 @@
 //! A batch that a fault removes from one disk is at risk until every replica has it again. Its loss
 //! is excused only if no replica's disk has it and no broker removed a copy. This takes at least as
 //! many faults as `min.insync.replicas`, and a power loss does not count if the brokers fsync every
-//! write.
+//! write. A copy that a broker has moved to an `.aside` file counts as removed.
 //!
 //! Each replica of a compacted partition cleans its log by itself, so a replica counts as having a
 //! batch that its cleaner has rewritten or removed.
@@ -85,8 +85,8 @@ fn header(batch: &[u8]) -> BatchHeader {
     BatchHeader::parse(batch).expect("the batch has a valid checksum")
 }
 
-/// For the compacted replicas that the last fault of a disk cut short, the first missing offset.
-/// Unlike in other logs, a gap does not show where that is.
+/// For the replicas from which the last fault of a disk took unsynced batches, the first missing
+/// offset. The unsynced batches after it go with it: their meaning may depend on a lost marker.
 #[derive(Debug, Default)]
 struct Cuts(BTreeMap<(HostId, TopicPartition), i64>);
 
@@ -94,9 +94,6 @@ impl Cuts {
     /// Returns the batches that a stopped node has when it has recovered.
     fn recoverable(&self, id: HostId, partition: &TopicPartition, observer: &Observer) -> Batches {
         let Some(disk) = observer.disks.get(&id) else { return Batches::new() };
-        if !is_compacted(partition) {
-            return disk.recoverable_batches(partition);
-        }
         let mut batches = disk.batches(partition);
         let cut = self.0.get(&(id, partition.clone())).filter(|_| observer.damaged.contains(&id));
         batches.retain(|base, _| cut.is_none_or(|cut| base < cut));
@@ -173,7 +170,6 @@ impl Losses {
             self.cuts.0.remove(&replica);
             let mut left = self.cuts.recoverable(node, &partition, &observer);
             if loss != Loss::Files
-                && is_compacted(&partition)
                 && let Some(&cut) = batches.keys().find(|base| !left.contains_key(base))
             {
                 left.retain(|base, _| *base < cut);

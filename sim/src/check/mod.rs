@@ -9,6 +9,7 @@
 //! | `replica` | the contents of each replica, read from its disk |
 //! | `losses` | which records a destructive fault excuses |
 //! | `observer` | the metadata, while the run goes on |
+//! | `panics` | the assertions and state validators of brokers and clients |
 //! | `recovery` | the state of the cluster once all faults have ended |
 //! | `wire` | the requests and responses on a connection |
 
@@ -17,6 +18,7 @@ pub(crate) mod history;
 pub(crate) mod ledger;
 pub(crate) mod losses;
 pub(crate) mod observer;
+pub(crate) mod panics;
 pub(crate) mod recovery;
 pub(crate) mod replica;
 pub(crate) mod transactions;

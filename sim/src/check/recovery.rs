@@ -1,16 +1,18 @@
 //! Checks that a cluster returns to full health by itself once all faults have ended.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ottla_metadata::MetadataImage;
-use ottla_wire::base::BrokerId;
+use ottla_wire::base::{BrokerId, TopicPartition};
 use tokio::time::{Instant, sleep};
 
 use super::history::History;
 use super::observer::{Observer, TopicState, describe, machine_of};
 use crate::cluster::Cluster;
-use crate::disk::SimDisk;
-use crate::topics::partitions;
+use crate::disk::{SegmentFile, SimDisk};
+use crate::environment::Environment;
+use crate::topics::{TOPIC, all_partitions, is_compacted, partitions};
 
 /// How long a cluster may take to recover. This covers a slow disk and then a request timeout.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
@@ -51,7 +53,43 @@ pub(crate) fn check(cluster: &Cluster) -> Result<(), String> {
             check_disk(&image, node.broker_id, disk).map_err(on_node)?;
         }
     }
-    check_replicas(&observer, &cluster.env.history.borrow())
+    check_replicas(&observer, &cluster.env.history.borrow())?;
+    all_partitions(&cluster.env.config).iter().try_for_each(|it| check_whole(&cluster.env, it))
+}
+
+/// Checks that no replica of `partition` has a damaged segment and, unless it is compacted, that
+/// none lacks an earlier batch that another has. Deleted records need no repair.
+///
+/// # Errors
+/// The first problem found.
+pub(crate) fn check_whole(env: &Environment, partition: &TopicPartition) -> Result<(), String> {
+    let observer = env.observer.borrow();
+    let image = observer.image.partition(&partition.topic, partition.partition);
+    let ids = image.iter().flat_map(|it| &it.replicas).filter_map(|id| machine_of(*id));
+    let logs = ids.filter_map(|id| Some((id, observer.disks.get(&id)?.segment_files(partition))));
+    let logs: Vec<_> = logs.collect();
+    let mut start = 0;
+    if &*partition.topic == TOPIC {
+        let retained = logs.iter().filter_map(|(_, log)| Some(log.first()?.base));
+        let deleted = env.history.borrow().deleted_before(partition.partition);
+        start = retained.filter(|_| env.config.retention.is_some()).fold(deleted, i64::max);
+    }
+    let bases = |log: &[SegmentFile]| -> BTreeSet<i64> {
+        log.iter().flat_map(SegmentFile::batches).map(|(base, _)| base).collect()
+    };
+    let compared = logs.iter().filter(|_| !is_compacted(partition));
+    let all: BTreeSet<_> = compared.flat_map(|(_, log)| bases(log)).collect();
+    for (id, log) in &logs {
+        if let Some(file) = log.iter().find(|file| file.base >= start && !file.is_intact()) {
+            return Err(format!("{} stays damaged on node {id}", file.path.display()));
+        }
+        let own = bases(log);
+        if let Some(base) = all.difference(&own).find(|it| **it >= start && Some(*it) < own.last())
+        {
+            return Err(format!("{partition}: replica {id} lacks the batch at {base}"));
+        }
+    }
+    Ok(())
 }
 
 fn check_partitions(image: &MetadataImage) -> Result<(), String> {

@@ -61,7 +61,7 @@ impl<'a> Operator<'a> {
 
     /// Takes a broker down, mostly as the last node in an outage of all. Its machine is the first
     /// of those returned.
-    async fn outage_ending_with(&mut self, broker: HostId) -> Vec<Held<'a>> {
+    pub(super) async fn outage_ending_with(&mut self, broker: HostId) -> Vec<Held<'a>> {
         let mut members = self.members_from(broker);
         members.truncate(self.one_of(&[1, usize::MAX, usize::MAX]));
         let mut machines = self.cluster.hold_all(&members).await;

@@ -12,8 +12,12 @@
 //! | `topics` | creating and deleting topics; deleting records |
 //! | `membership` | adding and removing voters and brokers; duplicate ids |
 //! | `disks` | backups, restores and wiped directories |
+//! | `damage` | flipped bits and lost segments on a minority of replicas |
+//! | `elections` | leaders that die in quick succession |
 
+mod damage;
 mod disks;
+mod elections;
 mod membership;
 mod outages;
 mod reassignments;
@@ -28,8 +32,10 @@ use disks::Backup;
 use fastrand::Rng;
 use ottla_client::admin::Refusal;
 use ottla_client::{Admin, ClientError};
+use ottla_wire::base::TopicPartition;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::check::observer::machine_of;
 use crate::cluster::Cluster;
 use crate::environment::Environment;
 use crate::fault::{Fault, Scope};
@@ -98,6 +104,9 @@ impl<'a> Operator<'a> {
             Fault::DuplicateId => self.start_duplicate().await,
             Fault::WipeDisk => self.wipe_disk().await,
             Fault::WipePartition => self.wipe_partition().await,
+            Fault::FlipBits => self.flip_bits().await,
+            Fault::LoseSegments => self.lose_segments().await,
+            Fault::TwoElections => self.fail_two_leaders().await,
             other => Err(format!("{other} is not a procedure of the operator")),
         }
     }
@@ -135,6 +144,20 @@ impl<'a> Operator<'a> {
     /// Picks one of `items`, which must not be empty.
     fn one_of<T: Clone>(&mut self, items: &[T]) -> T {
         items[self.rng.usize(..items.len())].clone()
+    }
+
+    /// The replicas of a partition in the order of assignment, but its leader first, if there are
+    /// three and all are in sync.
+    fn three_in_sync(&self, partition: &TopicPartition) -> Option<[HostId; 3]> {
+        let observer = self.env.observer.borrow();
+        let image = observer.image.partition(&partition.topic, partition.partition)?;
+        let mut replicas = image.replicas.clone();
+        replicas.sort_by_key(|id| *id != image.leader);
+        let ids: Vec<_> = replicas.into_iter().filter_map(machine_of).collect();
+        let is_settled = image.isr.len() == ids.len()
+            && image.removing_replicas.is_empty()
+            && ids.iter().all(|id| !observer.damaged.contains(id));
+        ids.try_into().ok().filter(|_| is_settled)
     }
 
     fn any_broker(&mut self) -> HostId {

@@ -39,9 +39,9 @@ pub(crate) struct Arguments {
     /// silence, slow-disk, full-disk, broken-disk, rot, gap, dirs, pause, cut, new-disks, clock,
     /// lose-tail, stop-all, kill-all, power-all, swapped-names, min-isr, reassign, delete-records,
     /// create-topics, delete-topics, voters, add-broker, remove-broker, restore-node, restore-logs,
-    /// duplicate-id, wipe-disk, wipe-partition, controller-only, bootstrap-servers, metadata-dir,
-    /// late-names, slow-link and distant-link; with --zookeeper also zk-down, zk-expire, zk-lose,
-    /// zk-wipe and kill-bridge
+    /// duplicate-id, wipe-disk, wipe-partition, flip-bits, lose-segments, two-elections,
+    /// controller-only, bootstrap-servers, metadata-dir, late-names, slow-link and distant-link;
+    /// with --zookeeper also zk-down, zk-expire, zk-lose, zk-wipe and kill-bridge
     #[arg(long, value_name = "LIST", default_value = "all")]
     faults: Faults,
     /// The workloads to run: all, or a comma-separated list of records, compaction and transactions

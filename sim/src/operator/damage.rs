@@ -1,0 +1,143 @@
+//! Lasting damage to the closed segments of one replica in three, which the cluster must repair.
+//!
+//! Each procedure waits for the repair, so that the next one cannot destroy the intact copies.
+
+use std::io;
+use std::time::Duration;
+
+use ottla_wire::base::TopicPartition;
+use tokio::time::{Instant, sleep};
+
+use super::{Done, Operator};
+use crate::check::losses::Loss;
+use crate::check::observer::machine_of;
+use crate::check::recovery::check_whole;
+use crate::disk::{SegmentFile, SimDisk};
+use crate::net::HostId;
+use crate::topics::{all_partitions, is_compacted};
+
+/// How long a repair may take, while machine faults go on.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long to wait for a gap in a compacted log to be filled.
+const GAP_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The most partitions that one procedure damages.
+const MAX_PARTITIONS: usize = 3;
+
+/// A damaged segment, with its contents after the damage.
+struct Damaged {
+    partition: TopicPartition,
+    file: SegmentFile,
+}
+
+impl Operator<'_> {
+    /// Flips bits under a running broker, which may then restart with or without the others.
+    pub(super) async fn flip_bits(&mut self) -> Done {
+        let broker = self.any_broker();
+        let machine = self.cluster.hold(broker).await;
+        let (disk, partitions) = (machine.disk(), self.replicated_on(broker));
+        let mut damaged = self.pick_segments(partitions, disk);
+        for Damaged { file, .. } in &mut damaged {
+            let flipped = disk.detectable_bit(&file.path, self.rng.u64(..)).and_then(|bit| {
+                self.env.log(format!("flip bit {bit} of {} on node {broker}", file.path.display()));
+                disk.flip(&file.path, bit)?;
+                disk.content(&file.path)
+            });
+            file.content = flipped.map_err(|error| error.to_string())?.into();
+        }
+        self.env.disturb();
+        drop(machine);
+        if self.rng.u8(..3) == 0 {
+            self.wait(0..2_000).await;
+            let mut machines = self.outage_ending_with(broker).await;
+            self.bring_up(&mut machines).await?;
+        }
+        self.await_repair(broker, &damaged).await
+    }
+
+    /// Removes or shortens segments of a stopped broker, as the repair of a file system may.
+    pub(super) async fn lose_segments(&mut self) -> Done {
+        let broker = self.any_broker();
+        let partitions = self.replicated_on(broker);
+        let mut machines = self.outage_ending_with(broker).await;
+        let mut damaged = self.pick_segments(partitions, machines[0].disk());
+        machines[0].change_files(Loss::Files, |disk| {
+            damaged.iter_mut().try_for_each(|it| self.lose(broker, disk, &mut it.file))
+        })?;
+        self.bring_up(&mut machines).await?;
+        drop(machines);
+        self.await_repair(broker, &damaged).await
+    }
+
+    fn lose(&mut self, broker: HostId, disk: &SimDisk, file: &mut SegmentFile) -> io::Result<()> {
+        let (batches, name) = (file.batches(), file.path.display());
+        disk.take(&file.path)?;
+        if self.rng.u8(..4) == 0 {
+            let kept = batches.iter().take(self.rng.usize(..batches.len()));
+            file.content.truncate(kept.map(|(_, batch)| batch.len()).sum());
+            self.env.log(format!("cut {name} to {} bytes on node {broker}", file.content.len()));
+            return disk.restore(&file.path, &file.content);
+        }
+        file.content.clear();
+        self.env.log(format!("remove {name} on node {broker}"));
+        if self.rng.bool() {
+            for suffix in ["index", "timeindex", "txnindex", "snapshot"] {
+                // not every segment has all of these
+                drop(disk.take(&file.path.with_extension(suffix)));
+            }
+        }
+        Ok(())
+    }
+
+    /// The partitions of which `broker` has one of three in-sync replicas.
+    fn replicated_on(&self, broker: HostId) -> Vec<TopicPartition> {
+        let mut all = all_partitions(&self.env.config);
+        all.retain(|it| self.three_in_sync(it).is_some_and(|ids| ids.contains(&broker)));
+        all
+    }
+
+    /// Picks one or two closed segments in some of `partitions`. Every replica has passed them.
+    fn pick_segments(&mut self, partitions: Vec<TopicPartition>, disk: &SimDisk) -> Vec<Damaged> {
+        let mut picked = Vec::new();
+        for partition in self.shuffled(partitions) {
+            let (files, end) = (disk.segment_files(&partition), self.lowest_log_end(&partition));
+            let closed = files.windows(2).filter(|pair| {
+                pair[0].path.parent() == pair[1].path.parent() && Some(pair[1].base) <= end
+            });
+            let closed = closed.map(|pair| pair[0].clone()).filter(|it| !it.batches().is_empty());
+            let files = self.shuffled(closed.collect()).into_iter().take(self.rng.usize(1..3));
+            let files = files.map(|file| Damaged { partition: partition.clone(), file });
+            picked.push(files.collect::<Vec<_>>());
+        }
+        picked.into_iter().filter(|it| !it.is_empty()).take(MAX_PARTITIONS).flatten().collect()
+    }
+
+    fn lowest_log_end(&self, partition: &TopicPartition) -> Option<i64> {
+        let observer = self.env.observer.borrow();
+        let replicas = &observer.image.partition(&partition.topic, partition.partition)?.replicas;
+        let ends =
+            replicas.iter().map(|id| observer.disks.get(&machine_of(*id)?)?.log_end(partition));
+        ends.min().flatten()
+    }
+
+    async fn await_repair(&self, broker: HostId, damaged: &[Damaged]) -> Done {
+        let begun = Instant::now();
+        for Damaged { partition, file } in damaged {
+            while let Err(why) = check_whole(self.env, partition) {
+                if begun.elapsed() > REPAIR_TIMEOUT {
+                    return Err(format!("no repair within {REPAIR_TIMEOUT:?}: {why}"));
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+            // A gap in a compacted log may be right, so only the final contents can be checked.
+            let is_unchanged = || {
+                let content = self.env.observer.borrow().disks[&broker].content(&file.path);
+                content.is_ok_and(|content| content == file.content)
+            };
+            while is_compacted(partition) && is_unchanged() && begun.elapsed() < GAP_TIMEOUT {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+        Ok(())
+    }
+}

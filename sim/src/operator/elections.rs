@@ -1,0 +1,140 @@
+//! Two elections in quick succession, after which the log with the highest leader epoch is not the
+//! one that has the committed records (figure 8 of the Raft paper). Random faults almost never get
+//! there.
+
+use std::time::Duration;
+
+use futures_util::future::{join, try_join};
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{FetchRequest, ProduceRequest};
+use kafka_protocol::protocol::{Request, StrBytes};
+use ottla_client::Connection;
+use ottla_runtime::now;
+use ottla_wire::base::{BrokerId, TopicPartition};
+use ottla_wire::record::{BatchBuilder, Compression};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::outages::{shut_down, start};
+use super::{Done, Operator};
+use crate::check::history::RecordId;
+use crate::cluster::Held;
+use crate::machine::Shutdown;
+use crate::names::address;
+use crate::net::{CLIENTS, HostId};
+use crate::topics::{TOPIC, partitions};
+use crate::topology::CLIENT_PORT;
+
+/// How long a follower does not hear its leader: too short for either to be fenced.
+const CUT: Duration = Duration::from_millis(300);
+/// How long a step may take. Other faults can keep it from happening at all.
+const STEP_TIMEOUT: Duration = Duration::from_secs(8);
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// A record that a leader has appended.
+struct Written {
+    id: RecordId,
+    offset: i64,
+}
+
+impl Operator<'_> {
+    /// The first leader writes a record that only the third replica copies, and the second leader
+    /// one that nobody copies. The third commits the former, and then the whole ISR loses power,
+    /// but no data.
+    pub(super) async fn fail_two_leaders(&mut self) -> Done {
+        let (env, partition) = (self.env, self.one_of(&partitions()));
+        let Some(ids) = self.three_in_sync(&partition) else { return Ok(()) };
+        let mut machines = self.cluster.hold_all(&ids).await;
+        let [first, second, third] = &mut machines[..] else { return Ok(()) };
+        env.disturb();
+        env.net.links.block(ids[0], ids[1], Instant::now() + CUT);
+        let Some(written) = self.append(ids[0], &partition).await else { return Ok(()) };
+        sleep(PAUSE).await;
+        shut_down(env, first, Shutdown::Kill).await;
+        if timeout(STEP_TIMEOUT, self.await_election(ids[1], &partition)).await.is_ok() {
+            env.net.links.block(ids[1], ids[2], Instant::now() + CUT);
+            sleep(PAUSE).await;
+            self.append(ids[1], &partition).await;
+            shut_down(env, second, Shutdown::Kill).await;
+            let commit = async {
+                let commit = self.await_commit(ids[2], &partition, &written);
+                // the first node may need the second for a quorum
+                if timeout(STEP_TIMEOUT, commit).await.is_ok() {
+                    Ok(())
+                } else {
+                    start(env, second).await
+                }
+            };
+            try_join(start(env, first), commit).await?;
+            let cut_power = async |machine: &mut Held<'_>| {
+                machine.disk().write_back();
+                shut_down(env, machine, Shutdown::Power).await;
+            };
+            join(cut_power(first), cut_power(third)).await;
+        }
+        self.bring_up(&mut machines).await
+    }
+
+    /// Waits until `broker` knows that it leads.
+    async fn await_election(&self, broker: HostId, partition: &TopicPartition) {
+        let leader = || {
+            let image = self.env.observer.borrow().running.get(&broker)?.image.load_full();
+            Some(image.partition(TOPIC, partition.partition)?.leader)
+        };
+        while leader() != Some(BrokerId(broker.into())) {
+            sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    /// Writes the only record of a new producer with `acks=1`.
+    async fn append(&mut self, broker: HostId, partition: &TopicPartition) -> Option<Written> {
+        let id = RecordId { producer: self.rng.u32(1_000..1 << 30), number: 1 };
+        let mut batch = BatchBuilder::new();
+        batch.push(now().wall_ms, None, Some(&id.value()), &[]);
+        let data = PartitionProduceData::default()
+            .with_index(partition.partition)
+            .with_records(Some(batch.finish(Compression::None).to_bytes()));
+        let topic = TopicProduceData::default()
+            .with_name(StrBytes::from(TOPIC).into())
+            .with_partition_data(vec![data]);
+        let request = ProduceRequest::default().with_acks(1).with_topic_data(vec![topic]);
+        let response = self.call(broker, &request.with_timeout_ms(1_000)).await?;
+        let result = response.responses.first()?.partition_responses.first()?;
+        (result.error_code == 0).then_some(Written { id, offset: result.base_offset })
+    }
+
+    /// Waits until `broker` gives a consumer any record at the offset of `written`. If it is that
+    /// one, it must never be lost.
+    async fn await_commit(&self, broker: HostId, partition: &TopicPartition, written: &Written) {
+        let wanted = FetchPartition::default()
+            .with_partition(partition.partition)
+            .with_fetch_offset(written.offset)
+            .with_partition_max_bytes(1);
+        let topic = FetchTopic::default()
+            .with_topic(StrBytes::from(TOPIC).into())
+            .with_partitions(vec![wanted]);
+        let request = FetchRequest::default().with_min_bytes(1).with_max_wait_ms(500);
+        let (request, value) = (request.with_topics(vec![topic]), written.id.value());
+        loop {
+            let topics = self.call(broker, &request).await.into_iter().flat_map(|it| it.responses);
+            let records = topics.flat_map(|it| it.partitions).find_map(|it| it.records);
+            if let Some(records) = records.filter(|records| !records.is_empty()) {
+                if records.windows(value.len()).any(|bytes| bytes == value) {
+                    self.env.log(format!("{partition}: offset {} is committed", written.offset));
+                    let mut history = self.env.history.borrow_mut();
+                    history.acknowledge(written.id, partition.partition, Some(written.offset));
+                }
+                return;
+            }
+            sleep(PAUSE).await;
+        }
+    }
+
+    async fn call<R: Request>(&self, broker: HostId, request: &R) -> Option<R::Response> {
+        /// A version of both Produce and Fetch that names topics.
+        const VERSION: i16 = 9;
+        let (net, host) = (self.env.net.at(CLIENTS), address(broker));
+        let connection = Connection::connect(&net, &host, CLIENT_PORT, "operator", STEP_TIMEOUT);
+        connection.await.ok()?.call(VERSION, request, STEP_TIMEOUT).await.ok()
+    }
+}
