@@ -98,6 +98,25 @@ groups:
           summary: "{{ $labels.dir }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} free"
           description: Lower the retention, delete records, or enlarge the disk.
 
+      - alert: OttlaLogDamaged
+        expr: ottla_log_damaged_partitions{job=~"ottla.*"} > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has damaged logs that it has not been able to repair"
+          description: ottla doctor lists the offsets, and says whether another replica may have them.
+
+      - alert: OttlaLogRepaired
+        # The second term covers a repair between a node's start and its first scrape.
+        expr: >-
+          increase(ottla_log_repairs_total{job=~"ottla.*"}[1h]) > 0
+          or ottla_log_repairs_total{job=~"ottla.*"} > 0
+          and changes(process_start_time_seconds{job=~"ottla.*"}[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has repaired a damaged log from another replica"
+          description: Its disk may be failing. Check the kernel log, and run ottla scrub.
+
       - alert: OttlaLogCleanerStuck
         expr: >-
           sum by (job, instance) (kafka_log_logcleanermanager_uncleanable_partitions_count{job=~"ottla.*"}) > 0

@@ -29,7 +29,7 @@ const HEADINGS: [(&str, &[&str]); 7] = [
     ),
     ("Groups", &["groups", "consumer-groups"]),
     ("Security", &["users", "acls"]),
-    ("Diagnostics", &["top", "doctor", "transactions", "log-dirs", "dump-log"]),
+    ("Diagnostics", &["top", "doctor", "scrub", "transactions", "log-dirs", "dump-log"]),
     (
         "Benchmarks and simulation",
         &["bench", "sim", "producer-perf-test", "consumer-perf-test", "e2e-latency"],

@@ -28,7 +28,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use ottla_tools::cat;
 
 use self::failure::Failure;
-use self::own::{bench, context, doctor, install_links, sim, top, version};
+use self::own::{bench, context, doctor, install_links, scrub, sim, top, version};
 use self::server::{dry_run, logs, start, status, stop};
 
 /// A message engine that speaks Kafka's protocol.
@@ -69,6 +69,9 @@ enum Command {
     #[command(after_help = "Examples:\n  ottla top\n  \
                             ottla top --once --output json")]
     Top(top::Arguments),
+    /// Check all logs for damage now, and repair it from other replicas
+    #[command(after_help = "Examples:\n  ottla scrub\n  ottla scrub --broker 2 --no-wait")]
+    Scrub(scrub::Arguments),
     /// Produce, consume and list metadata, like kcat
     Cat(cat::Arguments),
     /// Print a shell completion script
@@ -106,6 +109,7 @@ pub(crate) fn run(begun: Instant) -> ExitCode {
         Command::Start(arguments) => start::run(&arguments, begun).map(done),
         Command::Status(arguments) => status::run(&arguments),
         Command::Stop(arguments) => stop::run(&arguments),
+        Command::Scrub(arguments) => scrub::run(&arguments),
         Command::Logs(arguments) => logs::run(&arguments).map(done),
         Command::Config(arguments) => config::run(&arguments).map(done),
         Command::Bench(arguments) => bench::run(&arguments),

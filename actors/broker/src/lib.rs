@@ -21,6 +21,7 @@ pub mod metrics;
 pub mod node;
 pub mod partition;
 pub mod protocol;
+pub mod repair;
 pub mod replica;
 pub mod request_time;
 mod requests;

@@ -29,6 +29,7 @@ use crate::login::Logins;
 use crate::partition::messages::AppendConditions;
 use crate::partition::{FetchSessionCache, Partitions};
 use crate::protocol::{Listener, RequestCounts};
+use crate::repair::{RepairHandles, RepairStatus};
 use crate::replica::relocate::RelocationHandles;
 use crate::replica::{LostDirs, ReplicaHandles};
 use crate::request_time::RequestTime;
@@ -68,6 +69,8 @@ pub struct Node {
     pub storage: Arc<Storage>,
     /// The log cleaner.
     pub cleaner: CleanerHandle,
+    /// The state of the scrubber and the repairer.
+    pub(crate) repair: Arc<RepairStatus>,
     /// The partitions this broker hosts.
     pub partitions: Arc<Partitions>,
     /// Incremental fetch sessions.
@@ -213,6 +216,19 @@ impl Node {
             image: Arc::clone(&self.image),
             storage: Arc::clone(&self.storage),
             shared: self.cleaner.clone(),
+        }
+    }
+
+    pub(crate) fn repair_handles(&self) -> RepairHandles {
+        RepairHandles {
+            broker_id: self.broker_id,
+            settings: Arc::clone(&self.dynamic),
+            image: Arc::clone(&self.image),
+            storage: Arc::clone(&self.storage),
+            cleaner: self.cleaner.clone(),
+            controller: self.controller.clone(),
+            brokers: self.brokers.clone(),
+            status: Arc::clone(&self.repair),
         }
     }
 

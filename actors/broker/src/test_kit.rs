@@ -58,6 +58,7 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
         storage: Storage::start(&supervisor, Vec::new(), StorageOptions::default()),
         partitions,
         cleaner: Default::default(),
+        repair: Default::default(),
         fetch_sessions: Arc::new(FetchSessionCache::new(1_000)),
         controller,
         brokers,

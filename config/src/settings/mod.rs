@@ -148,6 +148,8 @@ settings! {
         ottla_metrics_partitions: i32 = "ottla.metrics.partitions",
         ottla_missing_logs: String = "ottla.missing.logs",
         ottla_request_memory_bytes: i64 = "ottla.request.memory.bytes",
+        ottla_scrub_bytes_per_second: i64 = "ottla.scrub.bytes.per.second",
+        ottla_scrub_interval_ms: i64 = "ottla.scrub.interval.ms",
         ottla_transactional_id_memory_bytes: i64 = "ottla.transactional.id.memory.bytes",
         ottla_unknown_logs: String = "ottla.unknown.logs",
         producer_id_expiration_check_interval_ms: i32 =

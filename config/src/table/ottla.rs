@@ -135,6 +135,22 @@ pub(super) static KEYS: &[Definition] = &[
     )
     .rule(Rule::NonEmptyText),
     key(
+        "ottla.scrub.bytes.per.second",
+        Kind::Long,
+        "The rate at which the scrubber reads this broker's logs to find damage.",
+    )
+    .default("8388608")
+    .at_least(1)
+    .cluster_wide(),
+    key(
+        "ottla.scrub.interval.ms",
+        Kind::Long,
+        "The pause between two passes of the scrubber; 0 leaves only those of ottla scrub.",
+    )
+    .default("86400000")
+    .at_least(0)
+    .cluster_wide(),
+    key(
         "ottla.transactional.id.memory.bytes",
         Kind::Long,
         "Memory budget in bytes for the transactional ids of the cluster, divided evenly among \

@@ -113,6 +113,31 @@ pub fn elect_preferred_leaders(image: &MetadataImage) -> Vec<MetadataRecord> {
     records
 }
 
+/// A leader's request that another ISR member lead, because its own log is damaged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Handover {
+    /// The topic id.
+    pub topic_id: TopicId,
+    /// The partition's index.
+    pub partition: i32,
+    /// The leader epoch of the requesting leader.
+    pub leader_epoch: LeaderEpoch,
+    /// The new leader.
+    pub to: BrokerId,
+}
+
+/// Applies a handover, unless it is stale. The ISR stays as it is: the old leader may have the only
+/// intact copy of other records.
+#[must_use]
+pub fn hand_over(image: &MetadataImage, handover: &Handover) -> Option<MetadataRecord> {
+    let Handover { topic_id, partition, leader_epoch, to } = *handover;
+    let partition = image.partition_ref(topic_id, partition)?;
+    let mut record = partition.change();
+    record.leader = Some(to);
+    (partition.leader_epoch == leader_epoch && partition.isr.contains(&to) && image.is_alive(to))
+        .then_some(MetadataRecord::PartitionChange(record))
+}
+
 /// A partition leader's request to change the ISR.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrChange {

@@ -74,7 +74,8 @@ pub use image::{
 pub use import::{ImportedTopic, MetadataImport, import_metadata};
 pub use internal_topics::grow_internal_topic;
 pub use leaders::{
-    IsrChange, alter_isr, controlled_shutdown, elect_preferred_leaders, fence_brokers,
+    Handover, IsrChange, alter_isr, controlled_shutdown, elect_preferred_leaders, fence_brokers,
+    hand_over,
 };
 pub use level::{METADATA_LEVEL_FEATURE, MetadataLevel, upgrade_level};
 pub use log_extent::{EpochStart, LogExtent};

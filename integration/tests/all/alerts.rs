@@ -14,6 +14,7 @@ use ottla_integration::tools::{or_skip, promtool};
 use serde_json::json;
 
 use crate::monitoring::{Observed, monitored, run};
+use crate::repair::{DAMAGED, RECORD, REPAIRS, first_segment, flip, with_topic};
 use crate::resource_limits::SmallDisk;
 use crate::tidy::root;
 use crate::transaction_tools::{LATE, UNCLEANABLE, hang, unverified, with_corrupt_segment};
@@ -99,19 +100,21 @@ const UNCLEAN_ELECTION: [&str; 3] = ["NodeDown", "BrokerFenced", "UncleanLeaderE
 const DISK_FAILED: [&str; 3] = ["LogDirectoryOffline", "OfflineReplicas", "OfflinePartitions"];
 const CONSUMER_BEHIND: [&str; 1] = ["ConsumerLag"];
 const CLEANER_STUCK: [&str; 1] = ["LogCleanerStuck"];
+const LOG_DAMAGED: [&str; 2] = ["LogDamaged", "LogRepaired"];
 const TRANSACTION_HANGS: [&str; 2] = ["HangingTransaction", "LongTransaction"];
 
 #[test]
 fn every_alert_is_caused_by_a_test() {
     let rules = rules();
     let shipped = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: Ottla"));
-    let caused: [&[&str]; 8] = [
+    let caused: [&[&str]; 9] = [
         &BROKER_DOWN,
         &QUORUM_LOST,
         &UNCLEAN_ELECTION,
         &DISK_FAILED,
         &CONSUMER_BEHIND,
         &CLEANER_STUCK,
+        &LOG_DAMAGED,
         &TRANSACTION_HANGS,
         &[DISK_SPACE_LOW],
     ];
@@ -212,13 +215,26 @@ fn a_hanging_transaction_raises_an_alert_until_it_is_aborted() {
 }
 
 #[test]
+fn a_repair_raises_an_alert() {
+    let Some(_) = or_skip(promtool()) else { return };
+    let mut cluster = with_topic(2);
+    cluster.succeed("produce t", "value\n");
+    let healthy = cluster.scrape();
+    flip(&first_segment(&mut cluster, 2), 0, RECORD);
+    cluster.succeed("scrub", "");
+    assert_alerts(&healthy, &cluster.wait_for_metric(REPAIRS, 1.0), &LOG_DAMAGED[1..]);
+}
+
+#[test]
 fn an_uncleanable_partition_and_a_paused_cleaner_raise_an_alert() {
     let Some(_) = or_skip(promtool()) else { return };
     let mut cluster = with_corrupt_segment();
     let healthy = cluster.scrape();
     assert_alerts(&healthy, &healthy, &[]);
     cluster.succeed("configs alter c --add-config cleanup.policy=compact", "");
-    assert_alerts(&healthy, &cluster.wait_for_metric(UNCLEANABLE, 1.0), &CLEANER_STUCK);
+    cluster.wait_for_metric(DAMAGED, 1.0);
+    let expected = [CLEANER_STUCK[0], LOG_DAMAGED[0]];
+    assert_alerts(&healthy, &cluster.wait_for_metric(UNCLEANABLE, 1.0), &expected);
 
     let mut paused = Observed::start_with(1, &monitored().set("log.cleaner.threads", 0));
     let paused = paused.wait_for_metric("ottla_log_cleaner_running", 0.0);

@@ -84,6 +84,7 @@ const MODULES: [Layers; 5] = [
             "transaction",
             "replica",
             "cleaner",
+            "repair",
             "node",
             "lifecycle",
             "zookeeper",

@@ -57,6 +57,7 @@ mod quotas;
 mod readme;
 mod released_data;
 mod relocation;
+mod repair;
 mod replica_recovery;
 mod replicas;
 mod replication;

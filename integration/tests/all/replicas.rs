@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_integration::raw::{RawClient, batch};
 use ottla_integration::{ChildProcess, OttlaCluster, binary, tools, wait_for};
+use ottla_wire::record::{BatchIter, CRC_START, crc32c};
 
 use crate::cluster::{LINES, assert_has, ottla, replicated, send, stall_tolerant};
 
@@ -90,10 +91,14 @@ fn a_replica_with_other_bytes_is_named() {
     let file = cluster.node(2).data_dir().join(format!("{TOPIC}-0/{:020}.log", 0));
     let mut bytes = fs::read(&file).expect("a segment");
     *bytes.last_mut().expect("a record") ^= 1;
+    // With a wrong checksum, the broker would repair the batch instead of serving it.
+    let last = BatchIter::new(&bytes).last().expect("a batch").expect("a header").position;
+    let crc = crc32c(&bytes[last + CRC_START..]).to_be_bytes();
+    bytes[last + CRC_START - crc.len()..][..crc.len()].copy_from_slice(&crc);
     fs::write(&file, bytes).expect("written");
     let found = Command::new(binary::ottla()).args(words).output().expect("it runs");
     let said = String::from_utf8_lossy(&found.stdout);
-    assert!(said.contains("at offset 399; replica 2 is damaged"), "{found:?}");
+    assert!(said.contains("at offset 399; ") && said.contains("replica 2's checksum"), "{found:?}");
     assert_eq!(found.status.code(), Some(1));
     let found = Command::new(binary::ottla()).args(words).args(["--output", "json"]).output();
     let found: serde_json::Value =

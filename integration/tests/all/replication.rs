@@ -199,7 +199,10 @@ fn a_batch_that_is_corrupt_on_the_leader_comes_from_another_replica() {
     cluster.wait_for_isr("t", 3);
     let [intact, new] = [2, 3].map(|id| std::fs::read(segment(cluster.node(id))).expect("read"));
     assert!(intact == new, "the new replica differs from the intact one");
-    assert_eq!(cluster.node(3).log().matches("records are corrupt").count(), 1);
+    assert!(cluster.node(3).log().matches("records are corrupt").count() <= 1);
+    wait_for("the leader's repair", LIMIT, || {
+        (std::fs::read(segment(cluster.node(1))).ok()? == intact).then_some(())
+    });
 }
 
 #[test]

@@ -86,6 +86,14 @@ impl Client {
         done["refused"].as_str().expect("the commit fails").to_owned()
     }
 
+    /// The committed values that a new consumer reads, up to the poll that returns `last`.
+    pub(crate) fn read_committed(&mut self, topic: &str, last: &str) -> Vec<String> {
+        let isolation = "read_committed";
+        let command = json!({"do": "values", "topic": topic, "isolation": isolation, "last": last});
+        let mut done = self.program.call(&command).pop().expect("a last event");
+        serde_json::from_value(done["values"].take()).expect("values")
+    }
+
     /// Asserts what a new consumer reads, up to the poll that returns the last expected value.
     #[track_caller]
     pub(crate) fn assert_reads(&mut self, isolation: &str, topic: &str, expected: &[&str]) {

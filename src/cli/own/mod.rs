@@ -1,10 +1,12 @@
 //! Commands that have no counterpart among Kafka's tools.
 
 pub(super) mod bench;
+mod connection;
 pub(super) mod context;
 pub(super) mod doctor;
 pub(super) mod embedded;
 pub(super) mod install_links;
+pub(super) mod scrub;
 pub(super) mod sim;
 pub(super) mod top;
 pub(super) mod version;

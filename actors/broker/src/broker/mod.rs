@@ -331,6 +331,7 @@ fn make_node(
         storage: Storage::start(&supervisor, opened.dirs, options),
         partitions,
         cleaner: Default::default(),
+        repair: Default::default(),
         fetch_sessions: Arc::new(FetchSessionCache::new(usize::try_from(slots).unwrap_or(0))),
         controller,
         brokers,

@@ -22,6 +22,7 @@ use ottla_metadata::MetadataImage;
 use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, now, run_later};
 use ottla_wire::base::TopicPartition;
 pub use report::{CleanerReport, ReportedFailure};
+pub(crate) use view::Claim;
 pub use view::{CleanerHandle, CleanerView, Uncleanable};
 
 use self::survey::LogLocation;

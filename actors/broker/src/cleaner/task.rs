@@ -11,7 +11,7 @@ use rustix::time::{ClockId, clock_gettime};
 use super::survey::LogLocation;
 use super::view::Claim;
 use super::{CleanerHandles, MAX_SLEEP_MS};
-use crate::storage::{PlanCleaning, ReplaceSegments};
+use crate::storage::{PlanCleaning, RepairLog, RepairStep, ReplaceSegments};
 
 /// The most steps in one job for a worker thread.
 const STEPS_PER_JOB: usize = 16;
@@ -77,7 +77,12 @@ pub(super) async fn clean(handles: Arc<CleanerHandles>, log: Candidate<LogLocati
         Ok(()) => Outcome::Cleaned,
         Err(Interruption::Abandoned) => Outcome::Abandoned,
         Err(Interruption::Failed(error)) => {
-            Outcome::Failed { reason: error.to_string(), is_transient: error.is_transient() }
+            let (reason, is_transient) = (error.to_string(), error.is_transient());
+            if let CleanError::Storage(error) = error {
+                let (partition, step) = (log.partition, RepairStep::Scan(error));
+                tell(&log.location.storage, RepairLog { partition, step });
+            }
+            Outcome::Failed { reason, is_transient }
         }
         Err(Interruption::Panicked(error)) => {
             Outcome::Failed { reason: error.to_string(), is_transient: false }

@@ -131,7 +131,7 @@ impl CleanerHandle {
     }
 
     /// Claims a log for a pass; `None` while an earlier pass still holds it.
-    pub(super) fn claim(&self, partition: &TopicPartition) -> Option<Claim> {
+    pub(crate) fn claim(&self, partition: &TopicPartition) -> Option<Claim> {
         let running = &mut self.0.lock().running;
         if running.contains_key(partition) {
             return None;
@@ -155,7 +155,7 @@ impl CleanerHandle {
 }
 
 /// The right to write the `.cleaned` files of one log.
-pub(super) struct Claim {
+pub(crate) struct Claim {
     shared: CleanerHandle,
     partition: TopicPartition,
 }

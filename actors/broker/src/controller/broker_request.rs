@@ -2,8 +2,8 @@
 //! and giving up leadership.
 
 use ottla_metadata::{
-    DirectoryAssignment, IsrChange, LogReport, MetadataImage, MetadataRecord, alter_isr,
-    assign_directories, controlled_shutdown, elect_preferred_leaders, recover_replicas,
+    DirectoryAssignment, Handover, IsrChange, LogReport, MetadataImage, MetadataRecord, alter_isr,
+    assign_directories, controlled_shutdown, elect_preferred_leaders, hand_over, recover_replicas,
     resign_in_dirs, resign_user_topics_in_dirs,
 };
 use ottla_wire::base::BrokerId;
@@ -30,6 +30,8 @@ pub(crate) enum BrokerRequest {
         /// The directories that reject only client writes.
         low: Vec<Uuid>,
     },
+    /// Gives up leadership of a partition whose log is damaged.
+    HandOver(Handover),
     /// Fences this broker, which is about to stop.
     ControlledShutdown,
     /// Records the log directories of replicas on this broker.
@@ -57,6 +59,7 @@ impl BrokerRequest {
                 records.extend(resign_user_topics_in_dirs(image, broker, low));
                 records
             }
+            Self::HandOver(handover) => hand_over(image, handover).into_iter().collect(),
             Self::ControlledShutdown => controlled_shutdown(image, broker),
             Self::AssignDirectories(chosen) => assign_directories(image, broker, chosen),
             Self::ElectPreferredLeaders if active_controller != Some(broker) => Vec::new(),

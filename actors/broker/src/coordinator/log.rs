@@ -72,7 +72,11 @@ impl CoordinatorLog {
         let log = self.clone();
         let port = ReplyPort::new(move |done: ReadReply| match done {
             Ok(outcome) => reply.send(chunk(&outcome)),
-            // Skip a corrupt range too: loading the rest is better than loading nothing.
+            // The load waits as it does for a log that is still opening.
+            Err(PartitionError::Damaged { .. }) if log.partitions.awaits_repair(&log.partition) => {
+                reply.send(Err(ResponseError::NotLeaderOrFollower));
+            }
+            // Skip a range that no replica has: loading the rest is better than loading nothing.
             Err(
                 PartitionError::OffsetOutOfRange { log_start: next, .. }
                 | PartitionError::Damaged { next, .. },

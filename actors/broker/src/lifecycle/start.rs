@@ -109,6 +109,7 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<Import>) -> Result<(),
     }
     watch_log_dirs(node);
     crate::cleaner::start(node.cleaner_handles(), supervisor);
+    crate::repair::start(node.repair_handles(), supervisor);
     compare_min_in_sync(node);
     crate::access::warn_of_gaps(node.access.as_ref(), &node.dynamic.load(), &node.image.load());
     Ok(())

@@ -23,6 +23,7 @@ use crate::cleaner::CleanerView;
 use crate::controller::EventTotals;
 use crate::node::Node;
 use crate::partition::{PartitionView, Totals};
+use crate::repair::DamageReport;
 use crate::storage::{ListLogs, LogSize};
 use crate::tls::TlsView;
 use crate::transaction::TransactionsView;
@@ -81,6 +82,7 @@ pub(super) struct Broker {
     /// How long the oldest open transaction of a partition led here has held it back, in seconds.
     pub(super) longest_hold: f64,
     pub(super) cleaner: CleanerView,
+    pub(super) repair: DamageReport,
     pub(super) is_cleaner_paused: bool,
     pub(super) dirs: Vec<DirView>,
     pub(super) requests: Vec<(kafka_protocol::messages::ApiKey, HistogramTotals)>,
@@ -281,6 +283,7 @@ async fn snapshot_broker(monitored: &Monitored, node: &Node, state: &mut ScrapeS
         transactions: node.transactions.view(),
         longest_hold: longest_hold_ms as f64 / 1e3,
         cleaner: node.cleaner.view(),
+        repair: node.repair.report(node.storage.damaged(), |_| false),
         is_cleaner_paused: node.cleaner_handles().pause_reason().is_some(),
         dirs,
         requests: counts.map_or_else(Vec::new, |counts| counts.times()),

@@ -82,6 +82,7 @@ fn large() -> MetricsSnapshot {
         transactions: Default::default(),
         longest_hold: 0.0,
         cleaner: Default::default(),
+        repair: Default::default(),
         is_cleaner_paused: false,
         dirs: Vec::new(),
         requests: Vec::new(),

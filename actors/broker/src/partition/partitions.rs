@@ -282,6 +282,12 @@ impl Partitions {
         })
     }
 
+    /// Whether a partition's log has damage that another replica may be able to repair.
+    pub(crate) fn awaits_repair(&self, partition: &TopicPartition) -> bool {
+        let cell = self.cells.get(partition);
+        cell.is_some_and(|cell| cell.dir.load().damaged().awaits_repair(partition))
+    }
+
     /// Returns a partition's high watermark, if known.
     #[must_use]
     pub(crate) fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset> {

@@ -99,6 +99,7 @@ impl Handler<ReadForFutureReplica> for PartitionActor {
             last_stable_offset: bounds.high_watermark,
             log_start: bounds.log_start,
             lists_aborted: false,
+            is_consumer: false,
             lookup: true,
         };
         self.read_log(end, last_epoch, max_bytes, plan, reply);

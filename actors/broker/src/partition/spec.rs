@@ -46,6 +46,8 @@ pub(crate) struct TopicSpec {
     topic_id: TopicId,
     rules: PartitionRules,
     log: Arc<LogConfig>,
+    /// `log` for the partitions that have several replicas.
+    replicated_log: Arc<LogConfig>,
     records: PartitionLogRules,
 }
 
@@ -74,7 +76,8 @@ impl TopicSpec {
             validation: Arc::new(validation_rules(topic)),
             producer_expiration_ms: i64::from(settings.producer_id_expiration_ms),
         };
-        Self { topic_id, rules, log: Arc::new(log), records }
+        let replicated_log = Arc::new(LogConfig { replicated: true, ..log.clone() });
+        Self { topic_id, rules, log: Arc::new(log), replicated_log, records }
     }
 
     /// Builds the spec of one of the topic's partitions.
@@ -84,13 +87,14 @@ impl TopicSpec {
         partition: TopicPartition,
         leadership: Leadership,
     ) -> PartitionSpec {
+        let log = if leadership.is_replicated() { &self.replicated_log } else { &self.log };
         PartitionSpec {
             partition,
             topic_id: self.topic_id,
             leadership,
             is_stale_from_kafka: false,
             rules: self.rules,
-            log: Arc::clone(&self.log),
+            log: Arc::clone(log),
             records: self.records.clone(),
         }
     }
@@ -136,6 +140,7 @@ fn log_config(topic: &TopicConfig) -> LogConfig {
         flush_ms: positive(topic.flush_ms),
         delete: topic.cleanup_policy.delete,
         compact: topic.cleanup_policy.compact,
+        replicated: false,
         delete_retention_ms: topic.delete_retention_ms,
         min_compaction_lag_ms: topic.min_compaction_lag_ms,
         max_compaction_lag_ms: topic.max_compaction_lag_ms,

@@ -6,7 +6,8 @@
 //! | 3 | top-level error code |
 //! | 4 | total and usable bytes (KIP-827) |
 //!
-//! On request, a tagged field of the response also carries a [`CleanerReport`].
+//! On request, tagged fields of the response also carry a [`CleanerReport`] and a
+//! [`DamageReport`]. Another tagged field starts a scrub, which needs Alter on the cluster.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,11 +18,13 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 };
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use kafka_protocol::protocol::StrBytes;
+use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::{HashMap, HashSet, TopicPartition};
 
 use super::Request;
 use crate::cleaner::CleanerReport;
 use crate::partition::FutureReplicaView;
+use crate::repair::DamageReport;
 use crate::storage::{DirListing, LogSize};
 
 /// The approximate memory in bytes for one log, from its listing to the encoded response.
@@ -50,6 +53,19 @@ async fn serve(request: Request, body: DescribeLogDirsRequest) {
         }
         wanted
     });
+    let damage = body.unknown_tagged_fields.contains_key(&DamageReport::TAG).then(|| {
+        let lists_all = wanted.as_ref().is_none_or(HashMap::is_empty);
+        let damaged = request.node.storage.damaged();
+        request.node.repair.report(damaged, |it| lists_all || is_wanted(&wanted, it))
+    });
+    if body.unknown_tagged_fields.contains_key(&DamageReport::SCRUB_TAG) {
+        if let Err(denied) = request.check(Operation::Alter, Resource::CLUSTER) {
+            return request
+                .respond(&DescribeLogDirsResponse::default().with_error_code(denied.code()));
+        }
+        request.requester().partitions_changed("scrub started", ["all".to_owned()].into_iter());
+        request.node.repair.request_scrub();
+    }
     let node = std::sync::Arc::clone(&request.node);
     let mut listed = node.storage.list(&node.settings.log_dirs).await;
     let futures = reconcile(&mut listed, node.partitions.relocations().list());
@@ -62,6 +78,7 @@ async fn serve(request: Request, body: DescribeLogDirsRequest) {
             let report = CleanerReport::of(&request.node.cleaner.view(), paused);
             response.unknown_tagged_fields.insert(CleanerReport::TAG, report.encode());
         }
+        response.unknown_tagged_fields.extend(damage.map(|it| (DamageReport::TAG, it.encode())));
         request.respond(&response);
     });
 }

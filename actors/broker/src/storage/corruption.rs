@@ -65,6 +65,7 @@ impl StorageActor {
             // The waiting requests retry and get this error.
             tracing::error!(%error, "cannot scan the segment for corruption");
         }
+        self.publish_damage(id);
         if let Some(queue) = self.slots.queue(id) {
             queue.scan_done();
         }

@@ -14,6 +14,7 @@ use super::messages::{
 use super::ops::LogOp;
 use super::replies::{ProducerInfo, ReadOutcome};
 use super::slot::Slot;
+use super::verification::ReadRisk;
 use super::{StorageActor, messages};
 
 /// The error for a log that is not open here.
@@ -57,8 +58,18 @@ impl StorageActor {
     /// Performs a read whose pages appear to be cached, or that a worker has prefetched.
     fn read(&mut self, msg: ReadLog, range: Option<&ColdRange>) {
         let Some(slot) = self.slots.get_mut(msg.log) else { return self.read_unopened(msg) };
-        let find = |log: &mut PartitionLog| {
-            log.read_after(msg.start, msg.last_fetched_epoch, msg.max_bytes, msg.plan.limit)
+        // The damage may have hidden a marker, so that aborted records would pass as committed.
+        if slot.awaits_repair && msg.plan.lists_aborted && slot.log.has_transactions() {
+            return msg.reply.send(Err(PartitionError::StorageError));
+        }
+        let risk = ReadRisk { is_cold: range.is_some(), is_damaged: slot.awaits_repair };
+        let mut find = |log: &mut PartitionLog| {
+            let mut read =
+                log.read_after(msg.start, msg.last_fetched_epoch, msg.max_bytes, msg.plan.limit)?;
+            if let LogRead::Records(slice) = &mut read {
+                self.verifier.check(now(), log, msg.start, slice, risk)?;
+            }
+            Ok(read)
         };
         let read = match range {
             Some(range) => slot.log.read_buffered(range, find),
@@ -97,6 +108,15 @@ impl StorageActor {
             Ok(LogRead::Diverging { epoch, end_offset }) => {
                 let diverging = Some((epoch, end_offset));
                 reply.send(Ok(ReadOutcome { diverging, ..ReadOutcome::of(&plan) }));
+            }
+            Err(error @ StorageError::Damaged { .. }) => {
+                self.publish_damage(log);
+                // Consumers retry after a storage error, but give up after CORRUPT_MESSAGE.
+                let awaits_repair = self.slots.get_mut(log).is_some_and(|slot| slot.awaits_repair);
+                reply.send(Err(match awaits_repair && plan.is_consumer {
+                    true => PartitionError::StorageError,
+                    false => self.read_failed(log, error),
+                }));
             }
             Err(error) => reply.send(Err(self.read_failed(log, error))),
         }

@@ -11,11 +11,11 @@ use ottla_wire::base::{HashMap, HashSet, TopicId, TopicPartition};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::StorageActor;
 use super::disk_latency::SlowDiskDetector;
 use super::events::{LogLost, LogOwner};
 use super::offload::OffloadedLogs;
 use super::write_back::Dirty;
+use super::{DamagedLogs, StorageActor};
 
 /// Called once when a directory goes offline, with its `directory.id`.
 pub(crate) type OfflineWatch = Arc<dyn Fn(Uuid) + Send + Sync>;
@@ -45,6 +45,7 @@ pub(crate) struct StorageDir {
     slow_disk_detector: SlowDiskDetector,
     dirty: Arc<Dirty>,
     offloaded: OffloadedLogs,
+    damaged: Arc<DamagedLogs>,
     offline_notified: AtomicBool,
     resigning: AtomicBool,
     watch: Mutex<Option<OfflineWatch>>,
@@ -53,7 +54,12 @@ pub(crate) struct StorageDir {
 impl StorageDir {
     /// Creates the directory's shared state. `dirty` is the limit on bytes that await write-back;
     /// at that limit, appends wait for the disk.
-    pub(super) fn new(log_dir: Arc<LogDir>, cores: usize, dirty: u64) -> Arc<Self> {
+    pub(super) fn new(
+        log_dir: Arc<LogDir>,
+        cores: usize,
+        dirty: u64,
+        damaged: Arc<DamagedLogs>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             slow_disk_detector: SlowDiskDetector::of(Arc::clone(&log_dir.env().disk)),
             log_dir,
@@ -65,6 +71,7 @@ impl StorageDir {
             displaced: Mutex::default(),
             dirty: Dirty::new(dirty),
             offloaded: OffloadedLogs::default(),
+            damaged,
             offline_notified: AtomicBool::new(false),
             resigning: AtomicBool::new(false),
             watch: Mutex::default(),
@@ -178,7 +185,12 @@ impl StorageDir {
     }
 
     pub(super) fn is_cleaning_paused(&self, partition: &TopicPartition) -> bool {
-        self.cleaning_paused.lock().contains(partition)
+        self.cleaning_paused.lock().contains(partition) || self.damaged.pauses_cleaning(partition)
+    }
+
+    /// The damaged logs of all directories.
+    pub(crate) fn damaged(&self) -> &DamagedLogs {
+        &self.damaged
     }
 
     pub(super) fn add_displaced(&self, log: DisplacedLog) {

@@ -52,6 +52,7 @@ impl StorageActor {
                     slot.commits.distrust_below(bounds.log_end);
                 }
                 let id = self.slots.insert(slot);
+                self.publish_damage(id);
                 if let Some(slot) = self.slots.get_mut(id) {
                     self.sweep.touched(id, slot);
                 }
@@ -95,6 +96,7 @@ impl StorageActor {
     ) {
         let now = now();
         self.dir.detach(self.core, log.log().partition());
+        self.dir.damaged().remove(log.log().partition(), self.dir.id());
         if delete {
             let log_dir = Arc::clone(self.dir.log_dir());
             let name = log.log().partition().to_string();
@@ -256,6 +258,7 @@ impl StorageActor {
             slot.log.set_config(msg.config, msg.rules);
             self.sweep.touched(msg.log, slot);
         }
+        self.publish_damage(msg.log);
     }
 }
 

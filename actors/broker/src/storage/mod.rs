@@ -21,6 +21,7 @@ mod append;
 mod cleaning;
 mod commit_evidence;
 mod corruption;
+mod damaged_logs;
 mod data;
 mod dir;
 mod disk_latency;
@@ -36,6 +37,7 @@ mod listing;
 pub mod messages;
 mod offload;
 mod ops;
+mod repair;
 mod replace;
 pub mod replies;
 mod set;
@@ -44,6 +46,7 @@ mod slot;
 pub(crate) mod slow_disk;
 mod swap;
 mod sweep;
+mod verification;
 mod write_back;
 
 use std::collections::VecDeque;
@@ -51,6 +54,7 @@ use std::sync::Arc;
 
 use actix::{Actor, Addr, Context};
 pub(crate) use cleaning::{AssessLogs, ListCompactedLogs, PlanCleaning};
+pub(crate) use damaged_logs::{DamagedLog, DamagedLogs};
 pub(crate) use dir::{OfflineWatch, StorageDir};
 pub(crate) use extent::FindExtent;
 pub(crate) use follow::{BeginEpoch, FollowLog};
@@ -66,6 +70,7 @@ pub(crate) use messages::{
 use ottla_log::storage::{AppendActivity, AppendOutcome};
 use ottla_runtime::{ExitNotice, now, run_interval, tell};
 use ottla_wire::base::{HashMap, TopicPartition};
+pub(crate) use repair::{Install, RepairLog, RepairStep};
 pub(crate) use replace::{CleaningPause, ReplaceSegments};
 pub(crate) use set::StorageOptions;
 pub use set::{Storage, free_space_rules};
@@ -100,6 +105,7 @@ pub(crate) struct StorageActor {
     /// Tracks recent appends, so that reads of data that is not in the page cache can be throttled
     /// in favor of appends.
     appending: AppendActivity,
+    verifier: verification::Verifier,
     /// The number of logs whose segments worker threads are replacing.
     replacing: usize,
     /// A pending clean shutdown, deferred until worker threads have returned every log that was
@@ -130,6 +136,7 @@ impl StorageActor {
             moved: VecDeque::new(),
             outcomes: Vec::new(),
             appending: AppendActivity::default(),
+            verifier: verification::Verifier::default(),
             replacing: 0,
             close_later: None,
             closed: false,

@@ -19,6 +19,7 @@ use super::append::Written;
 use super::events::LogOwner;
 use super::follow::{FollowLog, Followed};
 use super::messages::{HighWatermark, Job, LogId, LogSize};
+use super::repair::{Install, Installed};
 use super::slot::Slot;
 use super::swap::PendingSwap;
 use super::{StorageActor, StorageDir};
@@ -89,6 +90,8 @@ pub(super) enum OffloadTask {
     Follow(Box<FollowLog>),
     /// Replace the log with its future replica in another directory.
     Swap(Box<PendingSwap>),
+    /// Replace damaged segments with repaired ones.
+    Install(Install),
 }
 
 /// The result of an offloaded task.
@@ -98,6 +101,7 @@ pub(super) enum OffloadResult {
     Rolled(Result<bool, StorageError>),
     Followed(Box<Followed>),
     Swapped(Result<(), StorageError>),
+    Installed(Installed),
 }
 
 /// An offloaded log, traveling to a worker and back.
@@ -149,6 +153,9 @@ impl OffloadJob {
                 let followed = self.slot.follow(self.claim.dir.log_dir(), *message);
                 OffloadResult::Followed(Box::new(followed))
             }
+            OffloadTask::Install(install) => {
+                OffloadResult::Installed(self.slot.install(self.claim.dir.log_dir(), install))
+            }
             OffloadTask::Swap(swap) => {
                 OffloadResult::Swapped(self.slot.swap_log(&self.claim.dir, *swap))
             }
@@ -184,7 +191,12 @@ impl StorageActor {
             OffloadResult::Written(written) => self.written(id, written),
             OffloadResult::Retained(retained) => self.retained(id, retained),
             OffloadResult::Rolled(rolled) => self.rolled(id, rolled),
-            OffloadResult::Followed(followed) => self.followed(id, *followed),
+            OffloadResult::Followed(followed) => {
+                // A truncation removes damage, and its replay may find some.
+                self.publish_damage(id);
+                self.followed(id, *followed);
+            }
+            OffloadResult::Installed(installed) => self.installed(id, installed),
             OffloadResult::Swapped(left) => self.swap_done(id, left),
         }
         self.resume(id);

@@ -18,6 +18,7 @@ use super::messages::{
     AppendLog, Attach, FindBoundaries, FindEpochEnd, FindOffset, ListProducers, LogId,
     MoveLogStart, ReadLog, Reconfigure,
 };
+use super::repair::RepairStep;
 use super::replace::{ReplaceDone, ReplaceSegments};
 use super::slot::{Place, Slot};
 use super::swap::SwapLog;
@@ -33,6 +34,7 @@ pub(super) enum LogOp {
     MoveLogStart(MoveLogStart),
     Reconfigure(Reconfigure),
     Replace(Box<ReplaceSegments>),
+    Repair(Box<RepairStep>),
     Swap(SwapLog),
     /// Close or delete the log.
     Release {
@@ -84,6 +86,7 @@ impl LogOp {
             | Self::Swap(_)
             | Self::Release { .. } => Order::Strict,
             Self::Replace(_)
+            | Self::Repair(_)
             | Self::Read(_)
             | Self::ReadWarmed(..)
             | Self::FindOffset(_)
@@ -108,6 +111,7 @@ impl LogOp {
             Self::ReadWarmed(_, read) => read.start < range.end,
             Self::Follow(follow) => slot.may_truncate(follow),
             Self::Replace(_)
+            | Self::Repair(_)
             | Self::Swap(_)
             | Self::Release { .. }
             | Self::FindOffset(_)
@@ -227,6 +231,7 @@ impl StorageActor {
             LogOp::MoveLogStart(msg) => self.move_log_start(msg),
             LogOp::Reconfigure(msg) => self.reconfigure(msg),
             LogOp::Replace(msg) => self.replace(id, *msg),
+            LogOp::Repair(step) => self.repair(id, *step),
             LogOp::Swap(msg) => self.swap_log(msg),
             LogOp::Release { delete, reply } => self.release_open(id, delete, reply),
             LogOp::Read(msg) => self.read_when_warm(msg),

@@ -10,7 +10,7 @@ use ottla_wire::base::TopicPartition;
 use uuid::Uuid;
 
 use super::messages::CloseAll;
-use super::{OfflineWatch, StorageActor, StorageDir};
+use super::{DamagedLogs, OfflineWatch, StorageActor, StorageDir};
 
 /// A storage actor's mailbox capacity; only its own partitions send to it.
 const MAILBOX: usize = 65_536;
@@ -89,6 +89,7 @@ pub fn free_space_rules(settings: &Settings) -> FreeSpaceConfig {
 /// The log directories of this broker.
 pub struct Storage {
     dirs: Vec<Arc<StorageDir>>,
+    damaged: Arc<DamagedLogs>,
 }
 
 impl Storage {
@@ -103,9 +104,10 @@ impl Storage {
         let mut options = options;
         options.open_files /= (dirs.len() * cores).max(1);
         let count = dirs.len() as u64;
+        let damaged = Arc::default();
         let start = |dir: LogDir| {
             let dirty = dir.env().disk.dirty_allowance() / count;
-            StorageDir::new(Arc::new(dir), cores, dirty)
+            StorageDir::new(Arc::new(dir), cores, dirty, Arc::clone(&damaged))
         };
         let dirs: Vec<_> = dirs.into_iter().map(start).collect();
         for dir in &dirs {
@@ -113,7 +115,12 @@ impl Storage {
                 start_actor(supervisor, dir, core, options);
             }
         }
-        Arc::new(Self { dirs })
+        Arc::new(Self { dirs, damaged })
+    }
+
+    /// The logs with known damage.
+    pub(crate) fn damaged(&self) -> &DamagedLogs {
+        &self.damaged
     }
 
     /// The directories.

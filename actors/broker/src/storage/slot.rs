@@ -45,6 +45,8 @@ pub(super) struct Slot {
     pub(super) unsynced: bool,
     /// Whether the log is in `Sweep::deleting`, the list of logs with files to delete.
     pub(super) deleting: bool,
+    /// Whether the log has damage that another replica may be able to repair.
+    pub(super) awaits_repair: bool,
 }
 
 /// The reply to a partition after a write.
@@ -99,6 +101,7 @@ impl Slot {
             touched: false,
             unsynced: false,
             deleting: false,
+            awaits_repair: false,
         }
     }
 

@@ -52,6 +52,28 @@ impl LeaderEpochCache {
         true
     }
 
+    /// Adds the epoch starts of `found` that this cache lacks or has too late, as after it was
+    /// rebuilt from a damaged log. Returns true if anything changed.
+    pub(crate) fn fill_from(&mut self, found: &Self) -> bool {
+        let mut changed = false;
+        for entry in &found.entries {
+            let at = self.entries.partition_point(|it| it.start_offset < entry.start_offset);
+            if self.entries.iter().take(at).any(|it| it.epoch >= entry.epoch) {
+                continue;
+            }
+            match self.entries.get_mut(at) {
+                Some(it) if it.start_offset == entry.start_offset || it.epoch < entry.epoch => {
+                    continue;
+                }
+                Some(it) if it.epoch == entry.epoch => *it = *entry,
+                _ => self.entries.insert(at, *entry),
+            }
+            changed = true;
+        }
+        self.check();
+        changed
+    }
+
     /// Returns the epoch that contains `offset`.
     #[must_use]
     pub(crate) fn epoch_for_offset(&self, offset: Offset) -> Option<LeaderEpoch> {

@@ -194,6 +194,7 @@ impl LogBounds {
             last_stable_offset,
             log_start: self.log_start,
             lists_aborted: request.isolation == Isolation::ReadCommitted,
+            is_consumer: request.isolation != Isolation::LogEnd,
             lookup: request.fetch_offset < limit || request.last_fetched_epoch.0 >= 0,
         }
     }
@@ -278,6 +279,8 @@ pub struct ReadPlan {
     pub log_start: Offset,
     /// Whether the reader needs the aborted transactions among the records.
     pub lists_aborted: bool,
+    /// Whether the reader is a consumer, as opposed to a replica or a coordinator.
+    pub is_consumer: bool,
     /// Whether the log must be consulted, for records or to check for a diverging epoch; if false,
     /// the response is empty.
     pub lookup: bool,

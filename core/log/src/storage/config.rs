@@ -27,6 +27,8 @@ pub struct LogConfig {
     pub delete: bool,
     /// Whether `cleanup.policy` includes `compact`.
     pub compact: bool,
+    /// Whether the partition has other replicas, from which damage can be repaired.
+    pub replicated: bool,
     /// `delete.retention.ms`: how long a tombstone stays after the cleaner has first seen it.
     pub delete_retention_ms: i64,
     /// `min.compaction.lag.ms`: the age below which records are not compacted.
@@ -52,6 +54,7 @@ impl Default for LogConfig {
             flush_ms: u64::MAX,
             delete: true,
             compact: false,
+            replicated: false,
             delete_retention_ms: 86_400_000,
             min_compaction_lag_ms: 0,
             max_compaction_lag_ms: i64::MAX,

@@ -191,6 +191,39 @@ impl DiskFile for BufferedFile {
     }
 }
 
+/// A read-only file whose reads bypass the page cache wherever direct I/O is possible.
+#[derive(Debug)]
+pub(super) struct UncachedFile(pub(super) Arc<dyn DiskFile>);
+
+impl DiskFile for UncachedFile {
+    fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
+        match BufferedFile::read(&self.0, position, position + buf.len() as u64) {
+            Some(buffered) => buffered.read_at(buf, position),
+            None => self.0.read_at(buf, position),
+        }
+    }
+
+    fn write_at(&self, _: &[io::IoSlice<'_>], _: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn len(&self) -> io::Result<u64> {
+        self.0.len()
+    }
+
+    fn set_len(&self, _: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn fd(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
+}
+
 #[cfg(test)]
 #[path = "direct_tests.rs"]
 mod tests;

@@ -25,6 +25,7 @@
 //!     00000000000000000000.txnindex         aborted transactions; only in a log with markers
 //!     00000000000000000042.snapshot         producer state (opaque here)
 //!     00000000000000000042.log.aside        records that recovery or a truncation removed but kept
+//!     00000000000000000042.damaged          marks a segment until its repair is complete
 //!     leader-epoch-checkpoint               the start offset of each leader epoch
 //!     partition.metadata                    the topic's id
 //!     ottla.segments                        the closed segments, to recognise a lost one
@@ -80,6 +81,10 @@ pub use free_space::{DiskSpace, FreeSpaceConfig};
 pub use health::DirHealth;
 pub use index::AbortedIndex;
 pub use layer::{DiskCall, DiskLayer, FileCall};
+pub use log::repair::{
+    Damage, DamageCause, RepairPlan, Rewrite, RewriteStep, Rewritten, ScrubFinding, ScrubJob,
+    ScrubStep, Supply, Wanted,
+};
 pub use log::{
     AppendActivity, Appended, CleanedSegment, ColdRange, ColdRead, DeleteJob, FlushJob, Flushed,
     Log, LogEnv, LogState, OpenLog, Recovery, RecoveryProgress, ReplaceError, ReplaceJob, Replaced,

@@ -12,6 +12,8 @@ pub(crate) const TIME_INDEX: &str = "timeindex";
 pub(crate) const TXN_INDEX: &str = "txnindex";
 /// Suffix of a snapshot of producer state.
 pub(crate) const SNAPSHOT: &str = "snapshot";
+/// Suffix of the empty file that marks a segment until its repair is complete.
+pub(crate) const DAMAGED: &str = "damaged";
 /// The suffixes of a segment's files. The `.log` file is removed first: after a crash, the others
 /// are then orphans, which opening the log removes.
 pub(crate) const SEGMENT_FILES: [&str; 4] = [LOG, INDEX, TIME_INDEX, TXN_INDEX];

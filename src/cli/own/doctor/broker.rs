@@ -245,6 +245,7 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
             }
         }
         super::cleaner::check(admin, BrokerId(broker.broker_id.0), &place, &mut dirs).await;
+        super::damage::check(admin, BrokerId(broker.broker_id.0), &place, &mut dirs).await;
         first_settings.get_or_insert(settings);
     }
     let is_misdirected = |advice: &str| [ADVERTISED, OWN_ADDRESS].contains(&advice);

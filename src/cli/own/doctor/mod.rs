@@ -5,6 +5,7 @@
 
 mod broker;
 mod cleaner;
+mod damage;
 mod dirs;
 mod groups;
 mod min_isr;

@@ -15,12 +15,12 @@ use std::process::ExitCode;
 use std::task::Poll;
 use std::time::Duration;
 
-use ottla_client::{Admin, ClientConfig, ClientError};
-use ottla_tools::kit::Properties;
-use ottla_tools::kit::{block_on, contexts, interrupted, remember_cluster};
+use ottla_client::{Admin, ClientError};
+use ottla_tools::kit::{block_on, interrupted, remember_cluster};
 
 use self::rates::{History, View};
 use self::sample::Sample;
+use super::connection::Connection;
 use crate::cli::failure::Failure;
 use crate::cli::output::print;
 
@@ -30,15 +30,8 @@ const KEY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug, clap::Args)]
 #[group(skip)]
 pub(crate) struct Arguments {
-    /// Bootstrap servers [default: those of the current context, else localhost:9092]
-    #[arg(long, short, value_name = "HOST:PORT", alias = "broker-list")]
-    bootstrap_server: Option<String>,
-    /// The cluster to connect to, as named in `ottla context list`
-    #[arg(long, value_name = "NAME")]
-    context: Option<String>,
-    /// A properties file for the client that connects to the brokers
-    #[arg(long, value_name = "FILE")]
-    command_config: Option<String>,
+    #[command(flatten)]
+    connection: Connection,
     /// Seconds between samples
     #[arg(long, value_name = "SECONDS", default_value_t = 1.0, value_parser = seconds)]
     interval: f64,
@@ -76,7 +69,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     if live && !std::io::stdout().is_terminal() {
         return Err(Failure::NoTerminal);
     }
-    let mut config = client(arguments)?;
+    let mut config = arguments.connection.client()?;
     let bootstrap = config.bootstrap.join(",");
     if !live {
         // Let connection problems be diagnosed on stderr only for plain text or JSON output. The
@@ -94,26 +87,6 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         show(arguments, &bootstrap, &admin, first).await?;
         Ok(ExitCode::SUCCESS)
     })
-}
-
-/// Builds the client configuration from the command line, or else from the named or current
-/// context.
-fn client(arguments: &Arguments) -> Result<ClientConfig, Failure> {
-    let given = arguments.bootstrap_server.as_deref();
-    let context = match (given, &arguments.context) {
-        (Some(_), None) => None,
-        (_, named) => contexts::resolve(named.as_deref()).map_err(Failure::Context)?,
-    };
-    let address = given.or(context.as_ref().map(|(_, context)| &*context.bootstrap_server));
-    let mut config = ClientConfig::new(address.unwrap_or(contexts::DEFAULT_ADDRESS));
-    let of_context = context.and_then(|(_, context)| context.command_config);
-    let mut properties = Properties::default();
-    let mut files = of_context.iter().chain(&arguments.command_config);
-    let read = files.try_for_each(|path| Properties::file(path).map(|it| properties.extend(it)));
-    read.and_then(|()| properties.client(&mut config)).map_err(|stop| {
-        Failure::Context(stop.message().unwrap_or("a properties file is invalid").to_owned())
-    })?;
-    Ok(config)
 }
 
 fn interval(arguments: &Arguments) -> Duration {

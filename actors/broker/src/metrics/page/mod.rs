@@ -6,6 +6,7 @@ mod access;
 mod broker;
 mod cleaner;
 mod groups;
+mod repair;
 mod replication;
 mod tls;
 mod topics;
@@ -49,6 +50,7 @@ impl Collector for MetricsSnapshot {
         page.replication(broker)?;
         page.transactions(broker)?;
         page.cleaner(broker)?;
+        page.repair(&broker.repair)?;
         page.cluster(broker)?;
         page.requests(broker)?;
         page.access(broker)?;

@@ -14,7 +14,7 @@ use super::super::targets::Target;
 use super::super::{advertise, targets};
 use super::budget::Budget;
 use super::encode::{FetchResponseData, NodeEndpoint, PartitionResponse};
-use super::read::{FetchRead, consumer_targets};
+use super::read::{FetchRead, consumer_targets, repair_targets};
 use super::replica_selector::ReplicaSelector;
 use super::{LOW_MEMORY_WAIT_MS, Limits, Request, pacing, reject, send_to_consumer};
 use crate::node::Node;
@@ -53,7 +53,10 @@ pub(super) async fn serve(
         // Do not make the consumer wait for data that it should fetch from another replica.
         limits.max_wait_ms = 0;
     }
-    let targets = consumer_targets(&request, &image, &context.partitions);
+    let targets = match limits.is_repair() {
+        true => repair_targets(&node, &image, &context.partitions),
+        false => consumer_targets(&request, &image, &context.partitions),
+    };
     let Some(mut reading) = FetchRead::begin(&node, &context.partitions, targets, limits).await
     else {
         return;

@@ -40,6 +40,7 @@ use ottla_metadata::quota::QuotaKind;
 use ottla_wire::base::BrokerId;
 
 use super::Request;
+use crate::repair::REPAIR_REPLICA_ID;
 
 /// The first version whose clients read record batches.
 const BATCHES: i16 = 4;
@@ -78,6 +79,14 @@ struct Limits {
     is_throttled: bool,
 }
 
+impl Limits {
+    /// Whether another replica fetches to repair its log. It is served like a consumer, but has the
+    /// rights and the isolation of a follower.
+    fn is_repair(&self) -> bool {
+        self.replica.is_none() && self.isolation == Isolation::LogEnd
+    }
+}
+
 /// Starts the fetch, once the memory budget allows.
 pub(crate) fn handle(mut request: Request) {
     let decoded = request.decode_with(|body, version| decode(&body, version));
@@ -98,6 +107,10 @@ pub(crate) fn handle(mut request: Request) {
             }
             actix_rt::spawn(Box::pin(follower::serve(request, requested, limits, replica)));
         });
+    }
+    if limits.is_repair() && request.authorize(Resource::CLUSTER).is_err() {
+        let bytes = PARTITION_BYTES * requested.partitions.len();
+        return request.with_memory(bytes, move |it| deny_follower(it, requested.partitions));
     }
     match request.node.fetch_sessions.begin(requested) {
         Ok(context) => {
@@ -149,6 +162,7 @@ fn limits(request: &Request, body: &Parameters) -> Limits {
     let idle_ms = u64::try_from(request.node.settings.connections_max_idle_ms);
     let longest_ms = idle_ms.unwrap_or(MAX_WAIT_MS).min(MAX_WAIT_MS);
     let replica = body.replica_id;
+    let is_repair = replica == REPAIR_REPLICA_ID && request.header.version >= TOPIC_IDS;
     // No follower uses an old version, whatever replica id the client has put there.
     let replica = (replica >= 0 && request.header.version >= BATCHES).then_some(BrokerId(replica));
     let is_throttled = replica.is_none() && request.exceeds_fetch_quota();
@@ -165,6 +179,7 @@ fn limits(request: &Request, body: &Parameters) -> Limits {
         max_bytes: u32::try_from(max).unwrap_or(0),
         isolation: match replica {
             Some(_) => Isolation::LogEnd,
+            None if is_repair => Isolation::LogEnd,
             None => Isolation::from_wire(body.isolation_level),
         },
         replica,

@@ -249,6 +249,17 @@ pub(super) fn consumer_targets(
     found
 }
 
+/// Looks up the partitions that another replica is repaired from, and pauses their compaction.
+pub(super) fn repair_targets(
+    node: &Node,
+    image: &MetadataImage,
+    requested: &[FetchRequestPartition],
+) -> Vec<Result<Target, PartitionError>> {
+    let found = follower_targets(image, requested, node.broker_id);
+    found.iter().flatten().for_each(|it| node.storage.damaged().note_source(it.partition.clone()));
+    found
+}
+
 /// Looks up the partitions that a follower may read: those that it is a replica of.
 pub(super) fn follower_targets(
     image: &MetadataImage,

@@ -5,5 +5,6 @@ mod fixture;
 mod model;
 mod old_formats;
 mod records;
+mod repair;
 mod segments;
 mod transactions;

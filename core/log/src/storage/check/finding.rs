@@ -164,20 +164,26 @@ impl FindingKind {
                 "no action needed: the broker truncates the torn tail during recovery"
             }
             Self::Batches { partition, .. } if partition.topic.starts_with("__") => {
-                "restore the segment from a replica or a backup; the broker skips the corrupt range"
+                "ottla scrub repairs it from another replica. Without one, \
+                 restore the segment from a backup; the broker skips the corrupt range"
             }
             Self::Batches { partition, next: Some(next), .. } => {
                 return Cow::Owned(format!(
-                    "restore the segment from a replica or a backup, or move each group GROUP \
+                    "ottla scrub repairs it from another replica. Without one, \
+                 restore the segment from a backup, or move each group GROUP \
                      past the corrupt range: ottla consumer-groups --bootstrap-server HOST:PORT \
                      --group GROUP --topic {}:{} --reset-offsets --to-offset {next} --execute",
                     partition.topic, partition.partition
                 ));
             }
             Self::Batches { .. } => {
-                "restore the segment from a replica or a backup; new records are appended after it"
+                "ottla scrub repairs it from another replica. Without one, \
+                 restore the segment from a backup; new records are appended after it"
             }
-            Self::MoreCorruption { .. } => "restore the segment from a replica or a backup",
+            Self::MoreCorruption { .. } => {
+                "ottla scrub repairs it from another replica. Without one, \
+                 restore the segment from a backup"
+            }
             Self::OffsetGap { .. } => {
                 "no action needed if the topic is or was compacted, or if you deleted segments: \
                  consumers skip the gap"

@@ -11,10 +11,12 @@ use super::{Log, TruncationReason};
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, FileKind};
 use crate::storage::segment::{ScanState, Segment};
-use crate::storage::{Disk, StorageError};
+use crate::storage::{Disk, Problem, StorageError};
 
 /// The minimum interval between full scans of one segment.
 const RESCAN_INTERVAL_MS: u64 = 60_000;
+/// The same after a checksum mismatch, which is certain to be new damage.
+const CHECKSUM_RESCAN_INTERVAL_MS: u64 = 1_000;
 /// The maximum number of corrupt ranges logged per file.
 const MAX_LOGGED_RANGES: usize = 10;
 
@@ -82,9 +84,13 @@ impl Log {
         }
         let Some(at) = self.position_of(base) else { return Ok(ScanDecision::Skip) };
         let looked = self.closed.get(at).map_or(ScanState::InFlight, Segment::scan_state);
+        let interval_ms = match error {
+            StorageError::Corrupt { problem: Problem::Checksum, .. } => CHECKSUM_RESCAN_INTERVAL_MS,
+            _ => RESCAN_INTERVAL_MS,
+        };
         match looked {
             ScanState::InFlight => return Ok(ScanDecision::InFlight),
-            ScanState::At(then) if now.monotonic_ms.saturating_sub(then) < RESCAN_INTERVAL_MS => {
+            ScanState::At(then) if now.monotonic_ms.saturating_sub(then) < interval_ms => {
                 return Ok(ScanDecision::Skip);
             }
             ScanState::At(_) | ScanState::Never => {}
@@ -114,7 +120,10 @@ impl Log {
             return Ok(());
         }
         segment.set_scan_state(ScanState::At(now.monotonic_ms));
-        let found = found?;
+        let mut found = found?;
+        if found.size() == 0 && segment.size() > 0 && self.config.replicated {
+            found.mark_missing();
+        }
         self.log_scan_result(at, &found);
         if let (true, Some(damage)) =
             (Bug::ReadTruncatesLog.is_planted(), found.corruptions().first())
@@ -176,8 +185,12 @@ impl Log {
         }
     }
 
-    /// Logs a segment's corrupt ranges.
+    /// Logs a segment's corrupt ranges, and marks it for repair.
     fn log_corruption(&self, at: usize, segment: &Segment) {
+        if self.config.replicated {
+            // Without the mark, a restart only delays the repair until the damage is met again.
+            drop(self.mark_damaged(segment.base_offset()));
+        }
         let (partition, path) = (&self.partition, self.segment_path(segment.base_offset()));
         let (file, end) = (path.display(), self.end_of(at));
         for damage in segment.corruptions().iter().take(MAX_LOGGED_RANGES) {
@@ -205,7 +218,7 @@ impl Log {
     fn log_scan_result(&self, at: usize, found: &Segment) {
         let (partition, path) = (&self.partition, self.segment_path(found.base_offset()));
         let file = path.display();
-        if found.size() == 0 {
+        if found.size() == 0 && found.corruptions().is_empty() {
             tracing::warn!(%partition, %file, "segment file is missing: its records are lost");
         } else if found.corruptions().is_empty() {
             tracing::warn!(%partition, %file, "rebuilt a corrupt index");

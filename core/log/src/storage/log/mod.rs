@@ -13,7 +13,7 @@
 //!
 //! A read that meets corruption changes no segment file. Instead, a thread that may block scans the
 //! whole segment and builds new indexes next to the old ones. Later reads skip the corrupt range,
-//! and a fetch inside that range gets `CORRUPT_MESSAGE`.
+//! and a fetch inside that range fails until it is repaired from another replica (`repair`).
 
 mod aborted;
 mod append;
@@ -28,6 +28,7 @@ mod progress;
 mod quarantine;
 mod read;
 mod recovery;
+pub(super) mod repair;
 mod replace;
 mod retention;
 mod roll;
@@ -123,6 +124,7 @@ pub struct Log {
     flush: flush::FlushState,
     write_back: write_back::WriteBack,
     deletions: retention::Deletions,
+    damage: repair::DamageState,
     generation: generation::Generation,
     /// The offsets whose segments are being replaced on another thread.
     replacing: Option<Range<Offset>>,
@@ -174,6 +176,7 @@ impl Log {
             flush: flush::FlushState::new(next_offset, now),
             write_back,
             deletions: retention::Deletions::default(),
+            damage: repair::DamageState::default(),
             generation: generation::Generation::default(),
             replacing: None,
             direct_reads: None,

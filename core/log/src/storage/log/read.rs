@@ -226,6 +226,7 @@ fn read_segment(
 ) -> Result<Option<LogSlice>, StorageError> {
     // The read may have started in a gap at the end of an earlier segment.
     if let Some(damage) = segment.corruption_at(range.start.max(segment.base_offset())) {
+        // Whether a reader may skip missing batches is for `Log::check_withheld` to say.
         if damage.problem == Problem::Missing {
             return Ok(None);
         }

@@ -1,5 +1,5 @@
-//! Replacing a range of closed segments with new ones: the only way in which compaction changes a
-//! log.
+//! Replacing a range of closed segments with new ones: the only way in which compaction and repair
+//! change a log.
 //!
 //! The files go through Kafka's names, so either broker completes or discards what the other left
 //! (`leftovers.rs`). The directory is synced after each step:
@@ -66,6 +66,8 @@ pub struct Replacement {
     range: Range<Offset>,
     old: Vec<SegmentInfo>,
     new: Vec<CleanedSegment>,
+    /// Whether the new segments are repaired ones, which any cleanup policy allows.
+    pub(super) is_repair: bool,
 }
 
 impl Replacement {
@@ -78,6 +80,11 @@ impl Replacement {
     /// The offsets between which the old segments lie.
     pub(crate) fn range(&self) -> Range<Offset> {
         self.range.clone()
+    }
+
+    /// The base offsets of the new segments.
+    pub(crate) fn bases(&self) -> impl Iterator<Item = Offset> {
+        self.new.iter().map(|segment| segment.base_offset)
     }
 
     /// Whether a new segment starts at `offset`.
@@ -119,7 +126,7 @@ impl SegmentSnapshot {
                 segment.create(names::TXN_INDEX)?;
             }
         }
-        Ok(Replacement { snapshot: self.clone(), range, old: old.to_vec(), new })
+        Ok(Replacement { snapshot: self.clone(), range, old: old.to_vec(), new, is_repair: false })
     }
 
     fn has_txn_index(&self, segments: &[SegmentInfo]) -> Result<bool, StorageError> {
@@ -271,7 +278,7 @@ impl Log {
     pub fn can_replace(&self, replacement: &Replacement) -> bool {
         let Replacement { snapshot, range, old, .. } = replacement;
         let present = self.closed_segments().filter(|it| range.contains(&it.base_offset));
-        self.config.compact
+        (self.config.compact || replacement.is_repair)
             && self.replacing.is_none()
             && self.generation.accepts(&snapshot.0.progress.lock().stamp)
             && old.iter().all(|segment| snapshot.holds(segment))
@@ -298,7 +305,7 @@ impl Log {
         self.open_files.retain(|base| !range.contains(base));
         // Forget all state of the old segments, so that no flush touches their files.
         for segment in self.closed.iter_mut().filter(|it| range.contains(&it.base_offset())) {
-            *segment = Segment::on_disk(segment.base_offset(), segment.size(), 0, 0);
+            segment.unload();
         }
         self.replacing = Some(range);
         Ok(ReplaceJob { replacement, producer_snapshots })

@@ -180,6 +180,19 @@ impl SegmentWriter {
         Ok(())
     }
 
+    /// The lowest offset that the segment may hold.
+    pub(super) fn base_offset(&self) -> Offset {
+        self.segment.base_offset
+    }
+
+    /// Appends bytes that are not valid batches.
+    pub(super) fn append_corrupt(&mut self, bytes: &[u8]) -> Result<(), StorageError> {
+        let size = u32::try_from(self.log.len + bytes.len() as u64).ok();
+        let full = || StorageError::io("write", &self.log.path, io::ErrorKind::FileTooLarge.into());
+        self.segment.size = size.filter(|size| *size <= MAX_SIZE).ok_or_else(full)?;
+        self.log.write(bytes)
+    }
+
     /// Accounts for a batch, with the index entries that an append to a log would make.
     fn index(&mut self, batch: &BatchMeta) -> Result<(), StorageError> {
         let (expected, got) = (self.segment.end_offset, batch.base_offset);

@@ -13,6 +13,7 @@ mod follow;
 mod gather;
 mod open;
 mod queries;
+mod repair;
 mod replace;
 mod replay;
 mod transactions;
@@ -296,6 +297,7 @@ impl PartitionLog {
     fn on_truncated(&mut self, now: Tick) -> Result<(), StorageError> {
         self.changed = true;
         let end = self.log.log_end_offset();
+        self.log.forget_suspicions(&(Offset::ZERO..Offset(i64::MAX)));
         while let Some(last) = self.snapshots.last().copied().filter(|last| *last > end) {
             self.log.delete_snapshot(last)?;
             self.snapshots.remove(&last);

@@ -122,6 +122,7 @@ impl PartitionLog {
         }
         let scan = scanned_from.map(|from| ScanReplay { from, replay });
         this.load_producers(open, scan, &files, &recovery)?;
+        this.resume_repairs(open.now, &files)?;
         if scanned_from.is_some() {
             this.take_snapshot()?;
         }

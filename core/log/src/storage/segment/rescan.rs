@@ -88,7 +88,12 @@ impl Segment {
     /// Applies the result of a scan of this segment.
     pub(crate) fn adopt(&mut self, found: Self) {
         self.size = found.size;
+        // No scan sees the batches that are missing after the end of the file.
+        let missing = self.corruptions.pop_if(|it| it.problem == Problem::Missing);
         self.corruptions = found.corruptions;
+        if self.corruptions.last().is_none_or(|it| it.next.is_some()) {
+            self.corruptions.extend(missing);
+        }
         self.offset_index = found.offset_index;
         self.time_index = found.time_index;
         self.largest = found.largest;
@@ -96,6 +101,23 @@ impl Segment {
         if self.size == 0 {
             self.file = None;
         }
+    }
+
+    /// Records that this empty segment stands for one whose file is missing.
+    pub(crate) fn mark_missing(&mut self) {
+        let (problem, from) = (Problem::Missing, self.base_offset);
+        self.corruptions = vec![Corruption { position: 0, end: 0, problem, from, next: None }];
+    }
+
+    /// Forgets all state but the corrupt ranges, which still hold if a replacement fails.
+    pub(crate) fn unload(&mut self) {
+        let corruptions = std::mem::take(&mut self.corruptions);
+        *self = Self { corruptions, ..Self::on_disk(self.base_offset, self.size, 0, 0) };
+    }
+
+    /// Makes the missing batches an ordinary gap.
+    pub(crate) fn accept_gap(&mut self) {
+        self.corruptions.retain(|it| it.problem != Problem::Missing);
     }
 
     /// When the segment was last scanned in full.

@@ -1,0 +1,157 @@
+//! The other replicas of a damaged log, and the requests to them.
+
+use std::time::Duration;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::FetchRequest;
+use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
+use kafka_protocol::protocol::StrBytes;
+use ottla_log::storage::{Supply, Wanted};
+use ottla_metadata::{Handover, PartitionImage};
+use ottla_wire::base::{BrokerId, Offset, TopicId, TopicPartition};
+
+use super::{DamageReport, RepairHandles};
+
+/// The replica id of a repair's fetches. As in Kafka, it reads any replica up to its log end offset
+/// and reports no progress. Older releases take it for a consumer's.
+pub(crate) const REPAIR_REPLICA_ID: i32 = -3;
+
+/// The first version of Fetch with a replica state.
+const FETCH_VERSION: i16 = 15;
+const FETCH_BYTES: i32 = 1 << 20;
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What other replicas say about a range.
+pub(super) enum Answer {
+    Supplied(Supply),
+    /// None has it intact.
+    Lacking,
+    /// One that may have it has not answered.
+    Unknown,
+}
+
+/// The other replicas of one partition.
+pub(super) struct Sources<'a> {
+    handles: &'a RepairHandles,
+    partition: TopicPartition,
+    topic_id: TopicId,
+    /// In the order in which they are asked: the last one that supplied something, then the ISR.
+    brokers: Vec<BrokerId>,
+    is_pinned: bool,
+}
+
+impl<'a> Sources<'a> {
+    /// `None` if the partition no longer exists.
+    pub(super) fn of(handles: &'a RepairHandles, partition: &TopicPartition) -> Option<Self> {
+        let image = handles.image.load();
+        let state = image.partition(&partition.topic, partition.partition)?;
+        let others = state.replicas.iter().copied().filter(|id| *id != handles.broker_id);
+        let mut brokers: Vec<_> = others.collect();
+        brokers.sort_by_key(|id| !state.isr.contains(id));
+        let topic_id = image.topic(&partition.topic)?.id;
+        Some(Self { handles, partition: partition.clone(), topic_id, brokers, is_pinned: false })
+    }
+
+    pub(super) fn topic_id(&self) -> TopicId {
+        self.topic_id
+    }
+
+    /// The replica that is asked first.
+    pub(super) fn preferred(&self) -> Option<BrokerId> {
+        self.brokers.first().copied()
+    }
+
+    /// From now on, asks the others only for what the preferred replica lacks.
+    pub(super) fn pin(&mut self) {
+        self.is_pinned = true;
+    }
+
+    fn state(&self) -> Option<PartitionImage> {
+        self.handles
+            .image
+            .load()
+            .partition(&self.partition.topic, self.partition.partition)
+            .cloned()
+    }
+
+    /// Asks the replicas in turn for the start of `wanted`.
+    pub(super) async fn fetch(&mut self, wanted: &Wanted) -> Answer {
+        let (mut with_gaps, mut is_unknown) = (Vec::new(), false);
+        for at in 0..self.brokers.len() {
+            match self.fetch_from(self.brokers[at], wanted).await.unwrap_or(Answer::Unknown) {
+                Answer::Supplied(supply) if supply.gap > 0 => with_gaps.push(supply),
+                Answer::Supplied(supply) => {
+                    if !self.is_pinned {
+                        self.brokers[..=at].rotate_right(1);
+                    }
+                    return Answer::Supplied(supply);
+                }
+                Answer::Unknown if self.is_pinned && at == 0 => return Answer::Unknown,
+                Answer::Unknown => is_unknown |= !self.is_pinned,
+                Answer::Lacking => {}
+            }
+        }
+        // A gap is genuine only if no replica has records in it.
+        match with_gaps.into_iter().min_by_key(|it| it.gap) {
+            _ if is_unknown => Answer::Unknown,
+            Some(supply) => Answer::Supplied(supply),
+            None => Answer::Lacking,
+        }
+    }
+
+    async fn fetch_from(&self, broker: BrokerId, wanted: &Wanted) -> Option<Answer> {
+        let state = self.state()?;
+        let is_in_sync = [broker, self.handles.broker_id].iter().all(|id| state.isr.contains(id));
+        // Without a leader epoch, so that a handover does not interrupt the repair.
+        let partition = FetchPartition::default()
+            .with_partition(self.partition.partition)
+            .with_fetch_offset(wanted.fetch_offset().0)
+            .with_partition_max_bytes(FETCH_BYTES);
+        let topic = FetchTopic::default().with_topic_id(self.topic_id);
+        let request = FetchRequest::default()
+            .with_replica_state(ReplicaState::default().with_replica_id(REPAIR_REPLICA_ID.into()))
+            .with_max_bytes(FETCH_BYTES)
+            .with_session_epoch(-1)
+            .with_topics(vec![topic.with_partitions(vec![partition])]);
+        let versions = FETCH_VERSION..=FETCH_VERSION;
+        let response = self.handles.brokers.call(broker, versions, request, TIMEOUT).await.ok()?;
+        let is_throttled = response.throttle_time_ms > 0;
+        let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next()?;
+        match ResponseError::try_from_code(data.error_code) {
+            None => {}
+            Some(ResponseError::CorruptMessage | ResponseError::OffsetOutOfRange) => {
+                return Some(Answer::Lacking);
+            }
+            Some(_) => return None,
+        }
+        let committed = is_in_sync.then_some(Offset(data.high_watermark));
+        match wanted.accept(&data.records.unwrap_or_default(), committed) {
+            Some(supply) => Some(Answer::Supplied(supply)),
+            None => (!is_throttled).then_some(Answer::Lacking),
+        }
+    }
+
+    /// If this broker leads, finds an ISR member that knows of no damage in its own log.
+    pub(super) async fn find_successor(&self) -> Option<Handover> {
+        let state = self.state().filter(|it| it.leader == self.handles.broker_id)?;
+        let (topic_id, partition) = (self.topic_id, self.partition.partition);
+        let topic = DescribableLogDirTopic::default()
+            .with_topic(StrBytes::from_string(self.partition.topic.to_string()).into())
+            .with_partitions(vec![partition]);
+        let request = DamageReport::request().with_topics(Some(vec![topic]));
+        for to in self.brokers.iter().copied().filter(|id| state.isr.contains(id)) {
+            let response = self.handles.brokers.call(to, 3..=4, request.clone(), TIMEOUT).await;
+            let Some(response) = response.ok().filter(|it| it.error_code == 0) else { continue };
+            if DamageReport::of_response(&response).is_none_or(|it| it.damage.is_empty()) {
+                return Some(Handover {
+                    topic_id,
+                    partition,
+                    leader_epoch: state.leader_epoch,
+                    to,
+                });
+            }
+        }
+        None
+    }
+}

@@ -1,0 +1,247 @@
+//! The repair of one log from another, with and without compaction.
+
+use std::io::IoSlice;
+
+use ottla_wire::base::Offset;
+
+use super::fixture::{Fixture, RETENTION_MS, config};
+use crate::storage::crash::{Fault, Survival};
+use crate::storage::{
+    CleanerState, Disk, LogConfig, OpenMode, ReplaceError, RewriteStep, Rewritten, ScanDecision,
+    ScrubStep, StorageError, Supply, Wanted, names,
+};
+
+const COMMITTED: &str = "0:a=1 4:c=1 5:d=1 7:e=1";
+
+/// Segments at 0, 2 and 5. The middle one has the marker that aborts offsets 1 and 2.
+fn replica() -> Fixture {
+    let mut it = Fixture::with(LogConfig { compact: false, replicated: true, ..config() });
+    it.write("a=1");
+    it.write_transactional(7, "b=1");
+    it.roll();
+    it.write_transactional(7, "b=2");
+    it.end_transaction(7, false);
+    it.write_idempotent(8, "c=1");
+    it.roll();
+    it.write_transactional(7, "d=1");
+    it.end_transaction(7, true);
+    it.write("e=1");
+    it.flush();
+    it
+}
+
+fn segment(it: &Fixture, base: i64) -> Vec<u8> {
+    it.disk.read_small(&Fixture::path(base, names::LOG), 1 << 20).unwrap().unwrap()
+}
+
+fn flip(it: &Fixture, base: i64, position: usize, mask: u8) {
+    let byte = [segment(it, base)[position] ^ mask];
+    let file = it.disk.open(&Fixture::path(base, names::LOG), OpenMode::Write).unwrap();
+    file.write_at(&[IoSlice::new(&byte)], position as u64).unwrap();
+    file.sync_data().unwrap();
+}
+
+/// Scans the segment that `error` names, and returns whether it did.
+fn scan(it: &mut Fixture, error: &StorageError) -> bool {
+    let ScanDecision::Start(job) = it.log.request_scan(it.now, error).unwrap() else {
+        return false;
+    };
+    it.log.complete_scan(it.now, job.run()).unwrap();
+    true
+}
+
+fn scrub(it: &mut Fixture) {
+    let mut from = Offset::ZERO;
+    while let Some(mut job) = it.log.scrub_job(from) {
+        from = job.end_offset();
+        if let ScrubStep::Found(finding) = job.step()
+            && let Some(error) = it.log.note_finding(finding)
+        {
+            scan(it, &error);
+        }
+    }
+}
+
+/// Reads as the broker does.
+fn fetch(it: &mut Fixture, from: Offset, max_bytes: u32) -> Option<Vec<u8>> {
+    let read = it.log.read(from, max_bytes, Offset(it.end())).and_then(|mut slice| {
+        it.log.check_withheld(from, &slice)?;
+        it.log.verify(from, &mut slice).map(|()| slice)
+    });
+    match read {
+        Ok(slice) => Some(slice.read_to_vec().unwrap()),
+        Err(error) if scan(it, &error) => fetch(it, from, max_bytes),
+        Err(_) => None,
+    }
+}
+
+fn supply(source: &mut Fixture, wanted: &Wanted) -> Option<Supply> {
+    wanted.accept(&fetch(source, wanted.fetch_offset(), 1 << 20)?.into(), None)
+}
+
+fn rewrite(it: &mut Fixture, source: &mut Fixture) -> Option<Rewritten> {
+    it.log.plan_repair(it.now).unwrap();
+    it.flush();
+    let plan = it.log.plan_repair(it.now).unwrap().unwrap();
+    let damage = plan.damage().iter().find(|it| supply(source, &plan.wanted(it)).is_some())?;
+    let (mut rewrite, mut answer) = (plan.rewrite(damage), None);
+    loop {
+        match rewrite.step(answer.take()).unwrap() {
+            RewriteStep::Continue => {}
+            RewriteStep::Fetch(wanted) => answer = supply(source, &wanted),
+            RewriteStep::Done(rewritten) => return Some(*rewritten),
+            RewriteStep::Unchanged => panic!("the source has {damage:?}"),
+        }
+    }
+}
+
+fn repair(it: &mut Fixture, source: &mut Fixture) {
+    while let Some(rewritten) = rewrite(it, source) {
+        it.log.install_repair(None, it.now, rewritten).unwrap();
+        it.state = CleanerState::default();
+    }
+}
+
+fn damaged_offsets(it: &Fixture) -> Vec<i64> {
+    it.log.log().damage().iter().flat_map(|it| it.offsets.start.0..it.offsets.end.0).collect()
+}
+
+#[test]
+fn a_flip_in_any_byte_is_scrubbed_and_repaired() {
+    let mut source = replica();
+    for base in [2, 5] {
+        for position in 0..segment(&source, base).len() {
+            let mut it = replica();
+            flip(&it, base, position, 1 << (position % 8));
+            scrub(&mut it);
+            repair(&mut it, &mut source);
+            assert_eq!(segment(&it, base), segment(&source, base), "byte {position} of {base}");
+            assert_eq!(it.text(), COMMITTED);
+            assert!(it.files(names::DAMAGED).is_empty() && damaged_offsets(&it).is_empty());
+        }
+    }
+}
+
+#[test]
+fn no_read_returns_a_flipped_byte_or_skips_a_batch() {
+    let mut source = replica();
+    for position in 0..segment(&source, 2).len() {
+        for (mask, max_bytes) in [(1, 1), (4, 1), (1, 1 << 20), (0x80, 1 << 20)] {
+            let mut it = replica();
+            flip(&it, 2, position, mask);
+            for from in (0..it.end()).map(Offset) {
+                let Some(read) = fetch(&mut it, from, max_bytes) else { break };
+                let expected = fetch(&mut source, from, max_bytes).unwrap();
+                assert!(expected.starts_with(&read), "byte {position} ^ {mask}, from {from}");
+            }
+            assert!(!damaged_offsets(&it).is_empty(), "byte {position} ^ {mask}");
+        }
+    }
+}
+
+#[test]
+fn a_missing_segment_is_withheld_and_fetched_again() {
+    let (mut it, mut source) = (replica(), replica());
+    for suffix in names::SEGMENT_FILES {
+        it.disk.remove_file(&Fixture::path(2, suffix)).unwrap();
+    }
+    scrub(&mut it);
+    assert_eq!(fetch(&mut it, Offset(2), 1), None);
+    repair(&mut it, &mut source);
+    assert_eq!(it.text(), COMMITTED);
+}
+
+#[test]
+fn what_no_replica_has_stays_corrupt_and_the_rest_is_repaired() {
+    let (mut it, mut source) = (replica(), replica());
+    flip(&source, 2, 130, 1);
+    for position in [65, 130] {
+        flip(&it, 2, position, 1);
+    }
+    scrub(&mut it);
+    assert_eq!(damaged_offsets(&it), [2, 3]);
+    repair(&mut it, &mut source);
+    it.restart(Survival::Synced);
+    assert_eq!(damaged_offsets(&it), [3]);
+    let aborted = it.log.aborted_index(Offset(0), Offset(2)).unwrap();
+    assert_eq!(aborted.collect(Offset(0), Offset(2)).unwrap().len(), 1);
+    repair(&mut it, &mut replica());
+    assert_eq!(it.text(), COMMITTED);
+}
+
+/// A replica whose state was derived without the abort marker and the batch of producer 8.
+fn misled() -> Fixture {
+    let mut it = replica();
+    for position in [130, 215] {
+        flip(&it, 2, position, 1);
+    }
+    for (base, suffix) in [(5, names::SNAPSHOT), (2, names::TXN_INDEX)] {
+        it.disk.remove_file(&Fixture::path(base, suffix)).unwrap();
+    }
+    it.restart(Survival::Written);
+    assert_eq!((damaged_offsets(&it), it.log.producers().len()), (vec![3, 4], 1));
+    it
+}
+
+#[test]
+fn derived_state_is_corrected_whenever_the_power_fails() {
+    let mut source = replica();
+    for call in 0.. {
+        let mut it = misled();
+        let rewritten = rewrite(&mut it, &mut source).unwrap();
+        it.disk.fault_at(it.disk.calls() + call, Fault::PowerLoss);
+        let installed = it.log.install_repair(None, it.now, rewritten);
+        it.restart(Survival::Synced);
+        scrub(&mut it);
+        repair(&mut it, &mut source);
+        assert_eq!((&*it.text(), it.log.producers().len()), (COMMITTED, 2), "call {call}");
+        if let Ok(is_replaced) = installed {
+            return assert!(is_replaced);
+        }
+    }
+}
+
+#[test]
+fn a_truncation_makes_a_repair_stale() {
+    let mut it = misled();
+    let rewritten = rewrite(&mut it, &mut replica()).unwrap();
+    it.log.truncate_to(it.now, Offset(7)).unwrap();
+    assert!(matches!(it.log.install_repair(None, it.now, rewritten), Err(ReplaceError::Stale)));
+}
+
+#[test]
+fn a_batch_of_another_epoch_is_taken_only_if_committed() {
+    let mut it = misled();
+    let plan = it.log.plan_repair(it.now).unwrap().unwrap();
+    let mut records = fetch(&mut replica(), Offset(3), 1).unwrap();
+    records[15] = 9;
+    let (wanted, records) = (plan.wanted(&plan.damage()[0]), records.into());
+    let taken =
+        [None, Some(3), Some(4)].map(|it| wanted.accept(&records, it.map(Offset)).is_some());
+    assert_eq!(taken, [false, false, true]);
+}
+
+#[test]
+fn a_source_that_is_compacted_differently_brings_back_no_deleted_key() {
+    let log = |is_cleaned: bool| {
+        let mut it = Fixture::with(LogConfig { replicated: true, ..config() });
+        for words in ["a=1 b=1", "c=1", "a", "d=1", "filler=0"] {
+            it.write(words);
+            it.roll();
+            if is_cleaned {
+                it.clean();
+            }
+            it.wait(RETENTION_MS + 1);
+        }
+        it
+    };
+    assert_eq!(log(true).text(), "1:b=1 2:c=1 4:d=1");
+    // The damage hits the tombstone that the source lacks, or the value that only it has.
+    for (is_cleaned, base) in [(false, 3), (true, 0)] {
+        let (mut it, mut source) = (log(is_cleaned), log(!is_cleaned));
+        flip(&it, base, 65, 1);
+        scrub(&mut it);
+        repair(&mut it, &mut source);
+        assert_eq!(it.text(), source.text());
+    }
+}

@@ -1,0 +1,195 @@
+//! Damage in a log, and its repair with the batches of other replicas.
+//!
+//! | file | job |
+//! |---|---|
+//! | `verify` | checks the batches that a read is about to return |
+//! | `scrub` | checks a whole segment, past the page cache |
+//! | `wanted` | decides which batches of another replica belong in a damaged range |
+//! | `rewrite` | writes the segments that replace the damaged ones |
+//!
+//! An empty `.damaged` file marks a segment from the detection until the producer state has been
+//! checked against the repaired batches, so that a restart forgets neither.
+
+mod rewrite;
+mod scrub;
+mod verify;
+mod wanted;
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::ops::Range;
+use std::path::Path;
+
+use ottla_wire::base::Offset;
+pub use rewrite::{RepairPlan, Rewrite, RewriteStep, Rewritten};
+pub use scrub::{ScrubFinding, ScrubJob, ScrubStep};
+pub use wanted::{Supply, Wanted};
+
+use super::{Log, leftovers};
+use crate::storage::index::LogLocation;
+use crate::storage::segment::Segment;
+use crate::storage::{DirEntry, OpenMode, Problem, StorageError, names};
+
+/// The most damaged ranges of one log that are listed. The others follow as these are repaired.
+const MAX_LISTED: usize = 1_000;
+
+/// A range of offsets, within one segment, that a log cannot serve.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Damage {
+    /// The offsets; never empty.
+    pub offsets: Range<Offset>,
+    /// What is wrong.
+    pub cause: DamageCause,
+    /// Whether another replica may have the records.
+    pub awaits_repair: bool,
+}
+
+/// Why a range of a log cannot be served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DamageCause {
+    /// The bytes are not valid batches, or the segment is missing.
+    Corrupt(Problem),
+    /// A batch's leader epoch, which its checksum does not cover, contradicts the leader epoch
+    /// cache. Either may be wrong, so the batch is served if no replica has a better one.
+    LeaderEpoch,
+    /// The disk has failed to read the segment.
+    Unreadable,
+}
+
+impl fmt::Display for DamageCause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Corrupt(problem) => problem.fmt(f),
+            Self::LeaderEpoch => f.write_str("wrong leader epoch"),
+            Self::Unreadable => f.write_str("I/O error"),
+        }
+    }
+}
+
+/// What a log knows of its damage, apart from the corrupt ranges of its segments.
+#[derive(Debug, Default)]
+pub(super) struct DamageState {
+    /// The damage that a scan does not find; at most one range per segment.
+    suspected: Vec<Damage>,
+    /// The base offsets of the segments whose leader epochs are accepted as they are.
+    accepted: BTreeSet<Offset>,
+    /// The ends of the corrupt ranges that no other replica has.
+    abandoned: BTreeSet<Offset>,
+}
+
+impl Log {
+    /// The known damage above the log start offset, in offset order.
+    #[must_use]
+    pub fn damage(&self) -> Vec<Damage> {
+        let is_replicated = self.config.replicated;
+        let segments = self.closed.iter().chain([&self.active]).enumerate();
+        let corrupt = segments.flat_map(|(at, segment)| {
+            // Without a replica to fetch them from, missing batches are a gap that readers skip.
+            let all = segment.corruptions().iter();
+            all.filter(move |it| is_replicated || it.problem != Problem::Missing).map(move |it| {
+                let end = it.next.unwrap_or_else(|| self.end_of(at));
+                let awaits_repair = is_replicated && !self.damage.abandoned.contains(&end);
+                let cause = DamageCause::Corrupt(it.problem);
+                Damage { offsets: it.from..end, cause, awaits_repair }
+            })
+        });
+        let suspected = self.damage.suspected.iter().filter(|_| is_replicated).cloned();
+        // A lost tail is fetched again by ordinary replication.
+        let end = self.lost_tail_start().unwrap_or(self.next_offset);
+        let within = suspected.chain(corrupt).filter_map(|it| {
+            let offsets = it.offsets.start.max(self.log_start)..it.offsets.end.min(end);
+            (!offsets.is_empty()).then_some(Damage { offsets, ..it })
+        });
+        let mut all: Vec<Damage> = within.take(MAX_LISTED).collect();
+        all.sort_by_key(|it| it.offsets.start);
+        all
+    }
+
+    /// Records that no other replica has the damaged range, so that readers stop waiting for it.
+    pub(crate) fn abandon(&mut self, damage: &Damage) {
+        if !self.damage().contains(damage) {
+            return;
+        }
+        let (base, end) = (self.segment_base(damage.offsets.start), damage.offsets.end);
+        if !matches!(damage.cause, DamageCause::Corrupt(_)) {
+            self.damage.suspected.retain(|it| it.offsets.end != end);
+            self.damage.accepted.insert(base);
+        } else if damage.cause != DamageCause::Corrupt(Problem::Missing) {
+            self.damage.abandoned.insert(end);
+        } else if let Some(segment) = self.closed_at(base) {
+            segment.accept_gap();
+        }
+    }
+
+    /// Withholds `offsets` from readers until the other replicas have been asked for them.
+    fn suspect(&mut self, offsets: Range<Offset>, cause: DamageCause) {
+        let segment =
+            self.segment_base(offsets.start)..self.end_of(self.segment_for(offsets.start));
+        self.forget_suspicions(&segment);
+        self.damage.suspected.push(Damage { offsets, cause, awaits_repair: true });
+    }
+
+    /// Forgets what was suspected of `offsets`, which now hold other bytes.
+    pub(crate) fn forget_suspicions(&mut self, offsets: &Range<Offset>) {
+        self.damage.suspected.retain(|it| !offsets.contains(&it.offsets.end.plus(-1)));
+    }
+
+    /// Whether the segment that holds `offset` has known corruption.
+    pub(crate) fn is_corrupt_at(&self, offset: Offset) -> bool {
+        let segment = self.closed.get(self.segment_for(offset)).unwrap_or(&self.active);
+        !segment.corruptions().is_empty()
+    }
+
+    fn location(&self) -> LogLocation<'_> {
+        LogLocation { disk: &*self.env.disk, dir: &self.dir }
+    }
+
+    /// Creates the `.damaged` file of the segment at `base`.
+    pub(crate) fn mark_damaged(&self, base: Offset) -> Result<(), StorageError> {
+        self.location().open(base, names::DAMAGED, OpenMode::Create).map(drop)
+    }
+
+    /// Removes the `.damaged` file of the segment at `base`.
+    pub(crate) fn unmark_damaged(&self, base: Offset) -> Result<(), StorageError> {
+        leftovers::remove(self.location(), &names::segment_file(base, names::DAMAGED))
+    }
+
+    /// The base offsets of the `.damaged` files among `files`.
+    pub(crate) fn marked_damaged(files: &[DirEntry]) -> BTreeSet<Offset> {
+        let base = |name: &str| name.strip_suffix(names::DAMAGED)?.strip_suffix('.')?.parse().ok();
+        files.iter().filter_map(|file| base(&file.name)).map(Offset).collect()
+    }
+
+    /// Finds the corrupt ranges of the closed segment at `base`, unless some are known. Blocks.
+    pub(crate) fn rescan(&mut self, base: Offset) -> Result<(), StorageError> {
+        let unknown = self.closed_at(base).filter(|it| it.corruptions().is_empty());
+        let Some(size @ 1..) = unknown.map(|it| it.size()) else { return Ok(()) };
+        let (end, interval) =
+            (self.end_of(self.segment_for(base)), self.config.index_interval_bytes);
+        let found = Segment::rescan(self.location(), base, size, Some(end), interval)?;
+        if let Some(segment) = self.closed_at(base) {
+            segment.adopt(found);
+        }
+        Ok(())
+    }
+
+    /// Syncs all records and the partition directory, whether or not a flush is in flight. Blocks.
+    pub(crate) fn sync_records(&self) -> Result<(), StorageError> {
+        let segments = self.closed.iter().chain([&self.active]);
+        let unsynced = segments.skip(self.segment_for(self.recovery_point()));
+        for segment in unsynced.filter(|it| it.size() > 0) {
+            self.sync_file(segment.base_offset(), names::LOG)?;
+        }
+        self.synced(&self.dir, self.env.disk.sync_dir(&self.dir))
+    }
+
+    /// Syncs one file of the segment at `base`. Blocks.
+    pub(crate) fn sync_file(&self, base: Offset, suffix: &str) -> Result<(), StorageError> {
+        let file = self.location().open(base, suffix, OpenMode::Write)?;
+        self.synced(&self.location().path(base, suffix), file.sync_data())
+    }
+
+    fn synced(&self, path: &Path, result: std::io::Result<()>) -> Result<(), StorageError> {
+        result.map_err(|error| self.env.health.fail(StorageError::io("sync", path, error)))
+    }
+}

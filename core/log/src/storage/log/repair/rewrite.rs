@@ -1,0 +1,408 @@
+//! Writes the segments that replace damaged ones. All of it blocks.
+//!
+//! A segment is rewritten from its own valid batches and those that other replicas supply for the
+//! rest. Corrupt bytes that no replica can replace are carried over.
+//!
+//! Replicas are compacted independently, so a range from one does not always fit into another: it
+//! may lack the tombstone of a value that is still here, or have a value whose tombstone is gone
+//! here. If a compacted segment does not come out at its old size, all closed segments are
+//! therefore copied from the source instead.
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::sync::Arc;
+
+use ottla_wire::base::Offset;
+
+use super::{Damage, DamageCause, Log, Supply, Wanted};
+use crate::partition::LeaderEpochCache;
+use crate::storage::segment::{BatchMeta, Corruption, Part, ScanStart, SegmentScanner};
+use crate::storage::{
+    CleanedSegment, DiskFile, Problem, Replacement, SegmentInfo, SegmentSnapshot, SegmentWriter,
+    StorageError, names,
+};
+
+/// The local bytes that one step copies.
+const STEP_BYTES: u32 = 1 << 20;
+/// The largest transaction index that is carried over.
+const MAX_TXN_INDEX: usize = 1 << 30;
+/// Stands for batches that have left no bytes, so that their range is not taken for a gap.
+const PLACEHOLDER: &[u8] = b"missing\n";
+
+/// The damage of a log at one moment, with all that is needed to repair it.
+#[derive(Clone, Debug)]
+pub struct RepairPlan {
+    snapshot: SegmentSnapshot,
+    epochs: Arc<LeaderEpochCache>,
+    damage: Vec<Damage>,
+}
+
+impl Log {
+    /// The plan for the known damage; `None` until its segments are closed and synced.
+    pub(crate) fn repair_plan(&self, epochs: &LeaderEpochCache) -> Option<RepairPlan> {
+        let (snapshot, damage) = (self.segment_snapshot(), self.damage());
+        let end = snapshot.segments().last()?.end_offset;
+        let is_ready = damage.iter().all(|it| it.offsets.end <= end);
+        is_ready.then(|| RepairPlan { snapshot, epochs: Arc::new(epochs.clone()), damage })
+    }
+}
+
+impl RepairPlan {
+    /// The damaged ranges.
+    #[must_use]
+    pub fn damage(&self) -> &[Damage] {
+        &self.damage
+    }
+
+    /// False once the log has been truncated, closed, deleted or moved.
+    #[must_use]
+    pub fn is_current(&self) -> bool {
+        self.snapshot.is_current()
+    }
+
+    /// What to ask the other replicas for, to learn whether they can repair `damage`.
+    #[must_use]
+    pub fn wanted(&self, damage: &Damage) -> Wanted {
+        let needs_epoch = damage.cause == DamageCause::LeaderEpoch;
+        Wanted { needs_epoch, ..self.range(damage.offsets.clone()) }
+    }
+
+    fn range(&self, offsets: Range<Offset>) -> Wanted {
+        let is_first = offsets.start == self.snapshot.log_start_offset();
+        let segment = self.segments(&offsets).next().filter(|_| is_first);
+        Wanted {
+            floor: segment.map_or(offsets.start, |it| it.base_offset),
+            offsets,
+            epochs: Arc::clone(&self.epochs),
+            needs_epoch: false,
+            is_compacted: self.snapshot.config().compact,
+        }
+    }
+
+    fn segments(&self, offsets: &Range<Offset>) -> impl Iterator<Item = SegmentInfo> {
+        let all = self.snapshot.segments().iter().copied();
+        all.filter(|it| it.end_offset > offsets.start && it.base_offset < offsets.end)
+    }
+
+    /// Starts to rewrite the segment that holds `damage`.
+    #[must_use]
+    pub fn rewrite(&self, damage: &Damage) -> Rewrite {
+        self.rewrite_range(&damage.offsets, false)
+    }
+
+    fn rewrite_range(&self, offsets: &Range<Offset>, is_copy: bool) -> Rewrite {
+        let old: Vec<_> = self.segments(offsets).collect();
+        Rewrite {
+            plan: self.clone(),
+            pending: old.iter().copied().collect(),
+            old,
+            is_copy,
+            current: None,
+            output: Output::default(),
+        }
+    }
+}
+
+/// What a [`Rewrite`] needs next.
+#[derive(Debug)]
+pub enum RewriteStep {
+    /// Another step.
+    Continue,
+    /// Another step, with what the other replicas have of this range.
+    Fetch(Wanted),
+    /// Nothing: the segments are ready to replace the old ones.
+    Done(Box<Rewritten>),
+    /// Nothing: no replica has supplied anything.
+    Unchanged,
+}
+
+/// Repaired segments. Dropping them removes their files.
+#[derive(Debug)]
+pub struct Rewritten {
+    pub(crate) replacement: Replacement,
+    pub(crate) snapshot: SegmentSnapshot,
+    /// The base offsets of the segments that still have corrupt bytes.
+    pub(crate) corrupt: Vec<Offset>,
+    /// The leader epochs of the fetched batches.
+    pub(crate) epochs: LeaderEpochCache,
+    /// Whether all closed segments were copied.
+    pub is_copy: bool,
+    /// The bytes that came from other replicas.
+    pub fetched_bytes: u64,
+}
+
+/// The rewriting of damaged segments. Dropping it removes its files.
+pub struct Rewrite {
+    plan: RepairPlan,
+    old: Vec<SegmentInfo>,
+    pending: VecDeque<SegmentInfo>,
+    is_copy: bool,
+    current: Option<SegmentRewrite>,
+    output: Output,
+}
+
+#[derive(Default)]
+struct Output {
+    segments: Vec<CleanedSegment>,
+    corrupt: Vec<Offset>,
+    epochs: LeaderEpochCache,
+    /// `None` until a replica has supplied a range, which may be empty.
+    fetched_bytes: Option<u64>,
+}
+
+impl Rewrite {
+    /// Whether the whole log is being copied, which must not change its source needlessly.
+    #[must_use]
+    pub fn is_copy(&self) -> bool {
+        self.is_copy
+    }
+
+    /// Does a bounded part of the work. `supply` answers a preceding [`RewriteStep::Fetch`].
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub fn step(&mut self, supply: Option<Supply>) -> Result<RewriteStep, StorageError> {
+        let mut segment = match self.current.take() {
+            Some(segment) => segment,
+            None => match self.pending.pop_front() {
+                Some(info) => SegmentRewrite::open(&self.plan, info, self.is_copy)?,
+                None => return self.finish(),
+            },
+        };
+        segment.take(supply, &mut self.output)?;
+        let wanted = segment.copy_local(&self.plan, &mut self.output)?;
+        if segment.next < segment.info.end_offset {
+            self.current = Some(segment);
+            return Ok(wanted.map_or(RewriteStep::Continue, RewriteStep::Fetch));
+        }
+        let has_old_size = segment.writer.size() + segment.deleted_bytes == segment.info.size;
+        let fits = has_old_size && segment.info.size > 0 || !self.plan.snapshot.config().compact;
+        if fits || self.is_copy {
+            self.output.segments.push(segment.writer.finish()?);
+        } else {
+            let all = self.plan.snapshot.log_start_offset()..Offset(i64::MAX);
+            *self = self.plan.rewrite_range(&all, true);
+        }
+        Ok(RewriteStep::Continue)
+    }
+
+    fn finish(&mut self) -> Result<RewriteStep, StorageError> {
+        let Output { segments, corrupt, epochs, fetched_bytes } = std::mem::take(&mut self.output);
+        let Some(fetched_bytes) = fetched_bytes else { return Ok(RewriteStep::Unchanged) };
+        let (snapshot, is_copy) = (self.plan.snapshot.clone(), self.is_copy);
+        let mut replacement = snapshot.replacement(&self.old, segments)?;
+        replacement.is_repair = true;
+        let done = Rewritten { replacement, snapshot, corrupt, epochs, is_copy, fetched_bytes };
+        Ok(RewriteStep::Done(Box::new(done)))
+    }
+}
+
+/// Why a range has been asked for, which decides what happens if no replica has it.
+enum Asked {
+    Corrupt(Corruption),
+    Suspected,
+    Copy,
+}
+
+/// The rewriting of one segment.
+struct SegmentRewrite {
+    snapshot: SegmentSnapshot,
+    info: SegmentInfo,
+    local: Option<(Arc<dyn DiskFile>, SegmentScanner)>,
+    /// The part of the old file that has been read, but not yet passed.
+    part: Option<Part>,
+    /// Whether batches are missing after the end of the old file.
+    is_cut: bool,
+    suspected: Option<Damage>,
+    writer: SegmentWriter,
+    /// The first offset that is still to be written.
+    next: Offset,
+    asked: Option<Asked>,
+    /// The size of the old parts below the log start offset, which are left out.
+    deleted_bytes: u32,
+    /// The number of local batches to take before a copy asks its source again.
+    local_batches: u64,
+    /// How often in a row a copy has found no source; each time it takes twice as many.
+    misses: u32,
+}
+
+impl SegmentRewrite {
+    fn open(plan: &RepairPlan, info: SegmentInfo, is_copy: bool) -> Result<Self, StorageError> {
+        let (snapshot, base, end) = (plan.snapshot.clone(), info.base_offset, info.end_offset);
+        let (local, size) = match snapshot.open(&info) {
+            Ok(file) => {
+                let len = file.len().map_err(|e| StorageError::io("stat", snapshot.dir(), e))?;
+                let size = u32::try_from(len).unwrap_or(u32::MAX).min(info.size);
+                let start = ScanStart::of_segment(base);
+                let scanner = SegmentScanner::new(Arc::clone(&file), base, start, size, Some(end));
+                (Some((file, scanner)), size)
+            }
+            Err(StorageError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {
+                (None, 0)
+            }
+            Err(error) => return Err(error),
+        };
+        let own = || plan.damage.iter().filter(|it| (base..end).contains(&it.offsets.start));
+        let is_corrupt = |it: &&Damage| matches!(it.cause, DamageCause::Corrupt(_));
+        let mut writer = SegmentWriter::create(&snapshot, base)?;
+        // If corrupt bytes remain, the old index knows more than the batches do.
+        let path = snapshot.location().path(base, names::TXN_INDEX);
+        let index = snapshot.location().disk.read_small(&path, MAX_TXN_INDEX);
+        if let Some(entries) = index.map_err(|error| StorageError::io("read", &path, error))? {
+            writer.append_aborted(&entries)?;
+        }
+        Ok(Self {
+            next: base.max(snapshot.log_start_offset()),
+            snapshot,
+            info,
+            local,
+            part: None,
+            is_cut: size < info.size || own().filter(is_corrupt).any(|it| it.offsets.end == end),
+            suspected: own().find(|it| !is_corrupt(it)).cloned(),
+            writer,
+            asked: None,
+            deleted_bytes: 0,
+            local_batches: if is_copy { 0 } else { u64::MAX },
+            misses: 0,
+        })
+    }
+
+    /// Applies the answer to the last request.
+    fn take(&mut self, supply: Option<Supply>, output: &mut Output) -> Result<(), StorageError> {
+        match (self.asked.take(), supply) {
+            (None, _) => {}
+            (Some(_), Some(Supply { bytes, headers, next, .. })) => {
+                let batches: Vec<_> = headers.iter().map(BatchMeta::from).collect();
+                self.append(&bytes, &batches, output)?;
+                for header in &headers {
+                    output.epochs.assign(header.partition_leader_epoch, header.base_offset);
+                }
+                *output.fetched_bytes.get_or_insert(0) += bytes.len() as u64;
+                (self.next, self.misses) = (next, 0);
+            }
+            (Some(Asked::Corrupt(it)), None) => {
+                if it.position == it.end {
+                    self.writer.append_corrupt(PLACEHOLDER)?;
+                }
+                for from in (it.position..it.end).step_by(STEP_BYTES as usize) {
+                    let bytes = self.read(from..it.end.min(from + STEP_BYTES))?;
+                    self.writer.append_corrupt(&bytes)?;
+                }
+                output.corrupt.push(self.writer.base_offset());
+                self.next = it.next.unwrap_or(self.info.end_offset);
+            }
+            (Some(Asked::Suspected), None) => self.suspected = None,
+            (Some(Asked::Copy), None) => {
+                self.local_batches = 2_u64.saturating_pow(self.misses);
+                self.misses += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies a run of local batches. Returns the range to fetch, if that is what ended the run.
+    fn copy_local(
+        &mut self,
+        plan: &RepairPlan,
+        output: &mut Output,
+    ) -> Result<Option<Wanted>, StorageError> {
+        let (mut batches, mut run, mut wanted) = (Vec::new(), 0..0, None);
+        let end = self.info.end_offset;
+        while wanted.is_none() && self.next < end && run.end - run.start < STEP_BYTES {
+            if self.local_batches == 0 {
+                wanted = Some((Asked::Copy, plan.range(self.next..end)));
+            } else if let Some(it) = &self.suspected
+                && it.offsets.contains(&self.next)
+            {
+                let rest = Damage { offsets: self.next..it.offsets.end, ..*it };
+                wanted = Some((Asked::Suspected, plan.wanted(&rest)));
+            } else {
+                match self.peek().map_err(|error| self.read_failed(error))? {
+                    None => self.next = end,
+                    Some(Part::Corruption(it)) => {
+                        let offsets = self.next..it.next.unwrap_or(end);
+                        wanted = Some((Asked::Corrupt(it), plan.range(offsets)));
+                    }
+                    Some(Part::Batch(it)) if it.header.base_offset > self.next => {
+                        self.next = it.header.base_offset;
+                    }
+                    Some(Part::Batch(it)) if !run.is_empty() && it.position != run.end => break,
+                    Some(Part::Batch(it)) => {
+                        let batch = BatchMeta::from(&it.header);
+                        let start = if run.is_empty() { it.position } else { run.start };
+                        run = start..it.position + batch.size;
+                        batches.push(batch);
+                        self.next = it.header.next_offset();
+                        self.local_batches -= 1;
+                    }
+                }
+            }
+        }
+        if self.next > end {
+            return Err(StorageError::OutOfOrder { expected: self.next, got: end });
+        }
+        let bytes = self.read(run)?;
+        self.append(&bytes, &batches, output)?;
+        let (asked, wanted) = wanted.unzip();
+        self.asked = asked;
+        Ok(wanted)
+    }
+
+    /// The first part of the old file that ends above `next`.
+    fn peek(&mut self) -> io::Result<Option<Part>> {
+        loop {
+            if let (None, Some((_, scanner))) = (&self.part, &mut self.local) {
+                self.part = scanner.next()?;
+            }
+            let (end, size) = match &self.part {
+                Some(Part::Batch(it)) => {
+                    (it.header.next_offset(), BatchMeta::from(&it.header).size)
+                }
+                Some(Part::Corruption(it)) => {
+                    (it.next.unwrap_or(self.info.end_offset), it.end - it.position)
+                }
+                None => {
+                    let (problem, from) = (Problem::Missing, self.next);
+                    let rest = Corruption { position: 0, end: 0, problem, from, next: None };
+                    return Ok(self.is_cut.then_some(Part::Corruption(rest)));
+                }
+            };
+            if end > self.next {
+                return Ok(self.part);
+            }
+            self.deleted_bytes += if end <= self.snapshot.log_start_offset() { size } else { 0 };
+            self.part = None;
+        }
+    }
+
+    fn read(&self, range: Range<u32>) -> Result<Vec<u8>, StorageError> {
+        let mut bytes = vec![0; range.len()];
+        if let Some((file, _)) = self.local.as_ref().filter(|_| !range.is_empty()) {
+            let read = file.read_at(&mut bytes, range.start.into());
+            bytes.truncate(read.map_err(|error| self.read_failed(error))?);
+        }
+        Ok(bytes)
+    }
+
+    fn read_failed(&self, error: io::Error) -> StorageError {
+        StorageError::io("read", &self.snapshot.path(&self.info), error)
+    }
+
+    fn append(
+        &mut self,
+        bytes: &[u8],
+        batches: &[BatchMeta],
+        output: &mut Output,
+    ) -> Result<(), StorageError> {
+        let Some(last) = batches.last() else { return Ok(()) };
+        // A source that is less compacted may have more bytes than fit in a segment.
+        if self.writer.end_offset() > self.writer.base_offset()
+            && !self.writer.can_hold(bytes.len(), last.last_offset)
+        {
+            let next = SegmentWriter::create(&self.snapshot, self.writer.end_offset())?;
+            output.segments.push(std::mem::replace(&mut self.writer, next).finish()?);
+        }
+        self.writer.append(bytes, batches)
+    }
+}

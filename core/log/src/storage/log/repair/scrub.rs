@@ -1,0 +1,186 @@
+//! Scrubbing: reads one segment from the disk, in steps, to find damage that no reader has met.
+
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use ottla_wire::base::Offset;
+
+use super::super::generation::Stamp;
+use super::verify::has_wrong_epoch;
+use super::{DamageCause, Log};
+use crate::partition::LeaderEpochCache;
+use crate::storage::direct::UncachedFile;
+use crate::storage::segment::{Part, ScanStart, ScanState, SegmentScanner};
+use crate::storage::{Disk, ErrorClass, OpenMode, Problem, StorageError};
+
+/// The bytes that one step checks.
+const STEP_BYTES: u64 = 1 << 20;
+
+/// The check of one segment, to run on a thread that may block.
+pub struct ScrubJob {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    offsets: Range<Offset>,
+    size: u32,
+    log_end: Offset,
+    /// The positions of the corrupt ranges that are known already, ascending.
+    known: Vec<u32>,
+    epochs: LeaderEpochCache,
+    stamp: Stamp,
+    scanner: Option<SegmentScanner>,
+    wrong_epoch: Option<Range<Offset>>,
+    checked: u64,
+}
+
+/// The result of one step of a [`ScrubJob`].
+#[derive(Debug)]
+pub enum ScrubStep {
+    /// There is more to check.
+    Continue,
+    /// The segment has no new damage.
+    Clean,
+    /// The log has changed, or a resource was short, so the segment was not checked.
+    Interrupted,
+    /// The segment is damaged; pass this to its log.
+    Found(ScrubFinding),
+}
+
+/// Damage that a [`ScrubJob`] has found.
+#[derive(Debug)]
+pub struct ScrubFinding {
+    offsets: Range<Offset>,
+    position: u64,
+    cause: DamageCause,
+    stamp: Stamp,
+}
+
+impl ScrubJob {
+    /// The offset at which the next segment starts.
+    #[must_use]
+    pub fn end_offset(&self) -> Offset {
+        self.offsets.end
+    }
+
+    /// The log end offset when the job was created.
+    #[must_use]
+    pub fn log_end_offset(&self) -> Offset {
+        self.log_end
+    }
+
+    /// The bytes checked so far.
+    #[must_use]
+    pub fn checked_bytes(&self) -> u64 {
+        self.checked
+    }
+
+    /// Checks about a megabyte.
+    pub fn step(&mut self) -> ScrubStep {
+        let step = match self.check() {
+            Ok(step @ (ScrubStep::Continue | ScrubStep::Clean)) => return step,
+            step => step,
+        };
+        if !self.stamp.is_current() || !self.stamp.is_retained(self.offsets.start) {
+            return ScrubStep::Interrupted;
+        }
+        // The page cache may still hold what the disk has lost, and would hide it from the scan.
+        if let Ok(file) = self.disk.open(&self.path, OpenMode::Read) {
+            file.evict();
+        }
+        step.unwrap_or_else(|error| {
+            let cause = match error.kind() {
+                ErrorKind::NotFound => DamageCause::Corrupt(Problem::Missing),
+                ErrorKind::UnexpectedEof => DamageCause::Corrupt(Problem::Truncated),
+                _ if ErrorClass::of(&error) != ErrorClass::Damage => return ScrubStep::Interrupted,
+                _ => {
+                    let file = self.path.display();
+                    tracing::error!(%file, %error, "the scrubber cannot read a segment");
+                    DamageCause::Unreadable
+                }
+            };
+            self.found(self.offsets.clone(), cause)
+        })
+    }
+
+    fn check(&mut self) -> io::Result<ScrubStep> {
+        let mut scanner = match self.scanner.take() {
+            Some(scanner) => scanner,
+            None => {
+                let file = Arc::new(UncachedFile(self.disk.open(&self.path, OpenMode::Read)?));
+                let Range { start: base, end } = self.offsets;
+                SegmentScanner::new(file, base, ScanStart::of_segment(base), self.size, Some(end))
+            }
+        };
+        let until = self.checked + STEP_BYTES;
+        while self.checked < until {
+            match scanner.next()? {
+                Some(Part::Batch(batch)) => {
+                    let header = &batch.header;
+                    self.checked += header.size_in_bytes() as u64;
+                    if has_wrong_epoch(header, &self.epochs) {
+                        self.wrong_epoch.get_or_insert(header.base_offset..header.next_offset());
+                    }
+                }
+                Some(Part::Corruption(it)) if self.known.binary_search(&it.position).is_ok() => {
+                    self.checked = it.end.into();
+                }
+                Some(Part::Corruption(it)) => {
+                    return Ok(self.found(self.offsets.clone(), DamageCause::Corrupt(it.problem)));
+                }
+                None => {
+                    let found = |offsets| self.found(offsets, DamageCause::LeaderEpoch);
+                    return Ok(self.wrong_epoch.clone().map_or(ScrubStep::Clean, found));
+                }
+            }
+        }
+        self.scanner = Some(scanner);
+        Ok(ScrubStep::Continue)
+    }
+
+    fn found(&self, offsets: Range<Offset>, cause: DamageCause) -> ScrubStep {
+        let (position, stamp) = (self.checked, self.stamp.clone());
+        ScrubStep::Found(ScrubFinding { offsets, position, cause, stamp })
+    }
+}
+
+impl Log {
+    /// The check of the first segment that has batches at or after `from`.
+    pub(crate) fn scrub_job(&self, from: Offset, epochs: &LeaderEpochCache) -> Option<ScrubJob> {
+        let from = Some(from.max(self.log_start)).filter(|from| *from < self.next_offset)?;
+        let segments = self.closed.iter().chain([&self.active]).enumerate();
+        let (at, segment) = segments.skip(self.segment_for(from)).find(|(_, it)| it.size() > 0)?;
+        let base = segment.base_offset();
+        Some(ScrubJob {
+            disk: Arc::clone(&self.env.disk),
+            path: self.segment_path(base),
+            offsets: base..self.end_of(at),
+            size: segment.size(),
+            log_end: self.next_offset,
+            known: segment.corruptions().iter().map(|it| it.position).collect(),
+            epochs: if self.checks_epochs(base) { epochs.clone() } else { Default::default() },
+            stamp: self.generation.stamp(),
+            scanner: None,
+            wrong_epoch: None,
+            checked: 0,
+        })
+    }
+
+    /// Takes note of a finding. Returns the error with which to request a scan, if it needs one.
+    pub(crate) fn note_finding(&mut self, finding: ScrubFinding) -> Option<StorageError> {
+        let ScrubFinding { offsets, position, cause, stamp } = finding;
+        if !self.generation.accepts(&stamp) || offsets.end <= self.log_start {
+            return None;
+        }
+        let DamageCause::Corrupt(problem) = cause else {
+            self.suspect(offsets, cause);
+            return None;
+        };
+        if let Some(segment) = self.closed_at(offsets.start)
+            && segment.scan_state() != ScanState::InFlight
+        {
+            segment.set_scan_state(ScanState::Never);
+        }
+        Some(StorageError::Corrupt { path: self.segment_path(offsets.start), position, problem })
+    }
+}

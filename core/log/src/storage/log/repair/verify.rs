@@ -1,0 +1,114 @@
+//! Checks the batches that a read is about to return. `sendfile` checks nothing, and neither does
+//! librdkafka by default.
+
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::sync::Arc;
+
+use ottla_wire::base::{LeaderEpoch, Offset, Tick};
+use ottla_wire::record::BatchHeader;
+
+use super::{DamageCause, Log};
+use crate::partition::LeaderEpochCache;
+use crate::storage::segment::{Part, ScanStart, SegmentScanner};
+use crate::storage::{LogSlice, Problem, StorageError};
+
+/// For this long after an append, the newest batches are taken to be as they were validated.
+const FRESH_MS: u64 = 1_000;
+
+/// Whether a batch has another leader epoch than `epochs` gives for its offsets.
+pub(super) fn has_wrong_epoch(header: &BatchHeader, epochs: &LeaderEpochCache) -> bool {
+    let found = header.partition_leader_epoch;
+    found != LeaderEpoch::NONE
+        && epochs.epoch_for_offset(header.last_offset()).is_some_and(|epoch| epoch != found)
+}
+
+impl Log {
+    /// Whether the batch at `offset` is one of the last few of a log that is being appended to.
+    #[must_use]
+    pub fn is_fresh(&self, now: Tick, offset: Offset) -> bool {
+        self.appended_ms.is_some_and(|then| now.monotonic_ms.saturating_sub(then) < FRESH_MS)
+            && self.active.is_recent(offset)
+    }
+
+    /// Whether leader epochs are checked in the segment at `base`.
+    pub(super) fn checks_epochs(&self, base: Offset) -> bool {
+        self.config.replicated && !self.damage.accepted.contains(&base)
+    }
+
+    /// Fails if the read from `start` that returned `slice` has skipped a missing segment or starts
+    /// in a suspected range.
+    pub(crate) fn check_withheld(
+        &self,
+        start: Offset,
+        slice: &LogSlice,
+    ) -> Result<(), StorageError> {
+        let reached = start.max(slice.segment_base_offset);
+        let mut pending = self.damage().into_iter().filter(|it| it.awaits_repair);
+        match pending.find(|it| it.offsets.start <= reached && start < it.offsets.end) {
+            Some(damage) => Err(self.withheld(start..damage.offsets.end, Problem::Missing)),
+            None => Ok(()),
+        }
+    }
+
+    fn withheld(&self, offsets: Range<Offset>, problem: Problem) -> StorageError {
+        let path = self.segment_path(self.segment_base(offsets.end.plus(-1)));
+        StorageError::Damaged { path, position: 0, problem, from: offsets.start, next: offsets.end }
+    }
+
+    /// Checks the checksums, offsets and leader epochs of `slice`, which a read from `start` has
+    /// just returned. A wrong leader epoch after the first batch shortens the slice.
+    pub(crate) fn verify(
+        &mut self,
+        start: Offset,
+        slice: &mut LogSlice,
+        epochs: &LeaderEpochCache,
+    ) -> Result<(), StorageError> {
+        let base = slice.segment_base_offset;
+        let position = u32::try_from(slice.position).unwrap_or(u32::MAX);
+        let corrupt = |log: &Self, position: u32, problem| {
+            let (path, position) = (log.segment_path(base), position.into());
+            Err(StorageError::Corrupt { path, position, problem })
+        };
+        let (from, size) = (ScanStart { position, offset: base }, position + slice.length);
+        let mut scanner = SegmentScanner::new(Arc::clone(&slice.file), base, from, size, None);
+        let (mut next, mut follows_gap) = (start.max(base), false);
+        let mut wrong_epoch = None;
+        loop {
+            let batch = match scanner.next() {
+                Ok(Some(Part::Batch(batch))) => batch,
+                Ok(Some(Part::Corruption(it))) => return corrupt(self, it.position, it.problem),
+                Ok(None) => break,
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof => {
+                    return corrupt(self, position, Problem::Truncated);
+                }
+                Err(error) => {
+                    return Err(StorageError::io("read", &self.segment_path(base), error));
+                }
+            };
+            if batch.header.is_wrapper() {
+                // The scanner decompresses these, which is too slow for the log's thread.
+                return Ok(());
+            }
+            if has_wrong_epoch(&batch.header, epochs) {
+                wrong_epoch.get_or_insert(batch);
+            }
+            follows_gap = batch.header.base_offset > next;
+            next = batch.header.next_offset();
+        }
+        // The checksum does not cover a base offset, so only what follows confirms the last one.
+        let limit = self.offset_after(slice)?;
+        if next > limit && (follows_gap || limit < self.end_of(self.segment_for(base))) {
+            return corrupt(self, position, Problem::Offsets);
+        }
+        if let Some(batch) = wrong_epoch.filter(|_| self.checks_epochs(base)) {
+            slice.length = batch.position - position;
+            if slice.is_empty() {
+                let offsets = batch.header.base_offset..batch.header.next_offset();
+                self.suspect(offsets.clone(), DamageCause::LeaderEpoch);
+                return Err(self.withheld(offsets, Problem::Header));
+            }
+        }
+        Ok(())
+    }
+}

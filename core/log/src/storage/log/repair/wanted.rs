@@ -1,0 +1,77 @@
+//! Decides which batches of another replica belong in a range of this log.
+//!
+//! Two replicas that have the same leader epoch at an offset have the same batch there, so any
+//! replica can be a source, also outside the ISR. Where the damage has cost this log its record of
+//! the epoch, only committed batches are taken.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_wire::base::Offset;
+use ottla_wire::record::{BatchHeader, BatchIter, verify_crc};
+
+use crate::partition::LeaderEpochCache;
+
+/// A range of offsets to fetch from another replica.
+#[derive(Clone, Debug)]
+pub struct Wanted {
+    pub(super) offsets: Range<Offset>,
+    /// The lowest base offset of the first batch, which may begin below the log start offset.
+    pub(super) floor: Offset,
+    pub(super) epochs: Arc<LeaderEpochCache>,
+    /// Whether only a batch of the expected leader epoch is better than the local one.
+    pub(super) needs_epoch: bool,
+    pub(super) is_compacted: bool,
+}
+
+/// What another replica has for the start of a [`Wanted`] range.
+#[derive(Clone, Debug)]
+pub struct Supply {
+    pub(super) bytes: Bytes,
+    pub(super) headers: Vec<BatchHeader>,
+    /// The offset up to which the batches, and the gaps between them, cover the range.
+    pub(super) next: Offset,
+    /// The number of offsets that the replica lacks at the start, although the log is not
+    /// compacted. Another replica may have them.
+    pub gap: i64,
+}
+
+impl Wanted {
+    /// The offset at which to fetch.
+    #[must_use]
+    pub fn fetch_offset(&self) -> Offset {
+        self.offsets.start
+    }
+
+    /// Takes the valid batches at the start of a fetch response; `None` if there are none.
+    /// `committed` is the source's high watermark, if both replicas are in the ISR.
+    #[must_use]
+    pub fn accept(&self, records: &Bytes, committed: Option<Offset>) -> Option<Supply> {
+        let Range { start, end } = self.offsets;
+        let (mut headers, mut length, mut next, mut gap) = (Vec::new(), 0, start, 0);
+        for batch in BatchIter::new(records).map_while(Result::ok) {
+            let header = batch.header;
+            let (first, last) = (header.base_offset, header.last_offset());
+            let is_same = self.epochs.epoch_for_offset(last) == Some(header.partition_leader_epoch)
+                || !self.needs_epoch && Some(last) < committed;
+            let floor = if headers.is_empty() { self.floor } else { next };
+            if !is_same || first < floor || last < next || verify_crc(batch.bytes).is_err() {
+                break;
+            }
+            if first > next && !self.is_compacted && !header.is_wrapper() {
+                if !headers.is_empty() || self.needs_epoch {
+                    break;
+                }
+                gap = first.0 - next.0;
+            }
+            if last >= end {
+                next = if first >= end { end } else { next };
+                break;
+            }
+            headers.push(header);
+            (length, next) = (length + batch.bytes.len(), header.next_offset());
+        }
+        (next > start).then(|| Supply { bytes: records.slice(..length), headers, next, gap })
+    }
+}

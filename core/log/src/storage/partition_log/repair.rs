@@ -1,0 +1,228 @@
+//! Finds and repairs damage in a partition's log, and corrects what was derived from it.
+//!
+//! A replay skips damaged batches, so the producer state, its snapshots and the transaction indexes
+//! may be wrong from a damaged segment on. After a repair they are derived again, segment by
+//! segment, until the result agrees with a stored snapshot. That is usually the first one.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_wire::base::{Offset, Tick};
+
+use super::replay::Replay;
+use super::{PartitionLog, StorageError};
+use crate::partition::{ProducerState, ProducerStates, encode_snapshot};
+use crate::storage::{
+    CleanerState, Damage, DirEntry, Log, LogDir, LogSlice, RepairPlan, ReplaceError, Rewritten,
+    ScrubFinding, ScrubJob, names,
+};
+
+impl PartitionLog {
+    /// Checks the batches that a read from `start` has just returned, and may shorten `slice`.
+    ///
+    /// # Errors
+    /// Fails if they are damaged.
+    pub fn verify(&mut self, start: Offset, slice: &mut LogSlice) -> Result<(), StorageError> {
+        if slice.is_empty() { Ok(()) } else { self.log.verify(start, slice, &self.epochs) }
+    }
+
+    /// See `Log::check_withheld`.
+    ///
+    /// # Errors
+    /// Fails if the read has skipped, or starts at, records that await repair.
+    pub fn check_withheld(&self, start: Offset, slice: &LogSlice) -> Result<(), StorageError> {
+        self.log.check_withheld(start, slice)
+    }
+
+    /// Whether the log is known to have transactions.
+    #[must_use]
+    pub fn has_transactions(&self) -> bool {
+        self.last_abort.is_some()
+            || self.producers.first_open_offset().is_some()
+            || self.producers.has_markers()
+    }
+
+    /// See `Log::scrub_job`.
+    #[must_use]
+    pub fn scrub_job(&self, from: Offset) -> Option<ScrubJob> {
+        self.log.scrub_job(from, &self.epochs)
+    }
+
+    /// See `Log::note_finding`.
+    pub fn note_finding(&mut self, finding: ScrubFinding) -> Option<StorageError> {
+        self.log.note_finding(finding)
+    }
+
+    /// See `Log::abandon`.
+    pub fn abandon(&mut self, damage: &Damage) {
+        self.log.abandon(damage);
+    }
+
+    /// Plans the repair of the known damage, and rolls a damaged active segment. Returns `None` if
+    /// the closed segments must be flushed first.
+    ///
+    /// # Errors
+    /// Fails on a log directory error.
+    pub fn plan_repair(&mut self, now: Tick) -> Result<Option<RepairPlan>, StorageError> {
+        if self.log.damage().iter().any(|it| it.offsets.end > self.log.active_base_offset()) {
+            self.changed = true;
+            self.log.roll(now)?;
+            self.take_snapshot()?;
+        }
+        Ok(self.log.repair_plan(&self.epochs))
+    }
+
+    /// Replaces damaged segments with repaired ones. Blocks. Returns whether the current producer
+    /// state was replaced too.
+    ///
+    /// # Errors
+    /// The log has changed since the plan, or a file operation has failed.
+    pub fn install_repair(
+        &mut self,
+        dir: Option<&LogDir>,
+        now: Tick,
+        repaired: Rewritten,
+    ) -> Result<bool, ReplaceError> {
+        let Rewritten { replacement, snapshot, corrupt, epochs, is_copy, .. } = repaired;
+        if !self.log.can_replace(&replacement) {
+            return Err(ReplaceError::Stale);
+        }
+        let (range, bases) = (replacement.range(), replacement.bases().collect::<BTreeSet<_>>());
+        bases.iter().try_for_each(|base| self.log.mark_damaged(*base))?;
+        // A copy may lack values that only unsynced records supersede here.
+        self.log.sync_records()?;
+        if let Some(dir) = dir.filter(|_| is_copy) {
+            dir.set_cleaner_state(&snapshot, CleanerState::default());
+        }
+        self.changed = true;
+        if self.epochs.fill_from(&epochs) {
+            self.write_epochs()?;
+        }
+        let done = self.begin_replace(replacement)?.run(dir);
+        self.complete_replace(now, done)?;
+        self.log.forget_suspicions(&range);
+        let scanned = corrupt.into_iter().try_for_each(|base| self.log.rescan(base));
+        // With half of its state derived again, the log could serve aborted records.
+        let derived = scanned.and_then(|()| self.derive_again(now, &bases));
+        Ok(derived.map_err(|error| self.log.health().fail(error))?)
+    }
+
+    /// Finds the damage that was known before the log was opened, and completes a repair that was
+    /// interrupted after its segments were replaced.
+    pub(super) fn resume_repairs(
+        &mut self,
+        now: Tick,
+        files: &[DirEntry],
+    ) -> Result<(), StorageError> {
+        let marked = Log::marked_damaged(files);
+        if marked.is_empty() {
+            return Ok(());
+        }
+        marked.iter().try_for_each(|base| self.log.rescan(*base))?;
+        self.derive_again(now, &marked).map(drop)
+    }
+
+    /// Derives the state again from each of the `marked` segments that is whole, and unmarks it.
+    /// Returns whether that reached the log end offset.
+    fn derive_again(&mut self, now: Tick, marked: &BTreeSet<Offset>) -> Result<bool, StorageError> {
+        let bases: Vec<Offset> = self.log.base_offsets().collect();
+        let ends = bases.iter().copied().skip(1).chain([self.log.log_end_offset()]);
+        let (mut carried, mut is_replaced) = (None::<Replay>, false);
+        for (base, end) in bases.iter().copied().zip(ends) {
+            let mut replay = match carried.take() {
+                Some(replay) => replay,
+                None if marked.contains(&base) => self.replay_at(now, base)?,
+                None => continue,
+            };
+            self.log.visit_until(replay.next, end, &mut replay)?;
+            if self.log.is_corrupt_at(base) {
+                // The repair of this segment continues from here.
+                continue;
+            }
+            self.changed = true;
+            let mut aborted = std::mem::take(&mut replay.aborted);
+            aborted.retain(|txn| txn.last_offset >= base);
+            if replay.producers.has_markers() || self.log.load_txn_index(base)?.exists {
+                self.log.rewrite_txn_index(base, &aborted)?;
+                self.last_abort = self.last_abort.max(aborted.last().map(|txn| txn.last_offset));
+            }
+            let inside = self.snapshots.iter().copied().filter(|it| base < *it && *it < end);
+            for offset in inside.collect::<Vec<_>>() {
+                self.log.delete_snapshot(offset)?;
+                self.snapshots.remove(&offset);
+            }
+            let is_active = base == self.log.active_base_offset();
+            let stored = match is_active {
+                true => Some(self.producers.clone()),
+                false => self.read_snapshot(now.wall_ms, end)?,
+            };
+            if stored.is_some_and(|it| self.reconcile(now, &mut replay.producers, &it)) {
+                continue;
+            }
+            self.store_snapshot(end, &replay.producers)?;
+            if is_active {
+                self.producers = replay.producers;
+                self.unstable.replace_from(replay.from, replay.unstable);
+                self.unstable.apply(self.open_transactions());
+                is_replaced = true;
+            } else {
+                replay.next = replay.next.max(end);
+                carried = Some(replay);
+            }
+        }
+        self.log.sync_records()?;
+        let mut whole = marked.iter().filter(|base| !self.log.is_corrupt_at(**base));
+        whole.try_for_each(|base| self.log.unmark_damaged(*base))?;
+        Ok(is_replaced)
+    }
+
+    /// Starts a replay for the rewritten segment at `base`.
+    fn replay_at(&mut self, now: Tick, base: Offset) -> Result<Replay, StorageError> {
+        let replay = self.start_replay(now, base)?;
+        if base > self.log.log_start_offset() || base == Offset::ZERO {
+            return Ok(replay);
+        }
+        // The segment may have lost the markers of transactions whose records are all deleted.
+        let mut producers = ProducerStates::new(self.rules.producer_expiration_ms);
+        for (id, state) in replay.producers.iter() {
+            let mut state = state.clone();
+            state.current_txn_first_offset = None;
+            producers.restore(id, state, now.wall_ms);
+        }
+        self.store_snapshot(base, &producers)?;
+        Ok(Replay::new(base, producers))
+    }
+
+    fn store_snapshot(&mut self, at: Offset, state: &ProducerStates) -> Result<(), StorageError> {
+        self.log.write_snapshot(at, &encode_snapshot(state))?;
+        self.snapshots.insert(at);
+        self.log.sync_file(at, names::SNAPSHOT)
+    }
+
+    /// Completes `replayed` with what only `stored` can know, because the batches are deleted or
+    /// compacted. Returns whether the two agree.
+    fn reconcile(&self, now: Tick, replayed: &mut ProducerStates, stored: &ProducerStates) -> bool {
+        let start = self.log.log_start_offset();
+        let is_deleted = |it: &ProducerState| it.last_batch().is_none_or(|b| b.last_offset < start);
+        let mut merged: BTreeMap<_, _> = replayed.iter().collect();
+        for (id, state) in stored.iter() {
+            let knows_more = match merged.get(&id) {
+                Some(it) => is_deleted(state) && is_deleted(it) && it.epoch() <= state.epoch(),
+                None => is_deleted(state) || state.current_txn_first_offset.is_none(),
+            };
+            if knows_more {
+                merged.insert(id, state);
+            }
+        }
+        let mut result = ProducerStates::new(self.rules.producer_expiration_ms);
+        merged.into_iter().for_each(|(id, state)| result.restore(id, state.clone(), now.wall_ms));
+        *replayed = result;
+        let essence = |producers: &ProducerStates| -> BTreeMap<_, _> {
+            let of = |it: &ProducerState| {
+                let open = it.current_txn_first_offset.map(|first| first.max(start));
+                (it.epoch(), it.last_sequence(), open)
+            };
+            producers.iter().map(|(id, state)| (id, of(state))).collect()
+        };
+        essence(replayed) == essence(stored)
+    }
+}

@@ -1,0 +1,39 @@
+//! Checks a running broker for damaged logs.
+
+use ottla_broker::repair::{DamageReport, ReportedDamage};
+use ottla_client::{Admin, Route};
+use ottla_log::storage::check::Severity;
+use ottla_wire::base::BrokerId;
+
+use super::report::Section;
+
+/// Reports the damage that a broker has, or has repaired. Kafka and older brokers send no report.
+pub(super) async fn check(admin: &Admin, broker: BrokerId, place: &str, section: &mut Section) {
+    let response = admin.ask(Route::Broker(broker), DamageReport::request()).await;
+    let Some(report) = response.ok().as_ref().and_then(DamageReport::of_response) else { return };
+    for ReportedDamage { partition, from, next, cause, awaits_repair } in &report.damage {
+        let what = format!("offsets {from} to {} are damaged: {cause}", next - 1);
+        let advice = match awaits_repair {
+            true => "the broker fetches them from another replica; if this stays, start the \
+                     brokers of the other replicas, and see `ottla logs`"
+                .to_owned(),
+            false => format!(
+                "no other replica has them: restore the segment from a backup, or move the \
+                 consumers to offset {next}"
+            ),
+        };
+        section.add(Severity::Error, format!("{place} {partition}"), what, advice);
+    }
+    if let unlisted @ 1.. = report.damaged_logs.saturating_sub(report.damage.len() as u64) {
+        let what = format!("{unlisted} more logs are damaged");
+        section.add(Severity::Error, place, what, "its log names them");
+    }
+    if report.repairs > 0 {
+        let what = format!(
+            "has repaired damage from other replicas since it started (repairs: {}, bytes: {})",
+            report.repairs, report.fetched_bytes
+        );
+        let advice = "its disk may be failing: check the kernel log, and run `ottla scrub`";
+        section.add(Severity::Warning, place, what, advice);
+    }
+}
