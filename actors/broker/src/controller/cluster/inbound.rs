@@ -13,7 +13,9 @@ use super::HOW_TO_JOIN;
 use super::directory::Directory;
 use super::sessions::ObserverSessions;
 use super::status::NodeStatus;
-use super::wire::{DUPLICATE, ITSELF, Introduction, NodeIdentity, Poll, Sender, Wish, rejection};
+use super::wire::{
+    DUPLICATE, ITSELF, Introduction, NodeIdentity, Poll, PollIntent, Sender, rejection,
+};
 use crate::protocol::ConnectionInfo;
 
 /// The receiving side of the controller listener.
@@ -129,12 +131,12 @@ impl Inbound {
             return now(rejection(DUPLICATE));
         };
         let id = sender.node_id;
-        if poll.wish == Wish::Leave {
+        if poll.intent == PollIntent::Leave {
             self.sessions.end(id);
             return now(EnvelopeResponse::default());
         }
         // The other voters must be able to reach a voter.
-        let promote = poll.wish == Wish::Vote && self.directory.address_of(id).is_some();
+        let promote = poll.intent == PollIntent::Vote && self.directory.address_of(id).is_some();
         consensus.members().admit(id, promote);
         let connection = connection.id;
         Box::pin(async move {

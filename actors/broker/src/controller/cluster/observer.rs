@@ -15,7 +15,7 @@ use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, monotonic_ms, run
 use super::connection::PeerConnection;
 use super::directory::{Directory, expand, resolve};
 use super::status::NodeStatus;
-use super::wire::{Address, DENIED, DUPLICATE, NodeIdentity, OTHER_CLUSTER, Poll, Wish};
+use super::wire::{Address, DENIED, DUPLICATE, NodeIdentity, OTHER_CLUSTER, Poll, PollIntent};
 use crate::controller::CONTROL_CORE;
 
 /// The pause before another controller is tried.
@@ -116,7 +116,7 @@ impl ObserverActor {
             }));
             return;
         }
-        let wish = self.wish(&consensus);
+        let intent = self.intent(&consensus);
         self.turn = self.turn.wrapping_add(1);
         let (handles, turn) = (Arc::clone(&self.handles), self.turn);
         // If the leader has not reached this voter since it last polled, it would be fenced again
@@ -131,7 +131,7 @@ impl ObserverActor {
                 Next::At(address) => address,
                 Next::Elsewhere(failed) => handles.pick(turn, failed.as_ref()).await?,
             };
-            Some((handles.poll_at(&polled, &address, wish, is_unreached).await, address))
+            Some((handles.poll_at(&polled, &address, intent, is_unreached).await, address))
         };
         ctx.spawn(polling.into_actor(self).map(move |ended, actor, ctx| {
             let renewed_ms = Some(consensus.lease_renewed_ms()).filter(|it| *it != lease_ms);
@@ -143,12 +143,12 @@ impl ObserverActor {
         }));
     }
 
-    fn wish(&mut self, consensus: &RaftConsensus) -> Wish {
+    fn intent(&mut self, consensus: &RaftConsensus) -> PollIntent {
         if !self.handles.directory.settings.votes() {
-            return Wish::Replicate;
+            return PollIntent::Replicate;
         }
         if !self.has_voted.load(Ordering::Relaxed) {
-            return Wish::Vote;
+            return PollIntent::Vote;
         }
         if !consensus.members().is_voter() && !std::mem::replace(&mut self.has_logged_removal, true)
         {
@@ -157,7 +157,7 @@ impl ObserverActor {
                  metadata-quorum add-controller` makes it a voter again"
             );
         }
-        Wish::Replicate
+        PollIntent::Replicate
     }
 
     fn on_ended(&self, ended: Ended, address: Address, ctx: &mut Context<Self>) {
@@ -211,7 +211,7 @@ impl ObserverHandles {
         &self,
         consensus: &Arc<RaftConsensus>,
         address: &Address,
-        wish: Wish,
+        intent: PollIntent,
         is_unreached: bool,
     ) -> Ended {
         let Ok(connection) = PeerConnection::open(&*self.transport, address).await else {
@@ -221,7 +221,7 @@ impl ObserverHandles {
         if connection.peer.as_ref().is_some_and(|peer| peer.node_id == self.identity.node_id) {
             return Ended::Closed;
         }
-        let mut poll = Poll { wish, response: None };
+        let mut poll = Poll { intent, response: None };
         let mut has_warned = false;
         loop {
             let Ok(response) = connection.call(&self.identity.envelope(poll.encode())).await else {
@@ -238,7 +238,9 @@ impl ObserverHandles {
                 Some(_) => return Address::decode(&data).map_or(Ended::Closed, Ended::Redirected),
             }
             let current = self.directory.consensus.load_full();
-            if poll.wish == Wish::Leave || !current.is_some_and(|it| Arc::ptr_eq(&it, consensus)) {
+            if poll.intent == PollIntent::Leave
+                || !current.is_some_and(|it| Arc::ptr_eq(&it, consensus))
+            {
                 return Ended::Closed;
             }
             poll.response = if data.is_empty() {
@@ -253,7 +255,7 @@ impl ObserverHandles {
                 continue;
             }
             if !is_unreached || consensus.leader() == Some(self.identity.node_id) {
-                poll.wish = Wish::Leave;
+                poll.intent = PollIntent::Leave;
             } else if !std::mem::replace(&mut has_warned, true) {
                 tracing::warn!(
                     controller = %address,

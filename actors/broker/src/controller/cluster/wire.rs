@@ -5,7 +5,7 @@
 //! Envelope     principal: cluster id · client host address: node id i32, incarnation id · data
 //!   no principal   asks for an introduction
 //!   no data        handshake
-//!   data 0x40 …    an observer's poll: wish i8 · has response bool · response bytes
+//!   data 0x40 …    an observer's poll: intent i8 · has response bool · response bytes
 //!   other data     a quorum request
 //! introduction     cluster id · formed bool · tag 0: the candidacy i8 of a node without metadata
 //! leader hint      host · port u16; comes with NOT_CONTROLLER
@@ -204,7 +204,7 @@ impl Introduction {
 
 /// What an observer asks the quorum leader for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wish {
+pub(super) enum PollIntent {
     /// The metadata log.
     Replicate,
     /// The metadata log, and promotion to a voter.
@@ -216,7 +216,7 @@ pub(super) enum Wish {
 /// An observer's request for the leader's next quorum message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Poll {
-    pub(super) wish: Wish,
+    pub(super) intent: PollIntent,
     /// The response to the previous message.
     pub(super) response: Option<Bytes>,
 }
@@ -225,10 +225,10 @@ impl Poll {
     pub(super) fn encode(&self) -> Bytes {
         let mut out = Writer::default();
         out.i8(POLL.cast_signed());
-        out.i8(match self.wish {
-            Wish::Replicate => 0,
-            Wish::Vote => 1,
-            Wish::Leave => 2,
+        out.i8(match self.intent {
+            PollIntent::Replicate => 0,
+            PollIntent::Vote => 1,
+            PollIntent::Leave => 2,
         });
         out.bool(self.response.is_some());
         out.bytes(self.response.as_deref().unwrap_or_default());
@@ -239,15 +239,15 @@ impl Poll {
     /// Returns `None` for any other message.
     pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
         let mut fields: Reader<'_> = Reader::new(bytes.strip_prefix(&[POLL])?);
-        let wish = match fields.i8().ok()? {
-            1 => Wish::Vote,
-            2 => Wish::Leave,
-            _ => Wish::Replicate,
+        let intent = match fields.i8().ok()? {
+            1 => PollIntent::Vote,
+            2 => PollIntent::Leave,
+            _ => PollIntent::Replicate,
         };
         let (has_response, length) = (fields.bool().ok()?, fields.count().ok()?);
         let response = Bytes::copy_from_slice(fields.take(length).ok()?);
         fields.no_tagged().ok()?;
-        Some(Self { wish, response: has_response.then_some(response) })
+        Some(Self { intent, response: has_response.then_some(response) })
     }
 }
 
@@ -258,8 +258,8 @@ mod tests {
     #[test]
     fn polls_and_leader_hints_round_trip() {
         for response in [None, Some(Bytes::new()), Some(Bytes::from_static(b"a response"))] {
-            for wish in [Wish::Replicate, Wish::Vote, Wish::Leave] {
-                let poll = Poll { wish, response: response.clone() };
+            for intent in [PollIntent::Replicate, PollIntent::Vote, PollIntent::Leave] {
+                let poll = Poll { intent, response: response.clone() };
                 assert_eq!(Poll::decode(&poll.encode()), Some(poll));
             }
         }
@@ -270,7 +270,7 @@ mod tests {
 
     #[test]
     fn the_first_release_has_the_same_bytes() {
-        assert_eq!(*Poll { wish: Wish::Vote, response: None }.encode(), [0x40, 1, 0, 1, 0]);
+        assert_eq!(*Poll { intent: PollIntent::Vote, response: None }.encode(), [0x40, 1, 0, 1, 0]);
         let encode = |is_formed, candidacy| {
             let introduction = Introduction { cluster_id: "c".to_owned(), is_formed, candidacy };
             introduction.response().response_data.unwrap()
