@@ -61,7 +61,7 @@ impl fmt::Display for Failure {
             Self::LogLevel { place, value, reason } => write!(
                 f,
                 "Invalid value {value} for {place}: {reason}; use error, warn, info, debug, trace, \
-                 or directives such as info,ottla_core=debug"
+                 or directives such as info,ottla::group=debug"
             ),
             Self::Start { error, hints } => {
                 error.fmt(f)?;

@@ -6,8 +6,29 @@
 /// Each logger name with the Rust modules that it stands for; the first matching entry applies. A
 /// longer name, such as `LOGGER::x`, resolves only to the entry's first module, with `::x`
 /// appended.
-const LOGGERS: [(&str, &[&str]); 14] = [
+const LOGGERS: &[(&str, &[&str])] = &[
     ("ottla::cli", &["ottla::cli", "ottla_tools"]),
+    ("ottla::audit", &["ottla_broker::changes"]),
+    ("ottla::authorizer", &["ottla_broker::access"]),
+    ("ottla::broker", &["ottla_broker::broker", "ottla_broker::lifecycle"]),
+    ("ottla::cleaner", &["ottla_broker::cleaner", "ottla_log::compaction"]),
+    ("ottla::client", &["ottla_client"]),
+    ("ottla::controller", &["ottla_broker::controller", "ottla_metadata", "ottla_cluster"]),
+    ("ottla::coordinator", &["ottla_broker::coordinator", "ottla_coordinator::runtime"]),
+    ("ottla::group", &["ottla_coordinator::group", "ottla_broker::group"]),
+    ("ottla::metrics", &["ottla_broker::metrics"]),
+    ("ottla::network", &["ottla_broker::protocol", "ottla_broker::interbroker"]),
+    ("ottla::partition", &["ottla_broker::partition", "ottla_log::partition"]),
+    ("ottla::quorum", &["ottla_quorum"]),
+    ("ottla::replication", &["ottla_broker::replica", "ottla_log::follower"]),
+    ("ottla::requests", &["ottla_broker::requests"]),
+    ("ottla::runtime", &["ottla_runtime"]),
+    ("ottla::sasl", &["ottla_broker::login", "ottla_sasl"]),
+    ("ottla::storage", &["ottla_log::storage", "ottla_broker::storage"]),
+    ("ottla::tls", &["ottla_broker::tls", "ottla_tls"]),
+    ("ottla::transaction", &["ottla_coordinator::transaction", "ottla_broker::transaction"]),
+    ("ottla::zookeeper", &["ottla_bridge", "ottla_broker::zookeeper", "ottla_zookeeper"]),
+    // The names of earlier releases.
     ("ottla_actors::client", &["ottla_client"]),
     ("ottla_actors::controller::consensus", &["ottla_quorum"]),
     (
@@ -76,6 +97,7 @@ mod tests {
         for logger in DOCUMENTED {
             let modules = resolve(&logger.replace('.', "::"));
             assert!(!modules.contains("ottla_core") && !modules.contains("ottla_actors"));
+            assert!(!logger.contains('.') || modules.contains("ottla_"), "{logger}");
         }
     }
 }

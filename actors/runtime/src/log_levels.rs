@@ -8,11 +8,33 @@ use std::sync::OnceLock;
 /// Stands for all loggers without a level of their own, as in Kafka.
 pub const ROOT_LOGGER: &str = "root";
 
-/// The loggers that can have their own level: module prefixes, written with dots because Kafka's
-/// tools do not accept colons in names.
-pub const LOGGERS: [&str; 14] = [
+/// The loggers that can have their own level, one per part. They are written with dots because
+/// Kafka's tools do not accept colons in names.
+pub const LOGGERS: [&str; 35] = [
     "openraft",
     "ottla",
+    "ottla.audit",
+    "ottla.authorizer",
+    "ottla.broker",
+    "ottla.cleaner",
+    "ottla.cli",
+    "ottla.client",
+    "ottla.controller",
+    "ottla.coordinator",
+    "ottla.group",
+    "ottla.metrics",
+    "ottla.network",
+    "ottla.partition",
+    "ottla.quorum",
+    "ottla.replication",
+    "ottla.requests",
+    "ottla.runtime",
+    "ottla.sasl",
+    "ottla.storage",
+    "ottla.tls",
+    "ottla.transaction",
+    "ottla.zookeeper",
+    // The names of earlier releases.
     "ottla_actors.client",
     "ottla_actors.controller",
     "ottla_actors.group",
