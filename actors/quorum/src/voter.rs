@@ -316,6 +316,7 @@ impl Voter {
     /// the supervisor rebuilds the controller instead of leaving it without elections.
     pub(super) async fn run(self: Arc<Self>) {
         if AssertUnwindSafe(self.run_timer()).catch_unwind().await.is_err() {
+            tracing::error!("the election timer has panicked: restarting the controller");
             drop(self.raft.shutdown().await);
         }
     }

@@ -400,3 +400,41 @@ fn a_leader_that_is_removed_from_the_voters_hands_over() {
         });
     }
 }
+
+/// Unreachable peers. Asking them for a pre-vote, which only the election timer does, panics.
+struct PanicOnPreVote;
+
+impl Peers for PanicOnPreVote {
+    fn send(&self, _: BrokerId, request: Bytes) -> BoxFuture<io::Result<Bytes>> {
+        if let Ok(crate::wire::Request::Probe(probe)) = crate::wire::Request::decode(&request) {
+            assert_eq!(probe.pre_vote_term, None, "injected panic");
+        }
+        Box::pin(async { Err(io::ErrorKind::ConnectionRefused.into()) })
+    }
+
+    fn is_reachable(&self, _: BrokerId) -> BoxFuture<bool> {
+        Box::pin(async { false })
+    }
+}
+
+/// The end of that channel makes the controller exit, and its supervisor restart it.
+#[test]
+fn a_panic_of_the_election_timer_closes_the_channel_of_committed_entries() {
+    simulate(1, async || {
+        let disk: Arc<dyn Disk> = Arc::new(CrashDisk::new());
+        disk.create_dir_all(Path::new("/m")).unwrap();
+        let settings = RaftSettings {
+            node: VOTERS[0],
+            env: LogEnv { disk, health: DirHealth::new(Path::new("/m")) },
+            dir: "/m/__cluster_metadata-0".into(),
+            entries_per_snapshot: 1_000,
+            lock: LogLock::default(),
+        };
+        let (sender, mut committed) = mpsc::channel(8);
+        let quorum = Quorum::new(VOTERS.to_vec(), Arc::new(PanicOnPreVote));
+        let node = RaftConsensus::open(settings, quorum, sender, now()).await.unwrap();
+        node.bootstrap().await.unwrap();
+        assert!(timeout(Duration::from_secs(60), committed.recv()).await.unwrap().is_none());
+        assert!(node.catch_up().await.is_err());
+    });
+}
