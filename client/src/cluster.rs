@@ -60,9 +60,23 @@ struct Slot {
     retry_at: Option<Instant>,
 }
 
-/// The connection and reconnect backoff state for each broker host, port and `Lane` (the class of
-/// requests that the connection carries).
-type Slots = HashMap<(String, u16, Lane), Rc<Mutex<Slot>>>;
+/// Where a connection leads.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Peer {
+    Address(String, u16),
+    /// A broker that is reached through the node in this process.
+    Node(BrokerId),
+}
+
+impl From<&Endpoint> for Peer {
+    fn from(endpoint: &Endpoint) -> Self {
+        Self::Address(endpoint.host.clone(), endpoint.port)
+    }
+}
+
+/// The connection and reconnect backoff state for each peer and `Lane` (the class of requests that
+/// the connection carries).
+type Slots = HashMap<(Peer, Lane), Rc<Mutex<Slot>>>;
 
 /// One client's view of the cluster. Lives on one thread, shared by the tasks of one actor.
 pub(crate) struct Cluster {
@@ -166,16 +180,22 @@ impl Cluster {
             Route::Leader(partition) => self.leader(partition).await?,
             Route::Coordinator(group) => self.coordinator(group).await?,
         };
+        if self.config.transport.local_node().is_some() {
+            return self.connect(lane, Peer::Node(broker)).await;
+        }
         let known = self.metadata().endpoint(broker).is_some();
         if !known {
             self.refresh(Some(&[]), false).await?;
         }
-        let endpoint = self.metadata().endpoint(broker).cloned();
-        self.connect(lane, &endpoint.ok_or(ClientError::NotKnown)?).await
+        let peer = self.metadata().endpoint(broker).map(Peer::from);
+        self.connect(lane, peer.ok_or(ClientError::NotKnown)?).await
     }
 
     /// Connects to any reachable broker: known brokers first, then the bootstrap servers.
     async fn any(&self) -> Result<Rc<Connection>, ClientError> {
+        if let Some(node) = self.config.transport.local_node() {
+            return self.connect(Lane::Main, Peer::Node(node.id())).await;
+        }
         let mut endpoints: Vec<Endpoint> =
             self.metadata().brokers().map(|(_, endpoint)| endpoint.clone()).collect();
         for endpoint in self.config.endpoints() {
@@ -185,7 +205,7 @@ impl Cluster {
         }
         let mut last = ClientError::NoAddress;
         for endpoint in &endpoints {
-            match self.connect(Lane::Main, endpoint).await {
+            match self.connect(Lane::Main, endpoint.into()).await {
                 Ok(connection) => return Ok(connection),
                 Err(error) => last = error,
             }
@@ -193,13 +213,8 @@ impl Cluster {
         Err(last)
     }
 
-    async fn connect(
-        &self,
-        lane: Lane,
-        endpoint: &Endpoint,
-    ) -> Result<Rc<Connection>, ClientError> {
-        let address = (endpoint.host.clone(), endpoint.port, lane);
-        let slot = Rc::clone(self.slots.borrow_mut().entry(address).or_default());
+    async fn connect(&self, lane: Lane, peer: Peer) -> Result<Rc<Connection>, ClientError> {
+        let slot = Rc::clone(self.slots.borrow_mut().entry((peer.clone(), lane)).or_default());
         // Concurrent callers wait for the first caller's connection attempt.
         let mut slot = slot.lock().await;
         if let Some(connection) = slot.connection.as_ref().filter(|c| !c.is_closed()) {
@@ -210,7 +225,7 @@ impl Cluster {
             tokio::time::sleep_until(at).await;
         }
         let made =
-            tokio::time::timeout(self.config.connect_timeout, self.open_connection(endpoint)).await;
+            tokio::time::timeout(self.config.connect_timeout, self.open_connection(peer)).await;
         match made.unwrap_or(Err(ClientError::TimedOut)) {
             Ok(connection) => {
                 let connection = Rc::new(connection);
@@ -228,16 +243,17 @@ impl Cluster {
         }
     }
 
-    async fn open_connection(&self, endpoint: &Endpoint) -> Result<Connection, ClientError> {
+    async fn open_connection(&self, peer: Peer) -> Result<Connection, ClientError> {
         let ClientConfig { transport, client_id, request_timeout, .. } = &self.config;
-        Connection::connect(
-            &**transport,
-            &endpoint.host,
-            endpoint.port,
-            client_id,
-            *request_timeout,
-        )
-        .await
+        match peer {
+            Peer::Address(host, port) => {
+                Connection::connect(&**transport, &host, port, client_id, *request_timeout).await
+            }
+            Peer::Node(broker) => {
+                let node = transport.local_node().ok_or(ClientError::NotKnown)?;
+                node.open(broker, client_id, *request_timeout).await
+            }
+        }
     }
 
     /// Refreshes the metadata of the given topics, or of all topics. Returns the topics that the

@@ -8,6 +8,7 @@
 //! connection for that long (KIP-219). Writing pauses meanwhile, and the time does not count
 //! towards any request's timeout.
 
+mod in_process;
 mod session;
 
 use std::cell::{Cell, RefCell};
@@ -88,7 +89,7 @@ pub struct Connection {
     /// Whether the broker awaits a login that the transport has no credentials for. It would close
     /// the connection at the next request, without saying why.
     lacks_login: bool,
-    tasks: [JoinHandle<()>; 2],
+    tasks: Vec<JoinHandle<()>>,
 }
 
 impl Drop for Connection {
@@ -135,21 +136,35 @@ impl Connection {
     /// Starts the tasks that read and write `stream`.
     fn start(stream: Box<dyn ByteStream>, client_id: &str) -> Self {
         let (reader, writer) = tokio::io::split(stream);
-        let pending = Rc::new(RefCell::new(Pending::default()));
         let (frames, queue) = mpsc::channel(WRITE_QUEUE);
-        let read = actix_rt::spawn(read(reader, Rc::clone(&pending)));
-        let write = actix_rt::spawn(write(writer, queue, Rc::clone(&pending)));
+        let mut connection = Self::new(frames, client_id);
+        connection.close_after(read(reader, Rc::clone(&connection.pending)));
+        connection.close_after(write(writer, queue, Rc::clone(&connection.pending)));
+        connection
+    }
+
+    /// Runs `task` for as long as the connection exists, and closes the connection when it ends.
+    #[doc(hidden)]
+    pub fn close_after(&mut self, task: impl Future<Output = ()> + 'static) {
+        let pending = Rc::clone(&self.pending);
+        self.tasks.push(actix_rt::spawn(async move {
+            task.await;
+            close(&pending);
+        }));
+    }
+
+    fn new(frames: mpsc::Sender<Outgoing>, client_id: &str) -> Self {
         Self {
             client_id: StrBytes::from_string(client_id.to_owned()),
             frames,
-            pending,
+            pending: Rc::default(),
             versions: Versions::new(),
             tagged_fields: BTreeMap::new(),
             transaction_version: 0,
             correlation: Cell::new(0),
             session: None,
             lacks_login: false,
-            tasks: [read, write],
+            tasks: Vec::new(),
         }
     }
 
@@ -356,14 +371,19 @@ async fn read(reader: ReadHalf<Box<dyn ByteStream>>, pending: Rc<RefCell<Pending
     // bypasses the buffer.
     let mut reader = BufReader::new(reader);
     while let Some((correlation, body)) = read_frame(&mut reader, &pending).await {
-        let waiting = pending.borrow_mut().waiting.pop_front();
-        match waiting {
-            // The send fails harmlessly if the caller was cancelled.
-            Some((asked, slot)) if asked == correlation => drop(slot.send(body)),
-            _ => break,
+        if !complete(&pending, correlation, body) {
+            break;
         }
     }
-    close(&pending);
+}
+
+/// Passes a response to the oldest request. Returns false if it belongs to another.
+fn complete(pending: &RefCell<Pending>, correlation: i32, body: Bytes) -> bool {
+    let waiting = pending.borrow_mut().waiting.pop_front();
+    let Some((_, slot)) = waiting.filter(|(asked, _)| *asked == correlation) else { return false };
+    // The send fails harmlessly if the caller was cancelled.
+    drop(slot.send(body));
+    true
 }
 
 async fn read_frame(
@@ -413,5 +433,4 @@ async fn write(
             _ = written.send(());
         }
     }
-    close(&pending);
 }

@@ -63,7 +63,7 @@ pub use producer::{
 pub use properties::{Properties, PropertyError};
 pub use security::{Security, SecurityError};
 pub use task::{ErrorPolicy, TaskState};
-pub use transport::{ByteStream, Tcp, Transport};
+pub use transport::{ByteStream, LocalNode, Tcp, Transport};
 
 pub use crate::machine::Strategy;
 pub use crate::machine::accumulator::{AccumulatorConfig, NewRecord, ProduceError, RecordMetadata};

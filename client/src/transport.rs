@@ -3,12 +3,15 @@
 use std::io;
 use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
+use ottla_wire::base::BrokerId;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use crate::login::Login;
+use crate::{ClientError, Connection};
 
 /// A bidirectional byte stream.
 pub trait ByteStream: AsyncRead + AsyncWrite + Unpin {}
@@ -41,6 +44,12 @@ pub trait Transport: Send + Sync {
         None
     }
 
+    /// The broker in this process that opens all connections instead, if there is one.
+    #[doc(hidden)]
+    fn local_node(&self) -> Option<&dyn LocalNode> {
+        None
+    }
+
     /// Checks that an address accepts connections, without a handshake.
     #[doc(hidden)]
     fn probe<'a>(&'a self, host: &'a str, port: u16) -> LocalBoxFuture<'a, io::Result<()>> {
@@ -59,6 +68,24 @@ pub trait Transport: Send + Sync {
     fn is_local(&self, address: IpAddr) -> bool {
         UdpSocket::bind((address, 0)).is_ok()
     }
+}
+
+/// A broker in the client's process. It reaches itself and the other brokers by their ids.
+pub trait LocalNode {
+    /// The broker's own id.
+    fn id(&self) -> BrokerId;
+
+    /// Opens a connection that is ready for requests.
+    fn open<'a>(
+        &'a self,
+        broker: BrokerId,
+        client_id: &'a str,
+        timeout: Duration,
+    ) -> LocalBoxFuture<'a, Result<Connection, ClientError>>;
+
+    /// The ending for generated transactional ids. After a crash, the next process of this node
+    /// aborts the open transactions of such ids.
+    fn id_suffix(&self) -> String;
 }
 
 /// Plain TCP.

@@ -15,7 +15,7 @@ use ottla_wire::base::Offset;
 use super::group::text;
 use super::{Batch, Engine, EngineError, NewTopic};
 
-async fn grant(engine: &Engine, operation: Operation, resource: Resource<'_>) {
+pub(super) async fn grant(engine: &Engine, operation: Operation, resource: Resource<'_>) {
     let acl = AclCreation::default()
         .with_resource_type(resource.kind.code())
         .with_resource_name(text(resource.name))

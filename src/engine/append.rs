@@ -87,7 +87,8 @@ pub struct Appended {
 impl Topic {
     /// Appends a batch. If all its records have the same key, it goes to that key's partition, the
     /// one that Kafka's Java producer would pick. Batches with no key or several keys are
-    /// distributed round-robin.
+    /// distributed round-robin. That loses the order per key, so it is logged once per topic: use
+    /// [`send_all`](crate::client::Topic::send_all) to route each record by its key.
     ///
     /// The future borrows nothing, so an actor's handler can return it. Once it has sent the batch,
     /// dropping it does not cancel the append.
@@ -227,11 +228,11 @@ async fn send(
     batch: Batch,
 ) -> Result<Sent, EngineError> {
     topic.shared().check(Operation::Write, Resource::topic(topic.name()))?;
-    let key = batch.key().map(<[u8]>::to_vec);
+    let keys = batch.keys().clone();
     let records = batch.into_records(topic.shared().clock());
     let turn = topic.gate().lock().await;
     topic.ensure_exists().await?;
-    let index = topic.pick_partition(partition, key.as_deref())?;
+    let index = topic.pick_partition(partition, &keys)?;
     let slots = Arc::clone(topic.in_flight());
     let slot = slots.acquire_owned().await.map_err(|_| EngineError::Stopped)?;
     let bytes = records.size();

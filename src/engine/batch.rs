@@ -29,12 +29,14 @@ pub struct Batch {
 
 /// The key that the records of a batch share, if any.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Keys {
+pub(super) enum Keys {
     /// There are no records yet.
     Unknown,
     /// All records have this key.
     One(Vec<u8>),
-    /// The keys differ, or a record has no key.
+    /// No record has a key, or the batch came encoded.
+    Absent,
+    /// The keys differ, or only some records have one.
     Mixed,
 }
 
@@ -79,7 +81,7 @@ impl Batch {
     /// added.
     #[must_use]
     pub fn encoded(bytes: Bytes) -> Self {
-        Self { content: Content::Encoded(bytes), keys: Keys::Mixed, auto_timestamps: false }
+        Self { content: Content::Encoded(bytes), keys: Keys::Absent, auto_timestamps: false }
     }
 
     /// Encodes the records once. Clones share the encoded bytes, and appending a clone costs
@@ -171,12 +173,8 @@ impl Batch {
         }
     }
 
-    /// The key that all records share, if any.
-    pub(super) fn key(&self) -> Option<&[u8]> {
-        match &self.keys {
-            Keys::One(key) => Some(key),
-            Keys::Unknown | Keys::Mixed => None,
-        }
+    pub(super) fn keys(&self) -> &Keys {
+        &self.keys
     }
 
     /// Encodes the batch for an engine that uses `clock`. If that is not the system clock,
@@ -204,6 +202,8 @@ impl Keys {
         match (&*self, key) {
             (Self::Unknown, Some(key)) => *self = Self::One(key.to_vec()),
             (Self::One(known), Some(key)) if known == key => {}
+            (Self::Absent, None) => {}
+            (Self::Unknown, None) => *self = Self::Absent,
             _ => *self = Self::Mixed,
         }
     }

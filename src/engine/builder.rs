@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use ottla_broker::broker::{Broker, StartError, StartOptions};
-use ottla_config::{SettingError, Settings};
+use ottla_config::{Notice, Scope, SettingError, Settings, Sources, Standing, lookup};
 use ottla_log::storage::{Disk, RealDisk, ScratchDisk};
 use ottla_runtime::Clock;
 use ottla_wire::base::Principal;
 use tempfile::TempDir;
 
 use super::Engine;
+use super::clients::parse_principal;
 
 /// The defaults of an ephemeral engine, which the test's own settings override.
 const EPHEMERAL: [(&str, &str); 5] = [
@@ -85,18 +86,19 @@ impl EngineBuilder {
     }
 
     /// Sets one of Kafka's settings, or one of Ottla's own; a later call for the same key wins.
+    /// The start logs a warning for a key that has no effect, with the nearest known key.
     pub fn config(mut self, key: impl Into<String>, value: impl ToString) -> Self {
         self.pairs.push((key.into(), value.to_string()));
         self
     }
 
-    /// Makes every call on the engine's handles subject to the ACLs of `principal`, such as
+    /// Makes every call on its handles and client subject to the ACLs of `principal`, such as
     /// `User:billing`, as if it came from 127.0.0.1. A name without a type is a user. Without this,
     /// the calls have full access.
     ///
     /// The start fails unless `authorizer.class.name` is set.
     pub fn principal(mut self, principal: &str) -> Self {
-        self.principal = Principal::parse(principal).or_else(|| Some(Principal::user(principal)));
+        self.principal = Some(parse_principal(principal));
         self
     }
 
@@ -165,6 +167,7 @@ impl EngineBuilder {
     /// # Errors
     /// Returns why the start failed and what to do about it.
     pub async fn start(mut self) -> Result<Engine, StartError> {
+        warn_of_ignored_keys(&self.pairs);
         let directory = if self.ephemeral { Some(self.temporary_directory()?) } else { None };
         let pairs = self.pairs.iter().map(|(key, value)| (key.as_str(), value.as_str()));
         let settings = Arc::new(Settings::with(pairs).map_err(StartError::Setting)?);
@@ -187,6 +190,13 @@ impl EngineBuilder {
             None => Arc::new(RealDisk),
         };
         let broker = Broker::start_with_options(settings, disk, options).await?;
+        tracing::info!(
+            node = %broker.node().broker_id,
+            listeners = ?broker.listeners().iter().map(|it| it.bound).collect::<Vec<_>>(),
+            data = ?broker.node().settings.log_dirs,
+            "Ottla engine started in {} ms",
+            broker.ready_after().as_millis()
+        );
         Ok(Engine::from_broker(broker, directory, self.principal))
     }
 
@@ -200,5 +210,42 @@ impl EngineBuilder {
         // overrides this one.
         self.pairs.insert(0, ("log.dirs".to_owned(), path));
         Ok(directory)
+    }
+}
+
+/// Logs the notices that the binary gives for the same settings.
+pub(super) fn warn_of_ignored_keys(pairs: &[(String, String)]) {
+    ignored_keys(pairs).iter().for_each(|notice| tracing::warn!("{notice}"));
+}
+
+fn ignored_keys(pairs: &[(String, String)]) -> Vec<Notice> {
+    let applies = |key: &str| {
+        lookup(Scope::Broker, key).is_some_and(|it| matches!(it.standing, Standing::Honoured))
+    };
+    let others = pairs.iter().filter(|(key, _)| !applies(key));
+    let overrides: Vec<_> = others.map(|(key, value)| format!("{key}={value}")).collect();
+    if overrides.is_empty() {
+        return Vec::new();
+    }
+    let mut notices = match Settings::load(&Sources { overrides, ..Sources::default() }) {
+        Ok(loaded) => loaded.notices,
+        Err(error) => error.beside.notices,
+    };
+    notices.retain(|it| it.not_needed().is_none() && !matches!(it, Notice::Replaced { .. }));
+    notices
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_keys_are_reported_with_the_nearest_known_key() {
+        let builder = Engine::ephemeral().config("listener.name.a.max.connections", 5);
+        assert_eq!(ignored_keys(&builder.pairs), []);
+        let builder = builder.config("log.dris", "x").config("bootstrap.servers", "x:1");
+        let lines: Vec<_> = ignored_keys(&builder.pairs).iter().map(Notice::to_string).collect();
+        assert_eq!(lines.len(), 2, "{lines:?}");
+        assert!(lines.iter().any(|line| line.contains("did you mean log.dir")), "{lines:?}");
     }
 }

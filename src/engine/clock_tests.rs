@@ -135,7 +135,7 @@ fn segments_roll_and_their_files_go() {
 /// Joins the group with a member that never sends a heartbeat.
 async fn join(group: &Group, session_ms: i32) {
     let protocol = JoinGroupRequestProtocol::default().with_name(text("range"));
-    let request = JoinGroupRequest::default()
+    let mut request = JoinGroupRequest::default()
         .with_group_id(group.wire_id())
         .with_session_timeout_ms(session_ms)
         .with_rebalance_timeout_ms(session_ms)
@@ -145,7 +145,9 @@ async fn join(group: &Group, session_ms: i32) {
     let joined = loop {
         let response = group.call_once(Request::Join(request.clone())).await.expect("asked");
         let Response::Join(joined) = response else { panic!("expected a join response") };
-        if joined.error_code != ResponseError::CoordinatorLoadInProgress.code()
+        if joined.error_code == ResponseError::MemberIdRequired.code() {
+            request.member_id = joined.member_id;
+        } else if joined.error_code != ResponseError::CoordinatorLoadInProgress.code()
             && joined.error_code != ResponseError::NotCoordinator.code()
         {
             break joined;

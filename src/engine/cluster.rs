@@ -60,6 +60,7 @@ impl ClusterBuilder {
     /// # Errors
     /// Returns why a node failed to start.
     pub async fn start(self) -> Result<EphemeralCluster, StartError> {
+        super::builder::warn_of_ignored_keys(&self.pairs);
         let prefix = format!("ottla-{}-", std::process::id());
         let directory = tempfile::Builder::new().prefix(&prefix).tempdir();
         let directory = directory.map_err(StartError::TemporaryDirectory)?;

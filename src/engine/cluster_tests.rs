@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use super::*;
 
 /// A timeout far above what a test takes on a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Three engines, and an admin client to place and move leaders.
 struct Nodes {
@@ -39,7 +39,7 @@ fn with_nodes(test: impl AsyncFnOnce(&mut Nodes)) {
     });
 }
 
-async fn until(condition: impl Fn() -> bool) {
+pub(super) async fn until(condition: impl Fn() -> bool) {
     while !condition() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -365,7 +365,8 @@ fn an_address_that_leads_to_another_cluster_is_not_used() {
         let node = Arc::clone(nodes.engine(1).shared.node().unwrap());
         let misdirected = Arc::new(Misdirected(other.listeners()[0].bound.port()));
         let router = Router::start(&node, node.brokers.connector().through(misdirected));
-        let topic = Topic::new(Arc::new(Shared::new(node, Some(router), None)), "t");
+        let broker = &nodes.engine(1).running.as_ref().unwrap().broker;
+        let topic = Topic::new(Arc::new(Shared::new(broker, Some(router), None)), "t");
         let partition = topic.timeout(Duration::from_millis(500)).partition(0);
         assert!(partition.delete_records_before(Offset(1)).await.unwrap_err().is_retriable());
         assert_eq!(other.topic("t").partition(0).earliest().await, Ok(Offset(0)));

@@ -19,7 +19,6 @@ use ottla_client::IsolationLevel;
 use ottla_coordinator::group::{Caller, OFFSETS_TOPIC, Request, Response};
 use ottla_log::partition::PartitionError;
 use ottla_metadata::acl::{Operation, Resource};
-use ottla_runtime::new_id;
 use ottla_wire::base::Offset;
 use tokio::sync::oneshot;
 use uuid::Uuid;
@@ -28,11 +27,8 @@ use super::EngineError;
 use super::routing::Retry;
 use super::shared::Shared;
 
-/// The API versions that in-process group requests claim, which select the coordinator's rules.
-/// JoinGroup uses an older one: later versions make a new member join twice, which only guards
-/// against broken connections.
+/// The API version that in-process group requests claim, which selects the coordinator's rules.
 const VERSION: i16 = 8;
-const JOIN_VERSION: i16 = 3;
 
 /// How long a call is retried while the coordinator is loading, outside a cluster.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -91,21 +87,6 @@ pub struct CommittedOffset {
     pub metadata: String,
 }
 
-/// A member's identity at its coordinator.
-#[derive(Clone, Debug)]
-pub(super) struct GroupMember {
-    /// The member id; empty for a non-member.
-    pub(super) id: StrBytes,
-    /// The group generation; -1 if none.
-    pub(super) generation: i32,
-}
-
-impl Default for GroupMember {
-    fn default() -> Self {
-        Self { id: StrBytes::default(), generation: -1 }
-    }
-}
-
 impl Group {
     pub(super) fn new(shared: Arc<Shared>, id: &str) -> Self {
         Self { shared, id: id.into(), isolation: IsolationLevel::default() }
@@ -130,7 +111,7 @@ impl Group {
         topic: &str,
         offsets: &BTreeMap<i32, Offset>,
     ) -> Result<(), EngineError> {
-        let response = self.commit_as(&GroupMember::default(), topic, offsets).await?;
+        let response = self.send_commit(topic, offsets).await?;
         let now_ms = self.shared.clock().monotonic_ms();
         if self.shared.set_by_hand.should_log(now_ms) {
             let to = offsets.iter().map(|(index, offset)| (topic.to_owned(), *index, offset.0));
@@ -139,9 +120,8 @@ impl Group {
         Ok(())
     }
 
-    pub(super) async fn commit_as(
+    async fn send_commit(
         &self,
-        member: &GroupMember,
         topic: &str,
         offsets: &BTreeMap<i32, Offset>,
     ) -> Result<OffsetCommitResponse, EngineError> {
@@ -167,8 +147,7 @@ impl Group {
             .with_partitions(offsets.iter().map(partition).collect());
         let request = OffsetCommitRequest::default()
             .with_group_id(self.wire_id())
-            .with_generation_id_or_member_epoch(member.generation)
-            .with_member_id(member.id.clone())
+            .with_generation_id_or_member_epoch(-1)
             .with_topics(vec![topic]);
         let Response::Commit(response) = self.call(&Request::Commit(request)).await? else {
             return Err(EngineError::unexpected());
@@ -277,30 +256,20 @@ impl Group {
         }
         let (sender, receiver) = oneshot::channel();
         // The caller may be gone; the request took effect regardless.
-        self.send(request, move |response| drop(sender.send(response)))?;
+        node.call_group(&self.id, caller(&self.shared), request, move |it| drop(sender.send(it)));
         receiver.await.map_err(|_| EngineError::Stopped)
     }
 
-    /// Sends a request to the coordinator without waiting for the response.
-    pub(super) fn notify(&self, request: Request) {
-        if let Some(router) = self.shared.router()
-            && let Some(coordinator) = router.remote_coordinator(&self.id)
-        {
-            return router.notify_coordinator(&coordinator, request);
+    /// Waits until the group has a coordinator that serves it.
+    pub(super) async fn await_coordinator(&self) -> Result<(), EngineError> {
+        let mut retry = Retry::new(COORDINATOR_TIMEOUT);
+        loop {
+            match self.describe().await {
+                Err(error) if error.code() == ResponseError::GroupIdNotFound => return Ok(()),
+                Err(error) if error.is_retriable() && retry.back_off().await => {}
+                result => return result.map(drop),
+            }
         }
-        // A stopped engine has no coordinator to notify.
-        drop(self.send(request, drop));
-    }
-
-    fn send(
-        &self,
-        request: Request,
-        done: impl FnOnce(Response) + Send + 'static,
-    ) -> Result<(), EngineError> {
-        let node = self.shared.node()?;
-        let caller = caller_of(&request);
-        node.call_group(&self.id, caller, request, done);
-        Ok(())
     }
 
     pub(super) fn shared(&self) -> &Arc<Shared> {
@@ -329,13 +298,13 @@ impl Group {
 }
 
 /// The caller identity and request version for an in-process request.
-pub(super) fn caller_of(request: &Request) -> Caller {
-    let joins = matches!(request, Request::Join(_));
+pub(super) fn caller(shared: &Shared) -> Caller {
     Caller {
         client_id: Arc::from(EMBEDDED.0),
         client_host: Arc::from(EMBEDDED.1),
-        version: if joins { JOIN_VERSION } else { VERSION },
-        fresh_id: if joins { new_id() } else { Uuid::nil() },
+        version: VERSION,
+        fresh_id: Uuid::nil(),
+        engine: Some(shared.clients.run()),
     }
 }
 
@@ -344,7 +313,7 @@ pub(super) fn text(text: &str) -> StrBytes {
 }
 
 /// Whether an error code means that the group has no coordinator that can serve it yet.
-pub(super) fn is_coordinator_error(code: i16) -> bool {
+fn is_coordinator_error(code: i16) -> bool {
     use ResponseError as E;
     matches!(
         E::try_from_code(code),
@@ -353,7 +322,7 @@ pub(super) fn is_coordinator_error(code: i16) -> bool {
 }
 
 /// Whether an open transaction is about to change the offsets that were asked for (KIP-447).
-pub(super) fn is_unstable(error: &EngineError) -> bool {
+fn is_unstable(error: &EngineError) -> bool {
     error.code() == ResponseError::UnstableOffsetCommit
 }
 

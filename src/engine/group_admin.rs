@@ -10,7 +10,7 @@ use ottla_coordinator::group::{Request, Response};
 use ottla_metadata::acl::{Operation, Resource};
 use tokio::sync::oneshot;
 
-use super::group::{COORDINATOR_TIMEOUT, caller_of};
+use super::group::{COORDINATOR_TIMEOUT, caller};
 use super::routing::{Retry, Router};
 use super::{Admin, EngineError, Group};
 
@@ -147,8 +147,7 @@ impl Admin {
     }
 
     async fn local_groups(&self) -> Result<Vec<ListedGroup>, EngineError> {
-        let request = Request::List { states: Vec::new(), types: Vec::new() };
-        let caller = caller_of(&request);
+        let caller = caller(self.shared());
         let (sender, receiver) = oneshot::channel();
         // The send result is ignored because the caller may have stopped waiting.
         let done = move |listed| drop(sender.send(listed));

@@ -3,6 +3,7 @@
 //! | file | provides |
 //! |---|---|
 //! | `builder` | starts an [`Engine`] from settings |
+//! | `clients` | the application's clients, which reach this node without a socket |
 //! | `topic`, `append`, `read` | topic and partition handles; appends and reads |
 //! | `subscribe` | batches pushed to an actor, one at a time |
 //! | `group`, `member` | committed offsets; consumer group membership |
@@ -24,6 +25,7 @@ mod admin;
 mod append;
 mod batch;
 mod builder;
+mod clients;
 mod clock;
 mod cluster;
 mod error;
@@ -46,9 +48,13 @@ mod arbiter_tests;
 #[cfg(test)]
 mod changes_tests;
 #[cfg(test)]
+mod client_tests;
+#[cfg(test)]
 mod cluster_tests;
 #[cfg(test)]
 mod metrics_tests;
+#[cfg(test)]
+mod restart_tests;
 #[cfg(test)]
 mod tests;
 
@@ -78,6 +84,7 @@ use shared::Shared;
 pub use subscribe::{Delivery, StartAt, Subscription, SubscriptionEnd};
 use tempfile::TempDir;
 pub use topic::{Partition, Topic};
+use transaction::Finisher;
 pub use transaction::{Transaction, TransactionalProducer};
 
 /// A running broker inside this process.
@@ -179,6 +186,7 @@ impl Engine {
         if let Some(running) = self.running.take() {
             running.broker.kill().await;
         }
+        self.shared.clients.abandon();
     }
 
     fn from_broker(
@@ -187,9 +195,9 @@ impl Engine {
         principal: Option<Principal>,
     ) -> Self {
         let node = broker.node();
-        let is_in_cluster = node.settings.quorum.is_some() && broker.server().is_some();
+        let is_in_cluster = broker.is_in_cluster();
         let router = is_in_cluster.then(|| Router::start(node, node.brokers.connector().clone()));
-        let shared = Arc::new(Shared::new(Arc::clone(node), router, principal));
+        let shared = Arc::new(Shared::new(&broker, router, principal));
         let discards = directory.as_ref().is_some_and(|directory| {
             let settings = &broker.node().settings;
             let mut paths = settings.log_dirs.iter().chain([&settings.metadata_log_dir]);
@@ -198,18 +206,25 @@ impl Engine {
         Self { shared, running: Some(Running { broker, directory, discards }) }
     }
 
+    /// The shared state, for a handle that reads or writes. The first one starts the clean-up after
+    /// a crashed run, which a broker without an application does not need.
+    fn in_use(&self) -> &Arc<Shared> {
+        Finisher::recover(&self.shared);
+        &self.shared
+    }
+
     /// Returns a handle to a topic, which need not exist yet: with `auto.create.topics.enable`, the
     /// first append creates it. Handles are cheap to create and clone. They may outlive the engine,
     /// and then report it as stopped.
     #[must_use]
     pub fn topic(&self, name: impl AsRef<str>) -> Topic {
-        Topic::new(Arc::clone(&self.shared), name.as_ref())
+        Topic::new(Arc::clone(self.in_use()), name.as_ref())
     }
 
     /// Returns a handle to a consumer group, for committing offsets and joining.
     #[must_use]
     pub fn group(&self, id: impl AsRef<str>) -> Group {
-        Group::new(Arc::clone(&self.shared), id.as_ref())
+        Group::new(Arc::clone(self.in_use()), id.as_ref())
     }
 
     /// Returns the engine's clock, which a test can advance.
@@ -270,10 +285,12 @@ impl Engine {
             .and_then(|running| running.broker.node().supervisor.fatal_error().reason())
     }
 
-    /// Shuts down cleanly: stops accepting, finishes in-flight requests, closes the logs and marks
-    /// them clean. Appends not completed by then, and all later calls, fail with
-    /// [`EngineError::Stopped`].
+    /// Shuts down cleanly. First the engine's clients and group members get five seconds to finish
+    /// their records, commit and leave their groups. Then it stops accepting, finishes in-flight
+    /// requests, closes the logs and marks them clean. Appends not completed by then, and all later
+    /// calls, fail with [`EngineError::Stopped`].
     pub async fn stop(mut self) {
+        self.shared.clients.close().await;
         self.shared.stop();
         if let Some(running) = self.running.take() {
             running.stop(Arc::clone(&self.shared)).await;
@@ -314,7 +331,11 @@ impl Drop for Engine {
         }
         // Drop must not block, so the application's system arbiter runs the shutdown.
         if let Some(system) = actix::System::try_current() {
-            system.arbiter().spawn(running.stop(Arc::clone(&self.shared)));
+            let shared = Arc::clone(&self.shared);
+            system.arbiter().spawn(async move {
+                shared.clients.close().await;
+                running.stop(shared).await;
+            });
         }
     }
 }

@@ -6,15 +6,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use actix::{Handler, Message};
 use ottla_broker::access::Attempt;
+use ottla_broker::broker::Broker;
 use ottla_broker::changes::{EMBEDDED, ManualCommitLimiter, Requester};
 use ottla_broker::node::Node;
 use ottla_broker::partition::{PartitionActor, Refusable};
 use ottla_log::partition::PartitionError;
 use ottla_metadata::acl::{Operation, Resource, Subject};
 use ottla_runtime::{Clock, MemoryPermit, Purpose};
-use ottla_wire::base::{Principal, TopicPartition};
+use ottla_wire::base::{HashSet, Principal, TopicName, TopicPartition};
+use parking_lot::Mutex;
 
 use super::EngineError;
+use super::clients::Clients;
 use super::routing::Router;
 use super::transaction::{Finisher, Sessions};
 
@@ -24,22 +27,28 @@ pub(super) struct Shared {
     /// `None` unless the broker is a node of a cluster.
     router: Option<Router>,
     /// Whose ACLs apply to the calls; `None` if they have full access.
-    principal: Option<Principal>,
+    pub(super) principal: Option<Principal>,
     stopped: AtomicBool,
     /// Rate-limits the log line for offset commits by non-members of a group.
     pub(super) set_by_hand: ManualCommitLimiter,
     /// The transactional ids of `Engine::transaction`.
     pub(super) own_sessions: Arc<Sessions>,
     pub(super) finisher: Finisher,
+    pub(super) clients: Clients,
+    /// The topics for which a batch with several keys has been logged.
+    pub(super) warned_of_keys: Mutex<HashSet<TopicName>>,
 }
 
 impl Shared {
     pub(super) fn new(
-        node: Arc<Node>,
+        broker: &Broker,
         router: Option<Router>,
         principal: Option<Principal>,
     ) -> Self {
+        let node = Arc::clone(broker.node());
         Self {
+            clients: Clients::new(broker),
+            warned_of_keys: Mutex::default(),
             own_sessions: Sessions::own(&node),
             finisher: Finisher::default(),
             node,

@@ -18,7 +18,7 @@ use super::{EngineError, Partition, Read, ReadOptions, Record, Topic};
 pub(super) const LONG_POLL: Duration = Duration::from_secs(10);
 
 /// The backoff before a rejected read is retried, like a client's `retry.backoff.ms`.
-const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The interval for discovering new partitions.
 const DISCOVERY_INTERVAL: Duration = Duration::from_millis(500);
@@ -151,7 +151,7 @@ pub enum StartAt {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SubscriptionEnd {
-    /// The subscriber actor has stopped.
+    /// The subscriber actor has stopped or panicked.
     SubscriberGone,
     /// The log cannot be read, or the engine has been stopped.
     Failed(EngineError),
@@ -363,9 +363,9 @@ pub(super) async fn deliver(
     subscriber: &Recipient<Delivery>,
     read: Read,
 ) -> Result<Offset, SubscriptionEnd> {
-    if read.records.is_empty() {
+    let Some(offset) = read.records.first().map(|record| record.offset) else {
         return Ok(read.next_offset);
-    }
+    };
     let next_offset = read.next_offset;
     let delivery = Delivery {
         topic: Arc::clone(partition.topic().topic_name()),
@@ -376,7 +376,15 @@ pub(super) async fn deliver(
     };
     match subscriber.send(delivery).await {
         Ok(()) => Ok(next_offset),
-        Err(MailboxError::Closed | MailboxError::Timeout) => Err(SubscriptionEnd::SubscriberGone),
+        Err(MailboxError::Closed | MailboxError::Timeout) => {
+            tracing::warn!(
+                topic = partition.topic().name(),
+                partition = partition.index(),
+                %offset,
+                "the subscriber has stopped or panicked: nothing is delivered from this offset on"
+            );
+            Err(SubscriptionEnd::SubscriberGone)
+        }
     }
 }
 

@@ -501,6 +501,7 @@ fn a_group_has_members_inside_and_outside() {
         let inside = Quick(sender).start().recipient();
         let mut inside = engine.group("g").join(&["t"], inside).await.expect("joined");
         let Some(mut outside) = Kcat::member(&engine.listeners()[0].bound.to_string()) else {
+            assert!(std::env::var("CI").is_err(), "kcat is not installed: apt-get install kcat");
             return eprintln!("skipped: kcat is not installed: apt-get install kcat");
         };
         inside.reassigned().await.expect("still a member");

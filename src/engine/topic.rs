@@ -13,11 +13,15 @@ use ottla_metadata::validate_topic_name;
 use ottla_wire::base::{TopicName, TopicPartition};
 use tokio::sync::{Mutex, Semaphore};
 
+use super::batch::Keys;
 use super::shared::Shared;
 use super::{Acks, EngineError};
 
 /// The maximum in-flight appends per handle, the same as the in-flight requests per connection.
 const MAX_IN_FLIGHT: usize = 128;
+
+/// The number of topics for which a batch with several keys is logged.
+const MAX_WARNED_TOPICS: usize = 1_000;
 
 /// The default timeout for acks=all: the producers' `request.timeout.ms`.
 const TIMEOUT_MS: u32 = 30_000;
@@ -192,12 +196,29 @@ impl Topic {
     pub(super) fn pick_partition(
         &self,
         partition: Option<i32>,
-        key: Option<&[u8]>,
+        keys: &Keys,
     ) -> Result<i32, EngineError> {
-        match (partition, key) {
+        match (partition, keys) {
             (Some(partition), _) => Ok(partition),
-            (None, Some(key)) => Ok(self.partition_for(key)?.index()),
-            (None, None) => self.next_partition(),
+            (None, Keys::One(key)) => Ok(self.partition_for(key)?.index()),
+            (None, Keys::Unknown | Keys::Absent) => self.next_partition(),
+            (None, Keys::Mixed) => {
+                if self.partition_count()? > 1 {
+                    self.warn_of_ignored_keys();
+                }
+                self.next_partition()
+            }
+        }
+    }
+
+    fn warn_of_ignored_keys(&self) {
+        let mut warned = self.shared().warned_of_keys.lock();
+        if warned.len() < MAX_WARNED_TOPICS && warned.insert(Arc::clone(self.topic_name())) {
+            tracing::warn!(
+                topic = self.name(),
+                "a batch with several keys goes to one partition, whatever its keys: to route \
+                 each record by its key, use send_all on a topic of engine.client()"
+            );
         }
     }
 

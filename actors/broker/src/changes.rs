@@ -83,6 +83,11 @@ impl Requester {
         Self { principal, client: EMBEDDED.0.to_owned(), address: Address::InProcess }
     }
 
+    /// The same client, inside this process.
+    pub(crate) fn in_process(self) -> Self {
+        Self { address: Address::InProcess, ..self }
+    }
+
     /// A client with this `client.id`, connected from `peer`.
     pub(crate) fn client(principal: &Principal, client_id: &str, peer: SocketAddr) -> Self {
         let principal = (!principal.is_anonymous()).then(|| principal.to_string());

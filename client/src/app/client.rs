@@ -237,6 +237,12 @@ impl Client {
         }
     }
 
+    /// Whether [`close`](Self::close) has been called on any clone.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.0.parts.lock().is_closing
+    }
+
     pub(super) fn check_open(&self) -> Result<(), Error> {
         if *self.0.is_closed.borrow() { Err(Error::Closed) } else { Ok(()) }
     }

@@ -10,8 +10,9 @@ pub struct TransactionalId(String);
 impl TransactionalId {
     /// Returns an id that starts with `group` and a hyphen.
     #[must_use]
-    pub fn new(_client: &Client, group: &str) -> Self {
-        Self(format!("{group}-{}", ottla_runtime::new_id()))
+    pub fn new(client: &Client, group: &str) -> Self {
+        let run = client.config().transport.local_node().map(|node| node.id_suffix());
+        Self(format!("{group}-{}{}", ottla_runtime::new_id(), run.unwrap_or_default()))
     }
 
     /// The id.

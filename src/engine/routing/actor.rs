@@ -146,7 +146,7 @@ impl RouterActor {
 
 type Work = Box<dyn FnOnce(Rc<Connections>) -> LocalBoxFuture<'static, ()> + Send>;
 
-/// Sent by the router: run a request. The work carries its own reply channel, if it has one.
+/// Sent by the router: run a request. The work carries its own reply channel.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(super) struct Call(pub(super) Work);

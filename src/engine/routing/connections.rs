@@ -1,7 +1,7 @@
 //! The engine's connections to the brokers' inter-broker listeners.
 //!
 //! A broker pipelines only Produce requests, so those share one connection. Every other request has
-//! a connection to itself while it runs, because a long poll or a join would block the next one.
+//! a connection to itself while it runs, because a long poll would block the next one.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,8 +1,6 @@
 //! Calls to the group coordinators on other brokers.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
@@ -13,25 +11,17 @@ use ottla_coordinator::group::{OFFSETS_TOPIC, Request, Response, partition_for};
 use ottla_wire::base::{BrokerId, TopicPartition};
 use uuid::Uuid;
 
-use super::actor::Call;
 use super::connections::Connections;
 use super::{Router, Target};
 use crate::engine::EngineError;
 use crate::engine::group::text;
 
-// The versions that have the same fields and errors as a call to a local coordinator. JoinGroup is
-// newer, so that a new member learns its id first and a lost response leaves no member behind.
-const JOIN_VERSION: i16 = 7;
-const SYNC_VERSION: i16 = 5;
+// The versions that have the same fields and errors as a call to a local coordinator.
 const HEARTBEAT_VERSION: i16 = 4;
-const LEAVE_VERSION: i16 = 4;
 const OFFSETS_VERSION: i16 = 8;
 const DESCRIBE_VERSION: i16 = 6;
 const LIST_VERSION: i16 = 4;
 const DELETE_VERSION: i16 = 2;
-
-/// How long a coordinator may hold JoinGroup or SyncGroup: Kafka's default rebalance timeout.
-const REBALANCE_WAIT: Duration = Duration::from_secs(300);
 
 impl Router {
     /// Returns a group's partition of the offsets topic, if another broker leads it.
@@ -61,19 +51,6 @@ impl Router {
             },
             () = self.leaders.changed(target.id, Some(target.leader)) => Ok(moved),
         }
-    }
-
-    /// Sends a request to a coordinator once, without waiting for the response.
-    pub(in crate::engine) fn notify_coordinator(&self, target: &Target, request: Request) {
-        let (broker, in_flight) = (target.leader.broker, Arc::clone(&self.notifications));
-        self.actor.tell(Call(Box::new(move |connections| {
-            Box::pin(async move {
-                if let Err(error) = send(&connections, broker, request).await {
-                    tracing::debug!(%error, "could not notify a group coordinator");
-                }
-                drop(in_flight);
-            })
-        })));
     }
 
     /// Lists the groups of all other brokers. Fails if some groups have no coordinator.
@@ -118,19 +95,8 @@ async fn send(
     request: Request,
 ) -> Result<Response, EngineError> {
     let response = match request {
-        Request::Join(request) => {
-            let call = connections.long_poll(broker, JOIN_VERSION, &request, REBALANCE_WAIT);
-            Some(Response::Join(call.await?))
-        }
-        Request::Sync(request) => {
-            let call = connections.long_poll(broker, SYNC_VERSION, &request, REBALANCE_WAIT);
-            Some(Response::Sync(call.await?))
-        }
         Request::Heartbeat(request) => {
             Some(Response::Heartbeat(connections.call(broker, HEARTBEAT_VERSION, &request).await?))
-        }
-        Request::Leave(request) => {
-            Some(Response::Leave(connections.call(broker, LEAVE_VERSION, &request).await?))
         }
         // The coordinator's broker fills in topic ids, which this version cannot carry.
         Request::Commit(mut request) => {

@@ -4,6 +4,10 @@
 //! message as without a cluster. Any other becomes a Kafka request, which the `RouterActor` sends
 //! to the leader's inter-broker listener. An engine outside a cluster has no router.
 //!
+//! The client's producer cannot take the place of `append_queue`. A local append has no producer
+//! id, so each new leader must be asked whether it has the batch before every retry. Nor can its
+//! consumer replace `read_queue`: it has one position per partition, and reads name any offset.
+//!
 //! | file | provides |
 //! |---|---|
 //! | `leaders` | finds a partition's leader, and waits for it to change |
@@ -61,7 +65,7 @@ const BUFFER_BYTES: u32 = 32 << 20;
 /// The least memory that an append counts for, which bounds the length of the queues.
 const MIN_APPEND_BYTES: u32 = 4 << 10;
 
-/// How long a stopping engine waits for its appends and notifications, and how often it checks.
+/// How long a stopping engine waits for its appends, and how often it checks.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(1_500);
 const DRAIN_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -72,8 +76,6 @@ pub(super) struct Router {
     actor: ActorHandle,
     appends: RwLock<HashMap<PartitionId, Arc<PartitionAppends>>>,
     buffer: Arc<Semaphore>,
-    /// Cloned by each request in flight that no caller waits for.
-    notifications: Arc<()>,
 }
 
 impl Router {
@@ -86,7 +88,6 @@ impl Router {
             partitions: Arc::clone(&node.partitions),
             appends: RwLock::default(),
             buffer: Arc::new(Semaphore::new(BUFFER_BYTES as usize)),
-            notifications: Arc::default(),
         }
     }
 
@@ -212,7 +213,6 @@ impl Router {
     }
 
     fn is_idle(&self) -> bool {
-        Arc::strong_count(&self.notifications) == 1
-            && self.appends.read().values().all(|appends| appends.is_empty())
+        self.appends.read().values().all(|appends| appends.is_empty())
     }
 }

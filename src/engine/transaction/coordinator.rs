@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{EndTxnRequest, InitProducerIdRequest, TxnOffsetCommitRequest};
-use ottla_broker::changes::EMBEDDED;
 use ottla_broker::node::Node;
 use ottla_client::ClientError;
 use ottla_client::machine::transactor::{ProducerIdAndEpoch, Request, Response};
@@ -13,9 +12,8 @@ use ottla_coordinator::group::Caller;
 use ottla_coordinator::transaction::{EndTransaction, InitProducer, Producer, TransactionVersion};
 use ottla_wire::base::{BrokerId, ProducerEpoch, ProducerId};
 use tokio::sync::oneshot;
-use uuid::Uuid;
 
-use crate::engine::group::COORDINATOR_TIMEOUT;
+use crate::engine::group::{COORDINATOR_TIMEOUT, caller};
 use crate::engine::shared::Shared;
 
 /// Every node that serves transactions has this `transaction.version`.
@@ -49,7 +47,10 @@ pub(super) async fn send(
                     let call = node.brokers.call(target.broker(), versions, request, timeout);
                     Response::of_offsets(&call.await?)
                 }
-                None => commit_offsets(node, *versions.end(), request).await,
+                None => {
+                    let caller = Caller { version: *versions.end(), ..caller(shared) };
+                    commit_offsets(node, caller, request).await
+                }
             }
         }
         Request::AddPartitions(_) | Request::AddOffsets(_) => {
@@ -101,11 +102,9 @@ async fn end(node: &Node, id: &str, request: &EndTxnRequest) -> Result<Response,
 
 async fn commit_offsets(
     node: &Arc<Node>,
-    version: i16,
+    caller: Caller,
     request: TxnOffsetCommitRequest,
 ) -> Result<Response, ClientError> {
-    let (client_id, client_host) = (EMBEDDED.0.into(), EMBEDDED.1.into());
-    let caller = Caller { client_id, client_host, version, fresh_id: Uuid::nil() };
     let (reply, response) = oneshot::channel();
     // The caller may be gone; the request took effect regardless.
     node.commit_offsets_in_transaction(caller, request, move |it| drop(reply.send(it)));

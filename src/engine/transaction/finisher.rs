@@ -6,6 +6,7 @@ use std::time::Duration;
 use actix::{Actor, Addr, Context, Handler, Message};
 use arc_swap::ArcSwapOption;
 use ottla_client::machine::transactor::Goal;
+use ottla_metadata::TRANSACTION_STATE;
 use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, tell};
 use tokio::sync::RwLock;
 use tokio::task::JoinSet;
@@ -26,6 +27,7 @@ pub(in crate::engine) struct Finisher {
     address: OnceLock<Address>,
     /// Each transaction that is being ended holds a read lock, so a write lock waits for all.
     busy: Arc<RwLock<()>>,
+    recovery: OnceLock<()>,
 }
 
 impl Finisher {
@@ -37,6 +39,19 @@ impl Finisher {
         if let Some(actor) = finisher.address.get_or_init(|| start(&node.supervisor)).load_full() {
             tell(&*actor, Finish { shared: Arc::clone(shared), session, _busy });
         }
+    }
+
+    /// Starts to abort the open transactions of earlier runs. Only the first call has an effect.
+    pub(in crate::engine) fn recover(shared: &Arc<Shared>) {
+        let (node, finisher) = (shared.node_until_shutdown(), &shared.finisher);
+        finisher.recovery.get_or_init(|| {
+            if node.image.load().topic(TRANSACTION_STATE).is_some()
+                && let Some(actor) =
+                    &*finisher.address.get_or_init(|| start(&node.supervisor)).load()
+            {
+                tell(&**actor, Recover(Arc::clone(shared)));
+            }
+        });
     }
 
     /// Gives the aborts that have begun a moment to complete, so that they do not hold up readers
@@ -94,5 +109,18 @@ impl Handler<Finish> for FinisherActor {
                 tracing::debug!(id, ?result, "could not end a dropped transaction");
             }
         });
+    }
+}
+
+/// Sent once by the engine: abort the open transactions of its earlier runs. There is no reply.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Recover(Arc<Shared>);
+
+impl Handler<Recover> for FinisherActor {
+    type Result = ();
+
+    fn handle(&mut self, Recover(shared): Recover, _: &mut Context<Self>) {
+        self.tasks.spawn_local(async move { super::recovery::run(&shared).await });
     }
 }

@@ -8,10 +8,12 @@
 //! | `coordinator` | turns the machine's requests into messages, or requests to another broker |
 //! | `append` | writes a transactional batch, and retries it with the same sequence number |
 //! | `finisher` | the actor that ends the transactions that their callers have dropped |
+//! | `recovery` | aborts the transactions that a crash of this engine left open |
 
 mod append;
 mod coordinator;
 mod finisher;
+mod recovery;
 mod session;
 
 use std::collections::BTreeMap;

@@ -63,7 +63,7 @@ pub(in crate::engine) struct Sessions {
     idle: Mutex<Idle>,
     permits: Arc<Semaphore>,
     /// What the engine's own ids are made from. They are the same after a restart, so that a
-    /// transaction that a crash left open is aborted when its id is next used.
+    /// transaction that a crash left open can be found and aborted.
     own: Option<TransactionConfig>,
 }
 
@@ -116,14 +116,37 @@ impl Sessions {
         Ok(session)
     }
 
+    /// Aborts the transaction of `id` if that is one of the engine's own, and this run has not used
+    /// it yet. Ids come into use in order, so the lower ones are initialized too.
+    pub(super) async fn reclaim(
+        self: &Arc<Self>,
+        shared: &Shared,
+        id: &str,
+    ) -> Result<(), EngineError> {
+        let number = self.own.as_ref().and_then(|own| id.strip_prefix(&own.id)?.strip_prefix('-'));
+        let Some(number @ ..OWN_IDS) = number.and_then(|it| it.parse::<usize>().ok()) else {
+            return Ok(());
+        };
+        while let Ok(_permit) = Arc::clone(&self.permits).acquire_owned().await {
+            let state = match &mut *self.idle.lock() {
+                idle if idle.created <= number => Some(self.new_state(idle)),
+                _ => break,
+            };
+            Session { state, home: Arc::clone(self), _permit }.reach(shared, Goal::Ready).await?;
+        }
+        Ok(())
+    }
+
     fn next_state(&self) -> State {
         let mut idle = self.idle.lock();
-        idle.states.pop().unwrap_or_else(|| {
-            let mut config = self.own.clone().expect("a named session returns before its permit");
-            config.id = format!("{}-{}", config.id, idle.created);
-            idle.created += 1;
-            State::new(config)
-        })
+        idle.states.pop().unwrap_or_else(|| self.new_state(&mut idle))
+    }
+
+    fn new_state(&self, idle: &mut Idle) -> State {
+        let mut config = self.own.clone().expect("a named session returns before its permit");
+        config.id = format!("{}-{}", config.id, idle.created);
+        idle.created += 1;
+        State::new(config)
     }
 }
 

@@ -126,7 +126,8 @@ async fn works(broker: &Broker, but: Option<&str>) -> bool {
     let listed = {
         let (reply, answer) = ReplyPort::<Option<bool>>::oneshot();
         let (client_id, client_host) = ("test".into(), "/127.0.0.1".into());
-        let caller = Caller { client_id, client_host, version: 4, fresh_id: Uuid::nil() };
+        let caller =
+            Caller { client_id, client_host, version: 4, fresh_id: Uuid::nil(), engine: None };
         node.groups.list(caller, vec![], vec![], move |all| reply.send(Some(all.is_ok())));
         in_time("ListGroups", answer).await
     };

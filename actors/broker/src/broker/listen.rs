@@ -18,6 +18,7 @@ const METRICS_KEY: &str = "ottla.metrics.listener";
 const RESOLVE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The listener sockets and their descriptions, in the same order.
+#[derive(Default)]
 pub(super) struct Bound {
     pub(super) sockets: Vec<TcpListener>,
     pub(super) listeners: Vec<Arc<Listener>>,

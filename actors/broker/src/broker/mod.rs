@@ -4,6 +4,7 @@ mod cluster_id;
 mod dirs;
 mod early;
 mod error;
+mod in_process;
 mod limits;
 mod listen;
 mod newcomer;
@@ -21,6 +22,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 pub use dirs::startup_settings;
 pub use error::StartError;
+pub use in_process::InProcess;
 use kafka_protocol::error::ResponseError;
 pub use options::{Network, StartOptions, VirtualNetwork};
 use ottla_bridge::BridgeHandle;
@@ -56,7 +58,7 @@ const DRAIN_MS: u64 = 1_500;
 /// A running broker.
 pub struct Broker {
     node: Arc<Node>,
-    /// The client server; `None` if the broker is only used in-process.
+    /// The client server; `None` until the node has registered.
     server: Option<Arc<Server>>,
     /// The server for the controller listener, if there is one.
     controllers: Option<Arc<Server>>,
@@ -66,6 +68,8 @@ pub struct Broker {
     /// The bridge to ZooKeeper, if `zookeeper.connect` is set.
     bridge: Option<BridgeHandle>,
     ready_after: Duration,
+    /// Closes the connections of the clients in this process.
+    has_ended: tokio::sync::watch::Sender<bool>,
 }
 
 impl Broker {
@@ -112,7 +116,13 @@ impl Broker {
         &self.node
     }
 
-    /// The server for client listeners and connections, if there is one.
+    /// Whether the broker is a node of a cluster, which other nodes can join.
+    #[must_use]
+    pub fn is_in_cluster(&self) -> bool {
+        self.node.controller.cluster().is_some()
+    }
+
+    /// The server for client listeners and connections.
     #[must_use]
     pub fn server(&self) -> Option<&Arc<Server>> {
         self.server.as_ref()
@@ -193,6 +203,7 @@ impl Broker {
     }
 
     async fn end(&self) {
+        self.has_ended.send_replace(true);
         if let Some(watchdog) = &self.watchdog {
             watchdog.stop().await;
         }

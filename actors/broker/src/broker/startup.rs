@@ -255,9 +255,9 @@ impl Startup {
         let controllers = controllers.map(|bound| self.serve(&node, bound));
         let (transport, now) = (self.options.network.transport(), self.options.clock.now());
         let bridge = clients.as_ref().and_then(|_| zookeeper::start(&node, transport, now.wall_ms));
-        let (server, watchdog, ready_after) = (None, None, Duration::ZERO);
+        let (server, watchdog, ready_after, has_ended) = Default::default();
         let mut broker =
-            Broker { node, server, controllers, metrics, watchdog, bridge, ready_after };
+            Broker { node, server, controllers, metrics, watchdog, bridge, ready_after, has_ended };
         let started = tokio::select! {
             biased;
             started = lifecycle::start(&broker.node, imported) => Some(started),
@@ -302,7 +302,8 @@ impl Startup {
         self.tls.follow(&broker.node.dynamic);
         self.tls.reload().await;
         start_watcher(&self.tls, &broker.node.supervisor);
-        broker.server = clients.map(|bound| self.serve(&broker.node, bound));
+        // Without listeners, the server has only the clients in this process.
+        broker.server = Some(self.serve(&broker.node, clients.unwrap_or_default()));
         broker.watchdog = self.start_watchdog(broker);
         if let Some(bridge) = broker.bridge.as_ref().filter(|_| !broker.listeners().is_empty()) {
             bridge.registered().await;

@@ -144,7 +144,7 @@ impl Connector {
     }
 
     /// The epoch of the registration of `broker`; `None` if it is unknown or fenced.
-    pub(super) fn live_epoch(&self, broker: BrokerId) -> Option<i64> {
+    pub(crate) fn live_epoch(&self, broker: BrokerId) -> Option<i64> {
         let image = self.image.load();
         image.broker(broker).filter(|_| image.is_alive(broker)).map(|it| it.epoch)
     }

@@ -57,6 +57,13 @@ fn serves(node: &Node) -> bool {
 
 fn registration(node: &Node) -> RegisterBrokerRecord {
     let listeners = node.listeners.get().map(Vec::as_slice).unwrap_or_default();
+    // Metadata responses omit a broker without an endpoint, also for the clients in its process.
+    let in_process = (listeners.is_empty() && serves(node)).then(|| BrokerEndpoint {
+        name: node.settings.inter_broker_listener_name.clone(),
+        host: crate::changes::EMBEDDED.1.to_owned(),
+        port: 0,
+        security_protocol: protocol_id(SecurityProtocol::Plaintext),
+    });
     let endpoints = listeners
         .iter()
         .chain(node.controller.cluster().and_then(|cluster| cluster.listener()))
@@ -66,6 +73,7 @@ fn registration(node: &Node) -> RegisterBrokerRecord {
             port: listener.advertised_port,
             security_protocol: protocol_id(listener.protocol),
         })
+        .chain(in_process)
         .collect();
     let mut record = RegisterBrokerRecord {
         broker_id: node.broker_id,

@@ -132,7 +132,7 @@ pub(super) struct Connection {
     draining: bool,
     close: Option<CloseReason>,
     /// This connection's place in the connection limits; `None` once the socket has been handed to
-    /// another core.
+    /// another core, and for an in-process connection.
     permit: Option<ConnectionPermit>,
     moves: u32,
     /// The number of requests so far, while the connection has no assigned core.
@@ -152,7 +152,7 @@ pub(super) struct Parts {
     pub(super) hosts: Arc<Hosts>,
     pub(super) transport: Arc<Transport>,
     pub(super) outbox: Arc<Outbox>,
-    pub(super) permit: ConnectionPermit,
+    pub(super) permit: Option<ConnectionPermit>,
     pub(super) moves: u32,
     pub(super) core: Option<usize>,
     pub(super) thread: usize,
@@ -191,7 +191,7 @@ impl Connection {
             max_in_flight: parts.max_in_flight,
             draining: false,
             close: None,
-            permit: Some(parts.permit),
+            permit: parts.permit,
             moves: parts.moves,
             unassigned_requests: 0,
             core: parts.core,
@@ -282,7 +282,7 @@ impl Connection {
     /// then on notices when that core runs on another thread.
     fn follow_core(&mut self) {
         self.handles.cores.sample_load();
-        if self.transport.tcp().is_none() {
+        if matches!(*self.transport, Transport::Stream(_)) {
             return;
         }
         if self.core.is_none() {
@@ -315,8 +315,8 @@ impl Connection {
     fn move_to(&mut self, thread: usize, moves: u32) -> Result<(), CloseReason> {
         let Some(host) = self.hosts.get(thread) else { return Ok(()) };
         let Some(incoming) = self.transport.for_another_core() else { return Ok(()) };
-        let Some(permit) = self.permit.take() else { return Ok(()) };
-        if moves > self.moves {
+        let permit = self.permit.take();
+        if let Some(permit) = permit.as_ref().filter(|_| moves > self.moves) {
             permit.record_move();
         }
         self.hosts.gate.register_incoming(&incoming);

@@ -31,7 +31,7 @@ pub(super) struct HandshakeParts {
     pub(super) socket: Option<Arc<TcpStream>>,
     pub(super) tls: Arc<ListenerTls>,
     pub(super) info: Arc<ConnectionInfo>,
-    pub(super) permit: ConnectionPermit,
+    pub(super) permit: Option<ConnectionPermit>,
     pub(super) host: WeakAddr<ConnectionHost>,
     /// Shared by the handshakes of a core, which take turns.
     pub(super) turn: Rc<Mutex<()>>,

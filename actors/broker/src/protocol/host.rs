@@ -131,6 +131,7 @@ impl ConnectionHost {
                 (Box::new(SharedSocket(Arc::clone(&socket))), Some(socket))
             }
             Incoming::Stream(stream) | Incoming::Encrypted(stream) => (stream, None),
+            Incoming::InProcess(_) => return Err(std::io::ErrorKind::Unsupported.into()),
         };
         let (host, turn) = (ctx.address().downgrade(), Rc::clone(&self.handshake_turn));
         let name = format!("handshake {}", info.peer);

@@ -1,11 +1,12 @@
 //! Per-connection state, shared by the requests of that connection.
 
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use ottla_coordinator::group::EngineRun;
 use ottla_metadata::acl::GrantCache;
 use ottla_runtime::{MemoryBudget, monotonic_ms, serial};
 use ottla_wire::base::Principal;
@@ -34,6 +35,14 @@ pub(crate) struct ClientSoftware {
     pub version: String,
 }
 
+/// A client in the process of an embedded engine, whose node vouches for it.
+#[derive(Clone, Debug)]
+pub(crate) struct EmbeddedClient {
+    /// Who the host application acts as; a node if it has full access.
+    pub(crate) principal: Principal,
+    pub(crate) run: EngineRun,
+}
+
 /// The shared state of one connection.
 #[derive(Debug)]
 pub(crate) struct ConnectionInfo {
@@ -47,6 +56,8 @@ pub(crate) struct ConnectionInfo {
     pub software: OnceLock<ClientSoftware>,
     /// Who the peer has authenticated as.
     principal: OnceLock<Principal>,
+    /// The client whose identity replaces the peer's own.
+    embedded: OnceLock<EmbeddedClient>,
     /// What the ACLs have recently allowed the peer.
     pub(crate) grants: Mutex<GrantCache>,
     /// The memory budget that replaces the clients' budget on this connection, if any.
@@ -82,6 +93,7 @@ impl ConnectionInfo {
             listener,
             software: OnceLock::new(),
             principal: OnceLock::new(),
+            embedded: OnceLock::new(),
             grants: Mutex::default(),
             budget: OnceLock::new(),
             holds: AtomicBool::new(false),
@@ -94,7 +106,24 @@ impl ConnectionInfo {
     /// Who the peer is: anonymous until it has authenticated.
     pub(crate) fn principal(&self) -> &Principal {
         static ANONYMOUS: Principal = Principal::ANONYMOUS;
-        self.principal.get().unwrap_or(&ANONYMOUS)
+        self.embedded().map(|it| &it.principal).or(self.principal.get()).unwrap_or(&ANONYMOUS)
+    }
+
+    /// The embedded client that this connection serves, if any.
+    pub(crate) fn embedded(&self) -> Option<&EmbeddedClient> {
+        self.embedded.get()
+    }
+
+    /// Gives all later requests the identity of `client`. Returns false if the connection already
+    /// serves one.
+    pub(crate) fn serve_embedded(&self, client: EmbeddedClient) -> bool {
+        *self.grants.lock() = GrantCache::default();
+        self.embedded.set(client).is_ok()
+    }
+
+    /// The address that ACLs are matched against. An embedded client has the same on every node.
+    pub(crate) fn acl_host(&self) -> IpAddr {
+        self.embedded().map_or(self.peer.ip(), |_| Ipv4Addr::LOCALHOST.into())
     }
 
     /// Whether [`Self::authenticate`] has been called.

@@ -120,6 +120,10 @@ impl Intake {
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<usize>> {
         self.awaits_memory = false;
+        if matches!(transport, Transport::InProcess(_)) && !self.is_between_frames() {
+            // The previous frame is still to be started, and the next would replace it.
+            return Poll::Ready(Ok(self.frames.held_bytes()));
+        }
         let Some(max) = self.read_limit(transport, is_idle, cx) else {
             return self.wait(transport, cx);
         };
@@ -144,6 +148,11 @@ impl Intake {
                 read
             }
             Transport::Stream(stream) => self.frames.poll_read(max, &mut &*stream, cx),
+            // The frame is in memory already, so it is taken whole even if `max` is less.
+            Transport::InProcess(channel) => channel.poll_request(cx).map(|frame| {
+                self.frames = Frames::resume(self.frames.limit, frame.unwrap_or_default());
+                Ok(self.frames.held_bytes())
+            }),
         }
     }
 

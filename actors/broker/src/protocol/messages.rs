@@ -21,7 +21,8 @@ use crate::tls::ListenerTls;
 pub(super) struct Adopt {
     pub(super) incoming: Incoming,
     pub(super) info: Arc<ConnectionInfo>,
-    pub(super) permit: ConnectionPermit,
+    /// `None` for an in-process connection, which no connection limit applies to.
+    pub(super) permit: Option<ConnectionPermit>,
     /// The number of times the connection has moved to the core that produces its responses.
     pub(super) moves: u32,
     /// The core that the connection is assigned to; `None` while it just stays where it is.
@@ -37,9 +38,9 @@ impl Adopt {
     pub(super) fn new(
         incoming: Incoming,
         info: Arc<ConnectionInfo>,
-        permit: ConnectionPermit,
+        permit: impl Into<Option<ConnectionPermit>>,
     ) -> Self {
-        let (pending_input, handshake) = (None, None);
+        let (permit, pending_input, handshake) = (permit.into(), None, None);
         Self { incoming, info, permit, moves: 0, core: None, pending_input, handshake }
     }
 }

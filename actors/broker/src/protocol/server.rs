@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
 use actix::Addr;
+use bytes::Bytes;
+use futures_util::Stream;
 use ottla_client::ByteStream;
 use ottla_runtime::{Child, LastResort, ReplyPort, Route, Supervisor, tell};
 use parking_lot::Mutex;
@@ -12,10 +14,11 @@ use tokio::sync::mpsc;
 
 use super::acceptor::{Acceptor, AcceptorParts, admit};
 use super::host::{ConnectionHost, ConnectionRules};
+use super::in_process::{ClientEnd, FrameChannel};
 use super::messages::{Adopt, DrainAll, StopAccepting};
 use super::quotas::ConnectionQuotas;
 use super::transport::Incoming;
-use super::{ConnectionHandles, Hosts, Listener};
+use super::{ConnectionHandles, ConnectionInfo, Hosts, Listener};
 use crate::tls::Tls;
 
 /// Holds the address of a listener's acceptor actor, which the supervisor updates at every restart.
@@ -105,6 +108,19 @@ impl Server {
         if let Some(host) = self.hosts.get(self.hosts.next_core()) {
             tell(&host.addr, adopt);
         }
+    }
+
+    /// Serves a client in this process. Its responses end at once if the server has stopped.
+    pub(crate) fn connect_in_process(
+        &self,
+        info: ConnectionInfo,
+    ) -> ClientEnd<impl Stream<Item = Bytes> + use<>> {
+        let (channel, client) = FrameChannel::open();
+        let incoming = Incoming::InProcess(Arc::new(channel));
+        if let Some(host) = self.hosts.get(0) {
+            tell(&host.addr, Adopt::new(incoming, Arc::new(info), None));
+        }
+        client
     }
 
     /// The number of open connections.

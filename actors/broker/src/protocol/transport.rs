@@ -10,6 +10,7 @@ use ottla_client::ByteStream;
 use socket2::SockRef;
 use tokio::net::TcpStream;
 
+use super::in_process::FrameChannel;
 use super::socket;
 use super::stream::AnyStream;
 
@@ -20,6 +21,7 @@ pub(super) enum Incoming {
     Stream(Box<dyn ByteStream + Send>),
     /// A stream whose TLS handshake is complete.
     Encrypted(Box<dyn ByteStream + Send>),
+    InProcess(Arc<FrameChannel>),
 }
 
 /// Registers a socket with the event loop of the current core.
@@ -30,10 +32,11 @@ pub(super) fn register(socket: Arc<std::net::TcpStream>) -> io::Result<TcpStream
 /// The server's end of a connection.
 ///
 /// Plain TCP supports zero-copy file transfer, writes from any thread, and moving the connection to
-/// another core. Other streams support none of these.
+/// another core. An in-process channel can move too. Other streams support none of these.
 pub(super) enum Transport {
     Tcp(TcpStream),
     Stream(AnyStream),
+    InProcess(Arc<FrameChannel>),
 }
 
 impl Transport {
@@ -43,6 +46,7 @@ impl Transport {
             Incoming::Tcp(socket) => Self::Tcp(register(socket)?),
             Incoming::Encrypted(stream) => Self::Stream(AnyStream::encrypted(stream)),
             Incoming::Stream(stream) => Self::Stream(AnyStream::new(stream)),
+            Incoming::InProcess(channel) => Self::InProcess(channel),
         })
     }
 
@@ -50,13 +54,16 @@ impl Transport {
     pub(super) fn tcp(&self) -> Option<&TcpStream> {
         match self {
             Self::Tcp(socket) => Some(socket),
-            Self::Stream(_) => None,
+            Self::Stream(_) | Self::InProcess(_) => None,
         }
     }
 
     /// Duplicates the connection for another core, or returns `None` if it cannot move. The caller
     /// must then drop this end.
     pub(super) fn for_another_core(&self) -> Option<Incoming> {
+        if let Self::InProcess(channel) = self {
+            return Some(Incoming::InProcess(Arc::clone(channel)));
+        }
         let socket = self.tcp()?.as_fd().try_clone_to_owned().ok()?;
         Some(Incoming::Tcp(Arc::new(socket.into())))
     }
@@ -67,6 +74,7 @@ impl Transport {
         match self {
             Self::Tcp(socket) => socket::arrived(socket),
             Self::Stream(stream) => stream.read_ahead(cx),
+            Self::InProcess(_) => 0,
         }
     }
 
@@ -92,6 +100,7 @@ impl Transport {
         match self {
             Self::Tcp(socket) => socket::hung_up(socket).await,
             Self::Stream(stream) => stream.ended().await,
+            Self::InProcess(channel) => channel.hung_up().await,
         }
     }
 
@@ -100,6 +109,7 @@ impl Transport {
         match self {
             Self::Tcp(socket) => socket::has_hung_up(socket),
             Self::Stream(stream) => stream.has_ended(),
+            Self::InProcess(channel) => channel.has_hung_up(),
         }
     }
 
@@ -109,6 +119,7 @@ impl Transport {
             // If this fails, the connection has ended already.
             Self::Tcp(socket) => _ = SockRef::from(socket).shutdown(Shutdown::Both),
             Self::Stream(stream) => stream.end(),
+            Self::InProcess(channel) => channel.shut_down(),
         }
     }
 }

@@ -19,6 +19,7 @@ use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 use super::Segment;
+use super::in_process::FrameChannel;
 use super::outbox::Finished;
 use super::pipe::Pipe;
 use super::stream::AnyStream;
@@ -154,6 +155,10 @@ impl Writer {
                     })
                 }
                 Transport::Stream(stream) => ready!(self.poll_copy(stream, is_file, cx)),
+                Transport::InProcess(channel) => {
+                    self.hand_over(channel)?;
+                    continue;
+                }
             };
             match sent {
                 Ok(sent) => self.advance(sent),
@@ -267,6 +272,14 @@ impl Writer {
             self.pipe = None;
         }
         Ok(sent)
+    }
+
+    /// Passes the first response to a client in this process as it is.
+    fn hand_over(&mut self, channel: &FrameChannel) -> io::Result<()> {
+        let Some(response) = self.queue.pop_front() else { return Ok(()) };
+        self.segment = 0;
+        self.sent += response.bytes_in_memory() as u64;
+        channel.respond(response.segments)
     }
 
     /// Writes to a stream that accepts only in-memory bytes.

@@ -12,15 +12,20 @@ use ottla_runtime::ReplyPort;
 use uuid::Uuid;
 
 use super::Request;
+use crate::changes::EMBEDDED;
 use crate::node::Node;
 
 /// Describes the caller of a request. `fresh_id` is random if the request may create a member id.
 pub(super) fn caller(request: &Request, fresh_id: Uuid) -> Caller {
     Caller {
         client_id: Arc::from(request.header.client_id.as_deref().unwrap_or_default()),
-        client_host: Arc::from(java_host(request.peer)),
+        client_host: match request.is_in_process() {
+            true => Arc::from(EMBEDDED.1),
+            false => Arc::from(java_host(request.peer)),
+        },
         version: request.header.version,
         fresh_id,
+        engine: request.session.embedded().map(|client| client.run),
     }
 }
 

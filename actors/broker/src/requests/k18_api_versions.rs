@@ -50,6 +50,7 @@ pub(crate) fn handle(mut request: Request) {
             response.unknown_tagged_fields.insert(LOGIN_TAG, bytes::Bytes::new());
         }
     }
+    super::delegation::accept(&request, &body, &mut response);
     request.respond(&response);
 }
 

@@ -10,6 +10,7 @@ mod advertise;
 mod any_broker;
 mod codes;
 mod conversion;
+pub(crate) mod delegation;
 mod denied;
 mod fan_out;
 mod group_call;
@@ -202,7 +203,13 @@ impl Request {
     /// The client that sent this request, for log lines that say who changed what.
     pub(crate) fn requester(&self) -> Requester {
         let client_id = self.header.client_id.as_deref().unwrap_or_default();
-        Requester::client(self.session.principal(), client_id, self.peer)
+        let requester = Requester::client(self.session.principal(), client_id, self.peer);
+        if self.is_in_process() { requester.in_process() } else { requester }
+    }
+
+    /// Whether the client runs in this broker's own process.
+    fn is_in_process(&self) -> bool {
+        self.session.embedded().is_some_and(|client| client.run.node == self.node.broker_id)
     }
 
     /// Logs why a client is rejected permanently, once for each connection: many clients do not

@@ -156,6 +156,9 @@ impl Request {
 
     /// Whether the request is known to come from another node of the cluster.
     pub(super) fn is_from_node(&self) -> bool {
+        if let Some(client) = self.session.embedded() {
+            return client.principal.is_node();
+        }
         let is_granted = |control: &AccessControl| {
             let attempt = self.attempt(Operation::ClusterAction, Resource::CLUSTER);
             let image = self.node.image.load();
@@ -177,7 +180,7 @@ impl Request {
     }
 
     fn subject(&self) -> Subject<'_> {
-        Subject { principal: self.session.principal(), host: self.peer.ip() }
+        Subject { principal: self.session.principal(), host: self.session.acl_host() }
     }
 
     fn attempt<'a>(&'a self, operation: Operation, resource: Resource<'a>) -> Attempt<'a> {

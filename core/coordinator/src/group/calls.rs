@@ -16,7 +16,7 @@ use ottla_wire::base::{TopicId, TopicName};
 use ottla_wire::record::Marker;
 use uuid::Uuid;
 
-use super::GroupId;
+use super::{EngineRun, GroupId};
 use crate::runtime::Transaction;
 
 /// The client that sent a request.
@@ -30,6 +30,8 @@ pub struct Caller {
     pub version: i16,
     /// A random UUID, used to generate a member id or a guard if one is needed.
     pub fresh_id: Uuid,
+    /// The embedded engine in whose process the client runs, if any.
+    pub engine: Option<EngineRun>,
 }
 
 /// One request to a coordinator; each but `List` and `Marker` concerns one group.
@@ -227,6 +229,7 @@ impl Call {
             client_host: Arc::from(""),
             version: 0,
             fresh_id: Uuid::nil(),
+            engine: None,
         };
         Self { caller, request }
     }

@@ -260,6 +260,7 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn on_request(&mut self, now: Tick, call: Call, waiter: Waiter, out: &mut Outputs) {
+        self.remove_superseded(now, &call, out);
         self.admit(now, call, waiter, out);
     }
 

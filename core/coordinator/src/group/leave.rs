@@ -51,7 +51,7 @@ impl GroupCoordinator {
         }
     }
 
-    fn after_leaving(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
+    pub(super) fn after_leaving(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
         match self.groups.get(id).map(|group| group.state) {
             Some(GroupState::Stable | GroupState::CompletingRebalance) => {
                 self.rebalance_or_complete(now, id, out);

@@ -358,7 +358,10 @@ impl Joining {
         let name = self.instance.as_ref().unwrap_or(&self.caller.client_id);
         let end = name.char_indices().nth(MAX_ID_PREFIX_CHARS).map_or(name.len(), |(at, _)| at);
         let name = name.get(..end).unwrap_or_default();
-        Arc::from(format!("{name}-{}", self.caller.fresh_id))
+        // A static member is meant to outlast a restart.
+        let run = self.caller.engine.filter(|_| self.instance.is_none());
+        let run = run.map(|run| run.to_string()).unwrap_or_default();
+        Arc::from(format!("{name}-{}{run}", self.caller.fresh_id))
     }
 
     /// The memory that the member will use, in bytes.

@@ -14,6 +14,7 @@
 mod admin;
 mod calls;
 mod coordinator;
+mod engine_run;
 mod expiry;
 mod foreign;
 mod heartbeat;
@@ -40,6 +41,7 @@ use std::sync::Arc;
 
 pub use calls::{Call, Caller, Request, Response, TopicChange};
 pub use coordinator::{GroupCoordinator, GroupSettings};
+pub use engine_run::EngineRun;
 pub use lag::{Aborted, Lag, LagOffsets, Scan};
 pub use member_memory::MemberMemory;
 pub use records::{

@@ -32,7 +32,9 @@ impl GroupCoordinator {
         let initial = group.is(GroupState::Empty);
         group.transition_to(now, GroupState::PreparingRebalance);
         tracing::debug!(group = %id, generation = group.generation, "preparing rebalance");
-        if initial {
+        if initial && group.is_resumed_by_engine() {
+            self.wait_initially(now, id, 0, 0);
+        } else if initial {
             let rebalance_ms = millis(group.rebalance_timeout_ms());
             let delay_ms = millis(self.settings.initial_rebalance_delay_ms);
             let remaining_ms = rebalance_ms.saturating_sub(delay_ms);

@@ -86,6 +86,7 @@ impl Coordinated {
             client_host: Arc::from("/127.0.0.1"),
             version,
             fresh_id: new_id(),
+            engine: None,
         };
         let (port, answer) = ReplyPort::<Option<Response>>::oneshot();
         self.groups.call_index(0, caller, request, move |response| port.send(Some(response)));

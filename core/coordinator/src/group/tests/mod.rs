@@ -122,6 +122,7 @@ impl Harness {
             client_host: Arc::from("/127.0.0.1"),
             version: self.version,
             fresh_id: Uuid::from_u128(u128::from(self.waiters + 1)),
+            engine: None,
         };
         self.driver.call(Call { caller, request })
     }

@@ -1,0 +1,62 @@
+//! Both ends of the exchange by which a node hands one of its connections to an embedded client.
+//!
+//! The node connects as itself, then names the client in a tagged field of ApiVersions. From then
+//! on the connection has that client's rights and quotas, for good. The response repeats the tag,
+//! because an earlier release ignores it and would go on serving the node.
+//!
+//! The field is text: the engine's run, then a space and the principal unless access is full.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use kafka_protocol::protocol::StrBytes;
+use ottla_client::{ClientError, Connection};
+use ottla_coordinator::group::EngineRun;
+use ottla_wire::base::Principal;
+
+use super::Request;
+use crate::protocol::EmbeddedClient;
+
+const DELEGATION_TAG: i32 = 1_010;
+
+/// Asks the other end to serve `client`, and returns whether it does.
+pub(crate) async fn request(
+    connection: &Connection,
+    client: &EmbeddedClient,
+    timeout: Duration,
+) -> Result<bool, ClientError> {
+    let EmbeddedClient { principal, run } = client;
+    let field = if principal.is_node() { run.to_string() } else { format!("{run} {principal}") };
+    let request = ApiVersionsRequest::default()
+        .with_client_software_name(StrBytes::from_static_str("ottla"))
+        .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")))
+        .with_unknown_tagged_field(DELEGATION_TAG, field.into());
+    let response = connection.call(3, &request, timeout).await?;
+    Ok(response.unknown_tagged_fields.contains_key(&DELEGATION_TAG))
+}
+
+/// Applies and acknowledges a delegation, if `body` has one and comes from a node.
+pub(super) fn accept(
+    request: &Request,
+    body: &ApiVersionsRequest,
+    response: &mut ApiVersionsResponse,
+) {
+    if let Some(client) = body.unknown_tagged_fields.get(&DELEGATION_TAG).and_then(|it| parse(it))
+        && !request.session.awaits_login()
+        && request.listener.name == request.node.settings.inter_broker_listener_name
+        && request.is_from_node()
+        && request.session.serve_embedded(client)
+    {
+        response.unknown_tagged_fields.insert(DELEGATION_TAG, Bytes::new());
+    }
+}
+
+fn parse(field: &[u8]) -> Option<EmbeddedClient> {
+    let text = str::from_utf8(field).ok()?;
+    let (run, principal) = match text.split_once(' ') {
+        Some((run, principal)) => (run, Principal::parse(principal)?),
+        None => (text, Principal::ANONYMOUS.into_node()),
+    };
+    Some(EmbeddedClient { principal, run: EngineRun::of(run)? })
+}

@@ -1,0 +1,106 @@
+//! Tests of an engine's clients: the in-process transport, and principals on every node.
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::ApiVersionsRequest;
+use ottla_client::{Client, Connection, NewRecord, ProduceError, Tcp, TopicPartition};
+use ottla_config::AuthorizerSettings;
+use ottla_metadata::acl::{Operation, Resource};
+use ottla_wire::base::{BrokerId, Offset};
+
+use super::acl_tests::grant;
+use super::cluster_tests::{TIMEOUT, until};
+use super::group::text;
+use super::*;
+
+async fn send(client: &Client, topic: &str, partition: i32) -> Result<Offset, ProduceError> {
+    let record = NewRecord { partition: Some(partition), ..NewRecord::new(topic, "v") };
+    Ok(client.producer().await.unwrap().send(record).await?.await?.offset)
+}
+
+#[actix::test]
+async fn a_client_needs_no_listener_login_or_connection_slot() {
+    let login = "org.apache.kafka.common.security.plain.PlainLoginModule required user_a=\"b\";";
+    let secured = Engine::ephemeral()
+        .config("listeners", "SASL_PLAINTEXT://127.0.0.1:0")
+        .config("sasl.enabled.mechanisms", "PLAIN")
+        .config("listener.name.sasl_plaintext.plain.sasl.jaas.config", login)
+        .config("max.connections", 1);
+    let alone = || Engine::ephemeral().without_listener();
+    let small = alone().config("ottla.request.memory.bytes", 1 << 20).config("ottla.cores", 2);
+    for builder in [alone().on_current_arbiter(), alone().held_clock(), small, secured] {
+        let engine = builder.start().await.unwrap();
+        let client = engine.client();
+        let producer = client.producer().await.unwrap();
+        let value = |number: u8| vec![number; usize::from(number).pow(2) * 40];
+        for number in 0..80 {
+            drop(producer.send(NewRecord::new("t", value(number))).await.unwrap());
+        }
+        let consumer = client.consumer(client.consumer_config(None)).await.unwrap();
+        consumer.assign(&[TopicPartition::new("t", 0)]);
+        for number in 0..80 {
+            let record = tokio::time::timeout(TIMEOUT, consumer.next()).await.unwrap().unwrap();
+            assert!(record.value.unwrap() == value(number), "record {number}");
+        }
+        consumer.close().await;
+        assert_eq!(engine.client_as("app").unwrap_err().code(), ResponseError::SecurityDisabled);
+        engine.stop().await;
+        assert!(client.send(NewRecord::new("t", "late")).await.is_err());
+    }
+}
+
+/// Asks for full access over `connection`, as only a node may, and returns whether it is granted.
+async fn delegates(connection: &Connection) -> bool {
+    let request = ApiVersionsRequest::default()
+        .with_client_software_name(text("ottla"))
+        .with_client_software_version(text("1"))
+        .with_unknown_tagged_field(1_010, "@engine-1.1".into());
+    connection.call(3, &request, TIMEOUT).await.unwrap().unknown_tagged_fields.contains_key(&1_010)
+}
+
+#[actix::test]
+async fn rights_are_the_same_on_every_node() {
+    let builder = Engine::ephemeral_cluster(2)
+        .config("authorizer.class.name", AuthorizerSettings::CLASS_NAME)
+        .config("super.users", "User:ANONYMOUS");
+    let cluster = builder.start().await.unwrap();
+    let [engine, other] = [1, 2].map(|id| cluster.engine(id).unwrap());
+    let (host, app) = (engine.client(), engine.client_as("app").unwrap());
+    for (name, operation) in [("writable", Operation::Write), ("readable", Operation::Read)] {
+        let mut topic = ottla_client::admin::NewTopic::new(name, -1);
+        topic.assignments = vec![vec![1], vec![2]];
+        let admin = host.admin().await.unwrap();
+        admin.create_topics(&[topic], false).await.unwrap().remove(0).1.unwrap();
+        grant(engine, operation, Resource::topic(name)).await;
+    }
+    until(|| other.shared.node().unwrap().image.load().acls().count() == 2).await;
+    for index in 0..2 {
+        let denied = ProduceError::Refused(ResponseError::TopicAuthorizationFailed);
+        assert_eq!(send(&app, "readable", index).await, Err(denied));
+        assert_eq!(send(&app, "writable", index).await, Ok(Offset(0)));
+        assert_eq!(send(&host, "readable", index).await, Ok(Offset(0)));
+
+        let node = app.config().transport.local_node().unwrap();
+        assert!(
+            !delegates(&node.open(BrokerId(index + 1), "engine", TIMEOUT).await.unwrap()).await
+        );
+    }
+    let port = other.listeners()[0].bound.port();
+    let outsider = Connection::connect(&Tcp, "127.0.0.1", port, "any", TIMEOUT).await.unwrap();
+    assert!(!delegates(&outsider).await);
+    let connector = engine.shared.node().unwrap().brokers.connector();
+    assert!(delegates(&connector.open(BrokerId(2), "engine", TIMEOUT).await.unwrap()).await);
+    cluster.stop().await;
+}
+
+#[actix::test]
+async fn only_a_batch_whose_keys_are_ignored_is_logged() {
+    let builder = Engine::ephemeral().without_listener().config("num.partitions", 3);
+    let engine = builder.start().await.unwrap();
+    let mut mixed = Batch::keyed("ann", "1");
+    mixed.push(Some(b"bob"), Some(b"1"));
+    engine.topic("keyless").append(["a", "b"].into_iter().collect()).await.unwrap();
+    engine.topic("placed").partition(1).append(mixed.clone()).await.unwrap();
+    engine.topic("mixed").append(mixed).await.unwrap();
+    assert_eq!(Vec::from_iter(engine.shared.warned_of_keys.lock().clone()), ["mixed".into()]);
+    engine.stop().await;
+}

@@ -1,0 +1,140 @@
+//! The clients of an engine, which it closes before it stops.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{join, join_all};
+use kafka_protocol::error::ResponseError;
+use ottla_broker::broker::{Broker, InProcess};
+use ottla_broker::changes::EMBEDDED;
+use ottla_client::{Client, ClientConfig, WeakClient};
+use ottla_coordinator::group::EngineRun;
+use ottla_wire::base::Principal;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::{Engine, EngineError};
+
+/// How long a stopping engine waits for its clients and group members.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Shorter than Kafka's default, because most retries only ask this node again.
+const RETRY_BACKOFF: Duration = Duration::from_millis(10);
+
+impl Engine {
+    /// Returns the client for typed topics, supervised consumers and tables. It reaches this node
+    /// without a socket, so it needs no listener, and other nodes over this node's connections.
+    ///
+    /// It has full access, unless the engine has a [`principal`](super::EngineBuilder::principal).
+    /// Every call returns a clone of the same client, which [`Engine::stop`] closes.
+    ///
+    /// ```
+    /// # #[actix::main]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// let engine = ottla::Engine::ephemeral().without_listener().start().await?;
+    /// let orders = engine.client().topic::<String, String>("orders");
+    /// orders.send("table 4", "one espresso").await?;
+    /// engine.stop().await;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn client(&self) -> Client {
+        let shared = self.in_use();
+        let mut own = shared.clients.own.lock();
+        own.take_if(|client| client.is_closed());
+        own.get_or_insert_with(|| shared.clients.open(shared.principal.clone())).clone()
+    }
+
+    /// Returns a new client that has the ACLs and quotas of `principal`, such as `User:billing`, on
+    /// every node, as if it connected from 127.0.0.1. A name without a type is a user. The
+    /// application vouches for the principal: no credentials are checked.
+    ///
+    /// # Errors
+    /// Fails unless `authorizer.class.name` is set, because the client would have full access.
+    pub fn client_as(&self, principal: &str) -> Result<Client, EngineError> {
+        let (shared, principal) = (self.in_use(), parse_principal(principal));
+        if shared.node()?.access.is_none() {
+            let message = Some(format!("acting as {principal} needs authorizer.class.name"));
+            return Err(EngineError::Refused { code: ResponseError::SecurityDisabled, message });
+        }
+        Ok(shared.clients.open(Some(principal)))
+    }
+}
+
+pub(super) fn parse_principal(text: &str) -> Principal {
+    Principal::parse(text).unwrap_or_else(|| Principal::user(text))
+}
+
+/// The clients and group members of one engine.
+pub(super) struct Clients {
+    transport: InProcess,
+    own: Mutex<Option<Client>>,
+    all: Mutex<Vec<WeakClient>>,
+    /// Set when the engine stops. Each group member holds a receiver until it has left.
+    stopping: watch::Sender<bool>,
+}
+
+impl Clients {
+    pub(super) fn new(broker: &Broker) -> Self {
+        let (own, all, stopping) = Default::default();
+        Self { transport: InProcess::new(broker), own, all, stopping }
+    }
+
+    pub(super) fn run(&self) -> EngineRun {
+        self.transport.run()
+    }
+
+    /// The settings of a client with full access, for code that checks the ACLs itself.
+    pub(super) fn internal_config(&self) -> ClientConfig {
+        ClientConfig {
+            client_id: EMBEDDED.0.to_owned(),
+            retry_backoff: RETRY_BACKOFF,
+            transport: Arc::new(self.transport.clone()),
+            // The transport ignores the address, which appears only in messages.
+            ..ClientConfig::new(&format!("{}:0", EMBEDDED.1))
+        }
+    }
+
+    fn open(&self, principal: Option<Principal>) -> Client {
+        let mut config = self.internal_config();
+        if let Some(principal) = principal {
+            config.transport = Arc::new(self.transport.acting_as(principal));
+        }
+        let (client, mut all) = (Client::from_config(config), self.all.lock());
+        // Pruning only when the list would grow takes amortized constant time.
+        if all.len() == all.capacity() {
+            all.retain(|client| client.upgrade().is_some());
+        }
+        all.push(client.downgrade());
+        client
+    }
+
+    /// The signal on which a group member leaves. [`Self::close`] waits until it is dropped.
+    pub(super) fn stopping(&self) -> watch::Receiver<bool> {
+        self.stopping.subscribe()
+    }
+
+    /// Lets consumers and group members finish, commit and leave, and producers flush.
+    pub(super) async fn close(&self) {
+        if tokio::time::timeout(CLOSE_TIMEOUT, self.close_all()).await.is_err() {
+            tracing::warn!(
+                "stopping before all consumers and producers have finished: records without a \
+                 committed offset will be delivered again"
+            );
+        }
+    }
+
+    /// Tells the clients of a killed engine to stop, without waiting for them.
+    pub(super) fn abandon(&self) {
+        self.close_all().now_or_never();
+    }
+
+    async fn close_all(&self) {
+        self.stopping.send_replace(true);
+        let clients: Vec<Client> = self.all.lock().iter().filter_map(WeakClient::upgrade).collect();
+        self.own.lock().take();
+        join(self.stopping.closed(), join_all(clients.iter().map(Client::close))).await;
+    }
+}
