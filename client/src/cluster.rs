@@ -243,6 +243,19 @@ impl Cluster {
         }
     }
 
+    /// Opens a connection of the caller's own, through the node in this process.
+    pub(crate) async fn dedicated(&self, broker: BrokerId) -> Result<Connection, ClientError> {
+        let opening = self.open_connection(Peer::Node(broker));
+        let opened = tokio::time::timeout(self.config.connect_timeout, opening).await;
+        opened.unwrap_or(Err(ClientError::TimedOut))
+    }
+
+    /// Makes the next request through the node in this process use a new connection to `broker`.
+    /// Requests in flight on the old one continue.
+    pub(crate) fn reconnect(&self, broker: BrokerId) {
+        self.slots.borrow_mut().remove(&(Peer::Node(broker), Lane::Main));
+    }
+
     async fn open_connection(&self, peer: Peer) -> Result<Connection, ClientError> {
         let ClientConfig { transport, client_id, request_timeout, .. } = &self.config;
         match peer {

@@ -15,6 +15,7 @@
 
 pub mod admin;
 mod app;
+pub mod brokers;
 mod cluster;
 mod config;
 mod connection;

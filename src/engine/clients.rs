@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{join, join_all};
+use futures_util::future::join_all;
 use kafka_protocol::error::ResponseError;
-use ottla_broker::broker::{Broker, InProcess};
+use ottla_broker::broker::InProcess;
 use ottla_broker::changes::EMBEDDED;
 use ottla_client::{Client, ClientConfig, WeakClient};
 use ottla_coordinator::group::EngineRun;
@@ -77,9 +77,9 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    pub(super) fn new(broker: &Broker) -> Self {
+    pub(super) fn new(transport: InProcess) -> Self {
         let (own, all, stopping) = Default::default();
-        Self { transport: InProcess::new(broker), own, all, stopping }
+        Self { transport, own, all, stopping }
     }
 
     pub(super) fn run(&self) -> EngineRun {
@@ -118,23 +118,27 @@ impl Clients {
 
     /// Lets consumers and group members finish, commit and leave, and producers flush.
     pub(super) async fn close(&self) {
-        if tokio::time::timeout(CLOSE_TIMEOUT, self.close_all()).await.is_err() {
+        self.stopping.send_replace(true);
+        // The members go first, because their subscribers may write through a client.
+        let close = self.stopping.closed().then(|()| self.close_clients());
+        if tokio::time::timeout(CLOSE_TIMEOUT, close).await.is_err() {
             tracing::warn!(
                 "stopping before all consumers and producers have finished: records without a \
                  committed offset will be delivered again"
             );
+            self.abandon();
         }
     }
 
-    /// Tells the clients of a killed engine to stop, without waiting for them.
+    /// Tells the clients and members to stop, without waiting for them.
     pub(super) fn abandon(&self) {
-        self.close_all().now_or_never();
+        self.stopping.send_replace(true);
+        self.close_clients().now_or_never();
     }
 
-    async fn close_all(&self) {
-        self.stopping.send_replace(true);
+    async fn close_clients(&self) {
         let clients: Vec<Client> = self.all.lock().iter().filter_map(WeakClient::upgrade).collect();
         self.own.lock().take();
-        join(self.stopping.closed(), join_all(clients.iter().map(Client::close))).await;
+        join_all(clients.iter().map(Client::close)).await;
     }
 }

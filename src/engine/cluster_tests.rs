@@ -364,9 +364,10 @@ fn an_address_that_leads_to_another_cluster_is_not_used() {
         other.topic("t").append(Batch::value("not ours")).await.unwrap();
         let node = Arc::clone(nodes.engine(1).shared.node().unwrap());
         let misdirected = Arc::new(Misdirected(other.listeners()[0].bound.port()));
-        let router = Router::start(&node, node.brokers.connector().through(misdirected));
         let broker = &nodes.engine(1).running.as_ref().unwrap().broker;
-        let topic = Topic::new(Arc::new(Shared::new(broker, Some(router), None)), "t");
+        let transport =
+            InProcess::new(broker).through(node.brokers.connector().through(misdirected));
+        let topic = Topic::new(Arc::new(Shared::new(broker, transport, None)), "t");
         let partition = topic.timeout(Duration::from_millis(500)).partition(0);
         assert!(partition.delete_records_before(Offset(1)).await.unwrap_err().is_retriable());
         assert_eq!(other.topic("t").partition(0).earliest().await, Ok(Offset(0)));

@@ -73,13 +73,12 @@ pub use group::{CommittedOffset, Group};
 pub use group_admin::{GroupDescription, GroupListing, GroupMemberDescription};
 pub use log_dirs::{LogDir, LogSize};
 pub use member::Membership;
-use ottla_broker::broker::{Broker, StartError};
+use ottla_broker::broker::{Broker, InProcess, StartError};
 use ottla_broker::protocol::Listener;
 use ottla_config::Settings;
 use ottla_log::storage::RealDisk;
 use ottla_wire::base::Principal;
 pub use read::{Read, ReadOptions, TimedOffset};
-use routing::Router;
 use shared::Shared;
 pub use subscribe::{Delivery, StartAt, Subscription, SubscriptionEnd};
 use tempfile::TempDir;
@@ -194,10 +193,7 @@ impl Engine {
         directory: Option<TempDir>,
         principal: Option<Principal>,
     ) -> Self {
-        let node = broker.node();
-        let is_in_cluster = broker.is_in_cluster();
-        let router = is_in_cluster.then(|| Router::start(node, node.brokers.connector().clone()));
-        let shared = Arc::new(Shared::new(&broker, router, principal));
+        let shared = Arc::new(Shared::new(&broker, InProcess::new(&broker), principal));
         let discards = directory.as_ref().is_some_and(|directory| {
             let settings = &broker.node().settings;
             let mut paths = settings.log_dirs.iter().chain([&settings.metadata_log_dir]);

@@ -314,7 +314,7 @@ impl Partition {
         self.check(Operation::Describe)?;
         let local = || self.list_local(timestamp);
         let Some(router) = self.topic.shared().router() else { return local().await };
-        let remote = |target| router.list_offset(target, timestamp, self.isolation());
+        let remote = |target| router.list_offset(target, timestamp, self.topic.isolation);
         self.at_leader(router, Duration::ZERO, local, remote).await
     }
 

@@ -77,6 +77,7 @@ fn an_exactly_once_consumer_resumes_after_a_kill_in_a_transaction() {
         let mut producer = producer.unwrap();
         let skip =
             BTreeMap::from([(TopicPartition::new("in", 0), OffsetAndMetadata::at(Offset(2)))]);
+        producer.begin().await.unwrap();
         producer.send(NewRecord::new("out", "aborted")).await.unwrap().await.unwrap();
         producer.send_offsets(GroupOffsets::new("g", skip)).await.unwrap();
         engine.kill().await;

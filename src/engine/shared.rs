@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use actix::{Handler, Message};
 use ottla_broker::access::Attempt;
-use ottla_broker::broker::Broker;
+use ottla_broker::broker::{Broker, InProcess};
 use ottla_broker::changes::{EMBEDDED, ManualCommitLimiter, Requester};
 use ottla_broker::node::Node;
 use ottla_broker::partition::{PartitionActor, Refusable};
@@ -40,14 +40,13 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    pub(super) fn new(
-        broker: &Broker,
-        router: Option<Router>,
-        principal: Option<Principal>,
-    ) -> Self {
+    pub(super) fn new(broker: &Broker, transport: InProcess, principal: Option<Principal>) -> Self {
         let node = Arc::clone(broker.node());
+        let clients = Clients::new(transport);
+        let router =
+            broker.is_in_cluster().then(|| Router::start(&node, clients.internal_config()));
         Self {
-            clients: Clients::new(broker),
+            clients,
             warned_of_keys: Mutex::default(),
             own_sessions: Sessions::own(&node),
             finisher: Finisher::default(),

@@ -49,7 +49,7 @@ pub struct Topic {
     inner: Arc<Inner>,
     acks: Acks,
     timeout_ms: u32,
-    isolation: IsolationLevel,
+    pub(super) isolation: IsolationLevel,
 }
 
 struct Inner {

@@ -383,9 +383,15 @@ pub(super) async fn leave(cluster: &Cluster, group: &str, identity: &Identity) {
         request.with_members(vec![member])
     };
     let timeout = cluster.config().request_timeout;
-    let response = cluster.call(&route, i16::MAX, timeout, build).await;
-    if let Err(error) = response.and_then(|response| ClientError::check(response.error_code)) {
+    // The second attempt is for a coordinator that has moved since the last heartbeat.
+    for _ in 0..2 {
+        let response = cluster.call(&route, i16::MAX, timeout, build).await;
+        let Err(error) = response.and_then(|it| ClientError::check(it.error_code)) else { return };
         tracing::debug!(%error, "LeaveGroup request failed");
+        if !commit::is_coordinator_error(&error) {
+            return;
+        }
+        cluster.invalidate(&route);
     }
 }
 

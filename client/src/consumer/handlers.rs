@@ -210,6 +210,8 @@ impl ConsumerActor {
             }
             Completion::GroupDescribed(failed) => {
                 membership.on_topics(&self.cluster.metadata(), outputs);
+                // Starts the periodic refresh by which the leader notices new partitions.
+                self.metadata.topics.extend(membership.led_topics().cloned());
                 self.report_topic_errors(failed);
             }
             Completion::Revoked { partitions, listener } => {

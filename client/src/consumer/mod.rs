@@ -11,7 +11,7 @@ mod handlers;
 mod listener;
 mod lookups;
 pub mod messages;
-mod outputs;
+pub(crate) mod outputs;
 mod shared;
 mod supervised;
 mod transactional;

@@ -112,22 +112,7 @@ impl ConsumerActor {
         queries: &[EpochQuery],
         ctx: &mut Context<Self>,
     ) {
-        let mut topics: BTreeMap<&TopicName, Vec<OffsetForLeaderPartition>> = BTreeMap::new();
-        for query in queries {
-            let asked = OffsetForLeaderPartition::default()
-                .with_partition(query.partition.partition)
-                .with_current_leader_epoch(query.leader_epoch.0)
-                .with_leader_epoch(query.epoch.0);
-            topics.entry(&query.partition.topic).or_default().push(asked);
-        }
-        let topics = topics.into_iter().map(|(topic, partitions)| {
-            OffsetForLeaderTopic::default()
-                .with_topic(text(topic).into())
-                .with_partitions(partitions)
-        });
-        let request = OffsetForLeaderEpochRequest::default()
-            .with_replica_id((-1).into())
-            .with_topics(topics.collect());
+        let request = epoch_ends(queries);
         self.spawn_request(ctx, async move |cluster| {
             let versions = MIN_EPOCH_END_VERSION..=i16::MAX;
             let response = cluster.call_within(&Route::Broker(node), versions, |_| request).await;
@@ -156,8 +141,26 @@ impl ConsumerActor {
     }
 }
 
+/// Builds an OffsetForLeaderEpoch request for several partitions of one broker.
+pub(crate) fn epoch_ends(queries: &[EpochQuery]) -> OffsetForLeaderEpochRequest {
+    let mut topics: BTreeMap<&TopicName, Vec<OffsetForLeaderPartition>> = BTreeMap::new();
+    for query in queries {
+        let asked = OffsetForLeaderPartition::default()
+            .with_partition(query.partition.partition)
+            .with_current_leader_epoch(query.leader_epoch.0)
+            .with_leader_epoch(query.epoch.0);
+        topics.entry(&query.partition.topic).or_default().push(asked);
+    }
+    let topics = topics.into_iter().map(|(topic, partitions)| {
+        OffsetForLeaderTopic::default().with_topic(text(topic).into()).with_partitions(partitions)
+    });
+    OffsetForLeaderEpochRequest::default()
+        .with_replica_id((-1).into())
+        .with_topics(topics.collect())
+}
+
 /// Builds a ListOffsets request for several partitions of one broker.
-pub(super) fn list_offsets(
+pub(crate) fn list_offsets(
     queries: &[OffsetQuery],
     isolation: IsolationLevel,
 ) -> ListOffsetsRequest {

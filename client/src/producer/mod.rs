@@ -6,7 +6,7 @@ mod encoded;
 mod handle;
 mod handlers;
 pub mod messages;
-mod outputs;
+pub(crate) mod outputs;
 mod transactional;
 mod transactions;
 

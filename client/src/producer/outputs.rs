@@ -2,6 +2,7 @@
 //! requests and delivers results.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use actix::{AsyncContext, Context};
 use bytes::Bytes;
@@ -13,7 +14,9 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_runtime::{monotonic_ms, now, tell};
-use ottla_wire::base::{BrokerId, HashMap, LeaderEpoch, Offset, TopicName, TopicPartition};
+use ottla_wire::base::{
+    BrokerId, HashMap, LeaderEpoch, Offset, TopicId, TopicName, TopicPartition,
+};
 
 use super::messages::{Completion, Finished};
 use super::{Acks, ProducerActor, Waiter};
@@ -30,10 +33,14 @@ const MAX_PRODUCE_VERSION: i16 = 12;
 const MAX_V1_TRANSACTION_VERSION: i16 = 11;
 
 /// The fields of a Produce request that depend on the producer.
-struct ProduceOptions {
-    acks: Acks,
-    transactional_id: Option<StrBytes>,
-    max_version: i16,
+pub(crate) struct ProduceOptions {
+    pub(crate) acks: Acks,
+    pub(crate) transactional_id: Option<StrBytes>,
+    pub(crate) max_version: i16,
+    /// For a request of a single topic, in a version that identifies it by id; otherwise nil.
+    pub(crate) topic_id: TopicId,
+    /// How long the leader waits for the replicas, if not for `request.timeout.ms`.
+    pub(crate) timeout: Option<Duration>,
 }
 
 impl ProducerActor {
@@ -69,6 +76,8 @@ impl ProducerActor {
             acks: self.acks,
             transactional_id: transactor.map(|it| StrBytes::from_string(it.id().to_owned())),
             max_version: if is_v1 { MAX_V1_TRANSACTION_VERSION } else { MAX_PRODUCE_VERSION },
+            topic_id: TopicId::nil(),
+            timeout: None,
         };
         self.tasks.spawn_local(async move {
             let response = produce(&cluster, node, options, batches).await;
@@ -139,9 +148,10 @@ fn request(
     let topics = topics.into_iter().map(|(topic, partitions)| {
         TopicProduceData::default()
             .with_name(StrBytes::from_string(topic.to_string()).into())
+            .with_topic_id(options.topic_id)
             .with_partition_data(partitions)
     });
-    let timeout = cluster.config().request_timeout.as_millis();
+    let timeout = options.timeout.unwrap_or(cluster.config().request_timeout).as_millis();
     ProduceRequest::default()
         .with_transactional_id(options.transactional_id.map(Into::into))
         .with_acks(options.acks.code())
@@ -153,7 +163,7 @@ fn data(index: i32, records: Bytes) -> PartitionProduceData {
     PartitionProduceData::default().with_index(index).with_records(Some(records))
 }
 
-async fn produce(
+pub(crate) async fn produce(
     cluster: &Cluster,
     node: BrokerId,
     options: ProduceOptions,
@@ -167,11 +177,11 @@ async fn produce(
     if batches.is_empty() {
         return Ok(Some(ProduceResponse::default().with_responses(unsupported)));
     }
+    let timeout = cluster.config().request_timeout + options.timeout.unwrap_or_default();
     let (acks, request) = (options.acks, request(options, cluster, batches));
     if acks == Acks::None {
         return connection.send(version, &request).await.map(|()| None);
     }
-    let timeout = cluster.config().request_timeout;
     let mut response = connection.call(version, &request, timeout).await?;
     response.responses.extend(unsupported);
     if version >= throttle::FIRST_PRODUCE_VERSION {
@@ -191,7 +201,9 @@ fn unsupported(partition: &TopicPartition) -> TopicProduceResponse {
         .with_partition_responses(vec![result])
 }
 
-async fn init_producer_id(cluster: &Cluster) -> Result<InitProducerIdResponse, ClientError> {
+pub(crate) async fn init_producer_id(
+    cluster: &Cluster,
+) -> Result<InitProducerIdResponse, ClientError> {
     let request = InitProducerIdRequest::default()
         .with_transactional_id(None)
         .with_transaction_timeout_ms(i32::MAX)

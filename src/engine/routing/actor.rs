@@ -12,8 +12,9 @@ use actix::{
 use arc_swap::ArcSwapOption;
 use futures_util::future::LocalBoxFuture;
 use kafka_protocol::messages::FetchResponse;
-use ottla_broker::interbroker::Connector;
 use ottla_broker::node::Node;
+use ottla_client::ClientConfig;
+use ottla_client::brokers::Brokers;
 use ottla_runtime::{Child, ExitNotice, LastResort, tell};
 use ottla_wire::base::{BrokerId, HashMap};
 use tokio::sync::watch;
@@ -21,7 +22,6 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::appends::AppendDriver;
-use super::connections::Connections;
 use super::leaders::Leaders;
 use super::read_queue::{FETCH_VERSION, InFlightFetch, ReadQueue, RemoteRead};
 use crate::engine::EngineError;
@@ -41,7 +41,7 @@ struct FetchRoute {
 pub(super) struct RouterActor {
     leaders: Leaders,
     image_changes: watch::Sender<()>,
-    connections: Rc<Connections>,
+    connections: Rc<Brokers>,
     reads: HashMap<FetchRoute, ReadQueue>,
     tasks: JoinSet<()>,
     _exit_notice: ExitNotice,
@@ -52,11 +52,13 @@ pub(super) struct RouterActor {
 pub(super) struct ActorHandle(Arc<ArcSwapOption<Addr<RouterActor>>>);
 
 impl ActorHandle {
-    pub(super) fn start(node: &Node, leaders: Leaders, connector: Connector) -> Self {
+    pub(super) fn start(node: &Node, leaders: Leaders, mut config: ClientConfig) -> Self {
+        // The callers have their own backoff.
+        config.reconnect_backoff = std::time::Duration::ZERO;
         let (supervisor, image_changes) = (&node.supervisor, node.image_changes.clone());
         let core = supervisor.cores().count() - 1;
         let child = Child::new("router", core, LastResort::KeepTrying, move |_, exit_notice| {
-            let connections = Connections::new(leaders.clone(), connector.clone());
+            let connections = Brokers::new(config.clone());
             RouterActor {
                 leaders: leaders.clone(),
                 image_changes: image_changes.clone(),
@@ -123,7 +125,6 @@ impl RouterActor {
     /// Applies the current metadata image, and each later one.
     fn follow_image(&mut self, ctx: &mut Context<Self>) {
         let mut changes = self.image_changes.subscribe();
-        self.connections.retain_live();
         self.reads.retain(|_, queue| !queue.is_idle());
         self.leaders.notify_changed();
         let changed = async move { changes.changed().await };
@@ -138,13 +139,14 @@ impl RouterActor {
                 let (request, wait) = (fetch.request(), fetch.wait());
                 let response =
                     connections.long_poll(route.broker, FETCH_VERSION, &request, wait).await;
+                let response = response.map_err(super::failed_at(route.broker));
                 tell(&actor, FetchDone { route, fetch, response });
             });
         }
     }
 }
 
-type Work = Box<dyn FnOnce(Rc<Connections>) -> LocalBoxFuture<'static, ()> + Send>;
+type Work = Box<dyn FnOnce(Rc<Brokers>) -> LocalBoxFuture<'static, ()> + Send>;
 
 /// Sent by the router: run a request. The work carries its own reply channel.
 #[derive(Message)]

@@ -17,9 +17,10 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use ottla_broker::storage::replies::{AppendRejected, AppendReply, WriteStatus};
+use ottla_client::machine::accumulator::Sequence;
 use ottla_log::partition::PartitionError;
 use ottla_log::storage::AppendInfo;
-use ottla_wire::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::{BatchHeader, Records};
 use tokio::time::Instant;
 
@@ -36,14 +37,6 @@ pub(in crate::engine) struct NewAppend<W> {
     pub(in crate::engine) timeout_ms: u32,
     pub(in crate::engine) expected_offset: Option<Offset>,
     pub(in crate::engine) waiter: W,
-}
-
-/// A producer id and epoch, and the sequence number of a batch's first record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::engine) struct Sequence {
-    pub(in crate::engine) producer_id: ProducerId,
-    pub(in crate::engine) epoch: ProducerEpoch,
-    pub(in crate::engine) base: i32,
 }
 
 /// One attempt to write a batch. Its reply is reported under `id`.
@@ -141,13 +134,13 @@ impl<W> Entry<W> {
 
     /// The sequence numbers that the batch needs. `None` if it has them already, or is an encoded
     /// batch with the application's own producer id, or is malformed.
-    fn sequences_needed(&self) -> Option<i64> {
+    fn sequences_needed(&self) -> Option<usize> {
         match &self.records {
             _ if self.sequence.is_some() => None,
-            Records::Built(batch) => i64::try_from(batch.len()).ok(),
+            Records::Built(batch) => Some(batch.len()),
             Records::Untrusted(bytes) => {
                 let header = BatchHeader::parse(bytes).ok().filter(|it| !it.has_producer_id())?;
-                Some(i64::from(header.last_offset_delta) + 1)
+                usize::try_from(i64::from(header.last_offset_delta) + 1).ok()
             }
             Records::Checked(_) => None,
         }
@@ -356,15 +349,13 @@ impl<W> AppendQueue<W> {
             entry.sequence = Some(*next);
             entry.times_forwarded += 1;
             attempts.push(entry.attempt(now));
-            // Sequences wrap to zero after `i32::MAX`.
-            let base = (i64::from(next.base) + needed).rem_euclid(i64::from(i32::MAX) + 1);
-            next.base = i32::try_from(base).expect("the remainder fits");
+            *next = next.after(needed);
         }
         Step::Forward(attempts)
     }
 
-    pub(super) fn on_producer_id(&mut self, producer_id: ProducerId, epoch: ProducerEpoch) {
-        self.next_sequence = Some(Sequence { producer_id, epoch, base: 0 });
+    pub(super) fn on_producer_id(&mut self, first: Sequence) {
+        self.next_sequence = Some(first);
     }
 
     /// Handles a [`Step::InitProducerId`] or [`Step::FindEpochEnd`] that failed.
@@ -446,10 +437,7 @@ impl<W> AppendQueue<W> {
     /// Restarts the sequences in a new producer epoch, or with a new producer id after the last.
     fn bump_epoch(&mut self) {
         self.entries.iter_mut().for_each(|entry| entry.sequence = None);
-        self.next_sequence = self.next_sequence.and_then(|next| {
-            let epoch = next.epoch.0.checked_add(1).filter(|epoch| *epoch < i16::MAX)?;
-            Some(Sequence { epoch: ProducerEpoch(epoch), base: 0, ..next })
-        });
+        self.next_sequence = self.next_sequence.and_then(Sequence::next_epoch);
     }
 
     /// Fails the appends whose timeout has passed, and returns the next deadline. Appends that are

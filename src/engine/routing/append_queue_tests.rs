@@ -1,6 +1,6 @@
 //! Tests of the append queue: single rules, and random leader changes against a model partition.
 
-use ottla_wire::base::BrokerId;
+use ottla_wire::base::{BrokerId, ProducerEpoch, ProducerId};
 use ottla_wire::record::{BatchBuilder, Compression};
 
 use super::*;
@@ -105,7 +105,11 @@ impl Fixture {
         self.now += Duration::from_millis(100);
         match self.run(|queue, now, out| queue.poll(now, Some(leader), out)) {
             Step::InitProducerId => {
-                self.queue.on_producer_id(ProducerId(7), ProducerEpoch(0));
+                self.queue.on_producer_id(Sequence {
+                    id: ProducerId(7),
+                    epoch: ProducerEpoch(0),
+                    base: 0,
+                });
                 self.poll(leader)
             }
             step => step,

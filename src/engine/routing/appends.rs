@@ -6,9 +6,12 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use futures_util::future::join_all;
+use futures_util::{FutureExt, TryFutureExt};
 use ottla_broker::partition::Partitions;
 use ottla_broker::partition::messages::{Append, AppendConditions};
 use ottla_broker::storage::replies::AppendReply;
+use ottla_client::brokers::Brokers;
 use ottla_log::partition::PartitionError;
 use ottla_log::storage::AppendOrigin;
 use ottla_runtime::ReplyPort;
@@ -19,7 +22,6 @@ use tokio::time::{Instant, sleep_until};
 
 use super::actor::ActorHandle;
 use super::append_queue::{AppendQueue, Attempt, Forwarded, NewAppend, Output, Step};
-use super::connections::Connections;
 use super::leaders::{Leader, Leaders, PartitionId};
 use super::{Router, Target, produce};
 use crate::engine::EngineError;
@@ -134,13 +136,13 @@ impl Drop for AppendDriver {
 }
 
 impl AppendDriver {
-    pub(super) async fn run(mut self, connections: Rc<Connections>) {
+    pub(super) async fn run(mut self, connections: Rc<Brokers>) {
         while self.step(&connections).await {}
         self.is_done = true;
     }
 
     /// Performs the queue's next step. Returns false if there is none.
-    async fn step(&self, connections: &Connections) -> bool {
+    async fn step(&self, connections: &Brokers) -> bool {
         let appends = &self.appends;
         let leader = appends.leaders.of(appends.id).unwrap_or_else(|deleted| {
             appends.update(|queue, out| queue.fail_waiting(&deleted.into(), out));
@@ -161,10 +163,11 @@ impl AppendDriver {
             },
             Step::InitProducerId => {
                 let target = target();
-                let request = produce::init_producer_id(connections, &target);
+                let request =
+                    connections.init_producer_id().map_err(super::failed_at(appends.leaders.local));
                 let result = self.while_useful(&target, u64::MAX, request).await;
                 appends.update(|queue, _| match result {
-                    Ok(first) => queue.on_producer_id(first.producer_id, first.epoch),
+                    Ok(first) => queue.on_producer_id(first),
                     Err(error) => queue.on_step_failed(Instant::now(), &produce::rejection(error)),
                 });
             }
@@ -182,9 +185,10 @@ impl AppendDriver {
         true
     }
 
-    async fn forward(&self, connections: &Connections, target: &Target, attempts: &[Attempt]) {
+    async fn forward(&self, connections: &Brokers, target: &Target, attempts: &[Attempt]) {
         let last_id = attempts.last().expect("a round has a batch").id;
-        let requests = produce::produce(connections, target, attempts);
+        let requests =
+            join_all(attempts.iter().map(|it| produce::produce(connections, target, it))).map(Ok);
         let replies = self.while_useful(target, last_id, requests).await.unwrap_or_else(|error| {
             if error == target.timed_out() {
                 connections.reset_produce(target.leader.broker);

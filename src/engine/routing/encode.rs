@@ -1,13 +1,13 @@
 //! Rewrites a finished batch for its way to a leader: its producer fields, and its expected offset.
 
 use bytes::{Bytes, BytesMut};
+use ottla_client::machine::accumulator::Sequence;
 use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::{
     BatchBuilder, BatchHeader, BatchIter, EXPECTED_OFFSET_HEADER, Header, RecordIter, Records,
     TRANSACTIONAL, batch_crc, verify_crc,
 };
 
-use super::append_queue::Sequence;
 use crate::engine::read::MAX_DECOMPRESSED_BYTES;
 
 /// Encodes a batch, with its sequence if it has one.
@@ -33,7 +33,7 @@ fn encode(records: &Records, sequence: Option<Sequence>, attributes: i16) -> Byt
     };
     let mut bytes = BytesMut::from(bytes);
     header.attributes |= attributes;
-    header.producer_id = sequence.producer_id;
+    header.producer_id = sequence.id;
     header.producer_epoch = sequence.epoch;
     header.base_sequence = sequence.base;
     bytes[..BatchHeader::SIZE].copy_from_slice(&header.encode());

@@ -7,12 +7,13 @@ use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{
     DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest, OffsetFetchRequest,
 };
+use ottla_client::ClientError;
+use ottla_client::brokers::Brokers;
 use ottla_coordinator::group::{OFFSETS_TOPIC, Request, Response, partition_for};
 use ottla_wire::base::{BrokerId, TopicPartition};
 use uuid::Uuid;
 
-use super::connections::Connections;
-use super::{Router, Target};
+use super::{Router, Target, failed_at};
 use crate::engine::EngineError;
 use crate::engine::group::text;
 
@@ -41,8 +42,9 @@ impl Router {
     ) -> Result<Response, EngineError> {
         let moved = request.error_response(ResponseError::NotCoordinator);
         let broker = target.leader.broker;
-        let call =
-            self.call(move |connections| async move { send(&connections, broker, request).await });
+        let call = self.call(move |connections| async move {
+            send(&connections, broker, request).await.map_err(failed_at(broker))
+        });
         tokio::select! {
             biased;
             result = call => match result {
@@ -62,7 +64,8 @@ impl Router {
             let mut groups = Vec::new();
             for broker in brokers {
                 let request = ListGroupsRequest::default();
-                let response = connections.call(broker, LIST_VERSION, &request).await?;
+                let response = connections.call(broker, LIST_VERSION, &request).await;
+                let response = response.map_err(failed_at(broker))?;
                 EngineError::check(response.error_code, None)?;
                 groups.extend(response.groups);
             }
@@ -90,10 +93,10 @@ fn no_coordinator() -> EngineError {
 
 /// Sends a coordinator's request as the Kafka request that it stands for.
 async fn send(
-    connections: &Connections,
+    connections: &Brokers,
     broker: BrokerId,
     request: Request,
-) -> Result<Response, EngineError> {
+) -> Result<Response, ClientError> {
     let response = match request {
         Request::Heartbeat(request) => {
             Some(Response::Heartbeat(connections.call(broker, HEARTBEAT_VERSION, &request).await?))
@@ -126,5 +129,5 @@ async fn send(
         // The engine sends no other request to the coordinator of one group.
         _ => None,
     };
-    response.ok_or_else(EngineError::unexpected)
+    response.ok_or(ClientError::Refused(ResponseError::UnknownServerError))
 }

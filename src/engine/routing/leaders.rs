@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use kafka_protocol::error::ResponseError;
+use ottla_client::brokers::AtLeader;
 use ottla_log::partition::PartitionError;
 use ottla_metadata::MetadataImage;
 use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
@@ -40,6 +41,11 @@ impl Target {
         self.leader.broker
     }
 
+    pub(super) fn at_leader(&self) -> AtLeader {
+        let Leader { broker, epoch, .. } = self.leader;
+        AtLeader { partition: self.partition.clone(), topic_id: self.id.topic_id, broker, epoch }
+    }
+
     /// The error for a leader that did not respond in time.
     pub(super) fn timed_out(&self) -> EngineError {
         let (broker, partition) = (self.leader.broker, &self.partition);
@@ -52,7 +58,7 @@ impl Target {
 /// A view of the metadata image.
 #[derive(Clone)]
 pub(super) struct Leaders {
-    local: BrokerId,
+    pub(super) local: BrokerId,
     image: Arc<ArcSwap<MetadataImage>>,
     changes: Arc<Notify>,
 }

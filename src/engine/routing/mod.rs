@@ -2,7 +2,7 @@
 //!
 //! The node's own metadata image names the leader. A call for a local leader is the same actor
 //! message as without a cluster. Any other becomes a Kafka request, which the `RouterActor` sends
-//! to the leader's inter-broker listener. An engine outside a cluster has no router.
+//! through the client's `Brokers`. An engine outside a cluster has no router.
 //!
 //! The client's producer cannot take the place of `append_queue`. A local append has no producer
 //! id, so each new leader must be asked whether it has the batch before every retry. Nor can its
@@ -12,7 +12,6 @@
 //! |---|---|
 //! | `leaders` | finds a partition's leader, and waits for it to change |
 //! | `retry` | which errors a new leader can resolve, and the backoff |
-//! | `connections` | the connections to the other brokers |
 //! | `append_queue` | the state machine that orders a partition's appends and retries them |
 //! | `appends`, `produce` | executes that machine's outputs; the requests that it needs |
 //! | `encode` | puts a sequence number or an expected offset into a finished batch |
@@ -23,7 +22,6 @@
 mod actor;
 mod append_queue;
 mod appends;
-mod connections;
 mod encode;
 mod groups;
 mod leaders;
@@ -37,17 +35,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actor::{ActorHandle, Call};
-pub(super) use append_queue::{NewAppend, Sequence};
+pub(super) use append_queue::NewAppend;
 pub(super) use appends::PartitionAppends;
-use connections::Connections;
 pub(super) use encode::in_transaction;
+use kafka_protocol::error::ResponseError;
 pub(super) use leaders::Target;
 use leaders::{Leaders, PartitionId};
-use ottla_broker::interbroker::Connector;
 use ottla_broker::node::Node;
 use ottla_broker::partition::Partitions;
+use ottla_client::brokers::Brokers;
+use ottla_client::{ClientConfig, ClientError};
 use ottla_log::partition::PartitionError;
-use ottla_wire::base::{HashMap, Offset, TopicPartition};
+use ottla_wire::base::{BrokerId, HashMap, Offset, TopicPartition};
 use parking_lot::RwLock;
 pub(super) use read_queue::Fetched;
 use read_queue::RemoteRead;
@@ -79,11 +78,11 @@ pub(super) struct Router {
 }
 
 impl Router {
-    /// Starts the router of a node that reaches the other brokers through `connector`.
-    pub(super) fn start(node: &Node, connector: Connector) -> Self {
+    /// Starts the router of a node that reaches the other brokers with `config`.
+    pub(super) fn start(node: &Node, config: ClientConfig) -> Self {
         let leaders = Leaders::new(node.broker_id, Arc::clone(&node.image));
         Self {
-            actor: ActorHandle::start(node, leaders.clone(), connector),
+            actor: ActorHandle::start(node, leaders.clone(), config),
             leaders,
             partitions: Arc::clone(&node.partitions),
             appends: RwLock::default(),
@@ -179,7 +178,7 @@ impl Router {
     /// Runs `work` on the actor's core. Dropping the future cancels it.
     async fn call<T, F>(
         &self,
-        work: impl FnOnce(Rc<Connections>) -> F + Send + 'static,
+        work: impl FnOnce(Rc<Brokers>) -> F + Send + 'static,
     ) -> Result<T, EngineError>
     where
         T: Send + 'static,
@@ -214,5 +213,21 @@ impl Router {
 
     fn is_idle(&self) -> bool {
         self.appends.read().values().all(|appends| appends.is_empty())
+    }
+}
+
+/// Returns the conversion for the error of a request that got no usable response from `broker`.
+fn failed_at(broker: BrokerId) -> impl Fn(ClientError) -> EngineError {
+    move |error| {
+        let code = match error {
+            ClientError::Refused(code @ ResponseError::ListenerNotFound) => {
+                let message = format!("broker {broker} lacks the inter.broker.listener.name");
+                return EngineError::Refused { code, message: Some(message) };
+            }
+            ClientError::Closed => ResponseError::NetworkException,
+            _ if error.is_retriable() => ResponseError::NetworkException,
+            _ => ResponseError::UnknownServerError,
+        };
+        EngineError::Refused { code, message: Some(format!("broker {broker}: {error}")) }
     }
 }

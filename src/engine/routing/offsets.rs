@@ -1,22 +1,22 @@
 //! Offset lookups and record deletion at a remote leader.
 
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::DeleteRecordsRequest;
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::{DeleteRecordsRequest, ListOffsetsRequest};
-use ottla_log::partition::{Isolation, PartitionError};
+use ottla_client::IsolationLevel;
+use ottla_client::brokers::Brokers;
+use ottla_log::partition::PartitionError;
 use ottla_log::storage::FoundOffset;
 use ottla_wire::base::{LeaderEpoch, Offset};
 
-use super::connections::{Connections, REQUEST_TIMEOUT};
-use super::{Router, Target};
+use super::{Router, Target, failed_at};
 use crate::engine::EngineError;
 use crate::engine::group::text;
 use crate::engine::read::EARLIEST;
 
-const LIST_OFFSETS_VERSION: i16 = 7;
+const DELETE_TIMEOUT_MS: i32 = 30_000;
 const DELETE_RECORDS_VERSION: i16 = 2;
 
 impl Router {
@@ -25,7 +25,7 @@ impl Router {
         &self,
         target: Target,
         timestamp: i64,
-        isolation: Isolation,
+        isolation: IsolationLevel,
     ) -> Result<Option<FoundOffset>, EngineError> {
         self.call(move |connections| async move {
             list_offset(&connections, &target, timestamp, isolation).await
@@ -47,10 +47,11 @@ impl Router {
             .with_partitions(vec![partition]);
         let request = DeleteRecordsRequest::default()
             .with_topics(vec![topic])
-            .with_timeout_ms(i32::try_from(REQUEST_TIMEOUT.as_millis()).unwrap_or(i32::MAX));
+            .with_timeout_ms(DELETE_TIMEOUT_MS);
         let broker = target.leader.broker;
         let call = self.call(move |connections| async move {
-            let response = connections.call(broker, DELETE_RECORDS_VERSION, &request).await?;
+            let response = connections.call(broker, DELETE_RECORDS_VERSION, &request).await;
+            let response = response.map_err(failed_at(broker))?;
             let result = response.topics.first().and_then(|topic| topic.partitions.first());
             let result = result.ok_or_else(EngineError::unexpected)?;
             EngineError::check(result.error_code, None)?;
@@ -73,7 +74,7 @@ impl Router {
         if error.code() != ResponseError::OffsetOutOfRange {
             return partition_error(error);
         }
-        match self.list_offset(target.clone(), EARLIEST, Isolation::ReadUncommitted).await {
+        match self.list_offset(target.clone(), EARLIEST, IsolationLevel::ReadUncommitted).await {
             Ok(found) => {
                 let log_start = found.map_or(Offset::ZERO, |found| found.offset);
                 PartitionError::OffsetOutOfRange { requested, log_start }.into()
@@ -84,25 +85,13 @@ impl Router {
 }
 
 pub(super) async fn list_offset(
-    connections: &Connections,
+    connections: &Brokers,
     target: &Target,
     timestamp: i64,
-    isolation: Isolation,
+    isolation: IsolationLevel,
 ) -> Result<Option<FoundOffset>, EngineError> {
-    let partition = ListOffsetsPartition::default()
-        .with_partition_index(target.id.index)
-        .with_current_leader_epoch(target.leader.epoch.0)
-        .with_timestamp(timestamp);
-    let topic = ListOffsetsTopic::default()
-        .with_name(text(&target.partition.topic).into())
-        .with_partitions(vec![partition]);
-    let request = ListOffsetsRequest::default()
-        .with_replica_id((-1).into())
-        .with_isolation_level((isolation == Isolation::ReadCommitted).into())
-        .with_topics(vec![topic]);
-    let response = connections.call(target.leader.broker, LIST_OFFSETS_VERSION, &request).await?;
-    let found = response.topics.first().and_then(|topic| topic.partitions.first());
-    let found = found.ok_or_else(EngineError::unexpected)?;
+    let found = connections.list_offset(target.at_leader(), timestamp, isolation).await;
+    let found = found.map_err(failed_at(target.broker()))?;
     EngineError::check(found.error_code, None).map_err(partition_error)?;
     Ok((found.offset >= 0).then_some(FoundOffset {
         timestamp: found.timestamp,

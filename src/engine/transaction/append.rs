@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use ottla_broker::partition::messages::Append;
+use ottla_client::machine::accumulator::Sequence;
 use ottla_client::machine::transactor::ProducerIdAndEpoch;
 use ottla_coordinator::transaction::{AddMode, TransactionVersion};
 use ottla_log::storage::{AppendInfo, AppendOrigin};
@@ -18,7 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::engine::append::{appended, explained, stopped_or};
-use crate::engine::routing::{Retry, Sequence, in_transaction};
+use crate::engine::routing::{Retry, in_transaction};
 use crate::engine::shared::Shared;
 use crate::engine::{Appended, Batch, EngineError, Topic};
 
@@ -107,8 +108,8 @@ impl Writes {
             shared.check_size(records.size())?;
             let next = Arc::clone(self.state.lock().sequences.entry(topic.at(index)).or_default());
             let mut next = next.lock().await;
-            let (producer_id, epoch) = (self.producer.id, self.producer.epoch);
-            let bytes = in_transaction(&records, Sequence { producer_id, epoch, base: *next });
+            let ProducerIdAndEpoch { id, epoch } = self.producer;
+            let bytes = in_transaction(&records, Sequence { id, epoch, base: *next });
             let header = BatchHeader::parse(&bytes)?;
             // Only the first of several encoded batches would belong to the transaction.
             if header.size_in_bytes() != bytes.len() {

@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, ready};
+use kafka_protocol::error::ResponseError;
 use ottla_client::{ByteStream, ClientError, Connection, LocalNode, Transport};
 use ottla_coordinator::group::EngineRun;
 use ottla_wire::base::{BrokerId, Principal};
@@ -16,6 +17,7 @@ use tokio::sync::watch;
 
 use super::Broker;
 use crate::changes::EMBEDDED;
+use crate::interbroker::{ConnectError, Connector};
 use crate::node::Node;
 use crate::protocol::{ConnectionInfo, EmbeddedClient, Listener, SecurityProtocol, Server};
 use crate::requests::delegation;
@@ -30,6 +32,8 @@ pub struct InProcess {
     listener: Arc<Listener>,
     client: EmbeddedClient,
     has_ended: watch::Receiver<bool>,
+    /// Replaces the node's own way to other brokers.
+    connector: Option<Connector>,
 }
 
 impl InProcess {
@@ -56,6 +60,7 @@ impl InProcess {
             listener: Arc::new(listener),
             client: EmbeddedClient { principal: Principal::ANONYMOUS.into_node(), run },
             has_ended: broker.has_ended.subscribe(),
+            connector: None,
         }
     }
 
@@ -63,6 +68,12 @@ impl InProcess {
     #[must_use]
     pub fn acting_as(&self, principal: Principal) -> Self {
         Self { client: EmbeddedClient { principal, run: self.run() }, ..self.clone() }
+    }
+
+    /// The same transport, reaching other brokers through `connector`.
+    #[must_use]
+    pub fn through(self, connector: Connector) -> Self {
+        Self { connector: Some(connector), ..self }
     }
 
     /// The run that this transport's group members and transactions belong to.
@@ -90,7 +101,8 @@ impl InProcess {
     ) -> Result<Connection, ClientError> {
         let (connector, mut changes) = {
             let node = self.node.upgrade().ok_or(ClientError::Closed)?;
-            (node.brokers.connector().clone(), node.image_changes.subscribe())
+            let connector = self.connector.as_ref().unwrap_or(node.brokers.connector());
+            (connector.clone(), node.image_changes.subscribe())
         };
         let epoch = connector.live_epoch(broker).ok_or(ClientError::NotKnown)?;
         let watched = connector.clone();
@@ -101,7 +113,12 @@ impl InProcess {
         let mut connection = tokio::select! {
             biased;
             () = &mut fenced => return Err(ClientError::Disconnected),
-            opened = connector.open(broker, client_id, timeout) => opened?,
+            opened = connector.open(broker, client_id, timeout) => match opened {
+                Err(ConnectError::NoListener(_)) => {
+                    return Err(ClientError::Refused(ResponseError::ListenerNotFound));
+                }
+                opened => opened?,
+            },
         };
         connection.close_after(fenced);
         let principal = &self.client.principal;

@@ -2,18 +2,10 @@
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::{BatchBuilder, BatchIter, Record, RecordIter};
 
-use super::{AccumulatorConfig, NewRecord, WholeBatch};
-
-/// The producer id, epoch and base sequence of an idempotent batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Sequence {
-    pub(super) id: ProducerId,
-    pub(super) epoch: ProducerEpoch,
-    pub(super) base: i32,
-}
+use super::{AccumulatorConfig, NewRecord, Sequence, WholeBatch};
 
 /// Records of one partition that are sent together.
 pub(super) struct Batch<W> {
@@ -149,7 +141,7 @@ impl<W> Batch<W> {
             count: records.len(),
             is_conditional: false,
             is_open: false,
-            sequence: self.sequence.map(|sequence| after(sequence, skipped)),
+            sequence: self.sequence.map(|sequence| sequence.after(skipped)),
             send_index: self.send_index,
             may_be_written: self.may_be_written,
             attempts: self.attempts,
@@ -162,13 +154,6 @@ impl<W> Batch<W> {
     pub(super) fn into_waiters(self) -> Vec<(W, i64)> {
         self.waiters
     }
-}
-
-/// Advances a sequence by `count` records, wrapping to zero after `i32::MAX`.
-pub(super) fn after(sequence: Sequence, count: usize) -> Sequence {
-    let sum = i64::from(sequence.base) + i64::try_from(count).unwrap_or(0);
-    let base = i32::try_from(sum.rem_euclid(i64::from(i32::MAX) + 1)).unwrap_or(0);
-    Sequence { base, ..sequence }
 }
 
 /// Decodes a batch that this producer encoded into records and timestamps.

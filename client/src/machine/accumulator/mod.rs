@@ -23,6 +23,7 @@ mod error;
 mod queue;
 mod responses;
 mod sending;
+mod sequence;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,6 +37,7 @@ use ottla_wire::base::{
 use ottla_wire::record::{BatchBuilder, Header};
 use queue::Queue;
 pub(crate) use responses::PartitionResponse;
+pub use sequence::Sequence;
 
 use super::{Metadata, Partitioner};
 

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use ottla_wire::base::{ProducerEpoch, ProducerId};
 
-use super::NewRecord;
-use super::batch::{Batch, Sequence, after};
+use super::batch::Batch;
+use super::{NewRecord, Sequence};
 
 /// The number of batches per producer that a leader retains for deduplication (KIP-98).
 const DEDUP_WINDOW: u64 = 5;
@@ -166,7 +166,7 @@ impl<W> Queue<W> {
         // A partition keeps its producer id when another partition needs a new one: the leader
         // orders batches only within one id.
         let next = self.next.unwrap_or(Sequence { id, epoch, base: 0 });
-        self.next = Some(after(next, count));
+        self.next = Some(next.after(count));
         next
     }
 
@@ -228,11 +228,8 @@ impl<W> Queue<W> {
             batch.sequence = None;
         }
         let Some(next) = self.next.take() else { return true };
-        let Some(epoch) = next.epoch.0.checked_add(1).filter(|epoch| *epoch < i16::MAX) else {
-            return false;
-        };
-        self.next = Some(Sequence { epoch: ProducerEpoch(epoch), base: 0, ..next });
-        true
+        self.next = next.next_epoch();
+        self.next.is_some()
     }
 
     pub(super) fn take_all(&mut self) -> Vec<Batch<W>> {
