@@ -12,6 +12,8 @@ use crate::{
 
 /// An upper bound on the bytes of a record besides its key and value.
 const RECORD_OVERHEAD: usize = 32;
+/// The most records for which a call allocates its first batches ahead.
+const MAX_EXPECTED: usize = 256;
 /// The most batches whose results one call has not checked yet.
 const MAX_PENDING: usize = 256;
 
@@ -25,7 +27,8 @@ impl<K: Codec, V: Codec> Topic<K, V> {
         &self,
         records: impl IntoIterator<Item = (A, B)>,
     ) -> Result<(), Error> {
-        let mut batches = Batches::new(self.client(), self.name()).await?;
+        let records = records.into_iter();
+        let mut batches = Batches::new(self.client(), self.name(), records.size_hint().0).await?;
         let (mut key_buffer, mut value_buffer) = (Vec::new(), Vec::new());
         for (key, value) in records {
             let key = key.encode_in(&mut key_buffer).map_err(Error::Encode)?;
@@ -53,16 +56,17 @@ struct Batches<'a> {
 }
 
 impl<'a> Batches<'a> {
-    async fn new(client: &'a Client, topic: &'a str) -> Result<Self, Error> {
+    async fn new(client: &'a Client, topic: &'a str, records: usize) -> Result<Self, Error> {
         let count = client.cached_partition_count(topic).await? as usize;
         let config = &client.0.settings.producer;
         let batching = &config.batching;
         let limit = (batching.max_request_size / 2).min(config.buffer_memory / count);
+        let expected = records.min(MAX_EXPECTED) / count;
         Ok(Self {
             client,
             topic,
             producer: client.producer().await?,
-            open: (0..count).map(|_| BatchBuilder::new()).collect(),
+            open: (0..count).map(|_| BatchBuilder::new().expecting(expected)).collect(),
             pending: VecDeque::new(),
             batch_size: batching.batch_size.min(limit),
             hashes_keys: !batching.ignore_keys && batching.strategy == Strategy::Sticky,
