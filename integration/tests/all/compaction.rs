@@ -19,6 +19,7 @@ use ottla_integration::raw::{self, RawClient};
 use ottla_integration::{OttlaCluster, OttlaOptions, OttlaProcess, poll_until, tools, wait_for};
 use ottla_wire::record::{BatchIter, RecordIter};
 
+use crate::backups::copy;
 use crate::cluster::{ottla, replicated, stall_tolerant};
 use crate::cluster_faults::{command_output, wait_for_line};
 use crate::released_data::unpack;
@@ -211,6 +212,8 @@ fn a_replica_that_is_down_for_long_does_not_miss_a_tombstone() {
     wait_for_stored(&cluster.node(3).data_dir(), "t", &lines("0 deleted:1"));
     cluster.node(3).stop();
     cluster.wait_for_isr("t", 2);
+    let (data, kept) = (cluster.node(3).data_dir(), tempfile::tempdir().expect("a directory"));
+    copy(&data, &kept.path().join("backup"));
     produce(&bootstrap, "t", "none", &lines("deleted:,other:1"));
     wait_for_stored(&leader, "t", &lines("1 deleted:,2 other:1"));
     // This pass comes after the tombstone's horizon.
@@ -220,6 +223,15 @@ fn a_replica_that_is_down_for_long_does_not_miss_a_tombstone() {
     for id in 1..=3 {
         wait_for_stored(&cluster.node(id).data_dir(), "t", &lines("3 other:2"));
     }
+    assert!(!cluster.node(3).log().contains("it is copied again"));
+
+    // The backup has the value, and no replica has its tombstone any more.
+    cluster.node(3).stop();
+    copy(&kept.path().join("backup"), &data);
+    cluster.node(3).start_again();
+    wait_for_stored(&data, "t", &lines("3 other:2"));
+    wait_for_line("it is copied again", || cluster.node(3).log());
+    cluster.wait_for_isr("t", 3);
 }
 
 fn configure(broker: &OttlaProcess, setting: &str) {

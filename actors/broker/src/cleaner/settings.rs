@@ -39,8 +39,7 @@ impl CleanerHandles {
     }
 
     /// Whether expired tombstones and markers may be removed. A replica outside the ISR may not
-    /// have copied them yet. Without the tombstone it would keep a deleted key, and without the
-    /// marker it would keep the transaction open.
+    /// have copied them yet, and would then have to copy the whole log again.
     pub(super) fn may_expire(&self, partition: &TopicPartition) -> bool {
         let image = self.image.load();
         let state = image.partition(&partition.topic, partition.partition);

@@ -244,7 +244,7 @@ impl Handler<Replicate> for PartitionActor {
 
     fn handle(&mut self, msg: Replicate, _: &mut Context<Self>) {
         let Replicate { command, reply } = msg;
-        let LogCommand { topic_id, epoch, action, committed, leader_start, .. } = command;
+        let LogCommand { topic_id, epoch, action, committed, leader_start, expired, .. } = command;
         // The topic may have been re-created since the fetch, and leader epochs restart with it.
         if topic_id != self.cell.spec.load().topic_id {
             return reply.send(Err(PartitionError::UnknownTopicId));
@@ -266,6 +266,7 @@ impl Handler<Replicate> for PartitionActor {
                     action,
                     committed,
                     leader_start,
+                    expired,
                     is_stale_from_kafka,
                     reply,
                 });

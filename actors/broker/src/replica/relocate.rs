@@ -17,7 +17,7 @@ use ottla_log::storage::relocation::{
     Change, DirMoveDecision, DirMoveRequest, Directory, Found, FutureLog, MoveProgress, Next,
     decide,
 };
-use ottla_log::storage::{LogSlice, StorageError};
+use ottla_log::storage::{Expired, LogSlice, StorageError};
 use ottla_metadata::{DirectoryAssignment, MetadataImage};
 use ottla_runtime::{Cores, ReplyPort, blocking, new_id, now, sleep};
 use ottla_wire::base::{BrokerId, Offset, TopicPartition};
@@ -282,6 +282,7 @@ impl Mover {
         let read = ReadForFutureReplica { end, last_epoch, max_bytes: CHUNK_BYTES, reply };
         self.handles.partitions.send(&self.partition, read);
         let response: ReadReply = response.await;
+        let expired = response.as_ref().ok().and_then(|read| read.expired);
         let (found, records, limit) = match response {
             Ok(read) => match read.diverging {
                 Some((epoch, end)) => (Found::Diverging(epoch, end), None, read.limit),
@@ -302,7 +303,7 @@ impl Mover {
         let bytes = records.as_ref().map_or(0, |slice| slice.length);
         let change = progress.on_found(found);
         let (copy, changed) = on_worker(move || {
-            let changed = apply_change(&mut copy, change, records);
+            let changed = apply_change(&mut copy, change, records, expired);
             (copy, changed)
         })
         .await?;
@@ -391,7 +392,11 @@ fn apply_change(
     copy: &mut FutureLog,
     change: Change,
     records: Option<LogSlice>,
+    expired: Option<Expired>,
 ) -> Result<(), StorageError> {
+    if records.is_some() && !copy.accepts(now(), expired)? {
+        return Ok(());
+    }
     let records = records.map_or(Ok(Vec::new()), |slice| slice.read_to_vec());
     let records = records.map_err(|source| {
         let path = copy.path().to_owned();

@@ -76,6 +76,7 @@ impl StorageActor {
             None => find(&mut slot.log),
         };
         let limit = msg.plan.limit;
+        let expired = slot.log.expired().missed_from(msg.start);
         let older = matches!(&read, Ok(LogRead::Records(found)) if slot.log.is_older(found, limit));
         self.handles.used(msg.log, &mut self.slots);
         if let (Some(range), Ok(LogRead::Records(slice))) = (range, &read)
@@ -103,7 +104,13 @@ impl StorageActor {
                 };
                 let records = (!slice.is_empty()).then_some(slice);
                 let more = records.is_some() && (short || older);
-                reply.send(Ok(ReadOutcome { records, aborted, more, ..ReadOutcome::of(&plan) }));
+                reply.send(Ok(ReadOutcome {
+                    records,
+                    aborted,
+                    more,
+                    expired,
+                    ..ReadOutcome::of(&plan)
+                }));
             }
             Ok(LogRead::Diverging { epoch, end_offset }) => {
                 let diverging = Some((epoch, end_offset));

@@ -1,14 +1,13 @@
 //! Follower logs: append what the leader has, and truncate what it does not.
 //!
-//! Every truncation here runs on a worker thread and goes through [`Slot::truncate`] or
-//! [`Slot::truncate_fully`], which save the removed tail in a separate file if it may hold
-//! committed records.
+//! Every truncation here runs on a worker thread and takes its cause from [`Slot::truncation`], so
+//! that the removed tail is saved in a separate file if it may hold committed records.
 
 use actix::{Context, Handler, Message};
 use ottla_log::follower::{FollowerAction, FollowerPosition};
-use ottla_log::storage::{LogDir, StorageError, Truncation, TruncationReason};
+use ottla_log::storage::{Expired, LogDir, StorageError, Truncation, TruncationReason};
 use ottla_runtime::{ReplyPort, now};
-use ottla_wire::base::{Bug, LeaderEpoch, Offset};
+use ottla_wire::base::{Bug, LeaderEpoch, Offset, Tick};
 
 use super::StorageActor;
 use super::data::NOT_OPEN;
@@ -29,6 +28,7 @@ pub(crate) struct FollowLog {
     pub(crate) action: FollowerAction,
     pub(crate) committed: Offset,
     pub(crate) leader_start: Offset,
+    pub(crate) expired: Option<Expired>,
     /// Whether the replica was outside Kafka's ISR at a takeover, and still is.
     pub(crate) is_stale_from_kafka: bool,
     pub(crate) reply: ReplyPort<ReplicateReply>,
@@ -79,18 +79,19 @@ impl StorageActor {
         if !msg.writes {
             return;
         }
-        let flush = match slot.log.mark_lost_tail(now(), msg.epoch) {
-            Ok(None) => return,
-            Ok(Some(info)) => {
-                let reply = ReplyPort::new(drop);
-                let ack = AckPort { acks: 1, deadline_ms: 0, leader_epoch: msg.epoch, reply };
-                slot.respond_in_order(LogAppended { result: Ok(info), ack, batch: None })
-            }
-            Err(error) => {
-                self.read_failed(msg.log, error);
-                return;
-            }
-        };
+        let flush =
+            match slot.log.end_copy().and_then(|()| slot.log.mark_lost_tail(now(), msg.epoch)) {
+                Ok(None) => return,
+                Ok(Some(info)) => {
+                    let reply = ReplyPort::new(drop);
+                    let ack = AckPort { acks: 1, deadline_ms: 0, leader_epoch: msg.epoch, reply };
+                    slot.respond_in_order(LogAppended { result: Ok(info), ack, batch: None })
+                }
+                Err(error) => {
+                    self.read_failed(msg.log, error);
+                    return;
+                }
+            };
         self.sweep.touched(msg.log, slot);
         self.handles.used(msg.log, &mut self.slots);
         if flush {
@@ -169,7 +170,10 @@ impl Slot {
     pub(super) fn may_truncate(&self, message: &FollowLog) -> bool {
         let truncates = match &message.action {
             FollowerAction::Truncate(..) | FollowerAction::TruncateFullyAndStartAt(_) => true,
-            FollowerAction::Append(records) => self.log.ends_inside(records).is_some(),
+            FollowerAction::Append(records) => {
+                self.log.ends_inside(records).is_some()
+                    || !records.is_empty() && !self.log.matches_source(message.expired)
+            }
             FollowerAction::ReportPosition => self.distrusts_tail(message),
         };
         truncates || self.log.log().lost_tail_start().is_some()
@@ -197,6 +201,9 @@ impl Slot {
             }
             FollowerAction::ReportPosition => Ok(()),
             FollowerAction::Append(records) => {
+                if !records.is_empty() && !self.switch_source(dir, now, message.expired)? {
+                    return Ok(());
+                }
                 let begun = match (self.log.begins_inside(records), self.log.ends_inside(records)) {
                     (Some(at), _) => {
                         self.truncate_fully(dir, at, TruncationReason::StartsInsideBatch)
@@ -252,6 +259,21 @@ impl Slot {
         self.log.truncate_fully_and_start_at(dir, now(), start, self.truncation(reason))?;
         self.commits.truncated(start);
         Ok(())
+    }
+
+    /// Returns false if the log had to start again, so that the fetched records do not follow it.
+    fn switch_source(
+        &mut self,
+        dir: &LogDir,
+        now: Tick,
+        missed: Option<Expired>,
+    ) -> Result<bool, StorageError> {
+        let cause = self.truncation(TruncationReason::MissedTombstones);
+        let continues = self.log.switch_source(dir, now, missed, cause)?;
+        if !continues {
+            self.commits.truncated(self.log.log().log_end_offset());
+        }
+        Ok(continues)
     }
 
     fn truncation(&self, reason: TruncationReason) -> Truncation {

@@ -37,6 +37,7 @@ fn replicate(rig: &Rig, action: FollowerAction, committed: i64) -> ReplyFuture<R
         action,
         committed: Offset(committed),
         leader_start: Offset::NONE,
+        expired: None,
     };
     rig.partitions.send(&name(), Replicate { command, reply });
     response

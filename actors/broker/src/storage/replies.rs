@@ -4,7 +4,7 @@
 use kafka_protocol::error::ResponseError;
 use ottla_log::follower::FollowerPosition;
 use ottla_log::partition::{AbortedTxn, PartitionError, ReadPlan};
-use ottla_log::storage::{AppendInfo, FoundOffset, LogSlice, OffsetMismatch};
+use ottla_log::storage::{AppendInfo, Expired, FoundOffset, LogSlice, OffsetMismatch};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Retriable};
 
 /// The answer to `Append`.
@@ -90,6 +90,8 @@ pub struct ReadOutcome {
     pub more: bool,
     /// The diverging epoch and its end offset, if the reader's log diverges from this one.
     pub diverging: Option<(LeaderEpoch, Offset)>,
+    /// The removed tombstones and markers, if any of them was at or after the fetch offset.
+    pub expired: Option<Expired>,
 }
 
 impl ReadOutcome {
@@ -104,6 +106,7 @@ impl ReadOutcome {
             aborted: Vec::new(),
             more: false,
             diverging: None,
+            expired: None,
         }
     }
 }

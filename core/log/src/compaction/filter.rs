@@ -131,6 +131,13 @@ impl Filter {
         self.in_transaction.contains(&marker.producer_id)
     }
 
+    /// Whether `verdict` may remove a tombstone or a marker because its horizon has passed.
+    pub(super) fn expires(&self, header: &BatchHeader, verdict: &Verdict<'_>) -> bool {
+        header.records_count > 0
+            && self.rules.is_expired(header)
+            && !matches!(verdict, Verdict::Copy)
+    }
+
     /// Treats the next marker of each of `producers` as one whose transaction has a batch.
     pub(super) fn keep_markers_of(&mut self, producers: Vec<ProducerId>) {
         self.in_transaction.extend(producers);

@@ -11,7 +11,7 @@ use super::output::Output;
 use super::pass::{Source, Step};
 use super::transactions::OpenInSnapshots;
 use crate::partition::AbortedTxn;
-use crate::storage::{LogConfig, Problem, SegmentInfo};
+use crate::storage::{Expired, LogConfig, Problem, SegmentInfo};
 
 /// The most segments in one replacement, whose renames delay the reads of that range.
 const MAX_GROUP_SEGMENTS: usize = 128;
@@ -49,6 +49,8 @@ pub(super) struct Rewriting {
     output: Option<Output>,
     /// The position up to which the current segment has been judged and found unchanged.
     unchanged: usize,
+    /// The tombstones and markers that the output lacks.
+    expired: Expired,
     /// A rewritten batch.
     scratch: Vec<u8>,
 }
@@ -65,6 +67,7 @@ impl Rewriting {
             cursor: None,
             output: None,
             unchanged: 0,
+            expired: Expired::default(),
             scratch: Vec::new(),
         }
     }
@@ -97,7 +100,9 @@ impl Rewriting {
             return Ok(Step::Continue);
         };
         let group = &source.snapshot.segments()[self.group.clone()];
-        Ok(Step::Replace(output.finish(group)?))
+        let mut replacement = output.finish(group)?;
+        replacement.expired = std::mem::take(&mut self.expired);
+        Ok(Step::Replace(replacement))
     }
 
     fn open(&mut self, source: &mut Source) -> Result<Cursor, CleanError> {
@@ -146,6 +151,9 @@ impl Rewriting {
                 verdict = judged.map_err(|problem| cursor.corrupt(problem))?;
                 if self.output.is_none() && !matches!(verdict, Verdict::Copy) {
                     return Ok(false);
+                }
+                if self.filter.expires(header, &verdict) {
+                    self.expired = self.expired.union(Expired::batch(header.next_offset()));
                 }
                 // Readers need a transaction's index entry for as long as it has batches.
                 aborted = aborted.filter(|_| self.filter.has_data(header));

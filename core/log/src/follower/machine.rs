@@ -11,6 +11,7 @@ use super::{
     Assignment, Conditions, FollowerAction, FollowerConfig, FollowerOutput, FollowerPosition,
     LogCommand, PartitionId,
 };
+use crate::storage::Expired;
 
 /// The backoff after an error that a leader change explains. It is short because acks=all requests
 /// wait for this follower.
@@ -34,7 +35,7 @@ pub(super) enum State {
     /// The records at this log end offset are being fetched from another follower.
     Repairing(Offset),
     /// Another follower has supplied the records at log end offset `end`.
-    Supplied { end: Offset, follower: BrokerId, records: Bytes },
+    Supplied { end: Offset, follower: BrokerId, records: Bytes, expired: Option<Expired> },
 }
 
 /// One replicated partition.
@@ -99,6 +100,7 @@ impl Commands {
             action,
             committed: Offset::NONE,
             leader_start: Offset::NONE,
+            expired: None,
         });
         self.commands.last_mut().expect("a command was just added")
     }
@@ -277,9 +279,11 @@ impl FollowerMachine {
                 State::Paused { until_ms } if *until_ms <= now_ms => {
                     commands.push(*id, partition, FollowerAction::ReportPosition, Purpose::Report);
                 }
-                State::Supplied { end, follower, records } => {
+                State::Supplied { end, follower, records, expired } => {
                     let action = FollowerAction::Append(records.clone());
-                    commands.push(*id, partition, action, Purpose::Repair(*end, *follower));
+                    commands
+                        .push(*id, partition, action, Purpose::Repair(*end, *follower))
+                        .expired = *expired;
                 }
                 _ => {}
             }

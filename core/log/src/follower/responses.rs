@@ -11,6 +11,7 @@ use super::{
     FetchFailure, FollowerAction, FollowerEvent, FollowerOutput, FollowerPosition, PartitionId,
 };
 use crate::partition::PartitionError;
+use crate::storage::Expired;
 
 /// How long fetching must fail before that is logged. A leader that stops or dies is replaced
 /// sooner, which removes its partitions from this fetcher.
@@ -89,6 +90,7 @@ impl FollowerMachine {
         data: PartitionData,
         commands: &mut Commands,
     ) {
+        let expired = Expired::of_response(&data);
         let (diverging, records) = (data.diverging_epoch, data.records.unwrap_or_default());
         let (action, purpose) = if diverging.end_offset >= 0 {
             let (epoch, end) = (LeaderEpoch(diverging.epoch), Offset(diverging.end_offset));
@@ -102,6 +104,7 @@ impl FollowerMachine {
         let command = commands.push(id, partition, action, purpose);
         command.committed = Offset(data.high_watermark);
         command.leader_start = Offset(data.log_start_offset);
+        command.expired = expired;
     }
 
     /// Handles the response to [`FollowerOutput::ListOffsets`].
@@ -229,7 +232,7 @@ impl FollowerMachine {
             Purpose::Append(end) if position.end == end => {
                 return self.corrupt(now_ms, id, position, out);
             }
-            Purpose::Repair(end, _) if position.end == end => return self.back_off(now_ms, id),
+            Purpose::Repair(end, _) if position.end <= end => return self.back_off(now_ms, id),
             Purpose::Append(_) => partition.failures = 0,
             Purpose::Repair(_, follower) => {
                 partition.failures = 0;
@@ -302,12 +305,13 @@ impl FollowerMachine {
         let topics = response.into_iter().flat_map(|response| response.responses);
         let data = topics.flat_map(|topic| topic.partitions).next();
         let data = data.filter(|data| data.error_code == 0 && data.diverging_epoch.end_offset < 0);
+        let expired = data.as_ref().and_then(Expired::of_response);
         let records = data.and_then(|data| data.records).filter(|records| !records.is_empty());
         let Some(records) = records else { return self.back_off(now.monotonic_ms, id) };
         if partition.is_throttled() {
             out.push(FollowerOutput::CountThrottled(records.len()));
         }
-        self.set_state(id, State::Supplied { end, follower, records });
+        self.set_state(id, State::Supplied { end, follower, records, expired });
     }
 
     fn back_off(&mut self, now_ms: u64, id: PartitionId) {

@@ -8,6 +8,8 @@ use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
 use ottla_wire::codec::reason;
 
+use crate::storage::Expired;
+
 /// The fixed parameters of a replica fetcher.
 #[derive(Clone, Debug)]
 pub struct FollowerConfig {
@@ -98,6 +100,8 @@ pub struct LogCommand {
     pub committed: Offset,
     /// The leader's log start offset; -1 if unknown.
     pub leader_start: Offset,
+    /// What the source of the appended records has removed, if it concerns them or later ones.
+    pub expired: Option<Expired>,
 }
 
 /// An action for the replica fetcher actor to perform.

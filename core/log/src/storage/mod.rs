@@ -29,6 +29,7 @@
 //!     leader-epoch-checkpoint               the start offset of each leader epoch
 //!     partition.metadata                    the topic's id
 //!     ottla.segments                        the closed segments, to recognise a lost one
+//!     ottla.expired                         the tombstones and markers that compaction removed
 //!     ottla.moved                           the log directory that this log was moved to
 //!   <topic>-<partition>.<uuid>-future/      a future replica, copied from another log directory
 //! ```
@@ -47,6 +48,7 @@ mod direct;
 mod disk;
 mod error;
 mod error_class;
+mod expired;
 mod free_space;
 mod health;
 mod index;
@@ -77,6 +79,7 @@ pub(crate) use dir::{EpochStart, read_leader_epochs};
 pub use disk::{DirEntry, DirLock, Disk, DiskFile, FileStat, OpenMode};
 pub use error::{Problem, StorageError};
 pub use error_class::ErrorClass;
+pub use expired::Expired;
 pub use free_space::{DiskSpace, FreeSpaceConfig};
 pub use health::DirHealth;
 pub use index::AbortedIndex;

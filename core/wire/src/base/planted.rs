@@ -75,11 +75,13 @@ pub enum Bug {
     TombstoneDroppedEarly,
     /// A new bridge does not know which request from ZooKeeper its predecessor has executed.
     BridgeRepeatsCommand,
+    /// A follower resumes below tombstones and markers that its leader has removed.
+    ResumesBelowExpired,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 34] = [
+    pub const ALL: [Self; 35] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -114,6 +116,7 @@ impl Bug {
         Self::AbortedRecordWinsKeyMap,
         Self::TombstoneDroppedEarly,
         Self::BridgeRepeatsCommand,
+        Self::ResumesBelowExpired,
     ];
 
     /// Whether this bug is enabled on the current thread.

@@ -18,6 +18,7 @@ use super::read::{FetchRead, consumer_targets, repair_targets};
 use super::replica_selector::ReplicaSelector;
 use super::{LOW_MEMORY_WAIT_MS, Limits, Request, pacing, reject, send_to_consumer};
 use crate::node::Node;
+use crate::replica::FETCHER_CLIENT_ID;
 use crate::storage::replies::ReadReply;
 
 /// The first version whose response names the current leader.
@@ -83,6 +84,7 @@ pub(super) async fn serve(
             let mut response = partition_response(found, version, aborted);
             response.topic = Some(requested.topic.clone());
             response.index = requested.partition;
+            response.expired = response.expired.filter(|_| knows_own_tags(&request));
             if response.error == 0
                 && let Some(replica) = preferred
             {
@@ -98,6 +100,11 @@ pub(super) async fn serve(
         })
         .collect();
     conclude(request, &image, &context, responses);
+}
+
+/// Whether the client is a replica that reads from another follower. This grants no rights.
+fn knows_own_tags(request: &Request) -> bool {
+    request.header.client_id.as_deref().is_some_and(|id| id.starts_with(FETCHER_CLIENT_ID))
 }
 
 /// Records a partition's response in the metrics, if they are enabled.
@@ -171,6 +178,7 @@ pub(super) fn partition_response(
             last_stable_offset: outcome.last_stable_offset,
             log_start: outcome.log_start,
             diverging: outcome.diverging,
+            expired: outcome.expired,
             aborted: read_committed.then_some(outcome.aborted),
             records: outcome.records,
             ..PartitionResponse::default()

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use ottla_log::partition::{AbortedTxn, TopicRef};
-use ottla_log::storage::LogSlice;
+use ottla_log::storage::{Expired, LogSlice};
 use ottla_wire::base::fields::put_varint;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 
@@ -29,6 +29,8 @@ pub(super) struct PartitionResponse {
     pub(super) log_start: Offset,
     pub(super) diverging: Option<(LeaderEpoch, Offset)>,
     pub(super) leader: Option<(BrokerId, LeaderEpoch)>,
+    /// Set only for replicas, because not every client skips unknown tagged fields.
+    pub(super) expired: Option<Expired>,
     /// The preferred read replica, which is closer to the consumer.
     pub(super) preferred: Option<BrokerId>,
     /// The aborted transactions among the records; null unless the fetch is `read_committed`.
@@ -154,7 +156,8 @@ impl PartitionResponse {
         if out.version < 12 {
             return;
         }
-        out.varint(usize::from(self.diverging.is_some()) + usize::from(self.leader.is_some()));
+        let present = [self.diverging.is_some(), self.leader.is_some(), self.expired.is_some()];
+        out.varint(present.into_iter().map(usize::from).sum());
         if let Some((epoch, end)) = self.diverging {
             let mut tag = Out::new(out.version);
             tag.bytes.put_i32(epoch.0);
@@ -168,6 +171,9 @@ impl PartitionResponse {
             tag.bytes.put_i32(epoch.0);
             tag.no_tags();
             out.tag(1, &tag.bytes);
+        }
+        if let Some(expired) = self.expired {
+            out.tag(Expired::TAG.into(), &expired.encode());
         }
     }
 }

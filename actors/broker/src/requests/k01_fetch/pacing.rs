@@ -72,6 +72,7 @@ mod tests {
             aborted: Vec::new(),
             more: false,
             diverging: None,
+            expired: None,
         };
         let mut found = vec![Ok(idle.clone()); requested.len()];
         let records = Some(LogSlice { file, position: 0, length, segment_base_offset: zero });

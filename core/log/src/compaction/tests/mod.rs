@@ -1,5 +1,6 @@
 //! Tests of whole passes over a log on a simulated disk.
 
+mod copies;
 mod faults;
 mod fixture;
 mod model;

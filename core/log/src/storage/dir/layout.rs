@@ -11,7 +11,7 @@ use crate::storage::{Disk, OpenMode, StorageError};
 
 /// Replaces a file atomically, so that a reader or a crash sees either the old or the new content:
 /// writes a temporary file, syncs it, renames it, and syncs the directory.
-pub(super) fn write_atomically(
+pub(in crate::storage) fn write_atomically(
     disk: &dyn Disk,
     path: &Path,
     content: &[u8],
@@ -46,8 +46,10 @@ fn replace(disk: &dyn Disk, path: &Path, content: &[u8], sync: bool) -> Result<(
     let file = disk.open(&temp, OpenMode::Truncate);
     let file = file.map_err(|error| StorageError::io("open", &temp, error))?;
     let written = file.write_at(&[IoSlice::new(content)], 0);
-    let written = written.and_then(|()| if sync { file.sync_data() } else { Ok(()) });
     written.map_err(|error| StorageError::io("write", &temp, error))?;
+    if sync {
+        file.sync_data().map_err(|error| StorageError::io("sync", &temp, error))?;
+    }
     let renamed = disk.rename(&temp, path);
     renamed.map_err(|error| StorageError::io("rename", &temp, error))
 }

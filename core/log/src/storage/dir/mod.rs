@@ -23,7 +23,7 @@ pub use cleaner::CleanerState;
 pub(crate) use epochs::{EpochStart, read_leader_epochs, write_leader_epochs};
 pub use incarnation::{Continuity, Incarnation};
 pub use layout::{read_partition_metadata, write_partition_metadata};
-pub(super) use layout::{read_text, write_unsynced};
+pub(super) use layout::{read_text, write_atomically, write_unsynced};
 pub use meta::{MetaProperties, base64_uuid, parse_base64_uuid};
 pub use moved::complete_interrupted_moves;
 pub(super) use moved::read_move_target;
@@ -306,6 +306,7 @@ impl LogDir {
         LogState {
             recovery_point: point.or(cleaned).unwrap_or(Offset::ZERO),
             log_start: start.unwrap_or(Offset::ZERO),
+            first_dirty: cleaned.unwrap_or(Offset::ZERO),
             clean: self.was_clean,
             lost_power: self.boot.lost_power(),
             end: point.max(high).unwrap_or(Offset::ZERO),

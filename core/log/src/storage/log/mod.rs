@@ -80,6 +80,8 @@ pub struct LogState {
     pub recovery_point: Offset,
     /// The log start offset; earlier records were deleted.
     pub log_start: Offset,
+    /// The offset up to which the log was compacted.
+    pub first_dirty: Offset,
     /// Whether the directory was shut down cleanly, so that no recovery scan is needed.
     pub clean: bool,
     /// Whether the machine has rebooted since the directory was last used, so that any unsynced
@@ -94,6 +96,7 @@ impl Default for LogState {
         Self {
             recovery_point: Offset::ZERO,
             log_start: Offset::ZERO,
+            first_dirty: Offset::ZERO,
             clean: false,
             lost_power: false,
             end: Offset::ZERO,

@@ -25,7 +25,7 @@ use super::{CleanedSegment, Log, SegmentInfo, SegmentSnapshot, leftovers};
 use crate::storage::names::{self, CLEANED, SWAP};
 use crate::storage::segment::Segment;
 use crate::storage::shortage::is_out_of_descriptors;
-use crate::storage::{LogDir, StorageError};
+use crate::storage::{Expired, LogDir, StorageError};
 
 /// Why segments were not replaced.
 #[derive(Debug)]
@@ -62,6 +62,8 @@ impl Retriable for ReplaceError {
 /// New segments, and the old ones that they are to replace. Dropping it removes the new files.
 #[derive(Debug)]
 pub struct Replacement {
+    /// The tombstones and markers that only the old segments have.
+    pub(crate) expired: Expired,
     snapshot: SegmentSnapshot,
     range: Range<Offset>,
     old: Vec<SegmentInfo>,
@@ -126,7 +128,14 @@ impl SegmentSnapshot {
                 segment.create(names::TXN_INDEX)?;
             }
         }
-        Ok(Replacement { snapshot: self.clone(), range, old: old.to_vec(), new, is_repair: false })
+        Ok(Replacement {
+            expired: Expired::default(),
+            snapshot: self.clone(),
+            range,
+            old: old.to_vec(),
+            new,
+            is_repair: false,
+        })
     }
 
     fn has_txn_index(&self, segments: &[SegmentInfo]) -> Result<bool, StorageError> {
@@ -144,6 +153,8 @@ impl SegmentSnapshot {
 /// The renames of a replacement, to run on a thread that may block.
 #[derive(Debug)]
 pub struct ReplaceJob {
+    /// What the log lacks after the replacement, unless its file says so already.
+    pub(crate) expired: Option<Expired>,
     replacement: Replacement,
     /// The offsets of the producer snapshots that go with the old segments.
     producer_snapshots: Vec<Offset>,
@@ -175,6 +186,9 @@ impl ReplaceJob {
         health.check()?;
         if let Some(dir) = dir {
             dir.checkpoint_recovery_point(snapshot.partition(), end)?;
+        }
+        if let Some(expired) = self.expired {
+            expired.write(snapshot.location().disk, snapshot.dir())?;
         }
         self.remove_strays()?;
         self.sync_dir()?;
@@ -308,7 +322,7 @@ impl Log {
             segment.unload();
         }
         self.replacing = Some(range);
-        Ok(ReplaceJob { replacement, producer_snapshots })
+        Ok(ReplaceJob { expired: None, replacement, producer_snapshots })
     }
 
     /// Ends a replacement: the new segments take the place of the old ones, if the job succeeded.

@@ -9,7 +9,7 @@ use ottla_wire::base::Offset;
 use super::{Log, SegmentInfo, SegmentSnapshot};
 use crate::storage::dir::{self, EpochStart};
 use crate::storage::names::{self, segment_file};
-use crate::storage::{OpenMode, StorageError};
+use crate::storage::{Expired, OpenMode, StorageError};
 
 /// The largest snapshot that is read back: some 900,000 producers.
 const MAX_SNAPSHOT: usize = 64 << 20;
@@ -94,6 +94,12 @@ impl Log {
     /// [`FlushJob`]: crate::storage::FlushJob
     pub(crate) fn leader_epochs_unsynced(&mut self) {
         self.flush.replaced(names::LEADER_EPOCH_CHECKPOINT);
+    }
+
+    /// Durably replaces the record of removed tombstones and markers.
+    pub(crate) fn write_expired(&self, expired: Expired) -> Result<(), StorageError> {
+        self.env.health.check()?;
+        self.poison(expired.write(&*self.env.disk, &self.dir))
     }
 
     fn snapshot_path(&self, offset: Offset) -> PathBuf {

@@ -20,6 +20,8 @@ pub enum TruncationReason {
     OutOfRange,
     /// The log is empty, and its start offset is inside the first batch fetched.
     StartsInsideBatch,
+    /// The leader has removed tombstones or markers that the log has not copied.
+    MissedTombstones,
     /// A future replica does not match the log that it copies.
     FutureReplica,
     /// A snapshot covers more than the whole metadata log.
@@ -37,6 +39,10 @@ impl fmt::Display for TruncationReason {
             Self::LostTail => "its tail was lost and is fetched from the leader again",
             Self::OutOfRange => "its end is outside the leader's log",
             Self::StartsInsideBatch => "it is empty and starts inside the first fetched batch",
+            Self::MissedTombstones => {
+                "it is copied again, because the leader has removed tombstones or transaction \
+                 markers that it lacks (do not produce its records again: some are deleted)"
+            }
             Self::FutureReplica => "this future replica does not match the current log",
             Self::BehindSnapshot => "a snapshot replaces all of it",
             Self::RecordsLost => "records before its last segments were lost",

@@ -9,6 +9,7 @@
 //! returned as one of the job types of [`Log`], to run on another thread.
 
 mod append;
+mod expired;
 mod follow;
 mod gather;
 mod open;
@@ -30,7 +31,7 @@ use ottla_wire::record::ValidationRules;
 pub use queries::{FoundOffset, LogRead, OffsetQuery};
 
 use super::{
-    Appended, BatchMeta, EpochStart, FlushJob, Flushed, Log, LogConfig, Recovery, Retired,
+    Appended, BatchMeta, EpochStart, Expired, FlushJob, Flushed, Log, LogConfig, Recovery, Retired,
     ScanDecision, ScanResult, StorageError, TruncationReason,
 };
 use crate::partition::{
@@ -59,6 +60,10 @@ pub struct PartitionLog {
     replayed_from: Offset,
     /// No abort marker is above this offset, so reads that start above it need no index.
     last_abort: Option<Offset>,
+    /// The tombstones and markers that this log, or the one that it was copied from, has removed.
+    expired: Expired,
+    /// Whether `expired` is known to be on disk.
+    is_expired_stored: bool,
     epochs: LeaderEpochCache,
     /// Offsets of the producer snapshots on disk.
     snapshots: BTreeSet<Offset>,

@@ -13,7 +13,7 @@ use crate::partition::{
     LeaderEpochCache, ProducerBatch, ProducerStates, UnstableOffsets, decode_snapshot,
 };
 use crate::storage::names::{self, FileKind};
-use crate::storage::{BatchVisitor, DirEntry, Log, OpenLog, read_leader_epochs};
+use crate::storage::{BatchVisitor, DirEntry, Expired, Log, OpenLog, read_leader_epochs};
 
 /// The largest snapshot that is read.
 const MAX_SNAPSHOT: usize = 64 << 20;
@@ -49,6 +49,8 @@ impl PartitionLog {
             unstable: UnstableOffsets::default(),
             replayed_from: Offset::ZERO,
             last_abort: None,
+            expired: Expired::default(),
+            is_expired_stored: false,
             epochs: LeaderEpochCache::default(),
             snapshots: BTreeSet::new(),
             synced: Synced::default(),
@@ -107,6 +109,8 @@ impl PartitionLog {
             unstable: UnstableOffsets::default(),
             replayed_from: Offset::ZERO,
             last_abort: None,
+            expired: Expired::default(),
+            is_expired_stored: false,
             epochs,
             snapshots,
             synced: Synced::default(),
@@ -114,6 +118,7 @@ impl PartitionLog {
             epochs_dirty: false,
             has_old_epochs: false,
         };
+        this.load_expired(open, &files)?;
         this.drop_stray_snapshots(scanned_from)?;
         if rewrite {
             this.write_epochs()?;

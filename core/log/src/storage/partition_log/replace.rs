@@ -29,7 +29,13 @@ impl PartitionLog {
         let newest = self.newest_snapshot();
         let inside = self.snapshots.range(replacement.range()).copied();
         let merged = inside.filter(|it| !replacement.has_base(*it) && *it != newest).collect();
-        self.log.begin_replace(replacement, merged)
+        let expired = self.expired.union(replacement.expired);
+        let mut job = self.log.begin_replace(replacement, merged)?;
+        // It is safe to count a tombstone or a marker early: its records went in an earlier pass.
+        self.is_expired_stored &= expired == self.expired;
+        self.expired = expired;
+        job.expired = (!self.is_expired_stored).then_some(expired);
+        Ok(job)
     }
 
     /// Completes a replacement.
@@ -39,6 +45,7 @@ impl PartitionLog {
     pub fn complete_replace(&mut self, now: Tick, mut done: Replaced) -> Result<(), ReplaceError> {
         let merged = std::mem::take(&mut done.producer_snapshots);
         self.log.complete_replace(now, done)?;
+        self.is_expired_stored = true;
         self.snapshots.retain(|offset| merged.binary_search(offset).is_err());
         Ok(())
     }

@@ -354,6 +354,7 @@ impl Play {
         let state = LogState {
             recovery_point: log.recovery_point(),
             log_start: log.log_start_to_checkpoint().unwrap_or_default(),
+            first_dirty: Offset::ZERO,
             clean,
             lost_power: survival != Survival::Written,
             end: log.recovery_point(),

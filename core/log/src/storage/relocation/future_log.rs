@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::Change;
 use crate::storage::TruncationReason::{FutureReplica, StartsInsideBatch};
 use crate::storage::{
-    LogConfig, LogDir, LogRead, LogState, OpenLog, PartitionLog, PartitionLogRules,
+    Expired, LogConfig, LogDir, LogRead, LogState, OpenLog, PartitionLog, PartitionLogRules,
     RecoveryProgress, StorageError, names, read_partition_metadata, write_partition_metadata,
 };
 
@@ -137,6 +137,15 @@ impl FutureLog {
         }
     }
 
+    /// Prepares for records from a current log that lacks `missed`. Returns false if the future
+    /// replica had to start again, so that they no longer follow its end.
+    ///
+    /// # Errors
+    /// Fails on a log directory error.
+    pub fn accepts(&mut self, now: Tick, missed: Option<Expired>) -> Result<bool, StorageError> {
+        self.log.switch_source(&self.dir, now, missed, FutureReplica.into())
+    }
+
     fn append(&mut self, now: Tick, records: &[u8]) -> Result<(), StorageError> {
         if let Some(at) = self.log.begins_inside(records) {
             self.log.truncate_fully_and_start_at(&self.dir, now, at, StartsInsideBatch)?;
@@ -191,6 +200,7 @@ impl FutureLog {
         now: Tick,
     ) -> Result<(), StorageError> {
         while self.end() != log.log().log_end_offset() {
+            self.accepts(now, log.expired().missed_from(self.end()))?;
             let (end, epoch) = (self.end(), self.last_epoch());
             let change = match log.read_after(end, epoch, READ_CHUNK, Offset(i64::MAX)) {
                 Ok(LogRead::Records(slice)) => {

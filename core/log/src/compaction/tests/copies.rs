@@ -1,0 +1,89 @@
+//! Copies of a log that take their start from one replica and the rest from another.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use ottla_wire::base::Offset;
+use uuid::Uuid;
+
+use super::fixture::{Fixture, RETENTION_MS, START};
+use crate::storage::crash::{CrashDisk, Survival};
+use crate::storage::{LogDir, Owner, TruncationReason};
+
+/// A replica of one history, after its cleaner has made `passes` over it.
+fn replica(passes: usize) -> Fixture {
+    let mut it = Fixture::new();
+    it.write("kept=1 deleted=1");
+    it.write_transactional(7, "aborted=1");
+    it.write("other=1");
+    it.write("deleted");
+    it.end_transaction(7, false);
+    it.write_transactional(7, "committed=1");
+    it.end_transaction(7, true);
+    for pass in 0..3 {
+        it.write("filler=0");
+        it.roll();
+        if pass < passes {
+            it.clean();
+        }
+        it.wait(RETENTION_MS);
+    }
+    it
+}
+
+/// Copies batch by batch up to `end`, and returns how often the copy had to start again.
+fn copy(to: &mut Fixture, from: &mut Fixture, end: i64) -> usize {
+    let owner = Owner { node_id: 1, cluster_id: "c".into() };
+    let disk = Arc::new(CrashDisk::new());
+    let dir = LogDir::open(disk, Path::new("/logs"), &owner, Uuid::max(), START).unwrap();
+    let (cause, mut restarts) = (TruncationReason::MissedTombstones.into(), 0);
+    while to.end() < end {
+        let (offset, limit) = (Offset(to.end()), Offset(from.end()));
+        let records = from.log.read(offset, 1, limit).unwrap().read_to_vec().unwrap();
+        let missed = from.log.expired().missed_from(offset);
+        if to.log.switch_source(&dir, START, missed, cause).unwrap() {
+            to.log.append_as_follower(START, &records).unwrap();
+        } else {
+            restarts += 1;
+            assert_eq!(restarts, 1, "one source caused two restarts");
+        }
+    }
+    to.flush();
+    restarts
+}
+
+#[test]
+fn no_two_sources_bring_back_a_deleted_key_or_an_aborted_record() {
+    for (first, second) in (0..16).map(|pair| (pair / 4, pair % 4)) {
+        // The second source is a copy itself, and so has removed nothing on its own.
+        let (mut start, mut rest) = (replica(first), Fixture::new());
+        let end = start.end();
+        assert_eq!(copy(&mut rest, &mut replica(second), end), 0);
+        start.restart(Survival::Synced);
+        rest.restart(Survival::Synced);
+        for switch_at in 0..end {
+            let mut it = Fixture::new();
+            copy(&mut it, &mut start, switch_at);
+            it.restart(Survival::Synced);
+            let restarts = copy(&mut it, &mut rest, end);
+            let text = it.text();
+            let case = format!("{first} and {second} passes, offset {switch_at}: {text}");
+            assert!(text.contains("4:deleted") || !text.contains("deleted=1"), "{case}");
+            assert!(!text.contains("aborted"), "{case}");
+            assert!(text.starts_with("0:kept=1") && text.ends_with("6:committed=1"), "{case}");
+            assert_eq!(it.log.last_stable_offset(Offset(end)), Offset(end), "{case}");
+            let may_miss = first != second && second > 1 && (1..6).contains(&switch_at);
+            assert!(may_miss || restarts == 0, "{case}");
+        }
+    }
+}
+
+#[test]
+fn an_unfinished_copy_that_leads_does_not_restart_its_followers() {
+    let mut it = Fixture::new();
+    copy(&mut it, &mut replica(3), 1);
+    assert_eq!(it.log.expired().end, Offset(6));
+    it.log.end_copy().unwrap();
+    it.restart(Survival::Synced);
+    assert_eq!(it.log.expired().missed_from(Offset(it.end())), None);
+}

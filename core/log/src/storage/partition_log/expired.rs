@@ -1,0 +1,91 @@
+//! Keeps a copy of a compacted log from missing tombstones and markers; see [`Expired`].
+
+use ottla_wire::base::{Bug, Offset, Tick};
+
+use super::{PartitionLog, StorageError};
+use crate::storage::expired::FILE;
+use crate::storage::{DirEntry, Expired, LogDir, OpenLog, Truncation};
+
+impl PartitionLog {
+    /// The tombstones and markers that this log, or the one that it was copied from, has removed.
+    #[must_use]
+    pub fn expired(&self) -> Expired {
+        self.expired
+    }
+
+    /// Durably replaces [`Self::expired`]. Blocks on fsync if the value changes.
+    ///
+    /// # Errors
+    /// Fails on a log directory error.
+    pub fn set_expired(&mut self, expired: Expired) -> Result<(), StorageError> {
+        if expired != self.expired {
+            self.log.write_expired(expired)?;
+            (self.expired, self.is_expired_stored) = (expired, true);
+        }
+        Ok(())
+    }
+
+    /// Whether the next records can be copied, without [`Self::switch_source`], from a log that
+    /// lacks `missed`.
+    #[must_use]
+    pub fn matches_source(&self, missed: Option<Expired>) -> bool {
+        missed == self.expired.missed_from(self.log.log_end_offset())
+            || Bug::ResumesBelowExpired.is_planted()
+    }
+
+    /// Prepares to copy from a log that lacks `missed` from this log's end offset on. Empties this
+    /// log if it may need any of that. Returns whether the log still ends at the same offset.
+    /// Blocks, unless [`Self::matches_source`].
+    ///
+    /// Only committed tombstones and markers are removed, so no replica that has all committed
+    /// records is ever emptied.
+    ///
+    /// # Errors
+    /// Fails on a log directory error.
+    pub fn switch_source(
+        &mut self,
+        dir: &LogDir,
+        now: Tick,
+        missed: Option<Expired>,
+        cause: Truncation,
+    ) -> Result<bool, StorageError> {
+        if self.matches_source(missed) {
+            return Ok(true);
+        }
+        let Some(missed) = missed else { return self.end_copy().map(|()| true) };
+        let end = self.log.log_end_offset();
+        if self.log.size_in_bytes() > 0 {
+            // An unfinished copy never counted as a replica, so its records are not kept aside.
+            let cause = if end < self.expired.end { cause.reason.into() } else { cause };
+            self.truncate_fully_and_start_at(dir, now, self.log.log_start_offset(), cause)?;
+        }
+        self.set_expired(missed)?;
+        Ok(self.log.log_end_offset() == end)
+    }
+
+    /// Records that nothing is missing from the log end offset on, because the log now leads or
+    /// copies from one that has everything. Blocks only if the log is an unfinished copy.
+    ///
+    /// # Errors
+    /// Fails on a log directory error.
+    pub fn end_copy(&mut self) -> Result<(), StorageError> {
+        self.set_expired(self.expired.below(self.log.log_end_offset()))
+    }
+
+    pub(super) fn load_expired(
+        &mut self,
+        open: &OpenLog<'_>,
+        files: &[DirEntry],
+    ) -> Result<(), StorageError> {
+        let is_listed = files.iter().any(|file| file.name == FILE);
+        let stored = if is_listed { Expired::read(&*open.env.disk, open.dir)? } else { None };
+        let cleaned = open.state.first_dirty.min(self.log.active_base_offset());
+        if let Some(stored) = stored {
+            (self.expired, self.is_expired_stored) = (stored, true);
+        } else if cleaned > Offset::ZERO {
+            // Kafka and earlier releases compact without a record of what they remove.
+            self.expired = Expired::unknown(cleaned, open.now.wall_ms.cast_unsigned());
+        }
+        Ok(())
+    }
+}
