@@ -2,8 +2,8 @@
 //!
 //! A coordinator whose log has lost its tail would hand out epochs that partitions have already
 //! seen, and they would drop new batches as duplicates. So the entry that lets such a log lead also
-//! retires all producer ids allocated so far, and each transactional id gets a new one when its
-//! next producer starts. Being metadata, this outlasts the coordinator that first loads the log.
+//! retires all producer ids allocated so far, and each transactional id gets a new one in place of
+//! its next epoch. Being metadata, this outlasts the coordinator that first loads the log.
 
 use super::image::MetadataImage;
 use super::names::TRANSACTION_STATE;

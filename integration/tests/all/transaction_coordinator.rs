@@ -1,6 +1,7 @@
 //! The transaction coordinator, request by request: error codes, failovers and hanging
 //! transactions.
 
+use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,7 +19,7 @@ use ottla_integration::raw::{self, RawClient};
 use ottla_integration::wait::wait_for;
 use ottla_integration::{OttlaCluster, OttlaOptions, OttlaProcess};
 use ottla_wire::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
-use ottla_wire::record::{BatchBuilder, Compression};
+use ottla_wire::record::{BatchBuilder, BatchIter, Compression, Marker};
 
 use crate::cluster::stall_tolerant;
 use crate::cluster_faults::{command_output, wait_for_line};
@@ -365,10 +366,21 @@ fn hanging_transactions_are_aborted_and_long_ones_are_not() {
     let long = ["a", "b", "c"].map(|name| Producer::init(port, name));
     let hanging = ["d", "e", "f"].map(|name| Producer::init(port, name));
     let unknown = Producer { id: 1 << 40, ..hanging[0].clone() };
+    create_on(1, "decided", &bootstrap);
+    create_on(1, "other", &bootstrap);
+    cluster.wait_for_isr("other", 1);
+    for mut it in ["g", "h", "i"].map(|name| Producer::init(port, name)) {
+        assert_eq!(
+            (it.add(3, &["other"]), it.write(9, port, "decided"), it.commit(5)),
+            (vec![0], 0, 0)
+        );
+    }
     assert!(long.iter().all(|it| it.write(12, port, "long") == 0));
     assert!(hanging.iter().chain([&unknown]).all(|it| it.write(9, port, "hanging") == 0));
 
     wait_for_stable_offset(port, "hanging", 8);
+    wait_for_stable_offset(port, "decided", 6);
+    assert_eq!(markers(&cluster.node(1).data_dir(), "decided"), [true; 3]);
     assert_eq!(stable_offset(port, "long"), 0);
     for producer in hanging {
         assert_eq!(producer.add(3, &["hanging"]), [E::ProducerFenced.code()]);
@@ -380,4 +392,37 @@ fn hanging_transactions_are_aborted_and_long_ones_are_not() {
     }
     assert_eq!(long.map(|mut it| it.commit(5)), [0; 3]);
     wait_for_stable_offset(port, "long", 6);
+}
+
+const SEGMENT: &str = "00000000000000000000.log";
+
+/// For each marker in partition 0 of `topic`, whether it commits.
+fn markers(data: &Path, topic: &str) -> Vec<bool> {
+    let bytes = std::fs::read(data.join(format!("{topic}-0/{SEGMENT}"))).expect("a segment");
+    BatchIter::new(&bytes).flatten().filter_map(|it| Some(Marker::parse(&it)?.commit)).collect()
+}
+
+#[test]
+fn a_transaction_that_lost_its_marker_keeps_its_outcome_when_the_producer_continues() {
+    for commit in [true, false] {
+        let mut broker = broker_with_topic(options());
+        let mut producer = Producer::init(broker.port(), "tx");
+        assert_eq!(producer.write(12, broker.port(), "t"), 0);
+        let segment = broker.data_dir().join("t-0").join(SEGMENT);
+        let without_marker = std::fs::read(&segment).expect("a segment");
+        let end = producer.commit_request().with_committed(commit);
+        producer.epoch = producer.coordinator().call(5, &end).expect("a response").producer_epoch;
+        producer.wait_for_state(if commit { "CompleteCommit" } else { "CompleteAbort" });
+        broker.kill();
+        std::fs::write(broker.data_dir().join(".boot"), "earlier").expect("written");
+        std::fs::write(&segment, without_marker).expect("written");
+        broker.start_again();
+
+        producer.bootstrap = broker.port();
+        let retired = producer.id;
+        assert_eq!((producer.write(12, broker.port(), "t"), producer.commit(5)), (0, 0));
+        assert_ne!(producer.id, retired);
+        producer.wait_for_state("CompleteCommit");
+        assert_eq!(markers(&broker.data_dir(), "t"), [commit, true]);
+    }
 }

@@ -13,7 +13,7 @@ use ottla_wire::base::HashSet;
 
 use super::Request;
 use crate::node::Node;
-use crate::transaction::{error_of, wire_topic};
+use crate::transaction::{OUTCOMES_TAG, error_of, wire_topic};
 
 /// Responds once the coordinator of every id has replied.
 pub(crate) fn handle(mut request: Request) {
@@ -21,10 +21,10 @@ pub(crate) fn handle(mut request: Request) {
     // Drop repeated ids: each repetition would list all partitions of the transaction again.
     let (mut ids, mut seen) = (body.transactional_ids, HashSet::default());
     ids.retain(|id| seen.insert(id.clone()));
-    actix_rt::spawn(serve(request, ids));
+    actix_rt::spawn(serve(request, ids, body.unknown_tagged_fields.contains_key(&OUTCOMES_TAG)));
 }
 
-async fn serve(request: Request, mut ids: Vec<TransactionalId>) {
+async fn serve(request: Request, mut ids: Vec<TransactionalId>, with_outcomes: bool) {
     let mut denied = Vec::new();
     ids.retain(|id| {
         let Err(error) = request.authorize(Resource::transactional_id(id)) else { return true };
@@ -38,6 +38,7 @@ async fn serve(request: Request, mut ids: Vec<TransactionalId>) {
     let Some((request, replies)) = request.fan_out(&ids, reply_memory, send).await else { return };
     let states = ids.into_iter().zip(replies).map(|(id, reply)| {
         let mut state = describe(reply.unwrap_or(Response::Failed(ResponseError::NotCoordinator)));
+        state.unknown_tagged_fields.retain(|_, _| with_outcomes);
         state.topics.retain(|it| request.is_authorized(Resource::topic(&it.topic)));
         state.with_transactional_id(id)
     });
@@ -68,4 +69,5 @@ fn describe(reply: Response) -> TransactionState {
         .with_producer_id(transaction.producer.id.0.into())
         .with_producer_epoch(transaction.producer.epoch.0)
         .with_topics(topics.collect())
+        .with_unknown_tagged_field(OUTCOMES_TAG, transaction.outcomes.encode().into())
 }

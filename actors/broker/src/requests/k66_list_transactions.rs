@@ -53,6 +53,7 @@ fn filter(body: &ListTransactionsRequest) -> ListFilter {
         states: (!body.state_filters.is_empty()).then(|| states.collect()),
         producer_ids: (!body.producer_id_filters.is_empty()).then(|| producer_ids.collect()),
         older_than_ms: (body.duration_filter >= 0).then_some(body.duration_filter),
+        includes_replaced: requested_coordinators(body).is_some(),
     }
 }
 

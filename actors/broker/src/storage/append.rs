@@ -255,10 +255,10 @@ fn rejection(error: AppendError, slot: &Slot) -> AppendRejected {
         AppendError::Sequence(SequenceError::CoordinatorFenced { .. }) => {
             ResponseError::TransactionCoordinatorFenced
         }
-        // Kafka has no such limit; producers retry on this code.
-        AppendError::Sequence(SequenceError::TooManyTransactions) => {
-            ResponseError::NotEnoughReplicas
-        }
+        // Kafka has no such errors; producers retry on this code.
+        AppendError::Sequence(
+            SequenceError::TooManyTransactions | SequenceError::EarlierTransactionOpen { .. },
+        ) => ResponseError::NotEnoughReplicas,
         AppendError::Sequence(SequenceError::OpenTransaction { .. })
         | AppendError::NoTransaction => ResponseError::InvalidTxnState,
         AppendError::OffsetMismatch { .. } => ResponseError::InvalidRecord,
@@ -288,7 +288,9 @@ fn rejection(error: AppendError, slot: &Slot) -> AppendRejected {
             (Some(mismatch.to_string()), at_fault.into_iter().collect())
         }
         AppendError::Sequence(
-            SequenceError::TooManyTransactions | SequenceError::OpenTransaction { .. },
+            SequenceError::TooManyTransactions
+            | SequenceError::OpenTransaction { .. }
+            | SequenceError::EarlierTransactionOpen { .. },
         ) => (Some(error.to_string()), Vec::new()),
         _ => (None, Vec::new()),
     };

@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::transaction::{
-    InitProducer, ListFilter, Listing, Producer, Request, Response, TransactionState,
+    InitProducer, ListFilter, Listing, Outcomes, Producer, Request, Response, TransactionState,
     TransactionalId,
 };
 use ottla_metadata::TRANSACTION_STATE;
@@ -23,6 +23,10 @@ use super::{TransactionsHandle, coordinator_of, wire_id};
 /// The tagged field of ListTransactions that names the partitions of the transaction topic to list,
 /// as 32-bit numbers. Without it, a coordinator that is moving between brokers is silently missed.
 const COORDINATORS_TAG: i32 = 1_000;
+
+/// The tagged field of DescribeTransactions that asks for the [`Outcomes`] of each id, and that
+/// holds them in the response.
+pub(crate) const OUTCOMES_TAG: i32 = 1_000;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -39,8 +43,22 @@ pub(crate) fn requested_coordinators(request: &ListTransactionsRequest) -> Optio
 pub(super) struct Description {
     pub(super) producer: Producer,
     pub(super) timeout_ms: i32,
-    /// Whether a marker is still to be sent to the partition in question.
-    pub(super) owes_marker: bool,
+    pub(super) outcomes: Outcomes,
+    state: TransactionState,
+    /// Whether the latest transaction includes the partition in question.
+    has_partition: bool,
+}
+
+impl Description {
+    /// Whether a marker is still to be sent for what `writer` has written to the partition.
+    pub(super) fn owes_marker(&self, writer: Producer) -> bool {
+        // The decision may have bumped the epoch. Any later epoch is that of another transaction.
+        let bumps = i16::from(self.state != TransactionState::Ongoing);
+        self.state.is_open()
+            && self.has_partition
+            && self.producer.id == writer.id
+            && self.producer.epoch.0 <= writer.epoch.0.saturating_add(bumps)
+    }
 }
 
 impl TransactionsHandle {
@@ -82,26 +100,30 @@ impl TransactionsHandle {
         if broker == host.broker_id {
             let response = self.ask(Request::Describe(Arc::clone(id)).into()).await;
             let Response::Described(it) = response else { return None };
-            let owes_marker = it.state.is_open() && it.partitions.contains(partition);
             return Some(Description {
                 producer: it.producer,
                 timeout_ms: it.timeout_ms,
-                owes_marker,
+                outcomes: it.outcomes,
+                state: it.state,
+                has_partition: it.partitions.contains(partition),
             });
         }
-        let request =
-            DescribeTransactionsRequest::default().with_transactional_ids(vec![wire_id(id)]);
+        let request = DescribeTransactionsRequest::default()
+            .with_transactional_ids(vec![wire_id(id)])
+            .with_unknown_tagged_field(OUTCOMES_TAG, Bytes::new());
         let mut response = host.brokers.call(broker, 0..=0, request, REQUEST_TIMEOUT).await.ok()?;
         let it = response.transaction_states.pop().filter(|it| it.error_code == 0)?;
         let has_partition = it.topics.iter().any(|topic| {
             topic.topic.as_str() == &*partition.topic
                 && topic.partitions.contains(&partition.partition)
         });
-        let is_open = TransactionState::from_name(&it.transaction_state)?.is_open();
+        let outcomes = it.unknown_tagged_fields.get(&OUTCOMES_TAG).map(|it| Outcomes::decode(it));
         Some(Description {
             producer: Producer::new(it.producer_id.0, it.producer_epoch),
             timeout_ms: it.transaction_timeout_ms,
-            owes_marker: is_open && has_partition,
+            outcomes: outcomes.transpose().ok()?.unwrap_or_default(),
+            state: TransactionState::from_name(&it.transaction_state)?,
+            has_partition,
         })
     }
 

@@ -9,7 +9,7 @@
 //! | `verifier.rs` | Lets a partition ask that question before a transactional append |
 //! | `markers.rs` | `MarkerSender`: delivers the markers of decided transactions |
 //! | `backlog.rs` | Tracks the markers of each transaction until all are written |
-//! | `sweeper.rs` | `TransactionSweeper`: aborts open transactions that no coordinator knows |
+//! | `sweeper.rs` | `TransactionSweeper`: ends open transactions that are owed no marker |
 //! | `lookup.rs` | The sweeper's requests to local and remote coordinators |
 //!
 //! No actor runs before the first transactional producer has caused the topic to be created.
@@ -30,7 +30,7 @@ pub(crate) use handle::{LEVEL_TOO_LOW, coordinator_of, error_of};
 pub use handle::{TransactionsHandle, TransactionsView};
 use kafka_protocol::messages::{TopicName, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
-pub(crate) use lookup::requested_coordinators;
+pub(crate) use lookup::{OUTCOMES_TAG, requested_coordinators};
 pub(crate) use markers::TRANSACTION_VERSION_TAG;
 use ottla_config::Settings;
 use ottla_metadata::MetadataImage;

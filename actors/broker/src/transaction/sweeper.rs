@@ -1,4 +1,4 @@
-//! `TransactionSweeper`: aborts hanging transactions in the partitions that this broker leads.
+//! `TransactionSweeper`: ends hanging transactions in the partitions that this broker leads.
 //!
 //! A transaction hangs if a partition has its records and no coordinator owes the partition a
 //! marker. That takes a loss of acknowledged writes, such as a power failure of the only replica,
@@ -6,6 +6,7 @@
 //!
 //! A coordinator records a partition before the first write, and forgets it only after the marker.
 //! So a transaction hangs if it is open both before and after its coordinator has disowned it.
+//! It is committed if the coordinator remembers that decision, and otherwise aborted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,6 +28,10 @@ use crate::partition::messages::DescribeProducers;
 /// transactions.
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
 
+/// How many extra sweeps a single broker makes in its first interval. It has no lease to wait for,
+/// and its transactions hang right after a start or not at all.
+const EARLY_SWEEPS: u32 = 20;
+
 /// The most producers that one request to the coordinators asks about.
 const PRODUCERS_PER_LOOKUP: usize = 1_000;
 
@@ -35,6 +40,7 @@ pub(super) fn start(transactions: &TransactionsHandle) {
     let factory = move |_: &mut _, notice| TransactionSweeper {
         transactions: own.clone(),
         unstable: BTreeMap::new(),
+        early_sweeps: EARLY_SWEEPS,
         _exit_notice: notice,
     };
     let child = Child::new("transaction sweeper", CONTROL_CORE, LastResort::KeepTrying, factory);
@@ -49,6 +55,8 @@ struct TransactionSweeper {
     transactions: TransactionsHandle,
     /// The high watermarks of the led partitions that had an open transaction at the last sweep.
     unstable: BTreeMap<TopicPartition, Offset>,
+    /// The early sweeps that are left.
+    early_sweeps: u32,
     _exit_notice: ExitNotice,
 }
 
@@ -83,9 +91,12 @@ impl TransactionSweeper {
         let interval_ms =
             host.dynamic.load().transaction_abort_timed_out_transaction_cleanup_interval_ms;
         let interval = Duration::from_millis(u64::try_from(interval_ms).unwrap_or(0));
-        let checked = check(self.transactions.clone(), stalled).into_actor(self);
+        let is_early = self.early_sweeps > 0 && image.brokers().count() <= 1;
+        self.early_sweeps = if is_early { self.early_sweeps - 1 } else { 0 };
+        let pause = interval.max(MIN_INTERVAL) / if is_early { EARLY_SWEEPS } else { 1 };
+        let checked = check(self.transactions.clone(), stalled, is_early).into_actor(self);
         ctx.spawn(checked.map(move |(), _, ctx| {
-            run_later(ctx, interval.max(MIN_INTERVAL), Self::sweep);
+            run_later(ctx, pause, Self::sweep);
         }));
     }
 }
@@ -101,7 +112,11 @@ struct Open {
 }
 
 /// Checks the transactions that start below the given offset in each partition.
-async fn check(transactions: TransactionsHandle, stalled: Vec<(TopicPartition, Offset)>) {
+async fn check(
+    transactions: TransactionsHandle,
+    stalled: Vec<(TopicPartition, Offset)>,
+    is_early: bool,
+) {
     let mut suspects = Vec::new();
     for (partition, below) in stalled {
         let open = open_transactions(&transactions.0.host, &partition).await;
@@ -110,7 +125,11 @@ async fn check(transactions: TransactionsHandle, stalled: Vec<(TopicPartition, O
     for suspects in suspects.chunks(PRODUCERS_PER_LOOKUP) {
         let producer_ids: BTreeSet<_> = suspects.iter().map(|it| it.producer.id).collect();
         let count = producer_ids.len();
-        let all = ListFilter { producer_ids: Some(producer_ids), ..ListFilter::default() };
+        let all = ListFilter {
+            producer_ids: Some(producer_ids),
+            includes_replaced: true,
+            ..ListFilter::default()
+        };
         // Most suspects are merely long, and open transactions are much cheaper to list.
         let states = TransactionState::ALL.into_iter().filter(|it| it.is_open()).collect();
         let open = ListFilter { states: Some(states), ..all.clone() };
@@ -120,7 +139,7 @@ async fn check(transactions: TransactionsHandle, stalled: Vec<(TopicPartition, O
         }
         let Some(ids) = ids else { return };
         for suspect in suspects {
-            abort_if_hanging(&transactions, suspect, ids.get(&suspect.producer.id)).await;
+            end_if_hanging(&transactions, suspect, ids.get(&suspect.producer.id), is_early).await;
         }
     }
 }
@@ -139,32 +158,41 @@ async fn open_transactions(host: &TransactionHost, partition: &TopicPartition) -
 }
 
 /// `id` is the transactional id of the suspect's producer, if any coordinator has one. Returns
-/// `None` if nothing was aborted.
-async fn abort_if_hanging(
+/// `None` if no marker was written.
+async fn end_if_hanging(
     transactions: &TransactionsHandle,
     suspect: &Open,
     id: Option<&TransactionalId>,
+    is_early: bool,
 ) -> Option<()> {
     let (host, Open { partition, producer, .. }) = (Arc::clone(&transactions.0.host), suspect);
     let known = match id {
         Some(id) => Some(transactions.describe_anywhere(id, partition).await?),
         None => None,
     };
-    if known.as_ref().is_some_and(|it| it.owes_marker)
+    if known.as_ref().is_some_and(|it| it.owes_marker(*producer))
         || !open_transactions(&host, partition).await.contains(suspect)
     {
         return None;
     }
+    let mut commit = known.as_ref().is_some_and(|it| it.outcomes.is_committed(*producer));
     // A producer that still has this epoch could add records to the hanging transaction, and then
     // commit without them.
     if let Some((id, known)) = id.zip(known).filter(|(_, known)| known.producer == *producer) {
+        // Many clients do not survive the bump, so the producer gets a whole interval to return.
+        if is_early {
+            return None;
+        }
         transactions.bump_anywhere(id, &known).await?;
+        // The producer's own commit may have come just before the bump.
+        commit =
+            transactions.describe_anywhere(id, partition).await?.outcomes.is_committed(*producer);
     }
     let marker = Marker {
         producer_id: producer.id,
         producer_epoch: producer.epoch,
         coordinator_epoch: suspect.coordinator_epoch.max(0),
-        commit: false,
+        commit,
     };
     let (reply, written) = ReplyPort::oneshot();
     write_local(&host, partition, marker, false, |result| reply.send(result.ok()));
@@ -175,7 +203,8 @@ async fn abort_if_hanging(
         producer_id = %producer.id,
         producer_epoch = %producer.epoch,
         first_offset = %suspect.first_offset,
-        "aborted a hanging transaction, for which no coordinator would send a marker"
+        "{} a hanging transaction, for which no coordinator would send a marker",
+        if commit { "committed" } else { "aborted" }
     );
     Some(())
 }

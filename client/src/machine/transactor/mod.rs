@@ -376,8 +376,9 @@ impl Transactor {
             (InFlight::AddPartitions(_) | InFlight::AddOffsets(_) | InFlight::CommitOffsets, _) => {
                 self.on_failure(cause);
             }
-            // The coordinator has aborted the transaction, so no earlier attempt has committed it.
-            (InFlight::End, Some(E::InvalidTxnState)) if is_commit => {
+            // The coordinator has aborted the transaction or will only abort it, so no earlier
+            // attempt has committed it.
+            (InFlight::End, Some(E::InvalidTxnState | E::UnknownProducerId)) if is_commit => {
                 self.transaction.is_in_doubt = false;
                 self.on_failure(cause);
             }

@@ -32,6 +32,7 @@ impl TransactionCoordinator {
         if known.state.is_completing() {
             return Ok(Step::Park);
         }
+        self.check_may_commit(known)?;
         let mut partitions = add.partitions.clone();
         if is_ongoing {
             partitions.extend_from_slice(&known.partitions);

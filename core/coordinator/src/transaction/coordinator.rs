@@ -127,6 +127,23 @@ impl TransactionCoordinator {
         self.entries.get(id).map(|entry| &entry.transaction)
     }
 
+    /// Whether the log may have lost later epochs of this producer id. No further epoch of it is
+    /// handed out: partitions that have seen that epoch would take new batches for duplicates, or
+    /// add them to another instance's open transaction.
+    pub(super) fn is_retired(&self, id: ProducerId) -> bool {
+        id < self.settings.min_producer_id
+    }
+
+    /// Fails if a partition may have lost an abort marker of the current epoch, so that the next
+    /// commit marker would cover the aborted records. Clients react by asking for a new epoch
+    /// (KIP-360).
+    pub(super) fn check_may_commit(&self, known: &Transaction) -> Result<(), ResponseError> {
+        match known.outcomes.has_abort_in_epoch && self.is_retired(known.producer.id) {
+            true => Err(ResponseError::UnknownProducerId),
+            false => Ok(()),
+        }
+    }
+
     /// Whether the memory budget allows one more id.
     pub(super) fn has_memory_for(&self, id: &str) -> bool {
         self.id_bytes + ENTRY_BYTES + id.len() <= self.settings.id_memory_bytes

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::{ProducerId, Tick};
+use ottla_wire::base::{ProducerEpoch, ProducerId, Tick};
 
 use super::TransactionState::{
     CompleteAbort, CompleteCommit, Ongoing, PrepareAbort, PrepareCommit,
@@ -31,7 +31,7 @@ impl TransactionCoordinator {
         let outcome = known.state.is_committed();
         if outcome.is_some() && known.predecessor() == Some(end.producer) {
             check_retry(known, end)?;
-            return self.repeat_successor(now, id, fresh_id, out);
+            return self.repeat_successor(now, end, fresh_id, out);
         }
         known.check_producer(end.producer)?;
         if known.state != Ongoing {
@@ -49,6 +49,9 @@ impl TransactionCoordinator {
                 return Ok(Step::Park);
             }
         }
+        if end.commit {
+            self.check_may_commit(known)?;
+        }
         let mut decision = Transaction {
             next_id: ProducerId::NONE,
             is_renewed: false,
@@ -60,12 +63,18 @@ impl TransactionCoordinator {
         };
         if end.version == V2 {
             decision.producer = end.producer.bumped().expect("a usable epoch is not the highest");
-            if !decision.producer.is_usable() {
+            decision.outcomes = match end.commit {
+                true => known.outcomes.after_commit(end.producer),
+                false => known.outcomes.in_next_epoch(),
+            };
+            if !decision.producer.is_usable() || self.is_retired(end.producer.id) {
                 let Some(fresh_id) = fresh_id else {
                     return Ok(Step::Respond(Response::NeedsProducerId));
                 };
                 decision.next_id = fresh_id;
             }
+        } else {
+            decision.outcomes.has_abort_in_epoch |= !end.commit;
         }
         let successor = decision.successor();
         self.decide(now, id, decision, out)?;
@@ -77,12 +86,14 @@ impl TransactionCoordinator {
     fn repeat_successor(
         &mut self,
         now: Tick,
-        id: &TransactionalId,
+        end: &EndTransaction,
         fresh_id: Option<ProducerId>,
         out: &mut Outbox<Self>,
     ) -> Result<Step, ResponseError> {
+        let id = &end.transactional_id;
         let known = self.transaction(id).expect("the caller has found the id");
-        if known.successor().is_usable() {
+        // A commit that left a retired id is older than the loss, and has handed out its epoch.
+        if known.successor().is_usable() && (end.commit || !self.is_retired(known.successor().id)) {
             return Ok(Step::Respond(Response::Producer(known.successor())));
         }
         if known.state.is_completing() {
@@ -90,7 +101,8 @@ impl TransactionCoordinator {
         }
         let Some(fresh_id) = fresh_id else { return Ok(Step::Respond(Response::NeedsProducerId)) };
         let producer = Producer::new(fresh_id.0, 0);
-        let rotated = Transaction { producer, previous_id: known.producer.id, ..known.clone() };
+        let Producer { id: previous_id, epoch: previous_epoch } = end.producer;
+        let rotated = Transaction { producer, previous_id, previous_epoch, ..known.clone() };
         self.store(now, id, rotated, out)?;
         Ok(Step::Respond(Response::Producer(producer)))
     }
@@ -112,6 +124,7 @@ impl TransactionCoordinator {
             producer: bumped.unwrap_or(known.producer),
             next_id: ProducerId::NONE,
             state: PrepareAbort,
+            outcomes: known.outcomes.in_next_epoch(),
             version: if bumped.is_some() { version } else { V1 },
             updated_ms: now.wall_ms,
             ..known.clone()
@@ -163,9 +176,11 @@ impl TransactionCoordinator {
         let known = self.completing(id);
         let producer = known.successor();
         let is_rotated = producer.id != known.producer.id;
+        let ended_epoch = ProducerEpoch(known.producer.epoch.0.saturating_sub(1));
         let completed = Transaction {
             producer,
             previous_id: if is_rotated { known.producer.id } else { known.previous_id },
+            previous_epoch: if is_rotated { ended_epoch } else { known.previous_epoch },
             next_id: ProducerId::NONE,
             state: if known.state == PrepareCommit { CompleteCommit } else { CompleteAbort },
             partitions: Arc::default(),

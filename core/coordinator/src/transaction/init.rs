@@ -7,6 +7,7 @@ use ottla_wire::base::{ProducerId, Tick};
 
 use super::coordinator::Step;
 use super::records::batch_bytes;
+use super::state::LAST_PRODUCER_EPOCH;
 use super::{
     InitProducer, Producer, Response, Transaction, TransactionCoordinator, TransactionState,
     TransactionVersion,
@@ -30,7 +31,6 @@ impl TransactionCoordinator {
             return Err(ResponseError::InvalidTransactionTimeout);
         }
         let known = self.transaction(id);
-        let mut previous_id = known.map_or(ProducerId::NONE, |it| it.previous_id);
         let mut producer = None;
         if let Some(known) = known {
             let is_retry = init.current.is_some() && init.current == known.predecessor();
@@ -52,26 +52,27 @@ impl TransactionCoordinator {
             }
             let next = if is_retry { Some(known.producer) } else { known.producer.bumped() };
             producer = next.filter(|next| next.is_usable());
-            if producer.is_none() {
-                previous_id = known.producer.id;
-            }
         } else if !self.has_memory_for(id) {
             return Err(ResponseError::PolicyViolation);
         }
-        // Partitions that are ahead of the log would fence the next epochs, take their batches for
-        // duplicates, or add them to a transaction that is still open there. The epoch goes on
-        // under the new id, because Flink takes epoch 0 for the end of the ids that it has used.
-        let retired = known
-            .map(|it| it.producer.id)
-            .filter(|id| init.current.is_none() && *id < self.settings.min_producer_id);
-        let epoch = producer.map_or(0, |it| it.epoch.0);
+        // For a new instance the epoch goes on under a new id, because Flink takes epoch 0 for the
+        // end of the ids that it has used.
+        let epoch = producer.filter(|_| init.current.is_none()).map_or(0, |it| it.epoch.0);
         let fresh = fresh_id.map(|id| Producer::new(id.0, epoch));
-        let Some(producer) = producer.filter(|_| retired.is_none()).or(fresh) else {
+        let Some(producer) = producer.filter(|it| !self.is_retired(it.id)).or(fresh) else {
             return Ok(Step::Respond(Response::NeedsProducerId));
+        };
+        let previous = match known {
+            Some(known) if known.producer.id != producer.id => {
+                init.current.unwrap_or(known.producer)
+            }
+            Some(known) => Producer { id: known.previous_id, epoch: known.previous_epoch },
+            None => Producer { id: ProducerId::NONE, epoch: LAST_PRODUCER_EPOCH },
         };
         let transaction = Transaction {
             producer,
-            previous_id: retired.unwrap_or(previous_id),
+            previous_id: previous.id,
+            previous_epoch: previous.epoch,
             next_id: ProducerId::NONE,
             is_renewed: init.current.is_some() && known.is_some(),
             timeout_ms: init.timeout_ms,
@@ -80,6 +81,7 @@ impl TransactionCoordinator {
             partitions: Arc::default(),
             updated_ms: now.wall_ms,
             started_ms: -1,
+            outcomes: known.map(|it| it.outcomes.in_next_epoch()).unwrap_or_default(),
         };
         self.store(now, id, transaction, out)?;
         Ok(Step::Respond(Response::Producer(producer)))

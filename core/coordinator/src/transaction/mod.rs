@@ -22,6 +22,7 @@ mod end;
 mod expiry;
 mod init;
 mod late_requests;
+mod outcomes;
 mod parking;
 mod queries;
 mod records;
@@ -37,6 +38,7 @@ pub use calls::{
     MarkerOutcome, Markers, MarkersDone, MaxBatchBytes, Request, Response,
 };
 pub use coordinator::{TransactionCoordinator, TransactionSettings};
+pub use outcomes::Outcomes;
 pub use records::{RecordError, TransactionRecord, by_topic};
 pub use state::{Producer, Transaction, TransactionState, TransactionVersion};
 pub use stats::{TransactionCounts, TransactionStats};

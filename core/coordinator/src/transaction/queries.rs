@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::Tick;
+use ottla_wire::base::{ProducerId, Tick};
 
 use super::coordinator::entries_after;
 use super::{
@@ -43,10 +43,13 @@ impl ListFilter {
         let mut page = ListPage::default();
         let mut bytes = 0;
         for (id, known) in candidates {
-            if self.accepts(now, known) {
+            let replaced = known.outcomes.producer_ids();
+            let replaced = replaced.filter(|it| self.includes_replaced && *it != known.producer.id);
+            let producer_ids = replaced.chain([known.producer.id]);
+            for producer_id in producer_ids.filter(|it| self.accepts(now, known, *it)) {
                 page.listings.push(Listing {
                     transactional_id: Arc::clone(id),
-                    producer_id: known.producer.id,
+                    producer_id,
                     state: known.state,
                 });
             }
@@ -59,9 +62,9 @@ impl ListFilter {
         Response::Listed(page)
     }
 
-    fn accepts(&self, now: Tick, known: &Transaction) -> bool {
+    fn accepts(&self, now: Tick, known: &Transaction, producer_id: ProducerId) -> bool {
         self.states.as_ref().is_none_or(|states| states.contains(&known.state))
-            && self.producer_ids.as_ref().is_none_or(|ids| ids.contains(&known.producer.id))
+            && self.producer_ids.as_ref().is_none_or(|ids| ids.contains(&producer_id))
             && self.older_than_ms.is_none_or(|ms| now.wall_ms.saturating_sub(known.started_ms) > ms)
     }
 }

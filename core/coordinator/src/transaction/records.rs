@@ -6,9 +6,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use ottla_wire::base::fields::{FieldError, Reader, Writer};
-use ottla_wire::base::{ProducerId, TopicName, TopicPartition};
+use ottla_wire::base::{ProducerEpoch, ProducerId, TopicName, TopicPartition};
 
-use super::{Producer, Transaction, TransactionState, TransactionVersion, TransactionalId};
+use super::state::LAST_PRODUCER_EPOCH;
+use super::{
+    Outcomes, Producer, Transaction, TransactionState, TransactionVersion, TransactionalId,
+};
 use crate::runtime::EncodedRecord;
 
 const KEY_VERSION: i16 = 0;
@@ -20,6 +23,9 @@ const VERSION_TAG: u32 = 2;
 /// An empty field for [`Transaction::is_renewed`], which Kafka skips. Kafka keeps that fact only in
 /// memory, and so fences a producer whose retry reaches a new coordinator.
 const RENEWED_TAG: u32 = 10_000;
+/// [`Transaction::previous_epoch`], unless the id was replaced because its epochs were used up.
+const PREVIOUS_EPOCH_TAG: u32 = 10_001;
+const OUTCOMES_TAG: u32 = 10_002;
 
 /// Kafka's state for an id that is being removed.
 const DEAD: i8 = 6;
@@ -145,6 +151,14 @@ fn encode_value(value: &Transaction) -> Writer {
     if value.is_renewed {
         tagged.push((RENEWED_TAG, Writer::default()));
     }
+    if value.previous_epoch != LAST_PRODUCER_EPOCH {
+        let mut field = Writer::default();
+        field.i16(value.previous_epoch.0);
+        tagged.push((PREVIOUS_EPOCH_TAG, field));
+    }
+    if value.outcomes != Outcomes::default() {
+        tagged.push((OUTCOMES_TAG, value.outcomes.encode()));
+    }
     out.tagged(tagged);
     out
 }
@@ -167,6 +181,7 @@ fn decode_value(bytes: &[u8]) -> Result<Option<Transaction>, RecordError> {
     let mut value = Transaction {
         producer,
         previous_id: ProducerId::NONE,
+        previous_epoch: LAST_PRODUCER_EPOCH,
         next_id: ProducerId::NONE,
         is_renewed: false,
         timeout_ms,
@@ -175,6 +190,7 @@ fn decode_value(bytes: &[u8]) -> Result<Option<Transaction>, RecordError> {
         partitions: decode_partitions(&mut input)?,
         updated_ms: input.i64()?,
         started_ms: input.i64()?,
+        outcomes: Outcomes::default(),
     };
     input.tagged(|tag, field| {
         match tag {
@@ -182,6 +198,8 @@ fn decode_value(bytes: &[u8]) -> Result<Option<Transaction>, RecordError> {
             NEXT_ID_TAG => value.next_id = ProducerId(field.i64()?),
             VERSION_TAG if field.i16()? >= 2 => value.version = TransactionVersion::V2,
             RENEWED_TAG => value.is_renewed = true,
+            PREVIOUS_EPOCH_TAG => value.previous_epoch = ProducerEpoch(field.i16()?),
+            OUTCOMES_TAG => value.outcomes = Outcomes::decode(field.rest())?,
             _ => {}
         }
         Ok(())

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{ProducerEpoch, ProducerId, TopicPartition};
 
+use super::Outcomes;
+
 /// The highest epoch that a producer is given. The one above is reserved for markers, so that a
 /// producer can always be fenced.
 pub(super) const LAST_PRODUCER_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
@@ -123,6 +125,8 @@ pub struct Transaction {
     pub producer: Producer,
     /// The producer id that was replaced last, being exhausted or retired; or none.
     pub previous_id: ProducerId,
+    /// The epoch in which the holder of `previous_id` asked for its successor.
+    pub previous_epoch: ProducerEpoch,
     /// The producer id that takes over when the transaction completes, or none.
     pub next_id: ProducerId,
     /// In state `Empty`: whether the holder of the previous epoch asked for this one (KIP-360).
@@ -140,6 +144,8 @@ pub struct Transaction {
     pub updated_ms: i64,
     /// The wall-clock time at which the transaction started, or -1.
     pub started_ms: i64,
+    /// How earlier transactions ended, and this one if it is decided.
+    pub outcomes: Outcomes,
 }
 
 impl Transaction {
@@ -161,7 +167,7 @@ impl Transaction {
             _ => self.version == TransactionVersion::V2,
         };
         let previous = match self.producer.epoch.0 {
-            ..=0 => Producer { id: self.previous_id, epoch: LAST_PRODUCER_EPOCH },
+            ..=0 => Producer { id: self.previous_id, epoch: self.previous_epoch },
             epoch => Producer::new(self.producer.id.0, epoch - 1),
         };
         (continues && previous.id != ProducerId::NONE).then_some(previous)

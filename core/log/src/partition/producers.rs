@@ -299,6 +299,12 @@ pub enum SequenceError {
         /// The producer id.
         producer_id: ProducerId,
     },
+    /// The producer has an open transaction of an earlier epoch, whose marker was lost. That one
+    /// must end first, or it would share the outcome of the later one.
+    EarlierTransactionOpen {
+        /// The producer id.
+        producer_id: ProducerId,
+    },
     /// The marker is from a coordinator that has been replaced.
     CoordinatorFenced {
         /// The coordinator epoch of the producer's last marker.
@@ -327,6 +333,9 @@ impl fmt::Display for SequenceError {
                     f,
                     "producer {producer_id} has an open transaction, but the batch is in none"
                 )
+            }
+            Self::EarlierTransactionOpen { producer_id } => {
+                write!(f, "an earlier transaction of producer {producer_id} has no marker yet")
             }
             Self::CoordinatorFenced { current, incoming } => {
                 write!(f, "coordinator epoch {incoming} is below the last seen, {current}")
@@ -417,7 +426,12 @@ impl ProducerStates {
             (Some(known), _) if batch.producer_epoch < known.epoch => {
                 Err(known.fenced(producer_id, batch.producer_epoch))
             }
-            (Some(known), _) if known.current_txn_first_offset.is_some() => Ok(()),
+            (Some(known), _) if known.current_txn_first_offset.is_some() => {
+                match batch.producer_epoch == known.epoch {
+                    true => Ok(()),
+                    false => Err(SequenceError::EarlierTransactionOpen { producer_id }),
+                }
+            }
             (None, Some(first)) if incoming != first => {
                 let last_sequence = first.saturating_sub(1);
                 Err(SequenceError::OutOfOrder { producer_id, last_sequence, incoming })
@@ -444,6 +458,11 @@ impl ProducerStates {
         let (current, incoming) = (known.coordinator_epoch, marker.coordinator_epoch);
         if incoming < current {
             return Err(SequenceError::CoordinatorFenced { current, incoming });
+        }
+        // The end of a transaction bumps the epoch at most once.
+        let is_later = marker.producer_epoch.0 > known.epoch.0.saturating_add(1);
+        if is_later && known.current_txn_first_offset.is_some() {
+            return Err(SequenceError::EarlierTransactionOpen { producer_id: marker.producer_id });
         }
         Ok(())
     }
@@ -581,7 +600,8 @@ impl ProducerStates {
             return;
         }
         let state = self.state_of(batch.producer_id);
-        if batch.producer_epoch > state.epoch {
+        // An open transaction is identified by its epoch.
+        if batch.producer_epoch > state.epoch && state.current_txn_first_offset.is_none() {
             state.set_epoch(batch.producer_epoch);
             state.last_timestamp = batch.max_timestamp;
         }

@@ -89,7 +89,9 @@ fn a_listing_applies_every_filter() {
     h.advance(500);
     let mut count = |states, ids: Option<ProducerId>, older_than_ms| {
         let producer_ids = ids.map(|id| [id].into());
-        list(&mut h, ListFilter { states, producer_ids, older_than_ms }).0.len()
+        list(&mut h, ListFilter { states, producer_ids, older_than_ms, includes_replaced: false })
+            .0
+            .len()
     };
     assert_eq!(count(None, None, None), 2);
     assert_eq!(count(Some(vec![Empty]), None, None), 1);

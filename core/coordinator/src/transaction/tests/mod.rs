@@ -1,6 +1,7 @@
 //! Tests of the transaction coordinator, driven through the coordinator runtime.
 
 mod bounds;
+mod losses;
 mod overflow;
 mod protocol;
 mod records;
@@ -54,6 +55,7 @@ fn stored(producer: Producer, state: TransactionState) -> Transaction {
     Transaction {
         producer,
         previous_id: ProducerId::NONE,
+        previous_epoch: state::LAST_PRODUCER_EPOCH,
         next_id: ProducerId::NONE,
         is_renewed: false,
         timeout_ms: TIMEOUT_MS,
@@ -62,6 +64,7 @@ fn stored(producer: Producer, state: TransactionState) -> Transaction {
         partitions: Arc::default(),
         updated_ms: 1_000_000,
         started_ms: 1_000_000,
+        outcomes: Outcomes::default(),
     }
 }
 

@@ -83,8 +83,8 @@ fn a_retired_producer_id_is_replaced_once_by_whichever_coordinator_sees_the_next
     h.seed(&[TransactionRecord { transactional_id: ID.into(), transaction }.encode().unwrap()]);
     h.fail_over();
     // A producer that has survived can still commit and continue.
-    assert_eq!(h.ask(add(first, &[0], AddMode::Add(V2))), ADDED);
-    let old = h.producer(end(first, true, V2));
+    assert_eq!(h.ask(add(first, &[0], AddMode::Add(V1))), ADDED);
+    let old = h.producer(end(first, true, V1));
     assert_eq!((old.id, h.write_markers().commit), (first.id, true));
     h.fail_over();
     let new = h.producer(init(ID, None));

@@ -439,3 +439,19 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_later_epoch_neither_joins_nor_ends_a_transaction_that_lost_its_marker() {
+    let (_, mut log) = fresh();
+    write(&mut log, 7).unwrap();
+    let next =
+        |log: &mut PartitionLog| log.append_as_leader(NOW, transactional(7, 1, 0), verified());
+    for early in [next(&mut log), next(&mut log), mark(&mut log, marker(7, 2, true), true)] {
+        let expected = SequenceError::EarlierTransactionOpen { producer_id: ProducerId(7) };
+        assert!(matches!(early, Err(AppendError::Sequence(error)) if error == expected));
+    }
+    end(&mut log, 7, false).unwrap();
+    next(&mut log).unwrap();
+    mark(&mut log, marker(7, 2, true), true).unwrap();
+    assert_matches_records(&mut log);
+}
