@@ -13,7 +13,8 @@
 //! per producer, with its newest batch. Here a recently active producer gets one entry per retained
 //! batch, oldest first, because it may retry any of them after a broker restart. If Kafka reads
 //! such a file, it keeps each producer's last entry, which is the one Kafka itself would have
-//! written.
+//! written. A producer of old timestamps first gets an entry without a batch, with the time of its
+//! last such write.
 
 use std::fmt;
 
@@ -84,6 +85,10 @@ pub(crate) fn encode_snapshot(states: &ProducerStates) -> Vec<u8> {
     out.put_i32(0);
     let mut count = 0;
     for (id, state) in entries {
+        if state.late_write_ms >= 0 {
+            put_entry(&mut out, id, state, None, state.late_write_ms);
+            count += 1;
+        }
         let is_recent = last_offset(state) >= oldest_recent;
         if let Some((_, older)) = state.batches().split_last().filter(|_| is_recent) {
             for batch in older {

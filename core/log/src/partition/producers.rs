@@ -36,7 +36,7 @@ pub(crate) struct ProducerBatch {
     pub base_offset: Offset,
     /// Last offset minus first offset.
     pub offset_delta: i32,
-    /// The batch's largest timestamp, from which producer expiry is measured.
+    /// The batch's largest timestamp.
     pub max_timestamp: i64,
     /// Whether the batch is part of a transaction.
     pub transactional: bool,
@@ -104,6 +104,8 @@ pub struct ProducerState {
     pub coordinator_epoch: i32,
     /// When the producer last wrote, by its own timestamps.
     pub last_timestamp: i64,
+    /// When the producer last wrote a batch with an old timestamp, by this broker's clock; or -1.
+    pub(super) late_write_ms: i64,
     /// The first offset of the open transaction.
     pub current_txn_first_offset: Option<Offset>,
     batches: [BatchMetadata; BATCHES_TO_RETAIN],
@@ -118,6 +120,7 @@ impl ProducerState {
             epoch: ProducerEpoch::NONE,
             coordinator_epoch: -1,
             last_timestamp: -1,
+            late_write_ms: -1,
             current_txn_first_offset: None,
             batches: [BatchMetadata::default(); BATCHES_TO_RETAIN],
             batch_count: 0,
@@ -144,6 +147,10 @@ impl ProducerState {
     /// Merges in `newer`, a later snapshot entry, keeping the earlier batches of the same epoch.
     fn merge_newer(&mut self, newer: Self) {
         let mut older = std::mem::replace(self, newer);
+        // An entry without a batch before another one only carries the time of a late write.
+        let late_write_ms =
+            if older.batch_count == 0 { older.last_timestamp } else { older.late_write_ms };
+        self.late_write_ms = self.late_write_ms.max(late_write_ms);
         if older.epoch == self.epoch {
             self.batches().iter().for_each(|batch| older.push(*batch));
             (self.batches, self.batch_count) = (older.batches, older.batch_count);
@@ -532,6 +539,16 @@ impl ProducerStates {
         self.apply_with_undo(batch, None);
     }
 
+    /// Records when a batch was applied, if its timestamp is much older. An event time must not
+    /// make a producer expire while it may still retry.
+    pub(crate) fn note_write_time(&mut self, batch: &ProducerBatch, now_ms: i64) {
+        if now_ms.saturating_sub(batch.max_timestamp) > self.expiration_ms / 8
+            && let Some(state) = self.producers.get_mut(&batch.producer_id)
+        {
+            state.late_write_ms = now_ms;
+        }
+    }
+
     /// Records a batch that is about to be written, so that [`Self::roll_back`] can undo it.
     pub(crate) fn apply_pending(&mut self, batch: &ProducerBatch, before: &mut ProducerUndo) {
         self.apply_with_undo(batch, Some(before));
@@ -610,7 +627,8 @@ impl ProducerStates {
     /// Restores one snapshot entry, unless its producer has expired by `now_ms`. A producer may
     /// have several entries, newest last.
     pub(crate) fn restore(&mut self, id: ProducerId, state: ProducerState, now_ms: i64) {
-        if id.0 >= 0 && !self.expired(&state, now_ms) && !Bug::ProducerStateLost.is_planted() {
+        let is_active = self.producers.contains_key(&id) || !self.expired(&state, now_ms);
+        if id.0 >= 0 && is_active && !Bug::ProducerStateLost.is_planted() {
             let known = self.producers.entry(id).or_insert_with(ProducerState::empty);
             if let Some(first) = known.current_txn_first_offset {
                 self.open.remove(&first);
@@ -658,7 +676,7 @@ impl ProducerStates {
 
 fn is_expired(state: &ProducerState, now_ms: i64, expiration_ms: i64) -> bool {
     state.current_txn_first_offset.is_none()
-        && now_ms.saturating_sub(state.last_timestamp) >= expiration_ms
+        && now_ms.saturating_sub(state.last_timestamp.max(state.late_write_ms)) >= expiration_ms
 }
 
 fn in_sequence(last: i32, next: i32) -> bool {

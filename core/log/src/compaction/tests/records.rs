@@ -1,7 +1,7 @@
 //! Which records stay: keys, tombstones, codecs, and more keys than the map holds.
 
 use ottla_wire::base::{Offset, ProducerId};
-use ottla_wire::record::Compression;
+use ottla_wire::record::{BatchBuilder, Compression};
 
 use super::fixture::{Fixture, RETENTION_MS, START, config};
 use crate::compaction::Due;
@@ -254,4 +254,27 @@ fn only_the_last_batch_of_the_range_stays_empty() {
     assert_eq!(it.batches()[0].0.next_offset(), Offset(3));
     it.clean_again();
     assert_eq!(it.layout(3), "");
+}
+
+#[test]
+fn a_producer_of_old_timestamps_expires_by_the_time_of_its_writes() {
+    const DAY_MS: u64 = 86_400_000;
+    for has_snapshot in [true, false] {
+        let mut it = Fixture::new();
+        for sequence in 0..2 {
+            let mut batch = BatchBuilder::new().producer(7.into(), 0.into(), sequence);
+            batch.push(1_000, Some(b"k"), Some(b"v"), &[]);
+            it.append(&batch.build(Offset(0), 0.into(), Compression::None));
+        }
+        let before = it.log.producers().clone();
+        if has_snapshot {
+            it.roll()
+        } else {
+            it.flush()
+        }
+        it.restart(Survival::Synced);
+        assert_eq!(it.log.producers(), &before);
+        assert_eq!(it.log.expire_producers(it.now.plus_ms(DAY_MS - 1)), 0);
+        assert_eq!(it.log.expire_producers(it.now.plus_ms(DAY_MS)), 1);
+    }
 }

@@ -322,6 +322,7 @@ impl PartitionLog {
             change
         } else {
             self.producers.apply(&producer);
+            self.producers.note_write_time(&producer, now.wall_ms);
             self.open_transactions()
         };
         Ok(AppendInfo {

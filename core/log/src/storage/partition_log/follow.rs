@@ -136,7 +136,10 @@ impl PartitionLog {
             for (batch, marker) in &producers {
                 match marker {
                     Some(marker) => _ = self.apply_marker(batch, marker, &mut aborted),
-                    None => self.producers.apply(batch),
+                    None => {
+                        self.producers.apply(batch);
+                        self.producers.note_write_time(batch, now.wall_ms);
+                    }
                 }
             }
             self.index_aborted(&aborted)?;

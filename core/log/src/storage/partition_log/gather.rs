@@ -115,7 +115,7 @@ impl PartitionLog {
         }
         Ok(match self.examine(&checked, context)? {
             Some(info) => AppendInfo { log_end: staged.end().unwrap_or(info.log_end), ..info },
-            None => self.stage(staged, checked, epoch, outcomes.len()),
+            None => self.stage(now, staged, checked, epoch, outcomes.len()),
         })
     }
 
@@ -147,6 +147,7 @@ impl PartitionLog {
     /// Assigns a batch the offsets after the staged batches, and stages it.
     fn stage(
         &mut self,
+        now: Tick,
         staged: &mut Staged,
         mut checked: Validated,
         epoch: LeaderEpoch,
@@ -162,6 +163,7 @@ impl PartitionLog {
         staged.push(checked, meta);
         // Update the producer state before the write, so that later batches are checked against it.
         self.producers.apply_pending(&producer, &mut staged.before);
+        self.producers.note_write_time(&producer, now.wall_ms);
         AppendInfo {
             first_offset: first,
             last_offset: meta.last_offset,

@@ -78,7 +78,11 @@ impl PartitionLog {
         let mut rebuild = Rebuild {
             open,
             snapshots: &on_disk,
-            replay: Replay::new(Offset::ZERO, ProducerStates::new(rules.producer_expiration_ms)),
+            replay: Replay::new(
+                open.now,
+                Offset::ZERO,
+                ProducerStates::new(rules.producer_expiration_ms),
+            ),
             epochs: Epochs::new(epochs.clone(), open),
             checkpointed: epochs,
             scanned_from: None,

@@ -189,7 +189,7 @@ impl PartitionLog {
             producers.restore(id, state, now.wall_ms);
         }
         self.store_snapshot(base, &producers)?;
-        Ok(Replay::new(base, producers))
+        Ok(Replay::new(now, base, producers))
     }
 
     fn store_snapshot(&mut self, at: Offset, state: &ProducerStates) -> Result<(), StorageError> {

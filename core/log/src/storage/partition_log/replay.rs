@@ -19,17 +19,20 @@ pub(super) struct Replay {
     pub(super) producers: ProducerStates,
     pub(super) unstable: UnstableOffsets,
     pub(super) aborted: Vec<AbortedTxn>,
+    /// The log does not say when its batches were written, so they count as written now.
+    now: Tick,
 }
 
 impl Replay {
     /// Starts with the state of the producers before offset `from`.
-    pub(super) fn new(from: Offset, producers: ProducerStates) -> Self {
+    pub(super) fn new(now: Tick, from: Offset, producers: ProducerStates) -> Self {
         Self {
             from,
             next: from,
             producers,
             unstable: UnstableOffsets::default(),
             aborted: Vec::new(),
+            now,
         }
     }
 }
@@ -39,7 +42,9 @@ impl BatchVisitor for Replay {
 
     fn visit(&mut self, header: &BatchHeader) {
         if header.base_offset >= self.next && !header.is_control() {
-            self.producers.apply(&ProducerBatch::from(header));
+            let batch = ProducerBatch::from(header);
+            self.producers.apply(&batch);
+            self.producers.note_write_time(&batch, self.now.wall_ms);
             self.next = header.next_offset();
         }
     }
@@ -74,10 +79,10 @@ impl PartitionLog {
         let first = self.log.first_base_offset();
         for offset in self.snapshots.range(..=upto).rev() {
             if let Some(producers) = self.read_snapshot(now.wall_ms, *offset)? {
-                return Ok(Replay::new(first.max(*offset), producers));
+                return Ok(Replay::new(now, first.max(*offset), producers));
             }
         }
-        Ok(Replay::new(first, ProducerStates::new(self.rules.producer_expiration_ms)))
+        Ok(Replay::new(now, first, ProducerStates::new(self.rules.producer_expiration_ms)))
     }
 
     /// The producers in the snapshot at `offset` that have not expired by `now_ms`; `None` if the
