@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ottla_log::compaction::{Candidate, CleanError, Outcome, Pass, PassStats, Step};
 use ottla_log::storage::CleanerState;
-use ottla_runtime::{BlockingError, ReplyPort, ask, blocking, monotonic_ms, sleep, tell};
+use ottla_runtime::{BlockingError, ReplyPort, blocking, monotonic_ms, sleep, tell};
 use rustix::time::{ClockId, clock_gettime};
 
 use super::survey::LogLocation;
@@ -97,9 +97,9 @@ async fn run_pass(
     let Candidate { partition, location, .. } = log;
     let claim = Arc::new(handles.shared.claim(partition).ok_or(Interruption::Abandoned)?);
     let (synced, is_synced) = ReplyPort::oneshot();
-    let planned = ask(&location.storage, PlanCleaning { log: location.id, synced }).await;
-    let planned = planned.unwrap_or(Ok(None));
-    let plan = planned.map_err(CleanError::from)?.ok_or(Interruption::Abandoned)?;
+    let (reply, planned) = ReplyPort::oneshot();
+    tell(&location.storage, PlanCleaning { log: location.id, reply, synced });
+    let plan = planned.await.ok_or(Interruption::Abandoned)?.map_err(CleanError::from)?;
     is_synced.await.ok_or(Interruption::Abandoned)?;
     let (snapshot, started_ms) = (plan.snapshot().clone(), monotonic_ms());
     let mut work = Work { pass: Pass::new(plan, handles.limits(partition)), claim };

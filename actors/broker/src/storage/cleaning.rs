@@ -1,4 +1,6 @@
 //! What the cleaner asks of a storage actor before a pass: which logs are due, and a plan for one.
+//!
+//! Both wait in the log's queue, because on a slow disk a busy log is nearly always with a worker.
 
 use actix::{Context, Handler, Message};
 use ottla_log::compaction::{Backlog, Candidate, Plan};
@@ -10,21 +12,26 @@ use super::ops::LogOp;
 use super::slot::PendingPass;
 use super::{Slot, StorageActor};
 
-/// Sent by the cleaner to the storage actor: list the compacted logs.
+/// Gets the backlog of a log; `None` if it has none.
+pub(super) type BacklogPort = ReplyPort<Option<Candidate<LogId>>>;
+
+/// Sent by the cleaner to the storage actor: list the logs that may be compacted ones.
 #[derive(Message)]
 #[rtype(result = "Vec<LogId>")]
 pub(crate) struct ListCompactedLogs;
 
-/// Sent by the cleaner to the storage actor: return the backlog of each of these logs that has one.
+/// Sent by the cleaner to the storage actor: report the backlog of each of these logs.
 #[derive(Message)]
-#[rtype(result = "Vec<Candidate<LogId>>")]
-pub(crate) struct AssessLogs(pub(crate) Vec<LogId>);
+#[rtype(result = "()")]
+pub(crate) struct AssessLogs(pub(crate) Vec<(LogId, BacklogPort)>);
 
-/// Sent by the cleaner to the storage actor: plan a pass over a log; `None` if it is no longer due.
+/// Sent by the cleaner to the storage actor: plan a pass over a log.
 #[derive(Message)]
-#[rtype(result = "Result<Option<Plan>, StorageError>")]
+#[rtype(result = "()")]
 pub(crate) struct PlanCleaning {
     pub(crate) log: LogId,
+    /// Gets the plan; `None` if no pass is due any more.
+    pub(crate) reply: ReplyPort<Option<Result<Plan, StorageError>>>,
     /// Gets a reply when all that the plan rests on is fsynced, and the pass may start. A pass
     /// follows markers in the active segment, and cannot be undone if a power loss takes them.
     pub(crate) synced: ReplyPort<Option<()>>,
@@ -42,42 +49,36 @@ impl Slot {
 }
 
 impl StorageActor {
-    fn assess(&mut self, id: LogId) -> Option<Candidate<LogId>> {
-        let slot = self.slots.idle(id)?;
-        slot.log.log().closed_segments().next()?;
-        let backlog = slot.backlog(self.dir.log_dir());
-        let backlog = backlog.unwrap_or_else(|_| Backlog::unknown(slot.log.log().size_in_bytes()));
-        let partition = slot.log.log().partition().clone();
-        self.handles.used(id, &mut self.slots);
-        let has_work = backlog.due.is_some() || backlog.dirty_bytes > 0;
-        has_work.then_some(Candidate { partition, location: id, backlog })
+    /// Reports a log's backlog. Also gets its newest records ready for a later pass, which takes
+    /// only closed and synced segments.
+    pub(super) fn assess(&mut self, id: LogId, reply: BacklogPort) {
+        let Some(slot) = self.slots.get_mut(id) else { return };
+        let log = slot.log.log();
+        if !log.config().compact || self.dir.is_cleaning_paused(log.partition()) {
+            return;
+        }
+        let must_roll = log.is_active_older(now(), log.config().max_compaction_lag_ms);
+        let must_flush = log.recovery_point() < log.active_base_offset();
+        if log.closed_segments().next().is_some() {
+            let (partition, bytes) = (log.partition().clone(), log.size_in_bytes());
+            let backlog =
+                slot.backlog(self.dir.log_dir()).unwrap_or_else(|_| Backlog::unknown(bytes));
+            self.handles.used(id, &mut self.slots);
+            let has_work = backlog.due.is_some() || backlog.dirty_bytes > 0;
+            reply.send(has_work.then_some(Candidate { partition, location: id, backlog }));
+        }
+        if must_roll {
+            self.submit(id, LogOp::Roll);
+        } else if must_flush {
+            self.flush(id);
+        }
     }
-}
 
-impl Handler<ListCompactedLogs> for StorageActor {
-    type Result = Vec<LogId>;
-
-    fn handle(&mut self, _: ListCompactedLogs, _: &mut Context<Self>) -> Self::Result {
-        self.cleanable_logs()
-    }
-}
-
-impl Handler<AssessLogs> for StorageActor {
-    type Result = Vec<Candidate<LogId>>;
-
-    fn handle(&mut self, AssessLogs(ids): AssessLogs, _: &mut Context<Self>) -> Self::Result {
-        ids.into_iter().filter_map(|id| self.assess(id)).collect()
-    }
-}
-
-impl Handler<PlanCleaning> for StorageActor {
-    type Result = Result<Option<Plan>, StorageError>;
-
-    fn handle(&mut self, msg: PlanCleaning, _: &mut Context<Self>) -> Self::Result {
-        let PlanCleaning { log: id, synced } = msg;
-        let slot = self.slots.idle(id);
+    pub(super) fn plan_cleaning(&mut self, msg: PlanCleaning) {
+        let PlanCleaning { log: id, reply, synced } = msg;
+        let slot = self.slots.get_mut(id);
         let slot = slot.filter(|slot| !self.dir.is_cleaning_paused(slot.log.log().partition()));
-        let Some(slot) = slot else { return Ok(None) };
+        let Some(slot) = slot else { return };
         let backlog = slot.backlog(self.dir.log_dir());
         let plan = backlog.and_then(|backlog| Plan::new(&mut slot.log, &backlog, now()));
         let is_planned = matches!(plan, Ok(Some(_)));
@@ -86,8 +87,38 @@ impl Handler<PlanCleaning> for StorageActor {
         }
         self.handles.used(id, &mut self.slots);
         if is_planned {
-            self.submit(id, LogOp::Flush);
+            self.flush(id);
         }
-        plan
+        reply.send(plan.transpose());
+    }
+}
+
+impl Handler<ListCompactedLogs> for StorageActor {
+    type Result = Vec<LogId>;
+
+    fn handle(&mut self, _: ListCompactedLogs, _: &mut Context<Self>) -> Self::Result {
+        let mut ids = self.slots.ids();
+        ids.retain(|id| self.slots.idle(*id).is_none_or(|slot| slot.log.log().config().compact));
+        // The log of a hung disk would otherwise collect an assessment from every survey.
+        ids.retain(|id| self.slots.queue(*id).is_some_and(|queue| !queue.has_assessment()));
+        ids
+    }
+}
+
+impl Handler<AssessLogs> for StorageActor {
+    type Result = ();
+
+    fn handle(&mut self, AssessLogs(logs): AssessLogs, _: &mut Context<Self>) {
+        for (id, reply) in logs {
+            self.submit(id, LogOp::Assess(reply));
+        }
+    }
+}
+
+impl Handler<PlanCleaning> for StorageActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: PlanCleaning, _: &mut Context<Self>) {
+        self.submit(msg.log, LogOp::PlanCleaning(msg));
     }
 }

@@ -12,6 +12,7 @@ use ottla_runtime::ReplyPort;
 use ottla_wire::base::is_validating;
 
 use super::StorageActor;
+use super::cleaning::{BacklogPort, PlanCleaning};
 use super::extent::FindExtent;
 use super::follow::{BeginEpoch, FollowLog};
 use super::messages::{
@@ -47,6 +48,9 @@ pub(super) enum LogOp {
     FindOffset(FindOffset),
     FindBoundaries(FindBoundaries),
     FindEpochEnd(FindEpochEnd),
+    /// Report the backlog of compaction.
+    Assess(BacklogPort),
+    PlanCleaning(PlanCleaning),
     /// Apply retention.
     Retain,
     /// Roll the active segment if `max.compaction.lag.ms` demands it.
@@ -92,6 +96,8 @@ impl LogOp {
             | Self::FindOffset(_)
             | Self::FindBoundaries(_)
             | Self::FindEpochEnd(_)
+            | Self::Assess(_)
+            | Self::PlanCleaning(_)
             | Self::Retain
             | Self::Roll => Order::Loose,
             Self::Write
@@ -117,6 +123,8 @@ impl LogOp {
             | Self::FindOffset(_)
             | Self::FindBoundaries(_)
             | Self::FindEpochEnd(_)
+            | Self::Assess(_)
+            | Self::PlanCleaning(_)
             | Self::Retain => true,
             Self::Attach(_)
             | Self::Append(_)
@@ -173,6 +181,10 @@ impl OpQueue {
             has_turn && *wait == Wait::Turn && !op.meets_replacement(slot)
         })?;
         self.0.remove(at).map(|queued| queued.op)
+    }
+
+    pub(super) fn has_assessment(&self) -> bool {
+        self.0.iter().any(|queued| matches!(queued.op, LogOp::Assess(_)))
     }
 
     /// Whether an operation waits for a scan.
@@ -239,6 +251,8 @@ impl StorageActor {
             LogOp::FindOffset(msg) => self.find(msg),
             LogOp::FindBoundaries(msg) => self.find_boundaries(msg),
             LogOp::FindEpochEnd(msg) => self.find_epoch_end(msg),
+            LogOp::Assess(reply) => self.assess(id, reply),
+            LogOp::PlanCleaning(msg) => self.plan_cleaning(msg),
             LogOp::Retain => self.retain_log(id),
             LogOp::Roll => self.roll_for_compaction(id),
             LogOp::Write => self.write_some(id),

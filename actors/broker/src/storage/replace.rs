@@ -65,26 +65,6 @@ impl Handler<ReplaceSegments> for StorageActor {
 }
 
 impl StorageActor {
-    /// The compacted logs that can be cleaned now. Also gets their newest records ready for a later
-    /// pass, which takes only closed and synced segments.
-    pub(super) fn cleanable_logs(&mut self) -> Vec<LogId> {
-        let (now, mut ids) = (now(), self.slots.ids());
-        ids.retain(|id| {
-            let Some(slot) = self.slots.idle(*id) else { return false };
-            let log = slot.log.log();
-            if !log.config().compact || self.dir.is_cleaning_paused(log.partition()) {
-                return false;
-            }
-            if log.is_active_older(now, log.config().max_compaction_lag_ms) {
-                self.submit(*id, LogOp::Roll);
-            } else if log.recovery_point() < log.active_base_offset() {
-                self.submit(*id, LogOp::Flush);
-            }
-            self.slots.idle(*id).is_some()
-        });
-        ids
-    }
-
     /// Rolls a log that would otherwise keep records from compaction for longer than
     /// `max.compaction.lag.ms`, because no append comes to roll it.
     pub(super) fn roll_for_compaction(&mut self, id: LogId) {

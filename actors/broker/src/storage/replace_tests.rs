@@ -4,6 +4,7 @@ use std::path::Path;
 
 use actix::Addr;
 use futures_util::FutureExt;
+use ottla_log::compaction::Candidate;
 use ottla_log::storage::{BatchMeta, LogConfig, SegmentSnapshot, SegmentWriter};
 use ottla_runtime::{ReplyFuture, ask, tell};
 use ottla_wire::base::Offset;
@@ -12,9 +13,10 @@ use ottla_wire::record::BatchIter;
 use super::*;
 use crate::partition::PartitionSpec;
 use crate::partition::testing::{Rig, batch, spec, until};
+use crate::storage::disk_latency::SLOW_MS;
 use crate::storage::messages::{Evict, PanicNow};
 use crate::storage::slow_disk::SlowDisk;
-use crate::storage::{ListCompactedLogs, PlanCleaning};
+use crate::storage::{AssessLogs, ListCompactedLogs, PlanCleaning};
 
 /// Sent by a test to the storage actor: take a snapshot of a log that can be cleaned.
 #[derive(Message)]
@@ -25,7 +27,8 @@ impl Handler<TakeSnapshot> for StorageActor {
     type Result = Option<SegmentSnapshot>;
 
     fn handle(&mut self, _: TakeSnapshot, _: &mut Context<Self>) -> Self::Result {
-        let id = *self.cleanable_logs().first()?;
+        let id = *self.slots.ids().first()?;
+        self.submit(id, LogOp::Assess(ReplyPort::new(drop)));
         self.slots.idle(id).map(|slot| slot.log.log().segment_snapshot())
     }
 }
@@ -77,6 +80,16 @@ impl Fixture {
         })
         .await;
         snapshot.expect("taken")
+    }
+
+    async fn listed(&self) -> LogId {
+        ask(&self.storage, ListCompactedLogs).await.expect("running")[0]
+    }
+
+    fn assess(&self, log: LogId) -> ReplyFuture<Option<Candidate<LogId>>> {
+        let (reply, backlog) = ReplyPort::oneshot();
+        tell(&*self.storage, AssessLogs(vec![(log, reply)]));
+        backlog
     }
 
     /// Starts to replace the offsets 0 to 2 with offset 2 alone.
@@ -134,8 +147,9 @@ fn a_pass_starts_only_when_the_active_segment_is_synced() {
         let log = ask(storage, ListCompactedLogs).await.expect("running")[0];
         until(async || {
             let (synced, is_synced) = ReplyPort::oneshot();
-            let plan = ask(storage, PlanCleaning { log, synced }).await.expect("running");
-            plan.expect("planned").is_some() && is_synced.await.is_some()
+            let (reply, plan) = ReplyPort::oneshot();
+            tell(&**storage, PlanCleaning { log, reply, synced });
+            plan.await.transpose().expect("planned").is_some() && is_synced.await.is_some()
         })
         .await;
         assert_eq!(ask(storage, GetRecoveryPoint(log)).await.expect("running"), Some(Offset(5)));
@@ -183,7 +197,7 @@ fn a_log_that_is_being_copied_is_not_compacted() {
         let pause = CleaningPause::new(&fixture.rig.storage, &heavy());
         assert!(matches!(fixture.replace(&snapshot).await, Err(ReplaceError::Stale)));
         assert!(!path.join("heavy-0/00000000000000000000.log.cleaned").exists());
-        assert!(ask(&fixture.storage, TakeSnapshot).await.expect("running").is_none());
+        assert!(fixture.assess(fixture.listed().await).await.is_none());
         drop(pause);
         fixture.replace(&snapshot).await.expect("replaced");
         assert!(fixture.rig.close().await);
@@ -196,6 +210,36 @@ fn an_idle_log_is_rolled_after_the_maximum_compaction_lag() {
         let fixture = Fixture::new(path, 20).await;
         let snapshot = fixture.snapshot(5).await;
         assert_eq!(snapshot.segments()[4].end_offset, Offset(5));
+        assert!(fixture.rig.close().await);
+    });
+}
+
+#[test]
+fn a_log_that_a_worker_holds_is_assessed_and_planned_when_it_returns() {
+    run(async |path| {
+        let fixture = Fixture::new(path, i64::MAX).await;
+        fixture.snapshot(4).await;
+        let writes = &fixture.disk.writes;
+        // The first blocked write marks the disk as slow, so the second runs on a worker.
+        writes.set(true);
+        let first = fixture.rig.append(&heavy(), 1, batch(1));
+        until(async || *writes.waiting.lock() > 0).await;
+        tokio::time::sleep(std::time::Duration::from_millis(2 * SLOW_MS)).await;
+        writes.set(false);
+        first.await.expect("appended");
+        writes.set(true);
+        let second = fixture.rig.append(&heavy(), 1, batch(1));
+        until(async || *writes.waiting.lock() > 0).await;
+
+        let log = fixture.listed().await;
+        let (backlog, (reply, plan)) = (fixture.assess(log), ReplyPort::oneshot());
+        tell(&*fixture.storage, PlanCleaning { log, reply, synced: ReplyPort::new(drop) });
+        let again = ask(&fixture.storage, ListCompactedLogs).await.expect("running");
+        writes.set(false);
+        assert!(again.is_empty(), "one assessment waits at a time");
+        second.await.expect("appended");
+        assert!(backlog.await.is_some_and(|it| it.backlog.due.is_some()));
+        assert!(matches!(plan.await, Some(Ok(_))));
         assert!(fixture.rig.close().await);
     });
 }
