@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use kafka_protocol::messages::{InitProducerIdRequest, OffsetCommitRequest};
+use kafka_protocol::messages::{FetchRequest, InitProducerIdRequest, OffsetCommitRequest};
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::{NewRecord, ProducerConfig, TransactionConfig, TransactionalProducer};
 use ottla_integration::raw::{self, RawClient};
@@ -232,6 +233,33 @@ fn a_replica_that_is_down_for_long_does_not_miss_a_tombstone() {
     wait_for_stored(&data, "t", &lines("3 other:2"));
     wait_for_line("it is copied again", || cluster.node(3).log());
     cluster.wait_for_isr("t", 3);
+}
+
+/// The reader of kafka-go uses Fetch version 10, and panics on two empty batches in a row.
+#[test]
+fn fetch_version_10_gets_no_run_of_empty_batches() {
+    let broker = quick(OttlaOptions::default()).start();
+    run(&broker.bootstrap(), &format!("topics --create --topic t {EAGER}"));
+    for (line, count) in [("a:old", 120), ("b:1", 1), ("a:old", 120), ("a:new", 1)] {
+        produce(&broker.bootstrap(), "t", "none", &vec![line.to_owned(); count]);
+    }
+    wait_for_stored(&broker.data_dir(), "t", &lines("120 b:1,241 a:new"));
+    let mut client = RawClient::connect(broker.port()).expect("it listens");
+    let mut batches = |version, offset, max_bytes| -> Vec<i64> {
+        let partition =
+            FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(max_bytes);
+        let topic = FetchTopic::default().with_topic(StrBytes::from_static_str("t").into());
+        let request =
+            FetchRequest::default().with_topics(vec![topic.with_partitions(vec![partition])]);
+        let response = client.call(version, &request).expect("a response");
+        let records = response.responses[0].partitions[0].records.clone().unwrap_or_default();
+        BatchIter::new(&records).flatten().map(|it| it.header.base_offset.0).collect()
+    };
+    assert!(batches(11, 0, 1)[0] < 120, "the log has no empty batch");
+    assert_eq!((batches(10, 0, 1), batches(10, 121, 1)), (vec![120], vec![241]));
+    // A single empty batch may follow, if it ends a segment.
+    assert!(matches!(batches(10, 0, 1 << 20)[..], [120] | [120, _]));
+    assert_eq!(batches(10, 121, 1 << 20), [241]);
 }
 
 fn configure(broker: &OttlaProcess, setting: &str) {

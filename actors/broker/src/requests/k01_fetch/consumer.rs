@@ -16,7 +16,7 @@ use super::budget::Budget;
 use super::encode::{FetchResponseData, NodeEndpoint, PartitionResponse};
 use super::read::{FetchRead, consumer_targets, repair_targets};
 use super::replica_selector::ReplicaSelector;
-use super::{LOW_MEMORY_WAIT_MS, Limits, Request, pacing, reject, send_to_consumer};
+use super::{LOW_MEMORY_WAIT_MS, Limits, Request, empty_batches, pacing, reject, send_to_consumer};
 use crate::node::Node;
 use crate::replica::FETCHER_CLIENT_ID;
 use crate::storage::replies::ReadReply;
@@ -68,9 +68,25 @@ pub(super) async fn serve(
     if reading.wait(request.reply.hung_up()).await.is_none() {
         return;
     }
-    let found = std::mem::take(&mut reading.found);
+    let mut found = std::mem::take(&mut reading.found);
     if let pause_ms @ 1.. = pacing::pause_ms(&context.partitions, &found, limits.max_bytes) {
         request.session.next_fetch_ms.store(monotonic_ms() + pause_ms, Ordering::Relaxed);
+    }
+    if version <= empty_batches::LAST_VERSION {
+        let is_compacted =
+            |it: &Target| node.partitions.spec(&it.partition).is_some_and(|it| it.log.compact);
+        for ((wanted, found), target) in
+            context.partitions.iter().zip(&mut found).zip(reading.targets())
+        {
+            if found.as_ref().is_ok_and(|it| it.records.is_some())
+                && target.as_ref().is_ok_and(is_compacted)
+                && Box::pin(empty_batches::skip(&request, &image, wanted, limits, found))
+                    .await
+                    .is_none()
+            {
+                return;
+            }
+        }
     }
     let mut budget = Budget::new(limits.max_bytes);
     let responses: Vec<PartitionResponse> = context

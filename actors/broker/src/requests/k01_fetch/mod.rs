@@ -24,6 +24,7 @@
 mod budget;
 mod consumer;
 mod decode;
+mod empty_batches;
 mod encode;
 mod follower;
 mod old_consumer;

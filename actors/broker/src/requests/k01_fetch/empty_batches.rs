@@ -1,0 +1,90 @@
+//! Keeps runs of empty batches from consumers of Fetch versions 4 to 10.
+//!
+//! Compaction leaves up to five batch headers of each producer, so that a new replica recognises
+//! every retry. Kafka leaves one. The reader of kafka-go, which uses these versions, fails on two
+//! in a row. So a response starts behind such a run, or ends before it.
+
+use ottla_log::partition::FetchRequestPartition;
+use ottla_log::storage::LogSlice;
+use ottla_metadata::MetadataImage;
+use ottla_wire::base::Offset;
+use ottla_wire::record::BatchHeader;
+
+use super::read::{FetchRead, consumer_targets};
+use super::{Limits, Request};
+use crate::requests::offload::run_on_worker;
+use crate::storage::replies::ReadReply;
+
+/// The last version whose responses are trimmed.
+pub(super) const LAST_VERSION: i16 = 10;
+
+/// The bytes that are read at a time. A longer range is searched on a worker thread.
+const WINDOW: u32 = 16 << 10;
+
+/// The most reads of one partition for one fetch.
+const MAX_READS: usize = 256;
+
+/// Trims what was `found` in a compacted partition, and reads on while that has only empty batches.
+/// Returns `None` if the broker is stopping.
+pub(super) async fn skip(
+    request: &Request,
+    image: &MetadataImage,
+    wanted: &FetchRequestPartition,
+    limits: Limits,
+    found: &mut ReadReply,
+) -> Option<()> {
+    for reads in 1.. {
+        let Ok(outcome) = found else { break };
+        let Some(slice) = outcome.records.take() else { break };
+        let Trimmed { slice, empty_until } = match slice.length <= WINDOW {
+            true => trim(slice),
+            false => run_on_worker(move || trim(slice)).await.ok()?,
+        };
+        outcome.records = Some(slice);
+        let next = empty_until.filter(|next| *next < outcome.limit && reads < MAX_READS);
+        let Some(fetch_offset) = next else { break };
+        let wanted = [FetchRequestPartition { fetch_offset, ..wanted.clone() }];
+        let targets = consumer_targets(request, image, &wanted);
+        let mut reading = FetchRead::begin(&request.node, &wanted, targets, limits).await?;
+        match reading.found.pop()? {
+            Ok(further) if further.records.is_some() => *outcome = further,
+            _ => break,
+        }
+    }
+    Some(())
+}
+
+struct Trimmed {
+    slice: LogSlice,
+    /// The offset after the range if all its batches are empty. `slice` is then the last of them.
+    empty_until: Option<Offset>,
+}
+
+/// Removes the empty batches at the start, and everything from the next two in a row on. What
+/// cannot be read or parsed stays, for the consumer to report.
+fn trim(mut slice: LogSlice) -> Trimmed {
+    let (mut window, mut window_start) = (Vec::new(), 0);
+    let (mut at, mut start, mut end) = (0, 0, slice.length);
+    let (mut previous_empty, mut empty_until, mut has_records) = (None, None, false);
+    while at < end {
+        if (at - window_start) as usize + BatchHeader::SIZE > window.len() {
+            let (position, length) = (slice.position + u64::from(at), WINDOW.min(end - at));
+            window =
+                LogSlice { position, length, ..slice.clone() }.read_to_vec().unwrap_or_default();
+            window_start = at;
+        }
+        let bytes = window.get((at - window_start) as usize..).unwrap_or_default();
+        let Ok(header) = BatchHeader::parse_any(bytes) else { break };
+        let is_empty = header.records_count == 0 && header.size_in_bytes() == BatchHeader::SIZE;
+        if !has_records {
+            (start, empty_until) = (at, is_empty.then(|| header.next_offset()));
+        } else if let Some(previous) = previous_empty.filter(|_| is_empty) {
+            end = previous;
+        }
+        has_records |= !is_empty;
+        previous_empty = is_empty.then_some(at);
+        at = at.saturating_add(u32::try_from(header.size_in_bytes()).unwrap_or(u32::MAX));
+    }
+    (slice.position, slice.length) = (slice.position + u64::from(start), end - start);
+    Trimmed { slice, empty_until }
+}
