@@ -120,6 +120,8 @@ pub fn import_metadata(
     for topic in &imported.topics {
         let existing = image.topic(&topic.name);
         let topic_id = match existing {
+            // The logs belong to another topic of that name, and say nothing about this one.
+            Some(existing) if topic.id.is_some_and(|id| id != existing.id) => continue,
             Some(existing) => existing.id,
             None => {
                 let topic_id = topic.id.unwrap_or_else(|| rng.topic_id());
@@ -198,6 +200,11 @@ mod tests {
 
         // Importing again is a no-op.
         assert!(import_metadata(&after, BrokerId(1), &imported, &configs, rng).is_empty());
+
+        // The logs of another topic with the same name add no partitions.
+        let mut namesake = MetadataImport::default();
+        namesake.add(&"t".into(), Some(Uuid::from_u128(78)), 9, LeaderEpoch(0));
+        assert!(import_metadata(&after, BrokerId(1), &namesake, &configs, rng).is_empty());
 
         // Importing from a full image restores the same state.
         let again = MetadataImport::from_image(&after, BrokerId(1));

@@ -12,6 +12,7 @@ use crate::cluster::{LINES, assert_has, replicated, send};
 use crate::cluster_faults::{
     TOPIC, cluster_id, cluster_with_records, command_output, wait_for_line,
 };
+use crate::compaction::run;
 
 /// Replaces the directory `to` with a copy of `from`.
 pub(crate) fn copy(from: &Path, to: &Path) {
@@ -142,4 +143,25 @@ fn partitions_whose_only_replica_is_gone_are_named() {
     wait_for_line("correct log.dirs partitions=\"only-0\"", || cluster.node(2).log());
     let ahead = format!("has committed offset {LINES} of only-0, beyond the log end offset 0");
     wait_for_line(&ahead, || command_output("doctor", &bootstrap));
+}
+
+#[test]
+fn a_node_that_lost_its_metadata_imports_no_deleted_topic() {
+    let mut cluster = OttlaCluster::start(3, &replicated().set("ottla.unknown.logs", "take-in"));
+    let (bootstrap, data) = (cluster.node(1).bootstrap(), cluster.node(3).data_dir());
+    for topic in ["deleted", "replaced"] {
+        run(&bootstrap, &format!("topics --create --topic {topic} --replica-assignment 1:3,2:3"));
+        let file = data.join(format!("{topic}-1/partition.metadata"));
+        wait_for("the replica", Duration::from_secs(60), || file.exists().then_some(()));
+    }
+    cluster.node(3).stop();
+    run(&bootstrap, "topics --delete --topic deleted");
+    run(&bootstrap, "topics --delete --topic replaced");
+    run(&bootstrap, "topics --create --topic replaced --replica-assignment 1:2");
+    std::fs::remove_dir_all(data.join("__cluster_metadata-0")).expect("removed");
+    cluster.node(3).start_again();
+    wait_for_line("nothing is imported", || cluster.node(3).log());
+    assert!(!run(&cluster.node(3).bootstrap(), "topics --list").contains("deleted"));
+    assert_eq!(cluster.partitions("replaced").len(), 1);
+    assert!(!data.join("deleted-1").exists() && !data.join("replaced-1").exists());
 }

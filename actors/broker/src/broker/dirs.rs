@@ -219,7 +219,8 @@ fn open_blocking(
     let lost = lost.or_else(|| plan.renew_metadata.then(MetadataImage::default));
     let taken_in = match takeover.map(|it| it.role) {
         Some(Role::Founder(kafka)) => Some(Import::Kafka(kafka)),
-        _ => imported(&**disk, BrokerId(settings.node_id), lost.as_ref(), &plan).map(Import::Logs),
+        _ => imported(&**disk, BrokerId(settings.node_id), lost.as_ref(), &plan)
+            .map(|found| Import::Logs { found, is_metadata_new: is_new || plan.renew_metadata }),
     };
     apply_plan(&**disk, &scan, &plan, &mut dirs).map_err(StartError::LogDir)?;
     let last_image = scan.metadata.map(|metadata| metadata.image).unwrap_or_default();
@@ -344,7 +345,7 @@ fn apply_plan(
         "logs were replaced while their directory was offline and were renamed to -stray",
     );
     let taken = plan.import.iter().map(|log| &log.partition).collect();
-    warn_about(taken, "logs were missing from the metadata and were imported into their topics");
+    warn_about(taken, "logs were missing from the metadata and are to be imported as topics");
     warn_about(plan.recreate.iter().collect(), "logs are missing and were recreated empty");
     // Opening the logs removes the signs of these losses, perhaps before they are reported.
     for dir in dirs.iter() {

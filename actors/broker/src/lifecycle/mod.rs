@@ -7,5 +7,6 @@ mod log_dirs;
 mod loss;
 mod registration;
 mod start;
+mod take_in;
 
 pub(crate) use start::{ClusterAccess, Import, join_cluster, start};

@@ -14,10 +14,10 @@ use ottla_runtime::{Child, LastResort, Route, Supervisor, sleep, tell};
 use super::actor::{self, LifecycleHandles};
 use super::leader::{self, LeaderHandles};
 use super::log_dirs::{self, LogDirHandles};
-use super::registration;
+use super::{registration, take_in};
 use crate::controller::cluster::{Cluster, ClusterParts, StartupProgress};
 use crate::controller::{
-    CONTROL_CORE, ControllerActor, ControllerContext, ControllerError, SettingsRules,
+    BrokerRequest, CONTROL_CORE, ControllerActor, ControllerContext, ControllerError, SettingsRules,
 };
 use crate::node::Node;
 use crate::protocol::Listener;
@@ -33,7 +33,11 @@ const METADATA_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// State that a starting broker adds to the metadata.
 pub(crate) enum Import {
     /// Topics whose logs were found on disk.
-    Logs(MetadataImport),
+    Logs {
+        found: MetadataImport,
+        /// Whether the node has no metadata log from an earlier run.
+        is_metadata_new: bool,
+    },
     /// The Kafka cluster that the broker takes over.
     Kafka(KafkaCluster),
 }
@@ -97,15 +101,21 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<Import>) -> Result<(),
     let found = match found {
         // Kafka's logs are judged against its topics, so those come before the registration.
         Some(Import::Kafka(kafka)) => node.controller.take_over(kafka).await.map(|()| None)?,
-        Some(Import::Logs(found)) => Some(found),
+        Some(Import::Logs { found, is_metadata_new }) => {
+            if node.controller.cluster().is_some() {
+                node.controller.request(BrokerRequest::CatchUp).await;
+            }
+            // An earlier registration in a new metadata log can only have come from other nodes.
+            Some((found, is_metadata_new && take_in::knows_directories(node)))
+        }
         None => None,
     };
     registration::register(node).await?;
     if let Some(cluster) = node.controller.cluster() {
         activate(node, cluster)?;
     }
-    if let Some(found) = found {
-        node.controller.take_in(found).await?;
+    if let Some((found, has_survived)) = found {
+        take_in::take_in(node, found, has_survived).await?;
     }
     watch_log_dirs(node);
     crate::cleaner::start(node.cleaner_handles(), supervisor);
