@@ -305,6 +305,10 @@ impl Coordinator for GroupCoordinator {
     fn next_deadline(&self) -> Option<u64> {
         self.timers.next_deadline()
     }
+
+    fn validate(&self) -> usize {
+        self.validate_state()
+    }
 }
 
 /// Copies a string for use in a response.

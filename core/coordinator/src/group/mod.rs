@@ -35,6 +35,7 @@ mod sync;
 #[cfg(test)]
 mod tests;
 mod transactions;
+mod validate;
 mod writes;
 
 use std::sync::Arc;

@@ -46,7 +46,7 @@ pub(super) type GroupOffsets = BTreeMap<TopicName, BTreeMap<i32, CommittedOffset
 /// The offsets of all groups.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Offsets {
-    by_group: BTreeMap<GroupId, GroupOffsets>,
+    pub(super) by_group: BTreeMap<GroupId, GroupOffsets>,
 }
 
 impl Offsets {

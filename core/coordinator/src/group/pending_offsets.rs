@@ -99,6 +99,24 @@ impl PendingOffsets {
         self.by_key.range(first..).map(|(key, _)| key).take_while(move |key| key.group == *group)
     }
 
+    /// Asserts that both maps have the same entries, and returns their number.
+    pub(super) fn validate(&self) -> usize {
+        for (key, entries) in &self.by_key {
+            let is_indexed = |it: &Pending| {
+                self.by_producer.get(&it.producer).is_some_and(|it| it.contains(key))
+            };
+            assert!(
+                !entries.is_empty() && entries.iter().all(is_indexed),
+                "no marker ends {key:?}"
+            );
+            assert!(entries.is_sorted_by_key(|it| it.record), "{key:?} is not in log order");
+        }
+        let count: usize = self.by_key.values().map(Vec::len).sum();
+        let indexed: usize = self.by_producer.values().map(BTreeSet::len).sum();
+        assert_eq!(count, indexed, "a producer lists an offset that is not pending");
+        count
+    }
+
     pub(super) fn keys(&self) -> impl Iterator<Item = &OffsetKey> {
         self.by_key.keys()
     }

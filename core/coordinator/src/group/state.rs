@@ -201,7 +201,8 @@ pub(super) struct Group {
     pub(super) rebalance_reasons: RebalanceReasons,
     /// The generation last appended to the log: changed by [`Group::store`] only.
     stored: Option<GroupMetadata>,
-    supporters: HashMap<Arc<str>, usize>,
+    /// How many members support each protocol.
+    pub(super) supporters: HashMap<Arc<str>, usize>,
 }
 
 impl Group {
@@ -295,10 +296,11 @@ impl Group {
         self.previous_state = std::mem::replace(&mut self.state, state);
         self.state_timestamp = Some(now.wall_ms);
         self.assert_invariants();
+        assert!(self.join_timer.is_none(), "the join timer outlived its join phase");
     }
 
-    /// Asserts what holds on entering any state, whatever clients send and the log contains.
-    fn assert_invariants(&self) {
+    /// Asserts what holds in any state, whatever clients send and the log contains.
+    pub(super) fn assert_invariants(&self) {
         let is_member = |id: &MemberId| self.members.contains_key(id);
         assert!(self.leader.as_ref().is_none_or(is_member), "the leader is not a member");
         match self.state {
@@ -310,14 +312,6 @@ impl Group {
             }
             GroupState::PreparingRebalance => {}
         }
-        assert!(self.join_timer.is_none(), "the join timer outlived its join phase");
-        debug_assert_eq!(
-            self.joined,
-            self.members.values().filter(|member| member.awaiting_join.is_some()).count(),
-            "the count of joined members is wrong"
-        );
-        debug_assert!(self.pending_sync.iter().all(is_member), "a non-member owes a SyncGroup");
-        debug_assert!(!self.pending_join.keys().any(is_member), "a member is also pending");
     }
 
     pub(super) fn can_rebalance(&self) -> bool {

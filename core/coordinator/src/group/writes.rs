@@ -72,6 +72,16 @@ impl Writes {
         self.deleting.insert(Arc::clone(group));
     }
 
+    /// Asserts that only groups with uncommitted writes hold up calls.
+    pub(super) fn validate(&self) -> usize {
+        for group in self.parked.keys().chain(&self.deleting) {
+            assert!(self.is_busy(group), "calls of {group} wait for no write");
+        }
+        let parked: usize = self.parked.values().map(VecDeque::len).sum();
+        assert_eq!(parked, self.parked_count, "parked calls are miscounted");
+        self.parked.len() + self.deleting.len()
+    }
+
     fn finished(&mut self, group: &GroupId) -> Option<VecDeque<(Waiter, Call)>> {
         let left = self.busy.get_mut(group)?;
         *left -= 1;

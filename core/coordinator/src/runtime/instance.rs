@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::{Bug, Offset, Tick, TopicPartition};
+use ottla_wire::base::{Bug, Offset, Tick, TopicPartition, is_validating};
 use ottla_wire::record::Compression;
 
 use super::batches::{InFlight, Queued, Round};
@@ -12,6 +12,10 @@ use super::{Append, AppendResult, Chunk, Content, Coordinator, Outbox, Waiter};
 
 /// The pause before a rejected batch of applied records is sent again.
 const RETRY_BACKOFF_MS: u64 = 100;
+
+/// A state with more entries is validated once in as many steps as it has entries, so that the cost
+/// of filling it stays linear.
+const VALIDATED_AT_EVERY_STEP: usize = 256;
 
 /// How a runtime writes its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +71,7 @@ pub struct Runtime<C: Coordinator> {
     retry_until: Option<u64>,
     /// Whether the state may differ from the log.
     pub(super) is_stale: bool,
+    steps_until_validation: usize,
 }
 
 impl<C: Coordinator> Runtime<C> {
@@ -90,6 +95,7 @@ impl<C: Coordinator> Runtime<C> {
             retry_at: None,
             retry_until: None,
             is_stale: false,
+            steps_until_validation: 0,
         }
     }
 
@@ -217,6 +223,13 @@ impl<C: Coordinator> Runtime<C> {
         out.append(&mut self.outbox.ready);
         if self.is_stale && self.in_flight.is_empty() {
             out.push(Output::Reload);
+        }
+        if is_validating() {
+            self.steps_until_validation =
+                self.steps_until_validation.checked_sub(1).unwrap_or_else(|| {
+                    let entries = self.machine.validate();
+                    if entries > VALIDATED_AT_EVERY_STEP { entries } else { 0 }
+                });
         }
     }
 

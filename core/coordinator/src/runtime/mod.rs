@@ -122,6 +122,12 @@ pub trait Coordinator: Sized + 'static {
 
     /// When [`on_time`](Self::on_time) is due next, in monotonic milliseconds.
     fn next_deadline(&self) -> Option<u64>;
+
+    /// Asserts what holds for the whole state between two steps, and returns the number of entries
+    /// visited. Runs in debug builds and in the simulator.
+    fn validate(&self) -> usize {
+        0
+    }
 }
 
 /// Identifies a request that waits for its response. The sender of the request chooses the number.

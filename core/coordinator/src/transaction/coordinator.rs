@@ -18,7 +18,7 @@ use super::{
 use crate::runtime::{Coordinator, EncodedRecord, Origin, Outbox, Sequence, Waiter};
 
 /// The memory that one id takes apart from its name, including its share of the map.
-const ENTRY_BYTES: usize = 256;
+pub(super) const ENTRY_BYTES: usize = 256;
 
 /// The most timers that one call handles.
 const TIMERS_PER_CALL: usize = 1_000;
@@ -99,9 +99,9 @@ pub struct TransactionCoordinator {
     /// The number of parked requests.
     pub(super) parked: usize,
     /// The estimated memory of `entries`.
-    id_bytes: usize,
+    pub(super) id_bytes: usize,
     /// The estimated memory of their partitions, which has a budget of the same size.
-    partition_bytes: usize,
+    pub(super) partition_bytes: usize,
     paused_until: u64,
 }
 
@@ -320,6 +320,10 @@ impl Coordinator for TransactionCoordinator {
     fn next_deadline(&self) -> Option<u64> {
         self.timers.next_deadline().map(|deadline| deadline.max(self.paused_until))
     }
+
+    fn validate(&self) -> usize {
+        self.validate_state()
+    }
 }
 
 impl Drop for TransactionCoordinator {
@@ -329,7 +333,7 @@ impl Drop for TransactionCoordinator {
     }
 }
 
-fn partition_bytes(transaction: &Transaction) -> usize {
+pub(super) fn partition_bytes(transaction: &Transaction) -> usize {
     let names = by_topic(&transaction.partitions).map(|(topic, _)| topic.len());
     size_of_val(&*transaction.partitions) + names.sum::<usize>()
 }

@@ -13,7 +13,7 @@ use super::{TransactionCoordinator, TransactionRecord, TransactionVersion, Trans
 use crate::runtime::Outbox;
 
 /// The timeout that marks a transaction of a two-phase commit, which never times out (KIP-939).
-const NO_TIMEOUT: i32 = i32::MAX;
+pub(super) const NO_TIMEOUT: i32 = i32::MAX;
 
 /// The most ids that one step of the search for expired ids visits.
 const IDS_PER_STEP: usize = 1_000;

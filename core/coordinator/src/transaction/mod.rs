@@ -30,6 +30,7 @@ mod state;
 mod stats;
 #[cfg(test)]
 mod tests;
+mod validate;
 
 use std::sync::Arc;
 

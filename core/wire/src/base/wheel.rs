@@ -118,6 +118,13 @@ impl<K> TimerWheel<K> {
         TimerId { index, generation }
     }
 
+    /// The key of a timer; `None` if it has fired or was cancelled.
+    #[must_use]
+    pub fn get(&self, id: TimerId) -> Option<&K> {
+        let entry = self.entries.get(id.index as usize)?;
+        entry.key.as_ref().filter(|_| entry.generation == id.generation)
+    }
+
     /// Cancels a timer and returns its key; `None` if it already fired or was cancelled.
     pub fn cancel(&mut self, id: TimerId) -> Option<K> {
         let entry = self.entries.get(id.index as usize)?;

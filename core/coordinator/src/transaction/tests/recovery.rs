@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::runtime::EncodedRecord;
+use crate::runtime::{Coordinator, EncodedRecord, Origin};
 
 #[derive(Clone, Debug)]
 enum Action {
@@ -134,4 +134,14 @@ proptest! {
         prop_assert_eq!((h.stats.read().open, h.machine().parked), (0, 0));
         prop_assert_eq!(h.responses.len() as u64, h.waiters);
     }
+}
+
+#[test]
+#[should_panic(expected = "tx has the timer None")]
+fn a_transaction_without_a_timeout_is_invalid() {
+    let mut machine = TransactionCoordinator::new(settings(), Arc::default());
+    let transaction = Some(stored(Producer::new(7, 0), Ongoing));
+    let origin = Origin { offset: 0.into(), transaction: None };
+    machine.replay(origin, TransactionRecord { transactional_id: ID.into(), transaction });
+    machine.validate();
 }
