@@ -7,7 +7,7 @@ use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use kafka_protocol::protocol::StrBytes;
-use ottla_log::storage::{Supply, Wanted};
+use ottla_log::storage::{Expired, Supply, Wanted};
 use ottla_metadata::{Handover, PartitionImage};
 use ottla_wire::base::{BrokerId, Offset, TopicId, TopicPartition};
 
@@ -125,9 +125,16 @@ impl<'a> Sources<'a> {
             }
             Some(_) => return None,
         }
+        if !state.isr.contains(&broker) && Offset(data.high_watermark) < wanted.expired_end {
+            return Some(Answer::Lacking);
+        }
+        let expired = Expired::of_response(&data);
         let committed = is_in_sync.then_some(Offset(data.high_watermark));
         match wanted.accept(&data.records.unwrap_or_default(), committed) {
-            Some(supply) => Some(Answer::Supplied(supply)),
+            Some(mut supply) => {
+                supply.expired = expired;
+                Some(Answer::Supplied(supply))
+            }
             None => (!is_throttled).then_some(Answer::Lacking),
         }
     }

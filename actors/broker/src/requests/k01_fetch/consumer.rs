@@ -100,7 +100,8 @@ pub(super) async fn serve(
             let mut response = partition_response(found, version, aborted);
             response.topic = Some(requested.topic.clone());
             response.index = requested.partition;
-            response.expired = response.expired.filter(|_| knows_own_tags(&request));
+            response.expired =
+                response.expired.filter(|_| limits.is_repair() || knows_own_tags(&request));
             if response.error == 0
                 && let Some(replica) = preferred
             {

@@ -76,7 +76,9 @@ fn fetch(it: &mut Fixture, from: Offset, max_bytes: u32) -> Option<Vec<u8>> {
 }
 
 fn supply(source: &mut Fixture, wanted: &Wanted) -> Option<Supply> {
-    wanted.accept(&fetch(source, wanted.fetch_offset(), 1 << 20)?.into(), None)
+    let mut supply = wanted.accept(&fetch(source, wanted.fetch_offset(), 1 << 20)?.into(), None)?;
+    supply.expired = source.log.expired().missed_from(wanted.fetch_offset());
+    Some(supply)
 }
 
 fn rewrite(it: &mut Fixture, source: &mut Fixture) -> Option<Rewritten> {
@@ -243,5 +245,6 @@ fn a_source_that_is_compacted_differently_brings_back_no_deleted_key() {
         scrub(&mut it);
         repair(&mut it, &mut source);
         assert_eq!(it.text(), source.text());
+        assert_eq!(it.log.expired().end, Offset(4), "followers must learn of the tombstone");
     }
 }

@@ -12,8 +12,8 @@ use super::replay::Replay;
 use super::{PartitionLog, StorageError};
 use crate::partition::{ProducerState, ProducerStates, encode_snapshot};
 use crate::storage::{
-    CleanerState, Damage, DirEntry, Log, LogDir, LogSlice, RepairPlan, ReplaceError, Rewritten,
-    ScrubFinding, ScrubJob, names,
+    CleanerState, Damage, DirEntry, Expired, Log, LogDir, LogSlice, RepairPlan, ReplaceError,
+    Rewritten, ScrubFinding, ScrubJob, names,
 };
 
 impl PartitionLog {
@@ -63,12 +63,16 @@ impl PartitionLog {
     /// # Errors
     /// Fails on a log directory error.
     pub fn plan_repair(&mut self, now: Tick) -> Result<Option<RepairPlan>, StorageError> {
-        if self.log.damage().iter().any(|it| it.offsets.end > self.log.active_base_offset()) {
+        // A copy must also replace the part of the active segment that was fetched compacted.
+        let expired_end = self.expired.end.min(self.log.log_end_offset());
+        let is_active =
+            |it: &Damage| it.offsets.end.max(expired_end) > self.log.active_base_offset();
+        if self.log.damage().iter().any(is_active) {
             self.changed = true;
             self.log.roll(now)?;
             self.take_snapshot()?;
         }
-        Ok(self.log.repair_plan(&self.epochs))
+        Ok(self.log.repair_plan(&self.epochs, expired_end))
     }
 
     /// Replaces damaged segments with repaired ones. Blocks. Returns whether the current producer
@@ -82,7 +86,8 @@ impl PartitionLog {
         now: Tick,
         repaired: Rewritten,
     ) -> Result<bool, ReplaceError> {
-        let Rewritten { replacement, snapshot, corrupt, epochs, is_copy, .. } = repaired;
+        let Rewritten { replacement, snapshot, corrupt, epochs, expired_end, is_copy, .. } =
+            repaired;
         if !self.log.can_replace(&replacement) {
             return Err(ReplaceError::Stale);
         }
@@ -90,6 +95,11 @@ impl PartitionLog {
         bases.iter().try_for_each(|base| self.log.mark_damaged(*base))?;
         // A copy may lack values that only unsynced records supersede here.
         self.log.sync_records()?;
+        if is_copy {
+            // The log now lacks what its sources have removed, and matches no other replica.
+            let end = expired_end.max(self.expired.end);
+            self.set_expired(Expired::unknown(end, now.wall_ms.cast_unsigned()))?;
+        }
         if let Some(dir) = dir.filter(|_| is_copy) {
             dir.set_cleaner_state(&snapshot, CleanerState::default());
         }

@@ -36,15 +36,25 @@ pub struct RepairPlan {
     snapshot: SegmentSnapshot,
     epochs: Arc<LeaderEpochCache>,
     damage: Vec<Damage>,
+    expired_end: Offset,
 }
 
 impl Log {
     /// The plan for the known damage; `None` until its segments are closed and synced.
-    pub(crate) fn repair_plan(&self, epochs: &LeaderEpochCache) -> Option<RepairPlan> {
+    pub(crate) fn repair_plan(
+        &self,
+        epochs: &LeaderEpochCache,
+        expired_end: Offset,
+    ) -> Option<RepairPlan> {
         let (snapshot, damage) = (self.segment_snapshot(), self.damage());
         let end = snapshot.segments().last()?.end_offset;
-        let is_ready = damage.iter().all(|it| it.offsets.end <= end);
-        is_ready.then(|| RepairPlan { snapshot, epochs: Arc::new(epochs.clone()), damage })
+        let is_ready = damage.iter().all(|it| it.offsets.end <= end) && expired_end <= end;
+        is_ready.then(|| RepairPlan {
+            snapshot,
+            epochs: Arc::new(epochs.clone()),
+            damage,
+            expired_end,
+        })
     }
 }
 
@@ -76,6 +86,7 @@ impl RepairPlan {
             offsets,
             epochs: Arc::clone(&self.epochs),
             needs_epoch: false,
+            expired_end: self.expired_end,
             is_compacted: self.snapshot.config().compact,
         }
     }
@@ -126,6 +137,8 @@ pub struct Rewritten {
     pub(crate) corrupt: Vec<Offset>,
     /// The leader epochs of the fetched batches.
     pub(crate) epochs: LeaderEpochCache,
+    /// The offset after the last tombstone or marker that a source has removed.
+    pub(crate) expired_end: Offset,
     /// Whether all closed segments were copied.
     pub is_copy: bool,
     /// The bytes that came from other replicas.
@@ -147,6 +160,7 @@ struct Output {
     segments: Vec<CleanedSegment>,
     corrupt: Vec<Offset>,
     epochs: LeaderEpochCache,
+    expired_end: Offset,
     /// `None` until a replica has supplied a range, which may be empty.
     fetched_bytes: Option<u64>,
 }
@@ -188,12 +202,21 @@ impl Rewrite {
     }
 
     fn finish(&mut self) -> Result<RewriteStep, StorageError> {
-        let Output { segments, corrupt, epochs, fetched_bytes } = std::mem::take(&mut self.output);
+        let Output { segments, corrupt, epochs, expired_end, fetched_bytes } =
+            std::mem::take(&mut self.output);
         let Some(fetched_bytes) = fetched_bytes else { return Ok(RewriteStep::Unchanged) };
         let (snapshot, is_copy) = (self.plan.snapshot.clone(), self.is_copy);
         let mut replacement = snapshot.replacement(&self.old, segments)?;
         replacement.is_repair = true;
-        let done = Rewritten { replacement, snapshot, corrupt, epochs, is_copy, fetched_bytes };
+        let done = Rewritten {
+            replacement,
+            snapshot,
+            corrupt,
+            epochs,
+            expired_end,
+            is_copy,
+            fetched_bytes,
+        };
         Ok(RewriteStep::Done(Box::new(done)))
     }
 }
@@ -272,7 +295,8 @@ impl SegmentRewrite {
     fn take(&mut self, supply: Option<Supply>, output: &mut Output) -> Result<(), StorageError> {
         match (self.asked.take(), supply) {
             (None, _) => {}
-            (Some(_), Some(Supply { bytes, headers, next, .. })) => {
+            (Some(_), Some(Supply { bytes, headers, next, expired, .. })) => {
+                output.expired_end = output.expired_end.max(expired.unwrap_or_default().end);
                 let batches: Vec<_> = headers.iter().map(BatchMeta::from).collect();
                 self.append(&bytes, &batches, output)?;
                 for header in &headers {

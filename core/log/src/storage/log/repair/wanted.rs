@@ -12,6 +12,7 @@ use ottla_wire::base::Offset;
 use ottla_wire::record::{BatchHeader, BatchIter, verify_crc};
 
 use crate::partition::LeaderEpochCache;
+use crate::storage::Expired;
 
 /// A range of offsets to fetch from another replica.
 #[derive(Clone, Debug)]
@@ -23,6 +24,9 @@ pub struct Wanted {
     /// Whether only a batch of the expected leader epoch is better than the local one.
     pub(super) needs_epoch: bool,
     pub(super) is_compacted: bool,
+    /// The offset after the last tombstone or marker that this log has removed. A replica that has
+    /// not reached it may have records that nothing here would delete or abort.
+    pub expired_end: Offset,
 }
 
 /// What another replica has for the start of a [`Wanted`] range.
@@ -35,6 +39,8 @@ pub struct Supply {
     /// The number of offsets that the replica lacks at the start, although the log is not
     /// compacted. Another replica may have them.
     pub gap: i64,
+    /// The tombstones and markers that the replica has removed, if any from this range on.
+    pub expired: Option<Expired>,
 }
 
 impl Wanted {
@@ -72,6 +78,12 @@ impl Wanted {
             headers.push(header);
             (length, next) = (length + batch.bytes.len(), header.next_offset());
         }
-        (next > start).then(|| Supply { bytes: records.slice(..length), headers, next, gap })
+        (next > start).then(|| Supply {
+            bytes: records.slice(..length),
+            headers,
+            next,
+            gap,
+            expired: None,
+        })
     }
 }
