@@ -308,10 +308,10 @@ impl BatchVisitor for Rebuild<'_> {
     }
 
     fn visit(&mut self, header: &BatchHeader) {
-        // No checksum covers a batch's leader epoch. If this batch and the checkpoint agree, a
-        // higher epoch before it was corrupt.
+        // If this batch and the checkpoint agree, the checkpoint is right up to here. Earlier
+        // batches may be missing, or have a corrupt leader epoch, which no checksum covers.
         let epoch = Some(header.partition_leader_epoch);
-        if epoch < self.epochs.cache.latest_epoch()
+        if epoch != self.epochs.cache.latest_epoch()
             && epoch == self.checkpointed.epoch_for_offset(header.base_offset)
         {
             self.epochs.cache.clone_from(&self.checkpointed);
