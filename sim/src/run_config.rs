@@ -39,6 +39,8 @@ pub(crate) struct RunConfig {
     expires_ids: bool,
     /// Whether a fault skews a wall clock.
     has_clock_skew: bool,
+    /// Whether the scrubber passes every few seconds, which makes a run slower.
+    scrubs: bool,
 }
 
 /// Whether the schedule has one machine lose power within `NEAR` of a disk failure on another,
@@ -86,6 +88,7 @@ impl RunConfig {
             has_compaction_lag: rng.u8(..4) == 0 && !has_clock_skew,
             expires_ids: rng.u8(..4) == 0,
             has_clock_skew,
+            scrubs: has(Fault::FlipBits) || has(Fault::Rot),
         }
     }
 
@@ -165,6 +168,10 @@ impl RunConfig {
         }
         if let Some(bytes) = self.retention {
             settings.push(("log.retention.bytes", bytes.to_string()));
+        }
+        if self.scrubs {
+            settings.push(("ottla.scrub.interval.ms", "4000".to_owned()));
+            settings.push(("ottla.scrub.bytes.per.second", "100000000".to_owned()));
         }
         if self.syncs {
             settings.push(("log.flush.interval.messages", "1".to_owned()));

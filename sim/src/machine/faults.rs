@@ -192,11 +192,8 @@ impl Machine {
         }
         tokio::time::sleep(FAULT_DURATION).await;
         self.stop_or_crash().await;
-        // restore the segment only if an earlier one still exists; otherwise DeleteRecords has
-        // removed the earlier segments and would have removed this one too
-        let logs = self.disk.segments(TOPIC);
-        let is_before = |other: &PathBuf| other.parent() == file.parent() && other < file;
-        if logs.iter().flatten().any(is_before) {
+        // the broker keeps an empty file in the segment's place until it deletes those offsets
+        if self.disk.content(file).is_ok() {
             self.disk.restore(file, &content)?;
         }
         Ok(self.start().await)

@@ -18,6 +18,8 @@ use crate::topics::{all_partitions, is_compacted};
 
 /// How long a repair may take, while machine faults go on.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long it may take in a run without them.
+const CALM_REPAIR_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long to wait for a gap in a compacted log to be filled.
 const GAP_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -61,6 +63,13 @@ impl Operator<'_> {
         let partitions = self.replicated_on(broker);
         let mut machines = self.outage_ending_with(broker).await;
         let mut damaged = self.pick_segments(partitions, machines[0].disk());
+        // a log does not list the segments that its cleaner was replacing at a crash
+        damaged.retain(|it| {
+            let marker =
+                it.file.path.ancestors().nth(2).map(|dir| dir.join(".kafka_cleanshutdown"));
+            !is_compacted(&it.partition)
+                || marker.is_some_and(|it| machines[0].disk().content(&it).is_ok())
+        });
         machines[0].change_files(Loss::Files, |disk| {
             damaged.iter_mut().try_for_each(|it| self.lose(broker, disk, &mut it.file))
         })?;
@@ -122,10 +131,11 @@ impl Operator<'_> {
 
     async fn await_repair(&self, broker: HostId, damaged: &[Damaged]) -> Done {
         let begun = Instant::now();
+        let limit = if self.acts_alone { CALM_REPAIR_TIMEOUT } else { REPAIR_TIMEOUT };
         for Damaged { partition, file } in damaged {
             while let Err(why) = check_whole(self.env, partition) {
-                if begun.elapsed() > REPAIR_TIMEOUT {
-                    return Err(format!("no repair within {REPAIR_TIMEOUT:?}: {why}"));
+                if begun.elapsed() > limit {
+                    return Err(format!("no repair within {limit:?}: {why}"));
                 }
                 sleep(POLL_INTERVAL).await;
             }

@@ -56,6 +56,10 @@ impl<'a> Operator<'a> {
         drop(machine);
         self.backups.insert(node, backup.clone());
         self.wait_for_writes().await;
+        if self.env.config.runs(Workload::Compaction) && self.rng.bool() {
+            // long enough for tombstones and markers that the backup lacks to expire
+            self.wait(5_000..9_000).await;
+        }
         Ok(backup)
     }
 

@@ -56,12 +56,21 @@ pub(crate) struct Operator<'a> {
     backups: BTreeMap<HostId, Backup>,
     /// Whether the spare machine has been put into service.
     has_used_spare: bool,
+    /// Whether the procedures are the only faults of the run.
+    acts_alone: bool,
 }
 
 impl<'a> Operator<'a> {
     pub(crate) fn new(cluster: &'a Cluster) -> Self {
         let (env, rng) = (&*cluster.env, Rng::with_seed(0));
-        Self { cluster, env, rng, backups: BTreeMap::new(), has_used_spare: false }
+        Self {
+            cluster,
+            env,
+            rng,
+            backups: BTreeMap::new(),
+            has_used_spare: false,
+            acts_alone: false,
+        }
     }
 
     /// Runs the procedures of `plan`, each at its time or when the one before has ended.
@@ -69,6 +78,7 @@ impl<'a> Operator<'a> {
     /// # Errors
     /// A violation that ends the run.
     pub(crate) async fn run(mut self, begun: Instant, plan: &[Event]) -> Done {
+        self.acts_alone = plan.iter().all(|event| event.fault.scope() == Scope::Operator);
         if plan.iter().any(|it| matches!(it.fault, Fault::RestoreNode | Fault::RestoreLogs)) {
             self.back_up_all();
         }
