@@ -148,12 +148,14 @@ impl Log {
         }
         let lines = entries.iter().map(|(base, size)| format!("{:020} {size:010}\n", base.0));
         let (text, path) = (lines.collect::<Vec<_>>().concat(), self.dir.join(MANIFEST));
-        let written = self.env.disk.open(&path, OpenMode::Create).and_then(|file| {
-            let end = file.len()? / LINE as u64 * LINE as u64;
-            file.write_at(&[IoSlice::new(text.as_bytes())], end)
+        let file = self.env.disk.open(&path, OpenMode::Create);
+        let written = file.map_err(|e| StorageError::io("open", &path, e)).and_then(|file| {
+            let end = file.len().map(|len| len / LINE as u64 * LINE as u64);
+            let written = end.and_then(|end| file.write_at(&[IoSlice::new(text.as_bytes())], end));
+            written.map_err(|error| StorageError::io("write", &path, error))
         });
         self.flush.replaced(MANIFEST);
         self.is_manifest_behind |= written.is_err();
-        self.poison(written.map_err(|error| StorageError::io("write", &path, error)))
+        self.poison(written)
     }
 }
