@@ -58,6 +58,7 @@ fn options(bug: Bug) -> Options {
         Bug::StaleElr => (3, &[Fault::MinIsr]),
         Bug::ReplacedReassignmentDropsReplicas => (3, &[Fault::Reassign]),
         Bug::RecreatedLogLeads => (3, &[Fault::WipePartition]),
+        Bug::ResumesBelowExpired => (3, &[Fault::RestoreNode]),
         Bug::HoleStaysInLog => (3, &[Fault::PowerAll]),
         Bug::MissingSegmentIgnored => (3, &[Fault::LoseSegments]),
         Bug::PowerLossTakenForRestore => (3, &[Fault::TwoElections]),
@@ -71,7 +72,7 @@ fn options(bug: Bug) -> Options {
     let workloads = match bug {
         Bug::MarkerBeforeCommit | Bug::MarkerCountedAtAppend => vec![Workload::Transactions],
         Bug::AbortedRecordWinsKeyMap => vec![Workload::Compaction, Workload::Transactions],
-        Bug::TombstoneDroppedEarly => vec![Workload::Compaction],
+        Bug::TombstoneDroppedEarly | Bug::ResumesBelowExpired => vec![Workload::Compaction],
         _ => vec![Workload::Records],
     };
     let (length, zookeeper) = (Duration::from_secs(seconds), bug == Bug::BridgeRepeatsCommand);
@@ -151,5 +152,5 @@ fn bugs_of_a_cluster_are_found_by_machine_faults() {
 
 #[test]
 fn bugs_of_a_cluster_are_found_by_the_operator() {
-    assert_found(has_operator);
+    assert_found(|options| has_operator(options) && is_plain(options));
 }
