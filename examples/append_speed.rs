@@ -1,11 +1,15 @@
 //! Benchmarks in-process appends: single records, and batches of 150 records of 100 bytes with 64
-//! in flight. Runs once with an engine on its own threads and once on the caller's arbiter.
+//! in flight. Runs once with an engine on its own threads and once on the caller's arbiter. Then
+//! compares the CPU time per record of the engine's handles and its client, broker included.
 //! `cargo run --release --example append_speed`
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use ottla::{Acks, Batch, Engine, EngineBuilder, EngineError, Partition};
+use actix::{Actor, Context, Handler};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use ottla::{Acks, Batch, Delivery, Engine, EngineBuilder, EngineError, Partition};
+use tokio::sync::watch;
 
 const SINGLES: usize = 20_000;
 /// The number of appends in the measurement that pauses before each append. The CPUs may go to
@@ -74,9 +78,88 @@ async fn measure(what: &str, builder: EngineBuilder) -> Result<(), Box<dyn std::
     Ok(())
 }
 
+/// The CPU seconds that all threads of this process spend during `work`, in steps of 10 ms.
+async fn cpu_seconds<E: Into<Box<dyn std::error::Error>>>(
+    work: impl Future<Output = Result<(), E>>,
+) -> Result<f64, Box<dyn std::error::Error>> {
+    let ticks = || -> Result<f64, Box<dyn std::error::Error>> {
+        let stat = std::fs::read_to_string("/proc/self/stat")?;
+        let fields = stat.rsplit_once(')').ok_or("unknown format")?.1.split_whitespace();
+        // utime and stime
+        Ok(fields.skip(11).take(2).map(str::parse::<f64>).sum::<Result<f64, _>>()?)
+    };
+    let before = ticks()?;
+    work.await.map_err(Into::into)?;
+    Ok((ticks()? - before) / 100.0)
+}
+
+/// Makes `calls` calls, with `IN_FLIGHT` at a time.
+async fn repeat<T, E>(calls: usize, call: impl AsyncFn() -> Result<T, E>) -> Result<(), E> {
+    let results = stream::iter(0..calls).map(|_| call()).buffer_unordered(IN_FLIGHT);
+    results.try_for_each(|_| std::future::ready(Ok(()))).await
+}
+
+/// Counts the records that it is sent.
+struct Counter(watch::Sender<usize>);
+
+impl Actor for Counter {
+    type Context = Context<Self>;
+}
+
+impl Handler<Delivery> for Counter {
+    type Result = ();
+
+    fn handle(&mut self, delivery: Delivery, _: &mut Context<Self>) {
+        self.0.send_modify(|count| *count += delivery.records.len());
+    }
+}
+
+/// Writes the same calls through both APIs, and consumes one of the topics in a group with each.
+async fn compare(per_call: usize, calls: usize) -> Result<(), Box<dyn std::error::Error>> {
+    let engine = Engine::ephemeral().without_listener().start().await?;
+    let handle = engine.topic("handles");
+    let typed = engine.client().topic::<(), bytes::Bytes>("client").create(1).await?;
+    let (total, value) = (per_call * calls, &[b'x'; 100][..]);
+    let report = |what: &str, handles: f64, client: f64| {
+        let [handles, client] = [handles, client].map(|seconds| seconds * 1e9 / total as f64);
+        let ratio = client / handles;
+        println!("  {what}: handles {handles:.0} ns, client {client:.0} ns, ratio {ratio:.2}");
+    };
+
+    let append = async || handle.append(batch(per_call)).await;
+    let send = async || match per_call {
+        1 => typed.send((), value).await.map(drop),
+        _ => typed.send_all(std::iter::repeat_n(((), value), per_call)).await,
+    };
+    let appended = cpu_seconds(repeat(calls, append)).await?;
+    let sent = cpu_seconds(repeat(calls, send)).await?;
+    report(&format!("write {per_call} per call"), appended, sent);
+
+    let (counter, mut count) = watch::channel(0);
+    let delivered = cpu_seconds(async {
+        let counter = Counter(counter).start().recipient();
+        let member = engine.group("handles").join(&["client"], counter).await?;
+        drop(count.wait_for(|count| *count == total).await);
+        member.leave().await
+    });
+    let consumed = cpu_seconds(async {
+        let consumer = typed.consume("client").for_each(async |_, _| Ok(())).await?;
+        consumer.caught_up().await?;
+        consumer.stop().await
+    });
+    let (delivered, consumed) = (delivered.await?, consumed.await?);
+    report("  consume them", delivered, consumed);
+    report("  both", appended + delivered, sent + consumed);
+    engine.stop().await;
+    Ok(())
+}
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     actix::System::new().block_on(async {
         measure("with threads of its own", Engine::ephemeral()).await?;
-        measure("on the caller's arbiter", Engine::ephemeral().on_current_arbiter()).await
+        measure("on the caller's arbiter", Engine::ephemeral().on_current_arbiter()).await?;
+        println!("CPU per record of 100 bytes, acks=all, {IN_FLIGHT} calls in flight:");
+        compare(1, 300_000).await?;
+        compare(RECORDS, 2 * BATCHES).await
     })
 }

@@ -2,23 +2,18 @@
 //! duplicate delivery finds its key and is skipped.
 //! `cargo run --example deduplicate`
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use actix::prelude::*;
-use ottla::{Batch, Delivery, Engine};
+use ottla::Engine;
+use ottla::client::{HandlerResult, Output, Record, RecordHandler};
 use rusqlite::Connection;
-use tokio::sync::watch;
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
 const PAYMENTS: i64 = 2_000;
 
-/// Books payments. SQLite blocks, so this actor runs on its own thread.
-struct Cashier {
-    database: Connection,
-    /// The number of records processed.
-    seen: watch::Sender<usize>,
-}
+/// Books payments. SQLite may block, because a consumer has a thread of its own.
+struct Cashier(Connection);
 
 fn open(path: &Path) -> rusqlite::Result<Connection> {
     let database = Connection::open(path)?;
@@ -32,92 +27,38 @@ fn open(path: &Path) -> rusqlite::Result<Connection> {
     Ok(database)
 }
 
-impl Cashier {
-    fn start(path: PathBuf) -> (Addr<Self>, watch::Receiver<usize>) {
-        let (seen, watched) = watch::channel(0);
-        let cashier = SyncArbiter::start(1, move || {
-            let database = open(&path).expect("the database opens");
-            Self { database, seen: seen.clone() }
-        });
-        (cashier, watched)
-    }
-
-    fn book(&mut self, delivery: &Delivery) -> rusqlite::Result<()> {
-        let transaction = self.database.transaction()?;
-        let mut insert =
-            transaction.prepare("INSERT OR IGNORE INTO payment (id, cents) VALUES (?1, ?2)")?;
-        let mut add = transaction.prepare("UPDATE till SET cents = cents + ?1")?;
-        for record in &delivery.records {
-            let text = |bytes: Option<&[u8]>| {
-                String::from_utf8_lossy(bytes.unwrap_or_default()).into_owned()
-            };
-            let id = text(record.key.as_deref());
-            let cents: u32 = text(record.value.as_deref()).parse().unwrap_or(0);
-            if insert.execute((&id, cents))? == 1 {
-                add.execute([cents])?;
-            }
+impl RecordHandler<String, i64> for Cashier {
+    async fn handle(&mut self, payment: Record<String, i64>, _: &mut Output) -> HandlerResult {
+        let transaction = self.0.transaction()?;
+        let insert = "INSERT OR IGNORE INTO payment (id, cents) VALUES (?1, ?2)";
+        if transaction.execute(insert, (&payment.key, payment.value))? == 1 {
+            transaction.execute("UPDATE till SET cents = cents + ?1", [payment.value])?;
         }
-        drop((insert, add));
-        transaction.commit()
+        Ok(transaction.commit()?)
     }
-}
-
-impl Actor for Cashier {
-    type Context = SyncContext<Self>;
-}
-
-impl Handler<Delivery> for Cashier {
-    type Result = ();
-
-    fn handle(&mut self, delivery: Delivery, _: &mut Self::Context) {
-        self.book(&delivery).expect("the database works");
-        self.seen.send_modify(|seen| *seen += delivery.records.len());
-    }
-}
-
-/// Appends the payments. Every third is sent twice, like a retry after a lost response.
-async fn pay(engine: &Engine) -> Outcome<usize> {
-    let payments = engine.topic("payments");
-    let mut sent = 0;
-    for n in 0..PAYMENTS {
-        for _ in 0..if n % 3 == 0 { 2 } else { 1 } {
-            payments.append(Batch::keyed(format!("payment {n}"), n.to_string())).await?;
-            sent += 1;
-        }
-    }
-    Ok(sent)
 }
 
 fn main() -> Outcome<()> {
     let directory = tempfile::tempdir()?;
     let path = directory.path().join("till.db");
-    System::new().block_on(async {
-        // `held_clock` stops the engine's clock, so the timer that auto-commits offsets never
-        // fires.
-        let engine = Engine::ephemeral().without_listener().held_clock().start().await?;
-        let sent = pay(&engine).await?;
-        let group = engine.group("cashiers");
+    actix::System::new().block_on(async {
+        let engine = Engine::ephemeral().without_listener().start().await?;
+        let payments = engine.client().topic::<String, i64>("payments").create(3).await?;
+        // Every third payment is sent twice, like a retry after a lost response.
+        let sent = (0..PAYMENTS).chain((0..PAYMENTS).step_by(3));
+        payments.send_all(sent.map(|cents| (format!("payment {cents}"), cents))).await?;
 
-        let (cashier, mut seen) = Cashier::start(path.clone());
-        let member = group.join(&["payments"], cashier.recipient()).await?;
-        let again = *seen.wait_for(|seen| *seen > 0).await?;
-        // The member drops out without committing the offsets of what it has booked.
-        drop(member);
-
-        let (cashier, mut seen) = Cashier::start(path.clone());
-        let member = group.join(&["payments"], cashier.recipient()).await?;
-        seen.wait_for(|seen| *seen >= sent).await?;
-        member.leave().await?;
-        println!(
-            "{PAYMENTS} payments arrived as {sent} records, {again} of which were redelivered"
-        );
+        let till = path.clone();
+        let cashier = move || Cashier(open(&till).expect("the database opens"));
+        let consumer = payments.consume("cashiers").start(cashier).await?;
+        consumer.caught_up().await?;
 
         let database = open(&path)?;
         let count = "SELECT count(*), (SELECT cents FROM till) FROM payment";
         let booked: (i64, i64) =
             database.query_row(count, [], |row| Ok((row.get(0)?, row.get(1)?)))?;
         assert_eq!(booked, (PAYMENTS, PAYMENTS * (PAYMENTS - 1) / 2));
-        assert!(again > 0);
+        println!("each of {PAYMENTS} payments is booked once");
         engine.stop().await;
         Ok(())
     })

@@ -1,48 +1,27 @@
 //! Log collection: ships services' log files to a topic, line by line. The collector keeps no state
-//! of its own. Each record carries its file position in a header, so a new collector resumes where
-//! a killed one stopped, and no line is sent twice.
+//! of its own. Each record carries its file position, so a new collector resumes where a killed
+//! one stopped, and no line is sent twice.
 //! `cargo run --example log_collection`
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
-use ottla::{Batch, Engine, NewTopic, Offset, Topic};
+use ottla::client::{Json, Topic};
+use ottla::{Engine, Offset};
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
-/// The header that holds the file position at which a line ends.
-const END: &str = "end";
+/// By file name: the position at which a line ends, and its text.
+type Log = Topic<String, Json<(u64, String)>>;
+
 /// The number of bytes read from a file at a time.
 const CHUNK: u64 = 64 * 1024;
 
-/// The position reached in each file, taken from the last record with that file's name.
-async fn positions(log: &Topic) -> Outcome<BTreeMap<String, u64>> {
-    let mut positions = BTreeMap::new();
-    for index in 0..log.partition_count()? {
-        let partition = log.partition(index);
-        let mut next = partition.earliest().await?;
-        loop {
-            let read = partition.read(next).await?;
-            if read.records.is_empty() {
-                break;
-            }
-            next = read.next_offset;
-            for record in read.records {
-                let file = String::from_utf8(record.key.unwrap_or_default().into())?;
-                let end = record.headers.iter().find(|header| header.key == END);
-                let end = end.and_then(|header| header.value.as_deref()).unwrap_or_default();
-                positions.insert(file, String::from_utf8_lossy(end).parse()?);
-            }
-        }
-    }
-    Ok(positions)
-}
-
 /// Returns the complete lines after `from`, each with its end position. A partly written line is
 /// left for the next call.
-fn lines(file: &mut File, from: u64) -> std::io::Result<Vec<(u64, Vec<u8>)>> {
+fn lines(file: &mut File, from: u64) -> std::io::Result<Vec<(u64, String)>> {
     let mut bytes = Vec::new();
     file.seek(SeekFrom::Start(from))?;
     file.take(CHUNK).read_to_end(&mut bytes)?;
@@ -50,39 +29,30 @@ fn lines(file: &mut File, from: u64) -> std::io::Result<Vec<(u64, Vec<u8>)>> {
     let whole = bytes.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n"));
     let lines = whole.map(|line| {
         end += line.len() as u64;
-        (end, line[..line.len() - 1].to_vec())
+        (end, String::from_utf8_lossy(&line[..line.len() - 1]).into_owned())
     });
     Ok(lines.collect())
 }
 
 /// Sends the new lines of the files in a directory, one batch per chunk, and returns their number.
 /// Simulates a crash after `die_after` batches.
-async fn collect(directory: &Path, log: &Topic, die_after: usize) -> Outcome<usize> {
-    let mut positions = positions(log).await?;
+async fn collect(directory: &Path, log: &Log, die_after: usize) -> Outcome<usize> {
+    // A table holds the last record of each key.
+    let last_lines = log.table().await?;
     let (mut sent, mut batches) = (0, 0);
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        let position = positions.entry(name.clone()).or_default();
+        let mut position = last_lines.get(&name)?.map_or(0, |Json((end, _))| end);
         let mut file = File::open(entry.path())?;
         loop {
-            let found = lines(&mut file, *position)?;
+            let found = lines(&mut file, position)?;
             let Some((last, _)) = found.last() else { break };
             if batches == die_after {
                 return Ok(sent);
             }
-            let mut batch = Batch::new();
-            for (end, line) in &found {
-                let end = end.to_string();
-                let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?;
-                let now = i64::try_from(now.as_millis())?;
-                let headers = [(END, Some(end.as_bytes()))];
-                batch.push_at(now, Some(name.as_bytes()), Some(line), &headers);
-            }
-            // A batch is appended atomically, so each line is stored together with its file
-            // position, or not at all.
-            log.append(batch).await?;
-            *position = *last;
+            log.send_all(found.iter().map(|line| (&name, line))).await?;
+            position = *last;
             sent += found.len();
             batches += 1;
         }
@@ -106,8 +76,7 @@ fn main() -> Outcome<()> {
     let files = tempfile::tempdir()?;
     actix::System::new().block_on(async {
         let engine = Engine::ephemeral().without_listener().start().await?;
-        engine.admin().create_topic(NewTopic::new("log").partitions(3)).await?;
-        let log = engine.topic("log");
+        let log: Log = engine.client().topic("log").create(3).await?;
         let services = ["orders", "billing", "kitchen"];
 
         write(files.path(), &services, 0, 20_000)?;
@@ -120,7 +89,7 @@ fn main() -> Outcome<()> {
         let mut seen = BTreeSet::new();
         let mut records = 0;
         for index in 0..3 {
-            let partition = log.partition(index);
+            let partition = engine.topic("log").partition(index);
             let (mut next, end) = (Offset::ZERO, partition.latest().await?);
             while next < end {
                 let read = partition.read(next).await?;

@@ -6,23 +6,24 @@
 use std::net::SocketAddr;
 
 use actix_web::{App, HttpResponse, HttpServer, web};
-use ottla::{Batch, Engine, EngineError, Topic};
+use ottla::Engine;
+use ottla::client::{Error, Topic};
 
 /// Takes an order. The response is sent once the order is in the log and, with the settings in
 /// `main`, flushed to disk, so it survives a power loss.
 async fn order(
     table: web::Path<u32>,
     drink: web::Bytes,
-    orders: web::Data<Topic>,
+    orders: web::Data<Topic<String, web::Bytes>>,
 ) -> actix_web::Result<HttpResponse> {
-    let appended = orders.append(Batch::keyed(format!("table {table}"), drink)).await;
+    let appended = orders.send(format!("table {table}"), drink).await;
     let appended = appended.map_err(status)?;
-    Ok(HttpResponse::Created().body(appended.first_offset.0.to_string()))
+    Ok(HttpResponse::Created().body(appended.offset.0.to_string()))
 }
 
 /// Maps retriable errors to 503 and permanent ones to 400.
-fn status(error: EngineError) -> actix_web::Error {
-    if error.is_retriable() || error == EngineError::Stopped {
+fn status(error: Error) -> actix_web::Error {
+    if error.is_retriable() || matches!(error, Error::Closed) {
         actix_web::error::ErrorServiceUnavailable(error)
     } else {
         actix_web::error::ErrorBadRequest(error)
@@ -31,7 +32,7 @@ fn status(error: EngineError) -> actix_web::Error {
 
 /// Returns the HTTP server and its bound addresses.
 fn serve(
-    orders: Topic,
+    orders: Topic<String, web::Bytes>,
     address: &str,
 ) -> std::io::Result<(actix_web::dev::Server, Vec<SocketAddr>)> {
     let service = move || {
@@ -50,7 +51,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             .config("log.flush.interval.messages", 1)
             .start()
             .await?;
-        let (server, addresses) = serve(engine.topic("orders"), "127.0.0.1:8080")?;
+        let (server, addresses) = serve(engine.client().topic("orders"), "127.0.0.1:8080")?;
         println!("orders go to {addresses:?}, Kafka clients to {}", engine.listeners()[0].bound);
         let handle = server.handle();
         let serving = actix_web::rt::spawn(server);
@@ -103,7 +104,7 @@ mod tests {
     fn what_is_posted_is_read_by_a_stock_consumer() {
         let run = actix_web::rt::System::new().block_on(async {
             let engine = Engine::ephemeral().start().await?;
-            let (server, addresses) = serve(engine.topic("orders"), "127.0.0.1:0")?;
+            let (server, addresses) = serve(engine.client().topic("orders"), "127.0.0.1:0")?;
             let (http, kafka) = (addresses[0], engine.listeners()[0].bound);
             let handle = server.handle();
             let serving = actix_web::rt::spawn(server);
@@ -124,6 +125,7 @@ mod tests {
                     assert_eq!(read, "table 4: espresso\ntable 7: flat white\ntable 4: cake\n");
                 }
                 None => {
+                    assert!(std::env::var("CI").is_err(), "kcat is not installed");
                     println!("kcat is not installed (apt-get install kcat): skipping the consumer")
                 }
             }

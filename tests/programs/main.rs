@@ -3,6 +3,7 @@
 
 mod released_cluster_program;
 mod released_program;
+mod third_release;
 
 #[path = "../../examples/deduplicate.rs"]
 mod deduplicate;
@@ -10,8 +11,6 @@ mod deduplicate;
 mod exactly_once;
 #[path = "../../examples/log_collection.rs"]
 mod log_collection;
-#[path = "../../examples/orders_service.rs"]
-mod orders_service;
 #[path = "../../examples/peak_shaving.rs"]
 mod peak_shaving;
 #[path = "../../examples/unit_test.rs"]

@@ -1,5 +1,4 @@
 //! An actor that appends in its handler, while a stock Kafka client (kcat) reads over TCP.
-//! `cargo run --example orders_service`
 
 use std::process::{Command, Stdio};
 
