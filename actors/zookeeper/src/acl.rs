@@ -68,7 +68,7 @@ impl Principal {
             ("world", _) => true,
             ("digest", _) => self.digests.contains(&entry.id),
             ("ip", IpAddr::V4(address)) => {
-                Subnet::parse(&entry.id).is_some_and(|it| it.has(address))
+                subnet(&entry.id).is_some_and(|it| it.contains(&address))
             }
             _ => false,
         }
@@ -81,7 +81,7 @@ impl Principal {
             match entry.scheme.as_str() {
                 "world" if entry.id == "anyone" => resolved.push(entry),
                 "digest" if entry.id.split(':').count() == 2 => resolved.push(entry),
-                "ip" if Subnet::parse(&entry.id).is_some() => resolved.push(entry),
+                "ip" if subnet(&entry.id).is_some() => resolved.push(entry),
                 "auth" if !self.digests.is_empty() => {
                     let digest = |id: &String| Acl {
                         permissions: entry.permissions,
@@ -114,22 +114,9 @@ impl Principal {
 }
 
 /// The id of an `ip` entry: an IPv4 address with an optional prefix length.
-struct Subnet {
-    address: u32,
-    mask: u32,
-}
-
-impl Subnet {
-    fn parse(id: &str) -> Option<Self> {
-        let (address, bits) = id.split_once('/').unwrap_or((id, "32"));
-        let host_bits = 32u32.checked_sub(bits.parse().ok()?)?;
-        let address = address.parse::<Ipv4Addr>().ok()?.into();
-        Some(Self { address, mask: u32::MAX.checked_shl(host_bits).unwrap_or(0) })
-    }
-
-    fn has(&self, address: Ipv4Addr) -> bool {
-        (u32::from(address) ^ self.address) & self.mask == 0
-    }
+fn subnet(id: &str) -> Option<ipnet::Ipv4Net> {
+    let (address, bits) = id.split_once('/').unwrap_or((id, "32"));
+    ipnet::Ipv4Net::new(address.parse::<Ipv4Addr>().ok()?, bits.parse().ok()?).ok()
 }
 
 #[cfg(test)]

@@ -104,7 +104,7 @@ impl Authorizer {
     pub fn admits_as_node(&self, acls: &Acls, principal: &Principal) -> bool {
         let lists = acls.covering(Resource::CLUSTER).flat_map(Rules::values);
         let named = lists.flat_map(|list| list.iter()).filter_map(|rule| match rule.hosts {
-            Hosts::Block { base, .. } => Some(base),
+            Hosts::Block(block) => Some(block.addr()),
             Hosts::All | Hosts::None => None,
         });
         std::iter::once(Ipv4Addr::UNSPECIFIED.into()).chain(named).any(|host| {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use uuid::Uuid;
 
 use super::binding::{Acl, AclFilter, PatternFilter, Resource, WILDCARD};
@@ -17,35 +18,23 @@ use crate::shared_map::SharedMap;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Hosts {
     All,
-    /// Those whose first `bits` bits are those of `base`.
-    Block {
-        base: IpAddr,
-        bits: u32,
-    },
+    Block(IpNet),
     /// The host is a name. Kafka accepts one too, and never resolves it.
     None,
 }
 
 impl Hosts {
     fn parse(host: &str) -> Self {
-        let block = || {
-            let (address, bits) = host.split_once('/').map_or((host, None), |(a, b)| (a, Some(b)));
-            let base: IpAddr = address.parse().ok()?;
-            let base = if bits.is_none() { base.to_canonical() } else { base };
-            let width = if base.is_ipv4() { 32 } else { 128 };
-            let bits = bits.map_or(Some(width), |bits| bits.parse().ok())?;
-            (bits <= width).then_some(Self::Block { base, bits })
+        let block = || match host.split_once('/') {
+            Some((address, bits)) => IpNet::new(address.parse().ok()?, bits.parse().ok()?).ok(),
+            None => Some(host.parse::<IpAddr>().ok()?.to_canonical().into()),
         };
-        if host == WILDCARD { Self::All } else { block().unwrap_or(Self::None) }
+        if host == WILDCARD { Self::All } else { block().map_or(Self::None, Self::Block) }
     }
 
     pub(super) fn contain(self, address: IpAddr) -> bool {
-        let Self::Block { base, bits } = self else { return self == Self::All };
-        match (base, address.to_canonical()) {
-            (IpAddr::V4(a), IpAddr::V4(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros() >= bits,
-            (IpAddr::V6(a), IpAddr::V6(b)) => (a.to_bits() ^ b.to_bits()).leading_zeros() >= bits,
-            _ => false,
-        }
+        let Self::Block(block) = self else { return self == Self::All };
+        block.contains(&address.to_canonical())
     }
 }
 
