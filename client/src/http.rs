@@ -8,11 +8,11 @@ use std::time::Duration;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use hyper::body::Body;
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST};
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION};
 use hyper::http::request::Builder;
 use hyper::{Method, Request, Uri};
 use hyper_util::rt::TokioIo;
-use ottla_runtime::timeout;
+use ottla_runtime::{blocking, timeout};
 use ottla_sasl::{Secret, TokenEndpoint};
 
 use crate::security::{Security, SecurityError};
@@ -22,12 +22,21 @@ use crate::transport::{Tcp, Transport};
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The size limit for a response body.
 const MAX_BODY_BYTES: usize = 1 << 20;
+const MAX_REDIRECTS: usize = 5;
 
-/// An `http:` or `https:` URL, with the transport that reaches it. Redirects are not followed.
+/// A response that is no error.
+enum Reply {
+    Body(Vec<u8>),
+    /// Holds the `Location` header.
+    Redirect(String),
+}
+
+/// An `http:` or `https:` URL, with the transport that reaches it.
 #[doc(hidden)]
 pub struct HttpEndpoint {
     uri: Uri,
     port: u16,
+    tls: Vec<(String, Secret)>,
     transport: Arc<dyn Transport>,
 }
 
@@ -45,18 +54,30 @@ impl HttpEndpoint {
         })?;
         let (protocol, port) =
             if uri.scheme_str() == Some("http") { ("PLAINTEXT", 80) } else { ("SSL", 443) };
-        let tls = tls.iter().map(|(key, value)| (key.as_str(), value.expose()));
-        let security = Security::from_properties(tls.chain([("security.protocol", protocol)]))?;
+        let pairs = tls.iter().map(|(key, value)| (key.as_str(), value.expose()));
+        let security = Security::from_properties(pairs.chain([("security.protocol", protocol)]))?;
         let port = uri.port_u16().unwrap_or(port);
-        Ok(Self { uri, port, transport: security.over(Arc::new(Tcp)) })
+        Ok(Self { uri, port, tls: tls.to_vec(), transport: security.over(Arc::new(Tcp)) })
     }
 
-    /// Returns the body of the response to a GET request.
+    /// Returns the body of the response to a GET request. Follows redirects, but none from HTTPS
+    /// to HTTP.
     ///
     /// # Errors
     /// Why there is no successful response.
     pub async fn get(&self) -> Result<Vec<u8>, String> {
-        self.send(Request::builder(), String::new()).await
+        let mut redirected = None;
+        for _ in 0..=MAX_REDIRECTS {
+            let endpoint = redirected.as_ref().unwrap_or(self);
+            let url = match endpoint.send(Request::builder(), String::new()).await? {
+                Reply::Body(body) => return Ok(body),
+                Reply::Redirect(location) => redirect_target(&endpoint.uri, &location)?,
+            };
+            let tls = self.tls.clone();
+            let next = blocking(move || Self::new("redirect", &url, &tls)).await;
+            redirected = Some(next.map_err(|it| it.to_string())?.map_err(|it| it.to_string())?);
+        }
+        Err(format!("more than {MAX_REDIRECTS} redirects"))
     }
 
     /// Asks for a token with the client credentials grant (RFC 6749, 4.4).
@@ -70,15 +91,16 @@ impl HttpEndpoint {
         let mut form = "grant_type=client_credentials".to_owned();
         if let Some(scope) = &client.scope {
             form.push_str("&scope=");
-            form.extend(scope.trim().bytes().map(|byte| match byte.is_ascii_alphanumeric() {
-                true => char::from(byte).to_string(),
-                false => format!("%{byte:02X}"),
-            }));
+            form.extend(form_urlencoded::byte_serialize(scope.trim().as_bytes()));
         }
-        self.send(request, form).await
+        match self.send(request, form).await? {
+            Reply::Body(body) => Ok(body),
+            // Following it would pass the secret on.
+            Reply::Redirect(to) => Err(format!("it redirects to {to}: configure that URL")),
+        }
     }
 
-    async fn send(&self, request: Builder, body: String) -> Result<Vec<u8>, String> {
+    async fn send(&self, request: Builder, body: String) -> Result<Reply, String> {
         let request = request
             .uri(self.uri.path_and_query().map_or("/", |path| path.as_str()))
             .header(HOST, self.uri.authority().map_or("", |authority| authority.as_str()))
@@ -91,12 +113,17 @@ impl HttpEndpoint {
     async fn exchange(
         &self,
         request: Request<String>,
-    ) -> Result<Vec<u8>, Box<dyn std::error::Error>> {
+    ) -> Result<Reply, Box<dyn std::error::Error>> {
         let host = self.uri.host().unwrap_or_default().trim_matches(['[', ']']);
         let stream = TokioIo::new(self.transport.connect(host, self.port).await?);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
         let mut response = pin!(async {
             let mut response = sender.send_request(request).await?;
+            if response.status().is_redirection()
+                && let Some(location) = response.headers().get(LOCATION)
+            {
+                return Ok(Reply::Redirect(location.to_str()?.to_owned()));
+            }
             if !response.status().is_success() {
                 return Err(format!("HTTP status {}", response.status()).into());
             }
@@ -108,7 +135,7 @@ impl HttpEndpoint {
                     return Err("the response is longer than 1 MiB".into());
                 }
             }
-            Ok(body)
+            Ok(Reply::Body(body))
         });
         // Once the connection has ended, the response completes or fails without waiting.
         tokio::select! {
@@ -117,5 +144,40 @@ impl HttpEndpoint {
             _ = connection => {}
         }
         response.await
+    }
+}
+
+/// The absolute URL that `location` stands for in a response from `base`.
+fn redirect_target(base: &Uri, location: &str) -> Result<String, String> {
+    let scheme = base.scheme_str().unwrap_or("https");
+    let host = base.authority().map_or("", |it| it.as_str());
+    match location.split_once("://").filter(|(it, _)| !it.contains(['/', '?'])) {
+        Some((to, _)) if to == "https" || to == scheme => Ok(location.to_owned()),
+        Some(_) => Err(format!("it redirects to {location}, which does not use HTTPS")),
+        None if location.starts_with("//") => Ok(format!("{scheme}:{location}")),
+        None if location.starts_with('/') => Ok(format!("{scheme}://{host}{location}")),
+        None => {
+            let (directory, _) = base.path().rsplit_once('/').unwrap_or_default();
+            Ok(format!("{scheme}://{host}{directory}/{location}"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_redirect_may_be_relative_but_never_leaves_https() {
+        let target = |location| redirect_target(&Uri::from_static("https://a:1/b/c?d"), location);
+        for (location, url) in [
+            ("https://e/f", "https://e/f"),
+            ("//e/f", "https://e/f"),
+            ("/f?g=http://h", "https://a:1/f?g=http://h"),
+            ("f", "https://a:1/b/f"),
+        ] {
+            assert_eq!(target(location).unwrap(), url);
+        }
+        assert!(target("http://a:1/b").is_err() && target("file:///b").is_err());
     }
 }

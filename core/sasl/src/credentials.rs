@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::jaas::Module;
+use crate::scram::ScramCredential;
 use crate::scram::client::ScramPassword;
 use crate::{ConfigError, JaasFile, Lookup, Mechanism, Secret};
 
@@ -70,6 +71,16 @@ pub struct TokenEndpoint {
 }
 
 impl Credentials {
+    /// Whether this is a SCRAM login whose password `stored` was derived from.
+    #[must_use]
+    pub fn has_password_of(&self, stored: &ScramCredential) -> bool {
+        let Kind::Scram { password: own, .. } = &self.0 else { return false };
+        let (mechanism, password) = (own.mechanism, own.password.expose());
+        let derived =
+            ScramCredential::from_password(mechanism, password, &stored.salt, stored.iterations);
+        derived.stored_key == stored.stored_key
+    }
+
     /// Reads a client's properties. `jaas_file` is called only if they contain no credentials; its
     /// section `KafkaClient` is then used.
     ///

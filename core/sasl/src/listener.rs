@@ -189,12 +189,13 @@ impl ListenerSettings<'_> {
     fn token_rules(&self) -> Result<TokenRules, ConfigError> {
         let of = Some(Mechanism::OAuthBearer);
         let risk = "a token that was issued for another service would be accepted";
-        let audiences = self.required("sasl.oauthbearer.expected.audience", risk)?;
+        let audiences = self.value(of, "sasl.oauthbearer.expected.audience").unwrap_or_default();
+        let audiences = audiences.split(',').map(str::trim).filter(|it| !it.is_empty());
         let skew = self.number::<u32>(of, "sasl.oauthbearer.clock.skew.seconds")?;
         let subject = self.value(of, "sasl.oauthbearer.sub.claim.name");
         Ok(TokenRules {
             issuer: self.required("sasl.oauthbearer.expected.issuer", risk)?,
-            audiences: audiences.split(',').map(|it| it.trim().to_owned()).collect(),
+            audiences: audiences.map(str::to_owned).collect(),
             subject_claim: subject.as_deref().unwrap_or("sub").trim().to_owned(),
             clock_skew_ms: i64::from(skew.unwrap_or(30)) * 1000,
         })

@@ -42,7 +42,6 @@ fn what_cannot_be_honoured_is_refused_by_name() {
         ("listener.name.ext.oauthbearer.sasl.server.callback.handler.class=a.B", "a.B"),
         ("sasl.oauthbearer.jwks.endpoint.url=", "make up a token"),
         ("sasl.oauthbearer.jwks.endpoint.url=ftp://a", "https:"),
-        ("sasl.oauthbearer.expected.audience=", "another service"),
         ("sasl.oauthbearer.expected.issuer= ", "another service"),
     ] {
         let error = server(&format!("{valid}\n{change}"), "").unwrap_err();

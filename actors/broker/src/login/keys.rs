@@ -19,6 +19,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// token with an unknown key.
 const MIN_INTERVAL_MS: u64 = 5_000;
 
+const NO_KEY: &str = "the key set has no signing key of a supported type";
+
 /// The keys of one listener.
 pub(super) struct Keys {
     loader: Loader,
@@ -59,6 +61,7 @@ impl Keys {
         let loader = Loader { source, endpoint: endpoint.transpose()? };
         let keys = loop {
             let why = match loader.load().await {
+                Ok(keys) if keys.is_empty() => NO_KEY.to_owned(),
                 Ok(keys) => break keys,
                 Err(why) => why,
             };
@@ -86,7 +89,13 @@ impl Keys {
 
     async fn refresh(&self) {
         match self.loader.load().await {
-            Ok(keys) => self.current.store(Arc::new(keys)),
+            Ok(keys) => {
+                // A provider revokes its last key by publishing an empty set.
+                if keys.is_empty() && !self.current.load().is_empty() {
+                    tracing::warn!(url = self.loader.source.url, "{NO_KEY}: rejecting all tokens");
+                }
+                self.current.store(Arc::new(keys));
+            }
             Err(reason) => {
                 let url = &self.loader.source.url;
                 tracing::warn!(url, reason, "cannot refresh the OAuth keys; keeping the old ones");

@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use p521::ecdsa::signature::Verifier;
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm};
 use serde_json::Value;
 
@@ -25,6 +26,8 @@ struct Key {
 #[derive(Debug)]
 enum Material {
     Rsa(RsaPublicKeyComponents<Vec<u8>>),
+    /// A point on the curve that `ring` lacks.
+    P521(Vec<u8>),
     /// A point on a curve, which fixes the algorithm.
     Curve {
         algorithm: &'static str,
@@ -37,15 +40,17 @@ impl KeySet {
     /// Parses a key set. Keys for encryption and keys of other types are skipped.
     ///
     /// # Errors
-    /// The text is no key set, or has no usable key.
+    /// The text is no key set.
     pub fn parse(json: &[u8]) -> Result<Self, &'static str> {
         let set: Value = serde_json::from_slice(json).unwrap_or_default();
         let keys = set.get("keys").and_then(Value::as_array).ok_or("not a JSON web key set")?;
-        let keys: Vec<Key> = keys.iter().filter_map(Key::parse).collect();
-        if keys.is_empty() {
-            return Err("no RSA, P-256, P-384 or Ed25519 signing key in the key set");
-        }
-        Ok(Self(keys))
+        Ok(Self(keys.iter().filter_map(Key::parse).collect()))
+    }
+
+    /// Whether the set has no usable key, and so rejects every token.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// Verifies `signature` over `signed`. Only public-key algorithms can succeed, so a token can
@@ -91,6 +96,7 @@ impl Key {
             }
             ("EC", Some("P-256")) => curve("ES256", &signature::ECDSA_P256_SHA256_FIXED, point()?),
             ("EC", Some("P-384")) => curve("ES384", &signature::ECDSA_P384_SHA384_FIXED, point()?),
+            ("EC", Some("P-521")) => Material::P521(point()?),
             ("OKP", Some("Ed25519")) => curve("EdDSA", &signature::ED25519, bytes("x")?),
             _ => return None,
         };
@@ -106,6 +112,13 @@ impl Key {
             Material::Curve { algorithm, verifier, point } => {
                 *algorithm == wanted
                     && UnparsedPublicKey::new(*verifier, point).verify(signed, signature).is_ok()
+            }
+            Material::P521(point) => {
+                let verify = |key: p521::ecdsa::VerifyingKey| {
+                    key.verify(signed, &p521::ecdsa::Signature::from_slice(signature)?)
+                };
+                wanted == "ES512"
+                    && p521::ecdsa::VerifyingKey::from_sec1_bytes(point).and_then(verify).is_ok()
             }
             Material::Rsa(key) => {
                 let parameters = match wanted {

@@ -43,6 +43,19 @@ fn every_claim_is_checked() {
 }
 
 #[test]
+fn without_an_expected_audience_only_a_token_without_one_is_valid() {
+    let (issuer, subject_claim) = ("idp".into(), "sub".into());
+    let rules = TokenRules { issuer, audiences: Vec::new(), subject_claim, clock_skew_ms: 0 };
+    let validate = |claims: &Value| {
+        rules.validate(&sign(&json!({"alg": "EdDSA"}), claims), &key_set(), 100_000)
+    };
+    let mut claims = claims();
+    assert_eq!(validate(&claims), Err(TokenError::Audience));
+    claims.as_object_mut().unwrap().remove("aud");
+    assert_eq!(validate(&claims).unwrap().user, "alice");
+}
+
+#[test]
 fn a_token_cannot_choose_how_it_is_verified() {
     for (header, error) in [
         (json!({"alg": "none"}), TokenError::Unsigned),
@@ -74,7 +87,7 @@ fn an_ecdsa_key_verifies_unless_it_is_for_encryption() {
     let signature = BASE64.encode(pair.sign(&random, signed.as_bytes()).unwrap());
     let valid = validate_with(&keys("sig").unwrap(), &format!("{signed}.{signature}"));
     assert_eq!(valid.unwrap().user, "alice");
-    keys("enc").unwrap_err();
+    assert!(keys("enc").unwrap().is_empty());
 }
 
 #[test]
@@ -97,6 +110,23 @@ fn a_token_that_openssl_signed_is_valid_unless_the_key_is_for_another_algorithm(
         let keys = KeySet::parse(set.to_string().as_bytes()).unwrap();
         assert_eq!(validate_with(&keys, TOKEN).is_ok(), is_valid);
     }
+}
+
+#[test]
+fn an_es512_token_that_openssl_signed_is_valid() {
+    const X: &str = "\
+        AP28EFBoN9QzzEUPr0tHesSUn11dJr9SJh10SsPZsfxkc0meLK7qg0uzOWUbmmITn8i0PWTklfVfVZtqWdFYWNKg";
+    const Y: &str = "\
+        AHMV5vMfvgGNJc51bGLzsMJp0JTV6wE0Un5xndNZhuZICzGJ0ZL31KrQgTSP2kihdZ83mXx_m0A1BXRXFDd7zD4A";
+    const TOKEN: &str = "\
+        eyJhbGciOiJFUzUxMiJ9.eyJzdWIiOiJhbGljZSIsImlzcyI6ImlkcCIsImF1ZCI6ImthZmthIiwiaWF0IjowLCJ\
+        leHAiOjIwMH0.AePH6mpQZH-H4o3-wHCCXpHV2RYGWFlndDG5XYPN0023nWoY6Ind47n7D6OgNfRlJBlILb3P3rk\
+        b76Y-1GpDiXIwARUA0Sug0gXrLhibzin1DgK81tjQSMA95AQ4stVbbyFa2tmfaJhi3T4vq2yIiVRkGCxGiXQKguQ\
+        TRF_3Pjmrtzhc";
+    let set = json!({"keys": [{"kty": "EC", "crv": "P-521", "x": X, "y": Y}]});
+    let keys = KeySet::parse(set.to_string().as_bytes()).unwrap();
+    assert_eq!(validate_with(&keys, TOKEN).unwrap().user, "alice");
+    assert_eq!(validate_with(&keys, &TOKEN.replace(".ey", ".ez")), Err(TokenError::Signature));
 }
 
 #[test]

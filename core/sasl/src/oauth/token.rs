@@ -11,7 +11,8 @@ use crate::Secret;
 #[derive(Clone, Debug)]
 pub(crate) struct TokenRules {
     pub(crate) issuer: String,
-    /// The token must be meant for at least one of these.
+    /// The token must be meant for at least one of these. If there are none, it must name no
+    /// audience either (RFC 7519, 4.1.3).
     pub(crate) audiences: Vec<String>,
     /// The claim that holds the user name.
     pub(crate) subject_claim: String,
@@ -95,7 +96,8 @@ impl TokenRules {
             one => one.map_or(&[][..], std::slice::from_ref),
         };
         let is_expected = |audience: &str| self.audiences.iter().any(|it| it == audience);
-        if !audiences.iter().filter_map(Value::as_str).any(is_expected) {
+        let is_unaddressed = audiences.is_empty() && self.audiences.is_empty();
+        if !is_unaddressed && !audiences.iter().filter_map(Value::as_str).any(is_expected) {
             return Err(TokenError::Audience);
         }
         let user = claims.get(&self.subject_claim).and_then(Value::as_str).map(str::trim);

@@ -2,7 +2,7 @@
 
 use ottla_integration::wait::wait_for;
 
-use super::provider::{Provider, module, token};
+use super::provider::{NO_KEY, Provider, module, token};
 use super::{Home, LIMIT, SECRET, options};
 
 #[test]
@@ -42,4 +42,22 @@ fn tokens_are_checked_and_a_rotated_key_is_found_over_https() {
     list_with(&token(1, "kafka")).unwrap_err();
     drop(provider);
     list_with(&token(2, "kafka")).unwrap();
+}
+
+#[test]
+fn keys_are_found_behind_a_redirect_and_revoked_by_an_empty_set() {
+    let (home, provider) = (Home::new(), Provider::start(None));
+    let broker = provider
+        .trusted_by(options("OAUTHBEARER"))
+        .set("sasl.oauthbearer.jwks.endpoint.url", provider.url("moved"))
+        .set("sasl.oauthbearer.jwks.endpoint.refresh.ms", 100)
+        .start();
+    let path = home.write("token", &token(1, "kafka"));
+    let url = format!("sasl.oauthbearer.token.endpoint.url=file://{}", path.display());
+    let client =
+        home.client("client", &broker.bootstrap(), &format!("sasl.mechanism=OAUTHBEARER\n{url}"));
+    let list = || home.ottla(&format!("topics --list {client}"));
+    list().unwrap();
+    provider.use_key(NO_KEY);
+    assert!(wait_for("the revocation", LIMIT, || list().err()).contains("token is rejected"));
 }

@@ -17,8 +17,10 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWrite
 use super::SECRET;
 
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
+/// The key number for which the provider publishes an empty key set.
+pub(super) const NO_KEY: u8 = u8::MAX;
 
-/// Serves `/keys`, and `/token` to the client `app`.
+/// Serves `/keys`, a redirect to it at `/moved`, and `/token` to the client `app`.
 pub(super) struct Provider {
     address: SocketAddr,
     scheme: &'static str,
@@ -53,10 +55,14 @@ async fn respond(stream: impl AsyncRead + AsyncWrite + Unpin, key: u8) -> std::i
         .find_map(|line| line.to_ascii_lowercase().strip_prefix("content-length: ")?.parse().ok());
     stream.read_exact(&mut vec![0; length.unwrap_or(0)]).await?;
     let client = BASE64_STANDARD.encode(format!("app:{SECRET}"));
-    let (status, body) = if head.starts_with("GET /keys ") {
+    let (status, body) = if head.starts_with("GET /keys ") && key == NO_KEY {
+        ("200 OK", json!({"keys": []}))
+    } else if head.starts_with("GET /keys ") {
         let x = BASE64.encode(key_pair(key).public_key());
         let key = json!({"kty": "OKP", "crv": "Ed25519", "kid": key.to_string(), "x": x});
         ("200 OK", json!({"keys": [key]}))
+    } else if head.starts_with("GET /moved ") {
+        ("302 Found\r\nLocation: /keys", json!({}))
     } else if head.starts_with("POST /token ") && head.contains(&client) {
         ("200 OK", json!({"access_token": token(key, "kafka")}))
     } else {
