@@ -163,6 +163,12 @@ impl Values {
         self.merge_layers();
     }
 
+    /// The keys whose effective value comes from a config provider, with their text as written.
+    pub(crate) fn provided(&self) -> impl Iterator<Item = (&String, &String)> {
+        let is_static = |key: &str| self.given(key).is_some_and(|(_, it)| it <= Layer::Override);
+        self.resolved.iter().filter(move |(key, _)| is_static(key))
+    }
+
     /// Every key whose value was set literally, not by a config provider, with that value.
     pub(crate) fn literal(&self) -> impl Iterator<Item = (&str, &str)> {
         let fixed = self.fixed().filter(|(key, _)| !self.resolved.contains_key(*key));
@@ -230,6 +236,10 @@ impl Values {
         broker: &BTreeMap<String, String>,
     ) -> Self {
         let mut values = Self { cluster: cluster.clone(), broker: broker.clone(), ..self.clone() };
+        // Kafka reloads a store when its placeholder is set again. Any other placeholder stays
+        // invalid, because it would let a client read the broker's files.
+        let is_tls = |key: &str| key.starts_with("ssl.") || key.contains(".ssl.");
+        values.broker.retain(|key, text| !is_tls(key) || self.resolved.get(key) != Some(text));
         values.merge_layers();
         values
     }

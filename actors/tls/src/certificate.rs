@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use time::OffsetDateTime;
 use x509_parser::asn1_rs::{Any, Tag, ToDer};
 use x509_parser::extensions::GeneralName;
+use x509_parser::oid_registry::OID_X509_EXT_SUBJECT_ALT_NAME;
 use x509_parser::x509::{AttributeTypeAndValue, RelativeDistinguishedName, X509Name, X509Version};
 
 /// The attribute types that RFC 2253 writes by name.
@@ -36,6 +37,11 @@ pub struct Certificate {
     dns_names: Vec<String>,
     addresses: Vec<IpAddr>,
     common_name: Option<String>,
+    /// The encoded alternative names, of all types.
+    raw_alternative_names: Vec<u8>,
+    /// Whether the extended key usage rules out a server, and a client.
+    pub(crate) excludes_server: bool,
+    pub(crate) excludes_client: bool,
     pub(crate) is_version_1: bool,
     /// Whether the certificate may sign others: it says so, or is a root of version 1.
     pub(crate) is_authority: bool,
@@ -68,6 +74,15 @@ impl Certificate {
             public_key: parsed.public_key().raw.to_vec(),
             ..Self::default()
         };
+        if let Ok(Some(usage)) = parsed.extended_key_usage()
+            && !usage.value.any
+        {
+            certificate.excludes_server = !usage.value.server_auth;
+            certificate.excludes_client = !usage.value.client_auth;
+        }
+        if let Some(names) = parsed.get_extension_unique(&OID_X509_EXT_SUBJECT_ALT_NAME).ok()? {
+            certificate.raw_alternative_names = names.value.to_vec();
+        }
         let names = parsed.subject_alternative_name().ok()?;
         for name in names.iter().flat_map(|names| &names.value.general_names) {
             match name {
@@ -77,6 +92,13 @@ impl Certificate {
             }
         }
         Some(certificate)
+    }
+
+    /// Whether both certificates have the same subject and alternative names, and have some name.
+    pub(crate) fn has_names_of(&self, other: &Self) -> bool {
+        self.subject == other.subject
+            && self.raw_alternative_names == other.raw_alternative_names
+            && !(self.subject.is_empty() && self.raw_alternative_names.is_empty())
     }
 
     /// The host names that the certificate is valid for. As in Java, the common name counts if

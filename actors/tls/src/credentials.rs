@@ -1,7 +1,6 @@
 //! The decoded stores of one listener or client, and the checks that find a misconfiguration before
 //! the first handshake fails.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,10 +8,8 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 
 use crate::certificate::Certificate;
 use crate::error::ConfigError;
-use crate::identity::Identity;
-use crate::settings::{
-    CHAINS, HOST_CHECK, Inputs, PRIVATE_KEYS, TRUST_STORES, TlsSettings, read_file,
-};
+use crate::identity::{Identities, Identity};
+use crate::settings::{CHAINS, HOST_CHECK, Inputs, PRIVATE_KEYS, TRUST_STORES, TlsSettings};
 use crate::store::{Passwords, Store, StoreError};
 use crate::trust::{Role, Trust};
 
@@ -20,18 +17,10 @@ const KEY_PASSWORD: &str = "ssl.key.password";
 const KEYSTORE_PASSWORD: &str = "ssl.keystore.password";
 const TRUSTSTORE_PASSWORD: &str = "ssl.truststore.password";
 
-/// Where Debian, Red Hat, SUSE and Alpine keep the system's CAs.
-const SYSTEM_BUNDLES: [&str; 4] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-    "/etc/ssl/cert.pem",
-];
-
 /// The key, certificates and settings of one listener or client.
 pub struct Credentials {
     pub(crate) settings: TlsSettings,
-    pub(crate) identity: Option<Identity>,
+    pub(crate) identities: Identities,
     /// `None` if no trust store is configured.
     pub(crate) trust: Option<Arc<Trust>>,
 }
@@ -43,16 +32,17 @@ impl Inputs {
     /// A password is wrong, a store cannot be used, or a setting cannot be honoured.
     pub fn decode(&self) -> Result<Credentials, ConfigError> {
         reject_unsupported(&self.settings)?;
-        let (identity, trust) = (self.identity()?, self.trust()?.map(Arc::new));
-        Ok(Credentials { settings: self.settings.clone(), identity, trust })
+        let (identities, trust) = (self.identities()?, self.trust()?.map(Arc::new));
+        Ok(Credentials { settings: self.settings.clone(), identities, trust })
     }
 
-    fn identity(&self) -> Result<Option<Identity>, ConfigError> {
+    fn identities(&self) -> Result<Identities, ConfigError> {
         let settings = &self.settings;
         let (source, chain) = (self.one_of(&PRIVATE_KEYS)?, self.one_of(&CHAINS)?);
         let Some(source) = source else {
             let reason = "a certificate needs its private key: set ssl.keystore.key too";
-            return chain.map_or(Ok(None), |chain| Err(settings.error(chain, reason)));
+            return chain
+                .map_or(Ok(Identities::default()), |chain| Err(settings.error(chain, reason)));
         };
         let store_password = settings.get(KEYSTORE_PASSWORD);
         let key = settings.get(KEY_PASSWORD).or(store_password).or(Some(""));
@@ -62,7 +52,7 @@ impl Inputs {
             let chain = self.open(chain, Passwords::default(), KEYSTORE_PASSWORD)?;
             store.certificates.extend(chain.certificates);
         }
-        Identity::of(&store).map(Some).map_err(|reason| unusable(settings, source, reason))
+        Identities::of(&store).map_err(|reason| unusable(settings, source, reason))
     }
 
     fn trust(&self) -> Result<Option<Trust>, ConfigError> {
@@ -136,16 +126,31 @@ fn reject_unsupported(settings: &TlsSettings) -> Result<(), ConfigError> {
 }
 
 impl Credentials {
-    /// The certificate that this side presents, if it has one.
+    /// What this side presents to a peer with the same settings.
+    pub(crate) fn identity(&self, role: Role) -> Option<&Identity> {
+        let hints = self.trust.iter().flat_map(|trust| &trust.hints).map(AsRef::as_ref);
+        match role {
+            Role::Server => self.identities.for_server(None, &[]),
+            Role::Client => self.identities.for_client(&hints.collect::<Vec<_>>(), &[]),
+        }
+    }
+
+    /// Of several certificates, prefers one that is valid for `host`.
+    pub fn prefer_host(&mut self, host: &str) {
+        self.identities.prefer_host(host);
+    }
+
+    /// The certificate that this side presents as a server, if it has one.
     #[must_use]
     pub fn certificate(&self) -> Option<&Certificate> {
-        self.identity.as_ref().map(|identity| &identity.leaf)
+        self.identity(Role::Server).map(|identity| &identity.leaf)
     }
 
     /// When the first certificate of this side's chain expires, in seconds since the Unix epoch.
     #[must_use]
     pub fn expiry(&self) -> Option<i64> {
-        self.identity.as_ref()?.chain().map(|certificate| certificate.not_after).min()
+        let used = [Role::Server, Role::Client].into_iter().filter_map(|role| self.identity(role));
+        used.flat_map(Identity::chain).map(|certificate| certificate.not_after).min()
     }
 
     /// Whether peers are expected to compare host names with certificates.
@@ -190,15 +195,18 @@ impl Credentials {
     /// This side's own trust store rejects its certificate. Without a trust store, the system's CAs
     /// are read, which blocks.
     pub fn check_mutual(&self, now: i64) -> Result<(), ConfigError> {
-        let Some(identity) = &self.identity else { return Ok(()) };
-        let issuers = identity.issuers.iter().map(|it| CertificateDer::from(it.der.as_slice()));
-        let (issuers, trust) = (issuers.collect::<Vec<_>>(), self.trust_or_system());
+        let trust = self.trust_or_system();
         let now = UnixTime::since_unix_epoch(Duration::from_secs(now.try_into().unwrap_or(0)));
         let as_client = self.client_auth().map(|_| Role::Client);
         let mut roles = std::iter::once(Role::Server).chain(as_client);
-        roles.try_for_each(|role| trust.verify(&identity.leaf, &issuers, role, now)).map_err(
-            |reason| self.unusable(&format!("other nodes connect to this listener, but {reason}")),
-        )
+        let verify = |role| {
+            let Some(Identity { leaf, issuers, .. }) = self.identity(role) else { return Ok(()) };
+            let issuers = issuers.iter().map(|it| CertificateDer::from(it.der.as_slice()));
+            trust.verify(leaf, &issuers.collect::<Vec<_>>(), role, now)
+        };
+        roles.try_for_each(verify).map_err(|reason| {
+            self.unusable(&format!("other nodes connect to this listener, but {reason}"))
+        })
     }
 
     /// Checks that these credentials may replace `old` in a running broker. As in Kafka, the
@@ -239,11 +247,9 @@ impl Credentials {
     /// The trust store, or else the system's CAs. May block.
     pub(crate) fn trust_or_system(&self) -> Arc<Trust> {
         self.trust.clone().unwrap_or_else(|| {
-            let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
-            let mut paths = named.into_iter().chain(SYSTEM_BUNDLES.map(PathBuf::from));
-            let bundle = paths.find_map(|path| read_file(&path).ok()).unwrap_or_default();
-            let store = Store::read(&bundle, Passwords::default()).unwrap_or_default();
-            Arc::new(Trust::new(store.trusted))
+            // An unreadable file only leaves its CAs untrusted, which a failed handshake names.
+            let found = rustls_native_certs::load_native_certs().certs;
+            Arc::new(Trust::new(found.iter().filter_map(|it| Certificate::parse(it)).collect()))
         })
     }
 

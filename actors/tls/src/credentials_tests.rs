@@ -1,7 +1,7 @@
 //! Tests that each misconfiguration names the key, the file and the cure, and no secret.
 
 use super::*;
-use crate::testing::{PASSWORD, decode, fixture, now};
+use crate::testing::{PASSWORD, certificate, decode, fixture, now};
 use crate::{Authority, Subject};
 
 const KEYSTORE: &str = "ssl.keystore.location";
@@ -83,4 +83,35 @@ fn a_renewal_keeps_the_subject_and_the_host_names() {
     assert_error(renew("a", &["h"], ""), "ssl.keystore.key", "::1 is dropped");
     assert_eq!(renew("b", &["h", "::1"], "ssl.allow.dn.changes"), Ok(()));
     assert_eq!(renew("a", &["h"], "ssl.allow.san.changes"), Ok(()));
+}
+
+#[test]
+fn an_empty_subject_or_user_name_is_not_an_identity() {
+    let (node, app) = ("chains/no-subject-node.pem", "chains/no-subject-app.pem");
+    for (own, peer, rules) in [
+        (node, app, "DEFAULT"),
+        (node, app, "RULE:^(.*)$/user-$1/"),
+        ("server.pem", "version1.pem", "RULE:^CN=[a-z]*(.*)$/$1/"),
+    ] {
+        let credentials = decode(&[(KEYSTORE, own), ("ssl.principal.mapping.rules", rules)]);
+        let acceptor = credentials.unwrap().acceptor().unwrap();
+        assert_eq!([own, peer].map(|it| acceptor.is_own_identity(&certificate(it))), [true, false]);
+    }
+}
+
+#[test]
+fn no_byte_of_a_certificate_with_a_critical_policy_can_be_changed() {
+    let settings =
+        [(KEYSTORE, "chains/critical-policy.pem"), ("ssl.truststore.location", "chains/roots.crt")];
+    let credentials = decode(&settings).unwrap();
+    let Identity { leaf, issuers, .. } = credentials.identity(Role::Client).unwrap();
+    let (trust, issuers) = (credentials.trust_or_system(), [issuers[0].der.clone().into()]);
+    let is_valid =
+        |leaf: &Certificate| trust.verify(leaf, &issuers, Role::Client, UnixTime::now()).is_ok();
+    assert!(is_valid(leaf));
+    for at in 0..leaf.der.len() {
+        let mut der = leaf.der.clone();
+        der[at] ^= 0xff;
+        assert!(!Certificate::parse(&der).is_some_and(|it| is_valid(&it)), "{at}");
+    }
 }

@@ -6,7 +6,6 @@ use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls::server::NoServerSessionStorage;
-use rustls::sign::SingleCertAndKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{
     ClientConfig, ClientConnection, ServerConfig, ServerConnection, SupportedCipherSuite,
@@ -20,7 +19,7 @@ use crate::error::{ConfigError, HandshakeError};
 use crate::principal::PrincipalRules;
 use crate::settings::TlsSettings;
 use crate::stream::TlsStream;
-use crate::trust::{ClientVerifier, ServerVerifier};
+use crate::trust::{ClientVerifier, Role, ServerVerifier};
 
 const CIPHER_SUITES: &str = "ssl.cipher.suites";
 const PROTOCOLS: &str = "ssl.enabled.protocols";
@@ -30,6 +29,8 @@ const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
 pub struct Acceptor {
     config: Arc<ServerConfig>,
     rules: PrincipalRules,
+    /// The certificate that this side presents as a client.
+    own: Certificate,
 }
 
 /// The client's end of handshakes.
@@ -46,7 +47,7 @@ impl Credentials {
     pub fn acceptor(&self) -> Result<Acceptor, ConfigError> {
         let settings = &self.settings;
         let missing = || settings.error("ssl.keystore.location", "a listener needs a key store");
-        let identity = self.identity.as_ref().ok_or_else(missing)?;
+        let own = self.identity(Role::Client).ok_or_else(missing)?.leaf.clone();
         let builder = ServerConfig::builder_with_provider(provider(settings)?)
             .with_protocol_versions(&versions(settings)?)
             .map_err(|_| no_suite_for_versions(settings))?;
@@ -61,8 +62,7 @@ impl Credentials {
                 return Err(settings.error("ssl.client.auth", reason));
             }
         };
-        let key = SingleCertAndKey::from(identity.certified_key());
-        let mut config = builder.with_cert_resolver(Arc::new(key));
+        let mut config = builder.with_cert_resolver(Arc::new(self.identities.clone()));
         config.ignore_client_order = true;
         // Kafka's connections are long-lived, and a resumed session would skip the checks of the
         // client's certificate.
@@ -70,7 +70,7 @@ impl Credentials {
         config.send_tls13_tickets = 0;
         let rules = PrincipalRules::parse(settings.get(MAPPING_RULES).unwrap_or("DEFAULT"));
         let rules = rules.map_err(|reason| settings.error(MAPPING_RULES, reason))?;
-        Ok(Acceptor { config: Arc::new(config), rules })
+        Ok(Acceptor { config: Arc::new(config), rules, own })
     }
 
     /// Configures the client's end. Without a trust store, the system's CAs are read, which blocks.
@@ -85,13 +85,7 @@ impl Credentials {
             .map_err(|_| no_suite_for_versions(settings))?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(ServerVerifier { trust, checks_host }));
-        let mut config = match &self.identity {
-            Some(identity) => {
-                let key = SingleCertAndKey::from(identity.certified_key());
-                builder.with_client_cert_resolver(Arc::new(key))
-            }
-            None => builder.with_no_client_auth(),
-        };
+        let mut config = builder.with_client_cert_resolver(Arc::new(self.identities.clone()));
         config.resumption = Resumption::disabled();
         Ok(Connector { config: Arc::new(config) })
     }
@@ -116,6 +110,16 @@ impl Acceptor {
     #[must_use]
     pub fn user_name(&self, certificate: &Certificate) -> Option<String> {
         self.rules.apply(&certificate.subject)
+    }
+
+    /// Whether `peer` names the same user as this side's own certificate. An empty subject or user
+    /// name identifies nobody, so all alternative names must then be equal too.
+    #[must_use]
+    pub fn is_own_identity(&self, peer: &Certificate) -> bool {
+        let name = |of: &Certificate| {
+            self.user_name(of).filter(|name| !name.trim().is_empty() && !of.subject.is_empty())
+        };
+        name(peer).is_some_and(|it| Some(it) == name(&self.own)) || peer.has_names_of(&self.own)
     }
 }
 

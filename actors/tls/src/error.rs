@@ -80,8 +80,12 @@ fn explain(error: &Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     };
     match error {
         Error::InvalidCertificate(CertificateError::Other(reason)) => write!(f, "{}", reason.0),
+        Error::InvalidCertificate(CertificateError::BadSignature) => f.write_str(
+            "the peer's handshake signature is invalid, or its RSA key has under 2048 bits",
+        ),
         Error::NoCertificatesPresented => f.write_str(
-            "the peer has no certificate from a trusted CA, and ssl.client.auth is required",
+            "the peer has no certificate from a trusted CA, and ssl.client.auth is required; a \
+             client also withholds one whose key is DSA, Ed448 or RSASSA-PSS",
         ),
         Error::AlertReceived(CertificateRequired) => {
             f.write_str("the peer requires a client certificate: set ssl.keystore.location")

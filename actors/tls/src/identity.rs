@@ -1,56 +1,150 @@
-//! A private key with its certificate chain, picked from the contents of a key store.
+//! The private keys of a key store with their chains, and the choice among them for a handshake.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use der::{Decode, Encode};
 use pkcs8::{PrivateKeyInfoRef, SubjectPublicKeyInfoRef};
+use rustls::SignatureScheme;
+use rustls::client::ResolvesClientCert;
 use rustls::crypto::ring::sign::any_supported_type;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SigningKey};
 use sec1::EcPrivateKey;
 
 use crate::certificate::Certificate;
 use crate::store::Store;
+use crate::trust::is_issued_with;
 
 /// What one side presents in a handshake.
+#[derive(Clone, Debug)]
 pub(crate) struct Identity {
     pub(crate) leaf: Certificate,
     /// The issuers of `leaf`, nearest first.
     pub(crate) issuers: Vec<Certificate>,
-    key: Arc<dyn SigningKey>,
+    certified: Arc<CertifiedKey>,
 }
 
 impl Identity {
-    /// Pairs a key with its certificate. Of several pairs, the one that expires last is used.
-    pub(crate) fn of(store: &Store) -> Result<Self, &'static str> {
-        let pairs = store.certificates.iter().rev().filter_map(|certificate| {
-            Some((certificate, store.keys.iter().find_map(|key| load(key, certificate))?))
-        });
-        let Some((leaf, key)) = pairs.max_by_key(|(leaf, _)| leaf.not_after) else {
-            return Err(why_no_pair(store));
-        };
-        let mut issuers: Vec<Certificate> = Vec::new();
-        let mut last = leaf;
+    fn new(store: &Store, leaf: &Certificate, key: Arc<dyn SigningKey>) -> Self {
+        let mut chain = vec![leaf];
         // Each round adds another certificate of the store, so the loop ends.
-        while last.raw_issuer != last.raw_subject
-            && let Some(issuer) = store.certificates.iter().find(|candidate| {
-                candidate.raw_subject == last.raw_issuer && !issuers.contains(candidate)
-            })
-        {
-            issuers.push(issuer.clone());
-            last = issuer;
+        while let Some(issuer) = next_issuer(store, &chain) {
+            chain.push(issuer);
         }
-        Ok(Self { leaf: leaf.clone(), issuers, key })
+        let encoded = chain.iter().map(|it| CertificateDer::from(it.der.clone()));
+        // The checking constructor would reject certificates of version 1.
+        let certified = Arc::new(CertifiedKey::new(encoded.collect(), key));
+        Self {
+            leaf: leaf.clone(),
+            issuers: chain.into_iter().skip(1).cloned().collect(),
+            certified,
+        }
     }
 
     pub(crate) fn chain(&self) -> impl Iterator<Item = &Certificate> {
         std::iter::once(&self.leaf).chain(&self.issuers)
     }
+}
 
-    /// The identity for `rustls`. Its own constructor would reject certificates of version 1.
-    pub(crate) fn certified_key(&self) -> CertifiedKey {
-        let chain = self.chain().map(|certificate| CertificateDer::from(certificate.der.clone()));
-        CertifiedKey::new(chain.collect(), Arc::clone(&self.key))
+fn is_current(certificate: &Certificate) -> bool {
+    certificate.check_dates(UnixTime::now().as_secs().cast_signed()).is_ok()
+}
+
+/// The issuer of the last certificate of `chain`. A renewed or cross-signed CA has several
+/// certificates with one subject, of which the key's own chain has the next in the file.
+fn next_issuer<'a>(store: &'a Store, chain: &[&Certificate]) -> Option<&'a Certificate> {
+    let last = *chain.last().filter(|it| it.raw_issuer != it.raw_subject)?;
+    let following = store.certificates.iter().skip_while(|it| !std::ptr::eq(*it, last)).nth(1);
+    let named = store
+        .certificates
+        .iter()
+        .filter(|it| it.raw_subject == last.raw_issuer && !chain.contains(it));
+    let ranked = named.map(|it| {
+        let follows = following.is_some_and(|following| std::ptr::eq(following, it));
+        ([is_issued_with(last, &it.public_key), is_current(it), follows], it)
+    });
+    let plausible = ranked.filter(|(rank, _)| rank.contains(&true));
+    Some(plausible.max_by_key(|(rank, it)| (*rank, it.not_after))?.1)
+}
+
+/// The identities of a key store, in the order of preference among equally suitable ones.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Identities(Vec<Identity>);
+
+impl Identities {
+    /// Pairs the keys with their certificates. One that a CA has issued comes before a CA's own or
+    /// a self-signed one, and then the one that expires last.
+    pub(crate) fn of(store: &Store) -> Result<Self, &'static str> {
+        let pairs = store.certificates.iter().filter_map(|leaf| {
+            Some(Identity::new(store, leaf, store.keys.iter().find_map(|key| load(key, leaf))?))
+        });
+        let mut all: Vec<_> = pairs.collect();
+        all.sort_by_key(|Identity { leaf, .. }| {
+            (leaf.is_authority || leaf.raw_issuer == leaf.raw_subject, Reverse(leaf.not_after))
+        });
+        if all.is_empty() { Err(why_no_pair(store)) } else { Ok(Self(all)) }
+    }
+
+    /// Moves the identities that are valid for `host` to the front.
+    pub(crate) fn prefer_host(&mut self, host: &str) {
+        self.0.sort_by_key(|it| it.leaf.check_host(host).is_err());
+    }
+
+    /// The identity for a client that asks for `host` and verifies `schemes`, where known.
+    pub(crate) fn for_server(
+        &self,
+        host: Option<&str>,
+        schemes: &[SignatureScheme],
+    ) -> Option<&Identity> {
+        self.best(schemes, |Identity { leaf, .. }| {
+            [leaf.excludes_server, host.is_some_and(|host| leaf.check_host(host).is_err())]
+        })
+    }
+
+    /// The identity for a server that trusts the subjects `authorities` and verifies `schemes`.
+    pub(crate) fn for_client(
+        &self,
+        authorities: &[&[u8]],
+        schemes: &[SignatureScheme],
+    ) -> Option<&Identity> {
+        self.best(schemes, |it| {
+            let is_trusted = it.chain().any(|it| authorities.contains(&it.raw_issuer.as_slice()));
+            [it.leaf.excludes_client, !is_trusted]
+        })
+    }
+
+    fn best(
+        &self,
+        schemes: &[SignatureScheme],
+        defects: impl Fn(&Identity) -> [bool; 2],
+    ) -> Option<&Identity> {
+        self.0.iter().min_by_key(|it| {
+            (it.certified.key.choose_scheme(schemes).is_none(), !is_current(&it.leaf), defects(it))
+        })
+    }
+}
+
+impl ResolvesServerCert for Identities {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(Arc::clone(
+            &self.for_server(hello.server_name(), hello.signature_schemes())?.certified,
+        ))
+    }
+}
+
+impl ResolvesClientCert for Identities {
+    fn resolve(
+        &self,
+        authorities: &[&[u8]],
+        schemes: &[SignatureScheme],
+    ) -> Option<Arc<CertifiedKey>> {
+        Some(Arc::clone(&self.for_client(authorities, schemes)?.certified))
+    }
+
+    fn has_certs(&self) -> bool {
+        !self.0.is_empty()
     }
 }
 

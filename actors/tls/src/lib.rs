@@ -13,9 +13,11 @@
 mod authority;
 mod certificate;
 mod credentials;
+mod ecdsa;
 mod endpoint;
 mod error;
 mod identity;
+mod policies;
 mod principal;
 mod settings;
 mod store;

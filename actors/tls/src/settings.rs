@@ -72,6 +72,22 @@ impl TlsSettings {
         Self { values: values.collect() }
     }
 
+    /// Replaces each value for whose key `read` has a current one.
+    ///
+    /// # Errors
+    /// `read` fails for a key.
+    pub fn refreshed(
+        mut self,
+        read: impl Fn(&str) -> Option<Result<String, String>>,
+    ) -> Result<Self, ConfigError> {
+        for Setting { key, value } in self.values.values_mut() {
+            if let Some(text) = read(key) {
+                *value = text.map_err(|why| ConfigError::new(key.as_str(), why))?.trim().to_owned();
+            }
+        }
+        Ok(self)
+    }
+
     /// Reads the files that the settings name. Blocks.
     ///
     /// # Errors
@@ -131,7 +147,7 @@ fn is_file(name: &str) -> bool {
     name.ends_with(".location")
 }
 
-pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     // Opening a pipe or a device could block for ever.
     if !std::fs::metadata(path)?.is_file() {
         return Err(io::Error::other("it is not a regular file"));

@@ -13,6 +13,7 @@ const KEYSTORE: &str = "ssl.keystore.location";
 const TRUSTSTORE: &str = "ssl.truststore.location";
 const SERVER: (&str, &str) = (KEYSTORE, "server.pem");
 const CA: (&str, &str) = (TRUSTSTORE, "ca.crt");
+const ROOTS: (&str, &str) = (TRUSTSTORE, "chains/roots.crt");
 const REQUIRED: (&str, &str) = ("ssl.client.auth", "required");
 const VERSIONS: [(&str, &str); 2] =
     [("ssl.enabled.protocols", "TLSv1.2"), ("ssl.enabled.protocols", "TLSv1.3")];
@@ -129,4 +130,30 @@ async fn a_plaintext_peer_is_recognised_and_gets_no_alert() {
     assert!(matches!(acceptor.accept(one, async || ()).await, Err(HandshakeError::NotTls)));
     // A Java client would take an alert for the length of a response and run out of memory.
     assert_eq!(other.read(&mut [0; 8]).await.unwrap(), 0);
+}
+
+#[tokio::test]
+async fn a_client_certificate_that_kafka_accepts_is_accepted_or_its_limit_is_named() {
+    let present = async |name: &str| {
+        let store = format!("chains/{name}.pem");
+        connect(&[SERVER, ROOTS, REQUIRED], &[(KEYSTORE, &store), CA], "localhost").await.0
+    };
+    for name in ["critical-policy", "any-usage", "namesakes"] {
+        assert_eq!(present(name).await.expect(name).peer_certificate().unwrap().subject, "CN=a");
+    }
+    assert_failed(present("critical-unknown").await, "critical extension");
+    assert_failed(present("sha1").await, "unsupported algorithm");
+}
+
+#[tokio::test]
+async fn each_handshake_gets_the_suitable_one_of_several_keys() {
+    let both = [(KEYSTORE, "chains/several-keys.pem"), ROOTS, REQUIRED];
+    for host in ["localhost", "other"] {
+        let (server, client) = connect(&both, &both, host).await;
+        assert_eq!(client.unwrap().peer_certificate().unwrap().subject, format!("CN={host}"));
+        assert_eq!(server.unwrap().peer_certificate().unwrap().subject, "CN=client");
+        let mut credentials = decode(&both).unwrap();
+        credentials.prefer_host(host);
+        assert_eq!(credentials.check_host(host).and(credentials.check_mutual(now())), Ok(()));
+    }
 }

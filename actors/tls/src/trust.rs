@@ -1,8 +1,8 @@
 //! Verifies a peer's certificate against a trust store.
 //!
-//! `webpki` checks chains. Three cases that Kafka accepts and `webpki` does not are handled here: a
+//! `webpki` checks chains. Some cases that Kafka accepts and `webpki` does not are handled here: a
 //! certificate that is itself in the trust store, one of X.509 version 1 that a trusted CA signed
-//! directly, and a host name that is only in the common name.
+//! directly, a host name that is only in the common name, and `anyExtendedKeyUsage`.
 
 use std::sync::Arc;
 
@@ -18,15 +18,38 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
 };
-use webpki::{EndEntityCert, KeyUsage, RawPublicKeyEntity};
+use webpki::{
+    EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter, KeyUsage, RawPublicKeyEntity,
+    RequiredEkuNotFoundContext,
+};
 
 use crate::certificate::Certificate;
+use crate::ecdsa::ALGORITHMS;
+use crate::policies::{Originals, OverOriginal};
+
+const ANY_EXTENDED_KEY_USAGE: [usize; 5] = [2, 5, 29, 37, 0];
 
 /// The side of a connection that a certificate is presented for.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Role {
     Server,
     Client,
+}
+
+impl ExtendedKeyUsageValidator for Role {
+    fn validate(&self, usages: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
+        let required = match self {
+            Self::Server => KeyUsage::server_auth(),
+            Self::Client => KeyUsage::client_auth(),
+        };
+        match required.validate(usages) {
+            Err(webpki::Error::RequiredEkuNotFoundContext(RequiredEkuNotFoundContext {
+                present,
+                ..
+            })) if present.iter().any(|it| *it == ANY_EXTENDED_KEY_USAGE) => Ok(()),
+            result => result,
+        }
+    }
 }
 
 /// The contents of a trust store.
@@ -37,7 +60,7 @@ pub(crate) struct Trust {
     /// that peer could issue itself any name.
     authorities: Vec<TrustAnchor<'static>>,
     /// Tells clients which of their certificates to present.
-    hints: Vec<DistinguishedName>,
+    pub(crate) hints: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -52,7 +75,7 @@ impl Trust {
             true => it.raw_subject.clone().into(),
             false => it.raw_issuer.clone().into(),
         });
-        let algorithms = crate::ring_provider().signature_verification_algorithms;
+        let algorithms = *ALGORITHMS;
         Self {
             authorities: authorities.collect(),
             hints: hints.collect(),
@@ -76,13 +99,15 @@ impl Trust {
         let verified = if leaf.is_version_1 {
             self.verify_version_1(leaf).ok_or(webpki::Error::UnknownIssuer)
         } else {
-            let usage = match role {
-                Role::Server => KeyUsage::server_auth(),
-                Role::Client => KeyUsage::client_auth(),
-            };
-            let (der, all) = (CertificateDer::from(leaf.der.as_slice()), self.algorithms.all);
+            let mut originals = Originals::default();
+            let der = originals.unmarked(&leaf.der);
+            let issuers: Vec<_> = issuers.iter().map(|it| originals.unmarked(it)).collect();
+            let (all, originals) = (self.algorithms.all.iter(), &originals);
+            let all: Vec<_> = all.map(|&algorithm| OverOriginal { algorithm, originals }).collect();
+            let all: Vec<_> =
+                all.iter().map(|it| it as &dyn SignatureVerificationAlgorithm).collect();
             EndEntityCert::try_from(&der).and_then(|it| {
-                it.verify_for_usage(all, &self.authorities, issuers, now, usage, None, None)
+                it.verify_for_usage(&all, &self.authorities, &issuers, now, role, None, None)
                     .map(drop)
             })
         };
@@ -91,19 +116,12 @@ impl Trust {
 
     /// Version 1 has no extensions, so only the issuer's signature remains to be checked.
     fn verify_version_1(&self, leaf: &Certificate) -> Option<()> {
-        let parts = Vec::<AnyRef<'_>>::from_der(&leaf.der).ok()?;
-        let [data, algorithm, signature] = parts.as_slice() else { return None };
-        let signature = signature.decode_as::<BitStringRef<'_>>().ok()?.as_bytes()?;
-        let (data, issuer) = (data.to_der().ok()?, AnyRef::from_der(&leaf.raw_issuer).ok()?);
+        let issuer = AnyRef::from_der(&leaf.raw_issuer).ok()?;
         let is_issuer = |anchor: &&TrustAnchor<'_>| {
             anchor.name_constraints.is_none() && anchor.subject.as_ref() == issuer.value()
         };
-        let algorithms = || {
-            let all = self.algorithms.all.iter().copied();
-            all.filter(|it| it.signature_alg_id().as_ref() == algorithm.value())
-        };
         let mut keys = self.authorities.iter().filter(is_issuer).map(webpki::spki_for_anchor);
-        keys.any(|key| is_signed(&key, algorithms(), &data, signature)).then_some(())
+        keys.any(|key| is_issued_with(leaf, &key)).then_some(())
     }
 
     fn verify_peer(
@@ -143,6 +161,19 @@ impl Trust {
     }
 }
 
+/// Whether `key` made the signature of `certificate`.
+pub(crate) fn is_issued_with(certificate: &Certificate, key: &[u8]) -> bool {
+    let verify = || {
+        let parts = Vec::<AnyRef<'_>>::from_der(&certificate.der).ok()?;
+        let [data, algorithm, signature] = parts.as_slice() else { return None };
+        let signature = signature.decode_as::<BitStringRef<'_>>().ok()?.as_bytes()?;
+        let all = ALGORITHMS.all.iter().copied();
+        let algorithms = all.filter(|it| it.signature_alg_id().as_ref() == algorithm.value());
+        Some(is_signed(&key.into(), algorithms, &data.to_der().ok()?, signature))
+    };
+    verify() == Some(true)
+}
+
 fn public_key(certificate: &[u8]) -> Result<SubjectPublicKeyInfoDer<'static>, Error> {
     Ok(Certificate::parse(certificate).ok_or(CertificateError::BadEncoding)?.public_key.into())
 }
@@ -161,7 +192,20 @@ fn is_signed(
 fn explain(leaf: &Certificate, role: Role, error: &webpki::Error) -> String {
     let issuer = &leaf.issuer;
     let problem = match error {
-        webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey => format!(
+        webpki::Error::UnknownIssuer if leaf.is_version_1 => format!(
+            "is not from a trusted CA: add its issuer {issuer} to the trust store \
+             (ssl.truststore.location). X.509 version 1 needs the direct issuer there, and a \
+             signature with SHA-256 or better"
+        ),
+        webpki::Error::UnsupportedCriticalExtension => {
+            "or one of its issuers has a critical extension that is not supported".to_owned()
+        }
+        webpki::Error::InvalidSignatureForPublicKey => format!(
+            "is not from a trusted CA: add its issuer {issuer} to the trust store \
+             (ssl.truststore.location). The CA of that name has another key, or an RSA key of \
+             under 2048 bits"
+        ),
+        webpki::Error::UnknownIssuer => format!(
             "is not from a trusted CA: add its issuer {issuer} to the trust store \
              (ssl.truststore.location)"
         ),
@@ -173,7 +217,8 @@ fn explain(leaf: &Certificate, role: Role, error: &webpki::Error) -> String {
             format!("lacks the extended key usage {usage}: issue one that has it")
         }
         webpki::Error::CertExpired { .. } => "has an issuer that has expired".to_owned(),
-        webpki::Error::UnsupportedSignatureAlgorithmContext(_) => {
+        webpki::Error::UnsupportedSignatureAlgorithmContext(_)
+        | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {
             "is signed with an unsupported algorithm: use SHA-256 with RSA or ECDSA".to_owned()
         }
         other => format!("from {issuer} is invalid: {other}"),

@@ -88,6 +88,22 @@ pub fn resolve_client_property(
     Ok(resolved + rest)
 }
 
+impl Values {
+    /// Reads the value of `key` again, if config providers take it from files. The error says why
+    /// that fails. Blocks.
+    #[must_use]
+    pub fn read_again(&self, key: &str) -> Option<Result<String, String>> {
+        let (_, written) = self.provided().find(|(provided, _)| *provided == key)?;
+        // Dynamic settings must not change the providers or their allowed paths.
+        let values = &self.with_dynamic(&Default::default(), &Default::default());
+        let providers = Providers { text_of: &|key| values.text(key), environment: &[] };
+        let mut all =
+            std::iter::successors(placeholder::find(written), |it| placeholder::find(it.after));
+        let has_variable = all.any(|it| it.path.is_empty());
+        (!has_variable).then(|| providers.substitute(key, written))
+    }
+}
+
 /// The configured providers. Errors are reasons for the operator, and never quote a resolved value.
 struct Providers<'a> {
     text_of: &'a dyn Fn(&str) -> Option<&'a str>,

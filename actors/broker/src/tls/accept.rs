@@ -141,9 +141,10 @@ impl ListenerTls {
         let name = acceptor.user_name(&certificate).ok_or_else(|| {
             format!("no rule in ssl.principal.mapping.rules matches {}", certificate.subject)
         })?;
-        let own = loaded.credentials.certificate().and_then(|own| acceptor.user_name(own));
         let user = Principal::user(&name);
-        let is_node = self.usage.is_between_nodes && own == Some(name) && !user.is_anonymous();
+        let is_node = self.usage.is_between_nodes
+            && acceptor.is_own_identity(&certificate)
+            && !user.is_anonymous();
         let principal = Some(if is_node { user.into_node() } else { user });
         Ok(Accepted { stream: Box::new(stream), principal })
     }

@@ -48,21 +48,31 @@ impl Usage {
             let applies = self.protocol != SecurityProtocol::SaslSsl || !is_common_client_auth;
             applies.then_some((key, value))
         };
-        TlsSettings::collect(lookup).read_files()
+        TlsSettings::collect(lookup)
+            .refreshed(|key| settings.values().read_again(key))?
+            .read_files()
+    }
+
+    fn check_host(&self, credentials: &Credentials) -> Result<(), ConfigError> {
+        match self.host.as_deref() {
+            // Without a configured host, local clients are told `localhost`.
+            Some("") if credentials.check_host("localhost").is_ok() => Ok(()),
+            Some("") => {
+                credentials.check_host(&rustix::system::uname().nodename().to_string_lossy())
+            }
+            Some(host) => credentials.check_host(host),
+            None => Ok(()),
+        }
     }
 
     fn decode(&self, inputs: Inputs) -> Result<Loaded, ConfigError> {
-        let (credentials, now) = (inputs.decode()?, now_seconds());
+        let (mut credentials, now) = (inputs.decode()?, now_seconds());
+        self.host.iter().for_each(|host| credentials.prefer_host(host));
         credentials.check_dates(now)?;
         let acceptor = self.is_served.then(|| credentials.acceptor()).transpose()?;
-        match self.host.as_deref() {
-            // Without a configured host, local clients are told `localhost`.
-            Some("") if credentials.check_host("localhost").is_ok() => {}
-            Some("") => {
-                credentials.check_host(&rustix::system::uname().nodename().to_string_lossy())?;
-            }
-            Some(host) => credentials.check_host(host)?,
-            None => {}
+        // The settings say whether nodes compare host names, but not whether clients do.
+        if self.is_between_nodes {
+            self.check_host(&credentials)?;
         }
         if self.is_served && self.is_between_nodes {
             credentials.check_mutual(now)?;
@@ -75,7 +85,7 @@ impl Usage {
 /// One generation of a listener's stores.
 pub(super) struct Loaded {
     inputs: Inputs,
-    pub(super) credentials: Credentials,
+    credentials: Credentials,
     pub(super) acceptor: Option<Acceptor>,
     connector: Option<Connector>,
 }
@@ -100,6 +110,8 @@ pub struct TlsView {
     pub days_left: Option<f64>,
     /// Whether the stores have changed in a way that cannot be loaded.
     pub has_failed_reload: bool,
+    /// Why clients that compare host names reject the certificate, if they do.
+    pub host_mismatch: Option<String>,
     /// The number of failed handshakes.
     pub failed_handshakes: u64,
 }
@@ -168,10 +180,12 @@ impl ListenerTls {
 
     pub(super) fn view(&self) -> TlsView {
         let expiry = self.current.load().credentials.expiry();
+        let mismatch = self.usage.check_host(&self.current.load().credentials).err();
         TlsView {
             listener: self.name().to_owned(),
             days_left: expiry.map(|expiry| (expiry - now_seconds()) as f64 / DAY_SECONDS),
             has_failed_reload: self.failure.lock().is_some(),
+            host_mismatch: mismatch.map(|error| error.to_string()),
             failed_handshakes: self.handshakes.failed(),
         }
     }

@@ -69,6 +69,9 @@ impl Actor for StoreWatcher {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
+        for reason in self.tls.views().into_iter().filter_map(|view| view.host_mismatch) {
+            tracing::warn!(reason, "only clients that do not compare host names can connect");
+        }
         self.warn_of_expiry();
         run_interval(ctx, WARNING_INTERVAL, |watcher, _| watcher.warn_of_expiry());
         Self::schedule_reload(ctx);

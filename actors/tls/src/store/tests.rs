@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::identity::Identity;
+use crate::identity::{Identities, Identity};
 use crate::testing::{PASSWORD, fixture};
 
 const PASSWORDS: Passwords<'static> = Passwords { store: Some(PASSWORD), key: Some(PASSWORD) };
@@ -14,6 +14,10 @@ fn read(name: &str, passwords: Passwords<'_>) -> Result<Store, StoreError> {
 
 fn subjects<'a>(all: impl IntoIterator<Item = &'a Certificate>) -> Vec<&'a str> {
     all.into_iter().map(|certificate| certificate.subject.as_str()).collect()
+}
+
+fn identity_of(store: &Store) -> Option<Identity> {
+    Identities::of(store).ok()?.for_server(None, &[]).cloned()
 }
 
 #[test]
@@ -28,7 +32,7 @@ fn every_format_yields_the_same_key_and_chain() {
         "server-3des.pem",
         "server-pbes2.pem",
     ] {
-        let identity = Identity::of(&read(name, PASSWORDS).expect(name)).expect(name);
+        let identity = identity_of(&read(name, PASSWORDS).expect(name)).expect(name);
         assert_eq!(subjects(identity.chain()), ["CN=server", "CN=Test CA"], "{name}");
     }
 }
@@ -37,7 +41,7 @@ fn every_format_yields_the_same_key_and_chain() {
 fn a_jks_key_has_its_own_password_in_utf_16() {
     let passwords = Passwords { store: Some("pässwörd€"), key: Some("key-secret") };
     // The key is an EC key from Java, which lacks its public half.
-    let identity = Identity::of(&read("ec.jks", passwords).unwrap()).unwrap();
+    let identity = identity_of(&read("ec.jks", passwords).unwrap()).unwrap();
     assert_eq!(identity.leaf.subject, "CN=localhost");
     let same = Passwords { key: passwords.store, ..passwords };
     assert_eq!(read("ec.jks", same).err(), Some(StoreError::KeyPassword));
@@ -47,7 +51,7 @@ fn a_jks_key_has_its_own_password_in_utf_16() {
 fn a_pkcs12_key_can_have_its_own_password() {
     let name = "server-key-password.p12";
     let store = read(name, Passwords { key: Some("key-secret"), ..PASSWORDS }).unwrap();
-    assert_eq!(subjects(Identity::of(&store).unwrap().chain()), ["CN=server", "CN=Test CA"]);
+    assert_eq!(subjects(identity_of(&store).unwrap().chain()), ["CN=server", "CN=Test CA"]);
     assert_eq!(subjects(&store.trusted), ["CN=server"]);
     assert_eq!(read(name, PASSWORDS).err(), Some(StoreError::KeyPassword));
 }

@@ -66,7 +66,8 @@ fn an_unusable_store_stops_the_start_with_its_file_key_and_cure() {
         (jks.as_str(), ["server.jks", "ssl.keystore.password", "password is wrong"]),
         ("ssl.keystore.location=expired.pem", ["expired.pem", "expired on", "renew it"]),
         (
-            "listener.name.ssl.ssl.keystore.location=node.pem\nadvertised.listeners=SSL://other:1",
+            "listener.name.ssl.ssl.keystore.location=node.pem\nadvertised.listeners=SSL://other:1\n\
+             process.roles=broker\nnode.id=2\ncontroller.quorum.voters=1@127.0.0.1:1",
             ["listener.name.ssl.ssl.keystore.location", "not for other", "add that name"],
         ),
         (
@@ -170,4 +171,17 @@ fn only_a_listener_that_other_machines_can_use_without_authentication_is_warned_
         let log = options.start().log();
         assert_eq!(log.matches("without authentication").count(), expected, "{log}");
     }
+}
+
+#[test]
+fn a_listener_for_clients_may_advertise_a_host_that_its_certificate_lacks() {
+    let pki = Pki::new();
+    pki.issue("node.pem", &subject("node", &["pod".to_owned()], 50));
+    let broker = pki.node().start();
+    wait_for_log(&broker, "only clients that do not compare host names can connect");
+    pki.write_client(
+        "client",
+        "ssl.keystore.location=ann.pem\nssl.endpoint.identification.algorithm=",
+    );
+    pki.as_user(&broker.bootstrap(), "topics --list", "");
 }

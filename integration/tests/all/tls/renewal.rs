@@ -161,3 +161,28 @@ fn files_under(dir: &Path) -> Vec<PathBuf> {
     let all = paths.flat_map(|path| if path.is_dir() { files_under(&path) } else { vec![path] });
     all.filter(|path| !path.ends_with("ottla.reserve")).collect()
 }
+
+#[actix::test]
+async fn a_key_from_a_config_provider_is_reloaded_but_no_other_file_is_read() {
+    let (pki, key) = (Pki::new(), "listener.name.plaintext.ssl.keystore.key");
+    let placeholder = |file: &str| format!("${{dir:{}:{file}}}", pki.dir.path().display());
+    let class = "org.apache.kafka.common.config.provider.DirectoryConfigProvider";
+    let broker = pki
+        .node()
+        .set("ottla.metrics.listener", "https://127.0.0.1:0")
+        .set("config.providers", "dir")
+        .set("config.providers.dir.class", class)
+        .set("listener.name.plaintext.ssl.keystore.location", "")
+        .env(&format!("KAFKA_{}", key.to_uppercase().replace('.', "_")), placeholder("node.pem"))
+        .start();
+    let alter = |file| {
+        let line = "configs --command-config client --broker 1 --alter --add-config";
+        pki.ottla(&format!("{line} {key}={} -b {}", placeholder(file), broker.bootstrap()), "")
+    };
+    pki.issue_node("node.pem", 70);
+    wait_for_log(&broker, "TLS stores reloaded listener=\"PLAINTEXT\"");
+    pki.issue_node("node.pem", 80);
+    alter("node.pem").unwrap();
+    assert_eq!(metric(&pki, &broker, DAYS).await, 80.0);
+    assert_fails(alter("ann.pem"), &["placeholders are resolved only"]);
+}

@@ -51,6 +51,9 @@ fn tls(settings: &Settings, section: &mut Section) {
         Err(error) => return section.add(Severity::Error, "TLS", error.to_string(), ""),
     };
     for view in views {
+        if let Some(what) = view.host_mismatch.clone() {
+            section.add(Severity::Warning, format!("listener {}", view.listener), what, "");
+        }
         if let Some(days) = view.expires_soon() {
             let what = format!("its certificate expires in {} days", days.floor());
             let advice = "replace the key store file; a running broker reloads it";
