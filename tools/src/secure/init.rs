@@ -7,8 +7,9 @@ use ottla_tls::TlsSettings;
 use ottla_wire::base::host_and_port;
 use serde_json::json;
 
+use super::secrets::create_private_dir;
 use super::{NODE_KEYSTORE, Secrets, check_host, common_settings};
-use crate::kit::client_files::{properties_text, write_private};
+use crate::kit::client_files::{properties_text, replace_private, write_private};
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, absolute};
 
 /// The definition of `ottla init`.
@@ -68,6 +69,7 @@ fn create(
     let bootstrap = advertised.clone().unwrap_or_else(|| host_and_port("localhost", port));
     let secrets = Secrets::create(dir, &bootstrap)?;
     write_private(&secrets.path(NODE_KEYSTORE), &secrets.issue_node(&hosts)?)?;
+    create_private_dir(&secrets.path("data"))?;
 
     let path = |name: &str| secrets.path(name).display().to_string();
     // A broker that can only be addressed on loopback has no reason to listen anywhere else.
@@ -89,7 +91,8 @@ fn create(
          Start the broker:     ottla start {server}\n\
          Connect with Ottla:   ottla topics --list --command-config {admin}\n\
          Connect with Java:    the same file\n\
-         Connect with kcat:    kcat -F {conf} -L",
+         Connect with kcat:    kcat -F {conf} -L\n\
+         Add a user:           ottla users add alice --produce orders --command-config {admin}",
         dir.display()
     );
     let result = json!({
@@ -115,7 +118,7 @@ fn renew(
     let old = settings.read_files().and_then(|it| it.decode());
     let old = old.map_err(|error| Stop::error(error.reason))?;
     hosts.extend(old.certificate().into_iter().flat_map(|it| it.alternative_names()));
-    write_private(&path, &secrets.issue_node(&hosts)?)?;
+    replace_private(&path, &secrets.issue_node(&hosts)?)?;
     let text = format!("Renewed {location}. A running broker reloads it within seconds.");
     given.report(&json!({"keystore": location}), &text, out)
 }

@@ -1,4 +1,4 @@
-//! Sets up a new broker or cluster with TLS, SCRAM and the authorizer, and adds its users.
+//! Sets up a new broker or cluster with TLS, SCRAM and the authorizer, and manages its users.
 
 pub mod init;
 mod secrets;

@@ -5,7 +5,7 @@
 
 use std::fs::{self, DirBuilder};
 use std::net::IpAddr;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use ottla_config::{AuthorizerSettings, read_text};
@@ -50,9 +50,9 @@ impl Secrets {
                 dir.display()
             )));
         }
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
-        created
-            .map_err(|error| Stop::error(format!("cannot create {}: {error}", dir.display())))?;
+        create_private_dir(dir)?;
+        // This fails on a volume of another owner. Each entry is private by itself too.
+        _ = fs::set_permissions(dir, PermissionsExt::from_mode(0o700));
         // A unique name tells the authorities of two clusters apart in one trust store.
         let name = format!("Ottla CA {:08x}", uuid::Uuid::new_v4().as_fields().0);
         let subject = Subject { name: &name, hosts: &[], now: now_ms() / 1000, days: CA_DAYS };
@@ -140,6 +140,12 @@ impl Secrets {
     pub(crate) fn ca_certificate(&self) -> Result<String, Stop> {
         read(&self.path(CA_CERTIFICATE))
     }
+}
+
+/// Creates a directory that only its owner can enter, unless it exists.
+pub(super) fn create_private_dir(dir: &Path) -> Result<(), Stop> {
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    created.map_err(|error| Stop::error(format!("cannot create {}: {error}", dir.display())))
 }
 
 fn read(path: &Path) -> Result<String, Stop> {

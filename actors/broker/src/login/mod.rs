@@ -96,7 +96,7 @@ pub(crate) fn to_stored(credential: ScramCredential) -> StoredCredential {
     StoredCredential { salt, stored_key, server_key, iterations }
 }
 
-fn from_stored(credential: StoredCredential) -> ScramCredential {
+pub(crate) fn from_stored(credential: StoredCredential) -> ScramCredential {
     let StoredCredential { salt, stored_key, server_key, iterations } = credential;
     ScramCredential { salt, stored_key, server_key, iterations }
 }

@@ -17,7 +17,7 @@ use ottla_sasl::{ITERATIONS, Mechanism, SaltedPassword, ScramMechanism};
 
 use super::Request;
 use super::admin::{DEFAULT_TIMEOUT_MS, message, request_timeout};
-use crate::login::{has_other_nodes, to_stored};
+use crate::login::{from_stored, has_other_nodes, to_stored};
 use crate::node::Node;
 
 /// The most changes in one request, which becomes one entry of the metadata log.
@@ -31,7 +31,8 @@ pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<AlterUserScramCredentialsRequest>() else { return };
     let mut users = read_changes(&body);
     for user in users.values_mut() {
-        if let Some(error) = user.as_ref().ok().and_then(|it| futile_deletion(&request.node, it)) {
+        if let Some(error) = user.as_ref().ok().and_then(|it| node_user_conflict(&request.node, it))
+        {
             *user = Err(error);
         }
     }
@@ -59,19 +60,38 @@ pub(crate) fn handle(mut request: Request) {
     });
 }
 
-/// Rejects the deletion of the brokers' own credential: the password in their settings would still
-/// admit the user.
-fn futile_deletion(node: &Node, change: &ScramChange) -> Option<ApiError> {
-    let listener = &node.settings.inter_broker_listener_name;
-    let own = node.logins.own(listener).filter(|own| own.user() == Some(&change.user))?;
-    let is_own = matches!(own.mechanism(), Mechanism::Scram(it) if it.code() == change.mechanism);
-    (is_own && change.credential.is_none() && has_other_nodes(&node.image.load())).then(|| {
-        let text = format!(
-            "the brokers log in as this user on the listener {listener}, so it would keep its \
-             access: first give them another user in their JAAS settings"
-        );
-        ApiError::new(ResponseError::PolicyViolation, text)
-    })
+/// Protects the user that the brokers log in as, which exists even without a stored credential.
+/// After its deletion, the password in their settings would still admit it. Creating it with
+/// another password would lock the brokers out, and give their rights to somebody else.
+fn node_user_conflict(node: &Node, change: &ScramChange) -> Option<ApiError> {
+    let (listener, image) = (&node.settings.inter_broker_listener_name, node.image.load());
+    let own = node.logins.own(listener).filter(|own| {
+        own.user() == Some(&change.user)
+            && matches!(own.mechanism(), Mechanism::Scram(it) if it.code() == change.mechanism)
+    })?;
+    let is_stored =
+        image.scram_user(&change.user).is_some_and(|it| it.contains_key(&change.mechanism));
+    let problem = match change.credential.clone().map(from_stored) {
+        None if has_other_nodes(&image) => {
+            "so it would keep its access: first give them another user in their JAAS settings"
+        }
+        None => return None,
+        Some(credential) if own.has_password_of(&credential) => return None,
+        Some(_) if is_stored => {
+            tracing::warn!(
+                user = change.user,
+                "the brokers log in as this user: put its new password into their JAAS settings \
+                 and restart them, or they cannot connect to each other"
+            );
+            return None;
+        }
+        Some(_) => {
+            "so it exists already: choose another name or, to change their password, first store \
+             the one from their JAAS settings"
+        }
+    };
+    let text = format!("the brokers log in as this user on the listener {listener}, {problem}");
+    Some(ApiError::new(ResponseError::PolicyViolation, text))
 }
 
 /// The change that the request asks for each user, or why it is invalid.

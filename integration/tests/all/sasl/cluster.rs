@@ -63,6 +63,13 @@ fn formatted_nodes_use_scram_and_admit_no_user_as_a_node() {
     assert_replicates(&home, &admin, 3);
     let refusal = alter(&format!("--user node --delete-config {MECHANISM}")).unwrap_err();
     assert!(refusal.contains("would keep its access"), "{refusal}");
+    let refusal = home.ottla(&format!("users add node --consume t {admin}")).unwrap_err();
+    assert!(refusal.contains("exists already"), "{refusal}");
+    assert!(!home.0.path().join("node.conf").exists());
+    wait_for("the removal of its ACLs", LIMIT, || {
+        home.ottla(&format!("acls --list {admin}")).ok().filter(|it| !it.contains("User:node"))
+    });
+    alter(&format!("--user node --add-config {MECHANISM}=[password={SECRET}]")).unwrap();
 
     let voters = cluster.node(1).options().get("controller.quorum.voters").unwrap().to_owned();
     let mut logs = || (1..=3).map(|id| cluster.node(id).log()).collect::<String>();

@@ -133,3 +133,60 @@ fn an_added_user_can_do_what_was_granted_and_no_more() {
         assert!(home.execute(kcat.args(["-F", "app.conf", "-L"])).unwrap().contains("orders-1"));
     }
 }
+
+#[test]
+fn a_user_is_listed_described_given_a_new_password_and_deleted() {
+    let home = Home::new();
+    let broker = options("PLAIN,SCRAM-SHA-512")
+        .set("authorizer.class.name", AUTHORIZER)
+        .set("super.users", "User:admin")
+        .set("transaction.state.log.num.partitions", 1)
+        .start();
+    let admin = home.client("admin", &broker.bootstrap(), &login("PLAIN", "admin", SECRET));
+    let users = |line: &str| home.ottla(&format!("users {line} {admin}"));
+    assert!(users("add admin --consume t").unwrap_err().contains("super.users"));
+    users("add app --produce t --transactional-id app-*").unwrap();
+    assert_eq!(users("list").unwrap(), "app\n");
+    assert!(users("describe app").unwrap().contains("Write TransactionalId app-*"));
+    let produce = |file: &str| {
+        let line = "producer-perf-test --num-records 1 --record-size 1 --throughput -1 --topic t";
+        home.ottla(&format!("{line} --transactional-id app-1 --command-config {file}"))
+    };
+    std::fs::copy(home.path("app.properties"), home.path("before")).unwrap();
+    produce("before").unwrap();
+    users("password app").unwrap();
+    produce("before").unwrap_err();
+    produce("app.properties").unwrap();
+
+    users("delete app --produce t").unwrap_err();
+    users("delete app").unwrap();
+    produce("app.properties").unwrap_err();
+    assert!(!home.ottla(&format!("acls --list {admin}")).unwrap().contains("User:app"));
+    for action in ["describe", "password", "delete"] {
+        assert!(users(&format!("{action} app")).unwrap_err().contains("no SCRAM user app"));
+    }
+}
+
+#[test]
+fn adding_or_deleting_a_user_leaves_the_access_of_others_unchanged() {
+    let home = Home::new();
+    let broker = options("PLAIN,SCRAM-SHA-512")
+        .set("authorizer.class.name", AUTHORIZER)
+        .set("allow.everyone.if.no.acl.found", true)
+        .start();
+    let admin = home.client("admin", &broker.bootstrap(), &login("PLAIN", "admin", SECRET));
+    let run = |line: &str| home.ottla(&format!("{line} {admin}")).unwrap();
+    let reads = |user: &str| {
+        ["--topic t-open", "--group g", "--topic t-closed"].map(|resource| {
+            run(&format!("acls --explain --principal {user} --operation Read {resource}"))
+                .contains("ALLOWED")
+        })
+    };
+    let acl = "--allow-principal User:owner --operation Read --topic t-closed";
+    run(&format!("acls --add {acl}"));
+    assert!(run("users add app --consume t-*").contains("is open to all"));
+    assert_eq!([reads("app"), reads("alice")], [[true; 3], [true, true, false]]);
+    run(&format!("acls --remove --force {acl}"));
+    assert!(run("users delete app").contains("keeping Read Topic t-closed"));
+    assert_eq!(reads("alice"), [true, true, false]);
+}

@@ -11,6 +11,8 @@ use super::*;
 #[test]
 fn init_writes_the_files_of_a_broker_and_of_its_clients() {
     let (pki, port) = (Pki::new(), free_ports(1)[0]);
+    fs::create_dir(pki.path("secure")).unwrap();
+    fs::set_permissions(pki.path("secure"), PermissionsExt::from_mode(0o755)).unwrap();
     let said = pki.ottla(&format!("init --secure --host 127.0.0.1 --port {port}"), "").unwrap();
     let advice = |program: &str| said.lines().find_map(|line| line.split_once(program)).unwrap().1;
     for file in fs::read_dir(pki.path("secure")).unwrap() {
@@ -32,6 +34,10 @@ fn init_writes_the_files_of_a_broker_and_of_its_clients() {
     }
     pki.ottla("topics --create --topic orders --command-config secure/admin.properties", "")
         .unwrap();
+    for dir in ["secure", "secure/data"] {
+        assert_eq!(fs::metadata(pki.path(dir)).unwrap().permissions().mode() & 0o077, 0);
+    }
+    pki.ottla(&format!("users {}", advice("ottla users ")), "").unwrap();
     pki.ottla("init --renew", "").unwrap();
     logged("TLS stores reloaded");
 

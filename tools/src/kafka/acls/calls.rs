@@ -43,6 +43,22 @@ fn read(acl: &AclCreation) -> Result<Acl, Stop> {
 
 /// The ACLs that any of `filters` selects.
 pub(super) async fn describe(admin: &Admin, filters: &[AclFilter]) -> Result<BTreeSet<Acl>, Stop> {
+    describe_unless(admin, filters, None).await
+}
+
+/// The ACLs that `filter` selects; none if the cluster has no authorizer.
+pub(crate) async fn describe_if_enabled(
+    admin: &Admin,
+    filter: AclFilter,
+) -> Result<BTreeSet<Acl>, Stop> {
+    describe_unless(admin, &[filter], Some(ResponseError::SecurityDisabled)).await
+}
+
+async fn describe_unless(
+    admin: &Admin,
+    filters: &[AclFilter],
+    tolerated: Option<ResponseError>,
+) -> Result<BTreeSet<Acl>, Stop> {
     let mut acls = BTreeSet::new();
     for filter in filters.iter().map(wire_filter) {
         let request = DescribeAclsRequest::default()
@@ -54,7 +70,9 @@ pub(super) async fn describe(admin: &Admin, filters: &[AclFilter]) -> Result<BTr
             .with_operation(filter.operation)
             .with_permission_type(filter.permission_type);
         let response = admin.ask(Route::Any, request).await?;
-        check(response.error_code, response.error_message.as_ref())?;
+        if ResponseError::try_from_code(response.error_code) != tolerated {
+            check(response.error_code, response.error_message.as_ref())?;
+        }
         for resource in response.resources {
             for entry in resource.acls {
                 let acl = AclCreation::default()

@@ -84,7 +84,7 @@ pub(super) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
 }
 
 /// Reads a broker's settings; `None` if it does not reveal them.
-async fn authorizer(admin: &Admin) -> Result<Option<Authorizer>, Stop> {
+pub(crate) async fn authorizer(admin: &Admin) -> Result<Option<Authorizer>, Stop> {
     let Some(broker) = admin.describe_cluster().await?.brokers.pop() else { return Ok(None) };
     let resource = DescribeConfigsResource::default()
         .with_resource_type(ResourceType::Broker.code())

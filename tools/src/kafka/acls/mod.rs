@@ -11,7 +11,10 @@ use ottla_client::Admin;
 use ottla_metadata::acl::{Acl, AclFilter, PatternFilter};
 use serde_json::{Value, json};
 
-pub(crate) use self::calls::create as create_acls;
+pub(crate) use self::calls::{
+    create as create_acls, delete as delete_acls, describe_if_enabled as describe_acls,
+};
+pub(crate) use self::explain::authorizer;
 use self::options::{Selection, Target};
 use crate::kit::{Out, ParsedArgs, Stop, Tool, block_on, counted};
 
