@@ -4,6 +4,7 @@
 
 mod authorizer;
 mod derive;
+mod listener_keys;
 mod listeners;
 mod quorum;
 mod secured_listeners;

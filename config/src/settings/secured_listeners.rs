@@ -20,7 +20,7 @@ const ADVERTISED: &str = "advertised.listeners";
 /// The keys that name listeners that are actually in use. An entry in
 /// `listener.security.protocol.map` alone does not count as use, because Kafka's stock file maps
 /// all four protocols.
-const LISTENER_KEYS: [&str; 5] = [
+pub(super) const LISTENER_KEYS: [&str; 5] = [
     LISTENERS,
     ADVERTISED,
     CONTROLLER_NAMES,
@@ -65,7 +65,11 @@ impl Settings {
     }
 }
 
-fn for_listener<'a>(values: &'a Values, listener: &str, key: &str) -> Option<(String, &'a str)> {
+pub(super) fn for_listener<'a>(
+    values: &'a Values,
+    listener: &str,
+    key: &str,
+) -> Option<(String, &'a str)> {
     let prefixed = format!("listener.name.{}.{key}", listener.to_ascii_lowercase());
     match values.text(&prefixed) {
         Some(text) => Some((prefixed, text)),
@@ -73,12 +77,12 @@ fn for_listener<'a>(values: &'a Values, listener: &str, key: &str) -> Option<(St
     }
 }
 
-fn items<'a>(values: &'a Values, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+pub(super) fn items<'a>(values: &'a Values, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
     values.text(key).unwrap_or_default().split(',').map(str::trim)
 }
 
 /// The listener name of a list item, which is a name or `NAME://host:port`.
-fn name_of(item: &str) -> String {
+pub(super) fn name_of(item: &str) -> String {
     item.split_once("://").map_or(item, |(name, _)| name).trim().to_ascii_uppercase()
 }
 

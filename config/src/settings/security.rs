@@ -73,7 +73,7 @@ pub(crate) fn unsupported_security(values: &Values) -> impl Iterator<Item = Sett
         let is_off = text.trim().is_empty() || protection.off.contains(&text.trim());
         (!is_off).then(|| SettingError::invalid(key, text, protection.expected))
     });
-    protections.chain(secured_listeners::errors(values))
+    protections.chain(secured_listeners::errors(values)).chain(super::listener_keys::errors(values))
 }
 
 /// An error for each security setting that `wanted` has and the effective `values` lack. `wanted`
