@@ -33,8 +33,7 @@ key(
 key(
         "listener.security.protocol.map",
         Kind::String,
-        "The security protocol of each listener name, as NAME:PROTOCOL. A listener in use must be \
-         PLAINTEXT.",
+        "The security protocol of each listener name, as NAME:PROTOCOL.",
     )
     .default("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT")
     .low()
@@ -56,11 +55,7 @@ key(
     )
     .default("2147483647")
     .at_least(0)
-    .cluster_wide()
-    .noted(
-        "no effect yet; connections are limited in number by max.connections and \
-         max.connections.per.ip, not in rate.",
-    ),
+    .cluster_wide(),
 key("max.connections", Kind::Int, "Limit on open connections.")
         .default("2147483647")
         .at_least(0)

@@ -5,8 +5,11 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use kafka_protocol::messages::ApiVersionsRequest;
+use ottla_integration::cluster::free_ports;
 use ottla_integration::raw::RawClient;
-use ottla_integration::{OttlaOptions, OttlaProcess, binary};
+use ottla_integration::{ChildProcess, OttlaOptions, OttlaProcess, binary};
+
+use crate::cluster_faults::{command_output, wait_for_line};
 
 fn ottla(arguments: &[&str]) -> Output {
     let mut command = Command::new(binary::ottla());
@@ -86,4 +89,38 @@ fn variables_that_kubernetes_writes_for_a_service_do_not_stop_the_start() {
     let options =
         variables.fold(OttlaOptions::default(), |options, (name, value)| options.env(&name, value));
     assert!(connect(&options.start()).is_some());
+}
+
+#[test]
+fn listeners_cannot_change_at_run_time_and_a_stored_list_closes_the_others() {
+    let (first, map) = ("PLAINTEXT://127.0.0.1:0", "listener.security.protocol.map");
+    let dir = tempfile::tempdir().expect("a directory");
+    let start = |name: &str, listeners: &str| {
+        let mut command = Command::new(binary::ottla());
+        command
+            .args(["start", "--data"])
+            .arg(dir.path().join("data"))
+            .env("KAFKA_LISTENERS", listeners);
+        command.env("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "PLAINTEXT:PLAINTEXT,B:PLAINTEXT");
+        let broker =
+            ChildProcess::start(name, &mut command, &dir.path().join(name)).expect("it runs");
+        wait_for_line("started and serves", || broker.output());
+        broker
+    };
+    let ports = free_ports(2);
+    let [kept, removed] = [0, 1].map(|at| format!("127.0.0.1:{}", ports[at]));
+    let own = format!("PLAINTEXT://{kept}");
+    let alter = |setting: String| {
+        command_output(&format!("configs --alter --broker 1 --add-config {setting}"), &kept)
+    };
+    let broker = start("one", &own);
+    for setting in [format!("listeners={first}"), format!("{map}=PLAINTEXT:PLAINTEXT")] {
+        assert!(alter(setting).contains("requires a restart"));
+    }
+    assert!(alter(format!("listeners={own}")).contains("Completed"));
+    drop(broker);
+
+    let broker = start("two", &format!("{own},B://{removed}"));
+    assert!(broker.output().contains("listener B stays closed"), "{}", broker.output());
+    assert_eq!([0, 1].map(|at| RawClient::connect(ports[at]).is_ok()), [true, false]);
 }

@@ -22,6 +22,7 @@ mod cluster_faults;
 mod cluster_status;
 mod compaction;
 mod conditional_append;
+mod connection_resets;
 mod corruption;
 mod costs;
 mod crash;

@@ -107,6 +107,12 @@ fn a_brokers_client_id_does_not_lift_a_quota() {
     for id in ["engine", "ottla-broker", "ottla-replica-0-1"] {
         assert_eq!(produce(&mut RawClient::connect(port).unwrap().with_client_id(id)), 300_000);
     }
+    let set = "configs --alter --client ottla-broker --add-config request_percentage=0.05";
+    assert!(command_output(set, &cluster.bootstrap()).contains("Completed"));
+    let mut client = RawClient::connect(port).unwrap().with_client_id("ottla-broker");
+    wait_for("a throttle time", Duration::from_secs(30), || {
+        (client.call(12, &MetadataRequest::default()).unwrap().throttle_time_ms > 0).then_some(())
+    });
 }
 
 #[test]

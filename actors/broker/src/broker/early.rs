@@ -52,8 +52,8 @@ impl Arrival {
 
 /// What is said on a listener.
 pub(super) enum Responder {
-    /// A tool's probe gets the reason for the delay. Every other client is disconnected, and so
-    /// tries another broker or retries.
+    /// A tool's probe gets the reason for the delay. Every other connection is reset, so that its
+    /// client tries another broker or retries.
     Clients(StartupProgress),
     /// Other controllers learn that this node has no metadata.
     Controllers {

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_config::{Layer, Listener as Configured, QuorumSettings, SettingError, Settings};
+use ottla_metadata::{ConfigResource, MetadataImage};
+use ottla_wire::base::BrokerId;
 
 use super::StartError;
-use crate::protocol::{ConnectionRules, Listener, SocketOptions, bind};
+use crate::protocol::{ConnectionRules, Listener, SocketOptions, bind, reset_on_close};
 
 /// The maximum number of in-flight requests per connection; beyond it, reading pauses.
 const MAX_IN_FLIGHT: usize = 128;
@@ -41,7 +43,37 @@ pub(super) async fn bind_all(settings: &Settings) -> Result<Bound, StartError> {
         sockets.extend(spare);
         listeners.extend(known);
     }
+    sockets.iter().for_each(|socket| reset_on_close(socket, true));
     Ok(Bound { sockets, listeners })
+}
+
+/// Closes the listeners that a stored dynamic `listeners` has removed. Such a change is refused,
+/// but Kafka and earlier releases accepted it.
+pub(super) fn without_removed(
+    mut bound: Bound,
+    settings: &Settings,
+    image: &MetadataImage,
+) -> Bound {
+    let own = image.config(&ConfigResource::broker(BrokerId(settings.node_id)));
+    let stored = own.and_then(|it| it.get("listeners"));
+    let Some(stored) = stored.filter(|_| !settings.values().is_pinned("listeners")) else {
+        return bound;
+    };
+    let is_kept = |listener: &Arc<Listener>| {
+        let mut items = stored.split(',').filter_map(|item| item.split_once("://"));
+        items.any(|(name, _)| name.trim().eq_ignore_ascii_case(&listener.name))
+    };
+    for listener in bound.listeners.iter().filter(|it| !is_kept(it)) {
+        tracing::warn!(
+            "listener {} stays closed, because the dynamic setting listeners lacks it; to open it, \
+             start with --override listeners=... and delete that setting",
+            listener.name
+        );
+    }
+    let mut kept = bound.listeners.iter().map(is_kept);
+    bound.sockets.retain(|_| kept.next() == Some(true));
+    bound.listeners.retain(is_kept);
+    bound
 }
 
 /// Binds the metrics listener, if one is configured.

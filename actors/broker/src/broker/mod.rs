@@ -96,6 +96,7 @@ impl Broker {
         let tls = security::load_tls(&settings, &disk).await?;
         let logins = security::load_logins(&settings, &disk).await?;
         let transports = Transports::new(&settings, &tls, &logins, &options.network.transport())?;
+        crate::protocol::resolve_overrides(&settings).await.map_err(StartError::Setting)?;
         let progress = Default::default();
         let startup = Startup { settings, disk, options, tls, logins, transports, progress };
         loop {

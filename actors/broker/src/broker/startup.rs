@@ -228,6 +228,7 @@ impl Startup {
         let joins = found.cluster.as_ref().is_some_and(|it| it.is_formed);
         let opened = dirs::open_all(Arc::clone(&settings), Arc::clone(&disk), clock.clone(), found);
         let mut opened = opened.await?;
+        let clients = clients.map(|it| listen::without_removed(it, &settings, &opened.last_image));
         let remembered = (!joins).then(|| Arc::clone(&opened.last_image));
         let (imported, is_provisional) = (opened.imported.take(), opened.is_provisional);
         let old_metadata = opened.pending.take();

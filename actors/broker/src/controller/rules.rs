@@ -223,6 +223,16 @@ fn validate_broker(
         let parsed = definition.parse_as(key, value);
         parsed.map_err(|error| refusal(ResponseError::InvalidRequest, &error))?;
     }
+    // A listener that stayed open after its removal would be an unnoticed way in.
+    if let Some((key, ..)) = known.iter().find(|(key, value, _)| {
+        ["listeners", "listener.security.protocol.map"].contains(key)
+            && static_settings.get(key) != Some(value.as_str())
+            && !broker.is_empty()
+    }) {
+        return Err(invalid_request(format!(
+            "changing {key} requires a restart: set it in the broker's configuration"
+        )));
+    }
     let per_broker = named(Update::PerBroker);
     if broker.is_empty() && !per_broker.is_empty() {
         let keys = per_broker.join(", ");

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use kafka_protocol::messages::ApiVersionsRequest;
 use ottla_client::{ClientError, Connection, Transport};
 use ottla_config::Settings;
 use ottla_metadata::MetadataImage;
@@ -12,6 +13,7 @@ use ottla_runtime::timeout_with_grace;
 use ottla_wire::base::BrokerId;
 
 use super::connection::{BrokerConnection, Observed};
+use crate::access::NodeToken;
 use crate::controller::ControllerHandle;
 
 /// The timeout for resolving the name, connecting and negotiating versions: three round trips.
@@ -102,14 +104,19 @@ impl Connector {
     /// that the caller gives each.
     ///
     /// # Errors
-    /// The broker is unknown or unreachable, or another node responds at its address.
+    /// The broker is unknown or unreachable, another node responds at its address, or it has not
+    /// seen this node's registration yet.
     pub async fn open(
         &self,
         broker: BrokerId,
         client_id: &str,
         timeout: Duration,
     ) -> Result<Connection, ConnectError> {
-        self.open_over(self.transport()?, broker, client_id, timeout).await
+        let connection = self.open_over(self.transport()?, broker, client_id, timeout).await?;
+        match self.present_token(&connection, timeout).await? {
+            true => Ok(connection),
+            false => Err(ClientError::Disconnected.into()),
+        }
     }
 
     /// Like [`Self::open`], for a connection that watches the progress of its responses.
@@ -120,7 +127,24 @@ impl Connector {
     ) -> Result<BrokerConnection, ConnectError> {
         let transport = Observed::new(self.transport()?);
         let connection = self.open_over(&transport, broker, client_id, CONNECT_TIMEOUT).await?;
+        // The token counts as soon as the registration arrives, and these callers retry a denial.
+        self.present_token(&connection, CONNECT_TIMEOUT).await?;
         Ok(BrokerConnection::new(connection, &transport))
+    }
+
+    /// Proves that this is a node. Returns false if the peer's metadata lacks the token so far.
+    async fn present_token(
+        &self,
+        connection: &Connection,
+        timeout: Duration,
+    ) -> Result<bool, ClientError> {
+        let cluster = self.controller.cluster().ok_or(ClientError::NotKnown)?;
+        let request = ApiVersionsRequest::default()
+            .with_client_software_name("ottla".into())
+            .with_client_software_version(env!("CARGO_PKG_VERSION").into())
+            .with_unknown_tagged_field(NodeToken::TAG, cluster.token.encode());
+        let response = connection.call(3, &request, timeout).await?;
+        Ok(!response.unknown_tagged_fields.contains_key(&NodeToken::TAG))
     }
 
     async fn open_over(

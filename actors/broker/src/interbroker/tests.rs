@@ -32,6 +32,9 @@ async fn requests_reach_live_brokers_within_limits_and_after_a_panic() {
     assert_eq!(call(3, 1..=12).await, Err(ClientError::NotKnown));
     assert!(matches!(call(2, 98..=99).await, Err(ClientError::Unsupported { .. })));
 
+    // `open` fails unless the other broker finds this one's token in the metadata.
+    client.connector().open(BrokerId(2), "test", LONG).await.unwrap();
+
     let children = first.node().supervisor.children();
     let actor = children.iter().find(|name| name.starts_with("broker client")).unwrap();
     fault::inject(actor, FaultKind::Panic(Moment::Before));

@@ -75,11 +75,13 @@ fn registration(node: &Node) -> RegisterBrokerRecord {
         })
         .chain(in_process)
         .collect();
+    let mut features = RegisterBrokerRecord::features_of_this_build();
+    features.extend(node.controller.cluster().map(|cluster| cluster.token.feature()));
     let mut record = RegisterBrokerRecord {
         broker_id: node.broker_id,
         incarnation_id: node.incarnation_id,
         endpoints,
-        features: RegisterBrokerRecord::features_of_this_build(),
+        features,
         rack: node.settings.broker_rack.clone(),
         log_dirs: usable(node),
         ..RegisterBrokerRecord::default()

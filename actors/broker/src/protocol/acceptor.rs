@@ -19,7 +19,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use super::messages::{Adopt, StopAccepting};
-use super::quotas::{ConnectionPermit, ConnectionQuotas};
+use super::quotas::{AcceptRate, ConnectionPermit, ConnectionQuotas};
 use super::transport::Incoming;
 use super::{ConnectionInfo, Hosts, Listener, fd_reserve};
 use crate::tls::ListenerTls;
@@ -153,12 +153,8 @@ async fn accept_all(parts: &AcceptorParts) -> io::Result<()> {
     let listener = &*parts.listener.name;
     let mut backoff = INITIAL_BACKOFF;
     let mut in_a_row = 0;
-    let mut warned_ms = None;
+    let (mut warned_ms, mut rate) = (None, AcceptRate::default());
     loop {
-        if !parts.quotas.has_capacity(&parts.listener) {
-            warn_limit_reached(parts, &mut warned_ms);
-            parts.quotas.capacity_available(&parts.listener).await;
-        }
         let mut accepting = pin!(socket.async_io(Interest::READABLE, accept));
         let accepted = poll_fn(|cx| {
             let polled = accepting.as_mut().poll(cx);
@@ -177,8 +173,15 @@ async fn accept_all(parts: &AcceptorParts) -> io::Result<()> {
                     fd_reserve::log_rejection(listener, None);
                     continue;
                 }
+                // The limits and counts may have changed while the acceptor was waiting.
+                if !parts.quotas.has_capacity(&parts.listener) {
+                    warn_limit_reached(parts, &mut warned_ms);
+                }
+                parts.quotas.capacity_available(&parts.listener).await;
                 hand_over(parts, stream, peer, in_a_row > LOCAL_ACCEPT_BURST);
-                if let Some(wait) = parts.quotas.throttle(monotonic_ms()) {
+                if let Some(wait) =
+                    parts.quotas.throttle(&parts.listener, &mut rate, monotonic_ms())
+                {
                     sleep(wait).await;
                 }
             }

@@ -3,7 +3,7 @@
 mod login;
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context as TaskContext, Poll};
 use std::{fmt, io};
 
@@ -18,6 +18,7 @@ use super::intake::Intake;
 use super::messages::{Adopt, Close, Closed, Drain, PendingInput};
 use super::outbox::{Outbox, PollEnd, RequestFailure};
 use super::quotas::ConnectionPermit;
+use super::reset::{reset, reset_on_close};
 use super::socket::wake_behind_others;
 use super::transport::Transport;
 use super::writer::{Writer, Written};
@@ -128,6 +129,9 @@ pub(super) struct Connection {
     barrier: Option<u64>,
     /// The end of the client's throttle time, before which no request starts.
     throttle: Option<Pin<Box<dyn Future<Output = ()>>>>,
+    /// The number of requests other than ApiVersions, until one has been responded to. For so long,
+    /// a broker that stops resets the connection.
+    first_requests: Option<usize>,
     max_in_flight: usize,
     draining: bool,
     close: Option<CloseReason>,
@@ -171,6 +175,7 @@ impl Connection {
             }
             _ => handles.logins.begin(&listener.name, listener.protocol, &handles.image),
         };
+        let first_requests = parts.pending_input.is_none().then_some(0);
         Self {
             login,
             intake: Intake::new(parts.max_frame, &parts.handles.budget, parts.pending_input),
@@ -188,6 +193,7 @@ impl Connection {
             read_closed: false,
             barrier: None,
             throttle: None,
+            first_requests,
             max_in_flight: parts.max_in_flight,
             draining: false,
             close: None,
@@ -206,6 +212,7 @@ impl Connection {
         self.writer.begin_poll();
         for _ in 0..ROUNDS {
             let wrote_all = self.poll_replies(cx)?;
+            self.check_established();
             if wrote_all {
                 self.maybe_move()?;
             }
@@ -226,6 +233,22 @@ impl Connection {
         // Yield to the other tasks on this core.
         self.end_poll(cx, true);
         Ok(())
+    }
+
+    /// Makes the socket close gracefully once the client has had its first response.
+    #[inline]
+    fn check_established(&mut self) {
+        if self.first_requests.is_some_and(|count| count > self.in_flight()) {
+            self.first_requests = None;
+            self.with_socket(|socket| reset_on_close(socket, false));
+        }
+    }
+
+    fn with_socket(&self, action: impl FnOnce(&tokio::net::TcpStream)) {
+        let encrypted = self.info.tls_socket.get().and_then(Weak::upgrade);
+        if let Some(socket) = self.transport.tcp().or(encrypted.as_deref()) {
+            action(socket);
+        }
     }
 
     /// Ends a poll, after which a thread that completes a response may write to the socket itself
@@ -399,6 +422,9 @@ impl Connection {
         self.done = true;
         let Some(memory) = self.pass_login(&frame, memory) else { return Ok(()) };
         let request = self.dispatcher.route(frame).map_err(CloseReason::Request)?;
+        if let Some(count) = &mut self.first_requests {
+            *count += usize::from(request.header.api_key != ApiKey::ApiVersions);
+        }
         if request.stage == Stage::AfterResponse {
             self.barrier = Some(self.outbox.next_number());
         }
@@ -455,6 +481,11 @@ impl Actor for Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
+        match self.close.as_ref().unwrap_or(&CloseReason::Stopping) {
+            _ if self.first_requests.is_none() => {}
+            CloseReason::Stopping | CloseReason::Unanswered(_) => self.with_socket(reset),
+            _ => self.with_socket(|socket| reset_on_close(socket, false)),
+        }
         self.outbox.close();
         if let Some(counts) = &self.handles.requests {
             counts.closed(self.close.as_ref());

@@ -1,14 +1,14 @@
-//! Lets any thread close all connections of a server and reject new ones, without help from the
+//! Lets any thread reset all connections of a server and reject new ones, without help from the
 //! cores that serve them. A connection is registered when it reaches a core or leaves for one;
 //! requests never touch the gate.
 
-use std::net::{Shutdown, TcpStream};
+use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use socket2::SockRef;
 
+use super::reset::reset;
 use super::transport::{Incoming, Transport};
 
 /// A connection that can be shut down from any thread.
@@ -18,21 +18,20 @@ pub(super) trait Disconnect: Send + Sync {
 
 impl Disconnect for Transport {
     fn disconnect(&self) {
+        self.tcp().into_iter().for_each(reset);
         self.shut_down();
     }
 }
 
 impl Disconnect for TcpStream {
     fn disconnect(&self) {
-        // If this fails, the connection has ended already.
-        _ = self.shutdown(Shutdown::Both);
+        reset(self);
     }
 }
 
 impl Disconnect for tokio::net::TcpStream {
     fn disconnect(&self) {
-        // If this fails, the connection has ended already.
-        _ = SockRef::from(self).shutdown(Shutdown::Both);
+        reset(self);
     }
 }
 

@@ -125,6 +125,7 @@ impl ConnectionHost {
             Incoming::Tcp(socket) => {
                 let socket = Arc::new(super::transport::register(socket)?);
                 self.hosts.gate.register(&socket);
+                info.tls_socket.get_or_init(|| Arc::downgrade(&socket));
                 if self.rules.fit_send_buffer {
                     fit_to_peer(&socket);
                 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use ottla_coordinator::group::EngineRun;
@@ -13,6 +13,7 @@ use ottla_wire::base::Principal;
 use parking_lot::Mutex;
 
 use super::Listener;
+use crate::access::TokenDigest;
 use crate::changes::ManualCommitLimiter;
 use crate::login::uses_sasl;
 
@@ -62,6 +63,10 @@ pub(crate) struct ConnectionInfo {
     pub(crate) grants: Mutex<GrantCache>,
     /// The memory budget that replaces the clients' budget on this connection, if any.
     budget: OnceLock<Arc<MemoryBudget>>,
+    /// The digest of the token with which the peer claims to be a node.
+    pub(crate) node_token: OnceLock<TokenDigest>,
+    /// The socket under the TLS stream, if there is one.
+    pub(super) tls_socket: OnceLock<Weak<tokio::net::TcpStream>>,
     /// Whether the next request must wait for the response to the one just started.
     holds: AtomicBool,
     /// When the client's throttle time ends, in monotonic milliseconds; 0 if it has none.
@@ -96,6 +101,8 @@ impl ConnectionInfo {
             embedded: OnceLock::new(),
             grants: Mutex::default(),
             budget: OnceLock::new(),
+            node_token: OnceLock::new(),
+            tls_socket: OnceLock::new(),
             holds: AtomicBool::new(false),
             throttled_until_ms: AtomicU64::new(0),
             next_fetch_ms: AtomicU64::new(0),

@@ -37,8 +37,10 @@ mod intake;
 mod listener;
 mod messages;
 mod outbox;
+mod overrides;
 mod pipe;
 mod quotas;
+mod reset;
 mod server;
 mod short;
 mod socket;
@@ -55,7 +57,9 @@ pub(crate) use hosts::Hosts;
 pub(crate) use info::{ClientSoftware, ConnectionId, ConnectionInfo, EmbeddedClient};
 pub use listener::{Listener, SecurityProtocol};
 pub(crate) use outbox::{ReplySlot, Segment};
+pub(crate) use overrides::{OVERRIDES, resolve_overrides};
 pub(crate) use quotas::ConnectionQuotas;
+pub(crate) use reset::reset_on_close;
 pub use server::Server;
 
 /// Releases this thread's cached pipes and buffers. Call it once no broker task runs on the thread.

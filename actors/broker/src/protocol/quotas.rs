@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Listener;
+use super::overrides::Overrides;
 
 /// How often a broker at its connection limit checks whether the limit was raised.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,14 +24,49 @@ struct Counts {
     total: usize,
     per_ip: HashMap<IpAddr, usize>,
     per_listener: HashMap<String, usize>,
-    /// The current second, and the number of connections accepted in it.
-    this_second: (u64, i32),
+    accepted: AcceptRate,
+}
+
+/// The number of connections that were accepted in the current second.
+#[derive(Debug, Default)]
+pub(super) struct AcceptRate {
+    second: u64,
+    count: i32,
+}
+
+impl AcceptRate {
+    /// Counts a connection, and returns whether this second's `limit` is used up.
+    fn reaches(&mut self, limit: i32, now_ms: u64) -> bool {
+        if self.second != now_ms / 1_000 {
+            *self = Self { second: now_ms / 1_000, count: 0 };
+        }
+        self.count = self.count.saturating_add(1);
+        self.count >= limit
+    }
+}
+
+/// The current configuration of `listener`, which has its own limits.
+fn configured<'a>(
+    settings: &'a Settings,
+    listener: &Listener,
+) -> Option<&'a ottla_config::Listener> {
+    let controller = settings.quorum.iter().flat_map(|quorum| &quorum.listener);
+    settings.listeners.iter().chain(controller).find(|it| it.name == listener.name)
+}
+
+/// Whether the broker-wide limits spare `listener`, so that the clients of other listeners cannot
+/// keep replicas out (KIP-402, KIP-612).
+fn is_exempt(settings: &Settings, listener: &Listener) -> bool {
+    settings.quorum.is_some()
+        && settings.listeners.len() > 1
+        && listener.name == settings.inter_broker_listener_name
 }
 
 /// Counts open connections against the effective limits. At `max.connections`, of the broker or of
 /// a listener, acceptors wait. Connections beyond `max.connections.per.ip` are closed at once.
 pub(crate) struct ConnectionQuotas {
     settings: Arc<ArcSwap<Settings>>,
+    overrides: ArcSwap<Overrides>,
     counts: Mutex<Counts>,
     capacity_available: Notify,
     moves: AtomicU64,
@@ -42,6 +78,7 @@ impl ConnectionQuotas {
     pub(crate) fn new(settings: Arc<ArcSwap<Settings>>) -> Arc<Self> {
         Arc::new(Self {
             settings,
+            overrides: ArcSwap::default(),
             counts: Mutex::default(),
             capacity_available: Notify::new(),
             moves: AtomicU64::new(0),
@@ -51,14 +88,19 @@ impl ConnectionQuotas {
     /// Whether `listener` may accept one more connection.
     #[must_use]
     pub(crate) fn has_capacity(&self, listener: &Listener) -> bool {
-        let total = usize::try_from(self.settings.load().max_connections).unwrap_or(0);
+        let (settings, size) = (self.settings.load(), |limit| usize::try_from(limit).unwrap_or(0));
+        let own = configured(&settings, listener).map(|it| size(it.max_connections));
         let counts = self.counts.lock();
         let of_listener = counts.per_listener.get(&listener.name).copied().unwrap_or(0);
-        counts.total < total && of_listener < listener.max_connections
+        (counts.total < size(settings.max_connections) || is_exempt(&settings, listener))
+            && of_listener < own.unwrap_or(listener.max_connections)
     }
 
-    /// Waits until `listener` may accept one more connection.
+    /// Waits until `listener` may accept one more connection, and the overrides are resolved.
     pub(crate) async fn capacity_available(&self, listener: &Listener) {
+        if let Some(next) = self.overrides.load_full().successor(&self.settings.load_full()).await {
+            self.overrides.store(Arc::new(next));
+        }
         loop {
             let room = self.capacity_available.notified();
             if self.has_capacity(listener) {
@@ -72,15 +114,18 @@ impl ConnectionQuotas {
 
     /// Counts an accept against `max.connection.creation.rate`. Returns the delay before the next
     /// accept if this second's quota is used up.
-    pub(crate) fn throttle(&self, now_ms: u64) -> Option<Duration> {
-        let rate = self.settings.load().max_connection_creation_rate.max(1);
-        let mut counts = self.counts.lock();
-        let (second, accepted) = &mut counts.this_second;
-        if *second != now_ms / 1_000 {
-            (*second, *accepted) = (now_ms / 1_000, 0);
-        }
-        *accepted = accepted.saturating_add(1);
-        (*accepted >= rate).then(|| Duration::from_millis(1_000 - now_ms % 1_000))
+    pub(super) fn throttle(
+        &self,
+        listener: &Listener,
+        own: &mut AcceptRate,
+        now_ms: u64,
+    ) -> Option<Duration> {
+        let settings = self.settings.load();
+        let of_listener = configured(&settings, listener)
+            .is_some_and(|it| own.reaches(it.max_connection_creation_rate, now_ms));
+        let of_broker = !is_exempt(&settings, listener)
+            && self.counts.lock().accepted.reaches(settings.max_connection_creation_rate, now_ms);
+        (of_listener || of_broker).then(|| Duration::from_millis(1_000 - now_ms % 1_000))
     }
 
     /// The number of open connections.
@@ -134,10 +179,8 @@ impl ConnectionQuotas {
     }
 
     fn limit_of(&self, ip: IpAddr) -> usize {
-        let settings = self.settings.load();
-        let overrides = &settings.max_connections_per_ip_overrides;
-        let of_ip = overrides.iter().find(|(address, _)| address.parse() == Ok(ip));
-        let limit = of_ip.map_or(settings.max_connections_per_ip, |(_, limit)| *limit);
+        let of_ip = self.overrides.load().by_address.get(&ip).copied();
+        let limit = of_ip.unwrap_or_else(|| self.settings.load().max_connections_per_ip);
         usize::try_from(limit).unwrap_or(0)
     }
 }
@@ -180,5 +223,75 @@ fn uncount<K: Eq + Hash>(counts: &mut HashMap<K, usize>, key: &K) {
 impl fmt::Debug for ConnectionPermit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ConnectionPermit").field("ip", &self.ip).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+    use crate::protocol::{OVERRIDES, SecurityProtocol, resolve_overrides};
+
+    const LOCAL: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
+
+    fn settings(limit: (&str, &str)) -> Arc<Settings> {
+        let settings = Settings::with([
+            ("listeners", "NODES://:1,CLIENTS://:2,CONTROLLER://:3"),
+            (
+                "listener.security.protocol.map",
+                "NODES:PLAINTEXT,CLIENTS:PLAINTEXT,CONTROLLER:PLAINTEXT",
+            ),
+            ("inter.broker.listener.name", "NODES"),
+            ("controller.listener.names", "CONTROLLER"),
+            ("controller.quorum.voters", "1@localhost:3,2@localhost:4"),
+            ("node.id", "1"),
+            limit,
+        ]);
+        Arc::new(settings.unwrap())
+    }
+
+    fn start(limit: (&str, &str)) -> (Arc<ConnectionQuotas>, [Arc<Listener>; 2]) {
+        let listeners = ["NODES", "CLIENTS"].map(|name| Listener {
+            name: name.into(),
+            protocol: SecurityProtocol::Plaintext,
+            bound: (LOCAL, 0).into(),
+            advertised_host: String::new(),
+            advertised_port: 0,
+            max_connections: usize::MAX,
+        });
+        (ConnectionQuotas::new(Arc::new(settings(limit).into())), listeners.map(Arc::new))
+    }
+
+    #[test]
+    fn the_inter_broker_listener_has_only_its_own_limits_which_can_change() {
+        let (quotas, both) = start(("max.connections", "1"));
+        let _open = quotas.admit(LOCAL, &both[1]).unwrap();
+        let capacity = || both.each_ref().map(|it| quotas.has_capacity(it));
+        assert_eq!(capacity(), [true, false]);
+        quotas.settings.store(settings(("listener.name.nodes.max.connections", "0")));
+        assert_eq!(capacity(), [false, true]);
+
+        let pauses = || {
+            both.each_ref().map(|it| quotas.throttle(it, &mut AcceptRate::default(), 0).is_some())
+        };
+        quotas.settings.store(settings(("max.connection.creation.rate", "1")));
+        assert_eq!(pauses(), [false, true]);
+        quotas.settings.store(settings(("listener.name.nodes.max.connection.creation.rate", "1")));
+        assert_eq!(pauses(), [true, false]);
+    }
+
+    #[actix::test]
+    async fn an_override_applies_to_the_addresses_of_a_name_or_is_refused() {
+        let (quotas, [_, clients]) = start((OVERRIDES, ""));
+        for (text, limit) in
+            [("localhost:0", 0), ("localhost:1,127.0.0.1:2", 2), ("[::ffff:127.0.0.1]:3", 3)]
+        {
+            quotas.settings.store(settings((OVERRIDES, text)));
+            quotas.capacity_available(&clients).await;
+            assert_eq!(quotas.limit_of(LOCAL), limit, "{text}");
+        }
+        // The resolver is not asked for a name with a NUL.
+        resolve_overrides(&settings((OVERRIDES, "a\0b:1"))).await.unwrap_err();
     }
 }

@@ -466,3 +466,14 @@ fn new_connections_are_paced() {
         assert!(monotonic_ms() - started >= 1_000);
     });
 }
+
+#[test]
+fn a_rejecting_server_resets_its_connections() {
+    with_server(rules(), |address, _, server| async move {
+        let mut client = TcpStream::connect(address).await.unwrap();
+        until(|| server.connections() == 1).await;
+        server.set_rejecting(true);
+        assert_eq!(client.read_u8().await.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
+        until(|| server.connections() == 0).await;
+    });
+}

@@ -18,6 +18,7 @@ use ottla_wire::codec::api::Api;
 
 use super::table::{advertised, served_at};
 use super::{Request, Segment, encode};
+use crate::access::{NodeToken, TokenDigest};
 use crate::protocol::ClientSoftware;
 
 /// Responds with the supported APIs, their versions, and the features.
@@ -42,6 +43,12 @@ pub(crate) fn handle(mut request: Request) {
     let keys = advertised(served, &request.session).map(row).collect();
     let image = request.node.image.load_full();
     let mut response = with_features(&image, request.header.version).with_api_keys(keys);
+    if let Some(token) = body.unknown_tagged_fields.get(&NodeToken::TAG)
+        && !request.session.awaits_login()
+        && !request.session.node_token.get_or_init(|| TokenDigest::of(token)).is_registered(&image)
+    {
+        response.unknown_tagged_fields.insert(NodeToken::TAG, bytes::Bytes::new());
+    }
     // Other nodes check that a name has led them to the node that they meant.
     if request.header.version >= 3 && body.client_software_name.as_str() == "ottla" {
         response.unknown_tagged_fields.insert(IDENTITY_TAG, request.node.identity().encode());

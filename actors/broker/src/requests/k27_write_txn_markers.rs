@@ -77,7 +77,7 @@ async fn serve(request: Request, body: WriteTxnMarkersRequest) {
         let Ok(replies) = replies.await else { return };
         results.extend(replies);
     }
-    if !is_broker {
+    if !is_broker || !(request.is_from_node() || request.may_be_replication()) {
         log_manual_markers(&request, &entries, &results);
     }
     request.respond(&response(&body, results));
@@ -119,7 +119,8 @@ fn log_manual_markers(request: &Request, entries: &[Entry<'_>], results: &[Writt
         partition = %format_args!("{topic}-{partition}"),
         producer_id = marker.producer_id.0,
         more_markers = written.count(),
-        "a client wrote an abort marker"
+        "a client wrote {} marker",
+        if marker.transaction_result { "a commit" } else { "an abort" }
     );
 }
 

@@ -21,7 +21,7 @@ pub(crate) fn handle(mut request: Request) {
     actix_rt::spawn(async move {
         let valid: Arc<[Acl]> = requested.iter().flatten().cloned().collect();
         let limit = request_timeout(DEFAULT_TIMEOUT_MS);
-        let outcome = match check_change(&request, &valid, &[]) {
+        let outcome = match check_change(&request, &valid, &[]).await {
             Ok(()) => request.node.controller.create_acls(&valid, limit).await,
             refused => refused,
         };
@@ -34,14 +34,14 @@ pub(crate) fn handle(mut request: Request) {
 }
 
 /// Checks that a change of the ACLs does not shut out the nodes.
-pub(super) fn check_change(
+pub(super) async fn check_change(
     request: &Request,
     created: &[Acl],
     deleted: &[AclFilter],
 ) -> Result<(), ApiError> {
     let node = &request.node;
     let Some(control) = &node.access else { return Ok(()) };
-    control.check_change(&node.dynamic.load(), &node.image.load(), created, deleted)
+    control.check_change(&node.dynamic.load_full(), &node.image.load_full(), created, deleted).await
 }
 
 /// Responds with `error` for every ACL.

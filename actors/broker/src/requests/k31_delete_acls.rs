@@ -23,7 +23,7 @@ pub(crate) fn handle(mut request: Request) {
     let requested: Vec<_> = body.filters.iter().map(AclFilter::from_deletion).collect();
     actix_rt::spawn(async move {
         let valid: Arc<[AclFilter]> = requested.iter().flatten().cloned().collect();
-        if let Err(error) = check_change(&request, &[], &valid) {
+        if let Err(error) = check_change(&request, &[], &valid).await {
             return reject(request, &error);
         }
         let limit = request_timeout(DEFAULT_TIMEOUT_MS);

@@ -3,16 +3,25 @@
 //! Served only on the controller listener, and never advertised.
 
 use kafka_protocol::messages::EnvelopeRequest;
+use ottla_metadata::acl::Subject;
 
 use super::Request;
+use crate::controller::cluster::Sender;
 
 /// Passes the message to this node's member of the metadata quorum.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<EnvelopeRequest>() else { return };
     let Some(cluster) = request.node.controller.cluster() else { return };
-    let response = cluster.respond(&body, &request.session);
+    let (sender, response) = (Sender::of(&body), cluster.respond(&body, &request.session));
     actix_rt::spawn(async move {
         let response = response.await;
+        if let Some(control) = request.node.access.as_ref().filter(|_| response.error_code == 0)
+            && let Some(Sender { node_id, .. }) = sender
+            && request.node.image.load().broker(node_id).is_some()
+        {
+            let (principal, host) = (request.session.principal(), request.peer.ip());
+            control.on_node_request(node_id, Subject { principal, host });
+        }
         request.respond(&response);
     });
 }

@@ -13,7 +13,7 @@ use kafka_protocol::messages::list_transactions_response::TransactionState as Li
 use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::transaction::{ListFilter, Listing, TransactionState};
-use ottla_metadata::acl::Resource;
+use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::ProducerId;
 use regex_lite::{Regex, RegexBuilder};
 
@@ -65,6 +65,9 @@ async fn serve(mut request: Request, body: ListTransactionsRequest, pattern: Opt
         && let Err(denied) = request.authorize(Resource::CLUSTER)
     {
         return reject(request, denied);
+    }
+    if requested.is_some() && node.access.is_some() && !request.may_as_node(Operation::Describe) {
+        return reject(request, ResponseError::ClusterAuthorizationFailed);
     }
     let skips_moved = requested.is_none();
     // `None` once memory is short: the rest is then only measured.

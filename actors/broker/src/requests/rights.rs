@@ -8,7 +8,7 @@ use ottla_metadata::acl::{Grant, Operation, Resource, ResourceKind, Subject, Ver
 use ottla_metadata::{MetadataImage, TopicImage};
 
 use super::{Handler, Request};
-use crate::access::{AccessControl, Attempt};
+use crate::access::{AccessControl, Attempt, has_broker_without_token};
 use crate::changes::EMBEDDED;
 use crate::interbroker;
 use crate::replica::FETCHER_CLIENT_ID;
@@ -134,7 +134,7 @@ impl Request {
     /// Like [`Self::check`] without the log line.
     pub(super) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.node.access.as_ref().is_none_or(|control| {
-            self.acls_allow(control, operation, resource) || self.may_as_node(control, operation)
+            self.acls_allow(control, operation, resource) || self.may_as_node(operation)
         })
     }
 
@@ -154,7 +154,7 @@ impl Request {
         allowed.map(|operation| 1 << operation.code()).sum()
     }
 
-    /// Whether the request is known to come from another node of the cluster.
+    /// Whether the request is known to come from another broker of the cluster.
     pub(super) fn is_from_node(&self) -> bool {
         if let Some(client) = self.session.embedded() {
             return client.principal.is_node();
@@ -165,18 +165,27 @@ impl Request {
             let verdict = control.decide(&image, attempt);
             verdict.is_allowed() && verdict != Verdict::Unprotected
         };
-        self.is_at_controller_listener()
-            || self.claims_to_be_broker()
+        let token = self.session.node_token.get();
+        token.is_some_and(|it| it.is_registered(&self.node.image.load())) && self.may_replicate()
+            || self.claims_to_be_old_broker()
                 && (self.session.principal().is_node()
                     || self.node.access.as_ref().is_some_and(is_granted))
     }
 
-    /// Whether the request may be part of replication or of another broker's transaction, although
-    /// its sender has not proved that it is a node.
+    /// Whether the request may be part of replication or of a transaction, from a broker of an
+    /// earlier release that cannot prove it.
     pub(super) fn may_be_replication(&self) -> bool {
-        self.claims_to_be_broker()
+        self.claims_to_be_old_broker()
             && self.header.client_id.as_deref() != Some(EMBEDDED.0)
-            && self.may(Operation::ClusterAction, Resource::CLUSTER)
+            && self.may_replicate()
+    }
+
+    /// Whether the peer has ClusterAction, and has connected where brokers do.
+    fn may_replicate(&self) -> bool {
+        let control = self.node.access.as_ref();
+        self.listener.name == self.node.settings.inter_broker_listener_name
+            && control
+                .is_none_or(|it| self.acls_allow(it, Operation::ClusterAction, Resource::CLUSTER))
     }
 
     fn subject(&self) -> Subject<'_> {
@@ -206,31 +215,28 @@ impl Request {
         control.decide(&self.node.image.load(), attempt).is_allowed()
     }
 
-    /// Whether the peer is another broker that needs `operation`, although its principal is neither
-    /// this node's own nor a super user. Its client id grants nothing: the proof is ClusterAction.
-    fn may_as_node(&self, control: &AccessControl, operation: Operation) -> bool {
-        if !self.claims_to_be_broker() {
-            return false;
-        }
-        let attempt = self.attempt(Operation::ClusterAction, Resource::CLUSTER);
-        match control.decide(&self.node.image.load(), attempt) {
-            // Everybody has the right then, so it is worth no more than replication needs.
-            Verdict::Unprotected => operation == Operation::Describe,
-            verdict => verdict.is_allowed(),
-        }
+    /// Whether the peer is another broker, and so may perform `operation` on every resource.
+    pub(super) fn may_as_node(&self, operation: Operation) -> bool {
+        self.is_from_node()
+            || operation == Operation::Describe
+                && self.claims_to_be_old_broker()
+                && self.may_replicate()
     }
 
-    fn is_at_controller_listener(&self) -> bool {
+    pub(super) fn is_at_controller_listener(&self) -> bool {
         let cluster = self.node.controller.cluster();
         cluster.is_some_and(|it| it.is_controller_listener(&self.listener.name))
     }
 
-    /// Whether the request has the listener and a client id that other brokers use.
-    fn claims_to_be_broker(&self) -> bool {
+    /// Whether the request has the listener and a client id that other brokers use. That counts
+    /// only during an upgrade, while a broker runs that has no token to present.
+    fn claims_to_be_old_broker(&self) -> bool {
         let id = self.header.client_id.as_deref().unwrap_or_default();
         let others = [interbroker::CLIENT_ID, interbroker::METRICS_CLIENT_ID, EMBEDDED.0];
         (id.starts_with(FETCHER_CLIENT_ID) || others.contains(&id))
             && self.node.controller.cluster().is_some()
             && self.listener.name == self.node.settings.inter_broker_listener_name
+            && self.session.embedded().is_none()
+            && has_broker_without_token(&self.node.image.load())
     }
 }

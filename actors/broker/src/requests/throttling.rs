@@ -27,6 +27,7 @@ pub(super) struct QuotaCache(RefCell<Option<Cached>>);
 struct Cached {
     source: Arc<BTreeMap<QuotaEntity, QuotaValues>>,
     client_id: String,
+    may_be_replication: bool,
     quotas: Option<Arc<ClientQuotas>>,
 }
 
@@ -36,21 +37,26 @@ impl QuotaCache {
     /// anybody can send its client id.
     pub(super) fn of(&self, request: &Request) -> Option<Arc<ClientQuotas>> {
         let (node, image) = (&request.node, request.node.image.load());
-        if request.header.api_key == ApiKey::ApiVersions || request.is_from_node() {
+        if request.header.api_key == ApiKey::ApiVersions
+            || request.is_at_controller_listener()
+            || request.is_from_node()
+        {
             return None;
         }
         let client_id = request.header.client_id.as_deref().unwrap_or_default();
         let mut cached = self.0.borrow_mut();
         cached.take_if(|it| !Arc::ptr_eq(&it.source, image.quotas()) || it.client_id != client_id);
+        let may_be_replication = request.may_be_replication();
+        cached.take_if(|it| it.may_be_replication != may_be_replication);
         let cached = cached.get_or_insert_with(|| {
             let user = request.session.principal().name();
             let quotas = node.quota_buckets.of_client(&node.settings, &image, user, client_id);
-            let quotas = match request.may_be_replication() {
+            let quotas = match may_be_replication {
                 true => quotas.map(|quotas| quotas.without(QuotaKind::Request)),
                 false => quotas,
             };
             let (source, client_id) = (Arc::clone(image.quotas()), client_id.to_owned());
-            Cached { source, client_id, quotas: quotas.map(Arc::new) }
+            Cached { source, client_id, may_be_replication, quotas: quotas.map(Arc::new) }
         });
         cached.quotas.clone()
     }

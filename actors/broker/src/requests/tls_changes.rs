@@ -1,11 +1,14 @@
 //! The part of both AlterConfigs requests that concerns this broker's TLS stores. As in Kafka, a
 //! change is refused if the stores could not be loaded with it, and is in force when the response
 //! leaves. Setting a store's location to its current value reloads the store.
+//!
+//! The host names in connection limits are checked here too, because that also needs I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
+use ottla_config::Settings;
 use ottla_metadata::{
     ApiError, ConfigAlteration, ConfigOperation, ConfigResource, ResourceAlteration, ResourceType,
 };
@@ -13,6 +16,7 @@ use ottla_runtime::blocking;
 
 use crate::controller::ControllerError;
 use crate::node::Node;
+use crate::protocol::{OVERRIDES, resolve_overrides};
 
 /// Has the controller alter configs, with the checks and the reload that TLS needs.
 pub(super) async fn alter_configs(
@@ -20,6 +24,14 @@ pub(super) async fn alter_configs(
     mut resources: Vec<ResourceAlteration>,
     validate_only: bool,
 ) -> Result<Vec<Result<(), ApiError>>, ControllerError> {
+    for resource in resources.iter_mut().filter(|it| it.kind == ResourceType::Broker.code()) {
+        if let Some(settings) = resource.alteration.as_ref().ok().and_then(new_overrides)
+            && let Err(error) = resolve_overrides(&settings).await
+        {
+            resource.alteration =
+                Err(ApiError::new(ResponseError::InvalidRequest, error.to_string()));
+        }
+    }
     let is_own = |it: &&mut ResourceAlteration| {
         it.kind == ResourceType::Broker.code() && it.name.parse() == Ok(node.broker_id.0)
     };
@@ -39,6 +51,20 @@ pub(super) async fn alter_configs(
         node.tls.reload().await;
     }
     results
+}
+
+/// Settings with the per-address limits that `alteration` sets, if they are well-formed.
+fn new_overrides(alteration: &ConfigAlteration) -> Option<Settings> {
+    let text = match alteration {
+        ConfigAlteration::Replace(all) => all.get(OVERRIDES),
+        ConfigAlteration::Incremental(changes) => {
+            changes.iter().find_map(|(key, operation)| match operation {
+                ConfigOperation::Set(text) if key == OVERRIDES => Some(text),
+                _ => None,
+            })
+        }
+    };
+    Settings::with([(OVERRIDES, text?.as_str())]).ok()
 }
 
 async fn check(node: &Node, alteration: &ConfigAlteration) -> Result<(), ApiError> {

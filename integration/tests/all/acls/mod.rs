@@ -262,3 +262,32 @@ fn acls_are_not_accepted_or_silently_ignored_without_an_authorizer() {
         command_output("acls --add --allow-principal User:a --cluster", &broker.bootstrap());
     assert!(output.contains("this broker has no authorizer"), "{output}");
 }
+
+#[test]
+fn the_logged_remedy_lets_a_producer_start() {
+    let (broker, _) = start();
+    let mut client = RawClient::connect_from(STRANGER, broker.port()).unwrap();
+    let follow = |denial: &str| {
+        wait_for_line(denial, || broker.log());
+        let log = broker.log();
+        let line = log.lines().find(|line| line.contains(denial)).unwrap();
+        let command = line.split('`').nth(1).unwrap().trim_start_matches("ottla ");
+        assert!(command.contains("--operation Write"), "{line}");
+        command_output(command, &broker.bootstrap());
+    };
+    let init = InitProducerIdRequest::default()
+        .with_transactional_id(None)
+        .with_transaction_timeout_ms(1_000);
+    assert_eq!(client.call(1, &init).unwrap().error_code, 31);
+    follow("may write to no topic");
+    assert_eq!(client.call(1, &init).unwrap().error_code, 0);
+
+    let find = FindCoordinatorRequest::default().with_key(text("x")).with_key_type(1);
+    assert_eq!(client.call(1, &find).unwrap().error_code, 53);
+    follow("TransactionalId x");
+    let init = init.with_transactional_id(Some(text("x")));
+    wait_for("a producer id", WAIT, || {
+        client.call(1, &find).unwrap();
+        (client.call(1, &init).unwrap().error_code == 0).then_some(())
+    });
+}

@@ -107,11 +107,35 @@ fn where_all_is_open_by_default_a_brokers_client_id_does_not_lift_an_acl() {
         command_output(add, &bootstrap).contains("Adding ACLs").then_some(())
     });
     roll(&mut cluster, "super.users", "");
-    for id in 1..=3 {
-        let client = RawClient::connect_from(STRANGER, cluster.node(id).port()).unwrap();
-        assert_eq!(append(&mut client.with_client_id("engine"), "t"), 29);
-    }
+    assert_stranger_is_no_node(&mut cluster);
     // The first ACL on the cluster would end the default that admits the nodes.
     let add = "acls --add --allow-principal User:admin --operation Alter --cluster";
     assert!(command_output(add, &bootstrap).contains("would shut out the nodes"));
+
+    let grant = "acls --add --allow-principal User:ANONYMOUS --operation All --cluster";
+    let grant = format!("{grant} --allow-host {STRANGER}");
+    for id in 1..=3 {
+        let refusal = command_output(&grant, &cluster.node(id).bootstrap());
+        assert!(refusal.contains("from their hosts 127.0.0.1,"), "{refusal}");
+    }
+    let hosts = ["127.0.0.1", &STRANGER.to_string()];
+    let acls = hosts.map(|host| creation("All Cluster kafka-cluster", host));
+    for id in 1..=3 {
+        create(&mut RawClient::connect(cluster.node(id).port()).unwrap(), acls.to_vec());
+    }
+    assert_stranger_is_no_node(&mut cluster);
+    let deny = "acls --add --deny-principal User:* --deny-host 127.0.0.1 --cluster";
+    assert!(command_output(deny, &bootstrap).contains("would shut out the nodes"));
+    write_to_all_replicas(&mut cluster);
+}
+
+/// Asserts that ClusterAction and a broker's client id give no access to a topic.
+fn assert_stranger_is_no_node(cluster: &mut OttlaCluster) {
+    for (id, client_id) in (1..=3).flat_map(|id| BROKER_IDS.map(|it| (id, it))) {
+        let client = RawClient::connect_from(STRANGER, cluster.node(id).port()).unwrap();
+        let mut client = client.with_client_id(client_id);
+        assert_eq!(append(&mut client, "t"), 29);
+        let listed = client.call(12, &MetadataRequest::default().with_topics(None)).unwrap();
+        assert_eq!(listed.topics, [], "{client_id}");
+    }
 }

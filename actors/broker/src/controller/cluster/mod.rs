@@ -56,7 +56,7 @@ use ottla_quorum::{
 use ottla_runtime::{Supervisor, monotonic_ms};
 use ottla_wire::base::BrokerId;
 pub(crate) use status::NodeStatus;
-pub(crate) use wire::{NodeIdentity, is_routine_envelope_error};
+pub(crate) use wire::{NodeIdentity, Sender, is_routine_envelope_error};
 
 use self::connection::{PeerConnection, probe};
 use self::contacts::Contacts;
@@ -67,6 +67,7 @@ use self::peer::PeerHandles;
 use self::peers::PeerSet;
 use self::sessions::ObserverSessions;
 use self::wire::{Address, DUPLICATE};
+use crate::access::NodeToken;
 use crate::protocol::{ConnectionInfo, Listener};
 
 /// This node's member of the metadata quorum; empty while the controller is not running.
@@ -88,6 +89,7 @@ pub(crate) struct Cluster {
     pub(crate) status: Arc<NodeStatus>,
     pub(crate) bootstrap: Bootstrap,
     pub(crate) voter: ConsensusSlot,
+    pub(crate) token: NodeToken,
 }
 
 impl fmt::Debug for Cluster {
@@ -160,6 +162,7 @@ impl Cluster {
         );
         let peers = Arc::new(peers);
         Arc::new(Self {
+            token: NodeToken::random(),
             identity,
             transport,
             broker_transport,

@@ -113,13 +113,13 @@ pub(super) fn wrong_node(found: &str) -> String {
 
 /// The process that signed a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Sender {
-    pub(super) node_id: BrokerId,
+pub(crate) struct Sender {
+    pub(crate) node_id: BrokerId,
     pub(super) incarnation_id: Uuid,
 }
 
 impl Sender {
-    pub(super) fn of(request: &EnvelopeRequest) -> Option<Self> {
+    pub(crate) fn of(request: &EnvelopeRequest) -> Option<Self> {
         let mut fields: Reader<'_> = Reader::new(&request.client_host_address);
         Some(Self { node_id: BrokerId(fields.i32().ok()?), incarnation_id: fields.uuid().ok()? })
     }
