@@ -72,8 +72,8 @@ pub use crate::machine::assignor::{
     Assignor, Member, MemberAssignment, MemberSubscription, PartitionAssignor, PartitionCounts,
 };
 pub use crate::machine::fetcher::{
-    ConsumerRecord, FetchError, FetcherConfig, IsolationLevel, Position, ResetPolicy, SeekTo,
-    UnknownReset,
+    ConsumerRecord, FetchError, FetchedBatches, FetcherConfig, IsolationLevel, Position,
+    ResetPolicy, SeekTo, UnknownReset,
 };
 pub use crate::machine::membership::{Identity, MembershipConfig, Partitions};
 pub use crate::machine::transactor::{

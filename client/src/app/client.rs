@@ -243,6 +243,13 @@ impl Client {
         self.0.parts.lock().is_closing
     }
 
+    /// The `transaction.timeout.ms` of tasks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn transaction_timeout(&self) -> std::time::Duration {
+        self.0.settings.transaction_timeout
+    }
+
     pub(super) fn check_open(&self) -> Result<(), Error> {
         if *self.0.is_closed.borrow() { Err(Error::Closed) } else { Ok(()) }
     }
@@ -253,7 +260,8 @@ impl Client {
     }
 
     /// Starts `work` on the client's event loop at once. It continues if the result is dropped.
-    pub(super) fn run<T, F, W>(
+    #[doc(hidden)]
+    pub fn run<T, F, W>(
         &self,
         work: W,
     ) -> impl Future<Output = Result<T, Error>> + Send + use<T, F, W>

@@ -71,6 +71,12 @@ pub enum Error {
 }
 
 impl Error {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn send(topic: String, cause: ProduceError) -> Self {
+        Self::Send { topic, cause }
+    }
+
     pub(crate) fn of_record(record: &ConsumerRecord, cause: BoxError) -> Self {
         let partition = record.topic_partition();
         Self::Record { partition, offset: record.offset, cause: cause.into() }

@@ -28,7 +28,8 @@ impl Client {
     }
 
     /// Asks once for a topic's partition count.
-    pub(super) async fn describe(&self, topic: &str, auto_create: bool) -> Result<i32, Error> {
+    #[doc(hidden)]
+    pub async fn describe(&self, topic: &str, auto_create: bool) -> Result<i32, Error> {
         let topic = topic.to_owned();
         let name = StrBytes::from_string(topic.clone()).into();
         let request = MetadataRequest::default()
@@ -52,7 +53,8 @@ impl Client {
     }
 
     /// Looks up the partition count of a topic that may have just been created.
-    pub(super) async fn partition_count(&self, topic: &str) -> Result<i32, Error> {
+    #[doc(hidden)]
+    pub async fn partition_count(&self, topic: &str) -> Result<i32, Error> {
         for _ in 1..UNKNOWN_TOPIC_ATTEMPTS {
             match self.describe(topic, false).await {
                 Err(Error::UnknownTopic(_)) => sleep(self.config().retry_backoff).await,
@@ -91,7 +93,8 @@ impl Client {
     }
 
     /// Creates a topic unless it exists. It looks first, because that needs no right to create.
-    pub(super) async fn ensure_topic(&self, new: NewTopic) -> Result<(), Error> {
+    #[doc(hidden)]
+    pub async fn ensure_topic(&self, new: NewTopic) -> Result<(), Error> {
         let name = match self.describe(&new.name, false).await {
             Err(Error::UnknownTopic(name)) => name,
             result => return result.map(drop),
@@ -105,7 +108,8 @@ impl Client {
     }
 
     /// Looks up the log start offset or the high watermark of each partition.
-    pub(crate) async fn offsets(
+    #[doc(hidden)]
+    pub async fn offsets(
         &self,
         partitions: &[TopicPartition],
         spec: OffsetSpec,

@@ -125,6 +125,12 @@ pub(super) fn decode<C>(
         .map_err(|error| CodecError::new(format!("cannot decode the {part}: {error}")).into())
 }
 
+impl<K, V> ottla_codec::TypedTopic<K, V> for Topic<K, V> {
+    fn topic_name(&self) -> &str {
+        self.name()
+    }
+}
+
 impl<K, V> Clone for Topic<K, V> {
     fn clone(&self) -> Self {
         Self { client: self.client.clone(), name: self.name.clone(), types: PhantomData }

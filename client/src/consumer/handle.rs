@@ -396,7 +396,7 @@ impl Consumer {
     }
 
     /// Changes the shared state, and wakes the actor if `work` returns true.
-    fn change_if(&self, work: impl FnOnce(&mut State) -> bool) {
+    pub(super) fn change_if(&self, work: impl FnOnce(&mut State) -> bool) {
         let wake = {
             let mut state = self.shared.lock();
             let wake = work(&mut state) && !state.wake_pending;

@@ -176,6 +176,7 @@ impl Handler<Answered> for ConsumerActor {
         }
         self.drive(outputs, group_outputs, ctx);
         self.hold.0.changed.notify_waiters();
+        self.hold.0.lock().batch_reader.iter().for_each(std::task::Waker::wake_by_ref);
     }
 }
 

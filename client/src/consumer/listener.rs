@@ -59,6 +59,12 @@ pub struct Rebalance {
 }
 
 impl Rebalance {
+    /// The member's identity in the generation of this rebalance.
+    #[must_use]
+    pub fn identity(&self) -> &Identity {
+        &self.identity
+    }
+
     /// The offset of the next record that a poll would return, if known.
     #[must_use]
     pub fn position(&self, partition: &TopicPartition) -> Option<Offset> {

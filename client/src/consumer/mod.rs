@@ -1,6 +1,7 @@
 //! The consumer actor. It shares the consumer's state with the `Consumer` handle, and sends the
 //! broker requests that this state needs, such as fetches, commits and heartbeats.
 
+mod batches;
 mod commit;
 mod config;
 mod error;

@@ -52,6 +52,8 @@ pub(super) struct State {
     pub(super) identity: Option<Identity>,
     /// Whether the actor has stopped.
     pub(super) closed: bool,
+    /// Woken after each response, if the application takes batches instead of polling.
+    pub(super) batch_reader: Option<std::task::Waker>,
 }
 
 impl State {
@@ -92,6 +94,7 @@ impl Shared {
             subscription: BTreeSet::new(),
             identity: None,
             closed: false,
+            batch_reader: None,
         };
         Arc::new(Self { state: Mutex::new(state), changed: Notify::new() })
     }

@@ -39,11 +39,8 @@ impl Consumer {
     }
 
     /// Commits offsets in the generation of `member`, even if a later one has begun.
-    pub(crate) async fn commit_as(
-        &self,
-        member: Identity,
-        offsets: Offsets,
-    ) -> Result<(), ConsumerError> {
+    #[doc(hidden)]
+    pub async fn commit_as(&self, member: Identity, offsets: Offsets) -> Result<(), ConsumerError> {
         let group = self.group.clone().ok_or(ConsumerError::NoGroup)?;
         self.run_lookup(async move |cluster| {
             Ok(commit::commit_with_retries(&cluster, &group, &member, &offsets).await)
@@ -53,7 +50,8 @@ impl Consumer {
 
     /// Like [`close`](Self::close), but also leaves the group if the actor has died, so that the
     /// group need not wait for its session to time out.
-    pub(crate) async fn shut_down(&self) {
+    #[doc(hidden)]
+    pub async fn shut_down(&self) {
         let (sender, done) = oneshot::channel();
         tell(&*self.actor, End(sender));
         if done.await.is_err()

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use crate::admin::OffsetSpec;
 use crate::{
-    Client, Consumer, ConsumerRecord, Error, IsolationLevel, Offset, Position, ResetPolicy,
-    TopicPartition,
+    Client, Consumer, ConsumerConfig, ConsumerRecord, Error, FetcherConfig, IsolationLevel, Offset,
+    Position, ResetPolicy, TopicPartition,
 };
 
 /// A reader of a changing set of partitions.
@@ -31,7 +31,15 @@ impl TableReader {
     /// # Errors
     /// The client is closed.
     pub async fn start(client: &Client) -> Result<Self, Error> {
-        let mut config = client.consumer_config(None);
+        Self::start_with(client, client.consumer_config(None).fetching).await
+    }
+
+    /// Like [`start`](Self::start), with other sizes and waits.
+    ///
+    /// # Errors
+    /// The client is closed.
+    pub async fn start_with(client: &Client, fetching: FetcherConfig) -> Result<Self, Error> {
+        let mut config = ConsumerConfig { fetching, ..client.consumer_config(None) };
         config.client.auto_create_topics = false;
         config.fetching.isolation = IsolationLevel::ReadCommitted;
         config.fetching.reset = ResetPolicy::None;

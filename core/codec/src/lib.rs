@@ -6,12 +6,14 @@
 mod encode;
 mod json;
 mod primitives;
+mod topic;
 
 use std::fmt;
 
 use bytes::Bytes;
 pub use encode::Encode;
 pub use json::Json;
+pub use topic::{TopicSpec, TypedTopic};
 
 /// A type that can be the key or the value of a record.
 ///

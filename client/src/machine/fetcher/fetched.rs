@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use ottla_wire::base::{LeaderEpoch, Offset, ProducerId, TopicPartition};
-use ottla_wire::record::{BatchHeader, BatchIter, RecordError, RecordIter, verify_crc};
+use ottla_wire::record::{
+    BatchHeader, BatchIter, RecordCursor, RecordError, RecordIter, verify_crc,
+};
 
 use super::AbortedTransactions;
 use super::config::{FetcherConfig, IsolationLevel};
@@ -92,6 +94,20 @@ impl Fetched {
                 Err(error) => return Some(Err(error)),
             }
         }
+    }
+
+    /// Returns the unread records of the next visible batch, and moves past it.
+    pub(super) fn next_batch(
+        &mut self,
+        config: &FetcherConfig,
+    ) -> Result<Option<RecordCursor>, RecordError> {
+        if self.open.is_none() {
+            self.open_next(config)?;
+        }
+        let Some((header, records)) = self.open.take() else { return Ok(None) };
+        let batch = RecordCursor::new(header, records, self.next)?;
+        self.skip_batch(&header);
+        Ok(Some(batch))
     }
 
     /// Opens the next batch with visible records. Returns false at the end.

@@ -19,6 +19,7 @@
 //! an older version are dropped.
 
 mod aborted;
+mod batches;
 mod config;
 mod error;
 mod fetched;
@@ -31,6 +32,7 @@ mod session;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 pub use aborted::AbortedTransactions;
+pub use batches::FetchedBatches;
 pub use config::{FetcherConfig, IsolationLevel, ResetPolicy, UnknownReset};
 pub use error::FetchError;
 use fetched::Fetched;
@@ -435,14 +437,19 @@ impl Fetcher {
         let id = self.id();
         let mut requests = BTreeMap::new();
         let mut partitions = Vec::new();
+        let known = self.nodes.entry(node).or_default();
         for name in names {
             let Some(state) = self.partitions.get(&name) else { continue };
+            // A session reports a high watermark only when it changes. If that report was dropped
+            // by a seek or a new assignment, only a full fetch makes the lag known.
+            if state.high_watermark == Offset::NONE && known.session.contains(&name) {
+                known.session.on_no_response();
+            }
             let (offset, leader_epoch) = (state.next_fetch, state.leader_epoch);
             let max_bytes = self.config.partition_max_bytes;
             requests.insert(name.clone(), FetchParams { offset, leader_epoch, max_bytes });
             partitions.push((name, state.version, offset));
         }
-        let known = self.nodes.entry(node).or_default();
         known.fetching = true;
         let request = known
             .session

@@ -29,6 +29,10 @@ pub(super) struct Session {
 }
 
 impl Session {
+    pub(super) fn contains(&self, partition: &TopicPartition) -> bool {
+        self.partitions.contains_key(partition)
+    }
+
     /// Builds the full or incremental request that fetches exactly these partitions.
     pub(super) fn request(
         &mut self,

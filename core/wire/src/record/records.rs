@@ -34,7 +34,7 @@ pub struct Record {
 /// declares, or an error; trailing bytes are an error too.
 #[derive(Clone, Debug)]
 pub struct RecordIter {
-    section: Bytes,
+    pub(super) section: Bytes,
     expected: i32,
     seen: i32,
     failed: bool,
