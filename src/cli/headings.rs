@@ -48,6 +48,7 @@ const HEADINGS: [(&str, &[&str]); 7] = [
             "leader-election",
             "preferred-replica-election",
             "replica-verification",
+            "streams-application-reset",
             "verifiable-consumer",
             "verifiable-producer",
             "zookeeper-server-start",

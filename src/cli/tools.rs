@@ -40,6 +40,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     server_start::TOOL,
     server_stop::TOOL,
     storage::TOOL,
+    consumer_groups::streams_reset::TOOL,
     topics::TOOL,
     transactions::TOOL,
     verifiable_consumer::TOOL,

@@ -13,6 +13,7 @@ mod options;
 mod plan_file;
 mod print;
 mod reset;
+pub mod streams_reset;
 mod summary;
 mod topics;
 mod zookeeper;

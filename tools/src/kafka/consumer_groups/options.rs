@@ -121,7 +121,8 @@ pub(super) fn spec() -> Spec {
         .yes()
 }
 
-fn reset_options(spec: Spec) -> Spec {
+/// The options that select the target of a reset.
+pub(super) fn target_options(spec: Spec) -> Spec {
     spec.flag("to-earliest", "Reset to the earliest offset.")
         .flag("to-latest", "Reset to the latest offset, so that only new records are consumed.")
         .flag("to-current", "Reset to the committed offset, or to the latest if there is none.")
@@ -146,6 +147,10 @@ fn reset_options(spec: Spec) -> Spec {
             "Reset to the offsets in a file of topic,partition,offset lines (as written by \
              --export).",
         )
+}
+
+fn reset_options(spec: Spec) -> Spec {
+    target_options(spec)
         .flag("execute", "With --reset-offsets: commit the new offsets.")
         .flag("dry-run", "With --reset-offsets: only show the new offsets (the default).")
         .flag("export", "With --reset-offsets: print the new offsets as lines for --from-file.")

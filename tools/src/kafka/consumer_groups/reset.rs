@@ -35,7 +35,10 @@ pub(super) async fn reset(
     };
     let found = admin.describe_consumer_groups(&groups).await;
     let found = found.map_err(|error| ActionError::of(&error))?;
-    let file = given.value("from-file")?.map(|path| read_plan(path, given)).transpose()?;
+    let file = given
+        .value("from-file")?
+        .map(|path| read_plan(path, &given.values("group")))
+        .transpose()?;
     let (mut plans, mut refused) = (Vec::new(), Vec::new());
     for (group, described) in hash_order(16, found, |(group, _)| string_hash(group)) {
         let state = match described {
@@ -92,17 +95,17 @@ pub(super) async fn reset(
 }
 
 /// The file of `--from-file`.
-struct PlanFile<'a> {
+pub(super) struct PlanFile<'a> {
     path: &'a str,
     text: String,
     plan: Plan,
 }
 
 /// Reads the offsets for each group from a file.
-fn read_plan<'a>(path: &'a str, given: &ParsedArgs) -> Result<PlanFile<'a>, ActionError> {
+pub(super) fn read_plan<'a>(path: &'a str, groups: &[&str]) -> Result<PlanFile<'a>, ActionError> {
     let text = read_text(Path::new(path))
         .map_err(|error| ActionError::Failed(format!("cannot read {path}: {error}")))?;
-    let only = match given.values("group")[..] {
+    let only = match *groups {
         [group] => Some(group),
         _ => None,
     };
@@ -114,7 +117,11 @@ fn read_plan<'a>(path: &'a str, given: &ParsedArgs) -> Result<PlanFile<'a>, Acti
     Ok(PlanFile { path, text, plan })
 }
 
-async fn commit(admin: &Admin, group: &str, offsets: &[NewOffset]) -> Result<(), ActionError> {
+pub(super) async fn commit(
+    admin: &Admin,
+    group: &str,
+    offsets: &[NewOffset],
+) -> Result<(), ActionError> {
     if offsets.is_empty() {
         return Ok(());
     }
@@ -128,12 +135,12 @@ async fn commit(admin: &Admin, group: &str, offsets: &[NewOffset]) -> Result<(),
 }
 
 /// The offset reset of one group.
-struct GroupReset<'a> {
-    given: &'a ParsedArgs,
-    numbers: &'a Numbers,
-    admin: &'a Admin,
-    group: &'a str,
-    file: Option<&'a PlanFile<'a>>,
+pub(super) struct GroupReset<'a> {
+    pub(super) given: &'a ParsedArgs,
+    pub(super) numbers: &'a Numbers,
+    pub(super) admin: &'a Admin,
+    pub(super) group: &'a str,
+    pub(super) file: Option<&'a PlanFile<'a>>,
 }
 
 /// The requested offsets, before they are clamped to the log's range.
@@ -210,7 +217,7 @@ impl GroupReset<'_> {
 
     /// Computes each partition's new offset from the reset option on the command line, such as
     /// `--to-earliest` or `--shift-by`.
-    async fn offsets(
+    pub(super) async fn offsets(
         &self,
         partitions: Vec<TopicPartition>,
         out: &mut Out,
@@ -308,7 +315,7 @@ impl GroupReset<'_> {
     }
 
     /// Looks up the same `OffsetSpec` in every partition.
-    async fn all_at(
+    pub(super) async fn all_at(
         &self,
         partitions: &[TopicPartition],
         spec: OffsetSpec,

@@ -1,0 +1,180 @@
+//! `kafka-streams-application-reset`: rewinds the group of a stream processing application, and
+//! deletes its internal topics. It serves applications of Kafka Streams and of `ottla::streams`.
+
+use std::collections::BTreeSet;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::LeaveGroupRequest;
+use kafka_protocol::messages::leave_group_request::MemberIdentity;
+use kafka_protocol::protocol::StrBytes;
+use ottla_client::admin::{GroupMember, OffsetSpec};
+use ottla_client::{Admin, ClientError, Route};
+use ottla_wire::base::TopicPartition;
+
+use super::ActionError;
+use super::options::{Numbers, SCENARIOS, target_options};
+use super::reset::{GroupReset, commit, read_plan};
+use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, counted, dashed, exception};
+
+const INTERNAL_SUFFIXES: [&str; 4] = [
+    "-changelog",
+    "-repartition",
+    "-subscription-registration-topic",
+    "-subscription-response-topic",
+];
+
+/// The definition of `ottla streams-application-reset`.
+pub const TOOL: Tool = Tool {
+    name: "streams-application-reset",
+    about: "Delete the state of a streams application and rewind its input",
+    spec,
+    run,
+};
+
+fn spec() -> Spec {
+    let spec = Spec::joptsimple()
+        .example("--application-id shop --input-topics orders --bootstrap-server localhost:9092")
+        .bootstrap()
+        .default("localhost:9092")
+        .command_config()
+        .old_name("config-file", Kind::File, "command-config")
+        .value("application-id", Kind::Text, "id", "The application, which must be stopped.")
+        .required()
+        .value("input-topics", Kind::Text, "a,b", "Topics to rewind, by default to their start.")
+        .value("intermediate-topics", Kind::Text, "a,b", "Topics to skip to their end.")
+        .value("internal-topics", Kind::Text, "a,b", "Delete only these internal topics.");
+    target_options(spec)
+        .flag("dry-run", "Show the changes without making them.")
+        .flag("force", "Remove members that are still in the group.")
+        .yes()
+}
+
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+    given.require(&["application-id"])?;
+    if SCENARIOS.iter().filter(|it| given.has(it)).count() > 1 {
+        return Err(given.usage(&format!("give only one of {}", dashed(&SCENARIOS))));
+    }
+    block_on(reset(given, out)).map_err(|error| match error {
+        ActionError::Usage(message) => given.usage(&message),
+        ActionError::Failed(message) => Stop::error(message),
+        ActionError::Stop(stop) => stop,
+    })
+}
+
+fn list<'a>(given: &'a ParsedArgs, option: &str) -> BTreeSet<&'a str> {
+    given.values(option).into_iter().flat_map(|it| it.split(',')).map(str::trim).collect()
+}
+
+async fn reset(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
+    let (admin, numbers) = (&given.admin()?, &Numbers::read(given)?);
+    let group = given.value("application-id")?.unwrap_or_default();
+    let members = members(admin, group).await?;
+    if !members.is_empty() && !given.has("force") {
+        let members = counted(members.len(), "member");
+        return Err(ActionError::Failed(format!(
+            "{group} still has {members}: stop all instances, or add --force if they were killed"
+        )));
+    }
+    let topics = admin.list_topics().await.map_err(Stop::from)?;
+    let topics = topics.iter().filter_map(|it| Some((it.name.as_ref()?.as_str(), &it.partitions)));
+    let partitions_of = |option| {
+        let mut all = Vec::new();
+        for name in list(given, option) {
+            let found = topics.clone().find(|(topic, _)| *topic == name);
+            let found = found.ok_or_else(|| Stop::error(format!("topic {name} does not exist")))?;
+            all.extend(found.1.iter().map(|it| TopicPartition::new(name, it.partition_index)));
+        }
+        Ok::<_, Stop>(all)
+    };
+    let (inputs, skipped) = (partitions_of("input-topics")?, partitions_of("intermediate-topics")?);
+    let internal = internal_topics(given, admin, group, topics.map(|it| it.0).collect()).await?;
+    let file = given.value("from-file")?.map(|path| read_plan(path, &[group])).transpose()?;
+    let planner = GroupReset { given, numbers, admin, group, file: file.as_ref() };
+    let mut offsets = match SCENARIOS.iter().any(|it| given.has(it)) {
+        true => planner.offsets(inputs, out).await?,
+        false => planner.all_at(&inputs, OffsetSpec::Earliest).await?,
+    };
+    if offsets.is_empty() {
+        eprintln!("WARN without --input-topics, no input is read again and all tables start empty");
+    }
+    offsets.extend(planner.all_at(&skipped, OffsetSpec::Latest).await?);
+    offsets.sort();
+    for (TopicPartition { topic, partition }, offset) in &offsets {
+        out.line(format!("Topic: {topic} Partition: {partition} Offset: {offset}"))?;
+    }
+    internal.iter().try_for_each(|topic| out.line(format!("Internal topic to delete: {topic}")))?;
+    if given.has("dry-run") {
+        return Ok(out.line("Dry run: nothing was changed.")?);
+    }
+    given.confirm(admin, &format!("Delete the state of {group}")).await?;
+    remove(admin, group, members).await?;
+    commit(admin, group, &offsets).await?;
+    for topic in internal {
+        if let Some((_, Err(refusal))) =
+            admin.delete_topics(&[topic]).await.map_err(Stop::from)?.pop()
+        {
+            let why = format!("cannot delete {topic}: {refusal}; repeat the reset before a start");
+            return Err(ActionError::Failed(why));
+        }
+    }
+    Ok(out.line("Done.")?)
+}
+
+/// Topics that may belong to an application with a longer id, such as `shop-eu` beside `shop`, are
+/// deleted only if they are named.
+async fn internal_topics<'a>(
+    given: &'a ParsedArgs,
+    admin: &Admin,
+    group: &str,
+    all: BTreeSet<&'a str>,
+) -> Result<BTreeSet<&'a str>, Stop> {
+    let is_of = |topic: &str, id: &str| {
+        let step = topic.strip_prefix(id).and_then(|rest| rest.strip_prefix('-'));
+        step.is_some_and(|step| INTERNAL_SUFFIXES.iter().any(|suffix| step.ends_with(suffix)))
+    };
+    let mut found = &(&all - &list(given, "input-topics")) - &list(given, "intermediate-topics");
+    found.retain(|topic| is_of(topic, group));
+    let named = list(given, "internal-topics");
+    if let Some(topic) = named.difference(&found).next() {
+        return Err(Stop::error(format!("{topic} is not an internal topic of {group}")));
+    }
+    if !named.is_empty() {
+        return Ok(named);
+    }
+    let groups = admin.list_groups().await?;
+    let ids = all.iter().filter_map(|topic| topic.strip_suffix("-definitions-changelog"));
+    for id in
+        ids.chain(groups.iter().map(|it| it.group_id.as_str())).filter(|it| it.len() > group.len())
+    {
+        for topic in found.extract_if(.., |topic| is_of(topic, id)) {
+            eprintln!("WARN keeping {topic}, which may belong to {id}; see --internal-topics");
+        }
+    }
+    Ok(found)
+}
+
+async fn members(admin: &Admin, group: &str) -> Result<Vec<GroupMember>, Stop> {
+    match admin.describe_consumer_groups(&[group.to_owned()]).await?.pop() {
+        Some((_, Ok(described))) => Ok(described.members),
+        Some((_, Err(refusal))) if refusal.error != ResponseError::GroupIdNotFound => {
+            Err(Stop::error(exception::refused(&refusal)))
+        }
+        _ => Ok(Vec::new()),
+    }
+}
+
+async fn remove(admin: &Admin, group: &str, members: Vec<GroupMember>) -> Result<(), Stop> {
+    if members.is_empty() {
+        return Ok(());
+    }
+    let members = members.into_iter().map(|member| {
+        MemberIdentity::default()
+            .with_member_id(StrBytes::from_string(member.id))
+            .with_group_instance_id(member.instance_id.map(StrBytes::from_string))
+    });
+    let request = LeaveGroupRequest::default()
+        .with_group_id(StrBytes::from_string(group.to_owned()).into())
+        .with_members(members.collect());
+    let response = admin.ask(Route::Coordinator(group.to_owned()), request).await?;
+    Ok(ClientError::check(response.error_code)?)
+}
