@@ -25,6 +25,8 @@
 
 pub mod client;
 mod engine;
+#[cfg(feature = "streams")]
+pub mod streams;
 
 /// Runs the code of the manual's embedding page as doctests.
 #[cfg(doctest)]

@@ -9,7 +9,7 @@ use crate::packages::cargo;
 use crate::tidy::{fail_on, rust_sources};
 
 /// The workspace's crates in dependency order: each may depend only on those before it.
-const CRATES: [&str; 20] = [
+const CRATES: [&str; 22] = [
     "ottla-config",
     "ottla-wire",
     "ottla-codec",
@@ -18,9 +18,11 @@ const CRATES: [&str; 20] = [
     "ottla-cluster",
     "ottla-log",
     "ottla-coordinator",
+    "ottla-streams-core",
     "ottla-runtime",
     "ottla-tls",
     "ottla-client",
+    "ottla-streams",
     "ottla-quorum",
     "ottla-zookeeper",
     "ottla-bridge",
@@ -36,7 +38,7 @@ const CRATES: [&str; 20] = [
 const PUBLIC: [&str; 2] = ["ottla", "ottla-config"];
 
 /// The crates without a runtime, a socket or a clock.
-const PURE: [&str; 8] = [
+const PURE: [&str; 9] = [
     "ottla-config",
     "ottla-wire",
     "ottla-codec",
@@ -45,6 +47,7 @@ const PURE: [&str; 8] = [
     "ottla-cluster",
     "ottla-log",
     "ottla-coordinator",
+    "ottla-streams-core",
 ];
 
 /// A folder of modules, its path in `use` declarations, and its modules in dependency order: each

@@ -69,6 +69,7 @@ mod sasl;
 mod settings;
 mod start;
 mod start_errors;
+mod streams;
 mod takeover;
 mod tidy;
 #[cfg(test)]

@@ -1,0 +1,93 @@
+//! The messages of a `TaskActor`. All are sent with `ask`, and all but `ReadStore` by its worker.
+
+use actix::Message;
+use ottla_client::{FetchedBatches, Offset};
+use ottla_streams_core::fault::{Fault, Flow};
+use ottla_streams_core::query::Query;
+use ottla_streams_core::store::{Pair, Write};
+use ottla_streams_core::task::{Input, Prepared};
+use ottla_wire::record::RecordCursor;
+
+use crate::Counters;
+
+/// Applies batches of a changelog. The reply is the memory of all stores.
+#[derive(Message)]
+#[rtype(result = "Flow<usize>")]
+pub(crate) struct RestoreBatches {
+    pub(crate) store: usize,
+    pub(crate) batches: Vec<RecordCursor>,
+}
+
+/// Starts processing at the committed positions.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct StartTask(pub(crate) Vec<Input>);
+
+/// Adds input, and processes for one time slice.
+#[derive(Message)]
+#[rtype(result = "Progress")]
+pub(crate) struct ProcessBatches {
+    /// For each input.
+    pub(crate) fetched: Vec<Option<FetchedBatches>>,
+    /// Whether only to finish async calls, because a commit is due.
+    pub(crate) drains: bool,
+    /// The slice ends when memory and uncommitted data have grown by this many bytes.
+    pub(crate) allowance: usize,
+    /// A wall-clock time whose input has all been processed.
+    pub(crate) caught_up_ms: Option<i64>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct InputProgress {
+    pub(crate) position: Offset,
+    pub(crate) is_empty: bool,
+}
+
+/// The state of a task after a time slice.
+#[derive(Default)]
+pub(crate) struct Progress {
+    pub(crate) fault: Option<Box<Fault>>,
+    /// Whether another slice may get further at once.
+    pub(crate) is_busy: bool,
+    pub(crate) can_commit: bool,
+    pub(crate) inputs: Vec<InputProgress>,
+    pub(crate) uncommitted_bytes: usize,
+    pub(crate) memory: usize,
+    pub(crate) lag: Option<i64>,
+    pub(crate) counters: Counters,
+}
+
+/// Hands out the task's part of a transaction.
+#[derive(Message)]
+#[rtype(result = "Flow<Option<Prepared>>")]
+pub(crate) struct PrepareCommit;
+
+/// Commits the stores, or rolls them back and stops processing. The reply is their memory.
+#[derive(Message)]
+#[rtype(result = "usize")]
+pub(crate) enum EndTransaction {
+    Commit,
+    Rollback,
+}
+
+/// Returns the committed writes of a store that are not on disk.
+#[derive(Message)]
+#[rtype(result = "Vec<Write>")]
+pub(crate) struct BeginCheckpoint(pub(crate) usize);
+
+/// Reports that those writes are on disk. The reply is the memory of all stores.
+#[derive(Message)]
+#[rtype(result = "usize")]
+pub(crate) struct EndCheckpoint {
+    pub(crate) store: usize,
+    pub(crate) evict: bool,
+}
+
+/// Sent by a view: reads committed state. The reply is `None` if the task cannot answer now.
+#[derive(Message)]
+#[rtype(result = "Option<Flow<Vec<Pair>>>")]
+pub(crate) struct ReadStore {
+    pub(crate) store: usize,
+    pub(crate) query: Query,
+    pub(crate) allows_stale: bool,
+}

@@ -1,0 +1,95 @@
+//! Applies codecs to records and to stored values, and classifies their errors.
+
+use ottla_codec::Codec;
+
+use crate::fault::{Fault, Flow};
+use crate::store::keys;
+
+const NULL: u8 = 1;
+const CLOSED: u8 = 2;
+
+/// Appends the encoding. Returns false, and appends nothing, for null.
+#[inline]
+pub(crate) fn append<T: Codec>(out: &mut Vec<u8>, value: &T) -> Flow<bool> {
+    if value.is_null() {
+        return Ok(false);
+    }
+    value.encode(out).map_err(|error| Fault::record("cannot encode a result", error))?;
+    Ok(true)
+}
+
+pub(crate) fn encoded<T: Codec>(value: &T) -> Flow<Option<Vec<u8>>> {
+    let mut out = Vec::new();
+    Ok(append(&mut out, value)?.then_some(out))
+}
+
+#[inline]
+pub(crate) fn input_key<K: Codec>(bytes: Option<&[u8]>) -> Flow<K> {
+    K::decode_nullable(bytes).map_err(|error| Fault::record("cannot decode the key", error))
+}
+
+#[inline]
+pub(crate) fn input_value<V: Codec>(bytes: Option<&[u8]>) -> Flow<V> {
+    V::decode_nullable(bytes).map_err(|error| Fault::record("cannot decode the value", error))
+}
+
+/// Decodes state. A failure is fatal: skipping would discard every further record of the key.
+#[inline]
+pub(crate) fn state<T: Codec>(bytes: Option<&[u8]>) -> Flow<T> {
+    T::decode_nullable(bytes).map_err(|error| {
+        Fault::fatal(format_args!(
+            "stored state does not decode as {}: {error}; use the earlier type, or give the step \
+             a new name and retire the old one",
+            std::any::type_name::<T>()
+        ))
+    })
+}
+
+/// Names the encoding of a type in a store's definition. The application's own types are all
+/// `other`, so that they can be renamed and extended.
+pub(crate) fn format_of<T>() -> &'static str {
+    let names = std::any::type_name::<T>().split(['<', '>']).filter_map(|it| it.rsplit(':').next());
+    let outermost = { names }.find(|name| *name != "Option");
+    let mut known = "String Json bool i16 i32 i64 u16 u32 u64 f32 f64".split(' ');
+    known.find(|name| Some(*name) == outermost).unwrap_or("other")
+}
+
+/// A stored value: a timestamp, a byte of flags, and the encoded value.
+pub(crate) struct Stamped<'a> {
+    pub(crate) timestamp: i64,
+    /// Whether this is a window whose final result has been emitted.
+    pub(crate) is_closed: bool,
+    pub(crate) bytes: Option<&'a [u8]>,
+}
+
+impl<'a> Stamped<'a> {
+    #[inline]
+    pub(crate) fn parse(bytes: &'a [u8]) -> Flow<Self> {
+        let (timestamp, rest) = keys::first_number(bytes)?;
+        let (flags, rest) = rest.split_first().ok_or_else(Fault::malformed)?;
+        let bytes = (flags & NULL == 0).then_some(rest);
+        Ok(Self { timestamp, is_closed: flags & CLOSED != 0, bytes })
+    }
+
+    /// Decodes a value with its timestamp, which is -1 if there is no value.
+    #[inline]
+    pub(crate) fn read<T: Codec>(bytes: Option<&[u8]>) -> Flow<(Option<T>, i64)> {
+        let Some(bytes) = bytes else { return Ok((None, -1)) };
+        let stamped = Stamped::parse(bytes)?;
+        Ok((Some(state(stamped.bytes)?), stamped.timestamp))
+    }
+
+    /// Replaces the contents of `out`.
+    #[inline]
+    pub(crate) fn write<T: Codec>(out: &mut Vec<u8>, timestamp: i64, value: &T) -> Flow {
+        out.clear();
+        out.extend_from_slice(&keys::number(timestamp));
+        out.push(if value.is_null() { NULL } else { 0 });
+        append(out, value).map(drop)
+    }
+
+    pub(crate) fn to_vec(&self) -> Vec<u8> {
+        let flags = u8::from(self.bytes.is_none()) * NULL + u8::from(self.is_closed) * CLOSED;
+        [&keys::number(self.timestamp)[..], &[flags], self.bytes.unwrap_or_default()].concat()
+    }
+}

@@ -1,0 +1,332 @@
+//! The state machine of a task: it runs one sub-topology on one partition of its inputs.
+//!
+//! ```text
+//! restore ─► start ─► run ─► prepare ─► commit ─► run …
+//!    ▲                 └────────┴─► rollback
+//!    └─────────────────────────────────┘
+//! ```
+//!
+//! Nothing leaves a task before `prepare`, so a transaction is open only while it is written, and
+//! never while user code runs.
+
+mod calls;
+mod context;
+mod input;
+mod output;
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+pub(crate) use calls::{Call, Continuation};
+use calls::{Calls, Origin};
+pub(crate) use context::Context;
+use context::{Activity, failed_input};
+use futures_util::future::LocalBoxFuture;
+pub use input::Input;
+use ottla_wire::base::Offset;
+use ottla_wire::record::{BatchBuilder, RecordCursor};
+use output::{Batches, Output};
+
+use crate::assignment::TaskId;
+use crate::encoding::Stamped;
+use crate::fault::{FailedRecord, Fault, Flow};
+use crate::plan::{Plan, StoreSpec, Timed};
+use crate::store::{Register, Store, keys};
+
+/// What a task must know about a topic that it writes.
+#[derive(Clone, Copy, Debug)]
+pub struct TopicLimits {
+    /// The partition count.
+    pub partitions: i32,
+    /// The most bytes in the key, value and headers of a record.
+    pub max_record_bytes: usize,
+}
+
+/// The runtime's timer.
+pub type Sleep = fn(Duration) -> LocalBoxFuture<'static, ()>;
+
+/// The settings of all tasks.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// By the plan's sinks.
+    pub sinks: Vec<TopicLimits>,
+    /// By the plan's stores.
+    pub changelogs: Vec<TopicLimits>,
+    /// Maps a key and a partition count to a partition.
+    pub partitioner: fn(&[u8], i32) -> i32,
+    /// Without it, async calls have no timeout and no backoff.
+    pub sleep: Option<Sleep>,
+    /// Whether a failed record is handed out by `prepare` instead of stopping the task.
+    pub skips_failures: bool,
+    /// How far ahead of the wall clock a timestamp may be and still advance stream time.
+    pub max_clock_skew_ms: i64,
+    /// After how long without a record a step's stream time follows the wall clock.
+    pub idle_timeout_ms: Option<i64>,
+}
+
+/// Counts of a task's records since it was assigned. Work that is repeated counts again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Counters {
+    /// Input records.
+    pub processed: u64,
+    /// Records for output and repartition topics.
+    pub emitted: u64,
+    /// Records whose windows had all closed.
+    pub late: u64,
+    /// Records that a stateful step dropped for their null key.
+    pub null_keys: u64,
+    /// Records whose timestamp was too far ahead to advance stream time.
+    pub future_timestamps: u64,
+    /// Records that the error policy was applied to.
+    pub failed: u64,
+}
+
+/// A batch for a sink or a changelog.
+#[derive(Debug)]
+pub struct OutputBatch {
+    /// The index into the plan's sinks or stores.
+    pub target: usize,
+    /// The partition.
+    pub partition: i32,
+    /// The records.
+    pub batch: BatchBuilder,
+}
+
+/// A task's part of a transaction.
+#[derive(Debug, Default)]
+pub struct Prepared {
+    /// The results.
+    pub output: Vec<OutputBatch>,
+    /// The changes of the stores.
+    pub changelogs: Vec<OutputBatch>,
+    /// The position in each input.
+    pub positions: Vec<Offset>,
+    /// The records that were skipped.
+    pub failures: Vec<FailedRecord>,
+}
+
+/// The global stores of one thread, by the plan's index.
+pub type Globals = Vec<Option<Rc<RefCell<Store>>>>;
+
+/// One sub-topology on one partition.
+pub struct Task {
+    plan: Arc<Plan>,
+    cx: Context,
+    /// The inputs; empty unless the task is started.
+    pub inputs: Vec<Input>,
+    timed: Vec<(usize, Arc<dyn Timed>)>,
+    calls: Calls,
+    /// Whether a window, a timer or an async call was consumed without its result.
+    is_broken: bool,
+}
+
+impl Task {
+    /// Creates a task with empty stores in memory.
+    #[must_use]
+    pub fn new(plan: Arc<Plan>, settings: Arc<Settings>, id: TaskId, globals: Globals) -> Self {
+        let own_stores = plan.subtopologies[id.subtopology].stores.clone();
+        let timed = own_stores.iter().filter_map(|it| Some((*it, plan.stores[*it].timed.clone()?)));
+        let timed = timed.collect();
+        let stores = settings.changelogs.iter().map(|it| Store::in_memory(it.max_record_bytes));
+        let cx = Context {
+            id,
+            plan: Arc::clone(&plan),
+            stores: stores.collect(),
+            settings,
+            own_stores,
+            globals,
+            output: Output::default(),
+            staged_calls: Vec::new(),
+            accepted_calls: 0,
+            failures: Vec::new(),
+            activity: Vec::new(),
+            counters: Counters::default(),
+            wall_ms: 0,
+            key: Vec::new(),
+            value: Vec::new(),
+        };
+        let calls = Calls::new(&plan.async_steps);
+        Self { plan, cx, inputs: Vec::new(), timed, calls, is_broken: false }
+    }
+
+    /// The store with this index in the plan.
+    pub fn store(&mut self, store: usize) -> &mut Store {
+        &mut self.cx.stores[store]
+    }
+
+    /// Starts processing, once the stores are restored.
+    pub fn start(&mut self, wall_ms: i64, inputs: Vec<Input>) {
+        let activity = |store: &Store| Activity { wall_ms, time: store.register(Register::TIME) };
+        self.cx.activity = self.cx.stores.iter().map(activity).collect();
+        (self.inputs, self.cx.wall_ms) = (inputs, wall_ms);
+    }
+
+    /// Takes up to `steps` steps, and returns whether more may be ready. With `drains`, it only
+    /// finishes async calls. `waker` is woken when one of them makes progress.
+    pub fn run(&mut self, wall_ms: i64, steps: usize, drains: bool, waker: &Waker) -> Flow<bool> {
+        self.cx.wall_ms = wall_ms;
+        for _ in 0..steps {
+            if self.calls.poll(&mut self.cx, waker).inspect_err(|_| self.is_broken = true)? {
+                continue;
+            }
+            if drains || self.calls.is_full() || !(self.advance()? || self.process()?) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    #[inline]
+    fn advance(&mut self) -> Flow<bool> {
+        for (store, step) in &self.timed {
+            let store = &self.cx.stores[*store];
+            if step.next_due(store) <= store.register(Register::TIME)
+                || step.next_due_by_clock(store) <= self.cx.wall_ms
+            {
+                step.advance(&mut self.cx).inspect_err(|_| self.is_broken = true)?;
+                self.calls.accept(&mut self.cx, || None);
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    #[inline]
+    fn process(&mut self) -> Flow<bool> {
+        let Some(input) = input::choose(&mut self.inputs) else { return Ok(false) };
+        let (source, batch) = (&self.plan.sources[input.source], &input.batches[0]);
+        let record = batch.peek().map_err(|error| {
+            let (topic, partition, offset) = (&source.topic, self.cx.id.partition, input.position);
+            Fault::fatal(format_args!("{topic}-{partition} is corrupt at offset {offset}: {error}"))
+        })?;
+        self.cx.atomically(
+            Some(&record),
+            |_| failed_input(&source.topic, &record),
+            |cx| source.readers.iter().try_for_each(|read| read(cx, &record)),
+        )?;
+        let origin = || Some(Origin::Input { source: input.source, record: batch.clone() });
+        self.calls.accept(&mut self.cx, origin);
+        self.cx.counters.processed += 1;
+        input.advance(record.offset, record.size);
+        Ok(true)
+    }
+
+    /// Notes that all input that existed at this time has been processed, and lets the stream time
+    /// of idle steps follow the wall clock.
+    pub fn on_caught_up(&mut self, wall_ms: i64) {
+        let timeout = self.cx.settings.idle_timeout_ms.filter(|_| self.calls.is_empty());
+        let Some(timeout) = timeout else { return };
+        for (index, step) in &self.timed {
+            let (store, last) = (&mut self.cx.stores[*index], self.cx.activity[*index]);
+            let idle_ms = wall_ms - last.wall_ms;
+            let time = (last.time + idle_ms).max(store.register(Register::TIME));
+            // Without due work, moving the time would only cause commits.
+            if last.time >= 0 && idle_ms >= timeout && step.next_due(store) <= time {
+                store.set_register(Register::TIME, time);
+            }
+        }
+    }
+
+    /// Whether every record before the positions has had all its effects.
+    #[must_use]
+    pub fn can_commit(&self) -> bool {
+        self.calls.is_empty() && !self.is_broken
+    }
+
+    /// Hands out the work since the last commit, if there is any.
+    pub fn prepare(&mut self) -> Flow<Option<Prepared>> {
+        assert!(self.can_commit(), "a commit would skip records in flight");
+        let cx = &mut self.cx;
+        let mut prepared = Prepared::default();
+        for (target, partitions) in std::mem::take(&mut cx.output).batches.into_iter().enumerate() {
+            for (partition, Batches(batches)) in (0..).zip(partitions) {
+                let batches = batches.into_iter();
+                prepared.output.extend(batches.map(|batch| OutputBatch {
+                    target,
+                    partition,
+                    batch,
+                }));
+            }
+        }
+        cx.counters.emitted += prepared.output.iter().map(|it| it.batch.len() as u64).sum::<u64>();
+        for &target in &cx.own_stores {
+            let (mut batches, topic) = (Batches::default(), &cx.settings.changelogs[target]);
+            for (key, value) in cx.stores[target].changes()? {
+                let size = key.len() + value.map_or(0, <[u8]>::len);
+                batches.open(size, topic).push(cx.wall_ms, Some(key), value, &[]);
+            }
+            let (batches, partition) = (batches.0.into_iter(), cx.id.partition);
+            prepared.changelogs.extend(batches.map(|batch| OutputBatch {
+                target,
+                partition,
+                batch,
+            }));
+        }
+        prepared.failures = std::mem::take(&mut cx.failures);
+        prepared.positions = self.inputs.iter().map(Input::position).collect();
+        let has_moved = self.inputs.iter().any(|input| input.position != input.committed);
+        let count = prepared.output.len() + prepared.changelogs.len() + prepared.failures.len();
+        Ok((has_moved || count > 0).then_some(prepared))
+    }
+
+    /// Notes that what `prepare` handed out is committed.
+    pub fn commit(&mut self) {
+        self.cx.stores.iter_mut().for_each(Store::commit);
+        self.inputs.iter_mut().for_each(|input| input.committed = input.position);
+    }
+
+    /// Discards all work since the last commit, and stops processing.
+    pub fn rollback(&mut self) {
+        self.cx.stores.iter_mut().for_each(Store::rollback);
+        self.cx.output = Output::default();
+        self.cx.failures.clear();
+        self.cx.staged_calls.clear();
+        self.calls = Calls::new(&self.plan.async_steps);
+        self.inputs.clear();
+        self.is_broken = false;
+    }
+
+    /// An estimate of the bytes that wait for the commit.
+    #[must_use]
+    pub fn uncommitted_bytes(&self) -> usize {
+        self.cx.output.bytes + self.cx.stores.iter().map(Store::uncommitted_bytes).sum::<usize>()
+    }
+
+    /// An estimate of the memory of the task's stores, in bytes.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        self.cx.stores.iter().map(Store::memory).sum()
+    }
+
+    /// The counts of records.
+    #[must_use]
+    pub fn counters(&self) -> Counters {
+        self.cx.counters
+    }
+}
+
+/// Applies a committed batch of a store's topic.
+pub fn restore(spec: &StoreSpec, store: &mut Store, mut batch: RecordCursor) -> Flow {
+    while !batch.is_empty() {
+        let corrupt = |error| Fault::fatal(format_args!("{} is corrupt: {error}", spec.topic));
+        let record = batch.peek().map_err(corrupt)?;
+        match record.key {
+            Some(key) if spec.is_global => {
+                let row =
+                    Stamped { timestamp: record.timestamp, is_closed: false, bytes: record.value };
+                let row = record.value.map(|_| row.to_vec());
+                // The only error is an overlong key, and a lookup of that key reports it.
+                _ = store.restore(&keys::row(key), row.as_deref());
+            }
+            Some(key @ [1..=u8::MAX, ..]) => store.restore(key, record.value)?,
+            _ if spec.is_global => {}
+            _ => return Err(Fault::malformed()),
+        }
+        batch.advance(record.size);
+    }
+    Ok(())
+}

@@ -1,0 +1,9 @@
+//! Stateful, exactly-once stream processing. Start with [`Topology`], or with the manual's page
+//! "Stream processing".
+
+pub use ottla_streams::*;
+
+/// Runs the code of the manual's page as doctests.
+#[cfg(doctest)]
+#[doc = include_str!("../docs/streams.md")]
+struct Manual;
