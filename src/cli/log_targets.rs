@@ -20,6 +20,7 @@ const LOGGERS: &[(&str, &[&str])] = &[
     ("ottla::network", &["ottla_broker::protocol", "ottla_broker::interbroker"]),
     ("ottla::partition", &["ottla_broker::partition", "ottla_log::partition"]),
     ("ottla::quorum", &["ottla_quorum"]),
+    ("ottla::repair", &["ottla_broker::repair"]),
     ("ottla::replication", &["ottla_broker::replica", "ottla_log::follower"]),
     ("ottla::requests", &["ottla_broker::requests"]),
     ("ottla::runtime", &["ottla_runtime"]),

@@ -10,7 +10,7 @@ pub const ROOT_LOGGER: &str = "root";
 
 /// The loggers that can have their own level, one per part. They are written with dots because
 /// Kafka's tools do not accept colons in names.
-pub const LOGGERS: [&str; 35] = [
+pub const LOGGERS: [&str; 36] = [
     "openraft",
     "ottla",
     "ottla.audit",
@@ -26,6 +26,7 @@ pub const LOGGERS: [&str; 35] = [
     "ottla.network",
     "ottla.partition",
     "ottla.quorum",
+    "ottla.repair",
     "ottla.replication",
     "ottla.requests",
     "ottla.runtime",
