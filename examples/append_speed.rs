@@ -11,12 +11,14 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use ottla::{Acks, Batch, Delivery, Engine, EngineBuilder, EngineError, Partition};
 use tokio::sync::watch;
 
-const SINGLES: usize = 20_000;
+/// An unoptimised build does a hundredth of the work, which only shows that the benchmark runs.
+const SCALE: usize = if cfg!(debug_assertions) { 1 } else { 100 };
+const SINGLES: usize = 200 * SCALE;
 /// The number of appends in the measurement that pauses before each append. The CPUs may go to
 /// sleep during a pause.
 const RESTED: usize = 1_000;
 const REST: Duration = Duration::from_millis(1);
-const BATCHES: usize = 20_000;
+const BATCHES: usize = 200 * SCALE;
 const RECORDS: usize = 150;
 const IN_FLIGHT: usize = 64;
 
@@ -159,7 +161,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         measure("with threads of its own", Engine::ephemeral()).await?;
         measure("on the caller's arbiter", Engine::ephemeral().on_current_arbiter()).await?;
         println!("CPU per record of 100 bytes, acks=all, {IN_FLIGHT} calls in flight:");
-        compare(1, 300_000).await?;
+        compare(1, 3_000 * SCALE).await?;
         compare(RECORDS, 2 * BATCHES).await
     })
 }
