@@ -59,9 +59,19 @@ async fn delegates(connection: &Connection) -> bool {
 
 #[actix::test]
 async fn rights_are_the_same_on_every_node() {
+    check_rights("super.users", "User:ANONYMOUS").await;
+}
+
+#[actix::test]
+async fn rights_do_not_depend_on_the_acls_of_anonymous_nodes() {
+    check_rights("allow.everyone.if.no.acl.found", "true").await;
+}
+
+/// Uses a local and a remote leader, in a cluster whose nodes are admitted by this setting.
+async fn check_rights(key: &str, value: &str) {
     let builder = Engine::ephemeral_cluster(2)
         .config("authorizer.class.name", AuthorizerSettings::CLASS_NAME)
-        .config("super.users", "User:ANONYMOUS");
+        .config(key, value);
     let cluster = builder.start().await.unwrap();
     let [engine, other] = [1, 2].map(|id| cluster.engine(id).unwrap());
     let (host, app) = (engine.client(), engine.client_as("app").unwrap());
@@ -78,6 +88,7 @@ async fn rights_are_the_same_on_every_node() {
         assert_eq!(send(&app, "readable", index).await, Err(denied));
         assert_eq!(send(&app, "writable", index).await, Ok(Offset(0)));
         assert_eq!(send(&host, "readable", index).await, Ok(Offset(0)));
+        engine.topic("readable").partition(index).append(Batch::value("v")).await.unwrap();
 
         let node = app.config().transport.local_node().unwrap();
         assert!(
@@ -85,7 +96,7 @@ async fn rights_are_the_same_on_every_node() {
         );
     }
     let port = other.listeners()[0].bound.port();
-    let outsider = Connection::connect(&Tcp, "127.0.0.1", port, "any", TIMEOUT).await.unwrap();
+    let outsider = Connection::connect(&Tcp, "127.0.0.1", port, "engine", TIMEOUT).await.unwrap();
     assert!(!delegates(&outsider).await);
     let connector = engine.shared.node().unwrap().brokers.connector();
     assert!(delegates(&connector.open(BrokerId(2), "engine", TIMEOUT).await.unwrap()).await);

@@ -343,6 +343,22 @@ fn a_group_works_with_a_remote_coordinator_and_outlives_it() {
     });
 }
 
+#[test]
+fn a_remote_coordinator_removes_only_the_members_of_the_restarted_engine() {
+    with_nodes(async |nodes| {
+        nodes.engine(1).group("g").await_coordinator().await.unwrap();
+        until(|| (1..=3).all(|id| nodes.state(id, OFFSETS_TOPIC).is_some())).await;
+        nodes.move_leader(OFFSETS_TOPIC, 1).await;
+        let (subscriber, _deliveries) = collector();
+        let _alive = nodes.engine(2).group("g").join(&["t"], subscriber.clone()).await.unwrap();
+        let _killed = nodes.engine(3).group("g").join(&["t"], subscriber).await.unwrap();
+        nodes.cluster.kill(3).await;
+        nodes.cluster.start(3).await.unwrap();
+        let members = nodes.engine(3).group("g").describe().await.unwrap().members;
+        assert!(matches!(&members[..], [only] if only.id.contains("@engine-2.")), "{members:?}");
+    });
+}
+
 /// A transport on which every address leads to one port, as stale DNS records would.
 struct Misdirected(u16);
 
