@@ -1,8 +1,10 @@
 //! Types and formats that every other crate shares: ids, ticks and the timer wheel in [`base`],
-//! record batches in [`record`], and request and response framing in [`codec`].
+//! record batches in [`record`], request and response framing in [`codec`], and ZooKeeper's
+//! serialization in [`zookeeper`].
 //!
 //! Internal to Ottla: this crate has no stable API.
 
 pub mod base;
 pub mod codec;
 pub mod record;
+pub mod zookeeper;

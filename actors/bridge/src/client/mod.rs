@@ -13,12 +13,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use codec::Stat;
 use ottla_client::Transport;
 use ottla_runtime::{random, timeout};
+pub use ottla_wire::zookeeper::{Acl, Stat};
 use parking_lot::Mutex;
 pub use session::Session;
-pub use single::{Acl, CreateMode, RequestError};
+pub use single::{CreateMode, RequestError};
 
 use self::codec::Credentials;
 use crate::znode::ZkError;

@@ -7,14 +7,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use ottla_client::ByteStream;
 use ottla_runtime::timeout;
+use ottla_wire::zookeeper::{Reader, op};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::sync::{Notify, oneshot};
 
-use super::codec::{self, CLOSE, Credentials, EVENT_XID, NO_NODE, PING, PING_XID, Reply, Request};
+use super::codec::{self, Credentials, EVENT_XID, NO_NODE, PING_XID, Reply, Request};
 use crate::znode::{Op, Read, Value, ZkError};
 
 /// The largest response, which is a list of children.
@@ -44,12 +44,12 @@ struct Shared {
     is_lost: Cell<bool>,
 }
 
-async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> Option<Bytes> {
+async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> Option<Reader> {
     let length = u64::from(stream.read_u32().await.ok()?);
     let mut frame = Vec::new();
     (length <= MAX_FRAME).then_some(())?;
     stream.take(length).read_to_end(&mut frame).await.ok()?;
-    (frame.len() as u64 == length).then(|| frame.into())
+    (frame.len() as u64 == length).then(|| Reader::new(frame.into()))
 }
 
 impl Session {
@@ -97,14 +97,14 @@ impl Session {
         &self.shared.root
     }
 
-    pub(super) async fn call(&self, request: &Request) -> Result<Reply, ZkError> {
+    pub(super) async fn call(&self, request: Request) -> Result<Reply, ZkError> {
         let shared = &self.shared;
         if shared.is_lost.get() {
             return Err(ZkError::Unreachable);
         }
         let xid = shared.last_xid.get() % i32::MAX + 1;
         shared.last_xid.set(xid);
-        let xid = if request.op == codec::AUTH { codec::AUTH_XID } else { xid };
+        let xid = if request.op == op::AUTH { codec::AUTH_XID } else { xid };
         let (sender, reply) = oneshot::channel();
         shared.awaited.borrow_mut().push_back((xid, sender));
         shared.unsent.borrow_mut().extend(request.frame(xid));
@@ -117,7 +117,7 @@ impl Session {
     /// # Errors
     /// The connection is lost, or the read is not permitted.
     pub async fn read(&self, read: &Read, watch: bool) -> Result<Value, ZkError> {
-        let reply = self.call(&Request::read(&self.shared.root, read, watch)).await?;
+        let reply = self.call(Request::read(&self.shared.root, read, watch)).await?;
         match reply.error {
             0 => reply.value(read, self.shared.id).ok_or_else(malformed),
             NO_NODE => Ok(Value::Missing),
@@ -134,7 +134,7 @@ impl Session {
     }
 
     async fn write_under(&self, root: &str, ops: &[Op]) -> Result<(), ZkError> {
-        match self.call(&Request::multi(root, ops)).await?.multi_error().ok_or_else(malformed)? {
+        match self.call(Request::multi(root, ops)).await?.multi_error().ok_or_else(malformed)? {
             0 => Ok(()),
             code => Err(codec::error(code)),
         }
@@ -146,7 +146,7 @@ impl Session {
         for name in self.shared.root.split('/').skip(1) {
             path = format!("{path}/{name}");
             // An ACL may forbid creating a parent that exists.
-            let found = self.call(&Request::read("", &Read::Data(path.clone()), false)).await?;
+            let found = self.call(Request::read("", &Read::Data(path.clone()), false)).await?;
             if found.error == NO_NODE {
                 self.write_under("", &[Op::create(&path, "")]).await?;
             }
@@ -172,7 +172,7 @@ impl Session {
 
     /// Ends the session, which deletes its ephemeral znodes. Without a connection, it expires.
     pub async fn close(self) {
-        _ = self.call(&Request::bare(CLOSE)).await;
+        _ = self.call(Request::bare(op::CLOSE_SESSION)).await;
         *self.shared.credentials.lock() = Credentials::default();
     }
 }
@@ -192,7 +192,7 @@ impl Shared {
         loop {
             let bytes = match timeout(ping_after, self.has_unsent.notified()).await {
                 Some(()) => self.unsent.take(),
-                None => Request::bare(PING).frame(PING_XID),
+                None => Request::bare(op::PING).frame(PING_XID),
             };
             writer.write_all(&bytes).await.ok()?;
         }

@@ -2,32 +2,12 @@
 
 use std::fmt;
 
-use bytes::{Buf, BufMut, Bytes};
+use ottla_wire::zookeeper::{Acl, Malformed, Reader, Stat, Writer, op};
 
 use super::Session;
-use super::codec::{
-    self, AUTH, Request, Stat, put_bytes, put_path, take_bytes, take_list, take_stat, take_string,
-};
+use super::codec::{self, Request, put_path};
 use super::session::malformed;
 use crate::znode::ZkError;
-
-const EXISTS: i32 = 3;
-const GET_ACL: i32 = 6;
-const SET_ACL: i32 = 7;
-const SYNC: i32 = 9;
-const GET_CHILDREN2: i32 = 12;
-const CREATE_CONTAINER: i32 = 19;
-
-/// One entry of an ACL.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Acl {
-    /// ZooKeeper's permission bits.
-    pub permissions: i32,
-    /// The authentication scheme, such as `digest`.
-    pub scheme: String,
-    /// The identity within that scheme.
-    pub id: String,
-}
 
 /// The kind of a new znode; the values are ZooKeeper's flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,29 +78,30 @@ impl std::error::Error for RequestError {}
 impl Session {
     /// Returns a znode's data.
     pub async fn get_data(&self, path: &str) -> Result<(Vec<u8>, Stat), RequestError> {
-        let decode = |body: &mut Bytes| Some((take_bytes(body)?.into(), take_stat(body)?));
-        self.ask(self.on_path(codec::GET_DATA, path, &[0]), decode).await
+        let decode =
+            |body: &mut Reader| Ok((body.buffer()?.unwrap_or_default().into(), Stat::read(body)?));
+        self.ask(self.unwatched(op::GET_DATA, path), decode).await
     }
 
     /// Returns the sorted names of a znode's children.
     pub async fn get_children(&self, path: &str) -> Result<(Vec<String>, Stat), RequestError> {
-        let decode = |body: &mut Bytes| {
-            let mut names = take_list(body, take_string)?;
+        let decode = |body: &mut Reader| {
+            let mut names = body.list(Reader::string)?;
             names.sort_unstable();
-            Some((names, take_stat(body)?))
+            Ok((names, Stat::read(body)?))
         };
-        self.ask(self.on_path(GET_CHILDREN2, path, &[0]), decode).await
+        self.ask(self.unwatched(op::GET_CHILDREN2, path), decode).await
     }
 
     /// Returns a znode's stat.
     pub async fn stat(&self, path: &str) -> Result<Stat, RequestError> {
-        self.ask(self.on_path(EXISTS, path, &[0]), take_stat).await
+        self.ask(self.unwatched(op::EXISTS, path), Stat::read).await
     }
 
     /// Returns a znode's ACL.
     pub async fn get_acl(&self, path: &str) -> Result<(Vec<Acl>, Stat), RequestError> {
-        let decode = |body: &mut Bytes| Some((take_list(body, take_acl)?, take_stat(body)?));
-        self.ask(self.on_path(GET_ACL, path, &[]), decode).await
+        let decode = |body: &mut Reader| Ok((body.list(Acl::read)?, Stat::read(body)?));
+        self.ask(self.on_path(op::GET_ACL, path), decode).await
     }
 
     /// Creates a znode and returns its path, which for a sequential one ends in its counter.
@@ -131,12 +112,12 @@ impl Session {
         acls: &[Acl],
         mode: CreateMode,
     ) -> Result<String, RequestError> {
-        let op = if mode == CreateMode::Container { CREATE_CONTAINER } else { codec::CREATE };
-        let mut request = self.on_path(op, path, &[]);
-        put_bytes(&mut request.body, data);
-        put_acls(&mut request.body, acls);
-        request.body.put_i32(mode as i32);
-        let created = self.ask(request, take_string).await?;
+        let op = if mode == CreateMode::Container { op::CREATE_CONTAINER } else { op::CREATE };
+        let mut request = self.on_path(op, path);
+        request.body.bytes(data);
+        request.body.list(acls, Acl::write);
+        request.body.int(mode as i32);
+        let created = self.ask(request, Reader::string).await?;
         Ok(created.strip_prefix(self.root()).unwrap_or(&created).to_owned())
     }
 
@@ -147,10 +128,10 @@ impl Session {
         data: &[u8],
         version: Option<i32>,
     ) -> Result<Stat, RequestError> {
-        let mut request = self.on_path(codec::SET_DATA, path, &[]);
-        put_bytes(&mut request.body, data);
-        request.body.put_i32(version.unwrap_or(-1));
-        self.ask(request, take_stat).await
+        let mut request = self.on_path(op::SET_DATA, path);
+        request.body.bytes(data);
+        request.body.int(version.unwrap_or(-1));
+        self.ask(request, Stat::read).await
     }
 
     /// Replaces a znode's ACL.
@@ -160,61 +141,54 @@ impl Session {
         acls: &[Acl],
         version: Option<i32>,
     ) -> Result<Stat, RequestError> {
-        let mut request = self.on_path(SET_ACL, path, &[]);
-        put_acls(&mut request.body, acls);
-        request.body.put_i32(version.unwrap_or(-1));
-        self.ask(request, take_stat).await
+        let mut request = self.on_path(op::SET_ACL, path);
+        request.body.list(acls, Acl::write);
+        request.body.int(version.unwrap_or(-1));
+        self.ask(request, Stat::read).await
     }
 
     /// Deletes a znode without children.
     pub async fn delete(&self, path: &str, version: Option<i32>) -> Result<(), RequestError> {
-        let version = version.unwrap_or(-1).to_be_bytes();
-        self.ask(self.on_path(codec::DELETE, path, &version), |_| Some(())).await
+        let mut request = self.on_path(op::DELETE, path);
+        request.body.int(version.unwrap_or(-1));
+        self.ask(request, |_| Ok(())).await
     }
 
     /// Waits until this server has caught up with the ensemble's leader.
     pub async fn sync(&self, path: &str) -> Result<(), RequestError> {
-        self.ask(self.on_path(SYNC, path, &[]), |_| Some(())).await
+        self.ask(self.on_path(op::SYNC, path), |_| Ok(())).await
     }
 
     /// Adds an identity to the connection.
     pub async fn add_auth(&self, scheme: &str, auth: &[u8]) -> Result<(), RequestError> {
-        let mut body = vec![0; 4];
-        put_bytes(&mut body, scheme.as_bytes());
-        put_bytes(&mut body, auth);
-        self.ask(Request { op: AUTH, body }, |_| Some(())).await
+        let mut body = Writer::default();
+        body.int(0);
+        body.string(scheme);
+        body.bytes(auth);
+        self.ask(Request { op: op::AUTH, body }, |_| Ok(())).await
     }
 
-    fn on_path(&self, op: i32, path: &str, rest: &[u8]) -> Request {
-        let mut body = Vec::new();
+    fn on_path(&self, op: i32, path: &str) -> Request {
+        let mut body = Writer::default();
         put_path(&mut body, self.root(), path);
-        body.put_slice(rest);
         Request { op, body }
+    }
+
+    fn unwatched(&self, op: i32, path: &str) -> Request {
+        let mut request = self.on_path(op, path);
+        request.body.bool(false);
+        request
     }
 
     async fn ask<T>(
         &self,
         request: Request,
-        decode: impl FnOnce(&mut Bytes) -> Option<T>,
+        decode: impl FnOnce(&mut Reader) -> Result<T, Malformed>,
     ) -> Result<T, RequestError> {
-        let mut reply = self.call(&request).await.map_err(RequestError::Other)?;
+        let mut reply = self.call(request).await.map_err(RequestError::Other)?;
         match reply.error {
-            0 => decode(&mut reply.body).ok_or_else(|| RequestError::Other(malformed())),
+            0 => decode(&mut reply.body).map_err(|_| RequestError::Other(malformed())),
             code => Err(RequestError::of(code)),
         }
     }
-}
-
-fn put_acls(out: &mut Vec<u8>, acls: &[Acl]) {
-    out.put_i32(acls.len().try_into().unwrap_or(i32::MAX));
-    for acl in acls {
-        out.put_i32(acl.permissions);
-        put_bytes(out, acl.scheme.as_bytes());
-        put_bytes(out, acl.id.as_bytes());
-    }
-}
-
-fn take_acl(body: &mut Bytes) -> Option<Acl> {
-    let permissions = body.try_get_i32().ok()?;
-    Some(Acl { permissions, scheme: take_string(body)?, id: take_string(body)? })
 }

@@ -2,36 +2,12 @@
 
 use bytes::Bytes;
 
-use super::{Acl, ErrorCode, Frame, SessionId, Writer, op};
+use super::{Acl, ErrorCode, Frame, SessionId, Stat, Writer, op};
 
 /// The xid and zxid in the header of a watch event.
 const EVENT_ID: i32 = -1;
 /// The session state in every watch event: `SyncConnected`.
 const CONNECTED: i32 = 3;
-
-/// A znode's metadata, as clients see it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Stat {
-    pub(crate) czxid: i64,
-    pub(crate) mzxid: i64,
-    pub(crate) ctime: i64,
-    pub(crate) mtime: i64,
-    pub(crate) version: i32,
-    pub(crate) cversion: i32,
-    pub(crate) aversion: i32,
-    pub(crate) ephemeral_owner: i64,
-    pub(crate) data_length: i32,
-    pub(crate) num_children: i32,
-    pub(crate) pzxid: i64,
-}
-
-impl Stat {
-    fn write(&self, writer: &mut Writer) {
-        writer.long(self.czxid).long(self.mzxid).long(self.ctime).long(self.mtime);
-        writer.int(self.version).int(self.cversion).int(self.aversion).long(self.ephemeral_owner);
-        writer.int(self.data_length).int(self.num_children).long(self.pzxid);
-    }
-}
 
 /// The result of an operation that succeeded.
 #[derive(Clone, Debug, PartialEq, Eq)]

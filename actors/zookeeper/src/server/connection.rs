@@ -83,12 +83,6 @@ fn invalid(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what)
 }
 
-impl From<Malformed> for io::Error {
-    fn from(Malformed: Malformed) -> Self {
-        invalid("the bytes are not a ZooKeeper request")
-    }
-}
-
 impl Link {
     async fn serve(self, mut socket: TcpStream) {
         // Without it, responses are merely slower.
