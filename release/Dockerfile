@@ -3,8 +3,8 @@
 #   docker run -p 9092:9092 -v ottla:/var/lib/ottla ottla
 FROM debian:stable-slim AS build
 COPY ottla /usr/bin/
-# whichever --user runs it may write there
-RUN install -d -m 1777 /image/var/lib/ottla \
+# whichever --user runs it may write there, and where Compose files for Kafka's images put data
+RUN install -d -m 1777 /image/var/lib/ottla /image/tmp /image/var/lib/kafka/data /image/bitnami/kafka/data \
  && cp -L --parents /usr/bin/ottla $(ldd /usr/bin/ottla | grep -o '/[^ ]*') /image
 
 FROM scratch

@@ -1,6 +1,6 @@
 //! Reads text and property files, handling byte-order marks and non-ASCII characters.
 
-use std::io;
+use std::io::{self, Read};
 use std::path::Path;
 
 use encoding_rs::mem::decode_latin1;
@@ -14,6 +14,42 @@ type Pairs = Vec<(String, String)>;
 
 /// Settings that name directories.
 pub(crate) const DIRECTORIES: [&str; 3] = ["log.dir", "log.dirs", "metadata.log.dir"];
+
+/// The size limit for a file that holds one value, in bytes.
+const MAX_VALUE_BYTES: u64 = 1 << 20;
+
+/// Reads a file that holds the value of one setting. The error is a reason for the operator.
+pub(crate) fn read_value(file: &Path) -> Result<String, String> {
+    let mut text = String::new();
+    let read = std::fs::File::open(file)
+        .and_then(|opened| opened.take(MAX_VALUE_BYTES + 1).read_to_string(&mut text))
+        .map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+    if u64::try_from(read).is_ok_and(|read| read <= MAX_VALUE_BYTES) {
+        Ok(text)
+    } else {
+        Err(format!("{} is larger than {MAX_VALUE_BYTES} bytes", file.display()))
+    }
+}
+
+/// Applies the escapes and line continuations of property files to `value`, because container
+/// images paste variables into such a file. What would not survive that is kept: a line break
+/// without a backslash, and a value with a malformed escape.
+pub(crate) fn unescape(value: &str) -> String {
+    let value = value.trim_end_matches(['\r', '\n']);
+    if !value.contains('\\') {
+        return value.to_owned();
+    }
+    let (mut text, mut separator) = (String::new(), "key=");
+    for line in value.lines() {
+        text.extend([separator, line]);
+        let backslashes = line.len() - line.trim_end_matches('\\').len();
+        separator = if backslashes % 2 == 1 { "\n" } else { "\\n" };
+    }
+    match properties(Path::new(""), &text).as_deref() {
+        Ok([(_, parsed)]) => parsed.clone(),
+        _ => value.to_owned(),
+    }
+}
 
 /// Reads a text file as UTF-8, or in the encoding given by its byte-order mark.
 ///

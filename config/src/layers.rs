@@ -4,7 +4,7 @@
 //! All keys live in one flat table, because the `config` crate treats a dot as a path separator,
 //! but Kafka has keys such as `broker.id` and `broker.id.generation.enable`, which do not nest.
 //! Each value has an origin string that records where it was set: the layer name, followed for a
-//! file by a space and the path.
+//! file by a space and the path, and for a variable by a space and its name.
 
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -25,6 +25,15 @@ static DEFAULTS: LazyLock<Source> = LazyLock::new(|| {
     let defaults = table::definitions().filter_map(|it| Some((it.name, it.default?)));
     Source::new(Layer::Default, None, defaults)
 });
+
+/// A setting from the environment.
+#[derive(Debug)]
+pub(crate) struct Variable {
+    /// The variable's name, unless it is obvious from the key.
+    pub(crate) name: Option<String>,
+    pub(crate) key: String,
+    pub(crate) value: String,
+}
 
 /// The keys and values of one configuration layer (such as the property file or the environment),
 /// or of several merged layers.
@@ -66,6 +75,16 @@ impl Source {
         Self(Arc::new(pairs.into_iter().map(|(key, text)| (key.into(), value(text))).collect()))
     }
 
+    /// Builds the environment's layer. The last value of a repeated key wins.
+    pub(crate) fn of_variables(variables: Vec<Variable>) -> Self {
+        let layer = Layer::Environment.name();
+        let entries = variables.into_iter().map(|Variable { name, key, value }| {
+            let origin = name.map_or_else(|| layer.to_owned(), |name| format!("{layer} {name}"));
+            (key, Value::new(Some(&origin), value))
+        });
+        Self(Arc::new(entries.collect()))
+    }
+
     /// The defaults.
     pub(crate) fn defaults() -> Self {
         DEFAULTS.clone()
@@ -97,7 +116,10 @@ impl Source {
         let origin = self.0.get(key)?.origin()?;
         Some(match Layer::of_origin(origin) {
             Layer::File => format!("in {}", origin.split_once(' ').map_or(origin, |it| it.1)),
-            Layer::Environment => "in the environment".to_owned(),
+            Layer::Environment => match origin.split_once(' ') {
+                Some((_, name)) => format!("by {name} in the environment"),
+                None => "in the environment".to_owned(),
+            },
             Layer::Override => "by --override".to_owned(),
             layer => format!("by {}", layer.name()),
         })

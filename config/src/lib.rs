@@ -27,7 +27,10 @@ pub use error::SettingError;
 pub use files::{line_of, read_client_properties, read_properties, read_text};
 pub use listener::{Listener, ProtocolMap, SecurityProtocol};
 pub use load::providers::resolve_client_property;
-pub use load::{Beside, LoadError, Loaded, Notice, Sources, closest, jaas_file};
+pub use load::{
+    Beside, LoadError, Loaded, Notice, Sources, SystemProperty, closest, jaas_file,
+    system_properties,
+};
 pub use log_level::{log_filter, log_level};
 pub use settings::{
     AuthorizerSettings, QuorumSettings, Settings, Voter, ZooKeeperSettings, definition_of,

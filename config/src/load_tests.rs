@@ -82,7 +82,7 @@ fn neither_errors_nor_debug_output_show_a_password() {
 #[test]
 fn underscores_become_dots_underscores_and_hyphens() {
     let pairs = [("KAFKA_A_B__C___D".to_owned(), "1".to_owned())];
-    assert_eq!(environment::read(&pairs).settings, [("a.b_c-d".to_owned(), "1".to_owned())]);
+    assert_eq!(environment::read(&pairs, &Source::default()).settings[0].key, "a.b_c-d");
 }
 
 #[test]
@@ -394,4 +394,37 @@ fn an_override_can_raise_the_minimum_isr_of_a_cluster_but_not_lower_it() {
     assert_eq!(effective(node, "min.insync.replicas=1"), 2);
     assert_eq!(effective(node, "min.insync.replicas=3"), 3);
     assert_eq!(effective("", "min.insync.replicas=1"), 1);
+}
+
+#[test]
+fn lines_of_a_pasted_secret_do_not_become_keys() {
+    let pem = "-----BEGIN PRIVATE KEY-----\nMIGHs3cret+/A\ns3cret==\n-----END PRIVATE KEY-----";
+    for pasted in [
+        format!("ssl.keystore.key={pem}"),
+        format!("ssl.keystore.key=\n{pem}"),
+        format!("#ssl.keystore.key={pem}"),
+        format!("plugin.key={pem}"),
+        "ssl.key.password=\nmy.s3cret".to_owned(),
+        "ssl.key.password=\ns3cret:phrase".to_owned(),
+    ] {
+        let loaded = load(&format!("{pasted}\nnum.partitions=3\n"), &[], &[]).expect("valid");
+        assert!(!format!("{loaded:?}").contains("s3cret"), "{pasted}");
+        assert!(said(&loaded)[0].contains("backslash") && loaded.notices[0].not_needed().is_none());
+        assert_eq!(loaded.settings.num_partitions, 3);
+    }
+}
+
+#[test]
+fn a_standalone_node_must_not_name_other_controllers() {
+    for (file, is_valid) in [
+        ("node.id=2\ncontroller.quorum.voters=1@a:9093", false),
+        ("node.id=2\ncontroller.quorum.voters=a:9093", false),
+        ("node.id=2\ncontroller.quorum.bootstrap.servers=localhost:9093", false),
+        ("controller.quorum.bootstrap.servers=a:9093,b:9093", false),
+        ("controller.quorum.bootstrap.servers=localhost:9093", true),
+        ("node.id=2\ncontroller.quorum.voters=2@a:9093", true),
+    ] {
+        let settings = load(file, &[], &[]).expect("valid").settings;
+        assert_eq!(settings.check_standalone().is_ok(), is_valid, "{file}");
+    }
 }

@@ -137,9 +137,9 @@ fn settings_that_ask_for_no_missing_protection_are_accepted() {
 }
 
 #[test]
-fn kafka_cfg_variables_are_checked_with_the_other_layers_but_not_applied() {
+fn errors_name_the_kafka_cfg_variable() {
     let mut environment = variables("KAFKA_CFG_", "listener.security.protocol.map=PLAINTEXT:SSL");
-    environment.extend(variables("KAFKA_CFG_", "num.partitions=none authorizer.class.name=A"));
+    environment.extend(variables("KAFKA_CFG_", "num.partitions=2 authorizer.class.name=A"));
     let mut sources = Sources { environment, ..Sources::default() };
     let error = Settings::load(&sources).expect_err("rejected");
     let place = "by KAFKA_CFG_AUTHORIZER_CLASS_NAME in the environment";
@@ -148,7 +148,7 @@ fn kafka_cfg_variables_are_checked_with_the_other_layers_but_not_applied() {
     assert_eq!(more, [Some(MAP)]);
 
     sources.overrides = vec!["authorizer.class.name=".into(), format!("{MAP}=PLAINTEXT:PLAINTEXT")];
-    assert_eq!(Settings::load(&sources).expect("overridden").settings.num_partitions, 1);
+    assert_eq!(Settings::load(&sources).expect("overridden").settings.num_partitions, 2);
 }
 
 #[test]
@@ -162,23 +162,6 @@ fn a_kafka_cfg_variable_does_not_hide_another_layer() {
 fn every_protection_is_a_key_in_the_table() {
     let known = definitions().filter(|it| it.is_unsupported_protection());
     assert_eq!(known.count(), PROTECTIONS.len());
-}
-
-#[test]
-fn security_in_kafka_cfg_variables_is_rejected_because_it_is_not_applied() {
-    let secured = "listeners=SSL://:1 ssl.keystore.location=k";
-    for (applied, unapplied) in [
-        ("", secured),
-        ("", "listeners=SASL_PLAINTEXT://:1"),
-        (secured, "ssl.client.auth=required"),
-        (secured, "listener.name.ssl.ssl.key.password=secret"),
-    ] {
-        let mut environment = variables("KAFKA_", applied);
-        environment.extend(variables("KAFKA_CFG_", unapplied));
-        let error = Settings::load(&Sources { environment, ..Sources::default() });
-        let error = error.expect_err(unapplied).to_string();
-        assert!(error.contains("remove CFG_") && !error.contains("secret"), "{error}");
-    }
 }
 
 #[test]

@@ -129,6 +129,15 @@ impl Values {
         ]);
     }
 
+    /// Adds settings that override the property file, but no higher layer.
+    pub(crate) fn insert_above_file(&mut self, mut source: Source) {
+        source.retain(|key| self.fixed.get(key).is_none_or(|given| given.layer <= Layer::File));
+        if source.iter().next().is_some() {
+            self.start = Source::merge([self.start.clone(), source]);
+            self.merge_layers();
+        }
+    }
+
     /// Removes these keys and the keys derived from them.
     pub(crate) fn without(mut self, keys: &[&str]) -> Self {
         let causes = std::mem::take(&mut self.causes);

@@ -1,22 +1,30 @@
-//! Settings from the environment: `KAFKA_*` variables, mapped to keys as Kafka's container image
-//! does, `CLUSTER_ID`, the JAAS file in `KAFKA_OPTS`, and `OTTLA_*` variables, which take
-//! precedence over all of these.
+//! Variables that each stand for one setting. In rising precedence: `KAFKA_CFG_*` as in Bitnami's
+//! container image, `KAFKA_*` as in Apache's and Confluent's, and `OTTLA_*`.
 //!
 //! Other software sets variables with these names too: Kubernetes and Docker do for a service
 //! called `kafka`, and sidecar programs for their client settings. A variable that is not clearly
 //! meant for the broker causes a notice and never fails startup.
-//!
-//! `KAFKA_CFG_*` variables, which Bitnami's image reads, are not applied. They are still collected,
-//! so that startup fails if they ask for security that Ottla lacks.
 
 use super::notice::Notice;
+use super::{bitnami, container, jvm};
 use crate::definition::Standing;
+use crate::files::unescape;
+use crate::layers::{Source, Variable};
 use crate::settings::definition_of;
 
+/// The variables that hold the cluster id.
+const CLUSTER_IDS: [&str; 3] = ["CLUSTER_ID", "KAFKA_CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
+
+/// The variable that Ottla's own image sets, so that it works without any other.
+const IMAGE_DEFAULT: (&str, &str) = ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://localhost:9092");
+
+/// Keys that an empty variable does not clear. Compose turns an undefined `${NAME}` into an empty
+/// value, which must not turn access control off.
+const NEVER_CLEARED: [&str; 2] = ["authorizer.class.name", "listener.security.protocol.map"];
+
 /// Variables of Kafka's image and scripts that are not settings.
-const NOT_SETTINGS: [&str; 19] = [
+const NOT_SETTINGS: [&str; 18] = [
     "KAFKA_CLASSPATH",
-    "KAFKA_CLUSTER_ID",
     "KAFKA_DEBUG",
     "KAFKA_GC_LOG_OPTS",
     "KAFKA_HEAP_OPTS",
@@ -39,43 +47,33 @@ const NOT_SETTINGS: [&str; 19] = [
 /// The settings found in the environment.
 #[derive(Debug, Default)]
 pub(super) struct Environment {
-    /// Keys and values, in rising precedence.
-    pub(super) settings: Vec<(String, String)>,
+    /// The settings, in rising precedence.
+    pub(super) settings: Vec<Variable>,
     /// Notices about variables that look like settings but are not.
     pub(super) notices: Vec<Notice>,
-    /// The `KAFKA_CFG_*` variables of Bitnami's image. They are not applied, only checked for
-    /// security settings that Ottla lacks.
-    pub(super) unapplied: Vec<Variable>,
 }
 
-/// A variable, and the setting that it stands for.
-#[derive(Debug)]
-pub(super) struct Variable {
-    pub(super) name: String,
-    pub(super) key: String,
-    pub(super) value: String,
-}
-
-/// Extracts the settings from these variables.
-pub(super) fn read(variables: &[(String, String)]) -> Environment {
-    let mut sorted: Vec<_> = variables.iter().filter(|(_, value)| !value.is_empty()).collect();
-    sorted.sort();
-    let (services, sorted): (Vec<_>, Vec<_>) =
+/// Extracts the settings from these variables. `file` holds those of the property file.
+pub(super) fn read(variables: &[(String, String)], file: &Source) -> Environment {
+    let mut sorted: Vec<_> = variables.iter().collect();
+    sorted.sort_by_key(|(name, _)| (!name.starts_with(bitnami::PREFIX), name));
+    if overrules_image_default(variables) {
+        sorted.retain(|(name, value)| (name.as_str(), value.as_str()) != IMAGE_DEFAULT);
+    }
+    let (services, mut sorted): (Vec<_>, Vec<_>) =
         sorted.into_iter().partition(|(name, value)| describes_a_service(name, value));
     let mut environment = Environment::default();
-    for (name, value) in sorted.iter().filter(|(name, _)| !NOT_SETTINGS.contains(&name.as_str())) {
-        let Some(rest) = name.strip_prefix("KAFKA_").filter(|rest| !rest.is_empty()) else {
-            continue;
-        };
-        environment.take(name, property_name(rest), value);
-        if let Some(key) = rest.strip_prefix("CFG_").map(property_name) {
-            environment.unapplied.push(Variable { name: name.clone(), key, value: value.clone() });
+    for (name, value) in &sorted {
+        if let Some(key) = kafka_name(name).filter(|key| !value.is_empty() || clears(key, file)) {
+            environment.take(name, key, &unescape(value));
         }
     }
-    for (name, value) in &sorted {
-        if name == "CLUSTER_ID" || name == "KAFKA_CLUSTER_ID" {
-            environment.take(name, "ottla.cluster.id".to_owned(), value);
-        } else if let Some(path) = jaas_file(value).filter(|_| name == "KAFKA_OPTS") {
+    sorted.retain(|(_, value)| !value.is_empty());
+    for (name, value) in sorted.iter().filter(|(name, _)| CLUSTER_IDS.contains(&name.as_str())) {
+        environment.take(name, "ottla.cluster.id".to_owned(), value);
+    }
+    for (name, options) in jvm::options(variables) {
+        if let Some(path) = jvm::jaas_file(options) {
             environment.take(name, "ottla.jaas.file".to_owned(), path);
         }
     }
@@ -112,23 +110,49 @@ impl Environment {
                 said: "invalid value for this key; ignored, as it seems meant for another program.",
             });
         } else {
-            self.settings.push((key, value.to_owned()));
+            let is_obvious = variable.split_once('_').is_some_and(|it| property_name(it.1) == key);
+            let name = (!is_obvious).then(|| variable.to_owned());
+            self.settings.push(Variable { name, key, value: value.to_owned() });
         }
     }
 }
 
-/// The JAAS file that these options of the JVM name. As in Java, the last one counts, and it may be
-/// a `file:` URL or follow a second `=`.
-#[doc(hidden)]
-#[must_use]
-pub fn jaas_file(options: &str) -> Option<&str> {
-    const QUOTES: [char; 2] = ['"', '\''];
-    let path = options.split_whitespace().rev().find_map(|option| {
-        option.trim_start_matches(QUOTES).strip_prefix("-Djava.security.auth.login.config=")
-    })?;
-    let path = path.trim_start_matches('=').trim_matches(QUOTES);
-    let path = path.strip_prefix("file://").or_else(|| path.strip_prefix("file:")).unwrap_or(path);
-    Some(path).filter(|path| !path.is_empty())
+/// Whether the variables describe a node to which [`IMAGE_DEFAULT`] does not apply.
+fn overrules_image_default(variables: &[(String, String)]) -> bool {
+    variables.iter().any(|(name, value)| match name.as_str() {
+        "KAFKA_CFG_ADVERTISED_LISTENERS" => !value.is_empty(),
+        "KAFKA_PROCESS_ROLES" | "KAFKA_CFG_PROCESS_ROLES" => value.trim() == "controller",
+        _ => false,
+    })
+}
+
+/// Whether an empty variable sets `key` to the empty value. It counts as unset if that value is
+/// invalid, or if there is nothing to clear.
+fn clears(key: &str, file: &Source) -> bool {
+    definition_of(key).is_some_and(|(listener, definition)| {
+        let has_value = listener.is_some()
+            || file.get(key).is_some()
+            || definition.default.is_some_and(|text| !text.is_empty());
+        let is_exempt = NEVER_CLEARED.contains(&key) || key.starts_with("ottla.");
+        has_value && definition.parse("").is_ok() && !is_exempt
+    })
+}
+
+/// The key that a `KAFKA_*` variable sets, if it is a setting.
+pub(super) fn kafka_name(name: &str) -> Option<String> {
+    let rest = name.strip_prefix(bitnami::PREFIX).or_else(|| name.strip_prefix("KAFKA_"))?;
+    let is_other = NOT_SETTINGS.contains(&name)
+        || CLUSTER_IDS.contains(&name)
+        || container::names_secret_file(name)
+        || bitnami::is_own(name);
+    if rest.is_empty() || is_other {
+        return None;
+    }
+    // Bitnami's image keeps the underscore in these two listener names.
+    let key = property_name(rest);
+    let joined =
+        key.replace(".sasl.ssl.", ".sasl_ssl.").replace(".sasl.plaintext.", ".sasl_plaintext.");
+    Some(if definition_of(&joined).is_some() { joined } else { key })
 }
 
 /// Whether Kubernetes sets this variable to describe a service (`KAFKA_SERVICE_HOST`,

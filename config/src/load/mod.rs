@@ -1,6 +1,12 @@
 //! Loads the settings at startup. In rising precedence: property file, environment, `--override`.
 
+mod bitnami;
+mod container;
+#[cfg(test)]
+mod container_tests;
 mod environment;
+mod implied;
+mod jvm;
 mod legacy;
 mod notice;
 pub(crate) mod providers;
@@ -9,17 +15,14 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-pub use environment::jaas_file;
+pub use jvm::{SystemProperty, jaas_file, system_properties};
 pub use notice::{Notice, closest};
 
-use self::environment::Variable;
+use self::implied::Implied;
 use crate::error::SettingError;
 use crate::files::{line_of, read_settings};
 use crate::layers::Source;
-use crate::settings::{
-    Settings, definition_of, derive_listeners, invalid_values, unapplied_authorizer,
-    unapplied_security,
-};
+use crate::settings::{Settings, definition_of, derive_listeners, invalid_values};
 use crate::values::{Layer, Values};
 
 /// Where settings are read from.
@@ -101,89 +104,55 @@ impl Settings {
     /// # Errors
     /// [`LoadError`] for the first invalid setting, with all others attached.
     pub fn load(sources: &Sources) -> Result<Loaded, LoadError> {
-        let file = match &sources.file {
-            Some(path) => Source::new(Layer::File, Some(path), known_pairs(path)?),
-            None => Source::default(),
-        };
-        let environment::Environment { settings, mut notices, unapplied } =
-            environment::read(&sources.environment);
+        Self::load_under(sources, Path::new("/"))
+    }
+
+    /// Like [`Self::load`], with the fixed paths of container images below `root`.
+    fn load_under(sources: &Sources, root: &Path) -> Result<Loaded, LoadError> {
+        let variables = &sources.environment;
+        let path = sources.file.clone().or_else(|| container::mounted_file(variables, root));
+        let (path, mut notices) = (path.as_deref(), Vec::new());
+        let mut pairs = path.map(known_pairs).transpose()?.unwrap_or_default();
+        notice::remove_stray_lines(&mut pairs, &mut notices);
+        let file = Source::new(Layer::File, path, pairs);
+        let environment = environment::read(variables, &file);
+        notices.extend(environment.notices);
         let overrides = sources.overrides.iter().map(|given| split_override(given));
-        let overrides = overrides.collect::<Result<Vec<_>, _>>()?;
-        let layers = StaticLayers {
-            file,
-            environment: Source::new(Layer::Environment, None, settings),
-            overrides: Source::new(Layer::Override, None, overrides),
-        };
-        let path = sources.file.as_deref();
-        let unapplied = layers.check_unapplied(&unapplied, path);
-        let mut values = Values::of([layers.file, layers.environment], layers.overrides);
-        let unresolved = providers::resolve(&mut values, &sources.environment, &mut notices);
+        let overrides =
+            Source::new(Layer::Override, None, overrides.collect::<Result<Vec<_>, _>>()?);
+        let mut values =
+            Values::of([file.clone(), Source::of_variables(environment.settings)], overrides);
+        let errors = providers::resolve(&mut values, variables, &mut notices);
+        let mut implied =
+            Implied { variables, explicit: &values, root, settings: Vec::new(), errors };
+        container::check_log_dirs(&mut implied, &file);
+        container::apply_secret_files(&mut implied);
+        bitnami::apply(&mut implied);
+        jvm::apply(&mut implied);
+        let Implied { settings, mut errors, .. } = implied;
+        values.insert_above_file(Source::of_variables(settings));
         notice::about_keys(&values, &mut notices);
-        let mut unresolved = unresolved.into_iter().map(|it| LoadError::of(it, &values, path));
-        if let Some(first) = unresolved.next() {
-            let more = unresolved.collect();
-            return Err(LoadError { beside: Box::new(Beside { more, notices }), ..first });
-        }
-        legacy::translate(&mut values, &mut notices);
-        derive_listeners(&mut values);
-        let (first, mut more) = match Settings::of(values.clone()) {
-            Ok(settings) => {
-                let mut unapplied = unapplied.into_iter();
-                let Some(first) = unapplied.next() else {
+        if errors.is_empty() {
+            legacy::translate(&mut values, &mut notices);
+            derive_listeners(&mut values);
+            match Settings::of(values.clone()) {
+                Ok(settings) => {
                     notice::about_cluster(&settings, &mut notices);
                     return Ok(Loaded { settings, notices });
-                };
-                (first, unapplied.collect())
+                }
+                Err(first) => {
+                    errors = other_errors(&first, &values);
+                    errors.insert(0, first);
+                }
             }
-            Err(error) => {
-                let locate = |error| LoadError::of(error, &values, path);
-                let more = other_errors(&error, &values).into_iter().map(locate);
-                (locate(error), more.chain(unapplied).collect::<Vec<_>>())
-            }
-        };
-        // Each key is reported once.
-        let mut reported = BTreeSet::from([first.error.key().map(str::to_owned)]);
-        more.retain(|other| reported.insert(other.error.key().map(str::to_owned)));
-        Err(LoadError { beside: Box::new(Beside { more, notices }), ..first })
-    }
-}
-
-/// The layers that are read at startup.
-struct StaticLayers {
-    file: Source,
-    environment: Source,
-    overrides: Source,
-}
-
-impl StaticLayers {
-    /// The errors for security settings in the `KAFKA_CFG_*` variables. Ottla does not apply those
-    /// variables, but an operator who set them expects the security that they ask for.
-    fn check_unapplied(&self, variables: &[Variable], file: Option<&Path>) -> Vec<LoadError> {
-        if variables.is_empty() {
-            return Vec::new();
         }
-        let pairs = variables.iter().map(|variable| (&variable.key, &variable.value));
-        let applied = Source::new(Layer::Environment, None, pairs);
-        let layers = [self.file.clone(), self.environment.clone(), applied];
-        let values = Values::of(layers, self.overrides.clone());
-        let locate = |error: SettingError| {
-            let is_source =
-                |it: &&Variable| error.key() == Some(&it.key) && !values.is_pinned(&it.key);
-            match variables.iter().find(is_source) {
-                Some(Variable { name, .. }) => LoadError {
-                    place: Some(format!("by {name} in the environment")),
-                    ..error.into()
-                },
-                None => LoadError::of(error, &values, file),
-            }
-        };
-        let effective =
-            Values::of([self.file.clone(), self.environment.clone()], self.overrides.clone());
-        let mut errors = unapplied_authorizer(&values, &effective);
-        errors.extend(unapplied_security(&effective, &values));
+        // Each key is reported once.
         let mut reported = BTreeSet::new();
         errors.retain(|error| reported.insert(error.key().map(str::to_owned)));
-        errors.into_iter().map(locate).collect()
+        let mut more: Vec<_> =
+            errors.into_iter().map(|it| LoadError::of(it, &values, path)).collect();
+        let first = more.remove(0);
+        Err(LoadError { beside: Box::new(Beside { more, notices }), ..first })
     }
 }
 

@@ -9,6 +9,9 @@ use crate::table::notes::NO_JAVA;
 use crate::table::{self};
 use crate::values::{Layer, Values};
 
+const STRAY_LINES: &str = "followed by lines that are not settings, which are ignored and not \
+                           shown; to continue a value, end each of its lines with a backslash.";
+
 /// A one-line notice about a setting, for the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
@@ -73,7 +76,7 @@ impl Notice {
             Self::Noted { key, said } => {
                 // The operator may miss the key's effect if its notice says "yet" (a missing
                 // feature), or if it names a Java class, which may have enforced a policy.
-                let missed = said.contains("yet") || *said == NO_JAVA;
+                let missed = said.contains("yet") || [NO_JAVA, STRAY_LINES].contains(said);
                 (!missed).then_some(key)
             }
             _ => None,
@@ -125,6 +128,30 @@ impl fmt::Display for Notice {
             ),
         }
     }
+}
+
+/// Removes the lines of a property file that look like parts of a value, as when a PEM key is
+/// pasted without backslashes. They would count as unknown keys, whose names are logged.
+pub(super) fn remove_stray_lines(pairs: &mut Vec<(String, String)>, notices: &mut Vec<Notice>) {
+    let (mut previous, mut follows_secret) = (Some("(start of the file)".to_owned()), false);
+    pairs.retain(|(key, value)| {
+        let definition = definition_of(key);
+        // The padding of base64 reads as a separator.
+        let is_bare = value.trim_matches(['=', ' ']).is_empty();
+        let is_plain =
+            key.bytes().all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'_' | b'-'));
+        let is_suspect = match key.contains('.') {
+            true => is_bare && (follows_secret || !is_plain),
+            false => is_bare || follows_secret,
+        };
+        if definition.is_none() && is_suspect && suggest_key(key).is_none() {
+            notices.extend(previous.take().map(|key| Notice::Noted { key, said: STRAY_LINES }));
+            return false;
+        }
+        follows_secret = definition.is_some_and(|(_, it)| it.sensitive());
+        previous = Some(key.clone());
+        true
+    });
 }
 
 /// Adds a notice for each configured key that Ottla does not act on, and one for all ZooKeeper
@@ -184,26 +211,8 @@ pub(super) fn suggest_key(key: &str) -> Option<&'static str> {
 /// Finds the name that `word` is probably a typo of, within an edit distance of two.
 #[must_use]
 pub fn closest<'a>(word: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    let near = names.into_iter().map(|name| (distance(word, name), name)).min()?;
+    let similar = names.into_iter().filter(|name| name.len().abs_diff(word.len()) <= 2);
+    let near = similar.map(|name| (strsim::levenshtein(word, name), name)).min()?;
     // A very short word is close to everything, so it gets no suggestion.
     (near.0 <= 2 && near.0 * 2 < word.chars().count()).then_some(near.1)
-}
-
-/// The Levenshtein distance, or `usize::MAX` if the lengths differ by more than two.
-fn distance(a: &str, b: &str) -> usize {
-    if a.len().abs_diff(b.len()) > 2 {
-        return usize::MAX;
-    }
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, from) in a.chars().enumerate() {
-        let mut next = vec![i + 1];
-        for ((to, above), left_above) in b.iter().zip(row.iter().skip(1)).zip(&row) {
-            let left = next.last().copied().unwrap_or(i);
-            let change = left_above + usize::from(from != *to);
-            next.push(change.min(above + 1).min(left + 1));
-        }
-        row = next;
-    }
-    row.last().copied().unwrap_or(usize::MAX)
 }

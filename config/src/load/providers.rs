@@ -6,22 +6,19 @@
 //! valid and is never what the operator meant.
 
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::path::Path;
 
 use regex_lite::Regex;
 
 use super::notice::Notice;
 use crate::error::SettingError;
-use crate::files::{DIRECTORIES, read_properties_as_utf8};
+use crate::files::{DIRECTORIES, read_properties_as_utf8, read_value};
 use crate::placeholder::{self, Placeholder};
 use crate::settings::is_unused_security_key;
 use crate::values::Values;
 
 const PROVIDERS: &str = "config.providers";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider";
-/// The size limit for a file that the directory provider reads, in bytes.
-const MAX_VALUE_BYTES: u64 = 1 << 20;
 
 /// Whether `key` configures a provider, as `config.providers.env.class` does.
 pub(super) fn is_provider_key(key: &str) -> bool {
@@ -208,15 +205,7 @@ impl Providers<'_> {
         if found.key.contains('/') || !file.is_file() {
             return Err(format!("{} has no file named {}", found.path, found.key));
         }
-        let mut text = String::new();
-        let read = std::fs::File::open(&file)
-            .and_then(|opened| opened.take(MAX_VALUE_BYTES + 1).read_to_string(&mut text))
-            .map_err(|error| format!("cannot read {}: {error}", file.display()))?;
-        if u64::try_from(read).is_ok_and(|read| read <= MAX_VALUE_BYTES) {
-            Ok(text)
-        } else {
-            Err(format!("{} is larger than {MAX_VALUE_BYTES} bytes", file.display()))
-        }
+        read_value(&file)
     }
 
     /// The placeholder's path, if the provider's `allowed.paths` permits it (KIP-993).

@@ -45,8 +45,9 @@ impl AuthorizerSettings {
         if !connect.is_empty() && !values.read::<bool>(ALLOW_ZOOKEEPER)? {
             let reason = format!(
                 "anybody who can write to ZooKeeper could create, change and delete topics \
-                 without passing the authorizer; remove zookeeper.connect, or restrict access to \
-                 ZooKeeper and set {ALLOW_ZOOKEEPER}=true"
+                 without passing the authorizer; restrict access to ZooKeeper and set \
+                 {ALLOW_ZOOKEEPER}=true or, unless this is a takeover from Kafka, remove \
+                 zookeeper.connect"
             );
             return Err(SettingError::conflict("zookeeper.connect", connect, reason));
         }
@@ -77,19 +78,10 @@ pub(super) fn unsupported_authorizers(values: &Values) -> impl Iterator<Item = S
     })
 }
 
-/// An error for each setting of the authorizer that `wanted` has and that is not `applied`.
-pub(crate) fn unapplied_authorizer(wanted: &Values, applied: &Values) -> Vec<SettingError> {
-    let differs = |key: &&str| text(wanted, key) != text(applied, key);
-    let keys = [CLASS, SUPER_USERS, ALLOW_IF_NO_ACL].into_iter().filter(differs);
-    let reason = "Ottla does not apply KAFKA_CFG_* variables; remove CFG_ from the name";
-    let errors = keys.map(|key| SettingError::conflict(key, text(wanted, key), reason));
-    if text(wanted, CLASS).is_empty() { Vec::new() } else { errors.collect() }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Settings, Sources};
+    use crate::Settings;
 
     const ON: (&str, &str) = (CLASS, AuthorizerSettings::CLASS_NAME);
 
@@ -111,9 +103,6 @@ mod tests {
         assert_eq!(rejected_key(&[(CLASS, "com.example.Authorizer")]), CLASS);
         let of_listener = format!("listener.name.plaintext.{CLASS}");
         assert_eq!(rejected_key(&[(&of_listener, ON.1)]), of_listener);
-        let environment = vec![("KAFKA_CFG_AUTHORIZER_CLASS_NAME".into(), ON.1.into())];
-        let error = Settings::load(&Sources { environment, ..Sources::default() }).unwrap_err();
-        assert_eq!(error.error.key(), Some(CLASS));
     }
 
     #[test]

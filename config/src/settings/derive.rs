@@ -406,6 +406,10 @@ fn inter_broker(
         let reason = format!("{protocol_key} is also set; set only one of them");
         return Err(SettingError::conflict(key, name, reason));
     }
+    // A node that is only a controller often shares this setting with the brokers.
+    if advertised.is_empty() {
+        return Ok(name);
+    }
     if !map.contains_key(&name) {
         let reason = format!("listener.security.protocol.map has no protocol for {name}");
         return Err(SettingError::conflict(key, name, reason));

@@ -15,12 +15,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 pub use authorizer::AuthorizerSettings;
-pub(crate) use authorizer::unapplied_authorizer;
 use derive::Derived;
 pub(crate) use listeners::derive_listeners;
 pub use quorum::{QuorumSettings, Voter};
-pub(crate) use secured_listeners::is_unused_security_key;
-pub(crate) use security::unapplied_security;
+pub(crate) use secured_listeners::{is_unused_security_key, secured_protocols};
 use security::unsupported_security;
 pub use zookeeper::ZooKeeperSettings;
 
@@ -187,7 +185,8 @@ settings! {
         unclean_leader_election_enable: bool = "unclean.leader.election.enable",
     }
     derived {
-        /// This broker's id: `node.id`, else `broker.id`, else 1.
+        /// This broker's id: `node.id`, else `broker.id`, else 1. With ZooKeeper and neither key,
+        /// the start replaces it by the stored or a generated id.
         node_id: i32,
         /// The data directories: `log.dirs`, else `log.dir`.
         log_dirs: Vec<PathBuf>,

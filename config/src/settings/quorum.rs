@@ -1,5 +1,6 @@
 //! The settings of the controller quorum in a multi-node cluster.
 
+use super::Settings;
 use crate::error::SettingError;
 use crate::listener::Listener;
 use crate::values::Values;
@@ -115,7 +116,8 @@ impl QuorumSettings {
         let named: Vec<String> = values.read(VOTERS)?;
         let is_alone = votes && named.len() < 2;
         // A controller with fewer than two configured voters runs standalone, without a quorum, if
-        // it has no controller listener or if the one listed voter is another node.
+        // it has no controller listener or if the one listed voter is another node. Whether
+        // it may depends on its data: see `Settings::check_standalone`.
         let is_me = |text: &String| Voter::parse(text).is_some_and(|voter| voter.id == node_id);
         if is_alone && (listener.is_none() || !named.iter().all(is_me)) {
             return Ok(None);
@@ -198,5 +200,37 @@ impl QuorumSettings {
     #[must_use]
     pub fn votes(&self) -> bool {
         self.listener.is_some()
+    }
+}
+
+impl Settings {
+    /// Checks that a node that would run standalone is not told of other nodes.
+    ///
+    /// # Errors
+    /// It is, so it must not form a cluster.
+    #[doc(hidden)]
+    pub fn check_standalone(&self) -> Result<(), SettingError> {
+        if self.quorum.is_some() {
+            return Ok(());
+        }
+        let (values, id) = (&self.values, self.node_id);
+        let (voters, servers): (Vec<String>, Vec<String>) =
+            (values.read(VOTERS)?, values.read(SERVERS)?);
+        let is_me = |text: &String| Voter::parse(text).is_some_and(|voter| voter.id == id);
+        // Kafka's stock file names the node itself, and is often used with other `listeners`.
+        let is_stock = id == 1 && servers == ["localhost:9093"];
+        let (key, remedy) = if !voters.iter().all(is_me) {
+            (VOTERS, "or list it here too, on every node")
+        } else if servers.len() > voters.len() && !is_stock {
+            (SERVERS, "or add the listener of controller.listener.names to listeners")
+        } else {
+            return Ok(());
+        };
+        let reason = format!(
+            "node {id} has the controller role but is not one of these controllers, so it would \
+             be a separate cluster: to join them, set process.roles=broker, {remedy}; to run \
+             alone, remove this setting"
+        );
+        Err(SettingError::conflict(key, values.text(key).unwrap_or_default(), reason))
     }
 }

@@ -1,8 +1,8 @@
 //! The listeners that use TLS or SASL: the settings that apply to each, and the checks that it can
 //! be secured as asked.
 //!
-//! The checks read raw text and skip what they cannot parse, because they also run on variables
-//! that are not otherwise validated (`KAFKA_CFG_*`).
+//! The checks read raw text and skip what they cannot parse, because they run before the listeners
+//! are validated.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::error::SettingError;
 use crate::listener::SecurityProtocol;
 use crate::values::Values;
 
-pub(super) const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
+const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
 const MAP: &str = "listener.security.protocol.map";
 const CONTROLLER_NAMES: &str = "controller.listener.names";
 const LISTENERS: &str = "listeners";
@@ -140,9 +140,9 @@ fn secured(values: &Values) -> impl Iterator<Item = Mention<'_>> {
     })
 }
 
-/// Whether any listener in use is secured.
-pub(super) fn any(values: &Values) -> bool {
-    secured(values).next().is_some()
+/// The protocol of each secured listener in use, by name.
+pub(crate) fn secured_protocols(values: &Values) -> BTreeMap<String, SecurityProtocol> {
+    secured(values).map(|one| (one.name, one.protocol)).collect()
 }
 
 /// Whether `key` configures TLS or SASL although no listener uses that.
@@ -161,7 +161,7 @@ pub(crate) fn is_unused_security_key(values: &Values, key: &str) -> bool {
 
 /// An error if `wanted` secures a listener that the effective `values` do not secure in the same
 /// way. `why` says why `wanted` has no effect.
-pub(super) fn unapplied(values: &Values, wanted: &Values, why: &str) -> Option<SettingError> {
+fn unapplied(values: &Values, wanted: &Values, why: &str) -> Option<SettingError> {
     let is_applied = |one: &Mention<'_>| {
         secured(values).any(|other| other.name == one.name && other.protocol == one.protocol)
     };

@@ -5,11 +5,8 @@
 //! The `ssl.*`, `sasl.*` and delegation token keys only configure secured listeners, and
 //! `super.users` only configures an authorizer. Without a secured listener or an authorizer, these
 //! keys protect nothing in Kafka either, so they are accepted.
-//!
-//! The checks read raw text and skip what they cannot parse, because they also run on variables
-//! that are not otherwise validated (`KAFKA_CFG_*`).
 
-use super::secured_listeners::{self, INTER_BROKER_PROTOCOL};
+use super::secured_listeners;
 use crate::definition::Definition;
 use crate::error::SettingError;
 use crate::values::Values;
@@ -74,26 +71,6 @@ pub(crate) fn unsupported_security(values: &Values) -> impl Iterator<Item = Sett
         (!is_off).then(|| SettingError::invalid(key, text, protection.expected))
     });
     protections.chain(secured_listeners::errors(values)).chain(super::listener_keys::errors(values))
-}
-
-/// An error for each security setting that `wanted` has and the effective `values` lack. `wanted`
-/// includes the `KAFKA_CFG_*` variables, which Ottla does not apply.
-pub(crate) fn unapplied_security(values: &Values, wanted: &Values) -> Vec<SettingError> {
-    const WHY: &str = "but Ottla does not apply KAFKA_CFG_ variables: remove CFG_ from their names";
-    let is_secured = secured_listeners::any(values);
-    let keys = wanted.every().filter(|(key, text)| {
-        let Some((_, definition)) = super::definition_of(key) else { return false };
-        let matters = match definition.name {
-            INTER_BROKER_PROTOCOL => text.trim() != "PLAINTEXT",
-            name => is_secured && (name.starts_with("ssl.") || name.starts_with("sasl.")),
-        };
-        matters && values.text(key) != Some(*text)
-    });
-    // The value is left out, because it may be a password.
-    let reason = format!("this is a security setting, {WHY}");
-    let keys = keys.map(|(key, _)| SettingError::conflict(key, "[hidden]", reason.clone()));
-    let listener = secured_listeners::unapplied(values, wanted, WHY);
-    keys.chain(listener).chain(unsupported_security(wanted)).collect()
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The settings of a broker that registers in ZooKeeper.
 
+use super::Settings;
 use crate::error::SettingError;
 use crate::values::Values;
 
@@ -42,6 +43,29 @@ impl ZooKeeperSettings {
                 .into_iter()
                 .find(is_on),
         }))
+    }
+}
+
+impl Settings {
+    /// `reserved.broker.max.id`, if the settings leave the broker's id to ZooKeeper.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn generates_id_above(&self) -> Option<i32> {
+        let values = &self.values;
+        let has_id = values.given("node.id").is_some() && values.causes("node.id").is_empty()
+            || values.read::<i32>("broker.id").ok()? >= 0;
+        let is_enabled = self.quorum.as_ref()?.uses_zookeeper()
+            && values.read::<bool>("broker.id.generation.enable").ok()?;
+        values.read("reserved.broker.max.id").ok().filter(|_| is_enabled && !has_id)
+    }
+
+    /// These settings with an id that ZooKeeper has generated, now or at an earlier start.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_generated_id(&self, node_id: i32) -> Self {
+        let mut settings = Self { node_id, ..self.clone() };
+        settings.values.set_derived("node.id", &node_id.to_string(), &["zookeeper.connect"]);
+        settings
     }
 }
 

@@ -106,10 +106,14 @@ pub(super) static KEYS: &[&[Definition]] = &[
         .default("3")
         .at_least(1)
         .high(),
-        key("offsets.topic.segment.bytes", Kind::Int, "The segment size of the offsets topic.")
-            .default("104857600")
-            .at_least(1)
-            .high(),
+        key(
+            "offsets.topic.segment.bytes",
+            Kind::Int,
+            "The segment size of the offsets topic. Ottla caps it at 16 MiB.",
+        )
+        .default("104857600")
+        .at_least(1)
+        .high(),
     ],
     noted!(
         CLASSIC_GROUPS,

@@ -3,7 +3,6 @@
 use super::notes::{
     GROWING_FILES, NO_JAVA, NOTHING_TO_SWEEP, ONE_BROKER, ONE_LZ4_LEVEL, ONE_THREAD_A_CORE,
 };
-use super::topic::CLEANUP_POLICY;
 use crate::definition::{Definition, Kind, MayBeEmpty, Rule, key};
 
 pub(super) static KEYS: &[&[Definition]] = &[
@@ -72,7 +71,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         )
         .default("57671680")
         .at_least(1024),
-        key("log.cleanup.policy", Kind::List, CLEANUP_POLICY)
+        key("log.cleanup.policy", Kind::List, "The default cleanup.policy of topics.")
             .default("delete")
             .rule(Rule::Members(&["compact", "delete"], MayBeEmpty::Yes))
             .cluster_wide(),

@@ -66,6 +66,7 @@ impl Definition {
         !self.read_only()
             && !READ_AT_STARTUP.contains(&self.name)
             && !self.name.starts_with("sasl.")
+            && self.name != "ssl.client.auth"
     }
 }
 

@@ -5,12 +5,12 @@ use crate::definition::{Definition, Kind, old, translated, zookeeper};
 const NO_PROTOCOL_VERSION: &str =
     "no effect; clients and brokers negotiate versions automatically.";
 const NO_FORMAT_VERSION: &str = "no effect; records are always written in message format 2.";
-const NO_BROKER_QUOTA: &str = "no effect; set quotas for clients with AlterClientQuotas instead.";
+const NO_BROKER_QUOTA: &str = "no effect, except that a takeover imports it as the default \
+     quota of client ids; set quotas with ottla configs.";
 const NO_ENCODER: &str =
     "no effect; dynamic settings are kept in the metadata log, which needs no password encoder.";
 const NO_HANDOVER: &str = "no effect; controlled shutdown transfers leadership without retries.";
 const ALWAYS_NEW: &str = "no effect; there is only one group coordinator.";
-const NO_GENERATED_ID: &str = "no effect; broker ids are not generated: set node.id.";
 
 pub(super) static KEYS: &[Definition] = &[
     translated(
@@ -71,18 +71,14 @@ pub(super) static KEYS: &[Definition] = &[
         "The acks required for an offset commit.",
         "no effect; an offset commit always waits for the whole ISR.",
     ),
-    old(
+    translated(
         "broker.id.generation.enable",
         Kind::Boolean,
-        "Whether broker ids were generated.",
-        NO_GENERATED_ID,
-    ),
-    old(
-        "reserved.broker.max.id",
-        Kind::Int,
-        "The largest broker id that could be set manually.",
-        NO_GENERATED_ID,
-    ),
+        "Whether a new broker with zookeeper.connect and without an id gets one from ZooKeeper.",
+    )
+    .default("true"),
+    translated("reserved.broker.max.id", Kind::Int, "Generated broker ids are above this number.")
+        .default("1000"),
     old(
         "control.plane.listener.name",
         Kind::String,
@@ -136,7 +132,7 @@ pub(super) static KEYS: &[Definition] = &[
         "delegation.token.master.key",
         Kind::Password,
         "The secret of delegation tokens under its older name.",
-        "no effect yet; delegation tokens need SASL, which is not supported.",
+        "no effect yet; delegation tokens are not supported.",
     ),
     old(
         "password.encoder.secret",

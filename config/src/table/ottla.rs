@@ -108,10 +108,11 @@ pub(super) static KEYS: &[Definition] = &[
         "ottla.missing.logs",
         Kind::String,
         "What startup does when logs listed in the metadata are missing. refuse: fail to start. \
-         make-anew: recreate those partitions empty. Set it for a single start, with --override.",
+         recreate (or make-anew): create those partitions again, empty. Set it for a single \
+         start, with --override.",
     )
     .default("refuse")
-    .rule(Rule::OneOf(&["refuse", "make-anew"])),
+    .rule(Rule::OneOf(&["refuse", "recreate", "make-anew"])),
     key(
         "ottla.reassignment.saved.throttles",
         Kind::String,
@@ -151,6 +152,12 @@ pub(super) static KEYS: &[Definition] = &[
     .at_least(0)
     .cluster_wide(),
     key(
+        "ottla.scram.bootstrap.users",
+        Kind::Password,
+        "SCRAM users as name=password, separated by commas, which are created at startup if the \
+         cluster has never had any.",
+    ),
+    key(
         "ottla.transactional.id.memory.bytes",
         Kind::Long,
         "Memory budget in bytes for the transactional ids of the cluster, divided evenly among \
@@ -162,11 +169,11 @@ pub(super) static KEYS: &[Definition] = &[
         "ottla.unknown.logs",
         Kind::String,
         "What startup does with logs whose topics are not in the metadata. refuse: fail to \
-         start. take-in: import them as topics. set-aside: quarantine them by renaming their \
+         start. import (or take-in): make them topics. quarantine (or set-aside): rename their \
          directories. Set it for a single start, with --override.",
     )
     .default("refuse")
-    .rule(Rule::OneOf(&["refuse", "take-in", "set-aside"])),
+    .rule(Rule::OneOf(&["refuse", "import", "quarantine", "take-in", "set-aside"])),
     key(
         "ottla.zookeeper.allow.unauthorized.writes",
         Kind::Boolean,

@@ -3,17 +3,16 @@
 use super::notes::{GROWING_FILES, NO_TIERED_STORAGE, ONE_LZ4_LEVEL};
 use crate::definition::{Definition, Kind, MayBeEmpty, Rule, Scope, hours, key, minutes, same};
 
-/// The description of `cleanup.policy` and of its broker-wide default.
-pub(super) const CLEANUP_POLICY: &str = "Cleanup policy for old segments: delete, compact, both, \
-     or empty for none. With compact, the latest record of each key is kept; with compact,delete, \
-     retention also deletes old segments, even the latest record of a key.";
-
 pub(super) static KEYS: &[Definition] = &[
-    key("cleanup.policy", Kind::List, CLEANUP_POLICY)
-        .default("delete")
-        .rule(Rule::Members(&["compact", "delete"], MayBeEmpty::Yes))
-        .scope(Scope::Topic)
-        .synonyms(&[same("log.cleanup.policy")]),
+    key(
+        "cleanup.policy",
+        Kind::List,
+        "Cleanup policy for old segments: delete (by retention), compact, both, or empty for none.",
+    )
+    .default("delete")
+    .rule(Rule::Members(&["compact", "delete"], MayBeEmpty::Yes))
+    .scope(Scope::Topic)
+    .synonyms(&[same("log.cleanup.policy")]),
     key(
         "compression.gzip.level",
         Kind::Int,

@@ -72,7 +72,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "transaction.state.log.segment.bytes",
             Kind::Int,
-            "The segment size of the transaction topic.",
+            "The segment size of the transaction topic. Ottla caps it at 16 MiB.",
         )
         .default("104857600")
         .at_least(1)

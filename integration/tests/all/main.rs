@@ -23,6 +23,7 @@ mod cluster_status;
 mod compaction;
 mod conditional_append;
 mod connection_resets;
+mod container_images;
 mod corruption;
 mod costs;
 mod crash;

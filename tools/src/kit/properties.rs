@@ -219,8 +219,14 @@ impl Properties {
     /// Warns on stderr about properties that were never read.
     pub fn warn_of_unused(&self) {
         let used = self.used.borrow();
-        let unused: Vec<&str> =
-            self.values.keys().filter(|key| !used.contains(*key)).map(String::as_str).collect();
+        let unused = self.values.iter().filter(|(key, _)| !used.contains(*key));
+        // The lines of a PEM key that is pasted without backslashes read as keys without a value.
+        let shown = unused.map(|(key, value)| {
+            let is_stray = !key.contains('.') && value.trim_matches('=').is_empty();
+            if is_stray { "[hidden]" } else { key.as_str() }
+        });
+        let mut unused: Vec<&str> = shown.collect();
+        unused.dedup();
         if !unused.is_empty() {
             let unused = unused.join(", ");
             eprintln!("WARN settings without effect here: {unused}");

@@ -7,7 +7,8 @@ use ottla_config::{SettingError, Settings, definition_of, read_text};
 use ottla_metadata::ScramChange;
 use ottla_runtime::new_id;
 use ottla_sasl::{
-    BootstrapUsers, ConfigError, Credentials, JaasFile, ListenerConfig, ListenerSettings,
+    BootstrapUsers, ConfigError, Credentials, ITERATIONS, JaasFile, ListenerConfig,
+    ListenerSettings, ScramCredential, ScramMechanism,
 };
 
 use super::keys::Keys;
@@ -15,6 +16,7 @@ use super::{ListenerLogin, Logins, to_stored, uses_sasl};
 
 const JAAS_FILE: &str = "ottla.jaas.file";
 const BOOTSTRAP_FILE: &str = "ottla.scram.bootstrap.file";
+const BOOTSTRAP_USERS: &str = "ottla.scram.bootstrap.users";
 const CONTROLLER_MECHANISM: &str = "sasl.mechanism.controller.protocol";
 const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
 
@@ -57,7 +59,8 @@ impl Logins {
 impl Configured {
     fn read(settings: &Settings) -> Result<Self, ConfigError> {
         let mut configured = Self::default();
-        configured.logins.bootstrap_users = bootstrap_users(settings)?.into();
+        configured.logins.bootstrap_users =
+            [bootstrap_users(settings)?, listed_users(settings)?].concat().into();
         let controller = settings.quorum.as_ref().and_then(|quorum| quorum.listener.as_ref());
         let opened = settings.listeners.iter().chain(controller);
         let opened: Vec<_> = opened.filter(|listener| uses_sasl(listener.protocol)).collect();
@@ -156,6 +159,26 @@ fn bootstrap_users(settings: &Settings) -> Result<Vec<ScramChange>, ConfigError>
         credential: Some(to_stored(credential.clone())),
     });
     Ok(changes.collect())
+}
+
+/// The credentials of the users in [`BOOTSTRAP_USERS`], for both hash functions.
+fn listed_users(settings: &Settings) -> Result<Vec<ScramChange>, ConfigError> {
+    let mut changes = Vec::new();
+    let pairs = settings.get(BOOTSTRAP_USERS).unwrap_or_default().split(',').map(str::trim);
+    for pair in pairs.filter(|pair| !pair.is_empty()) {
+        let parts = pair.split_once('=').filter(|it| !it.0.is_empty() && !it.1.is_empty());
+        let Some((user, password)) = parts else {
+            let reason = "expected name=password, separated by commas".to_owned();
+            return Err(ConfigError { key: BOOTSTRAP_USERS.to_owned(), reason });
+        };
+        for hash in ScramMechanism::ALL {
+            let (salt, iterations) = (new_id(), *ITERATIONS.start());
+            let made = ScramCredential::from_password(hash, password, salt.as_bytes(), iterations);
+            let (user, credential) = (user.to_owned(), Some(to_stored(made)));
+            changes.push(ScramChange { user, mechanism: hash.code(), credential });
+        }
+    }
+    Ok(changes)
 }
 
 fn read(key: &str, path: &Path) -> Result<String, ConfigError> {
