@@ -15,6 +15,16 @@ const SECURITY_KEYS: [&str; 7] = [
     "enforce.auth.",
 ];
 
+const WHITELIST: &str = "4lw.commands.whitelist";
+
+fn asks_for_security(key: &str, value: &str) -> bool {
+    let key = key.strip_prefix("zookeeper.").unwrap_or(key);
+    match value.eq_ignore_ascii_case("false") {
+        true => key == "allowSaslFailedClients",
+        false => SECURITY_KEYS.iter().any(|it| key.starts_with(it)),
+    }
+}
+
 /// The settings of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
@@ -78,7 +88,13 @@ impl Config {
             four_letter_words: vec!["*".to_owned()],
             ignored: Vec::new(),
         };
-        properties.iter().try_for_each(|(key, value)| config.set(key, value.trim()))?;
+        let own = properties.iter().map(|(key, _)| key).find(|key| key.starts_with("server."));
+        for (key, value) in properties {
+            match own == Some(key) {
+                true => config.set_server(key, value)?,
+                false => config.set(key, value.trim())?,
+            }
+        }
         if config.data_dir.as_os_str().is_empty() {
             return Err(invalid("dataDir", "is missing: name the directory for the znodes"));
         }
@@ -100,6 +116,28 @@ impl Config {
         Ok(config)
     }
 
+    /// Takes a `server.N=host:port:port[:role][;[host:]port]` line that names only this server.
+    fn set_server(&mut self, key: &str, value: &str) -> Result<(), ConfigError> {
+        let Some((_, client)) = value.split_once(';') else { return Ok(()) };
+        let (host, port) = client.trim().rsplit_once(':').unwrap_or(("", client.trim()));
+        if !host.is_empty() {
+            self.host.get_or_insert_with(|| host.trim_matches(['[', ']']).to_owned());
+        }
+        self.port = number(key, port)?;
+        Ok(())
+    }
+
+    /// Takes a system property of the JVM, by which Apache ZooKeeper is configured too.
+    ///
+    /// # Errors
+    /// It asks for TLS or SASL.
+    pub fn set_system_property(&mut self, name: &str, value: &str) -> Result<(), ConfigError> {
+        match name.strip_prefix("zookeeper.") {
+            Some(key) if key == WHITELIST || asks_for_security(key, value) => self.set(key, value),
+            _ => Ok(()),
+        }
+    }
+
     fn set(&mut self, key: &str, value: &str) -> Result<(), ConfigError> {
         match key {
             "dataDir" => self.data_dir = value.into(),
@@ -113,7 +151,7 @@ impl Config {
             "minSessionTimeout" => self.min_session_timeout_ms = number(key, value)?,
             "maxSessionTimeout" => self.max_session_timeout_ms = number(key, value)?,
             "maxClientCnxns" => self.max_client_connections = number(key, value)?,
-            "4lw.commands.whitelist" => {
+            WHITELIST => {
                 self.four_letter_words = value.split(',').map(|it| it.trim().to_owned()).collect();
             }
             _ if key.starts_with("server.") || key == "dynamicConfigFile" => {
@@ -121,9 +159,9 @@ impl Config {
                                ZooKeeper for an ensemble, or remove the line";
                 return Err(invalid(key, problem));
             }
-            _ if SECURITY_KEYS.iter().any(|it| key.starts_with(it)) && value != "false" => {
+            _ if asks_for_security(key, value) => {
                 let problem = "asks for TLS or SASL, which this server lacks: run Apache \
-                               ZooKeeper, or remove the line";
+                               ZooKeeper, or remove it";
                 return Err(invalid(key, problem));
             }
             _ => self.ignored.push(key.to_owned()),
@@ -153,11 +191,27 @@ mod tests {
     }
 
     #[test]
+    fn a_single_server_line_may_name_the_client_address() {
+        let config = Config::of("dataDir=/d server.1=a:2888:3888:participant;[::1]:7").unwrap();
+        assert_eq!((config.host.as_deref(), config.port), (Some("::1"), 7));
+    }
+
+    #[test]
+    fn system_properties_that_restrict_clients_are_applied_or_refused() {
+        let mut config = Config::of("dataDir=/d").unwrap();
+        config.set_system_property("zookeeper.4lw.commands.whitelist", "ruok").unwrap();
+        assert_eq!(config.four_letter_words, ["ruok"]);
+        config.set_system_property("zookeeper.sessionRequireClientSASLAuth", "false").unwrap();
+        config.set_system_property("zookeeper.sessionRequireClientSASLAuth", "true").unwrap_err();
+        config.set_system_property("zookeeper.allowSaslFailedClients", "false").unwrap_err();
+    }
+
+    #[test]
     fn what_cannot_be_honoured_is_refused_by_name() {
-        let refused = ["server.1=a:2888:3888", "secureClientPort=2182", "authProvider.1=x"];
+        let refused = ["server.2=b:2888:3888", "secureClientPort=2182", "authProvider.1=x"];
         let invalid = ["clientPort=70000", "tickTime=0", "minSessionTimeout=90000", "dataDir="];
         for pair in refused.into_iter().chain(invalid) {
-            let error = Config::of(&format!("dataDir=/d {pair}")).unwrap_err();
+            let error = Config::of(&format!("dataDir=/d server.1=a:2888:3888 {pair}")).unwrap_err();
             assert!(pair.starts_with(&error.key), "{error}");
         }
     }

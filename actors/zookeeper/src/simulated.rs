@@ -51,7 +51,7 @@ impl SimulatedServer {
         let served = match self.connected.insert(connection) {
             true => ConnectRequest::decode(frame).map(|request| {
                 let seed = SessionSeed { id: random(), password: new_id().into_bytes() };
-                let address = Ipv4Addr::UNSPECIFIED.into();
+                let address = (Ipv4Addr::UNSPECIFIED, 0).into();
                 self.machine.on_connect(now(), id, address, &request, seed, &mut out);
             }),
             false => Request::decode(frame)

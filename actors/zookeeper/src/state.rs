@@ -54,6 +54,16 @@ pub(crate) struct Transaction {
 #[derive(Default)]
 pub(crate) struct Undo(Vec<(String, Option<Node>)>);
 
+impl Undo {
+    /// The last ACL that each changed znode had before a change.
+    pub(crate) fn acls(&self) -> BTreeMap<&str, &Arc<[Acl]>> {
+        self.0
+            .iter()
+            .filter_map(|(path, node)| Some((path.as_str(), &node.as_ref()?.acl)))
+            .collect()
+    }
+}
+
 /// Everything that survives a restart.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct State {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_config::{Settings, line_of, read_properties};
+use ottla_config::{Settings, line_of, read_properties, system_properties};
 use ottla_log::storage::RealDisk;
 use ottla_tools::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool};
 use ottla_zookeeper::{Config, Server};
@@ -16,6 +16,7 @@ use super::process::Process;
 use super::server_stop::signal;
 use super::start::{Signals, write_port_file};
 use crate::cli::logging;
+use crate::cli::settings::ProcessEnv;
 
 /// How long `zookeeper-server-stop` waits for a server to exit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -75,10 +76,16 @@ fn start(given: &ParsedArgs, _: &mut Out) -> Result<(), Stop> {
 }
 
 fn load(file: &Path) -> Result<Config, Stop> {
-    Config::parse(&read_properties(file).map_err(failed)?).map_err(|error| {
+    let mut config = Config::parse(&read_properties(file).map_err(failed)?).map_err(|error| {
         let line = line_of(file, &error.key).map(|line| format!(":{line}")).unwrap_or_default();
         failed(format!("{}{line}: {error}", file.display()))
-    })
+    })?;
+    let variables = ProcessEnv::current().environment;
+    for (name, property) in system_properties(&variables) {
+        let applied = config.set_system_property(name, property.value);
+        applied.map_err(|error| failed(format!("{}: -Dzookeeper.{error}", property.variable)))?;
+    }
+    Ok(config)
 }
 
 async fn serve(config: Config, port_file: Option<PathBuf>, begun: Instant) -> Result<(), Stop> {

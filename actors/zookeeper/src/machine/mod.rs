@@ -11,14 +11,14 @@ mod watches;
 mod writes;
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_wire::base::{Tick, TimerId, TimerWheel};
 
 use self::watches::Watches;
-use crate::acl::Principal;
+use crate::acl::{Principal, READ};
 use crate::config::Config;
 use crate::protocol::{
     ConnectRequest, EventType, Frame, SessionId, WatchKind, connect_response, event,
@@ -57,6 +57,7 @@ pub(crate) struct SessionSeed {
 
 struct Connection {
     principal: Principal,
+    address: SocketAddr,
     session: SessionId,
 }
 
@@ -110,7 +111,7 @@ impl Machine {
         &mut self,
         now: Tick,
         id: ConnectionId,
-        address: IpAddr,
+        address: SocketAddr,
         request: &ConnectRequest,
         seed: SessionSeed,
         out: &mut Vec<Output>,
@@ -152,7 +153,8 @@ impl Machine {
         if let Some(former) = self.liveness.entry(session).or_default().connection.replace(id) {
             self.close(former, out);
         }
-        self.connections.insert(id, Connection { principal: Principal::new(address), session });
+        self.connections
+            .insert(id, Connection { principal: Principal::new(address.ip()), address, session });
         out.push(response);
     }
 
@@ -228,20 +230,27 @@ impl Machine {
 
     /// Applies and commits changes that the server itself has decided on.
     fn apply(&mut self, now: Tick, changes: Vec<Change>, out: &mut Vec<Output>) {
+        let mut undo = Undo::default();
         for change in &changes {
-            self.state.apply(now.wall_ms, change, &mut Undo::default()).expect("a valid change");
+            self.state.apply(now.wall_ms, change, &mut undo).expect("a valid change");
         }
-        self.commit(now, changes, out);
+        self.commit(now, changes, &undo, out);
     }
 
-    /// Logs changes that have been applied as one transaction, and fires their watches.
-    fn commit(&mut self, now: Tick, changes: Vec<Change>, out: &mut Vec<Output>) {
+    /// Logs changes that have been applied as one transaction, and fires their watches. As in
+    /// ZooKeeper 3.9, only those who may read a znode get its events.
+    fn commit(&mut self, now: Tick, changes: Vec<Change>, undo: &Undo, out: &mut Vec<Output>) {
         if changes.is_empty() {
             return;
         }
-        let mut events = Vec::new();
+        let (mut events, former) = (Vec::new(), undo.acls());
         let mut fire = |what, kinds: &[WatchKind], path: &str| {
-            let watchers = self.watches.fire(kinds, path).into_iter();
+            let current = self.state.tree.get(path).filter(|_| what != EventType::Deleted);
+            let acl = current.map(|node| &node.acl).or_else(|| former.get(path).copied());
+            let may_read = |id: &ConnectionId| {
+                acl.is_some_and(|acl| self.connections[id].principal.check(acl, READ).is_ok())
+            };
+            let watchers = self.watches.fire(kinds, path).into_iter().filter(may_read);
             events.extend(watchers.map(|id| Output::Notify(id, event(what, path))));
         };
         for change in &changes {

@@ -80,7 +80,7 @@ impl Machine {
         operations: Vec<Operation>,
         out: &mut Vec<Output>,
     ) -> Result<Vec<Outcome>, Rejected> {
-        let Connection { principal, session } = &self.connections[&id];
+        let Connection { principal, session, .. } = &self.connections[&id];
         let writer = Writer { principal, session: *session, time_ms: now.wall_ms };
         let applied = writer.apply(&mut self.state, operations);
         let is_full = applied.as_ref().is_err_and(|it| it.error == ErrorCode::SystemError);
@@ -89,7 +89,7 @@ impl Machine {
             tracing::error!(limit_mb, "rejecting writes: the znodes are too large; delete some");
         }
         let applied = applied?;
-        self.commit(now, applied.changes, out);
+        self.commit(now, applied.changes, &applied.undo, out);
         Ok(applied.outcomes)
     }
 
@@ -100,13 +100,13 @@ impl Machine {
         path: &str,
         watch: bool,
     ) -> Result<Response, ErrorCode> {
-        if watch && what == Read::Exists {
+        if watch && what == Read::Exists && self.state.tree.get(path).is_none() {
             self.watches.add(id, WatchKind::Data, path);
         }
         let node = self.state.tree.get(path).ok_or(ErrorCode::NoNode)?;
         let principal = &self.connection(id).principal;
         let (response, kind) = match what {
-            Read::Exists => return Ok(Response::Stat(node.stat())),
+            Read::Exists => (Response::Stat(node.stat()), WatchKind::Data),
             Read::Acl => {
                 principal.check(&node.acl, acl::READ | acl::ADMIN)?;
                 return Ok(Response::Acl(principal.visible(&node.acl), node.stat()));
@@ -131,8 +131,12 @@ impl Machine {
         set: &SetWatches,
         out: &mut Vec<Output>,
     ) -> Response {
-        let tree = &self.state.tree;
+        let (tree, principal) = (&self.state.tree, &self.connections[&id].principal);
+        let is_hidden = |path: &str| {
+            tree.get(path).is_some_and(|it| principal.check(&it.acl, acl::READ).is_err())
+        };
         let mut restore = |path: &str, kind, missed: Option<EventType>| match missed {
+            Some(_) if is_hidden(path) => {}
             Some(what) => out.push(Output::Notify(id, event(what, path))),
             None => self.watches.add(id, kind, path),
         };

@@ -1,11 +1,24 @@
 //! The four-letter words, with the keys that health checks and exporters parse.
 
-use super::Machine;
+use std::env::consts::ARCH;
+
+use super::{Connection, Machine};
+
+const WORDS: &str = "ruok, isro, srvr, stat, mntr, conf, cons, envi or wchs";
 
 /// The protocol level, where ZooKeeper prints its version.
 const VERSION: &str = concat!("3.4.14-ottla-", env!("CARGO_PKG_VERSION"));
 
 impl Machine {
+    /// A line for each connection that has a session, and an empty line.
+    fn clients(&self) -> String {
+        let lines = self.connections.values().map(|Connection { address, session, .. }| {
+            let timeout_ms = self.state.sessions[session].timeout_ms;
+            format!(" /{address}[1](sid={:#x},to={timeout_ms})\n", session.0)
+        });
+        lines.chain(["\n".to_owned()]).collect()
+    }
+
     /// The response to a four-letter word.
     pub(crate) fn status(&self, word: &str) -> String {
         let (config, tree) = (&self.config, &self.state.tree);
@@ -17,9 +30,22 @@ impl Machine {
             "ruok" => "imok".to_owned(),
             "isro" => "rw".to_owned(),
             "srvr" | "stat" => format!(
-                "Zookeeper version: {VERSION}\nConnections: {connections}\nZxid: {:#x}\n\
+                "Zookeeper version: {VERSION}\n{}Connections: {connections}\nZxid: {:#x}\n\
                  Mode: standalone\nNode count: {znodes}\n",
+                if word == "stat" {
+                    format!("Clients:\n{}", self.clients())
+                } else {
+                    String::new()
+                },
                 self.state.zxid
+            ),
+            "cons" => self.clients(),
+            "envi" => format!("Environment:\nzookeeper.version={VERSION}\nos.arch={ARCH}\n"),
+            "wchs" => format!(
+                "{} connections watching {} paths\nTotal watches:{}\n",
+                self.watches.watcher_count(),
+                self.watches.path_count(),
+                self.watches.count()
             ),
             "mntr" => format!(
                 "zk_version\t{VERSION}\nzk_server_state\tstandalone\n\
@@ -39,7 +65,7 @@ impl Machine {
                 config.min_session_timeout_ms,
                 config.max_session_timeout_ms
             ),
-            _ => format!("{word} is not supported: use ruok, isro, srvr, stat, mntr or conf\n"),
+            _ => format!("{word} is not supported: use {WORDS}\n"),
         }
     }
 }

@@ -58,7 +58,7 @@ impl Rig {
             has_read_only_flag: true,
         };
         let (address, seed) =
-            (Ipv4Addr::LOCALHOST.into(), SessionSeed { id: 0, password: [7; 16] });
+            ((Ipv4Addr::LOCALHOST, 5).into(), SessionSeed { id: 0, password: [7; 16] });
         self.run(|machine, now, out| machine.on_connect(now, id, address, &request, seed, out))
     }
 
@@ -263,4 +263,35 @@ fn no_bytes_cause_a_panic() {
         }
     }
     assert!(decoded > 1_000);
+}
+
+#[test]
+fn stats_and_events_need_read_permission() {
+    let mut rig = Rig::new();
+    rig.send(ONE, Request::Auth { scheme: "digest".into(), credentials: b"a:b"[..].into() });
+    let own = crate::protocol::Acl { permissions: 31, scheme: "auth".into(), id: String::new() };
+    for change in [set("/s", -1), delete("/s")] {
+        rig.write(delete("/s"));
+        rig.write(create("/s", CreateMode::Persistent));
+        rig.watch(Read::Exists, "/s");
+        rig.write(Operation::SetAcl { path: "/s".into(), acl: vec![own.clone()], version: -1 });
+        let denied = Response::Error(ErrorCode::NoAuth).encode(0, rig.replayed.zxid);
+        assert_eq!(rig.watch(Read::Exists, "/s"), [Output::Respond(TWO, denied)]);
+        let [data, exists, children] = [0; 3].map(|_| vec!["/s".to_owned()]);
+        let missed = SetWatches { zxid: 0, data, exists, children };
+        assert!(matches!(rig.send(TWO, Request::SetWatches(missed))[..], [Output::Respond(..)]));
+        rig.send(ONE, Request::Read { what: Read::Exists, path: "/s".into(), watch: true });
+        assert!(matches!(rig.write(change)[..], [Output::Notify(ONE, _), Output::Respond(..)]));
+    }
+}
+
+#[test]
+fn status_commands_list_clients_and_watches() {
+    let mut rig = Rig::new();
+    rig.watch(Read::Exists, "/a");
+    let status = |word| rig.machine.status(word);
+    assert!(status("stat").contains("\nClients:\n /127.0.0.1:5[1](sid=0x1,to=10000)\n"));
+    assert!(!status("srvr").contains("Clients") && status("cons").matches("sid=").count() == 2);
+    assert_eq!(status("wchs"), "1 connections watching 1 paths\nTotal watches:1\n");
+    assert!(status("envi").starts_with("Environment:\nzookeeper.version=3.4"));
 }

@@ -101,6 +101,15 @@ impl Watches {
         all.iter().max_by_key(|(_, watcher)| watcher.bytes).map(|(id, _)| *id)
     }
 
+    /// The number of connections that have a watch.
+    pub(super) fn watcher_count(&self) -> usize {
+        self.by_connection.values().filter(|watcher| !watcher.targets.is_empty()).count()
+    }
+
+    pub(super) fn path_count(&self) -> usize {
+        self.by_target.keys().map(|target| &target.path).collect::<BTreeSet<_>>().len()
+    }
+
     pub(super) fn count(&self) -> usize {
         self.by_connection.values().map(|watcher| watcher.targets.len()).sum()
     }

@@ -21,6 +21,7 @@ pub(super) struct Writer<'a> {
 pub(super) struct Applied {
     pub(super) changes: Vec<Change>,
     pub(super) outcomes: Vec<Outcome>,
+    pub(super) undo: Undo,
 }
 
 /// The operation that failed a transaction.
@@ -61,7 +62,7 @@ impl Writer<'_> {
                 }
             }
         }
-        Ok(applied)
+        Ok(Applied { undo, ..applied })
     }
 
     /// The change that `operation` makes, if any.

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,11 +32,12 @@ struct Counts {
 /// Counts one connection for as long as it is held.
 pub(super) struct Slot {
     counts: Rc<RefCell<Counts>>,
-    pub(super) address: IpAddr,
+    pub(super) address: SocketAddr,
 }
 
 impl Slot {
-    fn take(counts: &Rc<RefCell<Counts>>, address: IpAddr, per_address: usize) -> Option<Self> {
+    fn take(counts: &Rc<RefCell<Counts>>, peer: SocketAddr, per_address: usize) -> Option<Self> {
+        let address = peer.ip();
         let mut open = counts.borrow_mut();
         let is_full = open.by_address.get(&address).is_some_and(|count| *count == per_address);
         if is_full || open.all == MAX_CONNECTIONS {
@@ -48,7 +49,7 @@ impl Slot {
         }
         open.all += 1;
         *open.by_address.entry(address).or_default() += 1;
-        Some(Self { counts: Rc::clone(counts), address })
+        Some(Self { counts: Rc::clone(counts), address: peer })
     }
 }
 
@@ -56,8 +57,8 @@ impl Drop for Slot {
     fn drop(&mut self) {
         let mut open = self.counts.borrow_mut();
         (open.all, open.has_warned) = (open.all - 1, false);
-        if let Some(count) = open.by_address.remove(&self.address).filter(|count| *count > 1) {
-            open.by_address.insert(self.address, count - 1);
+        if let Some(count) = open.by_address.remove(&self.address.ip()).filter(|count| *count > 1) {
+            open.by_address.insert(self.address.ip(), count - 1);
         }
     }
 }
@@ -103,8 +104,10 @@ async fn accept(shared: Arc<Shared>, listener: Arc<std::net::TcpListener>) -> io
         match listener.accept().await {
             Ok((socket, peer)) => {
                 is_failing = false;
-                let (address, limit) =
-                    (peer.ip().to_canonical(), shared.config.max_client_connections);
+                let (address, limit) = (
+                    SocketAddr::new(peer.ip().to_canonical(), peer.port()),
+                    shared.config.max_client_connections,
+                );
                 if let Some(slot) = Slot::take(&counts, address, limit) {
                     start_here("zookeeper connection", Connection::new(&shared, socket, slot));
                 }

@@ -1,7 +1,7 @@
 //! The actor that feeds the state machine, and holds its outputs until the log is durable.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use actix::{
@@ -23,7 +23,7 @@ use crate::store::{Store, StoreError};
 #[rtype(result = "()")]
 pub(super) struct Connect {
     pub(super) id: ConnectionId,
-    pub(super) address: IpAddr,
+    pub(super) address: SocketAddr,
     pub(super) request: ConnectRequest,
     /// Where responses and events go. Dropping it closes the connection.
     pub(super) output: mpsc::UnboundedSender<Outgoing>,

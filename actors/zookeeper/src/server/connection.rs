@@ -1,7 +1,7 @@
 //! One client's socket: frames in, frames out.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ impl Actor for Connection {
 /// The state that the reading and the writing half share.
 struct Link {
     id: ConnectionId,
-    address: IpAddr,
+    address: SocketAddr,
     server: Arc<Addr<ServerActor>>,
     outstanding: Semaphore,
     shared: Arc<Shared>,
