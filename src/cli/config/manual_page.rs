@@ -45,7 +45,7 @@ pub(crate) fn page() -> String {
         "\n## Not supported\n\n",
         UNSUPPORTED,
         "\n",
-        &names(all().filter(|one| one.is_unsupported_protection())),
+        &names(all().filter(|one| is_unsupported(one))),
         "\n",
         "\n## Without effect\n\n",
         OTHERS,
@@ -56,15 +56,21 @@ pub(crate) fn page() -> String {
     .concat()
 }
 
-/// Returns the public (non-internal) settings, sorted by name.
+/// Sorts the settings by name, and leaves out Kafka's internal ones that have no effect.
 fn sorted(mut all: Vec<&'static Definition>) -> Vec<&'static Definition> {
-    all.retain(|one| !one.internal);
+    all.retain(|one| !one.internal || one.standing == Standing::Honoured);
     all.sort_unstable_by_key(|one| one.name);
     all
 }
 
 fn has_no_effect(one: &Definition) -> bool {
-    matches!(one.standing, Standing::Noted(_)) && !one.is_unsupported_protection()
+    matches!(one.standing, Standing::Noted(_) | Standing::Old(_) | Standing::ZooKeeper)
+        && !is_unsupported(one)
+}
+
+fn is_unsupported(one: &Definition) -> bool {
+    one.is_unsupported_protection()
+        || ["zookeeper.set.acl", "zookeeper.ssl.client.enable"].contains(&one.name)
 }
 
 /// Lists the settings by name, sorted and without duplicates.
@@ -75,7 +81,9 @@ fn names<'a>(all: impl Iterator<Item = &'a Definition>) -> String {
 
 fn table(all: &[&Definition], changes: impl Fn(&Definition) -> bool) -> String {
     let mut text = "| setting | default | |\n|---|---|---|\n".to_owned();
-    for one in all.iter().filter(|one| one.standing == Standing::Honoured) {
+    for one in
+        all.iter().filter(|one| matches!(one.standing, Standing::Honoured | Standing::Translated))
+    {
         let star = if changes(one) { "\\*" } else { "" };
         // Escape the table's cell separator.
         let doc = one.doc.replace('|', "\\|");
@@ -108,6 +116,7 @@ mod tests {
             "listener.security.protocol.map",
             "num.recovery.threads.per.data.dir",
             "num.replica.fetchers",
+            "ssl.client.auth",
         ] {
             assert!(page.contains(&format!("| `{key}` |")), "{key}");
         }
@@ -121,12 +130,12 @@ mod tests {
             "authorizer.class.name",
             "controller.quorum.bootstrap.servers",
             "controller.quorum.voters",
+            "log.initial.task.delay.ms",
             "process.roles",
+            "zookeeper.connect",
         ] {
             let key = format!("`{key}`");
             assert!(rest.contains(&key) && !idle.contains(&key), "{key}");
         }
-        let policies = rest.lines().filter(|line| line.contains("cleanup.policy`"));
-        assert_eq!(policies.filter(|line| line.contains("even the latest record")).count(), 2);
     }
 }

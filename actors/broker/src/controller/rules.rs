@@ -14,6 +14,7 @@ use ottla_wire::base::{BrokerId, TopicName};
 
 use super::config_entries::topic_entries;
 use super::{AutoTopic, ControllerRules, InternalTopic};
+use crate::partition::MAX_INTERNAL_SEGMENT_BYTES;
 
 /// The controller's rules, backed by this node's settings.
 #[derive(Clone, Debug)]
@@ -122,6 +123,7 @@ impl ControllerRules for SettingsRules {
     fn auto_topic(&self, image: &MetadataImage, name: &TopicName) -> AutoTopic {
         let settings = self.dynamic.load_full();
         let setting = |key: &str, value: &dyn ToString| (key.to_owned(), value.to_string());
+        let capped = |bytes: i32| bytes.min(MAX_INTERNAL_SEGMENT_BYTES.cast_signed());
         let mut topic = match &**name {
             CONSUMER_OFFSETS => AutoTopic {
                 partitions: settings.offsets_topic_num_partitions,
@@ -129,7 +131,7 @@ impl ControllerRules for SettingsRules {
                 configs: vec![
                     setting("compression.type", &"producer"),
                     setting("cleanup.policy", &"compact"),
-                    setting("segment.bytes", &settings.offsets_topic_segment_bytes),
+                    setting("segment.bytes", &capped(settings.offsets_topic_segment_bytes)),
                 ],
             },
             TRANSACTION_STATE => AutoTopic {
@@ -138,7 +140,7 @@ impl ControllerRules for SettingsRules {
                 configs: vec![
                     setting("compression.type", &"uncompressed"),
                     setting("cleanup.policy", &"compact"),
-                    setting("segment.bytes", &settings.transaction_state_log_segment_bytes),
+                    setting("segment.bytes", &capped(settings.transaction_state_log_segment_bytes)),
                     // A partition caps this at its replica count, so it takes effect as it grows.
                     setting("min.insync.replicas", &settings.transaction_state_log_min_isr),
                     setting("unclean.leader.election.enable", &false),

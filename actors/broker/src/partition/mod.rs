@@ -52,6 +52,7 @@ pub use partitions::{Partitions, Refusable};
 pub(crate) use relocating::{ReadForFutureReplica, Relocate, Relocated};
 pub(crate) use relocations::{FutureReplicaView, Relocation, Relocations};
 pub use sessions::FetchSessionCache;
+pub(crate) use spec::MAX_INTERNAL_SEGMENT_BYTES;
 use spec::PartitionCell;
 pub use spec::PartitionSpec;
 pub(crate) use spec::TopicSpec;

@@ -19,7 +19,7 @@ use crate::storage::{HighWatermark, LogSpec, StorageDir};
 
 /// The largest segment of an internal topic. The active segment is never compacted, so its size
 /// bounds the obsolete records that a coordinator must read when it takes over.
-const MAX_INTERNAL_SEGMENT_BYTES: u32 = 16 << 20;
+pub(crate) const MAX_INTERNAL_SEGMENT_BYTES: u32 = 16 << 20;
 
 /// A partition as the metadata describes it.
 #[derive(Clone, Debug)]
