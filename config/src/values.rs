@@ -133,6 +133,7 @@ impl Values {
     pub(crate) fn insert_above_file(&mut self, mut source: Source) {
         source.retain(|key| self.fixed.get(key).is_none_or(|given| given.layer <= Layer::File));
         if source.iter().next().is_some() {
+            self.resolved.retain(|key, _| source.get(key).is_none());
             self.start = Source::merge([self.start.clone(), source]);
             self.merge_layers();
         }

@@ -8,9 +8,9 @@ use ottla_client::Tcp;
 use ottla_runtime::timeout;
 
 use crate::client::{Ensemble, Session};
-use crate::layout::{self, BROKER_IDS, child};
+use crate::layout::{self, BROKER_IDS, BROKER_SEQUENCE, child};
 use crate::machine::{Newcomer, Start, View};
-use crate::znode::{Read, Value, ZkError};
+use crate::znode::{Op, Read, Value, ZkError};
 
 /// Finds out how `newcomer` starts. If nobody uses the tree, claims it for a new cluster.
 ///
@@ -33,6 +33,27 @@ pub async fn survey(session: &Session, newcomer: &Newcomer) -> Result<Start, ZkE
             view.insert(read, Ok(value?));
         }
     }
+}
+
+/// Takes the next broker id above `reserved`, from the counter that Kafka uses.
+///
+/// # Errors
+/// A request failed, another node was faster, or the id is in use; ask again.
+pub async fn generate_broker_id(session: &Session, reserved: i32) -> Result<i32, ZkError> {
+    let read = async |path: &str| session.read(&Read::Data(path.to_owned()), false).await;
+    session.create_root().await?;
+    for path in ["/brokers", BROKER_SEQUENCE] {
+        if read(path).await? == Value::Missing {
+            session.write(&[Op::create(path, "")]).await?;
+        }
+    }
+    let Value::Data(counter) = read(BROKER_SEQUENCE).await? else { return Err(ZkError::Conflict) };
+    let id = reserved.checked_add(counter.version).and_then(|last| last.checked_add(1));
+    let exhausted = || ZkError::Rejected("reserved.broker.max.id leaves no valid id".to_owned());
+    let id = id.filter(|id| *id >= 0).ok_or_else(exhausted)?;
+    session.write(&[Op::put(BROKER_SEQUENCE, Some(&counter), String::new())]).await?;
+    // The counter starts again if ZooKeeper loses its data.
+    (read(&child(BROKER_IDS, id)).await? == Value::Missing).then_some(id).ok_or(ZkError::Conflict)
 }
 
 /// Returns `host:port` of each broker that is registered under `connect`, a value like that of

@@ -23,11 +23,15 @@ pub(crate) const ADMIN: &str = "/admin";
 pub(crate) const DELETIONS: &str = "/admin/delete_topics";
 pub(crate) const REASSIGNMENT: &str = "/admin/reassign_partitions";
 pub(crate) const ELECTION: &str = "/admin/preferred_replica_election";
+/// The parents of the notifications that Kafka's tools create after they have changed an ACL.
+pub const ACL_CHANGES: [&str; 2] = ["/kafka-acl-changes", "/kafka-acl-extended-changes"];
+/// The znode whose version counts the generated broker ids.
+pub(crate) const BROKER_SEQUENCE: &str = "/brokers/seqid";
 /// The name of the cluster-wide settings under [`BROKER_CONFIGS`].
 pub(crate) const DEFAULT_ENTITY: &str = "<default>";
 
 /// Holds the id of the Ottla cluster that owns the tree.
-pub(crate) const OWNER: &str = "/ottla_bridge";
+pub const OWNER: &str = "/ottla_bridge";
 /// Names the node that may form the cluster, until it has.
 pub(crate) const FOUNDER: &str = "/ottla_bridge/founder";
 /// The parent of ephemeral znodes with the addresses of the controller listeners.

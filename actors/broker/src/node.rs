@@ -54,7 +54,7 @@ pub struct Node {
     /// Signals each replacement of `image`.
     pub image_changes: tokio::sync::watch::Sender<()>,
     /// The metadata that was on disk at the start, until the node has registered.
-    pub previous_image: arc_swap::ArcSwapOption<MetadataImage>,
+    pub previous_image: Arc<arc_swap::ArcSwapOption<MetadataImage>>,
     /// The cores: the actix arbiters that the broker's actors run on.
     pub cores: Arc<Cores>,
     /// The supervisor, which starts and restarts actors.

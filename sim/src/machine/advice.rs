@@ -9,7 +9,7 @@ use crate::check::losses::Loss;
 
 /// The overrides that the operator accepts if a refusal mentions both their key and their value.
 const OVERRIDES: [(&str, &str); 2] =
-    [("ottla.missing.logs", "make-anew"), ("ottla.unknown.logs", "set-aside")];
+    [("ottla.missing.logs", "recreate"), ("ottla.unknown.logs", "quarantine")];
 
 impl Machine {
     /// Prepares the next start as `refusal` advises.

@@ -1,10 +1,9 @@
-//! `ottla start --dry-run`: says what taking over a Kafka broker would do, and changes nothing.
+//! `ottla start --dry-run`: says what a start would take over or refuse, and changes nothing.
 
 use std::process::ExitCode;
-use std::sync::Arc;
 
-use ottla_broker::broker::plan_takeover;
-use ottla_log::storage::RealDisk;
+use ottla_broker::broker::dry_run;
+use ottla_config::Loaded;
 
 use super::start::Arguments;
 use crate::cli::failure::Failure;
@@ -12,9 +11,11 @@ use crate::cli::output::print;
 use crate::cli::settings::ProcessEnv;
 
 pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
-    let settings = Arc::new(arguments.load(&ProcessEnv::current())?.settings);
-    let plan = actix::System::new().block_on(plan_takeover(settings, Arc::new(RealDisk)));
-    let plan = plan.map_err(|error| Failure::Start { error, hints: Vec::new() })?;
+    let Loaded { settings, notices } = arguments.load(&ProcessEnv::current())?;
+    let plan = actix::System::new().block_on(dry_run(settings));
+    let mut plan = plan.map_err(|error| Failure::Start { error, hints: Vec::new() })?;
+    let missed = notices.iter().filter(|notice| notice.not_needed().is_none());
+    plan.warnings.extend(missed.map(ToString::to_string));
     let kinds = [("", &plan.summary), ("warning: ", &plan.warnings), ("refused: ", &plan.refusals)];
     for (label, lines) in kinds {
         lines.iter().try_for_each(|line| print(&format!("{label}{line}\n")))?;

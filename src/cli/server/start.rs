@@ -36,8 +36,8 @@ pub(crate) struct Arguments {
     /// listener, in the order of `listeners`
     #[arg(long, value_name = "F")]
     port_file: Option<PathBuf>,
-    /// Only say what taking over a Kafka broker's log directories would do; exit code 1 if it
-    /// would be refused
+    /// Only make the checks of a start, and say what it would take over from Kafka; exit code 1 if
+    /// it would be refused
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// The log file directory of a background broker, unless the settings name one

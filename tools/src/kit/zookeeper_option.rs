@@ -23,6 +23,13 @@ pub(super) fn resolve(given: &mut ParsedArgs) -> Result<(), Stop> {
             given.add("bootstrap-server", &brokers.join(","));
             return Ok(());
         }
+        Ok(_) if given.args().iter().any(|word| word.contains("SCRAM-SHA-")) => {
+            "SCRAM users are stored by the brokers, and none with a PLAINTEXT listener is \
+             registered. For the first user, set ottla.scram.bootstrap.users=NAME=PASSWORD on \
+             the brokers and restart them, or run `ottla storage format --add-scram` before their \
+             first start. For other users, add --command-config and"
+                .to_owned()
+        }
         Ok(_) => format!(
             "no broker is registered in ZooKeeper at {address} with a PLAINTEXT listener: start \
              one with that zookeeper.connect, or"

@@ -120,7 +120,8 @@ impl Reply {
     pub(super) fn fired(mut self, root: &str) -> Option<Vec<Read>> {
         let (kind, _state) = (self.body.int().ok()?, self.body.int().ok()?);
         let path = self.body.string().ok()?;
-        let path = path.strip_prefix(root).unwrap_or(&path).to_owned();
+        let path = path.strip_prefix(root).unwrap_or(&path);
+        let path = if path.is_empty() { "/" } else { path }.to_owned();
         Some(match kind {
             2 => vec![Read::Data(path.clone()), Read::Children(path)],
             1 | 3 => vec![Read::Data(path)],
@@ -161,6 +162,7 @@ pub(super) fn error(code: i32) -> ZkError {
         // Connection loss, timeout, session expired, session moved.
         -4 | -7 | -112 | -118 => ZkError::Unreachable,
         -102 => ZkError::Rejected("the ACL of a znode denies access".to_owned()),
+        -124 => ZkError::Rejected("the server requires SASL, which Ottla lacks".to_owned()),
         _ => ZkError::Rejected(format!("ZooKeeper error {code}")),
     }
 }

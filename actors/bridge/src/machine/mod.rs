@@ -6,6 +6,7 @@
 //! until nothing is left to do. No plan depends on what the machine did before, so a new machine
 //! continues wherever another has stopped.
 
+mod acls;
 mod admin;
 mod nodes;
 mod plan;
@@ -302,6 +303,7 @@ impl Bridge {
             Subject::Brokers => nodes::plan_others(&inputs),
             Subject::Listings => topic::plan_listings(&inputs),
             Subject::Changes => settings::plan_changes(&inputs),
+            Subject::AclChanges => acls::plan(&inputs),
             Subject::Topic(name) => topic::plan(&inputs, name),
             Subject::BrokerConfig(name) => settings::plan_broker(&inputs, name),
             Subject::Reassignment => admin::plan_reassignment(&inputs),
@@ -412,7 +414,7 @@ impl Bridge {
             self.catch_up_zxid = 0;
             self.dirty.extend(differences(&self.status.image, &MetadataImage::default()));
             self.dirty.extend([Subject::Brokers, Subject::Listings, Subject::Changes]);
-            self.dirty.extend([Subject::Reassignment, Subject::Election]);
+            self.dirty.extend([Subject::AclChanges, Subject::Reassignment, Subject::Election]);
         }
     }
 

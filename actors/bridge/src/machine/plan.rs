@@ -29,6 +29,8 @@ pub(super) enum Subject {
     Listings,
     /// The notifications of changed settings.
     Changes,
+    /// The notifications of changed ACLs.
+    AclChanges,
     Topic(String),
     /// The settings of the broker with this name under `/config/brokers`.
     BrokerConfig(String),

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_log::storage::start::UnknownLogsPolicy;
 use ottla_metadata::{KafkaPartition, KafkaTopic};
 use ottla_wire::base::{BrokerId, TopicPartition};
 
@@ -23,11 +24,12 @@ fn partitions(topics: &[KafkaTopic]) -> BTreeMap<TopicPartition, &KafkaPartition
 /// Checks a broker whose ZooKeeper knows no cluster.
 pub(super) fn check_without_cluster(broker: &KafkaBroker, plan: &mut Takeover) {
     plan.summary.push("ZooKeeper holds no Kafka cluster, so nothing is taken over.".to_owned());
-    if !broker.logs.is_empty() && !broker.allows_unknown_logs {
+    if !broker.logs.is_empty() && broker.unknown_logs != UnknownLogsPolicy::TakeIn {
         plan.refusals.push(
             "the log directories are a Kafka broker's, but its cluster is not in ZooKeeper: \
              correct zookeeper.connect and its chroot; if ZooKeeper's data is lost, start once \
-             with --override ottla.unknown.logs=take-in to serve this broker's logs alone"
+             with --override ottla.unknown.logs=import to serve this broker's logs alone, \
+             without Kafka's ACLs, users and topic settings"
                 .to_owned(),
         );
     }
@@ -50,13 +52,13 @@ fn check_topic_ids(broker: &KafkaBroker, plan: &mut Takeover) {
         log.topic_id.zip(plan.topic_ids.get(&*partition.topic)).is_some_and(|(own, id)| own != *id)
     });
     let logs = listed(others.map(|(partition, _)| partition));
-    match (logs.is_empty(), broker.allows_unknown_logs) {
+    match (logs.is_empty(), broker.allows_unknown_logs()) {
         (true, _) => {}
         (false, true) => plan.warnings.push(format!("{logs}: another topic's, and not served")),
         (false, false) => plan.refusals.push(format!(
             "the topic id in the log(s) of {logs} differs from the cluster's: to keep the records, \
              delete partition.metadata in each; if they are leftovers of an earlier topic, start \
-             once with --override ottla.unknown.logs=set-aside to rename them"
+             once with --override ottla.unknown.logs=quarantine to rename them"
         )),
     }
 }
@@ -92,13 +94,13 @@ pub(super) fn check_as_founder(broker: &KafkaBroker, topics: &[KafkaTopic], plan
 
 fn check_unknown(broker: &KafkaBroker, unknown: &[&TopicPartition], plan: &mut Takeover) {
     let logs = listed(unknown);
-    match (unknown.is_empty(), broker.allows_unknown_logs) {
+    match (unknown.is_empty(), broker.allows_unknown_logs()) {
         (true, _) => {}
         (false, true) => plan.warnings.push(format!("{logs}: unknown to Kafka, and not served")),
         (false, false) => plan.refusals.push(format!(
             "Kafka's znodes do not know {logs}, so the log directories may belong to another \
              cluster: {CHECK_FILES}; if these logs are leftovers, start once with --override \
-             ottla.unknown.logs=set-aside to rename them"
+             ottla.unknown.logs=quarantine to rename them"
         )),
     }
 }
@@ -118,7 +120,7 @@ fn check_missing(
         (false, false) => plan.refusals.push(format!(
             "this broker is the only in-sync replica of {logs}, but lacks the log(s): \
              {CHECK_FILES}; if they are lost, start once with --override \
-             ottla.missing.logs=make-anew"
+             ottla.missing.logs=recreate"
         )),
     }
 }

@@ -28,13 +28,18 @@ mod users;
 
 use std::collections::BTreeMap;
 
-use ottla_log::storage::start::ImportHints;
+use ottla_log::storage::start::{ImportHints, UnknownLogsPolicy};
 use ottla_metadata::{ConfigRules, KafkaCluster};
 use ottla_wire::base::{BrokerId, TopicId, TopicPartition};
 
 use self::snapshot::Snapshot;
 use crate::client::Session;
 use crate::znode::{Op, ZkError};
+
+/// The remedy for znodes that Kafka has protected because of `zookeeper.set.acl`.
+pub const UNPROTECT: &str = "keep clients away from ZooKeeper, stop Kafka, and run its \
+     `zookeeper-security-migration.sh --zookeeper.acl unsecure --zookeeper.connect SERVERS` with \
+     the brokers' JAAS file";
 
 /// A broker whose log directories were last used by Kafka.
 pub struct KafkaBroker {
@@ -48,18 +53,28 @@ pub struct KafkaBroker {
     pub logs: BTreeMap<TopicPartition, KafkaLog>,
     /// `delete.topic.enable`.
     pub may_delete_topics: bool,
-    /// Whether `ottla.unknown.logs` lets it start with logs that belong to no topic.
-    pub allows_unknown_logs: bool,
+    /// `ottla.unknown.logs`.
+    pub unknown_logs: UnknownLogsPolicy,
     /// Whether `ottla.missing.logs` lets it start without some of its logs.
     pub allows_missing_logs: bool,
     /// Whether `authorizer.class.name` is set.
     pub has_authorizer: bool,
     /// Whether a listener uses SASL.
     pub has_sasl: bool,
+    /// `quota.producer.default` and `quota.consumer.default`, under the keys of those quotas.
+    pub default_quotas: BTreeMap<String, String>,
+    /// `zookeeper.connect`, for the commands in refusals.
+    pub connect: String,
     /// Validates settings.
     pub rules: Box<dyn ConfigRules + Send>,
     /// Makes the ids that Kafka lacks.
     pub new_id: fn() -> TopicId,
+}
+
+impl KafkaBroker {
+    fn allows_unknown_logs(&self) -> bool {
+        self.unknown_logs != UnknownLogsPolicy::Refuse
+    }
 }
 
 /// What the files of one log say.
@@ -110,7 +125,16 @@ impl Takeover {
     /// # Errors
     /// A read failed, or another broker claimed the tree meanwhile; ask again.
     pub async fn plan(session: &Session, broker: &KafkaBroker) -> Result<Self, ZkError> {
-        Ok(plan::plan(&Snapshot::read(session).await?, broker))
+        match Snapshot::read(session).await {
+            Err(ZkError::Rejected(reason)) => {
+                let refusal = format!(
+                    "{reason}; Ottla does not log in to ZooKeeper, so the server must admit it and \
+                     the znodes must be open: {UNPROTECT}"
+                );
+                Ok(Self { refusals: vec![refusal], ..Self::default() })
+            }
+            tree => Ok(plan::plan(&tree?, broker)),
+        }
     }
 
     /// Claims the tree, if the broker is the founder and nothing is refused.

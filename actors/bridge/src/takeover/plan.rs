@@ -84,12 +84,13 @@ fn join(tree: &Snapshot, broker: &KafkaBroker, plan: &mut Takeover) {
 fn found(tree: &Snapshot, broker: &KafkaBroker, name: &str, plan: &mut Takeover) {
     check_stopped(tree, plan);
     check_tokens(tree, plan);
+    users::check_readable(tree, plan);
     let topics = topics::read(tree, broker, plan);
     let configs = settings::read(tree, broker, &topics, plan);
     let next_producer_id = next_producer_id(tree, broker);
     let acls = acls::read(tree, broker, plan);
     let scram_users = users::read(tree, broker, plan);
-    let quotas = quotas::read(tree, plan);
+    let quotas = quotas::read(tree, broker, plan);
     let cluster = KafkaCluster { topics, configs, acls, quotas, scram_users, next_producer_id };
     let partitions: usize = cluster.topics.iter().map(|it| it.partitions.len()).sum();
     plan.summary.push(format!(
@@ -113,7 +114,8 @@ fn check_stopped(tree: &Snapshot, plan: &mut Takeover) {
             listed(brokers)
         ));
     }
-    if tree.get(MIGRATION).is_some() {
+    // Kafka's zookeeper-security-migration creates this znode too, but empty.
+    if tree.data(MIGRATION).is_some_and(|data| !data.is_empty()) {
         plan.refusals.push(format!(
             "{MIGRATION} shows a migration to KRaft, so the znodes may be outdated: complete it, \
              or revert it and delete that znode"

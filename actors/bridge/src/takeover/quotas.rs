@@ -1,19 +1,24 @@
-//! Translates Kafka's client quotas. One that cannot carry over is named in a warning.
+//! Translates Kafka's client quotas. Either all of them carry over, or the takeover is refused.
 
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::ClientQuotaRecord;
 use ottla_metadata::quota::read_quota_alteration;
 
-use super::Takeover;
 use super::plan::listed;
 use super::snapshot::Snapshot;
 use super::users::{KEY_PREFIX, config, url_decoded};
+use super::{KafkaBroker, Takeover};
 
 /// The name of the znode that holds the defaults of an entity type.
 const DEFAULT: &str = "<default>";
+const DEFAULT_CLIENT: &str = "/config/clients/<default>";
 
-pub(super) fn read(tree: &Snapshot, plan: &mut Takeover) -> Vec<ClientQuotaRecord> {
+pub(super) fn read(
+    tree: &Snapshot,
+    broker: &KafkaBroker,
+    plan: &mut Takeover,
+) -> Vec<ClientQuotaRecord> {
     let (mut quotas, mut skipped) = (Vec::new(), Vec::new());
     for path in tree.quota_entities() {
         let config = config(tree, &path);
@@ -24,6 +29,18 @@ pub(super) fn read(tree: &Snapshot, plan: &mut Takeover) -> Vec<ClientQuotaRecor
             }
         }
     }
+    // Kafka before 3.0 applies these to each client id that has no other quota.
+    let stored = config(tree, DEFAULT_CLIENT);
+    for (key, value) in broker.default_quotas.iter().filter(|it| !stored.contains_key(it.0)) {
+        let setting = format!("quota.{}.default={value}", key.trim_end_matches("_byte_rate"));
+        match parse(DEFAULT_CLIENT, key, value) {
+            Some(found) => {
+                quotas.extend(found);
+                plan.summary.push(format!("{setting} becomes the default {key} of client ids."));
+            }
+            None => skipped.push(setting),
+        }
+    }
     if !quotas.is_empty() {
         plan.summary.push(format!(
             "{} quota(s) are imported. From now on, change them with --bootstrap-server: their \
@@ -32,8 +49,9 @@ pub(super) fn read(tree: &Snapshot, plan: &mut Takeover) -> Vec<ClientQuotaRecor
         ));
     }
     if !skipped.is_empty() {
-        plan.warnings.push(format!(
-            "these quotas are invalid or not supported, and will have no effect: {}",
+        plan.refusals.push(format!(
+            "these quotas are invalid or not supported: {}; remove them with Kafka's \
+             kafka-configs.sh, or delete their znodes",
             listed(skipped)
         ));
     }

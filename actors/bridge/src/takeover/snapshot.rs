@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use crate::client::{RequestError, Session};
 use crate::layout::{
     self, BROKER_CONFIGS, BROKER_IDS, BROKER_RECEIPTS, CLUSTER_ID, CONTROLLER_EPOCH, DELETIONS,
-    FOUNDER, OWNER, REASSIGNMENT, TOPIC_CONFIGS, TOPIC_RECEIPTS, TOPICS, child,
+    FOUNDER, OWNER, REASSIGNMENT, SKELETON, TOPIC_CONFIGS, TOPIC_RECEIPTS, TOPICS, child,
 };
 use crate::znode::{Read, Value, ZkError, Znode};
 
@@ -37,8 +37,8 @@ pub(super) struct Snapshot(pub(super) BTreeMap<Read, Value>);
 impl Snapshot {
     pub(super) async fn read(session: &Session) -> Result<Self, ZkError> {
         // The server may be a follower that lacks the last changes of Kafka's controller.
-        if let Err(RequestError::Other(ZkError::Unreachable)) = session.sync("/").await {
-            return Err(ZkError::Unreachable);
+        if let Err(RequestError::Other(error)) = session.sync("/").await {
+            return Err(error);
         }
         let mut this = Self::default();
         // Each round goes one level deeper.
@@ -46,9 +46,17 @@ impl Snapshot {
             for chunk in reads.chunks(MAX_READS) {
                 let values = join_all(chunk.iter().map(|read| session.read(read, false))).await;
                 for (read, value) in chunk.iter().zip(values) {
+                    let (Read::Data(path) | Read::Children(path)) = read;
+                    let value = value.map_err(|error| match error {
+                        ZkError::Rejected(why) => ZkError::Rejected(format!("{path}: {why}")),
+                        other => other,
+                    });
                     this.0.insert(read.clone(), value?);
                 }
             }
+        }
+        if this.get(OWNER).is_none() {
+            this.check_writable(session).await?;
         }
         // The znodes that a faster broker has written since would be taken for Kafka's.
         let owner = Read::Data(OWNER.to_owned());
@@ -56,6 +64,31 @@ impl Snapshot {
             true => Ok(this),
             false => Err(ZkError::Conflict),
         }
+    }
+
+    /// Checks the ACLs of the znodes that the claim and the bridge will write.
+    async fn check_writable(&self, session: &Session) -> Result<(), ZkError> {
+        const READ_WRITE_CREATE_DELETE: i32 = 15;
+        let fixed = ["/", CONTROLLER_EPOCH].into_iter().chain(SKELETON).map(str::to_owned);
+        let configs = self.children(TOPICS).iter().map(|name| child(TOPIC_CONFIGS, name));
+        let paths: Vec<_> = fixed.chain(self.paths(TOPICS)).chain(configs).collect();
+        for chunk in paths.chunks(MAX_READS) {
+            let acls = join_all(chunk.iter().map(|path| session.get_acl(path))).await;
+            for (path, acl) in chunk.iter().zip(acls) {
+                let acl = match acl {
+                    Err(RequestError::NoNode) => continue,
+                    Err(RequestError::Other(error)) => return Err(error),
+                    acl => acl.unwrap_or_default().0,
+                };
+                // Only the server knows whether an `ip` entry matches this broker.
+                let own = acl.iter().filter(|it| matches!(it.scheme.as_str(), "world" | "ip"));
+                if own.fold(READ_WRITE_CREATE_DELETE, |lacking, it| lacking & !it.permissions) != 0
+                {
+                    return Err(ZkError::Rejected(format!("the ACL of {path} denies writes")));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The reads that are still needed, as far as the results so far show.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_log::storage::start::UnknownLogsPolicy::{Refuse, SetAside};
 use ottla_metadata::KafkaPartition;
 use ottla_wire::base::{LeaderEpoch, ProducerId};
 
@@ -25,7 +26,9 @@ impl Kafka {
             cluster_id: None,
             logs: [(TopicPartition::new("t", 0), KafkaLog::default())].into(),
             may_delete_topics: true,
-            allows_unknown_logs: false,
+            unknown_logs: Refuse,
+            default_quotas: BTreeMap::new(),
+            connect: String::new(),
             allows_missing_logs: false,
             has_authorizer: false,
             has_sasl: false,
@@ -39,6 +42,7 @@ impl Kafka {
             .with(STATE, r#"{"leader":-1,"leader_epoch":4,"isr":[1]}"#)
             .with("/config/topics/t", r#"{"version":1,"config":{}}"#)
             .with("/kafka-acl/Topic", "")
+            .with("/migration", "")
     }
 
     fn with(mut self, path: &str, data: &str) -> Self {
@@ -136,7 +140,7 @@ fn settings_are_translated_and_emptied_znodes_delete_nothing() {
         settings(Kafka::new().with("/config/topics/t", old)),
         "message.timestamp.after.max.ms=5 message.timestamp.before.max.ms=5 segment.bytes=1048576"
     );
-    let secret = r#"{"config":{"log.retention.ms":"-1","ssl.key.password":"encoded"}}"#;
+    let secret = r#"{"config":{"log.retention.ms":"-1","plugin.password":"encoded"}}"#;
     assert_eq!(
         settings(Kafka::new().with("/config/brokers/<default>", secret)),
         "log.retention.ms=-1"
@@ -165,6 +169,12 @@ fn what_cannot_be_taken_over_safely_is_refused() {
         ("/config/topics/t", r#"{"config":{"retention.ms":"-2"}}"#, "retention.ms"),
         ("/config/topics/t", r#"{"config":{"remote.storage.enable":"true"}}"#, "tiered"),
         ("/config/brokers/1", "", "retention settings"),
+        ("/config/brokers/2", r#"{"config":{"listener.name.a.ssl.client.auth":"x"}}"#, ".auth"),
+        ("/config/brokers/1", r#"{"config":{"sasl.jaas.config":"x"}}"#, "sasl.jaas.config"),
+        ("/config/brokers/1", r#"{"config":{"listeners":"SSL://:1"}}"#, "with listeners"),
+        ("/config/brokers/1", r#"{"config":{"principal.builder.class":"A"}}"#, "principal"),
+        ("/config/users/u", r#"{"config":{"SCRAM"#, "/config/users/u: invalid"),
+        ("/config/users/u/clients/c", "[]", "/config/users/u/clients/c: invalid"),
     ] {
         Kafka::new().with(path, data).assert_refused(part);
     }
@@ -204,21 +214,24 @@ fn a_broker_with_sasl_imports_every_scram_user_or_is_refused() {
 #[test]
 fn quotas_are_imported_and_those_without_effect_are_named() {
     let znode = |key: &str, value: &str| format!(r#"{{"config":{{"{key}":"{value}"}}}}"#);
-    let kafka = Kafka::new()
+    let mut kafka = Kafka::new()
         .with("/config/users/CN%3Da", &znode("producer_byte_rate", "1024"))
         .with("/config/users/<default>/clients/c", &znode("request_percentage", "1.5"))
-        .with("/config/clients/<default>", &znode("consumer_byte_rate", "2.0E7"))
-        .with("/config/clients/zero", &znode("consumer_byte_rate", "0"))
-        .with("/config/ips/10.0.0.1", &znode("connection_creation_rate", "5"));
+        .with("/config/clients/<default>", &znode("consumer_byte_rate", "2.0E7"));
+    kafka.broker.default_quotas =
+        ["producer_byte_rate", "consumer_byte_rate"].map(|key| (key.into(), "7".into())).into();
     let found = kafka.import().quotas.into_iter().map(|it| format!("{:?} {}", it.entity, it.value));
     let expected = [
         r#"[("user", Some("CN=a"))] 1024"#,
         r#"[("client-id", None)] 20000000"#,
         r#"[("user", None), ("client-id", Some("c"))] 1.5"#,
+        r#"[("client-id", None)] 7"#,
     ];
     assert_eq!(Vec::from_iter(found), expected);
-    let [warning] = kafka.plan().warnings.try_into().unwrap();
-    assert!(warning.contains("/config/clients/zero") && warning.contains("10.0.0.1"), "{warning}");
+    kafka
+        .with("/config/clients/zero", &znode("consumer_byte_rate", "0"))
+        .with("/config/ips/10.0.0.1", &znode("connection_creation_rate", "5"))
+        .assert_refused("/config/clients/zero, connection_creation_rate in /config/ips/10.0.0.1");
 }
 
 #[test]
@@ -238,11 +251,13 @@ fn the_logs_of_another_cluster_are_refused() {
     kafka.broker.allows_missing_logs = true;
     kafka.broker.logs.insert(TopicPartition::new("u", 0), KafkaLog::default());
     kafka.assert_refused("do not know u-0");
-    kafka.broker.allows_unknown_logs = true;
+    kafka.broker.unknown_logs = SetAside;
     kafka.import();
 
     let mut kafka = Kafka::new();
     kafka.znodes.clear();
+    kafka.assert_refused("not in ZooKeeper");
+    kafka.broker.unknown_logs = SetAside;
     kafka.assert_refused("not in ZooKeeper");
 }
 
@@ -270,10 +285,10 @@ fn a_member_does_not_give_up_a_log_with_another_topic_id_by_itself() {
     for (topic_id, allows_unknown_logs) in [(Some(own), false), (None, false), (Some(other), true)]
     {
         kafka.broker.logs.values_mut().for_each(|log| log.topic_id = topic_id);
-        kafka.broker.allows_unknown_logs = allows_unknown_logs;
+        kafka.broker.unknown_logs = if allows_unknown_logs { SetAside } else { Refuse };
         let plan = kafka.plan();
         assert_eq!((plan.role, plan.refusals), (Role::Member, vec![]));
     }
-    kafka.broker.allows_unknown_logs = false;
+    kafka.broker.unknown_logs = Refuse;
     kafka.assert_refused("the topic id in the log(s) of t-0 differs");
 }

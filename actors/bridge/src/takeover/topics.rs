@@ -44,7 +44,7 @@ pub(super) fn read(tree: &Snapshot, broker: &KafkaBroker, plan: &mut Takeover) -
         else {
             plan.refusals.push(format!(
                 "{path} does not describe a valid topic: restore its data, or delete it and start \
-                 once with --override ottla.unknown.logs=set-aside"
+                 once with --override ottla.unknown.logs=quarantine"
             ));
             continue;
         };

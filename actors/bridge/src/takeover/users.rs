@@ -2,6 +2,7 @@
 
 use ottla_metadata::{ScramChange, StoredCredential};
 use ottla_sasl::{ScramCredential, ScramMechanism};
+use percent_encoding::percent_decode_str;
 
 use super::plan::listed;
 use super::snapshot::{Snapshot, USERS};
@@ -50,6 +51,19 @@ pub(super) fn read(tree: &Snapshot, broker: &KafkaBroker, plan: &mut Takeover) -
     credentials
 }
 
+/// Refuses znodes of users and clients that cannot be parsed. An empty one is only a parent.
+pub(super) fn check_readable(tree: &Snapshot, plan: &mut Takeover) {
+    let is_invalid = |data: &[u8]| !data.is_empty() && layout::parse_config(data).is_none();
+    let mut paths = tree.quota_entities();
+    paths.retain(|path| tree.data(path).is_some_and(is_invalid));
+    if !paths.is_empty() {
+        plan.refusals.push(format!(
+            "{}: invalid, and may have held credentials or quotas: restore or delete these znodes",
+            listed(paths)
+        ));
+    }
+}
+
 pub(super) fn config(tree: &Snapshot, path: &str) -> Config {
     tree.data(path).and_then(layout::parse_config).unwrap_or_default()
 }
@@ -66,13 +80,5 @@ fn parse(znode: &str, mechanism: &str, text: &str) -> Option<ScramChange> {
 
 /// Kafka URL-encodes a user name or a client id to make it the name of a znode.
 pub(super) fn url_decoded(name: &str) -> Option<String> {
-    let name = name.replace('+', " ");
-    let mut parts = name.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend(rest.bytes());
-    }
-    String::from_utf8(bytes).ok()
+    Some(percent_decode_str(&name.replace('+', " ")).decode_utf8().ok()?.into_owned())
 }

@@ -9,7 +9,7 @@ use ottla_bridge::{Role, Takeover};
 use ottla_config::{Layer, Settings};
 use ottla_log::storage::start::{
     DirLocation, Inventory, MissingLogsPolicy, Plan, StartupSettings, UnknownLogsPolicy, decide,
-    inspect, summarize_partitions, write_dir_locations,
+    inspect, inspect_in_use, summarize_partitions, write_dir_locations,
 };
 use ottla_log::storage::{
     Disk, ErrorClass, LogDir, MetadataScan, Owner, PendingImport, StorageError, base64_uuid,
@@ -69,13 +69,9 @@ pub fn startup_settings(settings: &Settings) -> StartupSettings {
         node_id: settings.node_id,
         log_dirs: settings.log_dirs.clone(),
         metadata_dir: named.then(|| settings.metadata_log_dir.clone()),
-        unknown: match settings.ottla_unknown_logs.as_str() {
-            "take-in" => UnknownLogsPolicy::TakeIn,
-            "set-aside" => UnknownLogsPolicy::SetAside,
-            _ => UnknownLogsPolicy::Refuse,
-        },
+        unknown: UnknownLogsPolicy::from_name(&settings.ottla_unknown_logs),
         missing: match settings.ottla_missing_logs.as_str() {
-            "make-anew" => MissingLogsPolicy::MakeAnew,
+            "recreate" | "make-anew" => MissingLogsPolicy::MakeAnew,
             _ => MissingLogsPolicy::Refuse,
         },
         is_takeover: false,
@@ -108,6 +104,24 @@ pub(super) async fn scan(
     seen.map_err(|_| StartError::Interrupted)?.map_err(StartError::LogDir)
 }
 
+/// Like [`scan`], but also while another process has the directories open.
+pub(super) async fn scan_in_use(
+    settings: &Arc<Settings>,
+    disk: &Arc<dyn Disk>,
+) -> Result<Inventory, StartError> {
+    let (asked, disk) = (startup_settings(settings), Arc::clone(disk));
+    let seen = blocking(move || inspect_in_use(&*disk, &asked)).await;
+    seen.map_err(|_| StartError::Interrupted)?.map_err(StartError::LogDir)
+}
+
+/// The settings with the id that the log directories hold, if they leave the id to ZooKeeper.
+#[must_use]
+pub fn with_stored_id(settings: &Settings, disk: &dyn Disk) -> Option<Settings> {
+    settings.generates_id_above()?;
+    let meta = settings.log_dirs.iter().find_map(|dir| LogDir::peek(disk, dir).ok()?)?;
+    Some(settings.with_generated_id(meta.node_id))
+}
+
 pub(super) fn identifies_cluster(seen: &Inventory) -> bool {
     let metadata = seen.metadata.as_ref();
     metadata.is_some_and(|it| it.fault.is_some() || it.image.brokers().next().is_some())
@@ -138,6 +152,9 @@ fn open_blocking(
 ) -> Result<Opened, StartError> {
     let asked = StartupSettings { is_takeover: takeover.is_some(), ..startup_settings(settings) };
     let scan = scan.map_or_else(|| inspect(&**disk, &asked), Ok).map_err(StartError::LogDir)?;
+    if takeover.is_none() {
+        takeover::check_without_znodes(settings, &scan)?;
+    }
     let plan = decide(&asked, &scan).map_err(|refusal| StartError::LogDir(refusal.into()))?;
     let recorded = || super::cluster_id::read(&**disk, &plan.metadata_dir);
     let recorded = || recorded().filter(|_| identifies_cluster(&scan));

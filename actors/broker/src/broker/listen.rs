@@ -76,6 +76,15 @@ pub(super) fn without_removed(
     bound
 }
 
+/// Binds each client listener for a moment, and returns the errors.
+pub(super) async fn probe(settings: &Settings) -> Vec<StartError> {
+    let mut errors = Vec::new();
+    for listener in &settings.listeners {
+        errors.extend(bind_one(listener, &socket_options(settings)).await.err());
+    }
+    errors
+}
+
 /// Binds the metrics listener, if one is configured.
 ///
 /// # Errors

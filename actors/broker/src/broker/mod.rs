@@ -2,6 +2,7 @@
 
 mod cluster_id;
 mod dirs;
+mod dry_run;
 mod early;
 mod error;
 mod in_process;
@@ -20,7 +21,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-pub use dirs::startup_settings;
+pub use dirs::{startup_settings, with_stored_id};
+pub use dry_run::dry_run;
 pub use error::StartError;
 pub use in_process::InProcess;
 use kafka_protocol::error::ResponseError;
@@ -31,10 +33,8 @@ use ottla_log::storage::Disk;
 use ottla_runtime::{Clock, Cores, MemoryBudget, RestartPolicy, SideThread, Supervisor};
 use ottla_wire::base::{BrokerId, TopicPartition};
 pub use security::read_tls;
-pub use takeover::plan_takeover;
 
 use self::startup::Startup;
-use self::transports::Transports;
 use crate::controller::ControllerHandle;
 use crate::group::GroupsHandle;
 use crate::interbroker::{BrokerClient, Connector};
@@ -92,13 +92,8 @@ impl Broker {
         disk: Arc<dyn Disk>,
         options: StartOptions,
     ) -> Result<Self, StartError> {
-        security::check_authorizer(&settings, &disk).await?;
-        let tls = security::load_tls(&settings, &disk).await?;
-        let logins = security::load_logins(&settings, &disk).await?;
-        let transports = Transports::new(&settings, &tls, &logins, &options.network.transport())?;
-        crate::protocol::resolve_overrides(&settings).await.map_err(StartError::Setting)?;
-        let progress = Default::default();
-        let startup = Startup { settings, disk, options, tls, logins, transports, progress };
+        let mut startup = Box::pin(Startup::prepare(settings, disk, options)).await?;
+        Box::pin(startup.generate_id()).await?;
         loop {
             match Box::pin(startup.attempt()).await? {
                 Some(broker) => return Ok(broker),
@@ -327,6 +322,7 @@ fn make_node(
         groups: groups.clone(),
         brokers: brokers.clone(),
     });
+    logins.previous_image.store(Some(opened.last_image));
     Arc::new(Node {
         incarnation_id: ottla_runtime::new_id(),
         access: crate::access::AccessControl::new(&settings),
@@ -339,7 +335,7 @@ fn make_node(
         settings,
         image,
         image_changes: Default::default(),
-        previous_image: Some(opened.last_image).into(),
+        previous_image: Arc::clone(&logins.previous_image),
         storage: Storage::start(&supervisor, opened.dirs, options),
         partitions,
         cleaner: Default::default(),

@@ -1,9 +1,11 @@
 //! Finds the cluster of a node without metadata in ZooKeeper, or takes over Kafka's.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_bridge::{
-    Ensemble, KafkaBroker, Newcomer, Role, Session, Start, Takeover, ZkError, survey,
+    Ensemble, KafkaBroker, Newcomer, Role, Session, Start, Takeover, UNPROTECT, ZkError,
+    generate_broker_id, survey,
 };
 use ottla_client::Transport;
 use ottla_config::{SettingError, Settings, ZooKeeperSettings};
@@ -40,28 +42,25 @@ pub(super) struct Search<'a> {
 
 impl Search<'_> {
     /// Returns the cluster to form or to join; none if the node starts alone.
-    pub(super) async fn run(&self) -> Result<Discovered, StartError> {
-        if let Some(key) = self.settings.unsupported {
-            let reason = "Ottla cannot secure its use of ZooKeeper; remove this setting, or \
-                          replace zookeeper.connect with controller.quorum.bootstrap.servers";
-            let (key, value, reason) = (key.to_owned(), true.to_string(), reason.to_owned());
-            return Err(StartError::Setting(SettingError::Conflict { key, value, reason }));
-        }
+    pub(super) async fn run(&self, started: Instant) -> Result<Discovered, StartError> {
+        check_supported(self.settings, self.kafka.is_some())?;
         let mut session = None;
-        let found = self.find(&mut session).await;
+        let found = self.find(&mut session, started).await;
         if let Some(session) = session {
             timeout(CLOSE_TIMEOUT, session.close()).await;
         }
         found
     }
 
-    async fn find(&self, session: &mut Option<Session>) -> Result<Discovered, StartError> {
-        let (started, mut log, zookeeper) =
-            (Instant::now(), WaitLog::default(), &self.settings.connect);
+    async fn find(
+        &self,
+        session: &mut Option<Session>,
+        started: Instant,
+    ) -> Result<Discovered, StartError> {
+        let (mut log, zookeeper) = (WaitLog::default(), &self.settings.connect);
         let patience = Duration::from_millis(self.settings.connection_timeout_ms);
         // Once a server has answered, the znodes may name a cluster. Kafka's logs have one.
-        let mut may_give_up = Ensemble::is_loopback(zookeeper)
-            && self.kafka.as_ref().is_none_or(|it| it.allows_unknown_logs);
+        let mut may_give_up = Ensemble::is_loopback(zookeeper) && self.kafka.is_none();
         let mut takeover = None;
         loop {
             let step = self.look(session, &mut takeover).await;
@@ -88,6 +87,7 @@ impl Search<'_> {
                     return Ok(Discovered::default());
                 }
                 Ok(Start::Wait(reason)) => reason,
+                Err(ZkError::Rejected(reason)) => return Err(rejected(self.settings, reason)),
                 Err(_) if may_give_up && started.elapsed() >= patience => {
                     tracing::warn!(
                         zookeeper,
@@ -96,6 +96,10 @@ impl Search<'_> {
                     );
                     return Ok(Discovered::default());
                 }
+                Err(error @ ZkError::Unreachable) if self.kafka.is_some() => format!(
+                    "waiting for ZooKeeper at {zookeeper}: {error}; it has the metadata of \
+                     Kafka's logs, so start it, even if its data is lost"
+                ),
                 Err(error) => format!("waiting for ZooKeeper at {zookeeper}: {error}"),
             };
             self.progress.set(&reason);
@@ -120,7 +124,7 @@ impl Search<'_> {
         // The plan of a member is final, and reading the whole tree again would be expensive.
         let is_member = takeover.as_ref().is_some_and(|it| it.role == Role::Member);
         if let Some(kafka) = self.kafka.as_ref().filter(|_| !is_member) {
-            let plan = Takeover::plan(session, kafka).await?;
+            let plan = takeover::plan(session, kafka, self.node).await?;
             let applies = plan.role != Role::Unused || !plan.refusals.is_empty();
             *takeover = applies.then_some(plan);
         }
@@ -160,6 +164,61 @@ impl Search<'_> {
                  give this node a different id"
             ),
         }))
+    }
+}
+
+/// Refuses settings that ask for a secured use of ZooKeeper. A takeover cannot do without the
+/// znodes, so it gets other advice.
+pub(super) fn check_supported(
+    settings: &ZooKeeperSettings,
+    is_takeover: bool,
+) -> Result<(), StartError> {
+    let Some(key) = settings.unsupported else { return Ok(()) };
+    let remedy = match (is_takeover, key) {
+        (true, "zookeeper.set.acl") => format!("{UNPROTECT}; then remove this setting"),
+        (true, _) => "name its plaintext port in zookeeper.connect, and remove this setting".into(),
+        (false, _) => "remove this setting, or set up a cluster without zookeeper.connect".into(),
+    };
+    let reason = format!("Ottla cannot secure its use of ZooKeeper; {remedy}");
+    let (key, value) = (key.to_owned(), true.to_string());
+    Err(StartError::Setting(SettingError::Conflict { key, value, reason }))
+}
+
+/// The error for a request that ZooKeeper would reject however often it is repeated.
+fn rejected(settings: &ZooKeeperSettings, reason: String) -> StartError {
+    let (key, value) = ("zookeeper.connect".to_owned(), settings.connect.clone());
+    StartError::Setting(SettingError::Conflict { key, value, reason })
+}
+
+/// Waits for a broker id above `reserved`. Returns `None` if the node is to start alone.
+pub(super) async fn generate_id(
+    settings: &ZooKeeperSettings,
+    transport: Arc<dyn Transport>,
+    reserved: i32,
+) -> Result<Option<i32>, StartError> {
+    check_supported(settings, false)?;
+    let (ensemble, zookeeper) =
+        (crate::zookeeper::ensemble(settings, transport), &settings.connect);
+    let (started, mut log) = (Instant::now(), WaitLog::default());
+    let patience = Duration::from_millis(settings.connection_timeout_ms);
+    loop {
+        let generated = async {
+            let session = ensemble.connect().await?;
+            let id = generate_broker_id(&session, reserved).await;
+            timeout(CLOSE_TIMEOUT, session.close()).await;
+            id
+        };
+        let may_give_up = Ensemble::is_loopback(zookeeper) && started.elapsed() >= patience;
+        match generated.await {
+            Ok(id) => return Ok(Some(id)),
+            Err(ZkError::Rejected(reason)) => return Err(rejected(settings, reason)),
+            Err(ZkError::Unreachable) if may_give_up => return Ok(None),
+            Err(error) if started.elapsed() >= QUIET && log.is_due() => {
+                tracing::warn!("waiting for ZooKeeper at {zookeeper}: {error}");
+            }
+            Err(_) => {}
+        }
+        sleep(BACKOFF).await;
     }
 }
 

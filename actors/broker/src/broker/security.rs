@@ -60,7 +60,7 @@ pub(super) async fn check_authorizer(
 ) -> Result<(), StartError> {
     let control = AccessControl::new(settings).filter(|_| settings.quorum.is_some());
     let Some(control) = control else { return Ok(()) };
-    let on_disk = dirs::scan(settings, disk).await?.metadata.unwrap_or_default().image;
+    let on_disk = dirs::scan_in_use(settings, disk).await?.metadata.unwrap_or_default().image;
     let settings = settings_under(settings, &on_disk, BrokerId(settings.node_id));
     control.check_start(&settings, &on_disk).map_err(StartError::Setting)
 }
@@ -75,7 +75,7 @@ pub(super) async fn load_logins(
 ) -> Result<Arc<Logins>, StartError> {
     // Ottla accepts no dynamic SASL settings, but a directory from Kafka may have some.
     let metadata = match settings.listeners.iter().any(|listener| uses_sasl(listener.protocol)) {
-        true => dirs::scan(settings, disk).await.ok().and_then(|scan| scan.metadata),
+        true => dirs::scan_in_use(settings, disk).await.ok().and_then(|scan| scan.metadata),
         false => None,
     };
     let (image, id) = (metadata.unwrap_or_default().image, BrokerId(settings.node_id));

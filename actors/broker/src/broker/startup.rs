@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::dirs::{self, Discovered};
 use super::early::{Arrival, Connections, Responder, accept_on};
 use super::listen::{self, Bound};
-use super::newcomer::Search;
+use super::newcomer::{self, Search};
 use super::transports::Transports;
 use super::watchdog::{self, WatchdogHandles};
 use super::{
@@ -52,6 +52,8 @@ pub(super) struct Startup {
     pub(super) logins: Arc<Logins>,
     pub(super) transports: Transports,
     pub(super) progress: StartupProgress,
+    /// When the start began; the patience with ZooKeeper counts from then.
+    began: Instant,
 }
 
 /// The bound listeners. A broker that is used only in process has neither `clients` nor
@@ -63,6 +65,54 @@ struct Endpoints {
 }
 
 impl Startup {
+    /// Checks the settings and loads what they name. This changes nothing, and works while another
+    /// process has the log directories, so that a dry run can do it too.
+    pub(super) async fn prepare(
+        mut settings: Arc<Settings>,
+        disk: Arc<dyn Disk>,
+        options: StartOptions,
+    ) -> Result<Self, StartError> {
+        if let Some(resolved) = dirs::with_stored_id(&settings, &*disk) {
+            settings = Arc::new(resolved);
+        }
+        if let Some(error) = settings.check_standalone().err().filter(|_| !options.in_process_only)
+        {
+            if !dirs::identifies_cluster(&dirs::scan_in_use(&settings, &disk).await?) {
+                return Err(StartError::Setting(error));
+            }
+            let key = error.key().unwrap_or_default();
+            tracing::warn!(
+                "{key} names other nodes, but this one has its own metadata: ignoring it"
+            );
+        }
+        security::check_authorizer(&settings, &disk).await?;
+        let tls = security::load_tls(&settings, &disk).await?;
+        let logins = security::load_logins(&settings, &disk).await?;
+        let transports = Transports::new(&settings, &tls, &logins, &options.network.transport())?;
+        crate::protocol::resolve_overrides(&settings).await.map_err(StartError::Setting)?;
+        let (progress, began) = (StartupProgress::default(), Instant::now());
+        Ok(Self { settings, disk, options, tls, logins, transports, progress, began })
+    }
+
+    /// Gets an id from ZooKeeper, if neither the settings nor the log directories have one.
+    pub(super) async fn generate_id(&mut self) -> Result<(), StartError> {
+        let settings = Arc::clone(&self.settings);
+        if let Some(reserved) = settings.generates_id_above()
+            && let Some(ensemble) = &settings.zookeeper
+            && settings.values().given("node.id").is_none()
+            && !self.options.in_process_only
+            // A separate metadata directory may have outlived the log directories.
+            && dirs::find_metadata(&settings, &self.disk).await?.is_none()
+        {
+            let transport = self.options.network.transport();
+            if let Some(id) = newcomer::generate_id(ensemble, transport, reserved).await? {
+                tracing::info!("ZooKeeper has generated the broker id {id}");
+                self.settings = Arc::new(settings.with_generated_id(id));
+            }
+        }
+        Ok(())
+    }
+
     /// Makes one attempt. Returns `None` if the node was about to form a cluster but must take the
     /// cluster id of another voter, and so start again.
     pub(super) async fn attempt(&self) -> Result<Option<Broker>, StartError> {
@@ -173,7 +223,14 @@ impl Startup {
         let name = format!("broker {node_id} at {address}");
         let kafka = takeover::kafka_broker(&self.settings, &self.disk, &scan, name.clone()).await?;
         let newcomer = Newcomer {
-            name,
+            // A founder that is killed before it has stored a generated id returns with another.
+            name: match self.settings.generates_id_above() {
+                Some(_) => {
+                    let system = rustix::system::uname();
+                    format!("the broker at {address} on {}", system.nodename().to_string_lossy())
+                }
+                None => name,
+            },
             is_bound: known.is_some(),
             cluster_id: known.unwrap_or_else(|| base64_uuid(dirs::fresh_id())),
             is_empty: scan.dirs.iter().all(|dir| dir.partitions.is_empty()),
@@ -184,7 +241,7 @@ impl Startup {
         let node = &self.settings;
         let search =
             Search { node, settings, newcomer, kafka, controller, ensemble, transport, progress };
-        Ok((search.run().await?, controllers))
+        Ok((search.run(self.began).await?, controllers))
     }
 
     async fn bind_controllers(&self) -> Result<Option<Bound>, StartError> {

@@ -1,28 +1,29 @@
-//! The log directories' side of taking over a Kafka cluster from ZooKeeper, and its dry run.
+//! The log directories' side of taking over a Kafka cluster from ZooKeeper.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use ottla_bridge::{KafkaBroker, KafkaLog, Role, Takeover, ZkError};
-use ottla_client::Tcp;
+use ottla_bridge::{KafkaBroker, KafkaLog, Role, Session, Takeover, ZkError};
 use ottla_config::{SettingError, Settings};
 use ottla_log::storage::start::{
     FoundLog, Inventory, MissingLogsPolicy, StartupConflict, StartupSettings, UnknownLogsPolicy,
-    decide, inspect_in_use,
+    decide,
 };
 use ottla_log::storage::{DirOrigin, Disk, LogDir, StorageError, write_partition_metadata};
-use ottla_runtime::{blocking, timeout};
-use ottla_wire::base::{BrokerId, host_and_port};
+use ottla_metadata::{MetadataImage, take_over};
+use ottla_runtime::blocking;
+use ottla_wire::base::BrokerId;
 
 use super::StartError;
 use super::dirs::{fresh_id, identifies_cluster, startup_settings};
+use crate::access::AccessControl;
 use crate::controller::SettingsRules;
 use crate::login::uses_sasl;
-use crate::zookeeper;
 
-/// How long a dry run may read ZooKeeper.
-const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(120);
+/// Whether Kafka has left the log directories, and Ottla has no metadata there.
+fn is_kafkas(scan: &Inventory) -> bool {
+    !identifies_cluster(scan) && scan.dirs.iter().any(|dir| dir.origin != DirOrigin::Other)
+}
 
 /// Describes the broker, if Kafka has left its log directories and Ottla has no metadata there.
 /// `name` is its id and address.
@@ -35,7 +36,7 @@ pub(super) async fn kafka_broker(
     scan: &Inventory,
     name: String,
 ) -> Result<Option<KafkaBroker>, StartError> {
-    if identifies_cluster(scan) || scan.dirs.iter().all(|dir| dir.origin == DirOrigin::Other) {
+    if !is_kafkas(scan) {
         return Ok(None);
     }
     check_acl_location(settings).map_err(StartError::Setting)?;
@@ -48,19 +49,69 @@ pub(super) async fn kafka_broker(
     };
     let logs = blocking(move || found.into_iter().map(describe).collect()).await;
     let dynamic = Arc::new(ArcSwap::new(Arc::clone(settings)));
+    let default_quota = |role: &str| {
+        let rate = settings.get(&format!("quota.{role}.default"))?.trim();
+        (rate.parse() != Ok(i64::MAX)).then(|| (format!("{role}_byte_rate"), rate.to_owned()))
+    };
     Ok(Some(KafkaBroker {
         id: BrokerId(settings.node_id),
         name,
         cluster_id: plan.cluster_id.or_else(|| settings.ottla_cluster_id.clone()),
         logs: logs.map_err(|_| StartError::Interrupted)?,
         may_delete_topics: settings.delete_topic_enable,
-        allows_unknown_logs: asked.unknown != UnknownLogsPolicy::Refuse,
+        unknown_logs: asked.unknown,
+        default_quotas: ["producer", "consumer"].into_iter().filter_map(default_quota).collect(),
+        connect: settings.zookeeper.as_ref().map(|it| it.connect.clone()).unwrap_or_default(),
         allows_missing_logs: asked.missing != MissingLogsPolicy::Refuse,
         has_authorizer: settings.authorizer.is_some(),
         has_sasl: settings.listeners.iter().any(|listener| uses_sasl(listener.protocol)),
         rules: Box::new(SettingsRules { settings: Arc::clone(settings), dynamic }),
         new_id: fresh_id,
     }))
+}
+
+/// Plans the takeover, and checks the authorizer against its result as every later start will.
+pub(super) async fn plan(
+    session: &Session,
+    broker: &KafkaBroker,
+    settings: &Settings,
+) -> Result<Takeover, ZkError> {
+    let (mut plan, empty) = (Takeover::plan(session, broker).await?, MetadataImage::default());
+    if let (Role::Founder(cluster), Some(control)) = (&plan.role, AccessControl::new(settings))
+        && let Ok((image, _)) =
+            empty.apply(&take_over(&empty, broker.id, cluster, settings.min_insync_replicas))
+        && let Err(error) = control.check_start(settings, &image)
+    {
+        plan.refusals.push(error.to_string());
+    }
+    Ok(plan)
+}
+
+/// Checks a start that is no takeover. Kafka's logs need its znodes, which hold the only copy of
+/// their ACLs and settings.
+pub(super) fn check_without_znodes(
+    settings: &Settings,
+    scan: &Inventory,
+) -> Result<(), StartError> {
+    if !is_kafkas(scan) || scan.dirs.iter().all(|dir| dir.partitions.is_empty()) {
+        return Ok(());
+    }
+    let is_open = settings.authorizer.as_ref().is_some_and(|it| it.allow_if_no_acl);
+    let otherwise = match startup_settings(settings).unknown {
+        UnknownLogsPolicy::Refuse => {
+            "start once with --override ottla.unknown.logs=import to serve the logs without them"
+        }
+        UnknownLogsPolicy::TakeIn if is_open => {
+            "set allow.everyone.if.no.acl.found=false until you have created the ACLs again"
+        }
+        _ => return Ok(()),
+    };
+    let reason = format!(
+        "the ACLs, users and topic settings of these logs are in ZooKeeper: set zookeeper.connect \
+         as Kafka had it, and no controller.quorum setting; if ZooKeeper's data is lost, \
+         {otherwise}"
+    );
+    Err(StartError::LogDir(StartupConflict::Takeover { reason }.into()))
 }
 
 /// Refuses a Kafka whose ACLs are in another tree, because the takeover would find none.
@@ -118,54 +169,4 @@ pub(super) fn write_topic_ids(
         }
     }
     Ok(())
-}
-
-/// Plans the takeover that a start with these settings would make, and changes nothing. Kafka may
-/// still be running. Must be called inside a running actix system.
-///
-/// # Errors
-/// The log directories cannot be read, or do not fit the settings.
-pub async fn plan_takeover(
-    settings: Arc<Settings>,
-    disk: Arc<dyn Disk>,
-) -> Result<Takeover, StartError> {
-    let (asked, own) = (startup_settings(&settings), Arc::clone(&disk));
-    let scan = blocking(move || inspect_in_use(&*own, &asked)).await;
-    let scan = scan.map_err(|_| StartError::Interrupted)?.map_err(StartError::LogDir)?;
-    let address = settings.advertised_listeners.first().map(|it| host_and_port(&it.host, it.port));
-    let name = format!("broker {} at {}", settings.node_id, address.unwrap_or_default());
-    let mut plan = Takeover::default();
-    let Some(broker) = kafka_broker(&settings, &disk, &scan, name).await? else {
-        let text = "Nothing is taken over: the log directories are not a Kafka broker's in \
-                    ZooKeeper mode.";
-        plan.summary.push(text.to_owned());
-        return Ok(plan);
-    };
-    let uses_zookeeper = settings.quorum.as_ref().is_some_and(|it| it.uses_zookeeper());
-    let usable =
-        settings.zookeeper.as_ref().filter(|it| uses_zookeeper && it.unsupported.is_none());
-    let Some(zookeeper) = usable else {
-        let text = "a takeover needs zookeeper.connect, and none of controller.quorum.*, \
-                    zookeeper.ssl.client.enable and zookeeper.set.acl";
-        plan.refusals.push(text.to_owned());
-        return Ok(plan);
-    };
-    let read = async {
-        let session = zookeeper::ensemble(zookeeper, Arc::new(Tcp)).connect().await?;
-        let planned = Takeover::plan(&session, &broker).await;
-        session.close().await;
-        planned
-    };
-    match timeout(DRY_RUN_TIMEOUT, read).await.unwrap_or(Err(ZkError::Unreachable)) {
-        Ok(planned) => plan = planned,
-        Err(error) => {
-            plan.refusals.push(format!("cannot read ZooKeeper at {}: {error}", zookeeper.connect));
-        }
-    }
-    let crashed = scan.dirs.iter().filter(|dir| !dir.was_closed && !dir.partitions.is_empty());
-    for dir in crashed.filter(|_| plan.role != Role::Unused) {
-        let dir = dir.path.display();
-        plan.warnings.push(format!("{dir} has not been closed cleanly, so its logs need recovery"));
-    }
-    Ok(plan)
 }

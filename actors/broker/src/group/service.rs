@@ -8,6 +8,7 @@ use ottla_coordinator::group::{
     GroupCoordinator, GroupSettings, MemberMemory, OFFSETS_TOPIC, TopicChange,
 };
 use ottla_coordinator::runtime::RuntimeSettings;
+use ottla_log::storage::start::UnknownLogsPolicy;
 use ottla_wire::base::LeaderEpoch;
 use ottla_wire::record::Compression;
 
@@ -47,7 +48,9 @@ impl Service for GroupService {
 
     /// `None` while topics may be missing from the metadata because they are yet to be imported.
     fn image_after_load(&self, host: &CoordinatorHost) -> Option<TopicChange> {
-        if host.settings.ottla_unknown_logs == "take-in" {
+        if UnknownLogsPolicy::from_name(&host.settings.ottla_unknown_logs)
+            == UnknownLogsPolicy::TakeIn
+        {
             return None;
         }
         let image = Arc::clone(&host.image);

@@ -1,4 +1,4 @@
-//! Imports the logs that a starting broker's own metadata lacks (`ottla.unknown.logs=take-in`).
+//! Imports the logs that a starting broker's own metadata lacks (`ottla.unknown.logs=import`).
 //!
 //! If only this node has lost its metadata log, the cluster knows better: a topic that it lacks was
 //! deleted. Nothing is imported then.

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{
@@ -54,12 +54,25 @@ pub(crate) struct ConnectionLogin {
 struct Sources {
     listener: Arc<ListenerLogin>,
     image: Arc<ArcSwap<MetadataImage>>,
+    previous_image: Arc<ArcSwapOption<MetadataImage>>,
+}
+
+impl Sources {
+    /// The metadata from the disk while the node starts, unless it has none there.
+    fn metadata(&self) -> Arc<MetadataImage> {
+        let on_disk = self.previous_image.load_full().filter(|it| it.brokers().next().is_some());
+        on_disk.unwrap_or_else(|| self.image.load_full())
+    }
 }
 
 impl ConnectionLogin {
-    pub(super) fn new(listener: Arc<ListenerLogin>, image: Arc<ArcSwap<MetadataImage>>) -> Self {
+    pub(super) fn new(
+        listener: Arc<ListenerLogin>,
+        image: Arc<ArcSwap<MetadataImage>>,
+        previous_image: Arc<ArcSwapOption<MetadataImage>>,
+    ) -> Self {
         let session = Session::new(Arc::clone(&listener.config));
-        Self { session, sources: Sources { listener, image } }
+        Self { session, sources: Sources { listener, image, previous_image } }
     }
 
     pub(crate) fn on_frame(&mut self, frame: &Bytes) -> Verdict {
@@ -138,11 +151,11 @@ impl fmt::Debug for ConnectionLogin {
 
 impl Authority for Sources {
     fn scram_credential(&self, mechanism: ScramMechanism, user: &str) -> Option<ScramCredential> {
-        self.image.load().scram_user(user)?.get(&mechanism.code()).cloned().map(from_stored)
+        self.metadata().scram_user(user)?.get(&mechanism.code()).cloned().map(from_stored)
     }
 
     fn has_other_nodes(&self) -> bool {
-        has_other_nodes(&self.image.load())
+        has_other_nodes(&self.metadata())
     }
 
     fn keys(&self) -> Option<Arc<KeySet>> {

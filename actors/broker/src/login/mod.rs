@@ -15,7 +15,7 @@ mod load;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 pub(crate) use frames::{Completed, ConnectionLogin, LOGIN_TIMEOUT, Verdict};
 use ottla_config::SecurityProtocol;
 use ottla_metadata::{MetadataImage, ScramChange, StoredCredential};
@@ -34,6 +34,9 @@ pub struct Logins {
     own: BTreeMap<String, Credentials>,
     /// The first SCRAM users of a cluster that has never had any.
     bootstrap_users: Arc<[ScramChange]>,
+    /// The metadata on the node's disk, until it has caught up with the quorum. The voters must log
+    /// in to each other before they can commit and apply anything.
+    pub(crate) previous_image: Arc<ArcSwapOption<MetadataImage>>,
 }
 
 /// What the connections of one listener share.
@@ -58,7 +61,11 @@ impl Logins {
         uses_sasl(protocol).then(|| {
             // The default admits nobody, so an unknown listener is not left open.
             let listener = self.listeners.get(listener).cloned().unwrap_or_default();
-            Box::new(ConnectionLogin::new(listener, Arc::clone(image)))
+            Box::new(ConnectionLogin::new(
+                listener,
+                Arc::clone(image),
+                Arc::clone(&self.previous_image),
+            ))
         })
     }
 

@@ -65,8 +65,8 @@ fn reconcile_dir(
     if unused.is_empty() && displaced.is_empty() {
         return Ok(());
     }
-    let unknown = match handles.settings.ottla_unknown_logs.as_str() {
-        "take-in" => UnknownLogsPolicy::TakeIn,
+    let unknown = match UnknownLogsPolicy::from_name(&handles.settings.ottla_unknown_logs) {
+        UnknownLogsPolicy::TakeIn => UnknownLogsPolicy::TakeIn,
         _ => UnknownLogsPolicy::SetAside,
     };
     let reconciler = Reconciler { broker: handles.broker_id, image, deleted, unknown };

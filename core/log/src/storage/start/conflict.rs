@@ -221,7 +221,7 @@ impl fmt::Display for StartupConflict {
             Self::Namesakes { logs } => write!(
                 f,
                 "cannot import {}: other topics have the same names. Move these logs out of \
-                 log.dirs, or start once with --override ottla.unknown.logs=set-aside to rename \
+                 log.dirs, or start once with --override ottla.unknown.logs=quarantine to rename \
                  them",
                 summarize_partitions(logs.iter().map(|log| &log.partition))
             ),
@@ -267,12 +267,12 @@ fn metadata_fault(f: &mut fmt::Formatter<'_>, fault: &MetadataFault) -> fmt::Res
     write!(f, "{fault}")?;
     f.write_str(match fault {
         MetadataFault::Foreign { .. } => {
-            ": start once with --override ottla.unknown.logs=take-in to import its topics, \
+            ": start once with --override ottla.unknown.logs=import to import its topics, \
              settings and ACLs, or leave the directory to Kafka"
         }
         _ => {
             ": restore __cluster_metadata-0 from a backup, or start once with --override \
-             ottla.unknown.logs=take-in to recreate its topics from its readable entries and \
+             ottla.unknown.logs=import to recreate its topics from its readable entries and \
              from their own logs"
         }
     })
@@ -285,7 +285,7 @@ fn missing(
 ) -> fmt::Result {
     location.write(f, &summarize_partitions(partitions.iter()))?;
     f.write_str(
-        "; or start once with --override ottla.missing.logs=make-anew to recreate them empty",
+        "; or start once with --override ottla.missing.logs=recreate to recreate them empty",
     )
 }
 
@@ -307,7 +307,7 @@ fn unknown(
     }?;
     f.write_str(
         ": add the directory with their __cluster_metadata-0 to log.dirs, or start once with \
-         --override ottla.unknown.logs=take-in to import them as topics, or =set-aside to \
+         --override ottla.unknown.logs=import to import them as topics, or =quarantine to \
          rename them and start without them",
     )
 }

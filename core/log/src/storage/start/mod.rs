@@ -45,6 +45,18 @@ pub enum UnknownLogsPolicy {
     SetAside,
 }
 
+impl UnknownLogsPolicy {
+    /// The policy that a value of `ottla.unknown.logs` stands for.
+    #[must_use]
+    pub fn from_name(name: &str) -> Self {
+        match name {
+            "import" | "take-in" => Self::TakeIn,
+            "quarantine" | "set-aside" => Self::SetAside,
+            _ => Self::Refuse,
+        }
+    }
+}
+
 /// What to do with partitions whose logs are missing (`ottla.missing.logs`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MissingLogsPolicy {
