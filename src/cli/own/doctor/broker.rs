@@ -31,7 +31,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// A quorum voter is reported as unresponsive if its last fetch is more than this much older than
 /// the most recent fetch of any voter.
-const UNRESPONSIVE_MS: i64 = 5_000;
+pub(crate) const UNRESPONSIVE_MS: i64 = 5_000;
 /// The advice for an advertised address that cannot be reached.
 const ADVERTISED: &str = "start the broker if it is down; if it is running, it advertises the \
      wrong address: fix advertised.listeners";
@@ -246,6 +246,9 @@ async fn cluster(admin: &Admin, sections: &mut Vec<Section>) -> Result<(), Clien
         }
         super::cleaner::check(admin, BrokerId(broker.broker_id.0), &place, &mut dirs).await;
         super::damage::check(admin, BrokerId(broker.broker_id.0), &place, &mut dirs).await;
+        if first_settings.is_none() {
+            super::zookeeper::check(&broker.host, &settings, &mut section).await;
+        }
         first_settings.get_or_insert(settings);
     }
     let is_misdirected = |advice: &str| [ADVERTISED, OWN_ADDRESS].contains(&advice);
@@ -318,9 +321,9 @@ async fn quorum(admin: &Admin, section: &mut Section) -> bool {
 /// controller-only node, which none of the broker checks covers.
 fn check_voters(found: Option<&QuorumState>, section: &mut Section) {
     let Some(found) = found else { return };
-    if found.current_voters.len() == 2 && !found.observers.is_empty() {
+    if found.current_voters.len() == 2 {
         let what = "the controller quorum has two voters, so it is lost if either fails";
-        let advice = "give a third node the controller role or, if one was removed, restore it \
+        let advice = "add a third node with the controller role or, if one was removed, restore it \
              with `ottla metadata-quorum add-controller`";
         section.add(Severity::Warning, "cluster", what, advice);
     }

@@ -16,6 +16,7 @@ mod settings;
 mod start;
 mod topics;
 mod transactions;
+mod zookeeper;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -25,6 +26,7 @@ use ottla_config::{Loaded, Settings};
 use ottla_metadata::CLUSTER_METADATA;
 use ottla_tools::kit::contexts::{self, DEFAULT_ADDRESS};
 
+pub(crate) use self::broker::UNRESPONSIVE_MS;
 use self::report::{Report, Section};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, print};

@@ -2,7 +2,7 @@
 
 use std::iter;
 
-use ottla_broker::broker::read_tls;
+use ottla_broker::broker::{read_tls, with_stored_id};
 use ottla_broker::login::Logins;
 use ottla_config::{Loaded, Notice, Settings};
 use ottla_log::storage::RealDisk;
@@ -15,7 +15,7 @@ use crate::cli::failure::Failure;
 /// Checks the settings that `ottla start` would load, and returns them if it would accept them.
 pub(super) fn check(loaded: Result<Loaded, Failure>) -> (Section, Option<Settings>) {
     let mut section = Section::new("settings");
-    let loaded = match loaded {
+    let mut loaded = match loaded {
         Ok(loaded) => loaded,
         Err(failure) => {
             section.summary = "invalid".to_owned();
@@ -35,6 +35,12 @@ pub(super) fn check(loaded: Result<Loaded, Failure>) -> (Section, Option<Setting
     let given = loaded.settings.values().fixed().count();
     section.summary = format!("{given} set, the rest are defaults");
     note(&loaded.notices, &mut section);
+    loaded.settings = with_stored_id(&loaded.settings, &RealDisk).unwrap_or(loaded.settings);
+    if let Err(error) = loaded.settings.check_standalone() {
+        let has_run = super::is_in_use(&loaded.settings);
+        let severity = if has_run { Severity::Warning } else { Severity::Error };
+        section.add(severity, "settings", error.to_string(), "");
+    }
     if let Err(error) = Logins::check(&loaded.settings) {
         let place = error.key().and_then(|key| loaded.settings.values().place(key));
         section.add(Severity::Error, place.as_deref().unwrap_or("settings"), error.to_string(), "");
