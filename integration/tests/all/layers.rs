@@ -59,7 +59,11 @@ struct Layers {
 }
 
 const MODULES: [Layers; 5] = [
-    Layers { folder: "core/wire/src/", path: "crate::", modules: &["base", "record", "codec"] },
+    Layers {
+        folder: "core/wire/src/",
+        path: "crate::",
+        modules: &["base", "record", "codec", "zookeeper"],
+    },
     Layers {
         folder: "core/log/src/",
         path: "crate::",

@@ -1,6 +1,9 @@
 //! Ottla takes over a Kafka cluster from ZooKeeper: a real Kafka 1.0, and hand-made files for the
 //! states that a real one cannot be brought into reliably.
 
+mod protections;
+mod set_ups;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
@@ -20,6 +23,10 @@ use tempfile::TempDir;
 const LIMIT: Duration = Duration::from_secs(60);
 const SEGMENT: &str = "t-0/00000000000000000000.log";
 const STATE: &str = "/brokers/topics/t/partitions/0/state";
+/// The SCRAM-SHA-256 credential for the password "pencil".
+const PENCIL: &str = "salt=W22ZaJ0SNY7soEsUEjb6gQ==,\
+                      stored_key=WG5d8oPm3OtcPnkdi4Uo7BkeZkBFzpcXkuLmtbsT4qY=,\
+                      server_key=wfPLwcE6nTWhTAmQ7tl2KeoiWGPlZqQxSrmfPwDl2dU=,iterations=4096";
 
 /// Runs `command` with `input`. Returns its standard output, or all its output if it fails.
 fn run(mut command: Command, words: &str, input: &str) -> Result<String, String> {
@@ -340,12 +347,8 @@ fn a_second_broker_with_a_registered_id_is_told_so() {
 
 #[test]
 fn scram_users_log_in_after_a_takeover() {
-    // The password is "pencil".
-    let credential = "salt=W22ZaJ0SNY7soEsUEjb6gQ==,\
-                      stored_key=WG5d8oPm3OtcPnkdi4Uo7BkeZkBFzpcXkuLmtbsT4qY=,\
-                      server_key=wfPLwcE6nTWhTAmQ7tl2KeoiWGPlZqQxSrmfPwDl2dU=,iterations=4096";
     let kafka = Stopped::with_isr("0");
-    let znode = format!(r#"{{"version":1,"config":{{"SCRAM-SHA-256":"{credential}"}}}}"#);
+    let znode = format!(r#"{{"version":1,"config":{{"SCRAM-SHA-256":"{PENCIL}"}}}}"#);
     kafka.create("/config/users/a%40b", &znode);
     let listeners =
         format!("listeners=PLAINTEXT://{},SASL_PLAINTEXT://{}", kafka.address(0), kafka.address(1));
