@@ -35,6 +35,8 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::MarkerCountedAtAppend => 40,
         Bug::MarkerBeforeCommit => 44,
         Bug::ZombieCoordinator => 31,
+        Bug::MissingSegmentIgnored => 2,
+        Bug::PowerLossTakenForRestore => 1,
         _ => 0,
     }
 }

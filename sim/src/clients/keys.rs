@@ -30,8 +30,12 @@ impl Clients {
     pub(super) fn draw_keyed_write(&self, sender: Sender) -> (WriteId, NewRecord) {
         // low keys are overwritten often, while high ones and their tombstones stay for long
         let key = i32::try_from(random() % (random() % KEYS + 1)).unwrap_or(0);
+        self.keyed_write(sender, key, one_in(4))
+    }
+
+    fn keyed_write(&self, sender: Sender, key: i32, deletes: bool) -> (WriteId, NewRecord) {
         let partition = TopicPartition::new(COMPACTED, key % COMPACTED_PARTITIONS);
-        let content = if one_in(4) { Content::Tombstone(key) } else { Content::Value(key) };
+        let content = if deletes { Content::Tombstone(key) } else { Content::Value(key) };
         self.env.ledger.borrow_mut().send(sender, partition, content, monotonic_ms())
     }
 
@@ -55,9 +59,16 @@ impl Clients {
         let producer = self.env.ledger.borrow_mut().new_producer();
         let client = Producer::start(self.producer_config(producer)).map_err(text)?;
         let mut waiting = Vec::new();
+        let sender = Sender { producer, transaction: None };
+        // each of these keys is written and deleted once, so no later write hides its return
+        let own_keys = (producer.cast_signed() << 24)..;
+        let mut once = own_keys.flat_map(|key| [(key + 1, false), (key, true)]);
         while !self.done.get() {
             for _ in 0..=random() % 6 {
-                let (write, record) = self.draw_keyed_write(Sender { producer, transaction: None });
+                let (write, record) = match one_in(5).then(|| once.next()).flatten() {
+                    Some((key, deletes)) => self.keyed_write(sender, key, deletes),
+                    None => self.draw_keyed_write(sender),
+                };
                 let Ok(delivery) = client.send(record).await else { continue };
                 waiting.push(self.track(write, delivery));
             }
