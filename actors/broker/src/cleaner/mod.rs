@@ -72,6 +72,7 @@ impl Actor for CleanerActor {
 impl CleanerActor {
     fn tick(&mut self, ctx: &mut Context<Self>) {
         let (rules, mut out) = (self.handles.scheduler_rules(), Vec::new());
+        self.handles.shared.take_repaired().iter().for_each(|it| self.scheduler.on_repaired(it));
         self.scheduler.on_time(now(), rules, &mut out);
         self.execute(out, ctx);
         run_later(ctx, Duration::from_millis(rules.backoff_ms.min(MAX_SLEEP_MS)), Self::tick);

@@ -1,7 +1,7 @@
 //! The cleaner's state that outlives its actor: statistics, the throttle, and the running passes.
 //! Metrics read it directly, so they also show a cleaner that is stuck.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -77,6 +77,8 @@ struct Shared {
     /// The monotonic time of each running pass's last progress.
     running: BTreeMap<TopicPartition, u64>,
     failed: BTreeMap<TopicPartition, Uncleanable>,
+    /// The logs that were repaired since the actor's last tick.
+    repaired: BTreeSet<TopicPartition>,
     throttle: Throttle,
 }
 
@@ -128,6 +130,15 @@ impl CleanerHandle {
             Some(failure) => failed.insert(partition.clone(), failure.into()),
             None => failed.remove(partition),
         };
+    }
+
+    /// Lets the cleaner retry a log without the backoff that its damage has caused.
+    pub(crate) fn note_repaired(&self, partition: &TopicPartition) {
+        self.0.lock().repaired.insert(partition.clone());
+    }
+
+    pub(super) fn take_repaired(&self) -> BTreeSet<TopicPartition> {
+        std::mem::take(&mut self.0.lock().repaired)
     }
 
     /// Claims a log for a pass; `None` while an earlier pass still holds it.

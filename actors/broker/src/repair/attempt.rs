@@ -122,6 +122,7 @@ async fn repair(
         Err(ReplaceError::Stale) => return Ok(Outcome::Waiting),
         Err(error) => return Err(error.to_string()),
     }
+    handles.cleaner.note_repaired(&log.partition);
     let mut counts = handles.status.counts.lock();
     counts.repairs += 1;
     counts.fetched_bytes += fetched_bytes;

@@ -186,6 +186,11 @@ impl<L: Clone> Scheduler<L> {
         self.advance(now, out);
     }
 
+    /// Forgets the failure of a log that has been repaired, so that the next survey queues it.
+    pub fn on_repaired(&mut self, partition: &TopicPartition) {
+        self.failures.remove(partition);
+    }
+
     /// The work that is waiting or running.
     #[must_use]
     pub fn summary(&self) -> Summary {

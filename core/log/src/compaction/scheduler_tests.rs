@@ -119,3 +119,14 @@ fn a_full_disk_is_retried_at_the_next_survey_and_a_deleted_log_is_forgotten() {
     it.surveyed(&[]);
     assert!(it.scheduler.failures().is_empty());
 }
+
+#[test]
+fn a_repaired_log_is_retried_at_the_next_survey() {
+    let (mut it, logs) = (Driver::default(), [dirty("a", 900)]);
+    it.wait(0, RULES);
+    it.surveyed(&logs);
+    it.finished("a", failed(false));
+    it.scheduler.on_repaired(&logs[0].partition);
+    it.wait(15_000, RULES);
+    assert_eq!(it.surveyed(&logs), "a");
+}
