@@ -1,7 +1,8 @@
 //! Checks that the simulator finds bugs deliberately injected into the broker.
 //!
 //! `OTTLA_SIM_PLANTED=all` searches with all faults and workloads, as a user would. Otherwise each
-//! bug is searched for only with those that trigger it, which is faster.
+//! bug is searched for only with those that trigger it, which is faster. `OTTLA_SIM_BUG=NAME`
+//! searches for that bug alone.
 
 use ottla_wire::base::{Bug, plant};
 use parking_lot::Mutex;
@@ -106,7 +107,9 @@ fn search(bug: Bug) -> Option<(u64, String)> {
 
 /// Searches for each bug whose runs `is_selected`, on two threads.
 fn assert_found(is_selected: fn(&Options) -> bool) {
-    let bugs = Bug::ALL.into_iter().filter(|bug| is_selected(&options(*bug)));
+    let only = std::env::var("OTTLA_SIM_BUG").ok();
+    let is_named = |bug: &Bug| only.as_ref().is_none_or(|name| *name == format!("{bug:?}"));
+    let bugs = Bug::ALL.into_iter().filter(is_named).filter(|bug| is_selected(&options(*bug)));
     let (left, missed) = (Mutex::new(bugs), Mutex::new(Vec::new()));
     let work = || {
         while let Some(bug) = { left.lock().next() } {
