@@ -35,9 +35,8 @@ impl Connection {
         let mut files = of_context.iter().chain(&self.command_config);
         let read =
             files.try_for_each(|path| Properties::file(path).map(|it| properties.extend(it)));
-        read.and_then(|()| properties.client(&mut config)).map_err(|stop| {
-            Failure::Context(stop.message().unwrap_or("a properties file is invalid").to_owned())
-        })?;
+        read.and_then(|()| properties.client(&mut config))
+            .map_err(|error| Failure::Context(error.to_string()))?;
         Ok(config)
     }
 }

@@ -100,8 +100,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<(), Failure> {
 
 /// Reads `bootstrap.servers` from a client properties file.
 fn address_in(path: &str) -> Result<String, Failure> {
-    let file = Properties::file(path)
-        .map_err(|stop| Failure::Context(stop.message().unwrap_or(path).to_owned()))?;
+    let file = Properties::file(path).map_err(|error| Failure::Context(error.to_string()))?;
     let missing = || Failure::Context(format!("{path} has no bootstrap.servers: give the address"));
     file.get("bootstrap.servers").map(str::to_owned).ok_or_else(missing)
 }

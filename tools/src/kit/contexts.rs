@@ -9,8 +9,8 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
+use super::Properties;
 use super::Stop;
-use super::properties::Properties;
 
 /// The address of a broker with default settings.
 pub const DEFAULT_ADDRESS: &str = "localhost:9092";
@@ -32,7 +32,7 @@ impl Context {
     /// # Errors
     /// Fails if the file cannot be read or parsed.
     pub fn properties(&self) -> Result<Properties, Stop> {
-        self.command_config.as_deref().map_or_else(|| Ok(Properties::default()), Properties::file)
+        Ok(self.command_config.as_deref().map(Properties::file).transpose()?.unwrap_or_default())
     }
 }
 

@@ -3,8 +3,8 @@
 
 use std::cell::OnceCell;
 
+use super::Properties;
 use super::native::Origin;
-use super::properties::Properties;
 use super::spec::{Kind, Opt, Spec, Style};
 use super::{Stop, usage};
 

@@ -68,6 +68,12 @@ impl From<ClientError> for Stop {
     }
 }
 
+impl From<ottla_client::PropertyError> for Stop {
+    fn from(error: ottla_client::PropertyError) -> Self {
+        Self::error(error)
+    }
+}
+
 impl From<Refusal> for Stop {
     fn from(refusal: Refusal) -> Self {
         Self::error(refusal)
