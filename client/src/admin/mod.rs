@@ -128,8 +128,9 @@ impl Admin {
         }
         // Describing a topic must not create it.
         config.auto_create_topics = false;
+        let name = format!("admin {}", config.client_id);
         let actor = AdminActor { cluster: Cluster::new(config) };
-        let actor = Arc::new(start_here("admin", actor));
+        let actor = Arc::new(start_here(name, actor));
         Ok(Self { actor, calls: Arc::new(Semaphore::new(MAX_CALLS)) })
     }
 

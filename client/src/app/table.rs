@@ -216,8 +216,16 @@ impl<K: Codec, V: Codec> Shared<K, V> {
         partitions.iter().for_each(|partition| reader.add(partition.clone(), None));
         let ends = reader.high_watermarks(&partitions).await?;
         let mut restored = Entries::new();
-        while ends.iter().any(|(partition, end)| reader.position(partition) < Some(*end)) {
-            self.apply(&reader.poll(REFRESH_INTERVAL).await?, &mut restored)?;
+        while let Some((behind, _)) =
+            ends.iter().find(|(it, end)| reader.position(it) < Some(**end))
+        {
+            match timeout(REFRESH_INTERVAL, reader.poll(Duration::MAX)).await {
+                Ok(records) => self.apply(&records?, &mut restored)?,
+                Err(_) => tracing::warn!(
+                    partition = %behind,
+                    "loading the table waits for an open transaction or an offline leader"
+                ),
+            }
             tokio::task::yield_now().await;
         }
         *self.entries.write() = Ok(restored);

@@ -78,10 +78,11 @@ impl Consumer {
             group.membership.use_assignor(assignor);
         }
         let shared = Shared::new(Fetcher::new(config.fetching));
+        let name = format!("consumer {}", config.client.client_id);
         let cluster = Cluster::new(config.client.clone());
         let actor = ConsumerActor::new(Arc::clone(&shared), cluster, group);
         Ok(Self {
-            actor: Arc::new(start_here("consumer", actor)),
+            actor: Arc::new(start_here(name, actor)),
             shared,
             lookup_permits: Arc::new(Semaphore::new(MAX_LOOKUPS)),
             max_poll_records: config.max_poll_records.max(1),

@@ -217,12 +217,13 @@ impl Producer {
         let is_idempotent = batching.idempotent;
         let machine = Accumulator::new(batching, random());
         let inbox = Arc::new(Inbox::open());
+        let name = format!("producer {}", config.client.client_id);
         let cluster = Cluster::new(config.client);
         let actor =
             ProducerActor::new(machine, cluster, Arc::clone(&inbox), config.acks, transactions);
         let buffer_memory = config.buffer_memory.min(Semaphore::MAX_PERMITS);
         Ok(Self {
-            link: Arc::new(Link(start_here("producer", actor))),
+            link: Arc::new(Link(start_here(name, actor))),
             inbox,
             buffer: Arc::new(Semaphore::new(buffer_memory)),
             buffer_memory,

@@ -40,7 +40,8 @@ pub(super) async fn supervise(status: Arc<Status>, workers: WorkerFactory, stop:
     let id =
         options.transactional_id.as_deref().or(generated.as_ref().map(TransactionalId::as_str));
     let attempt = async || {
-        let config = options.settings.consumer_of(Some(&options.group));
+        let mut config = options.settings.consumer_of(Some(&options.group));
+        config.client.auto_create_topics = false;
         let assignor = options.assignor.clone();
         let start = move || async move { Ok(Consumer::start_with(config, assignor)?) };
         let consumer = Arc::new(options.client.run(start).await?);
