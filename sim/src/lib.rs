@@ -196,6 +196,8 @@ async fn simulate(seed: u64, options: &Options, plan: &[Event]) -> Outcome {
 }
 
 #[cfg(test)]
+mod application_tests;
+#[cfg(test)]
 mod directed_tests;
 // Only builds with debug assertions can plant bugs.
 #[cfg(all(test, debug_assertions))]

@@ -5,6 +5,9 @@
 mod acls;
 mod addresses;
 mod alerts;
+// The attribute lets clippy treat the helpers in this module as test code.
+#[cfg(test)]
+mod applications;
 mod backups;
 mod bad_input;
 mod bench;

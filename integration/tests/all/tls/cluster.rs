@@ -45,6 +45,43 @@ fn nodes_replicate_renew_their_certificates_and_fail_over() {
     assert!(pki.as_user(&all, &consume, "") == records.repeat(rounds + 3));
 }
 
+#[tokio::test]
+async fn applications_run_with_a_certificate_and_acls() {
+    let pki = Pki::new();
+    let settings = crate::applications::SETTINGS.into_iter();
+    let options = settings
+        .fold(pki.node(), |options, (key, value)| options.set(key, value))
+        .set("default.replication.factor", 3)
+        .set("authorizer.class.name", ottla_config::AuthorizerSettings::CLASS_NAME)
+        .set("super.users", "User:CN=ann");
+    let cluster = OttlaCluster::start_by_addresses(3, &options);
+    let grant = "acls --add --allow-principal User:CN=app --operation All --topic app. \
+                 --group app. --transactional-id app. --resource-pattern-type prefixed";
+    pki.as_user(&cluster.bootstrap(), grant, "");
+    for node in cluster.bootstrap().split(',') {
+        let listed = || pki.as_user(node, "acls --list", "").matches("CN=app").count();
+        wait_for("the ACLs", LIMIT, || (listed() == 3).then_some(()));
+    }
+    pki.issue("app.pem", &subject("app", &[], 50));
+    let (servers, ca, key) = (cluster.bootstrap(), pki.path("ca.crt"), pki.path("app.pem"));
+    let stores = format!("ssl.truststore.location={ca}\nssl.keystore.location={key}");
+    pki.write("app", &format!("bootstrap.servers={servers}\nsecurity.protocol=SSL\n{stores}"));
+    let client = ottla::client::Client::from_file(pki.path("app")).await.unwrap();
+
+    let topic = client.topic::<(), ()>("app.own").create(1).await.unwrap();
+    topic.send((), ()).await.unwrap();
+    let error = topic.consume("foreign").for_each(async |_, _| Ok(())).await.unwrap_err();
+    assert!(error.to_string().ends_with("access to the group is denied"), "{error}");
+    let foreign = client.topic::<(), ()>("foreign");
+    let consumer = topic.consume("app.own").exactly_once();
+    let consumer = consumer.for_each(async move |_, output| Ok(output.send(&foreign, (), ())?));
+    let consumer = consumer.await.unwrap();
+    let error = tokio::time::timeout(LIMIT, consumer.stopped()).await.unwrap().unwrap_err();
+    assert!(error.to_string().starts_with("cannot write to topic foreign"), "{error}");
+
+    crate::applications::suite(client).await;
+}
+
 /// Adds the CA of `other` to the trust store of `pki`.
 fn trust(pki: &Pki, other: &Pki) {
     let both = [pki, other].map(|it| fs::read_to_string(it.path("ca.crt")).unwrap());

@@ -1,0 +1,129 @@
+//! The application API. One suite runs against an embedded engine, a real Kafka, and in
+//! `tls::cluster` three nodes with TLS and ACLs; only the line that makes the client differs.
+
+mod consumers;
+mod failures;
+mod topics;
+
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use ottla::Engine;
+use ottla::client::*;
+use ottla_integration::KafkaProcess;
+use ottla_integration::tools::{Java, or_skip};
+use ottla_runtime::fault::{self, Moment};
+use tokio::time::{sleep, timeout};
+
+const LIMIT: Duration = Duration::from_secs(120);
+
+/// Broker settings that shorten the suite.
+pub(crate) const SETTINGS: [(&str, &str); 3] = [
+    ("group.initial.rebalance.delay.ms", "0"),
+    ("offsets.topic.num.partitions", "3"),
+    ("transaction.state.log.num.partitions", "3"),
+];
+
+/// Runs every case, with topics and groups whose names start with `app.`, and closes the client.
+pub(crate) async fn suite(client: Client) {
+    macro_rules! cases {
+        ($($case:path),*) => { [$((stringify!($case), $case(client.clone()).boxed())),*] };
+    }
+    let cases = cases![
+        topics::records_go_to_the_java_partition_of_their_key,
+        topics::a_table_restores_and_follows_committed_records,
+        topics::a_table_reports_an_undecodable_record,
+        consumers::counts_are_exact_through_panics_and_rebalances,
+        consumers::concurrent_handlers_keep_the_order_of_each_key,
+        consumers::a_start_at_the_end_is_committed_before_any_record,
+        consumers::an_assignor_exchanges_user_data,
+        failures::each_error_policy_accounts_for_a_bad_record,
+        failures::an_actor_is_rebuilt_after_a_panic,
+        failures::a_stuck_handler_is_reported_and_not_committed,
+        failures::mistakes_are_named_at_the_start
+    ];
+    for (name, task) in cases.map(|(name, case)| (name, tokio::spawn(timeout(LIMIT, case)))) {
+        task.await.expect(name).expect(name).expect(name);
+    }
+    let topic = client.topic::<(), ()>("app.last").create(1).await.unwrap();
+    let consumer = topic.consume("app.last").for_each(async |_, _| Ok(())).await.unwrap();
+    client.close().await;
+    assert_eq!(consumer.status().state, TaskState::Stopped);
+    assert!(matches!(topic.send((), ()).await, Err(Error::Closed)));
+}
+
+async fn until(condition: impl Fn() -> bool) {
+    while !condition() {
+        sleep(Duration::from_millis(5)).await;
+    }
+}
+
+/// Returns every committed record of a topic.
+async fn read_all<K: Codec, V: Codec>(topic: &Topic<K, V>) -> HandlerResult<Vec<Record<K, V>>> {
+    let (sender, records) = std::sync::mpsc::channel();
+    let reader = topic.consume(&format!("{}.reader", topic.name()));
+    let reader = reader.for_each(async move |it, _| sender.send(it).map_err(|_| "closed".into()));
+    reader.await?.caught_up().await?;
+    Ok(records.try_iter().collect())
+}
+
+#[actix::test]
+async fn the_suite_passes_on_an_embedded_engine() {
+    let engine = Engine::ephemeral().without_listener().start().await.unwrap();
+    suite(engine.client()).await;
+    engine.stop().await;
+}
+
+#[tokio::test]
+async fn the_suite_passes_on_kafka() {
+    let Some(java) = or_skip(Java::fetch()) else { return };
+    let settings = [&SETTINGS[..], &[("transaction.state.log.min.isr", "1")]].concat();
+    let kafka = KafkaProcess::start(java, &settings);
+    suite(Client::connect(&kafka.bootstrap()).await.unwrap()).await;
+}
+
+#[actix::test]
+async fn the_actors_of_a_client_are_replaced_after_a_panic() {
+    let engine = Engine::ephemeral().start().await.unwrap();
+    let test = async {
+        let builder = Client::builder().bootstrap(&engine.listeners()[0].bound.to_string());
+        // The test times out if the group waits for the dead member.
+        let client =
+            builder.set("client.id", "fragile").set("session.timeout.ms", 300_000).build()?;
+        let topic = client.topic::<i32, i32>("t").create(1).await?;
+        let consumer = topic.consume("g").for_each(async |_, _| Ok(())).await?;
+        for actor in ["producer", "admin", "consumer"] {
+            fault::panic_next(&format!("{actor} fragile"), Moment::Before);
+        }
+        assert!(topic.send(1, 1).await.unwrap_err().is_retriable());
+        _ = topic.partitions().await;
+        until(|| consumer.status().restarts > 0).await;
+        topic.send(1, 2).await?;
+        consumer.caught_up().await?;
+        consumer.stop().await?;
+        let table = topic.table().await?;
+        fault::panic_next("consumer fragile", Moment::Before);
+        table.put(1, 3).await?;
+        table.get(1)
+    };
+    assert_eq!(timeout(LIMIT, test).await.unwrap().unwrap(), Some(3));
+    engine.stop().await;
+}
+
+#[tokio::test]
+async fn an_absent_broker_is_named_as_the_cause() {
+    // A socket that is bound and does not listen refuses connections.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap().to_string();
+    let client = Client::builder().bootstrap(&address).set("max.block.ms", 50).build().unwrap();
+    let topic = client.topic::<i32, i32>("t");
+    for error in [
+        Client::connect(&address).await.unwrap_err(),
+        topic.send(1, 1).await.unwrap_err(),
+        topic.send_all([(1, 1)]).await.unwrap_err(),
+        topic.table().await.unwrap_err(),
+    ] {
+        assert_eq!(error.to_string(), format!("cannot connect to {address}: connection refused"));
+    }
+}
