@@ -1,6 +1,21 @@
-//! The native client: producers, consumers and admin clients as actors, with plain async handles.
+//! The API for applications, on an embedded engine or any Kafka cluster.
 //!
-//! This is a general Kafka client: it negotiates API versions with any broker, not only with Ottla.
+//! Start with [`Client`]. It gives typed [`Topic`]s, [supervised consumers](ConsumerBuilder) and
+//! [`Table`]s, and works in any actix or tokio task.
+//!
+//! ```no_run
+//! # async fn run() -> Result<(), ottla::client::Error> {
+//! let client = ottla::client::Client::connect("localhost:9092").await?;
+//! let stock = client.topic::<String, i64>("stock").create_compacted(3).await?;
+//! stock.send("espresso", 12).await?;
+//! assert_eq!(stock.table().await?.get("espresso")?, Some(12));
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! # Producer, consumer and admin client
+//!
+//! [`Producer`], [`Consumer`] and [`Admin`] are the untyped handles underneath.
 //! Start a handle inside an actix system or a tokio `LocalSet`. Its actor and connections live on
 //! that thread, and the handle may be used from any thread. Dropping a handle never blocks: a
 //! producer keeps sending its buffered records while that thread runs, but nothing waits for them,

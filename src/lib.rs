@@ -33,6 +33,16 @@ pub mod streams;
 #[doc = include_str!("../docs/embed.md")]
 struct Manual;
 
+/// Runs the code of the manual's application page.
+#[cfg(doctest)]
+#[doc = include_str!("../docs/applications.md")]
+struct ApplicationManual;
+
+/// Compiles the code of the README.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;
+
 /// Compiles the code of the manual's client page.
 #[cfg(doctest)]
 #[doc = include_str!("../docs/client.md")]

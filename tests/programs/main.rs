@@ -11,6 +11,9 @@ mod deduplicate;
 mod exactly_once;
 #[path = "../../examples/log_collection.rs"]
 mod log_collection;
+#[path = "../../examples/order_service.rs"]
+#[expect(dead_code, reason = "its main serves for ever, so its test calls the routes itself")]
+mod order_service;
 #[path = "../../examples/peak_shaving.rs"]
 mod peak_shaving;
 #[path = "../../examples/unit_test.rs"]
