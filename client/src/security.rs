@@ -83,9 +83,11 @@ impl Security {
     /// The file or a store cannot be read, or a value is invalid.
     pub fn from_file(path: impl AsRef<Path>) -> Result<Self, SecurityError> {
         let path = path.as_ref();
-        let properties = ottla_config::read_properties(path)
+        let properties = ottla_config::read_client_properties(path)
             .map_err(|error| SecurityError::new(path.display().to_string(), error.to_string()))?;
-        Self::from_properties(properties)
+        let mut resolving = crate::Properties::default();
+        properties.iter().for_each(|(key, value)| resolving.set(key, value));
+        resolving.read_security()
     }
 
     fn read(properties: &BTreeMap<&str, &str>) -> Result<Self, SecurityError> {

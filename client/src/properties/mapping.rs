@@ -126,7 +126,7 @@ impl Properties {
         if let Some(group) = &mut config.group {
             self.membership(group)?;
         }
-        self.check_resolved()
+        self.check_resolved().map_err(|error| self.with_origin(&error))
     }
 
     fn membership(&self, config: &mut MembershipConfig) -> Result<(), PropertyError> {

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::Security;
+use crate::{Security, SecurityError};
 
 const PROVIDERS: &str = "config.providers";
 
@@ -130,12 +130,12 @@ impl Properties {
     }
 
     /// Fails if an id, or a property that was read, has a placeholder that cannot be resolved.
-    fn check_resolved(&self) -> Result<(), PropertyError> {
+    fn check_resolved(&self) -> Result<(), SecurityError> {
         for (key, value) in self.resolved() {
             if let Err(reason) = value
                 && (key.ends_with(".id") || self.used.borrow().contains(key))
             {
-                return Err(PropertyError(format!("{key}: {reason}{}", self.origin(key))));
+                return Err(SecurityError::new(key, reason));
             }
         }
         Ok(())
@@ -192,20 +192,28 @@ impl Properties {
 
     /// Returns the security protocol with its settings. Stores are read and decrypted only once.
     fn security(&self) -> Result<&Security, PropertyError> {
+        if let Some(security) = self.security.get() {
+            return Ok(security);
+        }
+        let security = self.read_security().map_err(|error| self.with_origin(&error))?;
+        Ok(self.security.get_or_init(|| security))
+    }
+
+    pub(crate) fn read_security(&self) -> Result<Security, SecurityError> {
         let protocol = self.get("security.protocol").unwrap_or_default().to_ascii_uppercase();
         let is_used = |key: &&String| {
             protocol.ends_with("SSL") && (key.starts_with("ssl.") || key.starts_with("enable.ssl."))
                 || protocol.starts_with("SASL") && key.starts_with("sasl.")
         };
         self.used.borrow_mut().extend(self.values.keys().filter(is_used).cloned());
-        if let Some(security) = self.security.get() {
-            return Ok(security);
-        }
         self.check_resolved()?;
-        let values = self.values.keys().filter_map(|key| Some((key, self.value(key)?)));
-        let security = Security::from_properties(values)
-            .map_err(|error| PropertyError::new(format!("{error}{}", self.origin(&error.key))))?;
-        Ok(self.security.get_or_init(|| security))
+        Security::from_properties(
+            self.values.keys().filter_map(|key| Some((key, self.value(key)?))),
+        )
+    }
+
+    fn with_origin(&self, error: &SecurityError) -> PropertyError {
+        PropertyError(format!("{error}{}", self.origin(&error.key)))
     }
 
     /// The keys that were never read.
