@@ -12,7 +12,6 @@ mod exactly_once;
 #[path = "../../examples/log_collection.rs"]
 mod log_collection;
 #[path = "../../examples/order_service.rs"]
-#[expect(dead_code, reason = "its main serves for ever, so its test calls the routes itself")]
 mod order_service;
 #[path = "../../examples/peak_shaving.rs"]
 mod peak_shaving;
