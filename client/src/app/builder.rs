@@ -119,7 +119,7 @@ impl ClientBuilder {
             properties.unused().into_iter().partition(|key| properties.origin(key).is_empty());
         reject_unused(&of_program)?;
         if !of_files.is_empty() {
-            tracing::warn!(keys = of_files.join(", "), "client properties without effect");
+            tracing::warn!(keys = properties.list(&of_files), "client properties without effect");
         }
         Ok(Client::new(settings, None))
     }

@@ -223,11 +223,23 @@ impl Properties {
         keys.filter(|key| !used.contains(*key) && !key.starts_with(PROVIDERS)).collect()
     }
 
+    /// Joins keys for a warning. It hides the lines of a PEM key that was pasted without
+    /// backslashes, which read as keys without a value.
+    pub(crate) fn list(&self, keys: &[&str]) -> String {
+        let shown = keys.iter().map(|&key| {
+            let is_empty = self.values.get(key).is_none_or(|it| it.trim_matches('=').is_empty());
+            if is_empty && !key.contains('.') { "[hidden]" } else { key }
+        });
+        let mut shown: Vec<&str> = shown.collect();
+        shown.dedup();
+        shown.join(", ")
+    }
+
     /// Warns on stderr about properties that were never read.
     pub fn warn_of_unused(&self) {
         let unused = self.unused();
         if !unused.is_empty() {
-            eprintln!("WARN settings without effect here: {}", unused.join(", "));
+            eprintln!("WARN settings without effect here: {}", self.list(&unused));
         }
     }
 }
