@@ -89,6 +89,9 @@ impl ConsumerActor {
         mut group_outputs: membership::Outputs,
         ctx: &mut Context<Self>,
     ) {
+        // Cleared before the state is read, so that a change on another thread wakes the actor
+        // again.
+        self.hold.0.lock().wake_pending = false;
         self.take_subscription(&mut group_outputs);
         self.poll_group(&mut group_outputs);
         self.apply_group_outputs(group_outputs, ctx);
@@ -96,7 +99,6 @@ impl ConsumerActor {
         let tick = now();
         let next = {
             let mut state = self.hold.0.lock();
-            state.wake_pending = false;
             let identity = self.group.as_ref().map(|group| group.membership.identity());
             state.identity = identity;
             state.awaited = self.group.as_ref().is_some_and(|g| g.membership.awaits_application());

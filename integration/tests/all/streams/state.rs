@@ -5,7 +5,7 @@ use std::process::Command;
 
 use ottla_client::admin::{ConfigChange, ResourceKind};
 use ottla_client::{NewRecord, TransactionConfig};
-use ottla_streams::{StreamsError, TaskPhase};
+use ottla_streams::TaskPhase;
 
 use super::*;
 
@@ -41,18 +41,7 @@ async fn state_beyond_the_budget_is_kept_on_disk_and_rebuilt_after_damage() {
         damaged_byte.into_iter().for_each(|at| damage(dir.path(), at));
         let running = app.start(&client).await.unwrap();
         catch_up(&running).await;
-        let view = running.table(&table);
-        until("the state can be read", async || match view.range(.., usize::MAX).await {
-            Err(StreamsError::Unavailable(_)) => {
-                eprintln!("round {round} is slow: {running:?} {:?}", running.last_error());
-                false
-            }
-            found => {
-                assert!(found.unwrap() == rows);
-                true
-            }
-        })
-        .await;
+        assert!(running.table(&table).range(.., usize::MAX).await.unwrap() == rows);
         assert!(running.tasks().iter().map(|task| task.memory).sum::<usize>() < 1 << 19);
         assert_eq!(restored(&running) <= 2, round == 1, "round {round}");
         running.stop().await.unwrap();
