@@ -25,6 +25,9 @@ use crate::task::{EndTransaction, PrepareCommit};
 /// The most failed records that are logged for one task and commit.
 const MAX_LOGGED: usize = 10;
 
+/// The longest that a backlog postpones a commit.
+const MAX_POSTPONEMENT_MS: u64 = 3_000;
+
 /// What one commit writes.
 struct Transaction {
     output: Vec<(TopicPartition, BatchBuilder)>,
@@ -39,7 +42,10 @@ impl Worker {
     pub(super) async fn commit(&mut self, is_forced: bool) -> Result<(), Failure> {
         let uncommitted: usize = self.slots.values().map(|it| it.progress.uncommitted_bytes).sum();
         let is_full = uncommitted >= self.budget.uncommitted || self.memory() > self.budget.stores;
-        if is_forced || is_full || monotonic_ms() >= self.next_commit_ms {
+        let started_ms = monotonic_ms();
+        let has_backlog = self.slots.values().any(|slot| slot.progress.is_busy);
+        let is_postponed = has_backlog && started_ms < self.backlog_commit_ms;
+        if is_forced || is_full || started_ms >= self.next_commit_ms && !is_postponed {
             self.slots.values_mut().for_each(|it| it.is_commit_due |= it.has_uncommitted_work());
         }
         let is_ready = |slot: &&mut Slot| slot.is_commit_due && slot.progress.can_commit;
@@ -70,6 +76,8 @@ impl Worker {
         }
         self.next_commit_ms =
             monotonic_ms() + millis(self.instance.config.commit_interval).unsigned_abs();
+        let took_ms = monotonic_ms() - started_ms;
+        self.backlog_commit_ms = monotonic_ms() + MAX_POSTPONEMENT_MS.min(3 * took_ms);
         self.failures = 0;
         self.waker.wake_by_ref();
         Ok(())

@@ -93,6 +93,8 @@ struct Worker {
     wakeup: Arc<Wakeup>,
     waker: Waker,
     next_commit_ms: u64,
+    /// Until when a backlog postpones the commit, so that slow commits leave time to process.
+    backlog_commit_ms: u64,
     /// The rollbacks since the last commit.
     failures: u32,
     upkeep: Upkeep,
@@ -148,6 +150,7 @@ impl Worker {
             waker: wakeup.clone().into(),
             wakeup,
             next_commit_ms: 0,
+            backlog_commit_ms: 0,
             failures: 0,
             upkeep: Upkeep::default(),
         })
