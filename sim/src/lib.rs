@@ -203,4 +203,6 @@ mod directed_tests;
 #[cfg(all(test, debug_assertions))]
 mod planted_tests;
 #[cfg(test)]
+mod streams_tests;
+#[cfg(test)]
 mod tests;
