@@ -15,6 +15,7 @@ use std::sync::Arc;
 
 use ottla_wire::base::Offset;
 
+use super::verify::has_wrong_epoch;
 use super::{Damage, DamageCause, Log, Supply, Wanted};
 use crate::partition::LeaderEpochCache;
 use crate::storage::segment::{BatchMeta, Corruption, Part, ScanStart, SegmentScanner};
@@ -238,6 +239,8 @@ struct SegmentRewrite {
     /// Whether batches are missing after the end of the old file.
     is_cut: bool,
     suspected: Option<Damage>,
+    /// False once no replica had a better batch than a suspected one.
+    checks_epochs: bool,
     writer: SegmentWriter,
     /// The first offset that is still to be written.
     next: Offset,
@@ -284,6 +287,7 @@ impl SegmentRewrite {
             is_cut: size < info.size || own().filter(is_corrupt).any(|it| it.offsets.end == end),
             suspected: own().find(|it| !is_corrupt(it)).cloned(),
             writer,
+            checks_epochs: true,
             asked: None,
             deleted_bytes: 0,
             local_batches: if is_copy { 0 } else { u64::MAX },
@@ -316,7 +320,7 @@ impl SegmentRewrite {
                 output.corrupt.push(self.writer.base_offset());
                 self.next = it.next.unwrap_or(self.info.end_offset);
             }
-            (Some(Asked::Suspected), None) => self.suspected = None,
+            (Some(Asked::Suspected), None) => (self.suspected, self.checks_epochs) = (None, false),
             (Some(Asked::Copy), None) => {
                 self.local_batches = 2_u64.saturating_pow(self.misses);
                 self.misses += 1;
@@ -350,6 +354,13 @@ impl SegmentRewrite {
                     }
                     Some(Part::Batch(it)) if it.header.base_offset > self.next => {
                         self.next = it.header.base_offset;
+                    }
+                    Some(Part::Batch(it))
+                        if self.checks_epochs && has_wrong_epoch(&it.header, &plan.epochs) =>
+                    {
+                        let (offsets, cause) =
+                            (self.next..it.header.next_offset(), DamageCause::LeaderEpoch);
+                        self.suspected = Some(Damage { offsets, cause, awaits_repair: true });
                     }
                     Some(Part::Batch(it)) if !run.is_empty() && it.position != run.end => break,
                     Some(Part::Batch(it)) => {
