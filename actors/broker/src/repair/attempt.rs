@@ -100,7 +100,17 @@ async fn repair(
         if work.rewrite.is_copy() {
             sources.pin();
         }
+        let source = sources.preferred();
         match sources.fetch(&wanted).await {
+            // The source of a copy is damaged too, and the new one may have everything.
+            Answer::Supplied(_) if work.rewrite.is_copy() && sources.preferred() != source => {
+                let fresh = plan.rewrite(damage);
+                let restarted = blocking(move || {
+                    work.rewrite = fresh;
+                    work
+                });
+                work = restarted.await.map_err(|error| error.to_string())?;
+            }
             Answer::Supplied(supplied) => supply = Some(supplied),
             Answer::Unknown if work.rewrite.is_copy() => {
                 _ = blocking(move || drop(work)).await;

@@ -36,9 +36,11 @@ pub(super) struct Sources<'a> {
     handles: &'a RepairHandles,
     partition: TopicPartition,
     topic_id: TopicId,
-    /// In the order in which they are asked: the last one that supplied something, then the ISR.
+    /// In the order in which they are asked: the ISR first, until one has supplied something.
     brokers: Vec<BrokerId>,
     is_pinned: bool,
+    /// How often the preferred replica has changed since it was pinned.
+    switches: usize,
 }
 
 impl<'a> Sources<'a> {
@@ -50,7 +52,14 @@ impl<'a> Sources<'a> {
         let mut brokers: Vec<_> = others.collect();
         brokers.sort_by_key(|id| !state.isr.contains(id));
         let topic_id = image.topic(&partition.topic)?.id;
-        Some(Self { handles, partition: partition.clone(), topic_id, brokers, is_pinned: false })
+        Some(Self {
+            handles,
+            partition: partition.clone(),
+            topic_id,
+            brokers,
+            is_pinned: false,
+            switches: 0,
+        })
     }
 
     pub(super) fn topic_id(&self) -> TopicId {
@@ -62,7 +71,8 @@ impl<'a> Sources<'a> {
         self.brokers.first().copied()
     }
 
-    /// From now on, asks the others only for what the preferred replica lacks.
+    /// From now on, asks the others only for what the preferred replica lacks. One that has it
+    /// becomes the preferred one, until all have had their turn.
     pub(super) fn pin(&mut self) {
         self.is_pinned = true;
     }
@@ -82,8 +92,9 @@ impl<'a> Sources<'a> {
             match self.fetch_from(self.brokers[at], wanted).await.unwrap_or(Answer::Unknown) {
                 Answer::Supplied(supply) if supply.gap > 0 => with_gaps.push(supply),
                 Answer::Supplied(supply) => {
-                    if !self.is_pinned {
-                        self.brokers[..=at].rotate_right(1);
+                    if at > 0 && self.switches + 1 < self.brokers.len() {
+                        self.switches += usize::from(self.is_pinned);
+                        self.brokers.rotate_left(at);
                     }
                     return Answer::Supplied(supply);
                 }
