@@ -143,6 +143,9 @@ impl PartitionLog {
                 None if marked.contains(&base) => self.replay_at(now, base)?,
                 None => continue,
             };
+            // These batches are old. As new writes they would revive expired producers, and no
+            // stored snapshot would agree.
+            replay.now.wall_ms = 0;
             self.log.visit_until(replay.next, end, &mut replay)?;
             if self.log.is_corrupt_at(base) {
                 // The repair of this segment continues from here.
@@ -213,6 +216,7 @@ impl PartitionLog {
     fn reconcile(&self, now: Tick, replayed: &mut ProducerStates, stored: &ProducerStates) -> bool {
         let start = self.log.log_start_offset();
         let is_deleted = |it: &ProducerState| it.last_batch().is_none_or(|b| b.last_offset < start);
+        replayed.remove_expired(now.wall_ms);
         let mut merged: BTreeMap<_, _> = replayed.iter().collect();
         for (id, state) in stored.iter() {
             let knows_more = match merged.get(&id) {

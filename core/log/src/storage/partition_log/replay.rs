@@ -20,7 +20,7 @@ pub(super) struct Replay {
     pub(super) unstable: UnstableOffsets,
     pub(super) aborted: Vec<AbortedTxn>,
     /// The log does not say when its batches were written, so they count as written now.
-    now: Tick,
+    pub(super) now: Tick,
 }
 
 impl Replay {
