@@ -25,7 +25,7 @@ const LOGGERS: &[(&str, &[&str])] = &[
     ("ottla::requests", &["ottla_broker::requests"]),
     ("ottla::runtime", &["ottla_runtime"]),
     ("ottla::sasl", &["ottla_broker::login", "ottla_sasl"]),
-    ("ottla::storage", &["ottla_log::storage", "ottla_broker::storage"]),
+    ("ottla::storage", &["ottla_log::storage", "ottla_broker::storage", "ottla_broker::repair"]),
     ("ottla::tls", &["ottla_broker::tls", "ottla_tls"]),
     ("ottla::transaction", &["ottla_coordinator::transaction", "ottla_broker::transaction"]),
     ("ottla::zookeeper", &["ottla_bridge", "ottla_broker::zookeeper", "ottla_zookeeper"]),
