@@ -4,8 +4,8 @@
 //! is read to its end. What lies above the high watermark may still be lost, so the coordinator
 //! serves only once the high watermark has reached that end.
 //!
-//! Unreadable records and batches are skipped and logged: failing the load would make everything
-//! else in the partition permanently unavailable.
+//! The log withholds a damaged batch while another replica may have it. What remains unreadable is
+//! skipped and logged: failing the load would make everything else permanently unavailable.
 
 use std::collections::VecDeque;
 use std::fmt;

@@ -122,7 +122,7 @@ impl Log {
         segment.set_scan_state(ScanState::At(now.monotonic_ms));
         let mut found = found?;
         if found.size() == 0 && segment.size() > 0 && self.config.replicated {
-            found.mark_missing();
+            found = Segment::missing(base);
         }
         self.log_scan_result(at, &found);
         if let (true, Some(damage)) =

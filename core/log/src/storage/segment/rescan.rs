@@ -103,12 +103,6 @@ impl Segment {
         }
     }
 
-    /// Records that this empty segment stands for one whose file is missing.
-    pub(crate) fn mark_missing(&mut self) {
-        let (problem, from) = (Problem::Missing, self.base_offset);
-        self.corruptions = vec![Corruption { position: 0, end: 0, problem, from, next: None }];
-    }
-
     /// Forgets all state but the corrupt ranges, which still hold if a replacement fails.
     pub(crate) fn unload(&mut self) {
         let corruptions = std::mem::take(&mut self.corruptions);
