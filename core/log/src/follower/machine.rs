@@ -11,7 +11,7 @@ use super::{
     Assignment, Conditions, FollowerAction, FollowerConfig, FollowerOutput, FollowerPosition,
     LogCommand, PartitionId,
 };
-use crate::storage::Expired;
+use crate::partition::Expired;
 
 /// The backoff after an error that a leader change explains. It is short because acks=all requests
 /// wait for this follower.

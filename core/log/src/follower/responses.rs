@@ -10,8 +10,7 @@ use super::machine::{Commands, FollowerMachine, Phase, Purpose, RETRY_MS, State}
 use super::{
     FetchFailure, FollowerAction, FollowerEvent, FollowerOutput, FollowerPosition, PartitionId,
 };
-use crate::partition::PartitionError;
-use crate::storage::Expired;
+use crate::partition::{Expired, PartitionError};
 
 /// How long fetching must fail before that is logged. A leader that stops or dies is replaced
 /// sooner, which removes its partitions from this fetcher.

@@ -8,7 +8,7 @@ use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
 use ottla_wire::codec::reason;
 
-use crate::storage::Expired;
+use crate::partition::Expired;
 
 /// The fixed parameters of a replica fetcher.
 #[derive(Clone, Debug)]

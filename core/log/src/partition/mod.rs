@@ -24,6 +24,7 @@
 mod deletions;
 mod epochs;
 mod error;
+mod expired;
 mod fetch_session;
 mod follower_session;
 mod machine;
@@ -43,6 +44,7 @@ mod verification;
 pub(crate) use epochs::EpochEntry;
 pub use epochs::LeaderEpochCache;
 pub use error::PartitionError;
+pub use expired::Expired;
 pub use fetch_session::{FetchRequestPartition, FetchedState, TopicRef, dedup_partitions};
 pub use follower_session::{FollowerSession, ReadAction};
 pub use machine::{
