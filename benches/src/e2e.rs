@@ -3,15 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use actix::prelude::*;
-
 use crate::batch;
 use crate::clock::{SECOND, Window, now};
 use crate::error::BenchError;
-use crate::fleet::{Connect, SharedRecorder, StartLoad};
+use crate::fleet::SharedRecorder;
+use crate::generator::Generator;
 use crate::options::{Common, RecordOptions, TimeOptions, TopicOptions};
 use crate::pairs::{self, Pairs};
-use crate::produce::{self, Plan, Producer, Requests, RunTopic, Share};
+use crate::produce::{self, Plan, Requests, RunTopic, Share, producer};
 use crate::report::Report;
 use crate::stop::Stop;
 use crate::wire::{self, Api, Client, FetchLimits, FetchStream, Fetched, LATEST};
@@ -55,52 +54,11 @@ const IN_FLIGHT: usize = 10_000;
 
 /// The actor that fetches the records that one producer sends to its partition, and records their
 /// latency.
-struct Tailer {
-    version: i16,
-    topic: String,
-    base: i64,
-    plan: Arc<Plan>,
-    share: Arc<Share>,
-    recorder: SharedRecorder,
-    stream: Option<FetchStream>,
-}
-
-impl Actor for Tailer {
-    type Context = Context<Self>;
-}
-
-impl Handler<Connect> for Tailer {
-    type Result = ResponseActFuture<Self, Result<(), BenchError>>;
-
-    fn handle(&mut self, _: Connect, _: &mut Self::Context) -> Self::Result {
-        let share = Arc::clone(&self.share);
-        let opened = async move { wire::connect(&share.address).await };
-        Box::pin(opened.into_actor(self).map(|stream, actor, _| {
-            actor.stream = Some(FetchStream::new(stream?, 65_536, false));
-            Ok(())
-        }))
-    }
-}
-
-impl Handler<StartLoad> for Tailer {
-    type Result = ResponseFuture<Result<(), BenchError>>;
-
-    fn handle(&mut self, _: StartLoad, _: &mut Self::Context) -> Self::Result {
-        let tail = Tail {
-            version: self.version,
-            topic: self.topic.clone(),
-            next: self.base,
-            base: self.base,
-            plan: Arc::clone(&self.plan),
-            share: Arc::clone(&self.share),
-            recorder: Arc::clone(&self.recorder),
-        };
-        let stream = self.stream.take();
-        Box::pin(async move {
-            let Some(stream) = stream else { return Err(BenchError::Closed { what: "Fetch" }) };
-            tail.read(stream).await
-        })
-    }
+fn tailer(tail: Tail) -> Generator {
+    Generator::new(async move {
+        let stream = wire::connect(&tail.share.address).await?;
+        Ok(tail.read(FetchStream::new(stream, 65_536, false)))
+    })
 }
 
 struct Tail {
@@ -227,15 +185,9 @@ async fn measured(
         let (to_send, to_read) = ((Arc::clone(&plan), Arc::clone(share)), Arc::clone(&plan));
         let (topic, share) = (topic.topic.name.clone(), Arc::clone(share));
         pairs.add(
-            move |recorder| Producer::new(to_send.0, to_send.1, recorder),
-            move |recorder| Tailer {
-                version,
-                topic,
-                base,
-                plan: to_read,
-                share,
-                recorder,
-                stream: None,
+            move |recorder| producer(to_send.0, to_send.1, recorder),
+            move |recorder| {
+                tailer(Tail { version, topic, base, plan: to_read, share, recorder, next: base })
             },
         );
     }

@@ -27,6 +27,7 @@ mod engines;
 mod error;
 mod fleet;
 mod floors;
+mod generator;
 mod growth;
 mod handshake;
 mod histogram;

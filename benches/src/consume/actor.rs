@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use actix::prelude::*;
-
 use crate::clock::{Window, now};
 use crate::error::BenchError;
-use crate::fleet::{Connect, SharedRecorder, StartLoad};
+use crate::fleet::SharedRecorder;
+use crate::generator::Generator;
 use crate::wire::{self, FetchLimits, FetchStream, Fetched};
 
 const WHAT: &str = "Fetch";
@@ -61,56 +60,19 @@ impl Range {
 }
 
 /// The bench actor that fetches its assigned partitions.
-pub(crate) struct Fetcher {
+pub(crate) fn fetcher(
     plan: Arc<FetchPlan>,
     address: String,
     ranges: Vec<Range>,
     recorder: SharedRecorder,
-    stream: Option<FetchStream>,
-}
-
-impl Fetcher {
-    /// Creates a fetcher that is not connected yet.
-    pub(crate) fn new(
-        plan: Arc<FetchPlan>,
-        address: String,
-        ranges: Vec<Range>,
-        recorder: SharedRecorder,
-    ) -> Self {
-        Self { plan, address, ranges, recorder, stream: None }
-    }
-}
-
-impl Actor for Fetcher {
-    type Context = Context<Self>;
-}
-
-impl Handler<Connect> for Fetcher {
-    type Result = ResponseActFuture<Self, Result<(), BenchError>>;
-
-    fn handle(&mut self, _: Connect, _: &mut Self::Context) -> Self::Result {
-        let address = self.address.clone();
-        let opened = async move { wire::connect(&address).await };
-        Box::pin(opened.into_actor(self).map(|stream, actor, _| {
-            let plan = &actor.plan;
-            actor.stream = Some(FetchStream::new(stream?, plan.buffer, plan.verify));
-            Ok(())
-        }))
-    }
-}
-
-impl Handler<StartLoad> for Fetcher {
-    type Result = ResponseFuture<Result<(), BenchError>>;
-
-    fn handle(&mut self, _: StartLoad, _: &mut Self::Context) -> Self::Result {
-        let (plan, recorder) = (Arc::clone(&self.plan), Arc::clone(&self.recorder));
-        let (stream, ranges) = (self.stream.take(), std::mem::take(&mut self.ranges));
-        Box::pin(async move {
-            let Some(stream) = stream else { return Err(BenchError::Closed { what: WHAT }) };
+) -> Generator {
+    Generator::new(async move {
+        let stream = FetchStream::new(wire::connect(&address).await?, plan.buffer, plan.verify);
+        Ok(async move {
             crate::clock::sleep_until(plan.window.start()).await;
             read(&plan, stream, ranges, &recorder).await
         })
-    }
+    })
 }
 
 async fn read(

@@ -4,7 +4,7 @@ mod actor;
 
 use std::sync::Arc;
 
-pub(crate) use actor::{FetchPlan, Fetcher, Range};
+pub(crate) use actor::{FetchPlan, Range, fetcher};
 
 use crate::batch;
 use crate::clock::{Window, now, seconds};
@@ -164,7 +164,7 @@ async fn drive(
     let mut fetchers = Vec::with_capacity(shares.len());
     for (index, (address, ranges)) in shares.into_iter().enumerate() {
         let plan = Arc::clone(plan);
-        let factory = move |recorder| Fetcher::new(plan, address, ranges, recorder);
+        let factory = move |recorder| fetcher(plan, address, ranges, recorder);
         fetchers.push(fleet.spawn(index, factory));
     }
     run_fleet(fleet, fetchers, &plan.window, common.pid, stop, Unit::Counted).await

@@ -3,17 +3,15 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use actix::prelude::*;
-
 use super::client::{self, Client};
-use super::link::WHAT;
 use super::publish;
-use super::publisher::{Publisher, Task};
+use super::publisher::{Task, publisher};
 use super::puller::{Pulls, sequence};
 use super::streams::{RunStreams, StreamOptions};
 use crate::clock::{SECOND, Window, now};
 use crate::error::BenchError;
-use crate::fleet::{Connect, SharedRecorder, StartLoad};
+use crate::fleet::SharedRecorder;
+use crate::generator::Generator;
 use crate::options::{Common, TimeOptions};
 use crate::pairs::{self, Pairs};
 use crate::produce::Plan;
@@ -54,61 +52,22 @@ const DRAIN_TIMEOUT_S: u64 = 5;
 
 /// The actor that consumes the messages that one publisher sends to its stream, and records their
 /// latency.
-struct Tailer {
-    plan: Arc<Plan>,
-    task: Arc<Task>,
-    /// The sequence number of the publisher's first message.
-    first: u64,
-    recorder: SharedRecorder,
-    client: Option<Client>,
-}
-
-impl Actor for Tailer {
-    type Context = Context<Self>;
+fn tailer(tail: Tail) -> Generator {
+    Generator::new(async move {
+        let buffer = tail.task.payload.len().saturating_add(65_536);
+        let mut client = Client::with_buffer(&tail.task.address, buffer).await?;
+        client.create_consumer(&tail.task.stream, CONSUMER, tail.first).await?;
+        Ok(tail.read(client))
+    })
 }
 
 /// The name of the consumer; each stream has one.
 const CONSUMER: &str = "ottla-tail";
 
-impl Handler<Connect> for Tailer {
-    type Result = ResponseActFuture<Self, Result<(), BenchError>>;
-
-    fn handle(&mut self, _: Connect, _: &mut Self::Context) -> Self::Result {
-        let (task, first) = (Arc::clone(&self.task), self.first);
-        let opened = async move {
-            let room = task.payload.len().saturating_add(65_536);
-            let mut client = Client::with_buffer(&task.address, room).await?;
-            client.create_consumer(&task.stream, CONSUMER, first).await?;
-            Ok(client)
-        };
-        Box::pin(opened.into_actor(self).map(|client: Result<_, BenchError>, actor, _| {
-            actor.client = Some(client?);
-            Ok(())
-        }))
-    }
-}
-
-impl Handler<StartLoad> for Tailer {
-    type Result = ResponseFuture<Result<(), BenchError>>;
-
-    fn handle(&mut self, _: StartLoad, _: &mut Self::Context) -> Self::Result {
-        let tail = Tail {
-            plan: Arc::clone(&self.plan),
-            task: Arc::clone(&self.task),
-            first: self.first,
-            recorder: Arc::clone(&self.recorder),
-        };
-        let client = self.client.take();
-        Box::pin(async move {
-            let Some(client) = client else { return Err(BenchError::Closed { what: WHAT }) };
-            tail.read(client).await
-        })
-    }
-}
-
 struct Tail {
     plan: Arc<Plan>,
     task: Arc<Task>,
+    /// The sequence number of the publisher's first message.
     first: u64,
     recorder: SharedRecorder,
 }
@@ -200,9 +159,9 @@ async fn measured(
         let (of, to_send) = (Arc::clone(&plan), Arc::clone(task));
         let (to_read, task) = (Arc::clone(&plan), Arc::clone(task));
         pairs.add(
-            move |recorder| Publisher::new(of, to_send, recorder),
+            move |recorder| publisher(of, to_send, recorder),
             // the streams are new, so the publisher's first message has sequence number 1
-            move |recorder| Tailer { plan: to_read, task, first: 1, recorder, client: None },
+            move |recorder| tailer(Tail { plan: to_read, task, first: 1, recorder }),
         );
     }
     let mut report = pairs.run(&plan.window, &options.common, options.record_size, stop).await?;

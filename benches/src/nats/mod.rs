@@ -1,8 +1,8 @@
 //! The same benchmarks for NATS JetStream, which has its own protocol.
 //!
 //! `protocol` encodes and parses NATS operations, `link` manages a connection, and `client` makes
-//! the few JetStream API requests. The `Publisher` actor repeats one pre-encoded message, and the
-//! `Puller` actor, a pull consumer, parses messages in place. Streams use file storage, one replica
+//! the few JetStream API requests. The `publisher` actor repeats one pre-encoded message, and the
+//! `puller` actor, a pull consumer, parses messages in place. Streams use file storage, one replica
 //! and otherwise the server's defaults.
 
 mod client;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use super::client::Client;
-use super::publisher::{Publisher, Task};
+use super::publisher::{Task, publisher};
 use super::streams::{RunStreams, StreamOptions};
 use crate::batch;
 use crate::clock::Window;
@@ -140,7 +140,7 @@ pub(super) async fn drive(
     let mut publishers = Vec::with_capacity(tasks.len());
     for (index, task) in tasks.iter().enumerate() {
         let (plan, task) = (Arc::clone(plan), Arc::clone(task));
-        publishers.push(fleet.spawn(index, move |recorder| Publisher::new(plan, task, recorder)));
+        publishers.push(fleet.spawn(index, move |recorder| publisher(plan, task, recorder)));
     }
     let bytes = tasks.first().map_or(0.0, |task| task.payload.len() as f64);
     let unit = Unit::Requests { messages: 1.0, bytes };

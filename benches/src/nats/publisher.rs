@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context as TaskContext, Poll};
 
-use actix::prelude::*;
 use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
@@ -18,7 +17,8 @@ use super::link::{Inbox, WHAT, server_error};
 use super::protocol::{self, Message, Operation};
 use crate::clock::{Pacer, now};
 use crate::error::BenchError;
-use crate::fleet::{Connect, SharedRecorder, StartLoad};
+use crate::fleet::SharedRecorder;
+use crate::generator::Generator;
 use crate::produce::Plan;
 
 /// The approximate number of bytes per socket write.
@@ -48,59 +48,21 @@ impl Task {
 }
 
 /// The actor that publishes messages to one stream over one connection.
-pub(super) struct Publisher {
-    plan: Arc<Plan>,
-    task: Arc<Task>,
-    recorder: SharedRecorder,
-    pipe: Option<Pipe>,
-}
-
-impl Publisher {
-    /// Creates a publisher that is not connected yet.
-    pub(super) fn new(plan: Arc<Plan>, task: Arc<Task>, recorder: SharedRecorder) -> Self {
-        Self { plan, task, recorder, pipe: None }
-    }
-}
-
-impl Actor for Publisher {
-    type Context = Context<Self>;
-}
-
-impl Handler<Connect> for Publisher {
-    type Result = ResponseActFuture<Self, Result<(), BenchError>>;
-
-    fn handle(&mut self, _: Connect, _: &mut Self::Context) -> Self::Result {
-        let (plan, task) = (Arc::clone(&self.plan), Arc::clone(&self.task));
-        let recorder = Arc::clone(&self.recorder);
-        let opened = async move {
-            let mut client = Client::with_buffer(&task.address, INBOX).await?;
-            let reply = client.subscribe().await?;
-            // ping, so that the server has registered the subscription before the first
-            // acknowledgement
-            client.ping().await?;
-            let (stream, inbox) = client.link.into_parts();
-            Pipe::new(stream, inbox, plan, task, &reply, recorder)
-        };
-        Box::pin(opened.into_actor(self).map(|pipe, actor, _| {
-            actor.pipe = Some(pipe?);
-            Ok(())
-        }))
-    }
-}
-
-impl Handler<StartLoad> for Publisher {
-    type Result = ResponseFuture<Result<(), BenchError>>;
-
-    fn handle(&mut self, _: StartLoad, _: &mut Self::Context) -> Self::Result {
-        let pipe = self.pipe.take();
-        Box::pin(async move {
-            let Some(mut pipe) = pipe else { return Err(BenchError::Closed { what: WHAT }) };
+pub(super) fn publisher(plan: Arc<Plan>, task: Arc<Task>, recorder: SharedRecorder) -> Generator {
+    Generator::new(async move {
+        let mut client = Client::with_buffer(&task.address, INBOX).await?;
+        let reply = client.subscribe().await?;
+        // The ping makes the server register the subscription before the first acknowledgement.
+        client.ping().await?;
+        let (stream, inbox) = client.link.into_parts();
+        let mut pipe = Pipe::new(stream, inbox, plan, task, &reply, recorder)?;
+        Ok(async move {
             crate::clock::sleep_until(pipe.plan.window.start()).await;
             let outcome = poll_fn(|cx| pipe.poll_run(cx)).await;
             pipe.close();
             outcome
         })
-    }
+    })
 }
 
 /// The send buffer: copies of one message, with PONG responses inserted between messages.

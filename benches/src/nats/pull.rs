@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::client::Client;
 use super::publish;
-use super::puller::{PullPlan, Puller, Span};
+use super::puller::{PullPlan, Span, puller};
 use super::streams::{RunStreams, StreamOptions};
 use crate::clock::{Window, now, seconds};
 use crate::error::BenchError;
@@ -158,7 +158,7 @@ async fn drive(
     let mut pullers = Vec::with_capacity(spans.len());
     for (index, span) in spans.into_iter().enumerate() {
         let plan = Arc::clone(plan);
-        pullers.push(fleet.spawn(index, move |recorder| Puller::new(plan, span, recorder)));
+        pullers.push(fleet.spawn(index, move |recorder| puller(plan, span, recorder)));
     }
     run_fleet(fleet, pullers, &plan.window, common.pid, stop, Unit::Counted).await
 }

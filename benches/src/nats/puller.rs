@@ -4,14 +4,13 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use actix::prelude::*;
-
 use super::client::{self, Client};
 use super::link::WHAT;
 use super::protocol::{self, Message};
 use crate::clock::{SECOND, Window, now};
 use crate::error::BenchError;
-use crate::fleet::{Connect, SharedRecorder, StartLoad};
+use crate::fleet::SharedRecorder;
+use crate::generator::Generator;
 
 /// The settings shared by all consuming actors.
 #[derive(Debug)]
@@ -39,45 +38,10 @@ pub(super) struct Span {
 }
 
 /// The bench actor that reads one stream.
-pub(super) struct Puller {
-    plan: Arc<PullPlan>,
-    span: Span,
-    recorder: SharedRecorder,
-    client: Option<Client>,
-}
-
-impl Puller {
-    /// Creates a puller that is not connected yet.
-    pub(super) fn new(plan: Arc<PullPlan>, span: Span, recorder: SharedRecorder) -> Self {
-        Self { plan, span, recorder, client: None }
-    }
-}
-
-impl Actor for Puller {
-    type Context = Context<Self>;
-}
-
-impl Handler<Connect> for Puller {
-    type Result = ResponseActFuture<Self, Result<(), BenchError>>;
-
-    fn handle(&mut self, _: Connect, _: &mut Self::Context) -> Self::Result {
-        let plan = Arc::clone(&self.plan);
-        let opened = async move { Client::with_buffer(&plan.address, plan.buffer).await };
-        Box::pin(opened.into_actor(self).map(|client, actor, _| {
-            actor.client = Some(client?);
-            Ok(())
-        }))
-    }
-}
-
-impl Handler<StartLoad> for Puller {
-    type Result = ResponseFuture<Result<(), BenchError>>;
-
-    fn handle(&mut self, _: StartLoad, _: &mut Self::Context) -> Self::Result {
-        let (plan, recorder) = (Arc::clone(&self.plan), Arc::clone(&self.recorder));
-        let (client, span) = (self.client.take(), self.span.clone());
-        Box::pin(async move {
-            let Some(mut client) = client else { return Err(BenchError::Closed { what: WHAT }) };
+pub(super) fn puller(plan: Arc<PullPlan>, span: Span, recorder: SharedRecorder) -> Generator {
+    Generator::new(async move {
+        let mut client = Client::with_buffer(&plan.address, plan.buffer).await?;
+        Ok(async move {
             let reply = client.subscribe().await?;
             crate::clock::sleep_until(plan.window.start()).await;
             let mut round = 0;
@@ -95,7 +59,7 @@ impl Handler<StartLoad> for Puller {
             }
             Ok(())
         })
-    }
+    })
 }
 
 /// Tracks one consumer's in-flight pulls and its next expected message.

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context as TaskContext, Poll};
 
-use actix::prelude::*;
 use bytes::Buf;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::plan::{Plan, Share};
 use crate::clock::{Pacer, now};
 use crate::error::BenchError;
-use crate::fleet::{Connect, SharedRecorder, StartLoad};
+use crate::fleet::SharedRecorder;
+use crate::generator::Generator;
 use crate::wire::{self, Frame};
 
 /// The maximum number of slices per vectored write.
@@ -25,51 +25,17 @@ const INBOX: usize = 64 * 1024;
 const WHAT: &str = "Produce";
 
 /// The bench actor that sends one connection's share of the requests.
-pub(crate) struct Producer {
-    share: Arc<Share>,
-    plan: Arc<Plan>,
-    recorder: SharedRecorder,
-    pipe: Option<Pipe>,
-}
-
-impl Producer {
-    /// Creates a producer that is not connected yet.
-    pub(crate) fn new(plan: Arc<Plan>, share: Arc<Share>, recorder: SharedRecorder) -> Self {
-        Self { share, plan, recorder, pipe: None }
-    }
-}
-
-impl Actor for Producer {
-    type Context = Context<Self>;
-}
-
-impl Handler<Connect> for Producer {
-    type Result = ResponseActFuture<Self, Result<(), BenchError>>;
-
-    fn handle(&mut self, _: Connect, _: &mut Self::Context) -> Self::Result {
-        let share = Arc::clone(&self.share);
-        let opened = async move { wire::connect(&share.address).await };
-        Box::pin(opened.into_actor(self).map(|stream, actor, _| {
-            let (plan, share) = (Arc::clone(&actor.plan), Arc::clone(&actor.share));
-            actor.pipe = Some(Pipe::new(stream?, plan, share, Arc::clone(&actor.recorder))?);
-            Ok(())
-        }))
-    }
-}
-
-impl Handler<StartLoad> for Producer {
-    type Result = ResponseFuture<Result<(), BenchError>>;
-
-    fn handle(&mut self, _: StartLoad, _: &mut Self::Context) -> Self::Result {
-        let pipe = self.pipe.take();
-        Box::pin(async move {
-            let Some(mut pipe) = pipe else { return Err(BenchError::Closed { what: WHAT }) };
+pub(crate) fn producer(plan: Arc<Plan>, share: Arc<Share>, recorder: SharedRecorder) -> Generator {
+    Generator::new(async move {
+        let stream = wire::connect(&share.address).await?;
+        let mut pipe = Pipe::new(stream, plan, share, recorder)?;
+        Ok(async move {
             crate::clock::sleep_until(pipe.plan.window.start()).await;
             let outcome = poll_fn(|cx| pipe.poll_run(cx)).await;
             pipe.close();
             outcome
         })
-    }
+    })
 }
 
 /// A request that is being written.

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use actor::Producer;
+pub(crate) use actor::producer;
 pub use paths::Path;
 pub(crate) use plan::{Plan, Requests, Share, pairs, shares};
 
@@ -260,7 +260,7 @@ pub(crate) async fn drive(
     let mut producers = Vec::with_capacity(shares.len());
     for (index, share) in shares.into_iter().enumerate() {
         let plan = Arc::clone(plan);
-        producers.push(fleet.spawn(index, move |recorder| Producer::new(plan, share, recorder)));
+        producers.push(fleet.spawn(index, move |recorder| producer(plan, share, recorder)));
     }
     run_fleet(fleet, producers, &plan.window, pid, stop, unit).await
 }
