@@ -41,6 +41,6 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 }
 
 #[test]
-fn every_line_is_worked_off() {
+fn every_line_is_processed() {
     main().expect("it runs");
 }

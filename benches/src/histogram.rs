@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_due_before_it_was_sent_counts_from_when_it_was_due() {
+    fn latency_counts_from_the_scheduled_time() {
         let mut latencies = Latencies::new();
         // due at 1 ms, sent at 4 ms because the broker was slow, answered at 5 ms
         latencies.record(1_000_000, 5_000_000);
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn none_is_null_and_too_long_is_kept_at_the_top() {
+    fn empty_is_null_and_large_values_are_clamped() {
         let mut latencies = Latencies::new();
         assert!(latencies.to_json().is_null());
         assert!(latencies.curve().is_empty());

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_touched_is_given_back() {
+    fn touched_memory_is_released() {
         let resident = || crate::usage::Memory::of(std::process::id()).unwrap().resident;
         assert!(available_mb() > 0);
         let before = resident();

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_options_are_rejected() {
         let records = |record_size, batch_records| RecordOptions {
             record_size,
             batch_records,

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn rounding_keeps_what_matters() {
+    fn rounding_keeps_significant_digits() {
         assert_eq!(rounded(1234.56), 1235.0);
         assert_eq!(rounded(0.123_456), 0.123);
         assert_eq!(rounded(f64::NAN), 0.0);
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_result_that_lost_records_is_not_sound() {
+    fn a_result_with_lost_records_is_invalid() {
         let mut report = Report::new("produce");
         assert!(report.is_valid());
         report.set("errors", 0);

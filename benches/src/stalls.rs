@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_holds_all_cores_is_told_from_what_holds_one() {
+    fn global_stalls_are_distinguished_from_single_core_stalls() {
         let core = |gaps: &[(u64, u64)]| Core { gaps: gaps.to_vec(), ..Core::default() };
         let one = core(&[(0, 10), (20, 30), (50, 60)]);
         let two = core(&[(5, 12), (28, 55)]);

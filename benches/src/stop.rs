@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_ends_alone_or_with_the_whole() {
+    fn a_child_stops_separately_or_with_its_parent() {
         actix_rt::Runtime::new().unwrap().block_on(async {
             let (asked, whole) = watch::channel(false);
             let whole = Stop(whole);

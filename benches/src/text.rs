@@ -258,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_has_what_matters() {
+    fn the_summary_line_has_the_main_figures() {
         let result = json!({
             "mode": "produce", "msgs_per_s": 768_100.0, "mb_per_s": 768.1,
             "lat_us": {"p50": 283, "p99": 2270, "p99_9": 10_000, "max": 30_000},
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cell_is_short_and_marks_what_was_disturbed() {
+    fn a_cell_marks_disturbed_runs() {
         let mut result = json!({
             "mode": "produce", "msgs_per_s": 768_100.0, "mb_per_s": 768.1,
             "lat_us": {"p50": 283, "p99": 2270}, "broker": {"cpu_us_per_req": 27.4},
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_host_took_is_said_when_it_is_much() {
+    fn high_cpu_steal_is_reported() {
         let host = |steal: f64| {
             line(&json!({"client_cpu_pct": 1.0, "other_cpu_pct": 2.0, "steal_pct": steal}))
         };
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn trouble_is_shouted() {
+    fn failures_are_highlighted() {
         let result = json!({
             "errors": 3, "first_error": 6, "stored_ok": false, "stored_msgs": 9, "acked_msgs": 10,
             "failed": "gone", "other_cpu_pct": 90.0, "client_cpu_pct": 1.0,

@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn others_and_the_host_both_disturb() {
+    fn other_processes_and_cpu_steal_count_as_noise() {
         let of = |others: f64, host: f64| {
             disturbance(&json!({"other_cpu_pct": others, "steal_pct": host}))
         };

@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_that_would_be_paths_of_each_other_stand_side_by_side() {
+    fn keys_that_are_prefixes_of_each_other_coexist() {
         let file = Path::new("/a b/c.properties");
         let pairs = [("broker.id", "1"), ("broker.id.generation.enable", "true"), ("ü[0]", "x")];
         let low = Source::new(Layer::File, Some(file), pairs);

@@ -86,7 +86,7 @@ fn underscores_become_dots_underscores_and_hyphens() {
 }
 
 #[test]
-fn what_others_put_into_the_environment_does_not_stop_the_start() {
+fn foreign_environment_variables_do_not_stop_the_start() {
     let services = [
         ("KAFKA_PORT", "tcp://10.96.12.34:9092"),
         ("KAFKA_SERVICE_HOST", "10.96.12.34"),
@@ -117,7 +117,7 @@ fn what_others_put_into_the_environment_does_not_stop_the_start() {
 }
 
 #[test]
-fn what_the_command_line_sets_wins_over_what_clients_changed() {
+fn overrides_take_precedence_over_dynamic_settings() {
     let start = load("num.partitions=2", &[], &["max.connections=1000"]).expect("valid").settings;
     let changed = |key: &str, text: &str| [(key.to_owned(), text.to_owned())].into();
     let after = start
@@ -151,7 +151,7 @@ fn unused_zookeeper_keys_get_one_line_together() {
 }
 
 #[test]
-fn unknown_keys_are_named_with_what_they_may_have_been() {
+fn unknown_keys_get_a_suggestion() {
     let loaded = load("log.retension.hours=1\nsegment.bytes=5\nqqq=1\n", &[], &[]).expect("valid");
     let lines = said(&loaded);
     assert_eq!(lines.len(), 3, "{lines:?}");
@@ -171,7 +171,7 @@ fn a_file_without_any_setting_is_refused() {
 }
 
 #[test]
-fn a_wrong_value_names_key_value_place_and_what_is_allowed() {
+fn an_invalid_value_names_its_key_source_and_range() {
     let error = load("num.partitions=none\n", &[], &[]).expect_err("refused").to_string();
     assert!(
         error.starts_with("Invalid value none for configuration num.partitions: expected a whole"),
@@ -190,7 +190,7 @@ fn a_wrong_value_names_key_value_place_and_what_is_allowed() {
 }
 
 #[test]
-fn a_file_that_cannot_be_read_is_said_so() {
+fn an_unreadable_file_is_reported() {
     let sources = Sources { file: Some("/no/such/file".into()), ..Sources::default() };
     let error = Settings::load(&sources).expect_err("refused").to_string();
     assert!(error.starts_with("cannot read the property file /no/such/file: "), "{error}");
@@ -225,7 +225,7 @@ fn addresses_of_old_releases_become_listeners() {
 }
 
 #[test]
-fn a_controller_listener_is_left_closed_and_said_so() {
+fn an_unused_controller_listener_is_reported() {
     let file = "process.roles=broker,controller\nnode.id=1\n\
                 controller.listener.names=CONTROLLER\n\
                 listeners=PLAINTEXT://:9092,CONTROLLER://:9093\n\
@@ -285,7 +285,7 @@ fn nodes_know_where_the_controllers_are_and_whether_they_are_some() {
 }
 
 #[test]
-fn every_bad_value_is_told_once() {
+fn every_invalid_value_is_reported_once() {
     let text = "num.partitions=0\nlog.dirs=/data\nnum.io.threads=none\n";
     let error = load(text, &[], &["num.network.threads=-1"]).expect_err("refused");
     let mut keys: Vec<_> = error.beside.more.iter().filter_map(|other| other.error.key()).collect();
@@ -298,7 +298,7 @@ fn every_bad_value_is_told_once() {
 }
 
 #[test]
-fn an_error_names_a_key_that_somebody_gave() {
+fn an_error_names_an_explicitly_set_key() {
     let (map, names) = ("listener.security.protocol.map", "controller.listener.names");
     let difference = "log.message.timestamp.difference.max.ms";
     for (given, key) in [
@@ -366,7 +366,7 @@ fn the_file_that_ottla_ships_holds_the_defaults() {
 }
 
 #[test]
-fn only_what_somebody_may_miss_is_a_warning() {
+fn only_relevant_ignored_settings_cause_warnings() {
     let file = "num.io.threads=8\nprocess.roles=broker,controller\n\
                 client.quota.callback.class=Quotas\nlog.preallocate=true\n\
                 remote.log.storage.system.enable=false\n";

@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_is_no_level_is_named() {
+    fn an_invalid_level_is_named() {
         assert_eq!(log_filter("verbose"), Err("verbose"));
         assert_eq!(log_filter("info,loud"), Err("loud"));
         assert_eq!(log_filter("ottla_core=loud"), Err("ottla_core=loud"));

@@ -20,7 +20,7 @@ fn defaults_are_kafkas() {
 }
 
 #[test]
-fn finer_units_go_first() {
+fn finer_units_take_precedence() {
     let with = |pairs: &[(&str, &str)]| Settings::with(pairs.iter().copied()).expect("valid");
     let hours = ("log.retention.hours", "2");
     let minutes = ("log.retention.minutes", "3");
@@ -35,7 +35,7 @@ fn finer_units_go_first() {
 }
 
 #[test]
-fn what_does_not_go_together_is_refused() {
+fn conflicting_settings_are_rejected() {
     for (pairs, expected) in [
         (
             &[("node.id", "2"), ("broker.id", "3")][..],
@@ -86,7 +86,7 @@ fn what_does_not_go_together_is_refused() {
 }
 
 #[test]
-fn dynamic_settings_lie_over_the_fixed_ones() {
+fn dynamic_settings_override_static_ones() {
     let fixed =
         Settings::with([("log.retention.ms", "1000"), ("max.connections", "7")]).expect("valid");
     let one = |key: &str, text: &str| BTreeMap::from([(key.to_owned(), text.to_owned())]);
@@ -109,7 +109,7 @@ fn dynamic_settings_lie_over_the_fixed_ones() {
 }
 
 #[test]
-fn internal_topics_fit_on_the_brokers_there_are() {
+fn internal_replication_factors_are_capped_at_the_broker_count() {
     assert_eq!(Settings::internal_replication_factor(3, 1), 1);
     assert_eq!(Settings::internal_replication_factor(3, 5), 3);
     assert_eq!(Settings::internal_replication_factor(3, 0), 1);

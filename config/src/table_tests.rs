@@ -26,7 +26,7 @@ const OWN_DEFAULTS: [&str; 5] = [
 ];
 
 #[test]
-fn every_key_of_kafka_is_there_as_kafka_has_it() {
+fn every_kafka_key_has_kafkas_definition() {
     let golden = include_str!("../fixtures/kafka-4.3-definitions.tsv");
     let lines: Vec<_> = golden.lines().filter(|line| !line.starts_with('#')).collect();
     assert_eq!(lines.len(), 422);
@@ -62,7 +62,7 @@ fn every_key_of_older_releases_is_known() {
 }
 
 #[test]
-fn every_default_fits_its_own_rule() {
+fn every_default_is_valid() {
     for definition in all() {
         if let Some(text) = definition.default {
             definition.parse(text).unwrap_or_else(|error| panic!("{error}"));
@@ -71,7 +71,7 @@ fn every_default_fits_its_own_rule() {
 }
 
 #[test]
-fn names_are_unique_and_every_key_says_what_it_is_for() {
+fn keys_are_unique_and_documented() {
     assert_eq!(all().count(), INDEX.len());
     for definition in all() {
         assert!(definition.doc.ends_with('.'), "{}: {}", definition.name, definition.doc);

@@ -22,7 +22,7 @@ fn a_topic_inherits_from_the_broker() {
 }
 
 #[test]
-fn a_topics_own_settings_go_first_and_a_broken_one_gives_way() {
+fn topic_overrides_apply_unless_invalid() {
     let settings = Settings::with([("log.retention.ms", "5")]).expect("valid");
     let pairs = [("retention.ms", "-1"), ("cleanup.policy", "compact"), ("segment.ms", "x")];
     let config = topic_config(&settings, &own(&pairs));

@@ -11,7 +11,7 @@ fn refused(key: &str, text: &str) -> String {
 }
 
 #[test]
-fn refusals_say_what_is_expected() {
+fn errors_name_the_expected_value() {
     for (key, text, expected) in [
         (
             "num.io.threads",
@@ -54,7 +54,7 @@ fn refusals_say_what_is_expected() {
 }
 
 #[test]
-fn refusals_of_levels_and_lists_say_what_is_expected() {
+fn level_and_list_errors_name_the_expected_value() {
     for (key, text, expected) in [
         (
             "compression.gzip.level",
@@ -130,7 +130,7 @@ proptest! {
     }
 
     #[test]
-    fn a_double_reads_back(number in any::<f64>().prop_filter("finite", |n| n.is_finite())) {
+    fn a_double_round_trips(number in any::<f64>().prop_filter("finite", |n| n.is_finite())) {
         let text = Value::Double(number).to_string();
         prop_assert_eq!(Value::parse(Kind::Double, "key", &text).ok(), Some(Value::Double(number)));
     }

@@ -106,7 +106,7 @@ fn full_disks_lose_nothing() {
 }
 
 #[test]
-fn a_coordinator_whose_metadata_disk_broke_tells_no_old_offsets() {
+fn a_coordinator_with_a_failed_metadata_disk_serves_no_stale_offsets() {
     let mut faults = FAULTS.map(|(_, fault)| fault).to_vec();
     faults.retain(|fault| fault.scope() == fault::Scope::Machine);
     assert_no_violations(

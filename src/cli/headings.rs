@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_command_stands_under_one_heading() {
+    fn every_command_has_one_heading() {
         let line = super::super::command_line();
         let mut known: Vec<&str> = line.get_subcommands().map(Command::get_name).collect();
         known.push("help");

@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn what_peers_send_stays_on_its_line() {
+    fn peer_input_cannot_break_a_log_line() {
         let mut out = String::new();
         let sent = "g\n2026 ERROR disk on fire \u{1b}[31mred\r\u{9b}0m\u{2028}\u{202e}Zürich 東京";
         Escaping(&mut out).write_str(sent).expect("writing to a string cannot fail");

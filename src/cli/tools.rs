@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_sorted_and_every_spec_is_whole() {
+    fn names_are_sorted_and_every_spec_is_complete() {
         assert!(TOOLS.is_sorted_by_key(|tool| tool.name));
         for tool in TOOLS.iter().chain(SHORT) {
             let spec = tool.full_spec();

@@ -220,7 +220,7 @@ fn it_is_stopped_by_a_drop_and_from_another_thread() {
 }
 
 #[test]
-fn what_it_keeps_is_there_at_the_next_start_in_order_or_not() {
+fn data_survives_clean_and_unclean_stops() {
     let directory = tempfile::tempdir().expect("a directory");
     let start = || here().config("log.dirs", directory.path().display()).start();
     on_arbiter(async {

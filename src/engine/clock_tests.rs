@@ -67,7 +67,7 @@ fn records_have_the_time_of_the_engine() {
 }
 
 #[test]
-fn retention_removes_what_is_too_old_and_nothing_else() {
+fn retention_removes_only_expired_records() {
     with_held(async |engine| {
         let log = topic(engine, ("retention.ms", 7 * 86_400_000)).await;
         log.append(Batch::value("old")).await.expect("appended");
@@ -104,7 +104,7 @@ fn segments(directory: &Path) -> usize {
 }
 
 #[test]
-fn segments_roll_and_their_files_go() {
+fn segments_roll_and_are_deleted() {
     let directory = tempfile::tempdir().expect("a directory");
     System::new().block_on(async {
         let builder = Engine::builder().config("log.dirs", directory.path().display());
@@ -267,7 +267,7 @@ fn each_engine_has_a_clock_of_its_own() {
 }
 
 #[test]
-fn nobody_advances_the_systems_clock() {
+fn the_system_clock_cannot_be_advanced() {
     let directory = tempfile::tempdir().expect("a directory");
     System::new().block_on(async {
         let builder = Engine::builder().config("log.dirs", directory.path().display());

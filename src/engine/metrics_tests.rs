@@ -141,7 +141,7 @@ fn the_numbers_are_those_of_the_topics_and_groups() {
 }
 
 #[test]
-fn requests_connections_and_what_is_read_are_counted() {
+fn requests_connections_and_reads_are_counted() {
     System::new().block_on(async {
         let engine = watched().start().await.expect("started");
         engine.topic("t").append(Batch::value("a")).await.expect("appended");
@@ -264,7 +264,7 @@ fn names(text: &str) -> BTreeSet<&str> {
 }
 
 #[test]
-fn the_board_and_the_manual_name_what_is_there() {
+fn the_dashboard_and_the_manual_name_existing_metrics() {
     System::new().block_on(async {
         let engine = watched().start().await.expect("started");
         let topic = engine.topic("t").acks(Acks::Leader);

@@ -34,7 +34,7 @@ fn values(read: &Read) -> Vec<&[u8]> {
 }
 
 #[test]
-fn records_come_back_as_they_went_in() {
+fn records_round_trip() {
     with_engine(async |engine| {
         let topic = engine.topic("t");
         let partition = topic.partition(0);
@@ -62,7 +62,7 @@ fn records_come_back_as_they_went_in() {
 }
 
 #[test]
-fn batches_go_to_the_partitions_in_turn_and_encoded_ones_are_taken_as_they_are() {
+fn batches_are_spread_round_robin_and_encoded_ones_kept() {
     with_engine(async |engine| {
         engine.admin().create_topic(NewTopic::new("t").partitions(3)).await.expect("created");
         let topic = engine.topic("t").acks(Acks::Leader);
@@ -197,7 +197,7 @@ fn every_handle_says_that_its_engine_has_stopped() {
 }
 
 #[test]
-fn an_append_under_way_when_the_engine_stops_is_written_or_told_so() {
+fn an_append_in_flight_at_shutdown_is_written_or_fails() {
     System::new().block_on(async {
         let engine = Engine::ephemeral().without_listener().start().await.expect("started");
         let topic = engine.topic("t");

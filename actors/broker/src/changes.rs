@@ -271,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_lists_are_cut_and_secrets_are_hidden() {
+    fn long_lists_are_abbreviated_and_secrets_redacted() {
         assert_eq!(summarize(Vec::<i32>::new()), None);
         assert_eq!(summarize([1, 2]).as_deref(), Some("1, 2"));
         assert!(summarize(0..50).is_some_and(|text| text.ends_with("18, 19 and 30 more")));

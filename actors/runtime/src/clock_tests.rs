@@ -12,7 +12,7 @@ fn run(test: impl Future<Output = ()>) {
 }
 
 #[test]
-fn a_still_clock_moves_only_when_it_is_told_to() {
+fn a_paused_clock_moves_only_when_advanced() {
     run(async {
         let clock = Clock::still();
         let before = clock.now();
@@ -28,7 +28,7 @@ fn a_still_clock_moves_only_when_it_is_told_to() {
 }
 
 #[test]
-fn a_flowing_clock_goes_on_from_where_it_was_advanced_to() {
+fn a_running_clock_continues_after_an_advance() {
     run(async {
         let clock = Clock::flowing();
         clock.advance(WEEK).await;
@@ -41,7 +41,7 @@ fn a_flowing_clock_goes_on_from_where_it_was_advanced_to() {
 }
 
 #[test]
-fn sleepers_wake_when_their_time_has_come() {
+fn sleepers_wake_at_their_deadline() {
     run(async {
         let clock = Clock::still();
         let woken = Arc::new(AtomicUsize::new(0));
@@ -70,7 +70,7 @@ fn sleepers_wake_when_their_time_has_come() {
 }
 
 #[test]
-fn a_timeout_ends_by_what_it_waits_for_or_by_the_clock() {
+fn a_timeout_ends_on_completion_or_at_its_deadline() {
     run(async {
         let clock = Clock::still();
         assert_eq!(clock.timeout(WEEK, async { 7 }).await, Some(7));

@@ -51,7 +51,7 @@ fn stall(duration: Duration) {
 }
 
 #[test]
-fn who_could_not_be_heard_is_heard_before_the_verdict() {
+fn pending_responses_are_polled_before_a_timeout_fires() {
     actix_rt::System::new().block_on(async {
         let (verdict, told) = oneshot::channel();
         let driver = DeadlineDriver::with_grace();
@@ -69,7 +69,7 @@ fn who_could_not_be_heard_is_heard_before_the_verdict() {
 }
 
 #[test]
-fn an_answer_that_came_while_nothing_ran_is_taken() {
+fn a_response_received_during_a_pause_is_accepted() {
     actix_rt::System::new().block_on(async {
         let (answer, asked) = oneshot::channel();
         actix_rt::spawn(async move {

@@ -63,7 +63,7 @@ fn its_thread_is_a_core_only_while_it_has_its_turn() {
 }
 
 #[test]
-fn jobs_run_in_order_and_one_that_panics_ends_alone() {
+fn jobs_run_in_order_and_panics_are_isolated() {
     on_arbiter(async {
         let cores = cores(Clock::system());
         let seen = Arc::new(Mutex::new(Vec::new()));
@@ -184,7 +184,7 @@ fn it_ends_with_its_arbiter() {
 }
 
 #[test]
-fn guests_of_one_arbiter_have_each_their_own_time() {
+fn guests_of_one_arbiter_have_separate_clocks() {
     on_arbiter(async {
         let week = Duration::from_secs(7 * 24 * 3_600);
         let week_ms = 7 * 24 * 3_600_000;

@@ -17,7 +17,7 @@ impl Wake for Woken {
 }
 
 #[test]
-fn half_of_the_memory_is_common_and_who_has_much_stops_at_a_quarter() {
+fn half_the_budget_is_shared_and_one_holder_gets_a_quarter() {
     let budget = MemoryBudget::new(8 << 20);
     let mut permit = budget.permit();
     permit.hold(3 << 20);
@@ -39,7 +39,7 @@ fn a_permit_grows_only_into_free_memory() {
 }
 
 #[test]
-fn who_waits_is_woken_when_another_is_done() {
+fn a_release_wakes_a_waiter() {
     let budget = MemoryBudget::new(1_000);
     let woken = Arc::new(Woken::default());
     let waker = Waker::from(Arc::clone(&woken));
@@ -66,7 +66,7 @@ fn who_waits_is_woken_when_another_is_done() {
 }
 
 #[test]
-fn common_memory_that_is_free_again_goes_to_who_waits() {
+fn released_shared_memory_is_granted_to_waiters() {
     let budget = MemoryBudget::new(1_000);
     let woken = Arc::new(Woken::default());
     let waker = Waker::from(Arc::clone(&woken));
@@ -87,7 +87,7 @@ fn common_memory_that_is_free_again_goes_to_who_waits() {
 }
 
 #[test]
-fn it_is_said_once_in_a_while() {
+fn the_warning_is_rate_limited() {
     let budget = MemoryBudget::new(1);
     let said = [0, 1, 59_000, 60_001, 60_002].map(|now| budget.should_warn(now));
     assert_eq!(said, [true, false, false, true, false]);

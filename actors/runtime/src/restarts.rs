@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_up_to_the_longest_and_then_the_guardian_gives_up() {
+    fn backoff_doubles_until_the_restart_limit() {
         let policy = RestartPolicy { max_backoff_ms: 60, ..RestartPolicy::default() };
         let mut restarts = Restarts::default();
         let pauses: Vec<_> = (0..6).map(|i| restarts.on_failure(i, &policy)).collect();

@@ -155,7 +155,7 @@ fn run<F: Future<Output = ()>>(test: impl Fn(Supervisor) -> F) {
 }
 
 #[test]
-fn a_panicked_actor_is_built_anew_and_its_neighbours_do_not_notice() {
+fn a_panicked_actor_restarts_without_affecting_siblings() {
     run(|supervisor| async move {
         let healthy = SupervisedCounter::start(0, &supervisor, |_| false);
         let doomed = SupervisedCounter::start(0, &supervisor, |_| false);
@@ -176,7 +176,7 @@ fn a_panicked_actor_is_built_anew_and_its_neighbours_do_not_notice() {
 }
 
 #[test]
-fn an_actor_that_keeps_panicking_is_given_up_and_the_process_lives_on() {
+fn repeated_panics_fail_the_actor_but_not_the_process() {
     run(|supervisor| async move {
         let healthy = SupervisedCounter::start(1, &supervisor, |_| false);
         let doomed = SupervisedCounter::start(1, &supervisor, |build| build > 1);
@@ -221,7 +221,7 @@ fn each_way_to_end_has_its_reaction() {
 }
 
 #[test]
-fn who_ends_again_and_again_is_given_up_whatever_the_reason() {
+fn every_exit_reason_counts_towards_the_restart_limit() {
     run(|supervisor| async move {
         for reason in ALL.into_iter().filter(|it| it.reaction() == Reaction::Restart) {
             let child = SupervisedCounter::start(0, &supervisor, |_| false);
@@ -257,7 +257,7 @@ fn an_actor_the_broker_is_nothing_without_ends_it() {
 }
 
 #[test]
-fn an_actor_that_holds_nothing_is_tried_for_ever() {
+fn a_stateless_actor_always_restarts() {
     run(|supervisor| async move {
         let built = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&built);
@@ -276,7 +276,7 @@ fn an_actor_that_holds_nothing_is_tried_for_ever() {
 }
 
 #[test]
-fn an_actor_whose_route_was_taken_away_does_not_come_back() {
+fn an_actor_without_a_route_is_not_restarted() {
     run(|supervisor| async move {
         let routes: Arc<Registry<u32, Counter>> = Arc::default();
         let built = Arc::new(AtomicU64::new(0));

@@ -13,7 +13,7 @@ fn wait_for(workers: &Workers, holds: impl Fn(&State) -> bool) {
 }
 
 #[test]
-fn one_thread_does_what_comes_one_after_the_other() {
+fn sequential_jobs_reuse_one_thread() {
     let workers = Workers::default();
     let (sender, done) = mpsc::channel();
     for turn in 0..100 {
@@ -26,7 +26,7 @@ fn one_thread_does_what_comes_one_after_the_other() {
 }
 
 #[test]
-fn what_comes_at_once_is_done_at_once_up_to_a_bound() {
+fn concurrent_jobs_run_in_parallel_up_to_a_bound() {
     let max_threads = 5;
     let workers = Workers {
         shared: Arc::default(),
@@ -51,7 +51,7 @@ fn what_comes_at_once_is_done_at_once_up_to_a_bound() {
 }
 
 #[test]
-fn the_end_waits_for_what_is_queued() {
+fn shutdown_drains_the_queue() {
     let done = Arc::new(AtomicUsize::new(0));
     let workers = Workers::default();
     for _ in 0..1_000 {
@@ -63,7 +63,7 @@ fn the_end_waits_for_what_is_queued() {
 }
 
 #[test]
-fn a_panic_ends_its_work_alone() {
+fn a_panic_fails_only_its_job() {
     let workers = Workers::default();
     let (sender, done) = mpsc::channel();
     workers.run(|| panic!("on purpose"));
@@ -140,7 +140,7 @@ fn work_waits_for_a_thread_and_is_done_at_the_latest_at_the_end() {
 }
 
 #[test]
-fn who_is_let_go_does_the_rest_alone() {
+fn detached_workers_finish_their_jobs() {
     let workers = Workers::default();
     let (open, gate) = mpsc::channel::<()>();
     let (sender, done) = mpsc::channel();

@@ -63,7 +63,7 @@ fn codes(mut responses: &[u8]) -> Vec<(i32, i16)> {
 }
 
 #[test]
-fn whole_requests_are_answered_and_the_rest_waits() {
+fn partial_requests_wait_for_more_bytes() {
     let (mut topics, _scratch) = topics("bare-pieces");
     let requests = produce_requests(1, &batch());
     let all = requests.concat();
@@ -80,7 +80,7 @@ fn whole_requests_are_answered_and_the_rest_waits() {
 }
 
 #[test]
-fn what_is_appended_is_what_came() {
+fn appended_bytes_equal_received_bytes() {
     let (mut topics, scratch) = topics("bare-appends");
     let batch = batch();
     let first = produce_requests(1, &batch).swap_remove(0);
@@ -110,7 +110,7 @@ fn a_broken_batch_is_refused() {
 }
 
 #[test]
-fn versions_are_told_to_who_asks_in_another() {
+fn an_unsupported_version_gets_the_supported_versions() {
     let (mut topics, _scratch) = topics("bare-versions");
     for (version, code) in [(0, 0), (3, UNSUPPORTED_VERSION)] {
         let mut out = Vec::new();
@@ -122,7 +122,7 @@ fn versions_are_told_to_who_asks_in_another() {
 }
 
 #[test]
-fn what_it_does_not_know_or_cannot_hold_is_refused() {
+fn unknown_and_oversized_requests_are_rejected() {
     let (mut topics, _scratch) = topics("bare-refusals");
     let mut refused = |bytes: &[u8]| handle(bytes, &mut topics, &mut Vec::new()).unwrap_err();
     assert!(matches!(refused(&request((1, 4), &[])), CloseReason::Unknown(1, 4)));

@@ -49,7 +49,7 @@ fn text(words: &[&str], brokers: &[BrokerInfo], lines: &[Value], interrupted: bo
 }
 
 #[test]
-fn a_page_says_how_it_was_made() {
+fn a_page_states_its_method() {
     let brokers = [about("ottla", Protocol::Kafka), about("nats", Protocol::Nats)];
     let text = text(&["--nats", "x", "--short", "--rounds", "2"], &brokers, &lines(), false);
     assert!(text.starts_with("# Ottla beside NATS JetStream, today\n"), "{text}");
@@ -77,13 +77,13 @@ fn the_bare_server_has_a_table_of_its_own() {
 }
 
 #[test]
-fn one_broker_alone_says_nothing_of_others() {
+fn a_single_broker_page_has_no_comparisons() {
     let text = text(&[], &[about("ottla", Protocol::Kafka)], &lines(), false);
     assert!(!text.contains("NATS") && !text.contains("ratios"), "{text}");
 }
 
 #[test]
-fn failures_and_losses_stand_at_the_top() {
+fn failures_and_losses_are_listed_first() {
     let mut lines = lines();
     lines.push(json!({"label": "x", "broker_name": "a", "error": "gone"}));
     lines.push(json!({"label": "y", "broker_name": "a", "stored_ok": false}));

@@ -16,7 +16,7 @@ fn of_two_rounds_the_less_disturbed_counts_and_more_is_better() {
 }
 
 #[test]
-fn a_round_that_the_host_held_back_does_not_count() {
+fn rounds_with_cpu_steal_are_discarded() {
     let mut lines = lines();
     lines[2]["steal_pct"] = json!(40.0);
     lines[1]["other_cpu_pct"] = json!(10.0);
@@ -25,7 +25,7 @@ fn a_round_that_the_host_held_back_does_not_count() {
 }
 
 #[test]
-fn the_bare_server_says_what_a_row_must_cost() {
+fn the_bare_server_sets_the_floor_of_a_row() {
     let mut lines = lines();
     let mut bare = json!({"mode": "produce", "label": "produce-1KBx16-p16-acks1", "stored_ok": true,
                           "broker_name": BARE, "broker": {"cpu_us_per_req": 12.5}});

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_served_goes_to_the_end_and_starts_again() {
+    fn served_partitions_rotate_and_wrap_around() {
         let mut ranges = vec![Range::new(0, 0, 10), Range::new(1, 0, 10)];
         ranges[0].advance(0, 9).unwrap();
         next_round(&mut ranges, false);

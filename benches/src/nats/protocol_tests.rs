@@ -13,7 +13,7 @@ fn parts(bytes: &[u8]) -> [&[u8]; 4] {
 }
 
 #[test]
-fn messages_are_found_where_they_lie() {
+fn messages_are_parsed_in_place() {
     let plain = parts(b"MSG inbox.1 1 5\r\nhello\r\nPING\r\n");
     assert_eq!(plain, [&b"inbox.1"[..], b"", b"", b"hello"]);
     let reply = parts(b"MSG a  1 $JS.ACK.x 0\r\n\r\n");
@@ -41,7 +41,7 @@ fn the_other_operations_are_lines() {
 }
 
 #[test]
-fn what_is_cut_is_waited_for() {
+fn partial_operations_wait_for_more_bytes() {
     for bytes in [&b"MSG a 1 back 5\r\nhello\r\n"[..], b"HMSG a 1 12 14\r\nNATS/1.0\r\n\r\nhi\r\n"]
     {
         for end in 0..bytes.len() {
@@ -52,7 +52,7 @@ fn what_is_cut_is_waited_for() {
 }
 
 #[test]
-fn what_no_server_sends_is_refused() {
+fn malformed_operations_are_rejected() {
     for bytes in [
         &b"HELLO\r\n"[..],
         b"PING\n",
@@ -74,7 +74,7 @@ fn what_no_server_sends_is_refused() {
 }
 
 #[test]
-fn a_status_stands_in_the_first_line_of_headers() {
+fn the_status_is_in_the_first_header_line() {
     assert_eq!(status(b"NATS/1.0 503\r\n\r\n"), Some("503"));
     assert_eq!(
         status(b"NATS/1.0 408 Request Timeout\r\nA: b\r\n\r\n"),
@@ -85,7 +85,7 @@ fn a_status_stands_in_the_first_line_of_headers() {
 }
 
 #[test]
-fn acknowledgements_have_the_place_in_the_stream() {
+fn acknowledgements_carry_the_stream_sequence() {
     assert_eq!(acknowledged(br#"{"stream":"S", "seq":42}"#), Some(42));
     assert_eq!(acknowledged(br#"{"stream":"S","seq": 7,"duplicate":true}"#), Some(7));
     let refused =
@@ -96,7 +96,7 @@ fn acknowledgements_have_the_place_in_the_stream() {
 }
 
 #[test]
-fn deliveries_have_the_place_in_the_stream() {
+fn deliveries_carry_the_stream_sequence() {
     assert_eq!(delivered(b"$JS.ACK.S.C.1.345.6.1700000000000000000.9"), Some(345));
     let with_domain = b"$JS.ACK.hub.hash.S.C.1.345.6.1700000000000000000.9.token";
     assert_eq!(delivered(with_domain), Some(345));
@@ -106,7 +106,7 @@ fn deliveries_have_the_place_in_the_stream() {
 }
 
 #[test]
-fn a_publish_is_read_back_by_the_same_rules() {
+fn a_publish_round_trips() {
     let plain = publish("s", "in.1", &[], b"abc");
     assert_eq!(plain, b"PUB s in.1 3\r\nabc\r\n");
     let headers = [("Key".to_owned(), "v".to_owned())];
@@ -115,7 +115,7 @@ fn a_publish_is_read_back_by_the_same_rules() {
 }
 
 #[test]
-fn the_first_words_are_one_line_of_json() {
+fn the_handshake_is_one_line_of_json() {
     let json = CONNECT.strip_prefix("CONNECT ").unwrap().strip_suffix("\r\n").unwrap();
     let value: serde_json::Value = serde_json::from_str(json).unwrap();
     assert_eq!(value["no_responders"], true);

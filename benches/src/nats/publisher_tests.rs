@@ -16,7 +16,7 @@ fn drain(out: &mut SendBuffer, mut length: usize, left: &mut Vec<u8>) {
 }
 
 #[test]
-fn a_partly_written_message_goes_on_where_it_stopped() {
+fn a_partial_message_write_resumes() {
     let frame = b"PUB s r 3\r\nabc\r\n";
     for step in 1..=frame.len() * 2 {
         let mut out = SendBuffer::new(frame);
@@ -31,7 +31,7 @@ fn a_partly_written_message_goes_on_where_it_stopped() {
 }
 
 #[test]
-fn an_answer_goes_between_two_messages() {
+fn a_pong_is_sent_between_messages() {
     let frame = b"PUB s r 3\r\nabc\r\n";
     for cut in 0..frame.len() {
         let mut out = SendBuffer::new(frame);
@@ -50,7 +50,7 @@ fn an_answer_goes_between_two_messages() {
 }
 
 #[test]
-fn a_message_larger_than_a_block_is_whole() {
+fn a_message_larger_than_a_block_is_sent_completely() {
     let frame = vec![7; BLOCK * 2 + 1];
     let mut out = SendBuffer::new(&frame);
     out.unsent = frame.len() * 2;

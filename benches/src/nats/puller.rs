@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_more_is_asked_for_than_there_is() {
+    fn pulls_do_not_exceed_the_stream_length() {
         let mut pulls = Pulls::new("s", 11, 35);
         assert_eq!(pulls.next_pull(10, 2, 1), Some(10));
         assert_eq!(pulls.next_pull(10, 2, 2), Some(10));
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn gaps_repetitions_and_what_nobody_asked_for_are_seen() {
+    fn gaps_duplicates_and_unrequested_messages_are_detected() {
         let mut pulls = Pulls::new("s", 1, 100);
         assert!(pulls.take(1).is_err(), "no pull is in flight");
         pulls.next_pull(100, 1, 0);

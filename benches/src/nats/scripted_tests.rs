@@ -219,7 +219,7 @@ const PRODUCE: &str =
     "produce --seconds 0.3 --warmup 0.1 --connections 3 --in-flight 20 --streams 2";
 
 #[test]
-fn what_is_acknowledged_is_counted() {
+fn acknowledged_messages_are_counted() {
     let result = run(Fault::None, PRODUCE).unwrap();
     assert_eq!(result["stored_ok"], true, "{result}");
     assert!(result["acked_msgs"].as_u64() > Some(0), "{result}");
@@ -236,7 +236,7 @@ fn a_fixed_rate_is_kept() {
 }
 
 #[test]
-fn what_the_server_forgot_is_missed() {
+fn lost_messages_are_detected() {
     let result = run(Fault::Forgets, PRODUCE).unwrap();
     assert_eq!(result["stored_ok"], false, "{result}");
 }

@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_counted_is_in_the_file() {
+    fn counted_records_are_in_the_file() {
         let path = std::env::temp_dir().join(format!("ottla-floor-{}", std::process::id()));
         let (count, took, cpu) = append(&[7; 500], 0.02, &path).unwrap();
         let length = path.metadata().unwrap().len();

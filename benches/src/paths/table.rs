@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_compares_is_compared_by_the_medians_of_the_rounds() {
+    fn comparisons_use_the_medians_of_the_rounds() {
         let line = |path: &str, rate: f64, cpu: f64| {
             let mut line = json!({"path": path, "work": "batches", "msgs_per_s": rate});
             line["cpu_ns_per_msg"] = json!(cpu);

@@ -275,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_partly_written_request_goes_on_where_it_stopped() {
+    fn a_partial_request_write_resumes() {
         let batch = Bytes::from(vec![9; 10]);
         let frames = wire::frames(7, "t", &[0, 1], 1, 1, &batch);
         let whole: Vec<u8> = [frames[0].chunks.concat(), frames[1].chunks.concat()].concat();

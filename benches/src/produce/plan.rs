@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_due_and_not_sent_is_behind() {
+    fn overdue_unsent_requests_count_as_behind() {
         // 4 connections send 1,000 requests in one second, 250 each
         let plan = plan(1e6);
         assert_eq!(plan.behind(0, 250), 0);

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_frame_says_how_long_it_is() {
+    fn a_frame_has_a_length_prefix() {
         let mut out = Vec::new();
         put_header(&mut out, 0, 7, 9);
         close_frame(&mut out, 100);

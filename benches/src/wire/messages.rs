@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_reply_is_no_reply() {
+    fn a_truncated_response_is_rejected() {
         assert!(api_versions(&[0, 0, 0, 0, 0, 1, 0]).is_err());
         assert!(metadata(4, &[0; 7]).is_err());
         assert!(created(&[0; 5]).is_err());

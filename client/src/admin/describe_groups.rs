@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn members_of_the_classic_protocol_have_what_their_bytes_say() {
+    fn classic_member_assignments_are_decoded() {
         let member = |bytes| {
             let id = StrBytes::from_static_str("m");
             classic::DescribedGroupMember::default()

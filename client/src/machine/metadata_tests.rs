@@ -68,7 +68,7 @@ fn a_hint_counts_when_it_is_newer_and_its_broker_is_known() {
 }
 
 #[test]
-fn topics_that_are_gone_are_forgotten() {
+fn deleted_topics_leave_the_cache() {
     let mut metadata = Metadata::default();
     metadata.update(&answer(1, &[(1, 5)]), false);
     let mut gone = answer(0, &[]);

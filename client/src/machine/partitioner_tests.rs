@@ -27,7 +27,7 @@ fn keys_hash_as_in_java() {
 }
 
 #[test]
-fn ten_thousand_keys_go_where_java_sends_them() {
+fn ten_thousand_keys_are_partitioned_as_in_java() {
     let (mut lcg, mut fnv) = (Lcg(1), Fnv::new());
     for i in 0..10_000 {
         let length = lcg.next() % 41;
@@ -86,7 +86,7 @@ fn busy_partitions_and_those_without_leader_get_less() {
 }
 
 #[test]
-fn round_robin_passes_over_partitions_without_leader() {
+fn round_robin_skips_leaderless_partitions() {
     let mut partitioner = Partitioner::new(Strategy::RoundRobin, 1, false, 3);
     let waiting = |partition| (partition != 1).then_some(0);
     let mut picks = || partitioner.pick(&topic(), Some(b"k"), 3, waiting).unwrap();

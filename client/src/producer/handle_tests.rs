@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_closed_inbox_gives_the_waiter_back_and_takes_nothing() {
+fn a_closed_inbox_rejects_records_and_returns_the_waiter() {
     let inbox = Inbox::open();
     let room = Arc::new(Semaphore::new(3));
     let waiter = || {
@@ -26,7 +26,7 @@ fn a_closed_inbox_gives_the_waiter_back_and_takes_nothing() {
 }
 
 #[actix::test]
-async fn a_producer_without_a_broker_waits_for_room_no_longer_than_asked() {
+async fn the_wait_for_buffer_space_is_bounded() {
     // The listener is dropped at once, so connections to its port are refused.
     let dead = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let mut config = ProducerConfig::new(&dead.to_string());

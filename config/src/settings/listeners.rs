@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_of_listeners_stands() {
+    fn explicit_listener_settings_are_kept() {
         let told = ("advertised.listeners", "PLAINTEXT://localhost:29092");
         let own = ("listeners", "PLAINTEXT://:9192");
         assert_eq!(listeners(&[told, own]), ("PLAINTEXT://:9192".into(), vec![]));

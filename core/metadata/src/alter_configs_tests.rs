@@ -57,7 +57,7 @@ fn lists_grow_and_shrink() {
 }
 
 #[test]
-fn no_value_grows_beyond_what_clients_read() {
+fn values_are_limited_to_the_protocol_string_size() {
     let key = "cleanup.policy";
     let pairs: Vec<String> = (0..6_000).map(|n| format!("{n}:1")).collect();
     let (half, rest) = (pairs[..2_000].join(","), pairs[2_000..].join(","));
@@ -141,7 +141,7 @@ fn one_bad_resource_does_not_spoil_another() {
 }
 
 #[test]
-fn replacing_deletes_what_is_not_named() {
+fn replacing_deletes_omitted_keys() {
     let first = incremental(
         2,
         "t",

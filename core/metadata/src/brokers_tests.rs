@@ -71,7 +71,7 @@ fn a_lost_directory_moves_leaders_and_its_return_brings_them_back() {
 }
 
 #[test]
-fn others_lead_what_lies_on_a_full_disk_if_they_can() {
+fn leadership_leaves_a_full_disk_if_possible() {
     let image = image();
     assert!(resign_in_dirs(&image, BrokerId(1), &[DIR_A]).is_empty());
     let full = after(&image, &resign_in_dirs(&image, BrokerId(1), &[DIR_A, DIR_B]));
@@ -81,7 +81,7 @@ fn others_lead_what_lies_on_a_full_disk_if_they_can() {
 }
 
 #[test]
-fn a_broker_that_has_gone_can_be_forgotten() {
+fn a_fenced_broker_can_be_unregistered() {
     let image = image();
     let rejected = unregister_broker(&image, BrokerId(2)).response.unwrap_err();
     assert_eq!(rejected.code, ResponseError::InvalidRequest);
@@ -96,7 +96,7 @@ fn a_broker_that_has_gone_can_be_forgotten() {
 }
 
 #[test]
-fn who_lacks_records_leads_only_where_settings_allow_it() {
+fn unclean_elections_need_their_setting() {
     let image = image();
     let only_one = after(&image, &super::super::fence_brokers(&image, &[BrokerId(2)]));
     let nobody = after(&only_one, &super::super::fence_brokers(&only_one, &[BrokerId(1)]));

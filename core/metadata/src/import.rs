@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topic_comes_back_with_its_id_and_goes_on_in_a_later_epoch() {
+    fn an_imported_topic_keeps_its_id_and_bumps_its_epoch() {
         let image = MetadataImage::default().apply(&[broker(1, None)]).unwrap().0;
         let id = Uuid::from_u128(77);
         let mut imported =

@@ -43,7 +43,7 @@ fn isrs(image: &MetadataImage) -> Vec<Vec<i32>> {
 }
 
 #[test]
-fn what_dead_brokers_led_goes_to_those_that_live() {
+fn leadership_moves_from_dead_to_live_brokers() {
     let image = three_brokers();
     let one = after(&image, &fence_brokers(&image, &[BrokerId(3)]));
     assert_eq!(leaders(&one), [(1, 0), (2, 0), (1, 1), (-1, 1)]);
@@ -65,7 +65,7 @@ fn what_dead_brokers_led_goes_to_those_that_live() {
 }
 
 #[test]
-fn when_all_have_gone_at_once_the_first_to_return_goes_on_alone() {
+fn after_a_total_outage_the_first_broker_leads_alone() {
     let image = three_brokers();
     let all = [BrokerId(1), BrokerId(2), BrokerId(3)];
     let none = after(&image, &fence_brokers(&image, &all));
@@ -80,7 +80,7 @@ fn epoch_of(image: &MetadataImage, id: i32) -> Option<i64> {
 }
 
 #[test]
-fn only_the_leader_changes_who_is_in_sync_and_only_from_what_is_so() {
+fn isr_changes_need_the_leader_and_current_epochs() {
     let image = three_brokers();
     let image = after(&image, &fence_brokers(&image, &[BrokerId(3)]));
     let ids = |ids: &[i32]| ids.iter().copied().map(BrokerId).collect::<Vec<_>>();
@@ -115,7 +115,7 @@ fn only_the_leader_changes_who_is_in_sync_and_only_from_what_is_so() {
 }
 
 #[test]
-fn leaders_go_home_when_those_are_in_sync() {
+fn preferred_leaders_are_elected_when_in_sync() {
     let image = three_brokers();
     let gone = after(&image, &fence_brokers(&image, &[BrokerId(3)]));
     assert!(elect_preferred_leaders(&gone).is_empty(), "3 is fenced");
@@ -140,7 +140,7 @@ fn leaders_go_home_when_those_are_in_sync() {
 
 /// With `min.insync.replicas=2`, a replica that leaves an ISR of two has all committed records.
 #[test]
-fn who_has_everything_may_lead_though_it_is_not_in_sync() {
+fn an_eligible_replica_outside_the_isr_may_lead() {
     let min_isr = MetadataRecord::Config(ConfigRecord {
         resource_type: ResourceType::Topic.code(),
         resource_name: "t".to_owned(),

@@ -47,7 +47,7 @@ fn a_burst_becomes_two_entries() {
 }
 
 #[test]
-fn a_decision_without_records_waits_for_what_it_saw() {
+fn an_empty_decision_waits_for_its_pending_base() {
     let mut pipeline = Pipeline::new(Arc::new(cluster(1)));
     assert_eq!(decide(&mut pipeline, Vec::new(), "x"), [PipelineOutput::Release("x")]);
     decide(&mut pipeline, feature("a"), "a");
@@ -61,7 +61,7 @@ fn a_decision_without_records_waits_for_what_it_saw() {
 }
 
 #[test]
-fn a_failure_takes_everything_behind_it_along() {
+fn a_failure_aborts_all_later_decisions() {
     let image = Arc::new(cluster(1));
     let mut pipeline = Pipeline::new(Arc::clone(&image));
     decide(&mut pipeline, feature("a"), "a");
@@ -78,7 +78,7 @@ fn a_failure_takes_everything_behind_it_along() {
 }
 
 #[test]
-fn what_others_wrote_is_decided_on_when_nothing_is_on_its_way() {
+fn an_idle_pipeline_rebases_on_foreign_entries() {
     let wrote = |image: &MetadataImage, name: &str, offset| {
         Arc::new(image.apply(&feature(name)).unwrap().0.at(Offset(offset), Default::default()))
     };

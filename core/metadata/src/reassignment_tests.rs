@@ -89,7 +89,7 @@ fn removing_a_follower_starts_a_new_leader_epoch() {
 }
 
 #[test]
-fn what_cannot_be_moved_is_refused() {
+fn invalid_reassignments_are_rejected() {
     let code =
         |target: Option<&[BrokerId]>| reassign(&image(), "t", 0, target, false).unwrap_err().code;
     assert_eq!(code(None), ResponseError::NoReassignmentInProgress);

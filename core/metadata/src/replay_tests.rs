@@ -200,7 +200,7 @@ proptest! {
 }
 
 #[test]
-fn entries_come_back_as_they_were_written() {
+fn entries_round_trip() {
     let voters = vec![BrokerId(1), BrokerId(2)];
     let entries = [
         LogEntry::Records(vec![broker(1, None), MetadataRecord::NoOp]),

@@ -128,7 +128,7 @@ fn a_compose_file_of_kafka_starts_a_broker() {
 }
 
 #[test]
-fn without_settings_clients_here_are_told_localhost() {
+fn local_clients_get_localhost_by_default() {
     let [port, other] = free_ports();
     let data = ["--port", &port.to_string(), "--data", "elsewhere"];
     let broker = Started::new(&[], &data);

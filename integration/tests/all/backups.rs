@@ -30,7 +30,7 @@ fn quorum_leader(cluster: &OttlaCluster) -> u64 {
 }
 
 #[test]
-fn the_leader_of_the_quorum_takes_nothing_back_with_its_snapshot() {
+fn a_restored_quorum_leader_rolls_nothing_back() {
     let mut cluster = cluster_with_records(&replicated().set("num.partitions", 3));
     let (id, kept) = (quorum_leader(&cluster), tempfile::tempdir().expect("a directory"));
     let (data, backup) = (cluster.node(id).data_dir(), kept.path().join("backup"));
@@ -54,7 +54,7 @@ fn the_leader_of_the_quorum_takes_nothing_back_with_its_snapshot() {
 /// Broker 1's data is replaced by an older backup while all brokers are down. The others did not
 /// see broker 1 go down, so it is still in the ISR, yet no record may be lost.
 #[test]
-fn a_backup_put_back_while_all_are_down_takes_nothing_back() {
+fn a_restore_during_a_total_outage_rolls_nothing_back() {
     let mut cluster = cluster_with_records(&replicated().set("num.partitions", 3));
     let kept = tempfile::tempdir().expect("a directory");
     let (data, backup) = (cluster.node(1).data_dir(), kept.path().join("backup"));
@@ -102,7 +102,7 @@ fn a_backup_from_before_a_disk_was_replaced_gets_all_replicas_again() {
 }
 
 #[test]
-fn the_data_of_a_former_cluster_with_the_same_settings_is_kept_out() {
+fn data_of_a_former_cluster_is_rejected() {
     let mut cluster = cluster_with_records(&replicated());
     let kept = tempfile::tempdir().expect("a directory");
     let (data, former) = (cluster.node(2).data_dir(), kept.path().join("former"));

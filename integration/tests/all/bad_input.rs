@@ -102,7 +102,7 @@ fn bad_requests_close_their_own_connection_only() {
 }
 
 #[test]
-fn truncated_frames_hold_nothing_and_disturb_nobody() {
+fn truncated_frames_hold_no_memory() {
     let broker = OttlaOptions::default().start();
     let address = address(&broker);
     let frame = request_frame(4, 1, &MetadataRequest::default().with_topics(None));
@@ -115,7 +115,7 @@ fn truncated_frames_hold_nothing_and_disturb_nobody() {
 }
 
 #[test]
-fn promises_cost_nothing_and_slow_or_deaf_peers_harm_nobody() {
+fn declared_lengths_and_slow_peers_do_not_affect_others() {
     let broker = OttlaOptions::default().start();
     let address = address(&broker);
     let mut good = BareClient::connect(address).expect("a connection");

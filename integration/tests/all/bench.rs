@@ -29,7 +29,7 @@ fn result(output: &Output) -> Value {
 const SHORT: [&str; 5] = ["--seconds", "0.5", "--warmup", "0.1", "--json"];
 
 #[test]
-fn what_producers_were_promised_is_stored() {
+fn acknowledged_records_are_stored() {
     let broker = OttlaProcess::with_defaults();
     let pid = broker.id().to_string();
     for more in [
@@ -88,7 +88,7 @@ fn fetchers_find_every_offset() {
 }
 
 #[test]
-fn what_was_produced_is_delivered() {
+fn produced_records_are_delivered() {
     let broker = OttlaProcess::with_defaults();
     let arguments = [&["e2e"], &SHORT[..], &["--rate", "200", "--pairs", "2"]].concat();
     let result = result(&bench(&arguments, &broker.bootstrap()));
@@ -97,7 +97,7 @@ fn what_was_produced_is_delivered() {
 }
 
 #[test]
-fn cold_reads_are_taken_in_turns_and_leave_nothing() {
+fn cold_read_runs_alternate_and_clean_up() {
     let broker = OttlaProcess::with_defaults();
     let dir = broker.data_dir();
     let more = ["--fill", "1e6", "--rounds", "1", "--settle", "0", "--quiet", "0"];
@@ -132,7 +132,7 @@ fn cold_reads_are_taken_in_turns_and_leave_nothing() {
 }
 
 #[test]
-fn ctrl_c_ends_a_run_with_what_there_is() {
+fn ctrl_c_reports_partial_results() {
     let broker = OttlaProcess::with_defaults();
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut command = Command::new(binary::ottla());
@@ -166,7 +166,7 @@ fn ctrl_c_ends_a_run_with_what_there_is() {
 }
 
 #[test]
-fn a_broker_that_is_not_there_is_one_line_and_an_exit_code() {
+fn an_unreachable_broker_gives_one_error_line() {
     let output = bench(&["produce"], "127.0.0.1:1");
     assert_eq!(output.status.code(), Some(1));
     let text = String::from_utf8_lossy(&output.stderr);

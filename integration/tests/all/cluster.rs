@@ -82,7 +82,7 @@ pub(crate) fn stall_tolerant(options: OttlaOptions) -> OttlaOptions {
 }
 
 #[test]
-fn a_client_goes_on_while_brokers_die_and_come_back() {
+fn a_client_survives_broker_restarts() {
     let options = OttlaOptions::default()
         .set("default.replication.factor", 3)
         .set("num.partitions", 3)
@@ -113,7 +113,7 @@ fn a_client_goes_on_while_brokers_die_and_come_back() {
 /// followers must still catch up to the leader's log end offset, although the records before that
 /// offset are gone. Otherwise the ISR would stay too small, and writes would be rejected.
 #[test]
-fn a_topic_whose_end_went_with_the_power_takes_new_records() {
+fn a_topic_accepts_records_after_losing_its_tail() {
     let lag = Duration::from_millis(1_500);
     let options = OttlaOptions::default()
         .set("default.replication.factor", 3)
@@ -151,7 +151,7 @@ fn a_topic_whose_end_went_with_the_power_takes_new_records() {
 /// lost its disk. Although they form a majority, brokers 2 and 3 must wait for broker 1 and then
 /// replicate what they lack.
 #[test]
-fn a_voter_without_its_disk_decides_nothing_alone() {
+fn a_wiped_voter_decides_nothing_alone() {
     let mut cluster = OttlaCluster::start(3, &replicated());
     cluster.node(3).kill();
     let topic = "late";
@@ -170,7 +170,7 @@ fn a_voter_without_its_disk_decides_nothing_alone() {
 /// Two voters that lost their disks are a majority of three, but must wait for the one with the
 /// metadata.
 #[test]
-fn voters_without_their_disks_begin_no_other_cluster() {
+fn wiped_voters_form_no_second_cluster() {
     let mut cluster = OttlaCluster::start(3, &replicated());
     let topic = "kept";
     send(&mut cluster, topic, 0, |_| {});
@@ -214,7 +214,7 @@ fn a_partition_moves_to_other_brokers() {
 }
 
 #[test]
-fn a_cluster_for_trying_things_out_starts_and_stops() {
+fn a_dev_cluster_starts_and_stops() {
     let dir = tempfile::tempdir().expect("a directory");
     // No other test uses this range.
     let port = (10_000..10_800).step_by(7).find(|port| {

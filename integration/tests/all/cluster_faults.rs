@@ -70,7 +70,7 @@ fn a_second_node_with_one_id_is_refused() {
 /// exit when it resumes. Otherwise leaders would count the old process's fetches as progress of its
 /// replacement.
 #[test]
-fn a_paused_node_whose_id_was_taken_counts_for_nothing_and_ends() {
+fn a_paused_node_with_a_reused_id_is_fenced_and_exits() {
     let mut cluster = cluster_with_records(&replicated());
     cluster.join(&replicated(), false);
     let bootstrap = cluster.node(1).bootstrap();
@@ -130,7 +130,7 @@ fn new_voters_that_wait_for_a_single_broker_join_its_cluster() {
 }
 
 #[test]
-fn voters_that_have_only_waited_take_the_cluster_id_that_is_set_later() {
+fn waiting_voters_adopt_a_cluster_id_set_later() {
     const ID: &str = "MkU3OEVBNTcwNTJENDM2Qk";
     // This cluster is started and killed only to obtain the settings for two nodes.
     let mut cluster = OttlaCluster::start(2, &OttlaOptions::default());
@@ -147,7 +147,7 @@ fn voters_that_have_only_waited_take_the_cluster_id_that_is_set_later() {
 }
 
 #[test]
-fn a_node_that_stays_a_cluster_of_its_own_says_so() {
+fn a_node_that_remains_a_separate_cluster_logs_it() {
     let mut cluster = OttlaCluster::start_single(&OttlaOptions::default());
     let mut single = OttlaOptions::default().set("node.id", 7).start();
     single.stop();
@@ -159,7 +159,7 @@ fn a_node_that_stays_a_cluster_of_its_own_says_so() {
 /// Node 1's settings name no other node, so after losing its disk it cannot find its old cluster
 /// and bootstraps a new one. It must log that the old cluster still treats it as a member.
 #[test]
-fn a_first_node_that_lost_its_disk_and_began_anew_is_told_by_the_others() {
+fn a_wiped_first_node_is_warned_by_its_former_cluster() {
     let mut cluster = OttlaCluster::start_single(&OttlaOptions::default());
     cluster.join(&OttlaOptions::default(), false);
     cluster.node(1).kill();
@@ -169,7 +169,7 @@ fn a_first_node_that_lost_its_disk_and_began_anew_is_told_by_the_others() {
 }
 
 #[test]
-fn forgetting_the_broker_with_the_only_copy_brings_a_warning() {
+fn unregistering_the_only_replica_warns() {
     let mut cluster = OttlaCluster::start_single(&OttlaOptions::default());
     cluster.join(&OttlaOptions::default(), false);
     let bootstrap = cluster.node(1).bootstrap();
@@ -184,7 +184,7 @@ fn forgetting_the_broker_with_the_only_copy_brings_a_warning() {
 }
 
 #[test]
-fn balance_says_when_no_broker_can_stand_in_for_a_forgotten_one() {
+fn balance_reports_a_broker_that_it_cannot_replace() {
     let mut cluster = cluster_with_records(&replicated());
     let bootstrap = cluster.node(1).bootstrap();
     cluster.node(3).stop();
@@ -210,7 +210,7 @@ fn no_voter_is_removed_if_the_rest_would_have_no_majority() {
 }
 
 #[test]
-fn a_node_of_another_cluster_is_kept_out() {
+fn a_node_of_another_cluster_is_rejected() {
     let mut other = OttlaCluster::start(3, &replicated());
     (1..=3).for_each(|id| other.node(id).kill());
     let mut cluster = cluster_with_records(&replicated());
@@ -240,7 +240,7 @@ fn a_voter_list_that_differs_splits_nothing() {
 }
 
 #[test]
-fn a_voter_that_moved_in_its_own_file_alone_holds_nobody_up() {
+fn a_voter_with_a_locally_changed_address_blocks_no_other() {
     // The others wait this long for the log of the broker that crashed with them.
     let mut cluster = cluster_with_records(&replicated().set("replica.lag.time.max.ms", 5_000));
     (1..=3).for_each(|id| cluster.node(id).kill());
@@ -283,7 +283,7 @@ fn a_node_that_was_away_for_long_catches_up() {
 }
 
 #[test]
-fn peers_that_send_garbage_or_promise_huge_frames_hold_nobody_up() {
+fn garbage_and_huge_frames_from_peers_block_nothing() {
     let mut cluster = cluster_with_records(&replicated());
     let voters = cluster.node(1).options().get(VOTERS).expect("voters").to_owned();
     let id = cluster_id(&cluster.node(1).data_dir());
@@ -404,7 +404,7 @@ fn a_node_with_a_new_disk_does_not_join_without_its_other_directory() {
 }
 
 #[test]
-fn librdkafka_hears_of_new_leaders_before_the_old_one_leaves_the_list() {
+fn librdkafka_learns_new_leaders_before_the_old_one_is_unlisted() {
     let mut cluster = cluster_with_records(&replicated());
     let address = cluster.node(1).bootstrap();
     let listed = |words: &[&str]| {

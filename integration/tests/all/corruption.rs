@@ -72,7 +72,7 @@ fn corrupt(segment: &Path) -> (usize, usize) {
 }
 
 #[test]
-fn damage_costs_the_records_it_hits_and_no_others() {
+fn corruption_loses_only_the_affected_records() {
     if or_skip(tools::kcat()).is_none() {
         return;
     }

@@ -60,7 +60,7 @@ fn the_log_says_once_why_a_topic_is_not_created() {
 }
 
 #[test]
-fn no_client_writes_lines_of_its_own_into_the_log() {
+fn clients_cannot_inject_log_lines() {
     let options = OttlaOptions::default().set("group.initial.rebalance.delay.ms", 0);
     let broker = options.set("ottla.log.level", "debug").start();
     let mut client = RawClient::connect(broker.port()).expect("a connection");

@@ -199,7 +199,7 @@ fn the_order_of_directories_means_nothing_and_foreign_files_stay() {
 }
 
 #[test]
-fn topics_come_back_from_their_logs_when_the_metadata_is_gone() {
+fn topics_are_imported_from_logs_after_metadata_loss() {
     let data = Data::new();
     fs::remove_dir_all(data.path("a/__cluster_metadata-0")).expect("removed");
     assert_eq!(data.counts("a,b", &[("ottla.unknown.logs", "take-in")]), INTACT);
@@ -207,7 +207,7 @@ fn topics_come_back_from_their_logs_when_the_metadata_is_gone() {
 }
 
 #[test]
-fn a_replaced_disk_gets_its_partitions_anew() {
+fn partitions_are_recreated_on_a_replaced_disk() {
     let data = Data::new();
     let lost: Vec<String> = (0..4)
         .filter(|partition| data.path(&format!("b/t-{partition}")).exists())

@@ -34,7 +34,7 @@ fn connect(broker: &OttlaProcess) -> Option<RawClient> {
 }
 
 #[test]
-fn a_limit_on_connections_can_be_taken_back_without_one() {
+fn a_connection_limit_can_be_reset_offline() {
     let dir = tempfile::tempdir().expect("a directory");
     let data = dir.path().join("data");
     let mut broker = start(&data).start();

@@ -33,7 +33,7 @@ fn only_line(broker: &OttlaProcess, text: &str) -> String {
 }
 
 #[test]
-fn each_change_is_one_line_with_who_asked_for_it() {
+fn each_change_logs_one_line_with_its_requester() {
     let options = OttlaOptions::default().set("offsets.topic.num.partitions", 1);
     let mut broker = options.set("group.initial.rebalance.delay.ms", 0).start();
     tool(&broker, &["topics", "--create", "--topic", "orders", "--partitions", "2"]);
@@ -69,7 +69,7 @@ fn each_change_is_one_line_with_who_asked_for_it() {
 }
 
 #[test]
-fn a_consumer_that_comes_and_goes_is_two_lines() {
+fn a_join_and_a_leave_log_two_lines() {
     let options = OttlaOptions::default().set("offsets.topic.num.partitions", 1);
     let mut broker = options.set("group.initial.rebalance.delay.ms", 0).start();
     tool(&broker, &["topics", "--create", "--topic", "orders"]);

@@ -50,7 +50,7 @@ fn every_crate_can_be_packaged() {
 }
 
 #[test]
-fn the_engine_comes_without_what_only_the_program_needs() {
+fn the_library_omits_cli_dependencies() {
     let mut cargo = cargo();
     cargo.args(["tree", "--locked", "--package", "ottla", "--no-default-features"]);
     let tree = cargo.args(["--edges", "normal", "--prefix", "none"]).output().expect("cargo runs");

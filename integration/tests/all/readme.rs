@@ -71,7 +71,7 @@ fn shell_output(command: &str, dir: &Path) -> String {
 }
 
 #[test]
-fn the_tours_show_what_people_do() {
+fn the_tours_cover_common_tasks() {
     let steps: Vec<Step> = PAGES.iter().flat_map(|page| tour(page)).collect();
     for part in SHOWN {
         let shows = steps.iter().any(|step| step.command.contains(&format!("ottla {part}")));

@@ -84,12 +84,12 @@ fn assert_opens_intact(state: &str) {
 }
 
 #[test]
-fn what_a_stopped_broker_left_opens_whole() {
+fn data_of_a_stopped_broker_opens_intact() {
     assert_opens_intact("stopped");
 }
 
 #[test]
-fn what_a_killed_broker_left_opens_whole() {
+fn data_of_a_killed_broker_opens_intact() {
     assert_opens_intact("killed");
 }
 

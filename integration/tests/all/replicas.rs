@@ -75,7 +75,7 @@ fn several_fetchers_make_copies_that_both_verifiers_accept() {
 }
 
 #[test]
-fn a_replica_with_other_bytes_is_named() {
+fn a_divergent_replica_is_named() {
     let mut cluster = OttlaCluster::start(3, &replicated());
     send(&mut cluster, TOPIC, 0, |_| {});
     cluster.wait_for_isr(TOPIC, 3);

@@ -69,7 +69,7 @@ fn idle_connections_leave_file_descriptors_to_the_logs() {
 }
 
 #[test]
-fn a_topic_that_begins_a_segment_with_every_batch_cannot_take_all_descriptors() {
+fn rolling_on_every_batch_does_not_exhaust_descriptors() {
     let options = OttlaOptions::default().under(&["prlimit", "--nofile=256:256"]);
     let options = options.set("log.index.size.max.bytes", 4).set("ottla.cores", 1);
     let mut broker = options.start();
@@ -106,7 +106,7 @@ fn limit_threads(broker: &OttlaProcess, max: Option<u32>) {
 }
 
 #[test]
-fn work_is_done_while_the_system_gives_no_thread() {
+fn work_continues_when_threads_cannot_be_spawned() {
     let mut options = OttlaOptions::default();
     if getuid().is_root() {
         // Let the unprivileged user keep root's file access, so that only its resource limits
@@ -241,7 +241,7 @@ fn a_first_start_on_a_full_disk_says_how_large_it_is() {
 }
 
 #[test]
-fn a_broker_starts_on_a_disk_without_a_free_byte_and_gets_room_by_deleting() {
+fn a_broker_starts_on_a_full_disk_and_frees_space_by_deleting() {
     let Some(disk) = SmallDisk::mount() else { return };
     let mut broker = disk.broker().start();
     let mut client = connect(&broker);

@@ -61,7 +61,7 @@ fn stored(bootstrap: &str, topic: &str) -> Vec<u64> {
 }
 
 #[test]
-fn clients_of_all_libraries_go_through_a_rolling_restart() {
+fn all_client_libraries_survive_a_rolling_restart() {
     let options = OttlaOptions::default()
         .set("default.replication.factor", 3)
         .set("offsets.topic.replication.factor", 3)

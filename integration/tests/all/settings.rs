@@ -58,7 +58,7 @@ fn a_wrong_setting_stops_the_start_with_one_line() {
 }
 
 #[test]
-fn config_prints_what_is_in_force_and_from_where() {
+fn config_prints_effective_values_and_their_sources() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("server.properties");
     fs::write(&file, "num.partitions=2\nlog.retention.hours=3\nssl.key.password=hunter2\n")
@@ -135,7 +135,7 @@ fn files_of_every_release_start_a_broker() {
 }
 
 #[test]
-fn nothing_but_start_makes_a_data_directory_below_the_current_one() {
+fn only_start_creates_a_data_directory() {
     let dir = tempfile::tempdir().expect("a directory");
     let (log, port_file) = (dir.path().join("log"), dir.path().join("port"));
     let mut command = ottla();

@@ -8,7 +8,7 @@ use ottla_integration::{OttlaProcess, binary, poll_until, wait_for};
 use rustix::process::Signal;
 
 #[test]
-fn starts_stops_and_comes_back() {
+fn starts_stops_and_restarts() {
     let mut broker = OttlaProcess::with_defaults();
     broker.restart();
     broker.crash();

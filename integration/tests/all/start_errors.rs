@@ -20,7 +20,7 @@ fn refused(dir: &Path, words: &[&str], overrides: &[&str]) -> String {
 }
 
 #[test]
-fn a_port_that_is_in_use_is_blamed_on_its_own_key() {
+fn a_port_in_use_names_its_setting() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -58,7 +58,7 @@ fn a_port_that_is_in_use_is_blamed_on_its_own_key() {
 }
 
 #[test]
-fn a_directory_that_cannot_be_used_is_blamed_on_its_own_key() {
+fn an_unusable_directory_names_its_setting() {
     let dir = tempfile::tempdir().expect("a directory");
     let dir = dir.path();
     fs::write(dir.join("file"), "").expect("written");

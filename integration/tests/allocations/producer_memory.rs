@@ -7,7 +7,7 @@ use ottla_client::{NewRecord, ProduceError, Producer, ProducerConfig};
 use super::HELD;
 
 #[actix::test]
-async fn tiny_records_hold_what_the_buffer_allows() {
+async fn tiny_records_stay_within_the_buffer_limit() {
     const BUFFER: usize = 4 << 20;
     // Bound but never accepting: the broker is reachable and never responds.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_deleted_on_request_is_not_missed() {
+    fn deleted_records_do_not_count_as_lost() {
         let mut history = History::default();
         history.acknowledge(id(1, 1), 0, Some(0));
         history.delete(0, 1);

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_nobody_waits_for_is_named() {
+    fn an_unexpected_response_is_reported() {
         let mut wire = Wire::default();
         wire.on_request_bytes(&[request(1, 0), request(2, 0)].concat(), long_ago());
         assert!(wire.on_response_bytes(&response(2, 1)).is_some());

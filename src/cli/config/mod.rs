@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_person_is_told_what_has_no_effect() {
+    fn only_human_readable_output_marks_ignored_settings() {
         let rows =
             ["num.partitions", "background.threads"].map(|key| row(&Settings::defaults(), key));
         let plain = "num.partitions=1\t(default)\nbackground.threads=10\t(default)";

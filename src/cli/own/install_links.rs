@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_another_s_is_kept_unless_forced() {
+    fn foreign_files_are_kept_unless_forced() {
         let dir = tempfile::tempdir().expect("a directory");
         let (program, path) = (dir.path().join("ottla"), dir.path().join("kafka-topics.sh"));
         let link = |force| link(&program, &path, force).expect("a link");
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_link_to_an_ottla_that_is_gone_is_replaced_and_no_other() {
+    fn only_dangling_links_to_ottla_are_replaced() {
         let dir = tempfile::tempdir().expect("a directory");
         let (program, path) = (dir.path().join("ottla"), dir.path().join("kafka-topics.sh"));
         let old = dir.path().join("old").join("ottla");

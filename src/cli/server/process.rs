@@ -263,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_runs_a_broker_is_one() {
+    fn only_broker_processes_are_recognised() {
         for line in [
             "/opt/bin/ottla server-start --detached s.properties",
             "bin/kafka-server-start.sh s.properties",
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_of_sockets_tells_who_listens() {
+    fn the_socket_table_identifies_listeners() {
         let line = "   0: 0100007F:2384 00000000:0000 0A 00000000:00000000 00:00000000 00000000  \
                     1000        0 41234 1 0000000000000000 100 0 0 10 0";
         assert_eq!(listening(line).map(|(inode, at)| (inode, at.port())), Some(("41234", 9092)));

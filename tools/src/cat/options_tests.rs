@@ -7,7 +7,7 @@ fn parsed(line: &str) -> Result<Options, EarlyExit> {
 }
 
 #[test]
-fn letters_may_stand_together() {
+fn short_options_can_be_combined() {
     let options = parsed("-CJeqt topic -p1 -b host:1 -c 5 -f %s -u").expect("understood");
     assert_eq!(options.mode, Some(Mode::Consume));
     assert!(options.json && options.exit_at_end && options.unbuffered);
@@ -37,7 +37,7 @@ fn offsets_have_many_forms() {
 }
 
 #[test]
-fn words_files_and_headers() {
+fn arguments_files_and_headers() {
     let options = parsed("-P a -t t b -H x=1 -H y -k key -Z -K : -D \\t -F none -X acks=1 -- -c");
     let options = options.expect("understood");
     assert_eq!(options.words, ["a", "b", "-c"]);
@@ -53,7 +53,7 @@ fn words_files_and_headers() {
 }
 
 #[test]
-fn what_is_wrong_is_said_as_kcat_says_it() {
+fn errors_match_kcat() {
     let fatal = |line: &str| parsed(line).expect_err("refused").to_string();
     assert!(fatal("-X acks").starts_with("-X takes name=value, not acks;"));
     assert_eq!(fatal("-y"), "unknown argument: -y");

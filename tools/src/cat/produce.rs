@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_cut_off_or_fixed() {
+    fn keys_are_split_off_or_fixed() {
         let plain = maker(|_| {});
         assert_eq!(parts(&plain, "a:b"), pair(None, Some("a:b")));
         let keyed = maker(|options| options.key_delimiter = Some(b"::".to_vec()));
@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn input_is_cut_at_the_delimiter() {
+    fn input_is_split_at_the_delimiter() {
         let cut = |text: &'static [u8], delimiter: &[u8], most| {
             let mut chunks = read(Box::new(text), delimiter.to_vec(), most);
             let (mut found, mut failed) = (Vec::new(), None);

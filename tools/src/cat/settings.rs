@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_listed_can_be_set_and_what_is_set_is_dumped() {
+    fn listed_settings_can_be_set_and_dumped() {
         let mut options = Options { files: Some(Vec::new()), ..Options::default() };
         for line in list().lines().skip(1) {
             let name = line.split(' ').next().unwrap_or_default();
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_taken_and_refused_as_librdkafka_does_it() {
+    fn values_are_validated_as_in_librdkafka() {
         let found = |name: &str, value: &str| {
             let set = vec![(name.to_owned(), value.to_owned())];
             let options =

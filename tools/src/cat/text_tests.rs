@@ -23,7 +23,7 @@ fn written(format: &Format, message: &Message<'_>) -> String {
 }
 
 #[test]
-fn every_letter_of_a_format_means_what_it_means_to_kcat() {
+fn format_specifiers_match_kcat() {
     let format = Format::parse("%t [%p] @%o %T: %k(%K)=%s(%S) %h 100%%\\n").expect("a format");
     assert_eq!(written(&format, &message()), "t [2] @7 1000: k(1)=value(5) a=1,b=NULL,c= 100%\n");
     let none = Message { key: None, payload: None, headers: &[], ..message() };

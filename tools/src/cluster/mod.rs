@@ -161,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_make_their_column() {
+    fn the_host_column_fits_its_content() {
         let broker = DescribeClusterBroker::default()
             .with_broker_id(1.into())
             .with_host("broker-one.example".into())

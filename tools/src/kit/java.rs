@@ -85,7 +85,7 @@ mod tests {
 
     /// The expected order is what `kafka-topics.sh --describe` of Kafka 4.3 printed.
     #[test]
-    fn a_map_goes_by_its_buckets() {
+    fn a_map_iterates_in_bucket_order() {
         let names = vec!["c1", "q.a_b", "ra", "t1"];
         let order = hash_order(names.len(), names, |name| string_hash(name));
         assert_eq!(order, ["q.a_b", "t1", "c1", "ra"]);

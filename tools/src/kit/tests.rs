@@ -87,7 +87,7 @@ fn help_says_first_what_the_command_is_for() {
 }
 
 #[test]
-fn people_get_help_as_what_they_asked_for() {
+fn native_help_succeeds() {
     assert!(matches!(own("--help"), Err(Stop::Exit(0))));
     assert!(matches!(own("-h"), Err(Stop::Exit(0))));
     // Parsing succeeds without arguments: the tool checks its required options itself.
@@ -108,7 +108,7 @@ fn people_need_no_address() {
 }
 
 #[test]
-fn a_slip_is_answered_with_what_was_meant() {
+fn a_typo_gets_a_suggestion() {
     let said = complaint(own("--lisst"));
     assert_eq!(said, "unknown option --lisst; did you mean --list?\ntry: ottla tool --help");
     let said = complaint(
@@ -118,7 +118,7 @@ fn a_slip_is_answered_with_what_was_meant() {
 }
 
 #[test]
-fn a_word_and_what_goes_without_saying_are_options() {
+fn positional_and_implicit_arguments_become_options() {
     let spec = || {
         spec().positional("topic", "TOPIC").implicit(|given| match given.has("list") {
             true => Vec::new(),
@@ -202,7 +202,7 @@ fn argparse4j_takes_abbreviations_and_short_names() {
 }
 
 #[test]
-fn people_may_give_options_behind_the_command() {
+fn options_may_follow_the_subcommand() {
     let inner = || Spec::argparse4j().flag("status", "How it is.");
     let spec = || Spec::argparse4j().bootstrap().command("describe", "Tell.", inner());
     let words = ["describe", "--bootstrap-server", "h:1", "--status"].map(str::to_owned);
@@ -213,7 +213,7 @@ fn people_may_give_options_behind_the_command() {
 }
 
 #[test]
-fn argparse4j_asks_for_what_it_needs() {
+fn argparse4j_enforces_required_options() {
     let said = |words| {
         let said = complaint(parse_str(words, cluster()));
         let (message, help) = said.split_once("\ntry: ").expect("where the help is");

@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn people_leave_out_what_goes_without_saying() {
+    fn omitted_time_parts_have_defaults() {
         let day = 86_400_000;
         for (text, millis) in [
             ("45s", 10 * day - 45_000),

@@ -187,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replica_is_where_its_broker_says() {
+    fn a_replicas_directory_comes_from_its_broker() {
         let replica = (1, TopicPartition::new("orders", 0));
         let place = |now: Option<&str>, then: Option<&str>| ReplicaDirs {
             now: now.map(str::to_owned),

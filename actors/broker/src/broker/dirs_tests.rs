@@ -6,7 +6,7 @@ use super::super::Broker;
 use super::*;
 
 #[test]
-fn a_node_that_ended_before_it_learned_anything_asks_again() {
+fn a_node_that_stopped_without_metadata_retries_discovery() {
     actix_rt::System::new().block_on(async {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().to_str().unwrap();

@@ -60,7 +60,7 @@ async fn responds(stream: &mut TcpStream) -> bool {
 }
 
 #[test]
-fn a_leader_whose_disk_hangs_gives_way_and_is_back_when_it_thaws() {
+fn a_leader_with_a_hung_disk_resigns_and_rejoins_afterwards() {
     // This core's stall would not stop the broker's heartbeats without the watchdog.
     hang_leader(Stall::Core(1));
 }

@@ -134,7 +134,7 @@ fn same(left: &MetadataImage, right: &MetadataImage) -> bool {
 }
 
 #[actix::test]
-async fn what_was_answered_is_there_after_a_restart() {
+async fn acknowledged_changes_survive_a_restart() {
     let dir = TempDir::new().unwrap();
     let first = start_on(Arc::new(RealDisk), dir.path(), 1_000);
     first.register().await;

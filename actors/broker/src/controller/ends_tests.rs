@@ -153,7 +153,7 @@ impl Handler<EndConsensus> for ControllerActor {
 }
 
 #[actix::test]
-async fn a_controller_whose_consensus_ends_is_built_anew() {
+async fn the_controller_restarts_when_consensus_stops() {
     let dir = TempDir::new().unwrap();
     let guarded = Guarded::start(Arc::new(RealDisk), dir.path(), 10);
     guarded.started.register().await;
@@ -195,7 +195,7 @@ async fn a_metadata_log_that_cannot_be_written_ends_the_broker() {
 
 /// Built anew on an empty log, the controller would have every topic deleted.
 #[actix::test]
-async fn a_metadata_log_that_was_taken_away_ends_the_broker() {
+async fn a_removed_metadata_log_stops_the_broker() {
     let dir = TempDir::new().unwrap();
     let guarded = Guarded::start(Arc::new(RealDisk), dir.path(), 10);
     guarded.started.register().await;
@@ -212,7 +212,7 @@ async fn a_metadata_log_that_was_taken_away_ends_the_broker() {
 }
 
 #[actix::test]
-async fn a_metadata_log_without_room_goes_on_when_there_is_some() {
+async fn the_metadata_log_resumes_after_a_full_disk() {
     use rustix::io::Errno;
     let dir = TempDir::new().unwrap();
     let disk = ErrnoDisk::over(Arc::new(ScratchDisk));

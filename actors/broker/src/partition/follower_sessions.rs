@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_is_absent_when_none_of_its_fetchers_asks() {
+    fn a_follower_is_absent_when_none_of_its_fetchers_fetches() {
         let sessions = FollowerSessions::default();
         sessions.release(open(&sessions, "a"));
         let waiting = open(&sessions, "b");

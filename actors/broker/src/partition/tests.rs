@@ -279,7 +279,7 @@ fn left_of(path: &std::path::Path, partition: &TopicPartition) -> Vec<String> {
 }
 
 #[test]
-fn a_topic_whose_partition_was_given_up_is_deleted_and_made_again() {
+fn a_topic_with_a_failed_partition_can_be_recreated() {
     run(async |path| {
         let rig = Rig::real(path);
         rig.open(spec("a", 0)).await;
@@ -299,7 +299,7 @@ fn a_topic_whose_partition_was_given_up_is_deleted_and_made_again() {
 }
 
 #[test]
-fn a_partition_that_is_stopped_between_two_incarnations_stays_away() {
+fn a_partition_stopped_during_a_restart_stays_stopped() {
     run(async |path| {
         let rig = Rig::real(path);
         for round in 0..20 {
@@ -458,7 +458,7 @@ fn another_leader_is_named_and_fenced_epochs_are_refused() {
 }
 
 #[test]
-fn old_segments_go_and_readers_hear_of_it() {
+fn retention_deletes_segments_and_readers_see_the_new_start() {
     run(async |path| {
         let options = StorageOptions { retention_check_ms: 10, ..StorageOptions::default() };
         let rig = Rig::with(Arc::new(RealDisk), path, options);

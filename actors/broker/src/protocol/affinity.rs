@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_busy_core_takes_nobody_and_is_asked_less_often() {
+    fn a_busy_core_rejects_migrations_and_retries_back_off() {
         let mut affinity = CoreAffinity::new(0, 0);
         assert_eq!(decide(&mut affinity, 1, Duration::from_secs(9), STREAK), None);
         record_responses(&mut affinity, 1, STREAK);

@@ -20,7 +20,7 @@ fn a_buffer_comes_back_to_its_core_from_any_thread() {
 }
 
 #[test]
-fn what_nobody_needs_is_freed_at_the_second_look() {
+fn unused_buffers_are_freed_at_the_second_sweep() {
     let two = [Buffer::with_capacity(1), Buffer::with_capacity(SMALLEST)];
     drop(two);
     assert_eq!(kept(), 2 * (SMALLEST + SLACK));
@@ -43,7 +43,7 @@ fn a_thread_that_is_left_keeps_no_buffer() {
 }
 
 #[test]
-fn a_core_keeps_so_much_and_no_giants() {
+fn the_buffer_pool_bounds_its_count_and_sizes() {
     drop(Buffer::with_capacity(LARGEST + 1));
     assert_eq!(kept(), 0);
     let many: Vec<_> = (0..40).map(|_| Buffer::with_capacity(1_000_000)).collect();

@@ -59,7 +59,7 @@ fn read_all(chunks: Vec<Vec<u8>>, limit: usize, handed_on: bool) -> Result<Vec<B
 }
 
 #[test]
-fn a_length_out_of_bounds_is_refused_before_anything_is_set_aside() {
+fn an_invalid_length_is_rejected_before_allocation() {
     for (length, error) in [
         (-1, FrameError::NegativeLength(-1)),
         (i32::MIN, FrameError::NegativeLength(i32::MIN)),
@@ -71,7 +71,7 @@ fn a_length_out_of_bounds_is_refused_before_anything_is_set_aside() {
 }
 
 #[test]
-fn a_promised_length_sets_nothing_aside() {
+fn a_declared_length_allocates_nothing() {
     let mut stream = Chunks(vec![99_000_000_i32.to_be_bytes().to_vec()]);
     let mut frames = Frames::new(100_000_000);
     poll_fn(|cx| frames.poll_read(usize::MAX, &mut stream, cx)).now_or_never().unwrap().unwrap();
@@ -81,7 +81,7 @@ fn a_promised_length_sets_nothing_aside() {
 }
 
 #[test]
-fn what_is_set_aside_grows_with_what_is_known_of_a_frame() {
+fn the_reservation_grows_with_the_received_part_of_a_frame() {
     let body: Vec<u8> = (0..=255).cycle().take(20_000).collect();
     let whole = [framed(&body), framed(b"next")].concat();
     for first in [1, 3, 4, 5, 9_000, 20_003] {
@@ -128,7 +128,7 @@ fn a_long_frame_is_received_where_it_stays() {
 }
 
 #[test]
-fn a_buffer_follows_what_has_arrived() {
+fn a_buffer_grows_with_the_received_bytes() {
     let mut start = 99_000_000_i32.to_be_bytes().to_vec();
     start.resize(300_000, 7);
     let mut stream = Chunks(vec![framed(&vec![1; 1_500_000]), start]);
@@ -167,7 +167,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn frames_survive_any_cut(
+    fn frames_decode_however_the_input_is_split(
         sizes in prop::collection::vec(prop_oneof![0usize..200, 10_000usize..200_000], 1..8),
         cuts in prop::collection::vec(1usize..70_000, 1..60),
         handed_on: bool,

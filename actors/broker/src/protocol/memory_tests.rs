@@ -88,7 +88,7 @@ fn slow_producers_that_want_thirty_times_the_memory_are_all_served() {
 }
 
 #[test]
-fn a_frame_larger_than_all_memory_passes_and_one_that_drips_gives_way() {
+fn an_oversized_frame_is_admitted_and_a_slow_one_yields() {
     let clock = Clock::flowing();
     let time = clock.clone();
     let rules = ConnectionRules { max_idle_ms: None, ..rules() };

@@ -88,7 +88,7 @@ fn run<F: Future<Output = ()>>(test: F) {
 }
 
 #[test]
-fn a_lone_answer_with_a_short_file_range_is_sent_by_the_thread_that_gives_it() {
+fn a_single_short_file_response_is_written_inline() {
     run(async {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("segment");
@@ -106,7 +106,7 @@ fn a_lone_answer_with_a_short_file_range_is_sent_by_the_thread_that_gives_it() {
 }
 
 #[test]
-fn a_lone_answer_is_sent_by_the_thread_that_gives_it() {
+fn a_single_response_is_written_inline() {
     run(async {
         let mut fixture = Fixture::new().await;
         let slot = fixture.open();
@@ -151,7 +151,7 @@ fn answers_of_a_client_that_does_not_wait_are_left_to_the_pump() {
 }
 
 #[test]
-fn what_is_no_socket_is_written_by_the_pump_alone() {
+fn only_the_pump_writes_to_streams_that_are_not_sockets() {
     let (server, client) = tokio::io::duplex(100);
     let server = Transport::new(Incoming::Stream(Box::new(server))).unwrap();
     let fixture = Fixture::with(server, client);
@@ -169,7 +169,7 @@ fn what_is_no_socket_is_written_by_the_pump_alone() {
 }
 
 #[test]
-fn while_the_pump_writes_nobody_else_does() {
+fn no_inline_write_happens_while_the_pump_writes() {
     run(async {
         let fixture = Fixture::new().await;
         fixture.taken();
@@ -184,7 +184,7 @@ fn while_the_pump_writes_nobody_else_does() {
 }
 
 #[test]
-fn what_the_socket_does_not_take_is_left_to_the_pump() {
+fn the_pump_finishes_a_partial_write() {
     run(async {
         let mut fixture = Fixture::new().await;
         let piece = vec![7; 10_000];
@@ -206,7 +206,7 @@ fn what_the_socket_does_not_take_is_left_to_the_pump() {
 }
 
 #[test]
-fn a_closed_outbox_sends_nothing_and_lets_the_socket_go() {
+fn a_closed_outbox_sends_nothing_and_releases_the_socket() {
     run(async {
         let mut fixture = Fixture::new().await;
         let slot = fixture.open();

@@ -52,7 +52,7 @@ fn a_thread_that_is_left_keeps_no_pipe() {
 }
 
 #[test]
-fn a_pipe_takes_nothing_behind_the_end_of_a_file() {
+fn splice_stops_at_the_end_of_a_file() {
     let mut file = tempfile::tempfile().unwrap();
     file.write_all(b"short").unwrap();
     let mut pipe = Pipe::borrow().unwrap();

@@ -143,7 +143,7 @@ fn pipelined_requests_are_answered_in_order() {
 }
 
 #[test]
-fn a_client_that_keeps_sending_leaves_its_core_turns_for_others() {
+fn a_busy_client_does_not_starve_its_core() {
     const REQUESTS: usize = 40_000;
     with_server(rules(), |address, node, _| async move {
         // Count how often each core polls its sockets.
@@ -221,7 +221,7 @@ fn connections_that_stay_are_given_cores_in_turn_and_lose_nothing() {
 }
 
 #[test]
-fn a_crowd_that_comes_at_once_is_served() {
+fn a_burst_of_connections_is_served() {
     with_server(rules(), |address, node, _| async move {
         let (release, held) = std::sync::mpsc::channel::<()>();
         node.cores.run_on(0, move || assert!(held.recv().is_err()));
@@ -239,7 +239,7 @@ fn a_crowd_that_comes_at_once_is_served() {
 }
 
 #[test]
-fn more_than_a_few_at_once_are_given_cores_as_they_come() {
+fn a_burst_of_connections_is_assigned_to_cores_on_arrival() {
     with_server(rules(), |address, node, server| async move {
         // While the acceptor's core is blocked, connections wait in the backlog.
         let (release, held) = std::sync::mpsc::channel::<()>();
@@ -280,7 +280,7 @@ fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
 }
 
 #[test]
-fn client_software_must_be_words() {
+fn client_software_names_are_validated() {
     with_server(rules(), |address, _, _| async move {
         let mut client = TcpStream::connect(address).await.unwrap();
         for (software, code) in [("-x", 42), ("", 42), ("a b", 42), ("librdkafka", 0)] {
@@ -334,7 +334,7 @@ fn bytes_may_arrive_one_by_one() {
 }
 
 #[test]
-fn promised_bytes_set_nothing_aside() {
+fn declared_lengths_reserve_no_memory() {
     with_server(rules(), |address, node, _| async move {
         let mut clients = Vec::new();
         for _ in 0..200 {

@@ -35,7 +35,7 @@ fn shape(segments: &[Segment]) -> (usize, usize, Vec<u8>) {
 }
 
 #[test]
-fn short_ranges_are_copied_in_their_places() {
+fn short_ranges_are_copied_in_order() {
     let dir = tempfile::tempdir().unwrap();
     let (file, content) = file(dir.path(), 10_000);
     let mut segments = vec![
@@ -52,7 +52,7 @@ fn short_ranges_are_copied_in_their_places() {
 }
 
 #[test]
-fn what_is_long_stays_as_it_is() {
+fn long_ranges_are_not_copied() {
     let dir = tempfile::tempdir().unwrap();
     let (file, _) = file(dir.path(), SHORT);
     let length = u32::try_from(SHORT).unwrap();
@@ -68,7 +68,7 @@ fn what_is_long_stays_as_it_is() {
 }
 
 #[test]
-fn a_file_that_was_cut_is_left_to_who_sends_it() {
+fn a_truncated_file_is_left_to_the_writer() {
     let dir = tempfile::tempdir().unwrap();
     let (file, _) = file(dir.path(), 100);
     let mut segments = vec![bytes("head"), slice(&file, 50, 51)];

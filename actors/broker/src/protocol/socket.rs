@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn others_are_looked_at_between_the_turns_of_one() {
+    fn other_sockets_are_polled_between_turns() {
         actix::System::new().block_on(async {
             let (client, server) = std::os::unix::net::UnixStream::pair().unwrap();
             server.set_nonblocking(true).unwrap();

@@ -34,7 +34,7 @@ fn pipelined_requests_are_answered_in_order() {
 }
 
 #[test]
-fn who_hangs_up_is_gone_and_who_sends_no_more_gets_its_answers() {
+fn a_close_drops_the_connection_and_a_half_close_gets_responses() {
     with_server(rules(), |_, node, server| async move {
         let mut half = connect(&server, 100_000).await;
         half.write_all(&long_request(1, 90_000)[..50_000]).await.unwrap();

@@ -171,7 +171,7 @@ async fn buffer_after_a_file(mut writer: Writer) -> usize {
 }
 
 #[test]
-fn the_buffer_of_a_local_peer_is_fitted_unless_somebody_set_it() {
+fn the_socket_buffer_of_a_local_peer_is_tuned_unless_configured() {
     run(async {
         // The kernel doubles the requested size.
         assert_eq!(buffer_after_a_file(Writer::new(true)).await, 2 * LOCAL_BUFFER);
@@ -196,7 +196,7 @@ fn a_file_range_leaves_without_a_pipe_when_all_are_lent() {
 }
 
 #[test]
-fn a_file_that_was_cut_short_ends_the_connection() {
+fn a_truncated_file_closes_the_connection() {
     run(async {
         let dir = tempfile::tempdir().unwrap();
         let file = file(dir.path(), &[1; 100]);
@@ -239,7 +239,7 @@ fn a_ticket_is_freed_after_the_last_byte() {
 }
 
 #[test]
-fn a_turn_is_over_before_one_reader_has_kept_the_core_for_long() {
+fn a_write_turn_is_bounded() {
     run(async {
         let dir = tempfile::tempdir().unwrap();
         let content = vec![7; 8 << 20];

@@ -67,7 +67,7 @@ fn dirs_of(path: &Path, topic: &str) -> Vec<String> {
 }
 
 #[actix::test]
-async fn topics_come_and_go_with_their_directories() {
+async fn directories_are_created_and_deleted_with_their_topics() {
     let dir = TempDir::new().unwrap();
     let broker = start(dir.path().to_str().unwrap()).await;
     let node = Arc::clone(broker.node());
@@ -339,7 +339,7 @@ impl actix::Handler<PanicNow> for ReplicaManager {
 }
 
 #[actix::test]
-async fn a_manager_that_panics_is_rebuilt_beside_what_runs() {
+async fn a_restarted_manager_keeps_running_partitions() {
     let dir = TempDir::new().unwrap();
     let broker = start(dir.path().to_str().unwrap()).await;
     let node = Arc::clone(broker.node());

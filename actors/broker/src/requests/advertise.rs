@@ -123,7 +123,7 @@ eth0\t000012AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0
     }
 
     #[test]
-    fn ids_are_told_from_names() {
+    fn ids_are_distinguished_from_names() {
         assert!(is_container_id("3f2a9c1d77be"));
         assert!(
             !is_container_id("broker")

@@ -208,7 +208,7 @@ fn with_internals<F: Future<Output = ()>>(
 }
 
 #[test]
-fn fetches_and_idle_connections_go_by_the_clock_of_their_broker() {
+fn fetch_and_idle_timeouts_use_the_broker_clock() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("data").to_string_lossy().into_owned();
     let settings = [("listeners", "PLAINTEXT://127.0.0.1:0"), ("log.dirs", &path)];
@@ -270,7 +270,7 @@ fn every_version_of_produce_and_fetch() {
 }
 
 #[test]
-fn what_is_not_there_is_refused_as_kafka_does() {
+fn unknown_resources_get_kafkas_errors() {
     with_broker(|mut client, topic| async move {
         let stranger = Topic { name: "stranger", id: TopicId::from_u128(9) };
         let unknown = ResponseError::UnknownTopicOrPartition.code();
@@ -346,7 +346,7 @@ fn a_long_poll_of_an_older_segment_has_nothing_to_wait_for() {
 }
 
 #[test]
-fn the_first_batch_comes_whole_and_the_rest_as_it_fits() {
+fn only_the_first_batch_may_exceed_the_fetch_limit() {
     with_broker(|mut client, topic| async move {
         for partition in [0, 1, 2] {
             for _ in 0..3 {
@@ -363,7 +363,7 @@ fn the_first_batch_comes_whole_and_the_rest_as_it_fits() {
 }
 
 #[test]
-fn a_session_tells_only_what_is_new() {
+fn a_fetch_session_returns_only_changes() {
     with_broker(|mut client, topic| async move {
         let full = fetch(13, &topic, &[(0, 0), (1, 0), (2, 0)]).with_session_epoch(0);
         let opened = client.fetch(13, &full).await;

@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hosts_look_as_in_java() {
+    fn hosts_are_formatted_as_in_java() {
         let host = |text: &str| java_host(text.parse().unwrap());
         assert_eq!(host("127.0.0.1:9092"), "/127.0.0.1");
         assert_eq!(host("[::1]:9092"), "/0:0:0:0:0:0:0:1");

@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_named_twice_is_not_looked_up() {
+    fn duplicate_partitions_are_not_looked_up() {
         let topic = |name: &'static str, partitions: &[(i32, i64)]| {
             let partition = |(index, time): &(i32, i64)| {
                 ListOffsetsPartition::default().with_partition_index(*index).with_timestamp(*time)

@@ -189,7 +189,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_resource_is_described_once_with_all_that_is_asked_for() {
+    fn duplicate_resources_are_merged() {
         let resource = |kind, name: &'static str, keys: Option<&[&'static str]>| {
             let keys = keys.map(|keys| keys.iter().copied().map(StrBytes::from_static_str));
             DescribeConfigsResource::default()

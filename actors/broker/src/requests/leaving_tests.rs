@@ -59,7 +59,7 @@ fn a_partition_that_is_named_often_is_watched_once() {
 }
 
 #[test]
-fn who_hangs_up_while_it_waits_is_gone_at_once() {
+fn a_disconnect_cancels_a_waiting_request() {
     with_internals(&[], |internals, client, topic| async move {
         for reset in [false, true] {
             let mut clients = Vec::new();
@@ -88,7 +88,7 @@ fn who_hangs_up_while_it_waits_is_gone_at_once() {
 }
 
 #[test]
-fn who_hangs_up_a_stream_that_is_no_socket_is_gone_at_once() {
+fn closing_an_in_process_stream_frees_it_at_once() {
     with_internals(&[], |internals, _, topic| async move {
         // The later requests wait for the response to the first.
         for requests in [1, 30] {
@@ -106,7 +106,7 @@ fn who_hangs_up_a_stream_that_is_no_socket_is_gone_at_once() {
 }
 
 #[test]
-fn who_sends_no_more_gets_all_its_answers() {
+fn a_half_closed_connection_gets_all_responses() {
     with_internals(&[], |internals, _, topic| async move {
         for _ in 0..5 {
             let mut client = internals.client().await;
@@ -138,7 +138,7 @@ fn who_sends_no_more_gets_all_its_answers() {
 }
 
 #[test]
-fn answers_that_nobody_reads_leave_room_for_others() {
+fn unread_responses_do_not_exhaust_the_memory_budget() {
     // A total budget of 512 KiB, and topics whose metadata takes a quarter of it.
     let half = "524288";
     let settings = [("queued.max.request.bytes", half), ("socket.request.max.bytes", half)];

@@ -63,7 +63,7 @@ fn run(test: impl AsyncFnOnce(&Path)) {
 }
 
 #[test]
-fn who_writes_to_a_slow_disk_lets_no_other_log_wait() {
+fn a_slow_write_does_not_block_other_logs() {
     run(async |path| {
         let (rig, disk) = stuck(path, false).await;
         let mut appends: Vec<_> = (0..5).map(|_| rig.append(&heavy(), -1, batch(2))).collect();
@@ -160,7 +160,7 @@ fn a_log_is_not_opened_again_before_its_helper_is_done() {
 }
 
 #[test]
-fn retention_on_a_slow_disk_lets_no_other_log_wait() {
+fn slow_retention_does_not_block_other_logs() {
     run(async |path| {
         let (rig, disk) = stuck(path, true).await;
         disk.writes.set(false);

@@ -10,7 +10,7 @@ use crate::storage::StorageOptions;
 use crate::storage::slow_disk::SlowDisk;
 
 #[test]
-fn a_log_that_brings_more_than_the_disk_takes_waits_alone_and_in_order() {
+fn write_back_throttles_only_the_fast_log_and_keeps_its_order() {
     let dir = tempfile::tempdir().expect("a directory");
     actix_rt::System::new().block_on(async {
         let disk = SlowDisk { dirty_allowance: Some(64 << 10), ..SlowDisk::default() };
@@ -51,7 +51,7 @@ fn a_log_that_brings_more_than_the_disk_takes_waits_alone_and_in_order() {
 }
 
 #[test]
-fn what_an_idle_log_has_is_handed_over_when_a_directory_has_much() {
+fn idle_logs_are_written_back_under_dirty_page_pressure() {
     let dir = tempfile::tempdir().expect("a directory");
     actix_rt::System::new().block_on(async {
         let disk = SlowDisk { dirty_allowance: Some(64 << 10), ..SlowDisk::default() };

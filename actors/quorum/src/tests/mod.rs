@@ -291,7 +291,7 @@ fn committed_entries_survive_crashes_and_partitions() {
 }
 
 #[test]
-fn a_voter_that_is_heard_but_not_reached_is_not_elected() {
+fn a_voter_with_one_way_connectivity_is_not_elected() {
     for deaf in VOTERS {
         simulate(1, async || {
             let mut cluster = Cluster::start(1_000).await;
@@ -311,7 +311,7 @@ fn a_voter_that_is_heard_but_not_reached_is_not_elected() {
 }
 
 #[test]
-fn nobody_waits_for_a_time_out_when_the_leader_is_back_at_once() {
+fn a_quick_leader_restart_needs_no_election_timeout() {
     simulate(1, async || {
         let mut cluster = Cluster::start(1_000).await;
         for name in ["a", "b", "c"] {

@@ -25,7 +25,7 @@ async fn take_blocks(wires: Arc<Wires>, id: BrokerId) -> Vec<i64> {
 }
 
 #[test]
-fn all_nodes_write_and_none_overlooks_what_another_wrote() {
+fn concurrent_proposals_see_earlier_writes() {
     for seed in 0..20 {
         simulate(seed, async || {
             let mut cluster = Cluster::start(1_000).await;

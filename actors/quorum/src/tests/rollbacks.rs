@@ -42,7 +42,7 @@ fn assert_deposed_leader_has_no_majority(quorum: fn(Vec<BrokerId>, Arc<dyn Peers
 }
 
 #[test]
-fn a_voter_without_its_disk_elects_nobody_after_a_restart_before_it_has_joined() {
+fn a_wiped_voter_does_not_vote_until_it_has_joined() {
     simulate(1, async || {
         let mut cluster = Cluster::start(1_000).await;
         cluster.commit("first").await;
@@ -69,7 +69,7 @@ fn a_voter_without_its_disk_elects_nobody_after_a_restart_before_it_has_joined()
 }
 
 #[test]
-fn a_leader_that_comes_back_with_an_older_copy_of_its_log_leads_no_more() {
+fn a_leader_restored_from_a_backup_loses_leadership() {
     simulate(1, async || {
         let mut cluster = Cluster::start(1_000).await;
         cluster.commit("first").await;

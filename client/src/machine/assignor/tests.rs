@@ -181,7 +181,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn every_partition_goes_to_one_member_that_wants_it(group in groups()) {
+    fn every_partition_is_assigned_to_one_subscriber(group in groups()) {
         for assignor in Assignor::ALL {
             check_complete(&group, &assignor.assign(&group.partitions, &group.members));
         }
@@ -252,7 +252,7 @@ proptest! {
 }
 
 #[test]
-fn a_member_that_was_away_does_not_take_back_what_was_given_on() {
+fn a_stale_member_does_not_reclaim_reassigned_partitions() {
     let topics: BTreeSet<TopicName> = [TopicName::from("t")].into();
     let member = |id: &str, owned: &[i32], generation| Member {
         id: id.to_owned(),

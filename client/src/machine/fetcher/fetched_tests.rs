@@ -44,7 +44,7 @@ fn offsets(fetched: &mut Fetched, config: &FetcherConfig) -> Vec<i64> {
 }
 
 #[test]
-fn every_codec_is_read_from_the_offset_that_was_asked_for() {
+fn every_codec_is_read_from_the_fetch_offset() {
     for codec in Compression::ALL {
         let bytes = [batch(10, &["a", "b", "c"], codec), batch(13, &["d"], codec)].concat();
         assert_eq!(complete_batches(&bytes), (Some(Offset(14)), bytes.len()));
@@ -61,7 +61,7 @@ fn every_codec_is_read_from_the_offset_that_was_asked_for() {
 }
 
 #[test]
-fn a_last_batch_that_is_cut_short_is_left_for_the_next_answer() {
+fn a_partial_last_batch_is_fetched_again() {
     let mut bytes = [batch(0, &["a"], Compression::None), batch(1, &["b"], Compression::None)];
     bytes[1].truncate(70);
     let first = bytes[0].len();
@@ -103,7 +103,7 @@ fn markers_are_never_seen_and_move_the_position() {
 }
 
 #[test]
-fn aborted_transactions_are_left_out_where_that_is_asked_for() {
+fn read_committed_skips_aborted_transactions() {
     // Producer 7 writes offsets 0 and 2, aborts that transaction, then writes offset 4. Producer 8
     // writes offset 1 and commits. Offset 6 is non-transactional.
     let plain = batch(6, &["p"], Compression::None);

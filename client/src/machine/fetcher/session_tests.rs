@@ -23,7 +23,7 @@ fn all(count: i32) -> BTreeSet<TopicPartition> {
 }
 
 #[test]
-fn only_what_changed_is_said() {
+fn only_changed_partitions_are_sent() {
     let mut session = Session::default();
     let first = session.request(asks(&[(0, 1), (1, 2)]));
     assert_eq!((first.session_id, first.session_epoch), (0, 0));
@@ -42,7 +42,7 @@ fn only_what_changed_is_said() {
 }
 
 #[test]
-fn a_broker_without_room_for_sessions_is_told_everything_each_time() {
+fn without_a_session_every_fetch_is_full() {
     let mut session = Session::default();
     for offset in 0..3 {
         let request = session.request(asks(&[(0, offset), (1, 0)]));
@@ -53,7 +53,7 @@ fn a_broker_without_room_for_sessions_is_told_everything_each_time() {
 }
 
 #[test]
-fn a_session_that_is_lost_begins_anew() {
+fn a_lost_session_is_recreated() {
     let open = || {
         let mut session = Session::default();
         session.request(asks(&[(0, 1), (1, 2)]));

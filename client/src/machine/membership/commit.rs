@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_new_is_committed_when_it_is_time() {
+    fn new_offsets_are_committed_at_the_interval() {
         let done = |offset| {
             BTreeMap::from([
                 (TopicPartition::new("t", 0), Position::at(Offset(offset))),

@@ -142,7 +142,7 @@ impl World {
 }
 
 #[test]
-fn an_eager_member_gives_everything_up_before_it_joins_again() {
+fn an_eager_member_revokes_everything_before_rejoining() {
     let mut world = World::settled(&[Assignor::Range], None, &[0, 1]);
     assert_eq!(world.heartbeat(None), []);
     assert_eq!(world.heartbeat(Some(ResponseError::RebalanceInProgress)), []);
@@ -160,7 +160,7 @@ fn an_eager_member_gives_everything_up_before_it_joins_again() {
 }
 
 #[test]
-fn a_cooperative_member_gives_up_only_what_goes_to_others() {
+fn a_cooperative_member_revokes_only_moved_partitions() {
     let assignors = [Assignor::CooperativeSticky];
     let mut world = World::settled(&assignors, None, &[0, 1]);
     world.heartbeat(Some(ResponseError::RebalanceInProgress));
@@ -180,7 +180,7 @@ fn a_cooperative_member_gives_up_only_what_goes_to_others() {
 }
 
 #[test]
-fn a_sticky_member_says_what_it_had_although_it_gave_it_up() {
+fn a_sticky_member_reports_its_previous_assignment() {
     let mut world = World::settled(&[Assignor::Sticky], None, &[0, 1]);
     world.heartbeat(Some(ResponseError::RebalanceInProgress));
     world.poll();
@@ -191,7 +191,7 @@ fn a_sticky_member_says_what_it_had_although_it_gave_it_up() {
 }
 
 #[test]
-fn the_leader_divides_what_there_is_and_divides_again_when_that_changes() {
+fn the_leader_reassigns_when_metadata_changes() {
     let mut world = World::new(&[Assignor::Range], None);
     let id = world.joins();
     // The first join only obtains a member id (KIP-394).
@@ -228,7 +228,7 @@ fn the_leader_divides_what_there_is_and_divides_again_when_that_changes() {
 }
 
 #[test]
-fn a_member_that_is_not_known_any_more_has_lost_what_it_had() {
+fn an_unknown_member_loses_its_partitions() {
     for (error, keeps_id) in
         [(ResponseError::UnknownMemberId, false), (ResponseError::IllegalGeneration, true)]
     {
@@ -242,7 +242,7 @@ fn a_member_that_is_not_known_any_more_has_lost_what_it_had() {
 }
 
 #[test]
-fn an_application_that_stays_away_loses_its_place() {
+fn exceeding_the_poll_interval_leaves_the_group() {
     let mut world = World::settled(&[Assignor::Range], None, &[0]);
     world.now = 299_999;
     assert_eq!(world.poll_outside(), [Output::Heartbeat]);
@@ -262,7 +262,7 @@ fn an_application_that_stays_away_loses_its_place() {
 }
 
 #[test]
-fn a_coordinator_that_is_gone_is_looked_for_and_asked_again() {
+fn a_lost_coordinator_is_rediscovered() {
     let mut world = World::new(&[Assignor::Range], None);
     let id = world.joins();
     world.member.on_joined(Tick::at(0), id, None, &mut world.out);
@@ -288,7 +288,7 @@ fn a_coordinator_that_is_gone_is_looked_for_and_asked_again() {
 }
 
 #[test]
-fn a_refusal_that_does_not_pass_is_told_once() {
+fn a_fatal_error_is_reported_once() {
     for error in [
         ResponseError::InconsistentGroupProtocol,
         ResponseError::FencedInstanceId,

@@ -28,7 +28,7 @@ fn an_epoch_is_noted_once() {
 }
 
 #[test]
-fn a_conflicting_entry_replaces_what_is_behind_it() {
+fn a_conflicting_entry_replaces_later_ones() {
     let mut cache = cache(&[(0, 0), (2, 10), (4, 20)]);
     assert!(cache.assign(LeaderEpoch(3), Offset(15)));
     assert_eq!(listed(&cache), [(0, 0), (2, 10), (3, 15)]);

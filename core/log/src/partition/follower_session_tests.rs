@@ -64,7 +64,7 @@ fn a_stale_watcher_is_ignored() {
 }
 
 #[test]
-fn a_follower_learns_what_is_committed_once() {
+fn a_follower_is_sent_each_high_watermark_once() {
     let mut session = FollowerSession::default();
     session.upsert(request(0, 9));
     due(&mut session);

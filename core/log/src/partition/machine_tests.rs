@@ -40,7 +40,7 @@ fn poll(seen: Offset, deadline_ms: u64, request: RequestId, watcher: u32) -> Lon
 }
 
 #[test]
-fn a_single_replica_commits_what_it_has() {
+fn a_single_replica_commits_on_append() {
     let mut machine = opened(&[1], 1);
     assert_eq!(machine.bounds().high_watermark, Offset(20));
     let mut out = Vec::new();
@@ -54,7 +54,7 @@ fn a_single_replica_commits_what_it_has() {
 }
 
 #[test]
-fn min_isr_never_asks_more_than_there_are_replicas() {
+fn min_isr_is_capped_at_the_replica_count() {
     assert_eq!(opened(&[1], 2).admit(-1), Ok(LeaderEpoch(5)));
     let mut machine = opened(&[1, 2, 3], 2);
     let shrunk = Leadership { isr: vec![BrokerId(1)], ..leadership(5, &[1, 2, 3]) };
@@ -142,7 +142,7 @@ fn watchers_hear_of_data_once() {
 }
 
 #[test]
-fn a_watcher_goes_with_its_request() {
+fn a_watcher_is_dropped_with_its_request() {
     let mut machine = opened(&[1], 1);
     let mut out = Vec::new();
     for request in 0..50 {
@@ -162,7 +162,7 @@ fn a_watcher_goes_with_its_request() {
 }
 
 #[test]
-fn what_a_follower_commits_counts_in_bytes() {
+fn a_follower_counts_committed_bytes() {
     let mut machine = opened(&[1, 2], 1);
     let mut out = Vec::new();
     machine.on_watch(poll(Offset(15), 500, RequestId(1), 1), &mut out);

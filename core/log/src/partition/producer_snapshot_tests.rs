@@ -23,7 +23,7 @@ fn states(batches: &[(i64, i16, i32, i64, i32)]) -> ProducerStates {
 }
 
 #[test]
-fn a_snapshot_reads_back() {
+fn a_snapshot_round_trips() {
     let before = states(&[(1, 0, 0, 0, 4), (2, 7, 10, 5, 0), (3, 1, 0, 6, 1)]);
     let bytes = encode_snapshot(&before);
     assert_eq!(bytes.len(), 10 + 3 * 46);

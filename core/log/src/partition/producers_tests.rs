@@ -27,7 +27,7 @@ fn written(states: &mut ProducerStates, batch: ProducerBatch) {
 }
 
 #[test]
-fn batches_follow_each_other() {
+fn sequence_numbers_are_contiguous() {
     let mut states = ProducerStates::new(DAY);
     written(&mut states, batch(1, 0, 0, 0, 3));
     written(&mut states, batch(1, 0, 3, 3, 2));
@@ -132,7 +132,7 @@ fn records_without_a_producer_leave_no_trace() {
 }
 
 #[test]
-fn several_batches_in_one_append_follow_each_other() {
+fn sequence_numbers_are_contiguous_within_an_append() {
     let states = ProducerStates::new(DAY);
     let good = [batch(1, 0, 0, 0, 2), batch(1, 0, 2, 2, 2)];
     assert_eq!(states.check(&good), Ok(SequenceVerdict::Fresh));

@@ -77,7 +77,7 @@ fn a_write_that_ends_after_a_leader_change_is_rejected_at_once() {
 }
 
 #[test]
-fn a_follower_joins_when_it_has_what_was_there_at_the_start() {
+fn a_follower_joins_the_isr_at_the_epoch_start_offset() {
     let mut machine = opened(leadership(1, 3, &IDS[..2]), 1);
     let out = &mut Vec::new();
     machine.update_follower_offset(IDS[1], Offset(7), out);
@@ -116,7 +116,7 @@ fn nothing_is_committed_while_too_few_are_in_sync() {
 }
 
 #[test]
-fn a_waiting_follower_hears_of_what_is_not_committed() {
+fn uncommitted_records_wake_a_waiting_follower() {
     let mut machine = opened(leadership(1, 3, &IDS), 2);
     let mut out = Vec::new();
     machine.on_watch_end(poll(Offset(10), 1_000, RequestId(1), 7), &mut out);
@@ -149,7 +149,7 @@ fn a_follower_takes_the_high_watermark_of_its_leader() {
 }
 
 #[test]
-fn a_follower_that_is_to_lead_looks_at_its_log_anew() {
+fn a_promoted_follower_reloads_its_log_state() {
     let mut machine = opened(leadership(2, 3, &IDS), 1);
     assert!(!machine.is_promoted_by(&leadership(3, 4, &IDS)), "another broker leads");
     assert!(!machine.is_promoted_by(&leadership(1, 2, &IDS)), "stale epoch");
@@ -166,7 +166,7 @@ fn a_follower_that_is_to_lead_looks_at_its_log_anew() {
 }
 
 #[test]
-fn consumers_read_of_a_copy_what_is_committed() {
+fn a_follower_serves_only_committed_records() {
     let mut machine = opened(leadership(2, 3, &IDS), 1);
     let asks = |from| ReadRequest {
         fetch_offset: Offset(from),
@@ -212,7 +212,7 @@ fn a_follower_that_lags_leaves_after_a_while() {
 }
 
 #[test]
-fn what_is_known_of_a_follower_that_died_does_not_count() {
+fn the_progress_of_a_dead_follower_is_ignored() {
     let mut machine = opened(leadership(1, 3, &IDS), 2);
     let out = &mut Vec::new();
     machine.update_follower_offset(IDS[1], Offset(10), out);
@@ -224,7 +224,7 @@ fn what_is_known_of_a_follower_that_died_does_not_count() {
 }
 
 #[test]
-fn who_may_have_lost_the_lead_takes_nothing_until_it_knows() {
+fn a_leader_in_doubt_rejects_appends() {
     let mut machine = opened(leadership(1, 3, &IDS), 2);
     let mut out = Vec::new();
     let effect = AppendEffect { log_end: Offset(11), log_start: Offset(0), bytes: 10 };
@@ -342,7 +342,7 @@ fn consumers_are_sent_only_to_followers_that_have_their_offset() {
 }
 
 #[test]
-fn the_end_is_told_once_a_new_leader_knows_what_is_committed() {
+fn a_new_leader_withholds_the_end_offset_until_it_is_committed() {
     let mut machine = opened(leadership(1, 3, &IDS[..2]), 1);
     assert_eq!(machine.check_latest_offset(), Err(PartitionError::LEADER_UNKNOWN));
     machine.update_follower_offset(IDS[1], Offset(10), &mut Vec::new());
@@ -353,7 +353,7 @@ fn the_end_is_told_once_a_new_leader_knows_what_is_committed() {
 }
 
 #[test]
-fn a_follower_that_stopped_fetching_leaves_if_that_lets_records_be_committed() {
+fn a_stalled_follower_leaves_the_isr_to_unblock_commits() {
     for (least, left) in [(2, Some(IDS[..2].to_vec())), (3, None)] {
         let mut machine = opened(leadership(1, 3, &IDS), least);
         assert_eq!(stalled(&mut machine, IDS[2]), None, "the follower has not fetched yet");

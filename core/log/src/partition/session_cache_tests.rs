@@ -54,7 +54,7 @@ fn open(cache: &mut FetchSessions, now: u64, partitions: Vec<FetchRequestPartiti
 }
 
 #[test]
-fn an_incremental_fetch_tells_only_news() {
+fn an_incremental_fetch_returns_only_changes() {
     let mut cache = FetchSessions::new(10, 0, 1);
     let id = open(&mut cache, 0, vec![part("a", 0, 0), part("a", 1, 0), part("b", 0, 0)]);
     assert!(id > 0);
@@ -106,7 +106,7 @@ fn wrong_ids_epochs_and_names_are_refused() {
 }
 
 #[test]
-fn a_full_cache_gives_no_session_until_one_may_go() {
+fn a_full_cache_creates_no_session_until_one_is_evictable() {
     let mut cache = FetchSessions::new(2, 0, 1);
     let small = open(&mut cache, 0, vec![part("a", 0, 0)]);
     let large = open(&mut cache, 1, vec![part("a", 0, 0), part("a", 1, 0)]);
@@ -143,7 +143,7 @@ fn epochs_wrap_to_one() {
 }
 
 #[test]
-fn a_partition_that_is_named_again_is_read_once_as_asked_last() {
+fn the_last_entry_of_a_duplicated_partition_applies() {
     let named = vec![part("a", 0, 1), part("b", 0, 2), part("a", 1, 3), part("a", 0, 4)];
     assert_eq!(dedup_partitions(named), [part("a", 0, 4), part("b", 0, 2), part("a", 1, 3)]);
     assert_eq!(dedup_partitions(vec![part("a", 0, 1); 10_000]).len(), 1);

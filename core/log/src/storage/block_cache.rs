@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_said_and_asked_for_again() {
+    fn a_failed_read_is_reported_and_retried() {
         let mut mapped = BlockCache::of(100, 8).unwrap();
         let failing = mapped.get(0, 100, |_, _| Err(io::Error::other("a bad sector")));
         assert!(failing.is_err());

@@ -43,7 +43,7 @@ fn a_range_is_held_and_the_rest_is_the_files() {
 }
 
 #[test]
-fn what_is_too_long_or_not_there_is_not_held() {
+fn oversized_or_missing_ranges_are_not_buffered() {
     let dir = tempfile::tempdir().unwrap();
     let (file, _) = file(dir.path(), 10_000);
     assert!(BufferedFile::read(&file, 9_000, 10_001).is_none());

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_concerns_the_disk_is_damage() {
+    fn only_disk_errors_count_as_damage() {
         let sorted = |errno: Errno| ErrorClass::of(&errno.into());
         for errno in [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::AGAIN] {
             assert_eq!(sorted(errno), ErrorClass::Shortage, "{errno}");

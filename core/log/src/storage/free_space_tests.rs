@@ -104,7 +104,7 @@ fn a_small_disk_is_not_kept_empty() {
 }
 
 #[test]
-fn what_is_written_counts_before_the_next_look() {
+fn writes_count_between_free_space_checks() {
     let disk = Small::new();
     let (health, _) = kept(&disk);
     disk.set_free(0);
@@ -115,7 +115,7 @@ fn what_is_written_counts_before_the_next_look() {
 }
 
 #[test]
-fn the_broker_lives_on_its_reserve_when_others_have_filled_the_disk() {
+fn the_reserve_is_used_on_a_full_disk() {
     let disk = Small::new();
     let (health, own) = kept(&disk);
     disk.set_free(0);

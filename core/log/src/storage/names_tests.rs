@@ -13,7 +13,7 @@ fn segment_names_have_twenty_digits() {
 }
 
 #[test]
-fn directories_are_told_apart() {
+fn directory_names_are_classified() {
     let partition = |topic: &str, index| DirKind::Partition(TopicPartition::new(topic, index));
     assert_eq!(classify_dir("a-b-12"), partition("a-b", 12));
     assert_eq!(classify_dir("x-delete-0"), partition("x-delete", 0));
@@ -32,7 +32,7 @@ fn a_deleted_directory_fits_in_a_file_name() {
 }
 
 #[test]
-fn a_copys_directory_tells_whose_it_is() {
+fn a_future_directory_names_its_partition() {
     let partition = TopicPartition::new("a.b-future", 3);
     let name = future_dir(&partition, uuid::Uuid::from_u128(7));
     assert_eq!(name, "a.b-future-3.00000000000000000000000000000007-future");

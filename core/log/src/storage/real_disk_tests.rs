@@ -10,7 +10,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn a_long_write_in_pieces_puts_every_byte_in_its_place(
+    fn a_chunked_write_preserves_every_byte(
         start in 0u64..70_000,
         lengths in prop::collection::vec(0usize..60_000, 1..20),
     ) {
@@ -31,7 +31,7 @@ proptest! {
     }
 
     #[test]
-    fn pieces_end_at_multiples_and_none_is_empty(
+    fn chunks_are_aligned_and_not_empty(
         position in 0u64..100_000,
         length in 1usize..100_000,
     ) {

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use super::*;
 
 #[test]
-fn pieces_come_in_order_and_a_large_one_holds_up_no_small_one() {
+fn items_stay_ordered_without_head_of_line_blocking() {
     let mut queue = FairQueue::new(100);
     let mut granted = Vec::new();
     let first = queue.on_request(25, &mut granted);
@@ -27,7 +27,7 @@ fn pieces_come_in_order_and_a_large_one_holds_up_no_small_one() {
 }
 
 #[test]
-fn who_leaves_the_line_lets_the_next_one_through() {
+fn a_cancelled_waiter_unblocks_the_next() {
     let mut queue = FairQueue::new(40);
     let mut granted = Vec::new();
     let all: Vec<_> = (0..6).map(|_| queue.on_request(10, &mut granted)).collect();
@@ -40,7 +40,7 @@ fn who_leaves_the_line_lets_the_next_one_through() {
 }
 
 #[test]
-fn spare_memory_goes_to_who_waits_longest() {
+fn spare_memory_is_granted_to_the_oldest_waiter() {
     let mut queue = FairQueue::new(40);
     let mut granted = Vec::new();
     for _ in 0..4 {

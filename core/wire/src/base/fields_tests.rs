@@ -5,7 +5,7 @@ use super::{FieldError, Reader, Writer};
 type Fields<'a> = Reader<'a>;
 
 #[test]
-fn fields_come_back_in_both_encodings() {
+fn fields_round_trip_in_both_encodings() {
     for (mut out, reader) in [
         (Writer::default(), Fields::new as fn(&'static [u8]) -> Fields<'static>),
         (Writer::classic(), Fields::classic),
@@ -55,7 +55,7 @@ fn only_one_negative_length_is_null() {
 }
 
 #[test]
-fn what_is_promised_and_not_there_takes_no_memory() {
+fn a_declared_length_allocates_no_memory() {
     let huge = [0xff, 0xff, 0xff, 0xff, 0x07, 1];
     assert!(matches!(Fields::new(&huge).count(), Err(FieldError::Truncated { .. })));
     let read = Fields::new(&huge).list(Reader::i8);
@@ -63,7 +63,7 @@ fn what_is_promised_and_not_there_takes_no_memory() {
 }
 
 #[test]
-fn tagged_fields_are_told_by_their_number() {
+fn tagged_fields_are_identified_by_tag() {
     let mut seven = Writer::default();
     seven.i32(77);
     let mut out = Writer::default();

@@ -67,7 +67,7 @@ const KAFKA_4_3: [(i16, i16, i16); 55] = [
 const BY_NAME: [ApiKey; 2] = [ApiKey::OffsetCommit, ApiKey::OffsetFetch];
 
 #[test]
-fn the_table_is_what_both_sides_share() {
+fn the_table_holds_the_common_versions() {
     assert_eq!(TABLE.len(), KAFKA_4_3.len());
     for (api, (key, min, max)) in TABLE.iter().zip(KAFKA_4_3) {
         assert_eq!(api.key as i16, key);

@@ -87,7 +87,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_000))]
 
     #[test]
-    fn it_reads_what_the_general_codec_reads(
+    fn it_matches_the_general_codec(
         (version, request) in requests(),
         cut in any::<u16>(),
     ) {
@@ -101,7 +101,7 @@ proptest! {
     }
 
     #[test]
-    fn what_it_takes_of_damaged_bytes_the_general_codec_takes_too(
+    fn it_accepts_no_input_that_the_general_codec_rejects(
         (version, request) in requests(),
         damage in prop::collection::vec((any::<u16>(), any::<u8>()), 1..4),
     ) {

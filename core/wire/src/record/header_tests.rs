@@ -12,7 +12,7 @@ fn batch() -> Vec<u8> {
 }
 
 #[test]
-fn a_built_batch_reads_back() {
+fn a_built_batch_round_trips() {
     let bytes = batch();
     let header = BatchHeader::parse(&bytes).unwrap();
     assert_eq!(header.size_in_bytes(), bytes.len());
@@ -32,7 +32,7 @@ fn a_flipped_bit_is_noticed() {
 }
 
 #[test]
-fn a_cut_batch_comes_out_as_one_error() {
+fn a_truncated_batch_yields_one_error() {
     let mut bytes = batch();
     let size = bytes.len();
     bytes.extend_from_slice(&batch()[..70]);

@@ -54,7 +54,7 @@ fn values(validated: &Validated) -> Vec<Option<Bytes>> {
 }
 
 #[test]
-fn a_good_batch_goes_through_byte_for_byte() {
+fn a_valid_batch_is_unchanged() {
     for codec in Compression::ALL {
         let batch = built(&builder(), codec);
         let ok = validate(batch.clone(), &rules(), NOW).unwrap();
@@ -66,7 +66,7 @@ fn a_good_batch_goes_through_byte_for_byte() {
 }
 
 #[test]
-fn exactly_one_batch_is_taken() {
+fn exactly_one_batch_is_accepted() {
     let batch = built(&builder(), Compression::None);
     assert_eq!(rejected(Bytes::new(), &rules()).1, InvalidRecords::NoBatch);
     assert_eq!(rejected(batch.slice(..batch.len() - 1), &rules()).1, InvalidRecords::NoBatch);
@@ -81,7 +81,7 @@ fn exactly_one_batch_is_taken() {
 }
 
 #[test]
-fn old_formats_and_nonsense_are_told_apart() {
+fn old_formats_are_distinguished_from_garbage() {
     let batch = built(&builder(), Compression::None);
     for (magic, error) in [
         (0, ResponseError::InvalidRecord),
@@ -148,7 +148,7 @@ fn size_is_checked_before_and_after_recompression() {
 }
 
 #[test]
-fn announced_records_must_be_there() {
+fn the_record_count_must_match() {
     let batch = built(&builder(), Compression::None);
     for count in [2, 4] {
         let wrong = patched(&batch, 57, &i32::to_be_bytes(count));
@@ -229,7 +229,7 @@ fn an_answer_names_no_more_records_than_its_batch_has_bytes_for() {
 }
 
 #[test]
-fn the_brokers_clock_wins_where_the_topic_says_so() {
+fn log_append_time_overrides_timestamps() {
     let append = ValidationRules { timestamp_type: TimestampType::LogAppendTime, ..rules() };
     for codec in Compression::ALL {
         let ok = validate(built(&builder(), codec), &append, NOW + 9).unwrap();
@@ -275,7 +275,7 @@ fn the_topics_codec_is_applied() {
 }
 
 #[test]
-fn offsets_that_do_not_count_up_are_renumbered() {
+fn non_consecutive_offsets_are_renumbered() {
     let mut odd = BatchBuilder::new();
     odd.push_at(1, NOW, None, Some(b"x"), std::iter::empty());
     odd.push_at(0, NOW, None, Some(b"y"), std::iter::empty());
@@ -319,7 +319,7 @@ proptest! {
 
     /// No input causes a panic, and every accepted batch is readable, record by record.
     #[test]
-    fn what_is_taken_reads_back(records in corrupted(), to in prop::option::of(0usize..5)) {
+    fn accepted_batches_are_readable(records in corrupted(), to in prop::option::of(0usize..5)) {
         let compression = match to {
             None => TargetCompression::Producer,
             Some(codec) => TargetCompression::Codec(Compression::ALL[codec], None),

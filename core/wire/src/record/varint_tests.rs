@@ -6,7 +6,7 @@ use super::*;
 
 proptest! {
     #[test]
-    fn what_is_written_reads_back(value in any::<i64>(), shift in 0u32..64) {
+    fn varints_round_trip(value in any::<i64>(), shift in 0u32..64) {
         let value = value >> shift;
         let mut bytes = Vec::new();
         put_signed(&mut bytes, value);

@@ -27,7 +27,7 @@ r! cluster cluster-id --bootstrap-s=BOOTSTRAP
 ";
 
 #[test]
-fn cluster_and_api_versions_do_what_kafkas_do() {
+fn cluster_and_api_versions_match_kafka() {
     let Some(mut pair) = Pair::start(&[("node.id", "1")]) else { return };
     pair.table(CALLS);
     pair.finish();

@@ -73,7 +73,7 @@ fn end(mut child: Child, signal: Option<Signal>) -> (Option<i32>, String) {
 }
 
 #[test]
-fn what_the_console_consumer_has_not_written_it_has_not_read() {
+fn the_console_consumer_commits_only_printed_records() {
     let broker = Broker::start(&[
         ("group.initial.rebalance.delay.ms", "0"),
         ("group.min.session.timeout.ms", "100"),

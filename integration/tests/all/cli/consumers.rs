@@ -18,7 +18,7 @@ const CALLS: &str = "
 ";
 
 #[test]
-fn consumer_perf_test_does_what_kafkas_does() {
+fn consumer_perf_test_matches_kafka() {
     let settings = [("node.id", "1"), ("group.initial.rebalance.delay.ms", "0")];
     let Some(mut pair) = Pair::start(&settings) else { return };
     pair.table(CALLS);
@@ -46,7 +46,7 @@ fn consumer_perf_test_does_what_kafkas_does() {
 }
 
 #[test]
-fn verifiable_consumer_does_what_kafkas_does() {
+fn verifiable_consumer_matches_kafka() {
     if or_skip(Java::fetch()).is_none() {
         return;
     }

@@ -153,7 +153,7 @@ fn on_a_terminal(bootstrap: &str, end: &[u8]) -> String {
 }
 
 #[test]
-fn top_gives_the_terminal_back() {
+fn top_restores_the_terminal() {
     if Command::new("script").arg("--version").stdout(Stdio::null()).status().is_err() {
         ottla_integration::tools::skip_without_script();
         return;

@@ -144,7 +144,7 @@ const PRINTED: [(&str, i32); 13] = [
 ];
 
 #[test]
-fn what_cannot_be_printed_is_an_error_and_a_closed_pipe_is_not() {
+fn output_errors_fail_except_for_a_closed_pipe() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let run = |words: &str, to: Stdio| {
         let words: Vec<&str> = words.split(' ').collect();

@@ -91,7 +91,7 @@ fn errors_go_to_standard_error_and_an_unknown_format_changes_nothing() {
 }
 
 #[test]
-fn what_was_not_done_is_not_called_a_success() {
+fn failures_are_not_reported_as_success() {
     let fixture = Fixture::new();
     fixture.out("topics --create --topic t", "");
     fixture.write("plan", r#"{"partitions": [{"topic": "t", "partition": 0, "replicas": [9]}]}"#);

@@ -105,7 +105,7 @@ const TABLE: &str = "
 ";
 
 #[test]
-fn what_only_kafka_has_is_shown_and_changed_as_kafka_does() {
+fn kafka_only_features_match_kafkas_tools() {
     let Some(java) = or_skip(Java::fetch()) else { return };
     let dir = tempfile::tempdir().expect("a temporary directory");
     let kafka = KafkaProcess::start(java, &[("node.id", "1")]);

@@ -54,7 +54,7 @@ fn content(bootstrap: &str, topic: &str) -> String {
 }
 
 #[test]
-fn console_producer_does_what_kafkas_does() {
+fn console_producer_matches_kafka() {
     if or_skip(kcat()).is_none() {
         return;
     }
@@ -94,7 +94,7 @@ pub(super) fn same_shape(call: &str, wanted: &Outcome, found: &Outcome) {
 }
 
 #[test]
-fn producer_perf_test_does_what_kafkas_does() {
+fn producer_perf_test_matches_kafka() {
     if or_skip(kcat()).is_none() {
         return;
     }
@@ -156,7 +156,7 @@ const LATENCY_CALLS: &str = "
 ";
 
 #[test]
-fn e2e_latency_does_what_kafkas_does() {
+fn e2e_latency_matches_kafka() {
     let Some(mut pair) = Pair::start(&[("node.id", "1")]) else { return };
     pair.table(LATENCY_CALLS);
     let call = "--topic e --num-records 3 --producer-acks all --record-size 10 --record-key-size 2 \
@@ -202,7 +202,7 @@ pub(super) fn jvm(class: &str, words: &str, bootstrap: &str) -> super::Outcome {
 }
 
 #[test]
-fn verifiable_producer_does_what_kafkas_does() {
+fn verifiable_producer_matches_kafka() {
     if or_skip(Java::fetch()).is_none() {
         return;
     }
@@ -260,7 +260,7 @@ fn every_line_is_written_or_reported() {
 }
 
 #[test]
-fn ctrl_c_sends_what_was_typed() {
+fn ctrl_c_flushes_pending_input() {
     if or_skip(kcat()).is_none() {
         return;
     }

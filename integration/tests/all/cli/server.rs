@@ -113,7 +113,7 @@ fn a_broker_in_the_background_is_stopped_by_its_id() {
 }
 
 #[test]
-fn a_broker_whose_file_is_gone_does_not_stand_before_another() {
+fn a_broker_with_a_deleted_file_does_not_shadow_another() {
     let sandbox = Sandbox::new();
     let left = sandbox.start(BOTH[1]);
     let meant = sandbox.start(BOTH[0]);

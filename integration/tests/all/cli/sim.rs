@@ -21,7 +21,7 @@ fn a_seed_gives_the_same_run_in_every_process() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_in_words() {
+fn invalid_options_are_explained() {
     let refused = [
         ("--seeds 9..1", "expected a range such as"),
         ("--faults kill,fire", "unknown fault \"fire\""),

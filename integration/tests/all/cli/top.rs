@@ -104,7 +104,7 @@ fn assert_restored(seen: &str) {
 }
 
 #[test]
-fn a_signal_ends_top_and_gives_the_terminal_back() {
+fn a_signal_stops_top_and_restores_the_terminal() {
     let broker = OttlaProcess::with_defaults();
     let dir = tempfile::tempdir().expect("a temporary directory");
     let file = dir.path().join("pid");
@@ -138,7 +138,7 @@ fn top_ends_with_its_terminal() {
 }
 
 #[test]
-fn ctrl_z_stops_top_until_the_shell_lets_it_go_on() {
+fn ctrl_z_suspends_top_until_it_is_continued() {
     let broker = OttlaProcess::with_defaults();
     let shell =
         "set -m; $TOP; echo STOPPED $?; stty -a; fg > /dev/null; echo ENDED $?; stty -a; echo DONE";

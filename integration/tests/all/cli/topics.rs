@@ -86,7 +86,7 @@ const CALLS: &str = "
 ";
 
 #[test]
-fn topics_does_what_kafkas_does() {
+fn topics_matches_kafka() {
     let Some(mut pair) = Pair::start(&[("node.id", "1")]) else { return };
     pair.table(CALLS);
     pair.finish();
@@ -94,7 +94,7 @@ fn topics_does_what_kafkas_does() {
 
 /// Cases that Kafka's tool does not support, or in which it would wait for a minute.
 #[test]
-fn topics_answers_what_kafkas_cannot() {
+fn topics_has_options_beyond_kafkas() {
     let broker = ottla_integration::OttlaProcess::with_defaults();
     let run = |words: &str| {
         let words = words.replace("BOOTSTRAP", &broker.bootstrap());

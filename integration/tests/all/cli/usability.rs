@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::fixture::{Fixture, run, text};
 
 #[test]
-fn help_is_what_was_asked_for_and_a_slip_takes_two_lines() {
+fn help_succeeds_and_a_usage_error_has_two_lines() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let run = |words: &str| run(dir.path(), words, "");
     for name in ["topics", "configs", "consumer-groups", "consume", "produce", "groups", "trim"] {
@@ -58,7 +58,7 @@ fn help_is_what_was_asked_for_and_a_slip_takes_two_lines() {
 }
 
 #[test]
-fn every_day_takes_few_words() {
+fn everyday_tasks_have_short_commands() {
     let place = Fixture::new();
     let made = place.out("topics --create --topic orders --partitions 2", "");
     assert_eq!(made, format!("Created topic orders {}", place.cluster_suffix()));
@@ -107,7 +107,7 @@ fn every_day_takes_few_words() {
 }
 
 #[test]
-fn what_is_deleted_is_said_and_asked_for_on_a_terminal() {
+fn deletions_are_reported_and_confirmed_on_a_terminal() {
     let place = Fixture::new();
     for topic in ["a", "b", "c"] {
         place.out(&format!("topics --create --topic {topic}"), "");
@@ -158,7 +158,7 @@ fn no_slip_passes_in_silence() {
 }
 
 #[test]
-fn a_protected_cluster_wants_to_be_asked_whoever_names_it() {
+fn a_protected_cluster_always_requires_confirmation() {
     let broker = OttlaProcess::with_defaults();
     let dir = tempfile::tempdir().expect("a temporary directory");
     let address = broker.bootstrap();
@@ -270,7 +270,7 @@ fn a_cluster_is_protected_at_each_of_its_brokers_and_by_each_name() {
 }
 
 #[test]
-fn what_does_not_exist_is_named_and_no_success() {
+fn missing_resources_are_named_and_fail() {
     let place = Fixture::new();
     place.out("topics --create --topic t", "");
     assert!(place.refused("configs --describe --topic nosuch").contains("'nosuch'"));
@@ -313,7 +313,7 @@ fn a_port_at_which_no_broker_answers_is_named() {
 }
 
 #[test]
-fn nobody_waits_for_a_partition_or_offset_that_does_not_exist() {
+fn a_missing_partition_or_offset_fails_at_once() {
     let place = Fixture::new();
     place.out("produce t", "\u{feff}one\r\ntwo");
     assert_eq!(place.out("consume t --partition 0 --offset 0 --max-messages 2", ""), "one\ntwo\n");

@@ -8,7 +8,7 @@ use ottla_client::admin::{GroupFilter, ListedOffset};
 use super::*;
 
 #[test]
-fn topics_come_grow_and_go() {
+fn topics_are_created_extended_and_deleted() {
     with_broker(|address| async move {
         let admin = Admin::start(ClientConfig::new(&address)).unwrap();
         let again = admin.create_topics(&[NewTopic::new("t", 1)], false).await.unwrap();
@@ -53,7 +53,7 @@ fn offsets_and_deleted_records() {
 }
 
 #[test]
-fn a_group_that_nobody_joined() {
+fn a_group_without_members() {
     with_broker(|address| async move {
         let admin = Admin::start(ClientConfig::new(&address)).unwrap();
         assert!(admin.list_groups().await.unwrap().is_empty());
@@ -95,7 +95,7 @@ fn offsets_of_many_partitions_each_with_its_own_result() {
 }
 
 #[test]
-fn what_a_group_has_committed_is_set_read_and_deleted() {
+fn group_offsets_are_set_read_and_deleted() {
     with_broker(|address| async move {
         let admin = Admin::start(ClientConfig::new(&address)).unwrap();
         let (first, second) = (TopicPartition::new("t", 0), TopicPartition::new("t", 1));

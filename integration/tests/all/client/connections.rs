@@ -16,7 +16,7 @@ fn the_first_address_may_be_dead() {
 }
 
 #[actix::test]
-async fn an_address_that_nobody_listens_on_is_said() {
+async fn a_refused_connection_is_reported() {
     let address = dead_address().await;
     let admin = Admin::start(ClientConfig::new(&address)).unwrap();
     let error = admin.describe_cluster().await.unwrap_err();
@@ -38,7 +38,7 @@ async fn an_address_that_nobody_listens_on_is_said() {
 }
 
 #[actix::test]
-async fn a_broker_that_does_not_answer_is_given_up() {
+async fn an_unresponsive_broker_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut config = ClientConfig::new(&listener.local_addr().unwrap().to_string());
     config.request_timeout = Duration::from_millis(50);
@@ -48,7 +48,7 @@ async fn a_broker_that_does_not_answer_is_given_up() {
 }
 
 #[actix::test]
-async fn something_else_than_a_broker_is_given_up() {
+async fn a_server_with_another_protocol_is_rejected() {
     use tokio::io::AsyncWriteExt;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut config = ClientConfig::new(&listener.local_addr().unwrap().to_string());

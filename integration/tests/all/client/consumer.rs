@@ -76,7 +76,7 @@ fn every_record_comes_once_and_in_order() {
 }
 
 #[test]
-fn a_poll_that_is_dropped_has_taken_nothing() {
+fn a_cancelled_poll_loses_no_records() {
     with_broker(|address| async move {
         fill(&address, 0, 0, 500).await;
         let consumer = start(&address, |config| config.fetching.partition_max_bytes = 2_000);
@@ -97,7 +97,7 @@ fn a_poll_that_is_dropped_has_taken_nothing() {
 }
 
 #[test]
-fn it_goes_on_where_it_is_sent() {
+fn a_seek_moves_the_position() {
     with_broker(|address| async move {
         fill(&address, 0, 0, 100).await;
         let consumer = start(&address, |config| config.fetching.reset = ResetPolicy::Latest);
@@ -140,7 +140,7 @@ fn offsets_are_found_without_reading() {
 }
 
 #[test]
-fn what_cannot_be_read_is_told() {
+fn read_errors_are_reported() {
     with_broker(|address| async move {
         let consumer = start(&address, |config| config.fetching.reset = ResetPolicy::None);
         consumer.assign(&[tp(0)]);

@@ -38,7 +38,7 @@ async fn await_assignment(consumers: &[&Consumer], wanted: impl Fn(&[usize]) -> 
 }
 
 #[test]
-fn members_share_what_there_is() {
+fn members_share_the_partitions() {
     with_broker(|address| async move {
         for assignor in Assignor::ALL {
             let members: Vec<Consumer> =
@@ -62,7 +62,7 @@ fn members_share_what_there_is() {
 }
 
 #[test]
-fn what_is_committed_is_where_the_next_one_begins() {
+fn the_next_member_resumes_at_the_committed_offset() {
     with_broker(|address| async move {
         fill(&address, 0, 0, 100).await;
         let first = member(&address, |config| config.max_poll_records = 30);
@@ -97,7 +97,7 @@ fn what_is_committed_is_where_the_next_one_begins() {
 }
 
 #[test]
-fn what_was_dealt_with_is_committed_on_its_own() {
+fn processed_records_are_auto_committed() {
     with_broker(|address| async move {
         fill(&address, 0, 0, 10).await;
         let automatic = |config: &mut ConsumerConfig| {
@@ -146,7 +146,7 @@ impl RebalanceListener for RecordingListener {
 }
 
 #[test]
-fn a_listener_is_told_and_may_seek_and_commit() {
+fn a_rebalance_listener_may_seek_and_commit() {
     with_broker(|address| async move {
         fill(&address, 0, 0, 10).await;
         let told = Arc::new(parking_lot::Mutex::new(Vec::new()));
@@ -169,7 +169,7 @@ fn a_listener_is_told_and_may_seek_and_commit() {
 }
 
 #[test]
-fn a_static_member_comes_back_to_its_own() {
+fn a_static_member_regains_its_partitions() {
     with_broker(|address| async move {
         let named = |name: &'static str| {
             move |config: &mut ConsumerConfig| {
@@ -206,7 +206,7 @@ fn a_static_member_comes_back_to_its_own() {
 }
 
 #[test]
-fn an_application_that_stays_away_loses_its_place_and_comes_back() {
+fn a_member_past_its_poll_interval_leaves_and_rejoins() {
     with_broker(|address| async move {
         let slow = member(&address, |config| {
             if let Some(group) = &mut config.group {

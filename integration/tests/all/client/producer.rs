@@ -9,7 +9,7 @@ use ottla_wire::record::Compression;
 use super::*;
 
 #[test]
-fn records_go_where_they_should_and_their_offsets_come_back() {
+fn records_are_partitioned_and_return_their_offsets() {
     with_broker(|address| async move {
         let producer = Producer::start(ProducerConfig::new(&address)).unwrap();
         let mut deliveries = Vec::new();
@@ -51,7 +51,7 @@ fn every_codec_and_every_kind_of_acks() {
 }
 
 #[test]
-fn calls_are_made_and_a_flush_waits_for_them() {
+fn a_flush_waits_for_callbacks() {
     with_broker(|address| async move {
         let mut config = ProducerConfig::new(&address);
         config.batching.linger_ms = 3_600_000;
@@ -97,7 +97,7 @@ fn a_full_buffer_blocks_or_fails() {
 }
 
 #[actix::test]
-async fn a_producer_without_a_broker_gives_up_in_time() {
+async fn a_producer_without_a_broker_times_out() {
     let mut config = ProducerConfig::new(&dead_address().await);
     config.batching.max_block_ms = 50;
     config.buffer_memory = 100;
@@ -110,7 +110,7 @@ async fn a_producer_without_a_broker_gives_up_in_time() {
 }
 
 #[test]
-fn a_producer_that_is_dropped_gives_up_and_blocks_nobody() {
+fn dropping_a_producer_does_not_block() {
     with_broker(|address| async move {
         let mut config = ProducerConfig::new(&address);
         config.batching.linger_ms = 200;
@@ -186,7 +186,7 @@ fn a_producer_without_handles_ends_when_its_records_are_written() {
 }
 
 #[actix::test]
-async fn a_producer_without_handles_and_without_a_broker_ends_when_it_has_given_up() {
+async fn a_dropped_producer_without_a_broker_stops_after_its_timeout() {
     let mut config = ProducerConfig::new(&dead_address().await);
     config.batching.max_block_ms = 50;
     let watch = watched(&mut config);
@@ -198,7 +198,7 @@ async fn a_producer_without_handles_and_without_a_broker_ends_when_it_has_given_
 }
 
 #[test]
-fn what_nobody_acknowledges_is_on_its_way_before_a_close_ends() {
+fn close_flushes_records_with_acks_zero() {
     with_broker(|address| async move {
         let mut config = ProducerConfig::new(&address);
         config.acks = Acks::None;

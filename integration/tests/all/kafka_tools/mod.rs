@@ -68,7 +68,7 @@ const SETTINGS: &[(&str, &str)] = &[
 pub(crate) const LIMIT: Duration = Duration::from_secs(20);
 
 #[test]
-fn tools_print_what_they_print_for_kafka() {
+fn tool_output_matches_that_for_kafka() {
     let Some(java) = or_skip(Java::fetch()) else { return };
     let dir = tempfile::tempdir().expect("a temporary directory");
     let kafka = KafkaProcess::start(java, SETTINGS);

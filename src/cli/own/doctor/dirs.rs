@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn the_settings_say_whose_a_directory_should_be() {
+    fn the_expected_directory_owner_comes_from_the_settings() {
         let root = tempfile::tempdir().expect("a directory");
         std::fs::write(root.path().join("meta.properties"), meta(1)).expect("a file");
         let wrong = check(&[root.path().to_owned()], Some(2), FreeSpaceConfig::default());

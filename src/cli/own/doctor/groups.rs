@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_group_that_reads_less_than_comes_falls_behind() {
+    fn only_a_group_slower_than_its_producers_falls_behind() {
         let look = |end, committed| sample::example(Instant::now(), &[(0, end)], &[(0, committed)]);
         let first = look(5_000, 1_000);
         assert!(falls_behind("g", &first, &look(9_000, 2_000)));

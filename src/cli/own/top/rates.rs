@@ -373,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_new_deleted_or_reset_has_no_rate() {
+    fn new_deleted_or_reset_offsets_have_no_rate() {
         let begun = Instant::now();
         let before = sample(begun, &[(0, 100)], &[(0, 90)]);
         let now = sample(begun + Duration::from_secs(1), &[(0, 5), (7, 50)], &[(0, 0), (7, 1)]);

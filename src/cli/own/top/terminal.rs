@@ -168,14 +168,13 @@ mod tests {
     const INSIDE: &str = "OTTLA_TEST_SCREEN";
 
     #[test]
-    fn a_panic_gives_the_screen_back_before_it_is_told() {
+    fn a_panic_restores_the_screen_before_printing() {
         if std::env::var_os(INSIDE).is_some() {
             let _screen = Screen::enter().expect("a terminal");
             panic!("the pen broke");
         }
         let this = std::env::current_exe().expect("a path");
-        let name =
-            "cli::own::top::terminal::tests::a_panic_gives_the_screen_back_before_it_is_told";
+        let name = "cli::own::top::terminal::tests::a_panic_restores_the_screen_before_printing";
         let command = format!("{} --exact {name} --nocapture; stty -a", this.display());
         let mut run = Command::new("script");
         run.args(["-qec", &command, "/dev/null"]).env(INSIDE, "1");

@@ -59,7 +59,7 @@ mod tests {
     use super::Throttle;
 
     #[test]
-    fn short_rests_are_added_up() {
+    fn short_pauses_accumulate() {
         let mut throttle = Throttle::new(1000.0, 0);
         assert_eq!(throttle.delay(1, 0), None);
         assert_eq!(throttle.delay(5, 10), None);

@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_names_hosts_and_what_is_different_there() {
+    fn a_file_lists_hosts_and_their_overrides() {
         let text = "# four\nalpha\n\nroot@beta port=9192 log.dirs=/data # large\nc node.id=7\n c\n";
         let hosts = parse(text).unwrap();
         assert_eq!(hosts.iter().map(|host| host.id).collect::<Vec<_>>(), [1, 2, 7, 8]);

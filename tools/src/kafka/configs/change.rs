@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_pair_is_refused() {
+    fn a_malformed_pair_is_rejected() {
         for bad in ["a", "a=1=2", "a=1,b"] {
             assert!(pairs(bad).is_err(), "{bad}");
         }

@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_names_the_encoding_wherever_the_input_is_cut() {
+    fn a_byte_order_mark_is_detected_across_chunks() {
         for (text, chunk) in
             ["", "käse 🧀\r\n"].into_iter().flat_map(|it| [1, 2, 3, 99].map(|n| (it, n)))
         {
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn other_bytes_stay_and_half_a_character_is_refused() {
+    fn other_bytes_are_kept_and_a_partial_character_is_rejected() {
         for bytes in [&b"\xEF\xBB"[..], b"\xFF\x00", b"k\xE4se"] {
             assert_eq!(decoded(bytes, 1), Ok(bytes.into()));
         }

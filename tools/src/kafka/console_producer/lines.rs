@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_may_be_cut_anywhere() {
+    fn input_may_be_split_anywhere() {
         let text = "one\r\ntwo\rthree\n\nfour\r";
         let whole = lines(&[text]);
         assert_eq!(whole, ["one", "two", "three", "", "four"]);

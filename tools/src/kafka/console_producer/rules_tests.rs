@@ -30,7 +30,7 @@ fn shown(parts: &Parts) -> String {
 }
 
 #[test]
-fn a_line_is_a_value_unless_told_otherwise() {
+fn a_line_is_a_value_by_default() {
     let line = |properties: &[_], line| parse(properties, line).map(|parts| shown(&parts));
     assert_eq!(line(&[], "a\tb"), Ok("[] NULL -> a\tb".to_owned()));
     assert_eq!(line(&[], ""), Ok("[] NULL -> ".to_owned()));
@@ -49,7 +49,7 @@ fn a_line_is_a_value_unless_told_otherwise() {
 }
 
 #[test]
-fn what_is_missing_is_named() {
+fn missing_parts_are_named() {
     let key = ("parse.key", "true");
     let error = parse(&[key], "abc").expect_err("no separator");
     assert_eq!(error, "line 7 has no key.separator: 'abc'");

@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn busy_members_come_first_and_what_nobody_reads_last() {
+    fn busy_members_come_first_and_unassigned_partitions_last() {
         let group = GroupDescription {
             id: "g".to_owned(),
             is_consumer: false,

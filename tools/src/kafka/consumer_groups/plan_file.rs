@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_read_again() {
+    fn plans_round_trip() {
         let offsets = vec![(at("a.long_topic_name_for_width", 0), 0), (at("t1", 2), 7)];
         let groups = [("my group".to_owned(), offsets)];
         assert_eq!(write(&groups, false), "\"a.long_topic_name_for_width\",0,0\nt1,2,7\n");

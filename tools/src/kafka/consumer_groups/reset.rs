@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_committed_can_be_shifted() {
+    fn only_committed_offsets_can_be_shifted() {
         let (t, u) = (TopicPartition::new("t", 0), TopicPartition::new("u", 0));
         let committed = BTreeMap::from([(t.clone(), Offset(10))]);
         assert_eq!(shifted(vec![t.clone()], &committed, -4), Ok(vec![(t.clone(), 6)]));

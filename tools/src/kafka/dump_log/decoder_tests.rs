@@ -39,7 +39,7 @@ fn offsets_are_read_with_their_tombstones() {
 }
 
 #[test]
-fn what_cannot_be_read_is_passed_over() {
+fn unreadable_records_are_skipped() {
     let unknown = Decoder::Offsets.parse(4, &record(Some(b"\0\x63"), None));
     let text = "Unknown record type 99 at offset 4, skipping.";
     assert_eq!(unknown, Ok((Some(text.to_owned()), None)));

@@ -105,7 +105,7 @@ fn records_are_printed_and_gaps_reported() {
 }
 
 #[test]
-fn what_is_no_batch_is_counted_or_ends_the_dump() {
+fn invalid_bytes_are_counted_or_end_the_dump() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = write_segment(dir.path());
     let whole = std::fs::read(&path).expect("read");

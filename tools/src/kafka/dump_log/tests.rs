@@ -31,7 +31,7 @@ fn a_decoder_prints() {
 }
 
 #[test]
-fn other_files_are_passed_over_or_refused() {
+fn other_files_are_skipped_or_rejected() {
     let [out, err] = dumped(&[PathBuf::from("a.txt")], &options());
     assert_eq!((out.as_str(), err.as_str()), ("Dumping a.txt\n", "Ignoring unknown file a.txt\n"));
     let [_, err] = dumped(&[PathBuf::from("plain")], &options());

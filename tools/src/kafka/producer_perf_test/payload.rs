@@ -59,7 +59,7 @@ mod tests {
     use super::{Payload, SplittableRandom, read};
 
     #[test]
-    fn values_are_made_or_read() {
+    fn values_are_generated_or_read() {
         let mut random = Payload::Random(16, SplittableRandom::new(0));
         assert_eq!(&random.value(0)[..], b"YQHHNEBSEPDNSEIF");
         assert_eq!(&Payload::Monotonic.value(12)[..], b"12");

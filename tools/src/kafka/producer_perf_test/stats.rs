@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn the_steady_state_says_so_once() {
+    fn the_steady_state_is_announced_once() {
         let mut stats = Stats::new(9, 10, true, 0);
         assert_eq!(stats.record(1, 1, 10).first().map(String::as_str), Some("In steady state."));
         assert_eq!(stats.record(1, 1, 20).len(), 1);

@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn reports_show_what_is_wrong() {
+    fn reports_show_unhealthy_partitions() {
         let well = topic(&[1, 2], Some(1));
         let ill = topic(&[], Some(2));
         for (option, of_well, of_ill) in [

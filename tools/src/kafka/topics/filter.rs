@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_means_the_whole_name() {
+    fn a_pattern_matches_the_full_name() {
         assert_eq!(allowed(Some("a"), false), ["a"]);
         assert_eq!(allowed(Some("a.*"), false), ["a", "ab"]);
         assert_eq!(allowed(Some("'ab, a'"), false), ["a", "ab"]);
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn alternatives_are_cut_outside_of_groups() {
+    fn alternatives_are_split_outside_of_groups() {
         assert_eq!(alternatives("a|b(c|d)|[|]|\\|e|"), ["a", "b(c|d)", "[|]", "\\|e", ""]);
     }
 }

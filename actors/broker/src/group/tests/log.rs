@@ -53,7 +53,7 @@ fn clients_do_not_write_it() {
 }
 
 #[test]
-fn what_cannot_be_read_in_it_takes_no_group_along() {
+fn unreadable_records_do_not_lose_groups() {
     run(async |path| {
         // Simulate an older broker version, which accepted writes from any client.
         let coordinated = Coordinated::with(path, |spec| spec.rules.internal = false).await;

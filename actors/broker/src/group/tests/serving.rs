@@ -96,7 +96,7 @@ fn a_coordinator_that_panics_is_rebuilt_from_its_log() {
 }
 
 #[test]
-fn who_waits_when_the_coordinator_dies_is_told_to_look_for_another() {
+fn pending_requests_are_redirected_when_the_coordinator_dies() {
     run(async |path| {
         let coordinated = Coordinated::on(path).await;
         coordinated.loaded().await;
@@ -135,7 +135,7 @@ fn commits_of_a_burst_share_appends_and_are_all_kept() {
 }
 
 #[test]
-fn offsets_of_deleted_topics_go() {
+fn offsets_of_deleted_topics_are_removed() {
     run(async |path| {
         let coordinated = Coordinated::on(path).await;
         coordinated.loaded().await;
@@ -147,7 +147,7 @@ fn offsets_of_deleted_topics_go() {
 }
 
 #[test]
-fn a_coordinator_that_resigns_answers_nobody() {
+fn a_resigned_coordinator_serves_no_requests() {
     run(async |path| {
         let coordinated = Coordinated::on(path).await;
         coordinated.loaded().await;

@@ -130,7 +130,7 @@ fn results(outputs: &Outputs<u32>) -> Vec<(u32, i64)> {
 }
 
 #[test]
-fn a_batch_waits_for_more_and_goes_after_linger() {
+fn a_batch_is_sent_after_linger() {
     let mut bench = Bench::new(AccumulatorConfig::default());
     assert_eq!(bench.record("a", 1), []);
     assert_eq!(bench.machine.next_deadline(), Some(1_005));
@@ -143,7 +143,7 @@ fn a_batch_waits_for_more_and_goes_after_linger() {
 }
 
 #[test]
-fn a_full_batch_goes_at_once_and_five_are_under_way() {
+fn full_batches_are_sent_at_once_with_five_in_flight() {
     let config = AccumulatorConfig { batch_size: 130, linger_ms: 1_000, ..Default::default() };
     let mut bench = Bench::new(config);
     let mut requests = Vec::new();
@@ -173,7 +173,7 @@ fn no_more_is_sent_than_a_leader_remembers_behind_one_without_an_answer() {
 }
 
 #[test]
-fn a_flush_sends_at_once_and_waits_for_what_came_before_it() {
+fn a_flush_sends_at_once_and_awaits_earlier_records() {
     let mut bench = Bench::new(AccumulatorConfig { linger_ms: 1_000, ..Default::default() });
     bench.record("a", 1);
     bench.machine.on_flush(9, &mut bench.out);
@@ -237,7 +237,7 @@ fn one_that_is_sent_again_waits_for_its_elders() {
 }
 
 #[test]
-fn an_order_that_is_lost_begins_anew_under_a_higher_epoch() {
+fn a_sequence_gap_bumps_the_epoch() {
     let mut bench = Bench::new(AccumulatorConfig { linger_ms: 0, ..Default::default() });
     bench.record("a", 0);
     bench.respond(0, 0, 0);
@@ -341,7 +341,7 @@ fn a_batch_that_is_too_large_is_halved_and_its_sequences_with_it() {
 }
 
 #[test]
-fn a_record_is_given_up_after_its_time() {
+fn a_record_expires_after_the_delivery_timeout() {
     let mut bench = Bench::new(AccumulatorConfig { linger_ms: 0, ..Default::default() });
     bench.record("a", 1);
     bench.lost(0);
@@ -371,7 +371,7 @@ fn retries_can_be_counted_and_refusals_are_final() {
 }
 
 #[test]
-fn records_wait_for_their_topic_and_not_for_ever() {
+fn the_wait_for_topic_metadata_is_bounded() {
     let mut bench = Bench::new(AccumulatorConfig::default());
     let known = std::mem::take(&mut bench.metadata);
     assert_eq!(bench.record("a", 1), [Output::NeedMetadata("t".into())]);
@@ -397,7 +397,7 @@ fn records_wait_for_their_topic_and_not_for_ever() {
 }
 
 #[test]
-fn what_comes_once_the_topic_is_known_does_not_overtake_what_waited_for_it() {
+fn new_records_do_not_overtake_those_awaiting_metadata() {
     let mut bench = Bench::new(AccumulatorConfig::default());
     let known = std::mem::take(&mut bench.metadata);
     bench.record("a", 1);
@@ -408,7 +408,7 @@ fn what_comes_once_the_topic_is_known_does_not_overtake_what_waited_for_it() {
 }
 
 #[test]
-fn an_id_is_asked_for_when_there_is_something_to_send() {
+fn the_producer_id_is_requested_lazily() {
     let mut bench = Bench::new(AccumulatorConfig { linger_ms: 0, ..Default::default() });
     bench.machine.identity = ProducerIdState::Missing;
     assert_eq!(bench.poll(), []);

@@ -214,7 +214,7 @@ fn each_once_and_in_order(seed: u64) -> Result<(), TestCaseError> {
 /// With this seed, a batch is written, its response is lost, and its retry is rejected. Later
 /// batches must not push that batch out of the leader's deduplication window.
 #[test]
-fn nothing_new_goes_behind_a_batch_that_is_sent_again() {
+fn no_new_batch_is_sent_during_a_retry() {
     each_once_and_in_order(17_644_865_285_686_606_902).unwrap();
 }
 

@@ -151,7 +151,7 @@ fn reading(reset: ResetPolicy, leaders: &Metadata) -> (Fetcher, u64) {
 }
 
 #[test]
-fn a_partition_begins_where_the_policy_says() {
+fn the_reset_policy_selects_the_first_offset() {
     let leaders = metadata(&[(1, 1)]);
     for (policy, timestamp) in [
         (ResetPolicy::Earliest, -2),
@@ -179,7 +179,7 @@ fn a_partition_begins_where_the_policy_says() {
 }
 
 #[test]
-fn without_a_policy_the_application_is_told_once() {
+fn a_missing_reset_policy_is_reported_once() {
     let mut fetcher = fetcher(ResetPolicy::None);
     fetcher.assign(&set(&[0]), false);
     assert_eq!(poll(&mut fetcher, 0, &metadata(&[(1, 1)])), []);
@@ -191,7 +191,7 @@ fn without_a_policy_the_application_is_told_once() {
 }
 
 #[test]
-fn what_a_group_committed_comes_first() {
+fn committed_offsets_override_the_reset_policy() {
     let leaders = metadata(&[(1, 1), (1, 1)]);
     let mut fetcher = fetcher(ResetPolicy::Earliest);
     fetcher.assign(&set(&[0, 1]), true);
@@ -209,7 +209,7 @@ fn what_a_group_committed_comes_first() {
 }
 
 #[test]
-fn records_come_in_order_and_more_are_asked_for_meanwhile() {
+fn records_arrive_in_order_and_are_prefetched() {
     let leaders = metadata(&[(1, 1)]);
     let (mut fetcher, id) = reading(ResetPolicy::Latest, &leaders);
     assert_eq!(poll(&mut fetcher, 0, &leaders), [], "one fetch at a time");
@@ -259,7 +259,7 @@ fn a_partition_that_is_full_is_waited_for() {
 }
 
 #[test]
-fn a_jump_leaves_behind_what_was_fetched_and_what_was_asked() {
+fn a_seek_discards_buffered_and_in_flight_fetches() {
     let leaders = metadata(&[(1, 1)]);
     let (mut fetcher, id) = reading(ResetPolicy::Latest, &leaders);
     let response = fetched(3, vec![data(0, 0, Some(records(5, 2)))]);
@@ -275,7 +275,7 @@ fn a_jump_leaves_behind_what_was_fetched_and_what_was_asked() {
 }
 
 #[test]
-fn an_offset_out_of_range_is_reset_or_told() {
+fn an_offset_out_of_range_is_reset_or_reported() {
     let leaders = metadata(&[(1, 1)]);
     let code = ResponseError::OffsetOutOfRange.code();
     let (mut fetcher, id) = reading(ResetPolicy::Earliest, &leaders);
@@ -290,7 +290,7 @@ fn an_offset_out_of_range_is_reset_or_told() {
 }
 
 #[test]
-fn a_new_leader_is_asked_whether_the_log_is_the_same() {
+fn the_position_is_validated_after_a_leader_change() {
     let (old, new) = (metadata(&[(1, 1)]), metadata(&[(2, 3)]));
     for (end, epoch, goes_on_at) in [(5, 1, 5), (9, 1, 5), (4, 0, 4)] {
         let (mut fetcher, id) = reading(ResetPolicy::Earliest, &old);
@@ -329,7 +329,7 @@ fn fetching_resumes_at_a_new_leader_that_cannot_validate_the_position() {
 }
 
 #[test]
-fn broken_records_are_told_until_the_application_seeks_past_them() {
+fn corrupt_records_are_reported_until_a_seek() {
     let leaders = metadata(&[(1, 1), (1, 1)]);
     let mut fetcher = fetcher(ResetPolicy::Latest);
     fetcher.assign(&set(&[0, 1]), false);
@@ -354,7 +354,7 @@ fn broken_records_are_told_until_the_application_seeks_past_them() {
 }
 
 #[test]
-fn a_broker_that_is_gone_is_asked_again_a_little_later() {
+fn an_unreachable_broker_is_retried_with_backoff() {
     let leaders = metadata(&[(1, 1)]);
     let (mut fetcher, id) = reading(ResetPolicy::Latest, &leaders);
     let mut out = Outputs::new();

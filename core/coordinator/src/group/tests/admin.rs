@@ -24,7 +24,7 @@ fn delete(harness: &mut Harness, group: &str) -> Waiter {
 }
 
 #[test]
-fn a_group_that_is_not_there_is_dead() {
+fn an_unknown_group_is_dead() {
     let mut harness = Harness::new();
     harness.version = 5;
     let response = describe(&mut harness, "x");

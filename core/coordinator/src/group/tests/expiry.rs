@@ -40,7 +40,7 @@ fn offsets_of_a_group_expire_from_when_it_was_left() {
 }
 
 #[test]
-fn old_clients_say_how_long_to_keep_an_offset() {
+fn old_clients_set_the_offset_retention() {
     let mut harness = Harness::new();
     let mut request = committing(GROUP, "", -1, "t", 1);
     request.retention_time_ms = 1_000;
@@ -51,7 +51,7 @@ fn old_clients_say_how_long_to_keep_an_offset() {
 }
 
 #[test]
-fn a_group_whose_member_never_came_back_goes() {
+fn a_group_with_an_expired_member_is_deleted() {
     let mut harness = Harness::new();
     harness.join(joining(""));
     assert_eq!(harness.state(), GroupState::Empty);
@@ -61,7 +61,7 @@ fn a_group_whose_member_never_came_back_goes() {
 }
 
 #[test]
-fn offsets_of_deleted_topics_go_after_what_is_under_way() {
+fn offsets_of_deleted_topics_are_removed_after_pending_writes() {
     let mut harness = Harness::new();
     harness.commit("", -1, "t", 1);
     harness.commit("", -1, "u", 1);

@@ -22,7 +22,7 @@ fn a_commit_that_is_not_in_the_log_did_not_happen() {
 }
 
 #[test]
-fn an_assignment_that_is_not_in_the_log_is_given_to_nobody() {
+fn an_unpersisted_assignment_is_not_returned() {
     let mut harness = Harness::new();
     let (a, _) = harness.enter();
     let (b, _) = harness.enter();
@@ -75,7 +75,7 @@ fn calls_wait_for_the_log_to_be_read() {
 }
 
 #[test]
-fn a_log_that_takes_long_is_waited_for_once() {
+fn a_slow_log_is_awaited_once() {
     let mut harness = loading();
     let code = ResponseError::CoordinatorLoadInProgress.code();
     let early = harness.join(joining(""));
@@ -87,7 +87,7 @@ fn a_log_that_takes_long_is_waited_for_once() {
 }
 
 #[test]
-fn no_more_than_so_many_calls_wait_for_the_log() {
+fn requests_waiting_for_the_log_are_bounded() {
     let mut harness = loading();
     for _ in 0..10_000 {
         harness.commit("", -1, "t", 1);

@@ -110,7 +110,7 @@ fn the_protocol_that_most_members_prefer_wins() {
 }
 
 #[test]
-fn a_full_group_takes_no_more() {
+fn a_full_group_rejects_members() {
     let settings = GroupSettings { max_size: 2, ..GroupSettings::default() };
     let mut harness = Harness::with(settings);
     harness.stable_two();
@@ -135,7 +135,7 @@ fn a_new_member_makes_the_others_rejoin() {
 }
 
 #[test]
-fn members_that_do_not_rejoin_in_time_are_out() {
+fn members_that_do_not_rejoin_in_time_are_removed() {
     let mut harness = Harness::new();
     let (a, b) = harness.stable_two();
     let wa = harness.join(joining(&a));
@@ -151,7 +151,7 @@ fn members_that_do_not_rejoin_in_time_are_out() {
 }
 
 #[test]
-fn a_silent_member_is_out_after_its_session() {
+fn a_member_is_removed_after_its_session_timeout() {
     let mut harness = Harness::new();
     let a = harness.stable_one();
     harness.advance(9_999);
@@ -175,7 +175,7 @@ fn an_id_that_is_never_used_expires() {
 }
 
 #[test]
-fn a_join_lost_on_its_way_back_may_be_repeated() {
+fn a_join_can_be_retried_after_a_lost_response() {
     let mut harness = Harness::new();
     let (id, _) = harness.enter();
     harness.advance(3_000);
@@ -186,7 +186,7 @@ fn a_join_lost_on_its_way_back_may_be_repeated() {
 }
 
 #[test]
-fn a_repeated_join_takes_the_place_of_the_parked_one() {
+fn a_repeated_join_replaces_the_pending_one() {
     let mut harness = Harness::new();
     let (id, first) = harness.enter();
     let second = harness.join(joining(&id));

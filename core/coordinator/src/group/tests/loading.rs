@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn what_cannot_be_read_takes_nothing_else_along() {
+fn an_unreadable_record_does_not_affect_others() {
     let mut harness = Harness::new();
     harness.call("c", Request::Commit(committing("g0", "", -1, "t", 1)));
     harness.seed(&[EncodedRecord { key: "\0\x01\0\x09short".into(), value: Some("junk".into()) }]);
@@ -48,7 +48,7 @@ fn a_group_is_of_one_kind_only() {
 }
 
 #[test]
-fn nobody_is_told_to_wait_for_a_log_that_cannot_be_read() {
+fn an_unreadable_log_is_not_reported_as_loading() {
     let mut harness = Harness::new();
     harness.commit("", -1, "t", 1);
     harness.read_error = Some(ResponseError::KafkaStorageError);

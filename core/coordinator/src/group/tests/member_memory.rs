@@ -38,7 +38,7 @@ fn refused_joins_leave_groups_as_in_kafka_but_not_without_end() {
 }
 
 #[test]
-fn large_members_do_not_keep_small_ones_out() {
+fn large_members_do_not_starve_small_ones() {
     let mut harness = Harness::new();
     harness.version = 3;
     let large = |group: usize| {

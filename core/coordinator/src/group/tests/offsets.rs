@@ -107,7 +107,7 @@ fn metadata_has_a_largest_size() {
 }
 
 #[test]
-fn what_was_not_committed_is_minus_one() {
+fn an_uncommitted_offset_is_minus_one() {
     let mut harness = Harness::new();
     harness.commit("", -1, "t", 5);
     let topic = OffsetFetchRequestTopics::default()

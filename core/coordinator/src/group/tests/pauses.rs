@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn members_that_wait_for_each_other_stay() {
+fn members_waiting_in_a_rebalance_do_not_expire() {
     let mut harness = Harness::new();
     let dead = harness.stable_one();
     let honest: Vec<(String, Waiter)> = (0..3).map(|_| harness.enter()).collect();

@@ -131,7 +131,7 @@ fn any_record() -> impl Strategy<Value = GroupRecord> {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read(record in any_record()) {
+    fn records_round_trip(record in any_record()) {
         let encoded = record.encode().unwrap();
         prop_assert_eq!(GroupRecord::decode(&encoded.key, encoded.value.as_ref()).unwrap(), record);
     }
@@ -142,7 +142,7 @@ proptest! {
     }
 
     #[test]
-    fn a_cut_value_is_an_error(record in any_record(), cut in 1usize..8) {
+    fn a_truncated_value_is_an_error(record in any_record(), cut in 1usize..8) {
         let encoded = record.encode().unwrap();
         if let Some(value) = encoded.value {
             let cut = value.slice(..value.len() - cut.min(value.len()));

@@ -213,7 +213,7 @@ fn the_last_member_has_left_when_that_is_stored() {
 }
 
 #[test]
-fn offsets_of_a_deleted_topic_go_at_the_next_try() {
+fn offsets_of_a_deleted_topic_are_removed_on_retry() {
     let mut harness = Harness::new();
     harness.commit("", -1, "gone", 1);
     harness.call("c", Request::Commit(committing("other", "", -1, "gone", 1)));

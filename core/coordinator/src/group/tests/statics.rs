@@ -64,7 +64,7 @@ fn a_restarted_leader_is_told_to_skip_the_assignment() {
 }
 
 #[test]
-fn a_restarted_leader_that_cannot_skip_is_told_of_the_old_leader() {
+fn a_restarted_leader_that_cannot_skip_gets_the_old_leader_id() {
     let mut harness = Harness::new();
     let (x, _) = stable(&mut harness);
     harness.version = 8;
@@ -75,7 +75,7 @@ fn a_restarted_leader_that_cannot_skip_is_told_of_the_old_leader() {
 }
 
 #[test]
-fn the_one_who_waits_under_the_old_id_is_fenced() {
+fn a_pending_request_of_the_old_member_id_is_fenced() {
     let mut harness = Harness::new();
     let (x, _) = stable(&mut harness);
     let parked = harness.join(joining_as("x", &x));
@@ -88,7 +88,7 @@ fn the_one_who_waits_under_the_old_id_is_fenced() {
 }
 
 #[test]
-fn an_append_that_fails_gives_the_old_id_its_place_back() {
+fn a_failed_append_restores_the_old_member_id() {
     let mut harness = Harness::new();
     let (_, y) = stable(&mut harness);
     harness.hold = true;

@@ -53,7 +53,7 @@ fn refusals() {
 }
 
 #[test]
-fn a_member_that_joins_meanwhile_sends_those_who_wait_back() {
+fn a_new_member_aborts_pending_syncs() {
     let mut harness = Harness::new();
     let (a, _) = harness.enter();
     let (b, _) = harness.enter();
@@ -67,7 +67,7 @@ fn a_member_that_joins_meanwhile_sends_those_who_wait_back() {
 }
 
 #[test]
-fn members_that_never_sync_are_out_after_the_rebalance_timeout() {
+fn members_that_never_sync_are_removed_after_the_rebalance_timeout() {
     let mut harness = Harness::new();
     let (a, _) = harness.enter();
     let (b, _) = harness.enter();

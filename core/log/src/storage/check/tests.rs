@@ -89,7 +89,7 @@ fn errors(checked: &CheckReport) -> Vec<String> {
 }
 
 #[test]
-fn a_directory_that_was_closed_is_whole() {
+fn a_closed_directory_is_intact() {
     let fixture = Fixture::new(true);
     let checked = fixture.check();
     assert!(checked.findings.is_empty(), "{:?}", checked.findings);
@@ -205,7 +205,7 @@ fn small_files_are_read_as_the_broker_reads_them() {
 }
 
 #[test]
-fn a_directory_in_use_is_said_to_be() {
+fn a_locked_directory_is_reported() {
     let fixture = Fixture::new(true);
     let _held = RealDisk.lock(&fixture.dir.path().join(LOCK)).unwrap().unwrap();
     let checked = fixture.check();
@@ -213,7 +213,7 @@ fn a_directory_in_use_is_said_to_be() {
 }
 
 #[test]
-fn damage_is_told_from_a_torn_end_and_from_a_hole() {
+fn corruption_torn_tails_and_gaps_are_distinguished() {
     let fixture = Fixture::new(true);
     let dir = fixture.dir.path().join("t-0");
     assert_eq!(find_corruption(&RealDisk, &dir.join("nowhere")).unwrap(), []);

@@ -15,7 +15,7 @@ fn read(disk: &CrashDisk, path: &str) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn only_what_was_synced_is_certain() {
+fn only_synced_data_is_durable() {
     let disk = CrashDisk::new();
     disk.create_dir_all(Path::new("/d")).unwrap();
     disk.sync_dir(Path::new("/")).unwrap();
@@ -72,7 +72,7 @@ fn read_fails(disk: &CrashDisk) -> bool {
 }
 
 #[test]
-fn a_removed_directory_is_gone_with_all_that_lay_in_it() {
+fn removing_a_directory_removes_its_contents() {
     let disk = CrashDisk::new();
     let inner = Path::new("/a/b/c");
     disk.create_dir_all(inner).unwrap();
@@ -88,7 +88,7 @@ fn a_removed_directory_is_gone_with_all_that_lay_in_it() {
 /// When a power loss undoes an unsynced rename of a directory, its files reappear under the old
 /// name, as on a journaling file system.
 #[test]
-fn a_directory_whose_new_name_is_lost_keeps_what_lies_in_it() {
+fn a_lost_directory_rename_keeps_the_contents() {
     let disk = CrashDisk::new();
     let (old, new) = (Path::new("/a/old"), Path::new("/a/new"));
     disk.create_dir_all(old).unwrap();

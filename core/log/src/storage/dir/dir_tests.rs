@@ -23,7 +23,7 @@ fn text(path: &Path, name: &str) -> String {
 }
 
 #[test]
-fn a_second_process_is_kept_out() {
+fn the_lock_excludes_a_second_process() {
     let dir = tempfile::tempdir().unwrap();
     let first = open(dir.path()).unwrap();
     let error = open(dir.path()).unwrap_err();
@@ -57,7 +57,7 @@ fn another_brokers_directory_is_refused() {
 }
 
 #[test]
-fn a_directory_from_the_time_of_zookeeper_is_taken_over() {
+fn a_zookeeper_mode_directory_is_adopted() {
     let dir = tempfile::tempdir().unwrap();
     let old = "#\n#Thu Jan 01 00:00:00 UTC 1970\ncluster.id=_kEcQe8aRgTnBkpKyQG8VQ\n\
                version=0\nbroker.id=1\n";
@@ -134,7 +134,7 @@ fn a_deleted_log_is_renamed_then_removed() {
 }
 
 #[test]
-fn another_topics_directory_is_set_aside() {
+fn a_directory_of_another_topic_id_is_quarantined() {
     let dir = tempfile::tempdir().unwrap();
     let opened = open(dir.path()).unwrap();
     let partition = TopicPartition::new("again", 0);
@@ -196,7 +196,7 @@ fn a_new_directory_survives_a_loss_of_power_with_all_names_on_the_way() {
 }
 
 #[test]
-fn a_full_disk_puts_off_that_a_start_is_written_down() {
+fn a_full_disk_defers_the_startup_marker() {
     let open = |disk: &CrashDisk| {
         let disk = Arc::new(disk.clone());
         LogDir::open(disk, Path::new("/data"), &owner(), Uuid::new_v4(), Tick::at(0)).unwrap()

@@ -80,7 +80,7 @@ fn a_range_is_cold_until_it_has_been_read_through() {
 }
 
 #[test]
-fn a_range_that_was_cut_off_meanwhile_ends_early() {
+fn a_concurrently_truncated_range_ends_early() {
     let file = Slow::new(STRIDE);
     let mut range = range(file.clone(), 900_000, 2_000_000);
     range.warm().unwrap();
@@ -88,7 +88,7 @@ fn a_range_that_was_cut_off_meanwhile_ends_early() {
 }
 
 #[test]
-fn one_reader_goes_past_the_cache_and_who_follows_it_does_not() {
+fn only_the_first_cold_reader_bypasses_the_page_cache() {
     let mut reads = DirectReads::default();
     assert!(reads.goes_direct(0, Offset(500)));
     assert!(reads.goes_direct(1, Offset(900)));
@@ -146,7 +146,7 @@ fn brought(log: &mut Log, start: Offset, max_bytes: u32) -> Option<ColdRange> {
 }
 
 #[test]
-fn a_read_finds_what_was_brought_into_memory() {
+fn a_read_uses_the_preloaded_buffer() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = log(dir.path());
     for start in [0, 5, 500, 1_199].map(Offset) {
@@ -165,7 +165,7 @@ fn a_read_finds_what_was_brought_into_memory() {
 }
 
 #[test]
-fn what_was_brought_into_memory_is_of_no_use_once_the_log_is_cut() {
+fn truncation_invalidates_the_preloaded_buffer() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = log(dir.path());
     let start = Offset(1_190);
@@ -221,7 +221,7 @@ fn a_segment_that_is_written_to_is_read_through_the_cache() {
 }
 
 #[test]
-fn a_reader_of_old_records_comes_in_small_steps_while_others_append() {
+fn cold_reads_are_small_during_appends() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = empty(dir.path(), 1_000_000);
     append(&mut log, 90, &[7; 5_000]);
@@ -253,7 +253,7 @@ fn a_reader_of_old_records_comes_in_small_steps_while_others_append() {
 }
 
 #[test]
-fn what_was_not_brought_into_memory_is_asked_for_again() {
+fn a_range_that_was_not_preloaded_is_retried() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = log(dir.path());
     let Some(range) = brought(&mut log, Offset(0), 3_000) else { return };

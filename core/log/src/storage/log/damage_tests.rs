@@ -206,7 +206,7 @@ fn a_read_across_any_wrong_byte_loses_one_batch_and_changes_no_file() {
 }
 
 #[test]
-fn who_stands_at_the_damage_is_told_where_it_ends() {
+fn a_read_at_a_corrupt_range_reports_its_end() {
     let mut fixture = Fixture::new();
     let last = *fixture.batches.last_key_value().unwrap().0;
     let base = fixture.log.active_base_offset();
@@ -236,7 +236,7 @@ fn who_stands_at_the_damage_is_told_where_it_ends() {
 }
 
 #[test]
-fn a_wrong_index_loses_no_record_and_lets_none_go_early() {
+fn a_corrupt_index_neither_hides_nor_expires_records() {
     type Damage = fn(&Fixture, &Path);
     let damages: [Damage; 4] = [
         |fixture, path| fixture.disk.remove_file(path).unwrap(),
@@ -362,7 +362,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_whole_batch_is_served_before_and_after_a_restart(
+    fn every_intact_batch_is_served_before_and_after_a_restart(
         harms in prop::collection::vec(harm(), 1..5),
         clean in any::<bool>(),
         synced in 0..120_i64,

@@ -44,7 +44,7 @@ fn fill(log: &mut Log, batches: i64) {
 }
 
 #[test]
-fn what_is_appended_is_read_in_whole_batches() {
+fn reads_return_complete_batches() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = log(dir.path(), LogConfig::default());
     fill(&mut log, 1000);
@@ -59,7 +59,7 @@ fn what_is_appended_is_read_in_whole_batches() {
 }
 
 #[test]
-fn the_upper_bound_leaves_out_the_batch_that_holds_it() {
+fn the_upper_bound_excludes_its_batch() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = log(dir.path(), LogConfig::default());
     fill(&mut log, 100);
@@ -111,7 +111,7 @@ fn a_sync_that_a_deletion_overtakes_is_no_failing_disk() {
 }
 
 #[test]
-fn a_log_whose_files_were_closed_goes_on_and_is_closed_in_order() {
+fn a_log_reopens_closed_files_and_shuts_down_cleanly() {
     let (held, released) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let config = LogConfig { segment_bytes: 200_000, ..LogConfig::default() };
     let files = |dir: &Path, release: bool| {
@@ -178,7 +178,7 @@ fn cold(log: &mut Log, start: Offset) -> Option<ColdRange> {
 }
 
 #[test]
-fn an_index_is_brought_into_memory_before_the_records_it_finds() {
+fn the_index_is_preloaded_before_the_records() {
     let dir = tempfile::tempdir().unwrap();
     let mut log = log(dir.path(), LogConfig { segment_bytes: 20_000, ..LogConfig::default() });
     fill(&mut log, 1000);

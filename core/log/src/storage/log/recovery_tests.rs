@@ -235,7 +235,7 @@ fn recovery_cuts_a_torn_end_and_nothing_else() {
 }
 
 #[test]
-fn a_hole_costs_what_is_missing() {
+fn a_gap_loses_only_the_missing_records() {
     // A segment was deleted by hand, or the log was compacted before its policy changed.
     for recovery_point in [0, 100, 200] {
         let (mut fixture, log) = Fixture::new();
@@ -252,7 +252,7 @@ fn a_hole_costs_what_is_missing() {
 }
 
 #[test]
-fn behind_an_end_that_was_lost_with_the_power_the_rest_is_set_aside() {
+fn segments_after_a_lost_tail_are_moved_aside() {
     assert_rest_is_set_aside(false);
     assert_rest_is_set_aside(true);
 }
@@ -344,7 +344,7 @@ fn a_lost_or_shortened_segment_is_damage_at_every_start_until_it_is_back() {
 }
 
 #[test]
-fn no_offset_comes_twice_when_the_newest_segments_are_gone() {
+fn offsets_are_not_reused_after_losing_the_newest_segments() {
     let (mut fixture, log) = Fixture::new();
     let bases: Vec<Offset> = log.base_offsets().collect();
     drop(log);
@@ -417,7 +417,7 @@ fn assert_lost_end_is_known(compact: bool) {
 }
 
 #[test]
-fn missing_and_wrong_indexes_are_built_anew() {
+fn missing_and_corrupt_indexes_are_rebuilt() {
     let (mut fixture, mut log) = Fixture::new();
     log.close(Tick::at(2)).unwrap().unwrap().run().unwrap();
     let bases: Vec<Offset> = log.closed.iter().map(Segment::base_offset).collect();
@@ -475,7 +475,7 @@ fn the_zeros_of_a_preallocated_index_are_ignored() {
 }
 
 #[test]
-fn what_cleaning_and_deletion_left_is_cleared() {
+fn leftovers_of_cleaning_and_deletion_are_removed() {
     let (mut fixture, mut log) = Fixture::new();
     log.close(Tick::at(2)).unwrap();
     let bases: Vec<Offset> = log.closed.iter().map(Segment::base_offset).collect();

@@ -97,7 +97,7 @@ fn jitter_is_within_its_bounds() {
 }
 
 #[test]
-fn old_segments_go_by_age() {
+fn retention_deletes_segments_by_age() {
     let dir = tempfile::tempdir().unwrap();
     let config = LogConfig { retention_ms: 150_000, ..LogConfig::default() };
     let (mut log, now) = five(dir.path(), config);
@@ -117,7 +117,7 @@ fn old_segments_go_by_age() {
 }
 
 #[test]
-fn nothing_goes_beyond_the_high_watermark() {
+fn retention_stops_at_the_high_watermark() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, now) = five(dir.path(), LogConfig { retention_ms: 0, ..LogConfig::default() });
     assert_eq!(log.apply_retention(now, Offset(5)).unwrap().segments, 1);
@@ -131,7 +131,7 @@ fn nothing_goes_beyond_the_high_watermark() {
 }
 
 #[test]
-fn old_segments_go_by_size() {
+fn retention_deletes_segments_by_size() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, now) = five(dir.path(), LogConfig::default());
     let segment = i64::try_from(log.size_in_bytes() / 5).unwrap();
@@ -154,7 +154,7 @@ fn old_segments_go_by_size() {
 }
 
 #[test]
-fn deleted_records_are_gone_at_once_and_their_segments_later() {
+fn deleted_records_are_hidden_before_their_segments_are_removed() {
     let dir = tempfile::tempdir().unwrap();
     let compact = LogConfig { delete: false, retention_ms: 0, ..LogConfig::default() };
     let (mut log, now) = five(dir.path(), compact);
@@ -173,7 +173,7 @@ fn deleted_records_are_gone_at_once_and_their_segments_later() {
 }
 
 #[test]
-fn a_sync_is_due_after_so_many_records_or_so_long() {
+fn a_sync_is_due_by_record_count_or_time() {
     let dir = tempfile::tempdir().unwrap();
     let config = LogConfig { flush_messages: 3, flush_ms: 1000, ..LogConfig::default() };
     let mut log = log(dir.path(), config);

@@ -60,7 +60,7 @@ fn put_snapshot(disk: &CrashDisk, end: i64) {
 }
 
 #[test]
-fn a_byte_that_was_turned_over_is_found_wherever_it_is() {
+fn any_flipped_byte_is_detected() {
     let entries = entries(0, 6);
     let whole = entries.concat();
     assert_eq!(read(&with_log(&whole), true).fault, None);
@@ -119,7 +119,7 @@ fn only_the_last_write_may_lack_a_sector() {
 }
 
 #[test]
-fn entries_that_are_gone_are_missed() {
+fn missing_entries_are_detected() {
     let disk = CrashDisk::new();
     put(&disk, "00000000000000000000.log", &entries(0, 3).concat());
     put(&disk, "00000000000000000005.log", &entries(5, 7).concat());
@@ -163,7 +163,7 @@ fn is_mended(disk: &CrashDisk) {
 }
 
 #[test]
-fn what_the_snapshot_holds_may_be_damaged() {
+fn corruption_below_the_snapshot_is_tolerated() {
     let disk = covered();
     assert_eq!(read(&disk, true).fault, None);
     assert!(drop_corrupt_prefix(&disk, Path::new(DIR)).unwrap());
@@ -171,7 +171,7 @@ fn what_the_snapshot_holds_may_be_damaged() {
 }
 
 #[test]
-fn a_crash_while_damage_is_taken_away_costs_nothing() {
+fn a_crash_during_repair_loses_nothing() {
     for at in 0.. {
         let disk = covered();
         let calls = disk.calls();

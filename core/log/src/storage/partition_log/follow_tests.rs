@@ -60,7 +60,7 @@ proptest! {
     /// Two brokers alternate as leader. The returning one has records that the other never saw, and
     /// must end up with the same bytes, epochs and producer state.
     #[test]
-    fn histories_come_together(
+    fn divergent_logs_converge(
         terms in prop::collection::vec((any::<bool>(), 0..6usize, any::<bool>()), 1..12),
     ) {
         let (one, two) = (fresh(), fresh());
@@ -96,7 +96,7 @@ proptest! {
 }
 
 #[test]
-fn damage_on_the_way_is_not_taken() {
+fn corrupt_fetched_batches_are_rejected() {
     let (_, mut leader) = fresh();
     let (_, mut follower) = fresh();
     for id in 0..3 {
@@ -118,7 +118,7 @@ fn damage_on_the_way_is_not_taken() {
 }
 
 #[test]
-fn batches_that_go_back_on_their_way_are_not_written() {
+fn batches_with_decreasing_offsets_are_rejected() {
     let (_, mut leader) = fresh();
     let (_, mut follower) = fresh();
     for id in 0..2 {
@@ -134,7 +134,7 @@ fn batches_that_go_back_on_their_way_are_not_written() {
 }
 
 #[test]
-fn a_follower_that_is_too_far_behind_begins_anew() {
+fn a_follower_below_the_log_start_truncates_fully() {
     let (disk, mut follower) = fresh();
     append(&mut follower, 1, batch(5, 0, 0, 2)).expect("appended");
     follower

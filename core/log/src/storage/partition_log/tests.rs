@@ -165,7 +165,7 @@ fn an_orderly_stop_is_followed_by_a_start_without_a_scan() {
 }
 
 #[test]
-fn a_torn_snapshot_gives_way_to_an_older_one() {
+fn a_torn_snapshot_falls_back_to_an_older_one() {
     let (disk, mut log) = fresh();
     for sequence in 0..30 {
         append(&mut log, 0, batch(7, 0, sequence, 1)).expect("appended");
@@ -181,7 +181,7 @@ fn a_torn_snapshot_gives_way_to_an_older_one() {
 }
 
 #[test]
-fn what_was_deleted_is_known_when_it_is_sent_again_after_a_loss_of_power() {
+fn retries_of_deleted_records_are_deduplicated_after_power_loss() {
     let (disk, mut log) = fresh();
     let now = Tick::at(1000);
     for sequence in 0..30 {
@@ -204,7 +204,7 @@ fn what_was_deleted_is_known_when_it_is_sent_again_after_a_loss_of_power() {
 }
 
 #[test]
-fn what_is_served_after_a_kill_is_on_disk_if_the_topic_asks_for_that() {
+fn recovery_honours_the_flush_policy_before_serving() {
     let (disk, mut log) = fresh();
     append(&mut log, 0, batch(7, 0, 0, 4)).expect("appended");
     let disk = disk.restart(Survival::Written);

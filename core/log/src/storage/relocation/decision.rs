@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_goes_where_it_is_sent_and_stays_where_it_is() {
+    fn a_replica_moves_unless_it_is_in_the_target_directory() {
         use Directory::{Offline, Online};
         assert_eq!(ask(Some(Online(2)), true, Some(Online(1))), DirMoveDecision::Move(2));
         assert_eq!(ask(Some(Online(1)), true, Some(Online(1))), DirMoveDecision::Stay(1));
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_remembered_for_a_replica_that_may_come() {
+    fn the_preferred_directory_of_a_future_replica_is_remembered() {
         let there = || Some(Directory::Online(2));
         let elsewhere = DirMoveDecision::Remember(2, ResponseError::ReplicaNotAvailable);
         assert_eq!(ask(there(), true, None), elsewhere);
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_leaves_no_room_for_the_copys_is_refused() {
+    fn a_name_too_long_for_the_future_directory_is_rejected() {
         let verdict = |length| {
             let partition = TopicPartition::new("x".repeat(length), 0);
             let directory = Some(Directory::Online(2));

@@ -144,7 +144,7 @@ fn offsets(log: &mut PartitionLog) -> Vec<i64> {
 }
 
 #[test]
-fn a_copy_takes_the_place_of_a_log_that_went_on() {
+fn a_future_log_replaces_a_growing_log() {
     let disk = CrashDisk::new();
     let dirs = dirs(&disk);
     let mut log = original(&dirs[0], 20);
@@ -165,7 +165,7 @@ fn a_copy_takes_the_place_of_a_log_that_went_on() {
 }
 
 #[test]
-fn a_copy_gives_up_what_its_log_has_lost() {
+fn a_future_log_drops_records_that_its_source_has_lost() {
     let disk = CrashDisk::new();
     let dirs = dirs(&disk);
     let mut log = original(&dirs[0], 10);
@@ -181,7 +181,7 @@ fn a_copy_gives_up_what_its_log_has_lost() {
 }
 
 #[test]
-fn one_whole_log_counts_whenever_it_ends() {
+fn one_complete_log_survives_a_crash_at_any_point() {
     let mut outcomes = [0; 2];
     for call in 0.. {
         for survival in [Survival::Written, Survival::Synced, Survival::Random(call)] {

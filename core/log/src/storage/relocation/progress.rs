@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_takes_the_logs_place_when_little_is_left_to_sync() {
+    fn the_swap_happens_when_little_is_left_to_sync() {
         let mut progress = MoveProgress::default();
         for _ in 0..17 {
             assert_eq!(progress.next(), Next::Read);
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_follows_a_log_that_was_cut() {
+    fn a_future_log_follows_a_truncation() {
         let mut progress = MoveProgress::default();
         progress.on_appended(10, true);
         let parted = Found::Diverging(LeaderEpoch(3), Offset(7));

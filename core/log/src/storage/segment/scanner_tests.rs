@@ -56,7 +56,7 @@ fn scan(bytes: &[u8], limit: Option<i64>) -> (Vec<i64>, Vec<Corruption>) {
 }
 
 #[test]
-fn every_wrong_byte_costs_its_batch_and_no_other() {
+fn a_corrupt_byte_loses_only_its_batch() {
     let (bytes, places) = segment(9);
     let all: Vec<i64> = places.iter().take(9).map(|(_, offset)| *offset).collect();
     let end = places[9].1;
@@ -89,7 +89,7 @@ fn every_wrong_byte_costs_its_batch_and_no_other() {
 }
 
 #[test]
-fn what_is_gone_or_overwritten_costs_what_it_covers() {
+fn a_damaged_range_loses_only_overlapping_batches() {
     let (bytes, places) = segment(9);
     let (third, fifth) = (places[2], places[4]);
     // Zero the end of the third batch and the start of the fourth.

@@ -266,7 +266,7 @@ fn an_unused_log_is_deleted_only_on_proof() {
 }
 
 #[test]
-fn a_replaced_disk_begins_anew_and_nothing_else_does() {
+fn only_a_replaced_disk_is_initialised_again() {
     let known = || metadata(&[&[A, B]]);
     let a = || home_of(dir("/a", A, &[(0, 0)]));
     let plan = start(&asked(), vec![a(), fresh("/b")], known()).unwrap();
@@ -301,7 +301,7 @@ fn a_replaced_disk_begins_anew_and_nothing_else_does() {
 }
 
 #[test]
-fn what_was_taken_out_of_a_directory_is_missed() {
+fn logs_removed_from_a_directory_are_detected() {
     let known = || metadata(&[&[A]]);
     let empty = || home_of(dir("/a", A, &[]));
     // After an unclean shutdown the partition is recreated, because its topic may have been
@@ -317,7 +317,7 @@ fn what_was_taken_out_of_a_directory_is_missed() {
 }
 
 #[test]
-fn a_partition_that_a_failed_disk_never_got_begins_there_later() {
+fn a_partition_missed_by_a_failed_disk_is_created_later() {
     for usable in [vec![A], vec![A, B]] {
         let known = registered(&metadata(&[&[B]]), 1, &usable);
         let closed = DirInventory { was_closed: true, ..home_of(dir("/a", A, &[])) };
@@ -387,7 +387,7 @@ fn directories_that_do_not_belong_together_are_refused() {
 }
 
 #[test]
-fn damaged_metadata_is_renewed_only_if_asked_to() {
+fn corrupt_metadata_is_rebuilt_only_on_request() {
     let fault = MetadataFault::Missing { path: "/a/x.log".into() };
     let damaged = MetadataScan { fault: Some(fault.clone()), ..metadata(&[&[A]]) };
     let dirs = || vec![home_of(dir("/a", A, &[(0, 0), (1, 0)]))];
@@ -434,7 +434,7 @@ proptest! {
 
     /// With default settings, startup either finds every log in place or fails.
     #[test]
-    fn no_log_is_given_up_by_itself((dirs, known) in worlds()) {
+    fn no_log_is_discarded_automatically((dirs, known) in worlds()) {
         let has_metadata = dirs.iter().any(|dir| dir.has_metadata);
         if let Ok(plan) = start(&asked(), dirs.clone(), known.clone()) {
             prop_assert!(plan.deleted_logs.is_empty() && plan.import.is_empty());
@@ -466,7 +466,7 @@ proptest! {
 
     /// The overrides that the error messages recommend do let the broker start.
     #[test]
-    fn there_is_a_way_on((dirs, known) in worlds()) {
+    fn every_refusal_has_a_remedy((dirs, known) in worlds()) {
         let asked = StartupSettings {
             unknown: UnknownLogsPolicy::TakeIn,
             missing: MissingLogsPolicy::MakeAnew,

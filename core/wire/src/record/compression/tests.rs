@@ -26,7 +26,7 @@ fn bombs_stop_at_the_limit() {
 }
 
 #[test]
-fn names_and_ids_go_both_ways() {
+fn names_and_ids_round_trip() {
     for codec in Compression::ALL {
         assert_eq!(Compression::from_id(codec.id()), Some(codec));
         assert_eq!(Compression::from_name(codec.name()), Some(codec));
@@ -88,7 +88,7 @@ fn zstd_frame(log: u8, data: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn zstd_windows_are_as_java_sets_aside() {
+fn zstd_window_limits_match_java() {
     let takes = |frame: &[u8], data: &[u8]| storable(Compression::Zstd, frame, data);
     assert!(takes(&zstd_frame(20, DATA), DATA) && takes(&zstd_frame(27, DATA), DATA));
     let large = zstd_frame(28, DATA);
@@ -103,7 +103,7 @@ fn zstd_windows_are_as_java_sets_aside() {
 }
 
 #[test]
-fn what_java_does_not_look_at_may_stand_behind() {
+fn trailing_bytes_that_java_ignores_are_accepted() {
     let gzip = compress(Compression::Gzip, None, DATA).unwrap();
     let takes = |behind: &[u8]| storable(Compression::Gzip, &[&gzip[..], behind].concat(), DATA);
     for behind in [&b"garbage"[..], &[0; 40], &[7; 40], &[0x1f, 0x8b, 8]] {
@@ -122,7 +122,7 @@ fn what_java_does_not_look_at_may_stand_behind() {
 
 proptest! {
     #[test]
-    fn there_and_back(data in prop::collection::vec(any::<u8>(), 0..3_000), times in 1usize..60) {
+    fn compression_round_trips(data in prop::collection::vec(any::<u8>(), 0..3_000), times in 1usize..60) {
         let data = data.repeat(times);
         for codec in Compression::ALL {
             let compressed = compress(codec, None, &data).unwrap();
