@@ -126,14 +126,16 @@ impl Clients {
                 "stopping before all consumers and producers have finished: records without a \
                  committed offset will be delivered again"
             );
-            self.abandon();
+            self.close_clients().now_or_never();
         }
     }
 
-    /// Tells the clients and members to stop, without waiting for them.
-    pub(super) fn abandon(&self) {
+    /// Tells the clients of a killed engine to stop. Waits only for the group members, whose
+    /// handles keep the log directories locked.
+    pub(super) async fn abandon(&self) {
         self.stopping.send_replace(true);
         self.close_clients().now_or_never();
+        _ = tokio::time::timeout(CLOSE_TIMEOUT, self.stopping.closed()).await;
     }
 
     async fn close_clients(&self) {

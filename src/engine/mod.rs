@@ -185,7 +185,7 @@ impl Engine {
         if let Some(running) = self.running.take() {
             running.broker.kill().await;
         }
-        self.shared.clients.abandon();
+        self.shared.clients.abandon().await;
     }
 
     fn from_broker(

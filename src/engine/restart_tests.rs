@@ -20,15 +20,9 @@ fn with_directory(test: impl AsyncFnOnce(EngineBuilder)) {
     System::new().block_on(async { tokio::time::timeout(TIMEOUT, test).await.unwrap() });
 }
 
-/// Starts an engine once the tasks of the killed one have released its directory.
+/// Starts the engine again, with a rebalance delay that its members must skip.
 async fn restart(builder: EngineBuilder) -> Engine {
-    let builder = builder.config("group.initial.rebalance.delay.ms", 3_000);
-    loop {
-        match builder.clone().start().await {
-            Err(StartError::LogDir(_)) => tokio::time::sleep(Duration::from_millis(10)).await,
-            started => return started.unwrap(),
-        }
-    }
+    builder.config("group.initial.rebalance.delay.ms", 3_000).start().await.unwrap()
 }
 
 #[test]
