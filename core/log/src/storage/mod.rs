@@ -11,6 +11,7 @@
 //!   meta.properties                         the owning cluster and node
 //!   ottla.directories                       the path of each log directory at the last start
 //!   ottla.incarnation                       the registered process that last used it (clusters)
+//!   ottla.log-start-offsets                 a copy of their checkpoint, to recognise corruption
 //!   ottla.reserve                           space released for broker writes on a full disk
 //!   ottla.unconfirmed                       partitions whose checkpointed high watermark may lag
 //!   recovery-point-offset-checkpoint        each partition's last flushed offset

@@ -19,6 +19,10 @@ use crate::storage::{Disk, StorageError};
 /// The largest checkpoint file that is read: well over 200,000 partitions.
 const MAX_FILE: usize = 64 << 20;
 
+/// A second copy of the log start offsets. Kafka's format has no checksum, and an offset that is
+/// too high would make every replica delete records.
+const LOG_START_COPY: &str = "ottla.log-start-offsets";
+
 /// Identifies a checkpoint file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Checkpoint {
@@ -102,12 +106,40 @@ pub(in crate::storage) fn read(
     dir: &Path,
     which: Checkpoint,
 ) -> Result<BTreeMap<TopicPartition, Offset>, StorageError> {
-    let path = &dir.join(which.file_name());
+    read_file(disk, &dir.join(which.file_name()))
+}
+
+/// Compares the log start offsets with their copy, and returns whether the two differ. If the copy
+/// `is_current`, the lower offset counts, which the partition's leader corrects if need be.
+pub(super) fn reconcile_log_starts(
+    disk: &dyn Disk,
+    dir: &Path,
+    starts: &mut BTreeMap<TopicPartition, Offset>,
+    is_current: bool,
+) -> bool {
+    let path = dir.join(LOG_START_COPY);
+    let Ok(copy) = read_file(disk, &path) else { return true };
+    let differs = copy != *starts;
+    if differs && is_current && disk.exists(&path).unwrap_or(false) {
+        let file = path.display();
+        tracing::warn!(%file, "the log start offsets differ from their copy: using the lower ones");
+        starts.retain(|partition, start| {
+            *start = copy.get(partition).copied().unwrap_or(Offset::ZERO).min(*start);
+            *start > Offset::ZERO
+        });
+    }
+    differs
+}
+
+fn read_file(
+    disk: &dyn Disk,
+    path: &Path,
+) -> Result<BTreeMap<TopicPartition, Offset>, StorageError> {
     let lines = layout::read_lines(disk, path, MAX_FILE)?;
     let mut entries = BTreeMap::new();
     for (line, text) in layout::checkpoint_entries(path, &lines)? {
         let malformed = || StorageError::Malformed {
-            path: path.clone(),
+            path: path.to_owned(),
             line,
             expected: "topic, partition and offset",
         };
@@ -137,6 +169,9 @@ pub(super) fn write(
     for (partition, offset) in entries {
         // writing to a String cannot fail
         let _ = writeln!(text, "{} {} {offset}", partition.topic, partition.partition);
+    }
+    if which == Checkpoint::LogStart {
+        layout::write_atomically(disk, &dir.join(LOG_START_COPY), text.as_bytes())?;
     }
     let path: PathBuf = dir.join(which.file_name());
     layout::write_atomically(disk, &path, text.as_bytes())

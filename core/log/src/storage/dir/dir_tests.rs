@@ -314,3 +314,26 @@ fn a_power_loss_is_distinguished_from_a_copy_until_a_process_registers() {
     assert!(open_data(&disk).may_have_lost_writes());
     assert_eq!(continuity(&disk), Continuity::Interrupted);
 }
+
+#[test]
+fn manifests_and_the_copy_of_log_starts_count_unless_an_earlier_release_has_run() {
+    for has_run in [false, true] {
+        let (disk, partition) = (CrashDisk::new(), TopicPartition::new("t", 0));
+        let dir = open_data(&disk);
+        let (root, log) = (dir.path().to_owned(), dir.partition_dir(&partition));
+        dir.record_incarnation(Uuid::from_u128(7)).unwrap();
+        dir.update_checkpoint(Checkpoint::LogStart, &partition, Some(Offset(10)));
+        dir.write_checkpoints().unwrap();
+        drop(dir);
+        disk.create_dir_all(&log).unwrap();
+        let write = |path: PathBuf, text: &str| layout::write_new(&disk, &path, text.as_bytes());
+        write(log.join(names::MANIFEST), "").unwrap();
+        write(root.join("log-start-offset-checkpoint"), "0\n1\nt 0 90\n").unwrap();
+        if has_run {
+            write(root.join("ottla.incarnation"), "kteH49QzS3qKPk6pUjnFVA stopped 0\n").unwrap();
+        }
+        let start = open_data(&disk).state_of(&partition).log_start;
+        assert_eq!(start, Offset(if has_run { 90 } else { 10 }));
+        assert_eq!(disk.exists(&log.join(names::MANIFEST)).unwrap(), !has_run);
+    }
+}

@@ -7,8 +7,10 @@
 //! the identity of `meta.properties`, which differs in a copy of the directory.
 //!
 //! ```text
-//! kteH49QzS3qKPk6pUjnFVA stopped 1766736000123456789
+//! kteH49QzS3qKPk6pUjnFVA stopped 1766736000123456789 2
 //! ```
+//!
+//! The last word is the version of the directory's bookkeeping, which earlier releases omit.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -24,6 +26,7 @@ const MAX_FILE: usize = 1 << 10;
 const RUNNING: &str = "running";
 const STOPPED: &str = "stopped";
 const INTERRUPTED: &str = "interrupted";
+const VERSION: &str = "2";
 
 /// How the files of a directory relate to those that its last process left.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +73,13 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Option<Incarnation> {
         _ => Continuity::MaybeCopied,
     };
     Some(Incarnation { id, has_stopped: state == STOPPED, continuity })
+}
+
+/// Whether the last registered process kept the segment manifests and the copy of the log start
+/// offsets up to date; `None` if there is no record of one.
+pub(super) fn has_kept_manifests(disk: &dyn Disk, dir: &Path) -> Option<bool> {
+    let text = layout::read_text(disk, &dir.join(FILE), MAX_FILE).ok()?;
+    (!text.is_empty()).then(|| text.split_whitespace().nth(3).is_some())
 }
 
 /// A number that differs for a copy of the directory; 0 if the file system has none.
@@ -142,7 +152,7 @@ impl LogDir {
 
     fn write_incarnation(&self, id: Uuid, state: &str) -> Result<(), StorageError> {
         let identity = identity(&*self.env.disk, &self.path);
-        let text = format!("{} {state} {identity}\n", base64_uuid(id));
+        let text = format!("{} {state} {identity} {VERSION}\n", base64_uuid(id));
         layout::write_atomically(&*self.env.disk, &self.path.join(FILE), text.as_bytes())
     }
 }

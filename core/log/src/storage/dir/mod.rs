@@ -157,6 +157,19 @@ impl LogDir {
                 *slot = checkpoint::read_or_warn(&*disk, path, which)?;
             }
         }
+        let is_taken_over = DirOrigin::of(&*disk, path) == DirOrigin::Takeover;
+        let is_current =
+            if is_taken_over { Some(false) } else { incarnation::has_kept_manifests(&*disk, path) };
+        if is_current == Some(false) {
+            discard_manifests(&*disk, path, &partitions)?;
+        }
+        let at = Checkpoint::LogStart.index();
+        if let Some((starts, changed)) =
+            checkpoints.entries.get_mut(at).zip(checkpoints.changed.get_mut(at))
+        {
+            *changed =
+                checkpoint::reconcile_log_starts(&*disk, path, starts, is_current == Some(true));
+        }
         let named = checkpoints.entries.iter().flat_map(BTreeMap::keys);
         let gone = named.filter(|named| partitions.binary_search(named).is_err());
         checkpoints.deleted = gone.cloned().collect();
@@ -164,7 +177,6 @@ impl LogDir {
         // After a clean shutdown there is nothing to recover.
         let unopened =
             if was_clean { HashSet::default() } else { partitions.iter().cloned().collect() };
-        let is_taken_over = DirOrigin::of(&*disk, path) == DirOrigin::Takeover;
         let kafka_logs =
             if is_taken_over { takeover::read(&*disk, path)? } else { BTreeSet::new() };
         // Kafka does not record whether its high watermarks lag.
@@ -307,6 +319,7 @@ impl LogDir {
             recovery_point: point.or(cleaned).unwrap_or(Offset::ZERO),
             log_start: start.unwrap_or(Offset::ZERO),
             first_dirty: cleaned.unwrap_or(Offset::ZERO),
+            is_start_recorded: self.previous_incarnation.is_some() && !self.is_taken_over,
             clean: self.was_clean,
             lost_power: self.boot.lost_power(),
             end: point.max(high).unwrap_or(Offset::ZERO),
@@ -626,6 +639,20 @@ fn scan(disk: &dyn Disk, path: &Path) -> Result<Scan, StorageError> {
     }
     scan.partitions.sort_unstable();
     Ok(scan)
+}
+
+/// Removes the manifests of logs that Kafka or an earlier release may have changed since.
+fn discard_manifests(
+    disk: &dyn Disk,
+    dir: &Path,
+    partitions: &[TopicPartition],
+) -> Result<(), StorageError> {
+    for path in partitions.iter().map(|it| dir.join(it.dir_name()).join(names::MANIFEST)) {
+        if disk.exists(&path).unwrap_or(false) {
+            disk.remove_file(&path).map_err(|error| StorageError::io("delete", &path, error))?;
+        }
+    }
+    Ok(())
 }
 
 /// Durably removes the clean shutdown marker and returns whether it existed. This must happen

@@ -9,7 +9,7 @@
 //! 00000000000000004711 0000065536      base offset, and the least size of the intact file
 //! ```
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::IoSlice;
 use std::ops::{Range, RangeBounds};
 
@@ -18,7 +18,7 @@ use ottla_wire::base::{Bug, Offset};
 
 use super::{Log, OpenLog, leftovers};
 use crate::storage::index::LogLocation;
-use crate::storage::names::{self, MANIFEST};
+use crate::storage::names::{self, FileKind, MANIFEST};
 use crate::storage::segment::Segment;
 use crate::storage::{DirEntry, OpenMode, StorageError};
 
@@ -30,19 +30,42 @@ const MAX_BYTES: usize = 256 << 20;
 /// The least size of each segment, by base offset.
 pub(super) type Listed = BTreeMap<Offset, u32>;
 
-/// Reads the intact lines of the manifest, if it is among `files`.
-pub(super) fn read(location: LogLocation<'_>, files: &[DirEntry]) -> Result<Listed, StorageError> {
-    if Bug::MissingSegmentIgnored.is_planted() || !files.iter().any(|file| file.name == MANIFEST) {
+/// Reads the intact lines of the manifest. Without one among `files`, lists the segments whose loss
+/// the other files reveal.
+pub(super) fn read(open: &OpenLog<'_>, files: &[DirEntry]) -> Result<Listed, StorageError> {
+    if Bug::MissingSegmentIgnored.is_planted() {
         return Ok(Listed::new());
     }
-    let path = location.dir.join(MANIFEST);
-    let content = location.disk.read_small(&path, MAX_BYTES);
+    if !files.iter().any(|file| file.name == MANIFEST) {
+        // A crash in the middle of a deletion leaves the same traces as a loss.
+        return Ok(if open.state.clean { infer_lost(open, files) } else { Listed::new() });
+    }
+    let path = open.dir.join(MANIFEST);
+    let content = open.env.disk.read_small(&path, MAX_BYTES);
     let content = content.map_err(|error| StorageError::io("read", &path, error))?;
     let parse = |line: &[u8]| {
         let (base, size) = str::from_utf8(line).ok()?.strip_suffix('\n')?.split_once(' ')?;
         Some((Offset(base.parse().ok().filter(|base| *base >= 0)?), size.parse().ok()?))
     };
     Ok(content.iter().flat_map(|content| content.chunks_exact(LINE)).filter_map(parse).collect())
+}
+
+/// The segments that have left an index behind, and the start of a log that retention never moves.
+fn infer_lost(open: &OpenLog<'_>, files: &[DirEntry]) -> Listed {
+    let (mut logs, mut expected) = (BTreeSet::new(), BTreeSet::new());
+    for file in files {
+        match names::classify(&file.name) {
+            FileKind::Log(base) => logs.insert(base),
+            FileKind::Index(base) | FileKind::TimeIndex(base) => expected.insert(base),
+            _ => false,
+        };
+    }
+    let start = open.state.log_start;
+    let starts_late = logs.union(&expected).next().is_some_and(|first| *first > start);
+    if starts_late && open.state.is_start_recorded && !open.config.delete {
+        expected.insert(start);
+    }
+    expected.difference(&logs).map(|base| (*base, 1)).collect()
 }
 
 /// Marks the `listed` segments whose files are gone or too short as damaged. One that is gone gets
@@ -88,7 +111,9 @@ impl Log {
 
     /// Corrects the manifest of a log that has just been opened, which holds `listed`.
     pub(super) fn adopt_manifest(&mut self, listed: &Listed) -> Result<(), StorageError> {
-        self.is_manifest_behind = self.manifest_entries(|_| true) != *listed;
+        // A loss may have been inferred from files that are gone now.
+        self.is_manifest_behind = self.manifest_entries(|_| true) != *listed
+            || self.closed.iter().any(Segment::ends_short);
         self.complete_manifest()
     }
 

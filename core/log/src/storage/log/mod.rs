@@ -80,6 +80,9 @@ pub struct LogState {
     pub recovery_point: Offset,
     /// The log start offset; earlier records were deleted.
     pub log_start: Offset,
+    /// Whether a clean shutdown is known to have recorded the log start offset. Kafka omits it if
+    /// the first segment starts there.
+    pub is_start_recorded: bool,
     /// The offset up to which the log was compacted.
     pub first_dirty: Offset,
     /// Whether the directory was shut down cleanly, so that no recovery scan is needed.
@@ -97,6 +100,7 @@ impl Default for LogState {
             recovery_point: Offset::ZERO,
             log_start: Offset::ZERO,
             first_dirty: Offset::ZERO,
+            is_start_recorded: false,
             clean: false,
             lost_power: false,
             end: Offset::ZERO,

@@ -147,7 +147,7 @@ impl<'a> Opening<'a> {
                 _ => None,
             };
         }
-        let listed = manifest::read(location, files)?;
+        let listed = manifest::read(open, files)?;
         let settled = logs.keys().last().copied().min(Some(open.state.recovery_point));
         let orphans = files.iter().filter(|file| match names::classify(&file.name) {
             // The markers of a missing segment may have aborted records of earlier ones.

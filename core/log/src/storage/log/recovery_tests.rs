@@ -549,3 +549,21 @@ fn a_batch_larger_than_a_chunk_is_checked() {
     assert_eq!(recovery.truncated_bytes, bytes.len() as u64);
     assert_eq!(log.log_end_offset(), Offset(200));
 }
+
+#[test]
+fn a_lost_first_segment_is_inferred_without_a_manifest() {
+    for gone in [&[names::LOG][..], &[names::LOG, names::INDEX, names::TIME_INDEX]] {
+        let (mut fixture, mut log) = Fixture::new();
+        log.close(Tick::at(2)).unwrap();
+        Arc::make_mut(&mut fixture.config).delete = gone.len() == 1;
+        RealDisk.remove_file(&fixture.path.join(names::MANIFEST)).unwrap();
+        for suffix in gone {
+            RealDisk.remove_file(&fixture.segment(Offset::ZERO, suffix)).unwrap();
+        }
+        let state = LogState { clean: true, is_start_recorded: true, ..LogState::default() };
+        for _ in 0..2 {
+            let (log, _) = fixture.open_as(state);
+            assert!(log.log_start_offset() == Offset::ZERO && log.closed[0].ends_short());
+        }
+    }
+}

@@ -355,6 +355,7 @@ impl Play {
             recovery_point: log.recovery_point(),
             log_start: log.log_start_to_checkpoint().unwrap_or_default(),
             first_dirty: Offset::ZERO,
+            is_start_recorded: false,
             clean,
             lost_power: survival != Survival::Written,
             end: log.recovery_point(),
