@@ -380,6 +380,7 @@ impl Fetcher {
     /// Emits the requests that are due.
     pub(crate) fn poll(&mut self, now: Tick, metadata: &Metadata, out: &mut Outputs) {
         self.drained = false;
+        self.check_topic_ids(now, metadata);
         self.apply_policy(now);
         self.check_leader_changes(metadata, out);
         self.request_offsets(now, metadata, out);

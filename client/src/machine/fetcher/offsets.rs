@@ -11,6 +11,40 @@ use super::{EpochQuery, FetchError, Fetcher, InFlightRequest, OffsetQuery, Outpu
 use crate::machine::Metadata;
 
 impl Fetcher {
+    /// Treats a position in a deleted and recreated topic as out of range, because it would skip
+    /// the new topic's first records. Fetches name no topic id, so only a topic that was missing
+    /// shows that the position is the old topic's.
+    pub(super) fn check_topic_ids(&mut self, now: Tick, metadata: &Metadata) {
+        let mut recreated = Vec::new();
+        for (partition, state) in &mut self.partitions {
+            let Some(topic) = metadata.topic(&partition.topic) else {
+                state.was_missing = true;
+                continue;
+            };
+            let previous = std::mem::replace(&mut state.topic_id, topic.id);
+            if previous == topic.id || previous.is_nil() || topic.id.is_nil() {
+                continue;
+            }
+            // The leader epochs of the new topic restart.
+            state.leader_epoch = LeaderEpoch::NONE;
+            if state.was_missing && state.valid_position().is_some_and(|at| at.offset.0 > 0) {
+                recreated.push(partition.clone());
+            }
+        }
+        for partition in recreated {
+            let version = self.new_version();
+            let may_reset = SeekTo::by(self.config.reset, now).is_some();
+            self.discard_buffered(&partition);
+            let Some(state) = self.partitions.get_mut(&partition) else { continue };
+            state.reset(if may_reset { Phase::Policy } else { Phase::NoPosition }, version);
+            state.start = None;
+            if !may_reset {
+                let offset = state.position.offset;
+                self.errors.push_back(FetchError::OffsetOutOfRange { partition, offset });
+            }
+        }
+    }
+
     /// Applies the reset policy to partitions that have no position.
     pub(super) fn apply_policy(&mut self, now: Tick) {
         for (partition, state) in &mut self.partitions {

@@ -1,6 +1,6 @@
 //! The fetch state of one assigned partition.
 
-use ottla_wire::base::{LeaderEpoch, Offset, Tick};
+use ottla_wire::base::{LeaderEpoch, Offset, Tick, TopicId};
 
 use super::FetchError;
 use super::config::ResetPolicy;
@@ -101,6 +101,10 @@ pub(super) struct Partition {
     /// Whether the last response had data but no complete new batch. Another fetch would return the
     /// same bytes, so fetching stops until that data is consumed.
     pub(super) halted: bool,
+    /// The latest known id of the topic; nil if none was reported.
+    pub(super) topic_id: TopicId,
+    /// Whether the topic was reported as unknown since the last successful fetch or seek.
+    pub(super) was_missing: bool,
     /// The latest known leader epoch of the partition.
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) high_watermark: Offset,
@@ -123,6 +127,8 @@ impl Partition {
             not_before: 0,
             broken: None,
             halted: false,
+            topic_id: TopicId::nil(),
+            was_missing: false,
             leader_epoch: LeaderEpoch::NONE,
             high_watermark: Offset::NONE,
             last_stable: Offset::NONE,
@@ -139,6 +145,7 @@ impl Partition {
         self.not_before = 0;
         self.broken = None;
         self.halted = false;
+        self.was_missing = false;
         if !matches!(phase, Phase::Ready | Phase::Validate) {
             self.processed = None;
         }

@@ -63,6 +63,7 @@ impl Fetcher {
             return self.on_fetch_error(now, &partition, from, error, out);
         }
         let Some(state) = self.partitions.get_mut(&partition) else { return };
+        state.was_missing = false;
         state.high_watermark = Offset(data.high_watermark);
         state.last_stable = Offset(data.last_stable_offset);
         state.log_start = Offset(data.log_start_offset);
@@ -99,6 +100,7 @@ impl Fetcher {
         let (later, version) = (self.backoff_deadline(now), self.new_version());
         let Some(state) = self.partitions.get_mut(partition) else { return };
         state.not_before = later;
+        state.was_missing |= error == E::UnknownTopicOrPartition;
         match error {
             E::OffsetOutOfRange => {
                 // The fetch offset is out of range, but the records already buffered are still

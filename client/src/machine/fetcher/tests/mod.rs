@@ -16,6 +16,7 @@ use kafka_protocol::messages::{
     FetchResponse, ListOffsetsResponse, MetadataResponse, OffsetForLeaderEpochResponse,
 };
 use kafka_protocol::protocol::StrBytes;
+use ottla_wire::base::TopicId;
 use ottla_wire::record::{BatchBuilder, Compression};
 
 use super::*;
@@ -36,6 +37,10 @@ fn name() -> StrBytes {
 
 /// Metadata with the given leader and epoch for each partition.
 fn metadata(leaders: &[(i32, i32)]) -> Metadata {
+    metadata_of(0, leaders)
+}
+
+fn metadata_of(topic_id: u128, leaders: &[(i32, i32)]) -> Metadata {
     let partitions = leaders.iter().zip(0..).map(|((leader, epoch), index)| {
         MetadataResponsePartition::default()
             .with_partition_index(index)
@@ -44,6 +49,7 @@ fn metadata(leaders: &[(i32, i32)]) -> Metadata {
     });
     let topic = MetadataResponseTopic::default()
         .with_name(Some(name().into()))
+        .with_topic_id(TopicId::from_u128(topic_id))
         .with_partitions(partitions.collect());
     let brokers = (1..4).map(|id| {
         let host = StrBytes::from_static_str("h");
@@ -287,6 +293,23 @@ fn an_offset_out_of_range_is_reset_or_reported() {
     let told = FetchError::OffsetOutOfRange { partition: tp(0), offset: Offset(5) };
     assert_eq!(fetcher.take(1), Err(told));
     assert_eq!(poll(&mut fetcher, 1, &leaders), []);
+}
+
+#[test]
+fn a_position_is_reset_only_if_the_missing_topic_was_recreated() {
+    let (old, new) = (metadata_of(1, &[(1, 1)]), metadata_of(2, &[(1, 0)]));
+    let missing = |reset| {
+        let (mut fetcher, id) = reading(reset, &old);
+        let unknown = data(0, ResponseError::UnknownTopicOrPartition.code(), None);
+        fetcher.on_fetched(Tick::at(1), id, &fetched(0, vec![unknown]), &mut Outputs::new());
+        fetcher
+    };
+    assert_eq!(the_fetch(&poll(&mut missing(ResetPolicy::Earliest), 101, &old)).1, [(0, 5)]);
+    assert_eq!(the_lookup(&poll(&mut missing(ResetPolicy::Earliest), 101, &new)).1, -2);
+    let mut fetcher = missing(ResetPolicy::None);
+    assert_eq!(poll(&mut fetcher, 101, &new), []);
+    let error = FetchError::OffsetOutOfRange { partition: tp(0), offset: Offset(5) };
+    assert_eq!(fetcher.take(1), Err(error));
 }
 
 #[test]
