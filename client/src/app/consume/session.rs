@@ -285,15 +285,21 @@ impl<'a> Session<'a> {
         self.work.is_writing.set(false);
         let (committer, offsets) = result?;
         self.committer = Some(committer);
-        self.failed_commits = 0;
         self.work.changed.notify_waiters();
+        let mut has_advanced = self.must_commit_start;
         for (partition, at) in offsets {
             if let Some(backlog) = self.status.progress.lock().partitions.get_mut(&partition) {
-                backlog.committed = Some(at.offset);
+                has_advanced |= backlog.committed.replace(at.offset) != Some(at.offset);
             }
             self.committed.insert(partition, at.offset);
         }
-        self.note_running();
+        // A rewind commits the old offsets again, which does not show that output can be written.
+        let has_lag = |it: &Backlog| it.committed.is_some_and(|offset| offset.0 < it.end);
+        let is_behind = self.status.progress.lock().partitions.values().any(has_lag);
+        if has_advanced || !is_behind {
+            self.failed_commits = 0;
+            self.note_running();
+        }
         Ok(())
     }
 
