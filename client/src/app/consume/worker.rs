@@ -12,6 +12,7 @@ use futures_util::future::LocalBoxFuture;
 use ottla_runtime::monotonic_ms;
 use tokio::sync::Notify;
 
+use super::actor::ActorEnded;
 use super::status::{Activity, Status};
 use super::window::{Admission, Job, Window};
 use super::{BoxError, Output, Permanent, Record, RecordHandler};
@@ -84,7 +85,7 @@ impl<K: Codec, V: Codec, H: RecordHandler<K, V>> Worker for TypedWorker<K, V, H>
 impl<K: Codec, V: Codec, H: RecordHandler<K, V>> TypedWorker<K, V, H> {
     /// Returns what to write for a record, or `None` to leave the record unfinished.
     async fn process(&mut self, raw: &ConsumerRecord) -> Option<Vec<NewRecord>> {
-        let mut attempts = 0_u32;
+        let (mut attempts, mut undelivered) = (0_u32, 0_u32);
         loop {
             attempts = attempts.saturating_add(1);
             if self.handler.is_none() {
@@ -110,6 +111,12 @@ impl<K: Codec, V: Codec, H: RecordHandler<K, V>> TypedWorker<K, V, H> {
             let Err(cause) = result else { return Some(output.0) };
             match cause.downcast::<Permanent>() {
                 Ok(permanent) => return self.work.give_up(raw, permanent.0, attempts),
+                Err(cause) if cause.is::<ActorEnded>() => {
+                    self.discard_handler();
+                    attempts -= 1;
+                    undelivered = undelivered.saturating_add(1);
+                    Box::pin(self.back_off(raw, cause, undelivered)).await?;
+                }
                 Err(cause) if attempts > self.work.status.options.retries => {
                     return self.work.give_up(raw, cause, attempts);
                 }

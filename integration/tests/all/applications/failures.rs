@@ -90,6 +90,41 @@ pub(super) async fn an_actor_is_rebuilt_after_a_panic(client: Client) -> Handler
     Ok(())
 }
 
+/// Panics in `started` if it holds `true`, stops after one record, and panics in `stopped`.
+struct ShortLived(bool);
+
+impl actix::Actor for ShortLived {
+    type Context = actix::Context<Self>;
+
+    fn started(&mut self, _: &mut Self::Context) {
+        assert!(!self.0, "planted");
+    }
+
+    fn stopped(&mut self, _: &mut Self::Context) {
+        panic!("planted");
+    }
+}
+
+impl actix::Handler<Record<(), i32>> for ShortLived {
+    type Result = HandlerResult<Output>;
+
+    fn handle(&mut self, _: Record<(), i32>, context: &mut Self::Context) -> Self::Result {
+        actix::ActorContext::stop(context);
+        Ok(Output::new())
+    }
+}
+
+pub(super) async fn an_actor_that_ends_between_records_skips_none(client: Client) -> HandlerResult {
+    let topic = client.topic::<(), i32>("app.ending").create(1).await?;
+    topic.send_all((0..4).map(|n| ((), n))).await?;
+    let fails = std::cell::Cell::new(true);
+    let builder = topic.consume("app.ending").retries(0).on_error(ErrorPolicy::Skip);
+    let consumer = builder.start_actor(move || ShortLived(fails.replace(!fails.get()))).await?;
+    consumer.caught_up().await?;
+    assert_eq!((consumer.status().handled, consumer.status().failed), (4, 0));
+    Ok(())
+}
+
 pub(super) async fn a_stuck_handler_is_reported_and_not_committed(client: Client) -> HandlerResult {
     let topic = client.topic::<i32, ()>("app.stuck").create(1).await?;
     topic.send_all((0..5000).map(|n| (n, ()))).await?;

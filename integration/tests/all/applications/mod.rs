@@ -39,6 +39,7 @@ pub(crate) async fn suite(client: Client) {
         consumers::an_assignor_exchanges_user_data,
         failures::each_error_policy_accounts_for_a_bad_record,
         failures::an_actor_is_rebuilt_after_a_panic,
+        failures::an_actor_that_ends_between_records_skips_none,
         failures::a_stuck_handler_is_reported_and_not_committed,
         failures::mistakes_are_named_at_the_start
     ];
