@@ -3,17 +3,20 @@
 use ottla_client::{Consumer, FetchedBatches};
 use ottla_runtime::{ask, monotonic_ms};
 
-use super::slots::Slot;
+use super::slots::{InputSlot, Slot};
 use super::{CHUNK_BYTES, TICK_MS, Worker};
+use crate::StreamsError;
 use crate::error::Failure;
 use crate::task::ProcessBatches;
 
 impl Worker {
     pub(super) async fn process(&mut self, is_stopping: bool) -> Result<(), Failure> {
         let allowance = self.budget.uncommitted / self.slots.len().max(2);
+        // A task without stores may feed those of another.
+        let is_stateful = self.instance.plan.stores.iter().any(|store| !store.is_global);
         for slot in self.slots.values_mut().filter(|slot| slot.is_processing()) {
             let (caught_up_ms, drains) = (slot.take_probe(), is_stopping || slot.is_commit_due);
-            let fetched = slot.fetch(&self.consumer)?;
+            let fetched = slot.fetch(&self.consumer, is_stateful)?;
             let before = slot.progress.counters.processed;
             let batches = ProcessBatches { fetched, drains, allowance, caught_up_ms };
             slot.progress = ask(&slot.actor, batches).await?;
@@ -30,12 +33,26 @@ impl Worker {
     }
 }
 
+/// The consumer resets a position beyond the end of a log to its start, from where a stateful
+/// application would count every record again.
+fn truncated(InputSlot { partition, committed, .. }: &InputSlot) -> Failure {
+    Failure::Fatal(StreamsError::Conflict(format!(
+        "{partition} has been truncated below its committed offset {committed}, so records could \
+         count twice; set the offset with ottla consumer-groups --reset-offsets, or start over \
+         with ottla streams-application-reset"
+    )))
+}
+
 impl Slot {
     /// Takes batches for the inputs that have run empty.
     ///
     /// The consumer stops fetching while its buffers are full. So an input that is not being
     /// consumed is paused, which takes it out of that count.
-    fn fetch(&mut self, consumer: &Consumer) -> Result<Vec<Option<FetchedBatches>>, Failure> {
+    fn fetch(
+        &mut self,
+        consumer: &Consumer,
+        is_stateful: bool,
+    ) -> Result<Vec<Option<FetchedBatches>>, Failure> {
         let (now, mut is_starved, mut all) = (monotonic_ms(), false, Vec::new());
         for (index, input) in self.inputs.iter_mut().enumerate() {
             let progress = self.progress.inputs.get(index);
@@ -46,6 +63,10 @@ impl Slot {
                     _ = consumer.resume(std::slice::from_ref(&input.partition));
                 }
                 fetched = consumer.take_batches(&input.partition, CHUNK_BYTES)?;
+                let is_rewound = fetched.as_ref().is_some_and(|it| it.position < input.committed);
+                if is_rewound && is_stateful {
+                    return Err(truncated(input));
+                }
                 is_starved |=
                     fetched.as_ref().is_none_or(|it| it.batches.is_empty() && it.lag != Some(0));
             }

@@ -1,10 +1,11 @@
 //! Local state, restores, refused starts, and the reset of an application.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
 use ottla_client::admin::{ConfigChange, ResourceKind};
-use ottla_client::{NewRecord, TransactionConfig};
+use ottla_client::{NewRecord, Offset, TransactionConfig};
 use ottla_streams::TaskPhase;
 
 use super::*;
@@ -76,6 +77,21 @@ async fn a_restore_reads_past_an_open_transaction_and_distrusts_old_local_state(
     zombie.abort().await.unwrap();
     assert_eq!(running.table(&counts).get("a").await.unwrap(), Some(2));
     running.stop().await.unwrap();
+}
+
+#[actix::test]
+async fn input_that_ends_before_its_committed_offset_is_not_counted_again() {
+    let (_broker, client, input) = broker().await;
+    let partition = input.send("a", "").await.unwrap().partition;
+    counting(Topology::new("app"), &client).await.0.stop().await.unwrap();
+    let offsets = BTreeMap::from([(partition, Offset(5))]);
+    client.admin().await.unwrap().alter_group_offsets("app", &offsets).await.unwrap();
+    let app = Topology::new("app");
+    app.stream(&input).count("counts");
+    let running = app.start(&client).await.unwrap();
+    let error = tokio::time::timeout(TIMEOUT, running.stopped()).await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("below its committed offset 5"), "{error}");
+    assert_eq!(records(&client, "app-counts-changelog").await.len(), 1);
 }
 
 async fn assert_refused(app: Topology, client: &Client, words: &str) {
