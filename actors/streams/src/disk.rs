@@ -29,7 +29,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use crate::StreamsError;
 use crate::error::Failure;
 
-/// The key of a store's `Mark`, which sorts before all of its entries.
+/// The key of a store's name and `Mark`, which sorts before all of its entries.
 const MARK: &[u8] = &[0];
 
 /// Checkpoints wait for compaction while a store has this many sorted runs at level 0.
@@ -181,8 +181,14 @@ impl Disk {
             if keyspace.iter().next().map(fjall::Guard::value).transpose()? != mark {
                 return Err(fjall::Error::Unrecoverable);
             }
-            let mark = mark.map(|it| serde_json::from_slice(&it).map_err(io::Error::other));
-            Ok((DiskStore { keyspace, disk }, mark.transpose()?))
+            let mark = mark.map(|it| serde_json::from_slice::<(String, Mark)>(&it));
+            let (owner, mark) = mark.transpose().map_err(io::Error::other)?.unzip();
+            // After a restart fjall reuses keyspace ids and the sequence numbers of its catalog, so
+            // the name of a deleted keyspace can come to refer to another store's data.
+            if owner.is_some_and(|owner| owner != name) {
+                return Err(fjall::Error::Unrecoverable);
+            }
+            Ok((DiskStore { name, keyspace, disk }, mark))
         })
         .await
     }
@@ -196,6 +202,7 @@ impl Disk {
 /// The checkpointed state of one store.
 #[derive(Clone)]
 pub(crate) struct DiskStore {
+    name: String,
     keyspace: Keyspace,
     disk: Arc<Disk>,
 }
@@ -207,7 +214,7 @@ impl DiskStore {
         mark: &Mark,
     ) -> Result<(), Failure> {
         use fjall::AbstractTree;
-        let (store, mark) = (self.clone(), mark.clone());
+        let (store, mark) = (self.clone(), (self.name.clone(), mark.clone()));
         work(&self.disk.path, move || {
             writes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
             let mut run = store.keyspace.start_ingestion()?;
