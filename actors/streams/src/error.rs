@@ -73,6 +73,8 @@ pub(crate) enum Failure {
     Restart(Error),
     /// Start again, because a topic has changed.
     TopicsChanged,
+    /// Start again, because open stores may have missed tombstones.
+    Disconnected,
     /// Delete the local state, and start again.
     Damaged(String),
     /// Stop the instance.

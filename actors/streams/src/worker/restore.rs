@@ -16,6 +16,7 @@ use crate::{StreamsError, TaskPhase};
 
 impl Worker {
     pub(super) async fn restore(&mut self) -> Result<(), Failure> {
+        self.check_outage()?;
         match self.changelogs.consumer().take_error() {
             Err(ConsumerError::Fetch(
                 error @ (FetchError::OffsetOutOfRange { .. } | FetchError::Truncated { .. }),

@@ -51,6 +51,9 @@ pub(crate) async fn supervise(
                 Err(Failure::TopicsChanged) => {
                     tracing::info!("a topic of the topology has changed")
                 }
+                Err(Failure::Disconnected) => {
+                    tracing::info!("reopening stores after an outage beyond delete.retention.ms")
+                }
                 Err(Failure::Fatal(error)) => instance.fail(error),
                 Err(Failure::Damaged(reason)) => {
                     let reason =
