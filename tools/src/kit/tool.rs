@@ -145,6 +145,7 @@ fn native_spec(mut spec: Spec) -> Spec {
         && let Some(option) = spec.options.get_mut(at)
     {
         option.required = false;
+        option.default = None;
         option.names.extend(is_b_free.then_some("b"));
         option.about =
             "Bootstrap servers. Default: those of the current context, else localhost:9092.".into();
