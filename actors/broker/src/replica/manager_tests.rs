@@ -228,7 +228,8 @@ async fn power_may_go_at_any_call_while_topics_are_imported() {
     create(broker.node(), "t", 2).await;
     broker.stop().await;
     disk.remove_dir_all(Path::new("/logs/__cluster_metadata-0")).unwrap();
-    disk.sync_dir(Path::new("/logs")).unwrap();
+    // The files of a log without records are never synced, and the import needs them.
+    disk.write_back();
     assert!(start_on(disk.clone(), "refuse").await.is_err());
     for call in (0..).step_by(7) {
         let first = disk.restart(Survival::Written);
