@@ -149,3 +149,18 @@ fn damage_that_all_replicas_share_is_reported_and_costs_no_other_record() {
     }
     assert_eq!(cluster.succeed("cat -C -t t -o 1 -e -q", ""), "second\n");
 }
+
+#[test]
+fn a_segment_that_all_replicas_lack_is_not_reported_as_repaired() {
+    for count in [1, 2] {
+        let mut cluster = with_topic(count);
+        cluster.succeed("produce t", "first\n");
+        for id in 1..=u64::from(count) {
+            fs::remove_file(first_segment(&mut cluster, id)).expect("removed");
+        }
+        let done = cluster.run("scrub");
+        // A broker that still has the deleted file open can supply it.
+        let is_repaired = done.code == 0 && cluster.succeed("cat -C -t t -e -q", "") == "first\n";
+        assert!(is_repaired || done.out.contains("no other replica has them"), "{done:?}");
+    }
+}

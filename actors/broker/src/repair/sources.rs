@@ -85,8 +85,30 @@ impl<'a> Sources<'a> {
             .cloned()
     }
 
-    /// Asks the replicas in turn for the start of `wanted`.
+    /// Fetches the start of `wanted` or, if no replica has it, the first part that one has. That is
+    /// found with steps that double until one succeeds, and then by bisection.
     pub(super) async fn fetch(&mut self, wanted: &Wanted) -> Answer {
+        let mut best = self.fetch_start(wanted).await;
+        if !matches!(best, Answer::Lacking) {
+            return best;
+        }
+        let (mut lacking, mut limit) = (0_i64, wanted.max_skip() + 1);
+        while lacking + 1 < limit {
+            let count = match best {
+                Answer::Supplied(_) => lacking.midpoint(limit),
+                Answer::Lacking | Answer::Unknown => (2 * lacking + 1).min(limit - 1),
+            };
+            match self.fetch_start(&wanted.skip(count)).await {
+                Answer::Supplied(supply) => (best, limit) = (Answer::Supplied(supply), count),
+                Answer::Lacking => lacking = count,
+                Answer::Unknown => return Answer::Unknown,
+            }
+        }
+        best
+    }
+
+    /// Asks the replicas in turn for the start of `wanted`.
+    async fn fetch_start(&mut self, wanted: &Wanted) -> Answer {
         let (mut with_gaps, mut is_unknown) = (Vec::new(), false);
         for at in 0..self.brokers.len() {
             match self.fetch_from(self.brokers[at], wanted).await.unwrap_or(Answer::Unknown) {

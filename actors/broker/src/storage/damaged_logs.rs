@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_log::storage::Damage;
 use ottla_runtime::monotonic_ms;
-use ottla_wire::base::TopicPartition;
+use ottla_wire::base::{Offset, TopicPartition};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use uuid::Uuid;
@@ -85,6 +85,23 @@ impl DamagedLogs {
     /// The number of damaged ranges found since the start.
     pub(crate) fn found_ranges(&self) -> u64 {
         self.state.lock().found
+    }
+
+    /// Counts damage that is corrected without another replica.
+    pub(super) fn count_found(&self) {
+        self.state.lock().found += 1;
+    }
+
+    /// The end of a log's first damaged range that has any of the offsets `from` to `to`.
+    pub(crate) fn end_of_damage(
+        &self,
+        partition: &TopicPartition,
+        from: Offset,
+        to: Offset,
+    ) -> Option<Offset> {
+        let state = self.state.lock();
+        let mut all = state.logs.get(partition)?.damage.iter();
+        all.find(|it| it.offsets.start <= to && from < it.offsets.end).map(|it| it.offsets.end)
     }
 
     /// Waits until some log is damaged.

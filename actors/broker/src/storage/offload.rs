@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_log::storage::StorageError;
-use ottla_runtime::now;
+use ottla_runtime::{ReplyPort, now};
 use ottla_wire::base::{HashMap, Offset, Tick, TopicPartition, without_blocking};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -92,6 +92,8 @@ pub(super) enum OffloadTask {
     Swap(Box<PendingSwap>),
     /// Replace damaged segments with repaired ones.
     Install(Install),
+    /// Derive the transaction index of the segment at this base offset again.
+    RebuildTxnIndex(Offset, ReplyPort<Option<()>>),
 }
 
 /// The result of an offloaded task.
@@ -155,6 +157,9 @@ impl OffloadJob {
             }
             OffloadTask::Install(install) => {
                 OffloadResult::Installed(self.slot.install(self.claim.dir.log_dir(), install))
+            }
+            OffloadTask::RebuildTxnIndex(base, done) => {
+                OffloadResult::Installed(self.slot.rebuild_txn_index(base, done))
             }
             OffloadTask::Swap(swap) => {
                 OffloadResult::Swapped(self.slot.swap_log(&self.claim.dir, *swap))

@@ -73,6 +73,10 @@ impl StorageActor {
         match step {
             RepairStep::Scrub(from, reply) => reply.send(slot.log.scrub_job(from)),
             RepairStep::Report(finding, reply) => {
+                if let Some(base) = finding.corrupt_txn_index() {
+                    self.dir.damaged().count_found();
+                    return self.offload(id, OffloadTask::RebuildTxnIndex(base, reply));
+                }
                 let error = slot.log.note_finding(finding);
                 self.publish_damage(id);
                 if error.is_some_and(|error| self.start_scan(id, &error)) {
@@ -127,6 +131,17 @@ impl StorageActor {
 }
 
 impl Slot {
+    /// Runs on a worker thread. After a failure, the next scrub finds the index again.
+    pub(super) fn rebuild_txn_index(
+        &mut self,
+        base: Offset,
+        done: ReplyPort<Option<()>>,
+    ) -> Installed {
+        let reply = ReplyPort::new(move |result: Result<(), ReplaceError>| done.send(result.ok()));
+        let result = self.log.rebuild_txn_index(now(), base).map_err(ReplaceError::from);
+        Installed { result, reply }
+    }
+
     /// Runs on a worker thread.
     pub(super) fn install(&mut self, dir: &LogDir, install: Install) -> Installed {
         let Install { rewritten, reply } = install;

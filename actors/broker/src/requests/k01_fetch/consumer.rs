@@ -68,6 +68,9 @@ pub(super) async fn serve(
     if reading.wait(request.reply.hung_up()).await.is_none() {
         return;
     }
+    if limits.is_repair() {
+        reading.adapt_for_repair();
+    }
     let mut found = std::mem::take(&mut reading.found);
     if let pause_ms @ 1.. = pacing::pause_ms(&context.partitions, &found, limits.max_bytes) {
         request.session.next_fetch_ms.store(monotonic_ms() + pause_ms, Ordering::Relaxed);

@@ -61,6 +61,22 @@ impl<'a> FetchRead<'a> {
         &self.targets
     }
 
+    /// Adapts the results for a repair, which must not take a missing segment for a genuine gap,
+    /// nor this broker for one that does not report its expired tombstones.
+    pub(super) fn adapt_for_repair(&mut self) {
+        let damaged = self.node.storage.damaged();
+        let partitions = self.requested.iter().zip(&self.targets);
+        for ((requested, target), found) in partitions.zip(&mut self.found) {
+            let (Ok(target), Ok(outcome)) = (target, &mut *found) else { continue };
+            outcome.expired.get_or_insert_default();
+            let from = requested.fetch_offset;
+            let to = outcome.records.as_ref().map_or(from, |it| it.segment_base_offset.max(from));
+            if let Some(next) = damaged.end_of_damage(&target.partition, from, to) {
+                *found = Err(PartitionError::Damaged { from, next });
+            }
+        }
+    }
+
     /// The thread of the partitions, if several are active and all partitions are on the same one.
     pub(super) fn thread(&self) -> Option<usize> {
         let cores = Some(&self.node.cores).filter(|cores| cores.active() > 1)?;

@@ -76,7 +76,10 @@ fn fetch(it: &mut Fixture, from: Offset, max_bytes: u32) -> Option<Vec<u8>> {
 }
 
 fn supply(source: &mut Fixture, wanted: &Wanted) -> Option<Supply> {
-    let mut supply = wanted.accept(&fetch(source, wanted.fetch_offset(), 1 << 20)?.into(), None)?;
+    let later = (1..=wanted.max_skip()).map(|count| wanted.skip(count));
+    let mut supply = std::iter::once(wanted.clone())
+        .chain(later)
+        .find_map(|it| it.accept(&fetch(source, it.fetch_offset(), 1 << 20)?.into(), None))?;
     supply.expired = source.log.expired().missed_from(wanted.fetch_offset());
     Some(supply)
 }
@@ -169,6 +172,32 @@ fn what_no_replica_has_stays_corrupt_and_the_rest_is_repaired() {
     assert_eq!(aborted.collect(Offset(0), Offset(2)).unwrap().len(), 1);
     repair(&mut it, &mut replica());
     assert_eq!(it.text(), COMMITTED);
+}
+
+#[test]
+fn a_missing_segment_gets_what_follows_the_damage_of_its_source() {
+    let (mut it, mut source) = (replica(), replica());
+    it.disk.remove_file(&Fixture::path(2, names::LOG)).unwrap();
+    flip(&source, 2, 65, 1);
+    scrub(&mut it);
+    repair(&mut it, &mut source);
+    assert_eq!(damaged_offsets(&it), [2]);
+    assert_eq!(fetch(&mut it, Offset(3), 1 << 20), fetch(&mut replica(), Offset(3), 1 << 20));
+}
+
+#[test]
+fn a_corrupt_transaction_index_is_rebuilt() {
+    // One byte of each field.
+    for position in [1, 8, 16, 24, 32] {
+        let mut it = replica();
+        let file = it.disk.open(&Fixture::path(2, names::TXN_INDEX), OpenMode::Write).unwrap();
+        file.write_at(&[IoSlice::new(&[1])], position).unwrap();
+        let step = it.log.scrub_job(Offset(2)).unwrap().step();
+        let ScrubStep::Found(finding) = step else { panic!("byte {position}") };
+        it.log.rebuild_txn_index(it.now, finding.corrupt_txn_index().unwrap()).unwrap();
+        assert!(matches!(it.log.scrub_job(Offset(2)).unwrap().step(), ScrubStep::Clean));
+        assert_eq!(it.text(), COMMITTED);
+    }
 }
 
 /// A replica whose state was derived without the abort marker and the batch of producer 8.

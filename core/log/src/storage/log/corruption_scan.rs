@@ -121,7 +121,7 @@ impl Log {
         }
         segment.set_scan_state(ScanState::At(now.monotonic_ms));
         let mut found = found?;
-        if found.size() == 0 && segment.size() > 0 && self.config.replicated {
+        if found.size() == 0 && segment.size() > 0 {
             found = Segment::missing(base);
         }
         self.log_scan_result(at, &found);
@@ -218,7 +218,7 @@ impl Log {
     fn log_scan_result(&self, at: usize, found: &Segment) {
         let (partition, path) = (&self.partition, self.segment_path(found.base_offset()));
         let file = path.display();
-        if found.size() == 0 && found.corruptions().is_empty() {
+        if found.size() == 0 && !self.config.replicated {
             tracing::warn!(%partition, %file, "segment file is missing: its records are lost");
         } else if found.corruptions().is_empty() {
             tracing::warn!(%partition, %file, "rebuilt a corrupt index");

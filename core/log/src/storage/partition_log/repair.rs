@@ -91,7 +91,15 @@ impl PartitionLog {
         if !self.log.can_replace(&replacement) {
             return Err(ReplaceError::Stale);
         }
-        let (range, bases) = (replacement.range(), replacement.bases().collect::<BTreeSet<_>>());
+        let range = replacement.range();
+        let mut bases: BTreeSet<Offset> = replacement.bases().collect();
+        let is_compacted = self.log.config().compact;
+        if is_compacted {
+            // Aborted batches may be back, whose entries the cleaner has taken from later indexes.
+            let later = snapshot.segments().iter().map(|it| it.base_offset);
+            let has_aborts = self.has_transactions();
+            bases.extend(later.filter(|base| has_aborts && *base >= range.end));
+        }
         bases.iter().try_for_each(|base| self.log.mark_damaged(*base))?;
         // A copy may lack values that only unsynced records supersede here.
         self.log.sync_records()?;
@@ -100,7 +108,7 @@ impl PartitionLog {
             let end = expired_end.max(self.expired.end);
             self.set_expired(Expired::unknown(end, now.wall_ms.cast_unsigned()))?;
         }
-        if let Some(dir) = dir.filter(|_| is_copy) {
+        if let Some(dir) = dir.filter(|_| is_compacted) {
             dir.set_cleaner_state(&snapshot, CleanerState::default());
         }
         self.changed = true;
@@ -114,6 +122,20 @@ impl PartitionLog {
         // With half of its state derived again, the log could serve aborted records.
         let derived = scanned.and_then(|()| self.derive_again(now, &bases));
         Ok(derived.map_err(|error| self.log.health().fail(error))?)
+    }
+
+    /// Derives the transaction index of the segment at `base` again. Blocks. Returns whether the
+    /// current producer state was replaced too.
+    ///
+    /// # Errors
+    /// Fails on a log directory error.
+    pub fn rebuild_txn_index(&mut self, now: Tick, base: Offset) -> Result<bool, StorageError> {
+        let partition = self.log.partition();
+        tracing::warn!(%partition, base_offset = %base, "rebuilding a corrupt transaction index");
+        self.log.health().check_free_space()?;
+        self.log.mark_damaged(base)?;
+        let derived = self.derive_again(now, &BTreeSet::from([base]));
+        derived.map_err(|error| self.log.health().fail(error))
     }
 
     /// Finds the damage that was known before the log was opened, and completes a repair that was

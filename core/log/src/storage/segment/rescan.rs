@@ -109,11 +109,6 @@ impl Segment {
         *self = Self { corruptions, ..Self::on_disk(self.base_offset, self.size, 0, 0) };
     }
 
-    /// Makes the missing batches an ordinary gap.
-    pub(crate) fn accept_gap(&mut self) {
-        self.corruptions.retain(|it| it.problem != Problem::Missing);
-    }
-
     /// When the segment was last scanned in full.
     pub(crate) fn scan_state(&self) -> ScanState {
         self.scan_state

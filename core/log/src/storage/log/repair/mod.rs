@@ -4,12 +4,14 @@
 //! |---|---|
 //! | `verify` | checks the batches that a read is about to return |
 //! | `scrub` | checks a whole segment, past the page cache |
+//! | `aborted` | the part of that check for the transaction index |
 //! | `wanted` | decides which batches of another replica belong in a damaged range |
 //! | `rewrite` | writes the segments that replace the damaged ones |
 //!
 //! An empty `.damaged` file marks a segment from the detection until the producer state has been
 //! checked against the repaired batches, so that a restart forgets neither.
 
+mod aborted;
 mod rewrite;
 mod scrub;
 mod verify;
@@ -30,6 +32,8 @@ use crate::storage::index::LogLocation;
 use crate::storage::segment::Segment;
 use crate::storage::{DirEntry, OpenMode, Problem, StorageError, names};
 
+/// The largest transaction index that is read whole.
+const MAX_TXN_INDEX: usize = 1 << 30;
 /// The most damaged ranges of one log that are listed. The others follow as these are repaired.
 const MAX_LISTED: usize = 1_000;
 
@@ -84,9 +88,7 @@ impl Log {
         let is_replicated = self.config.replicated;
         let segments = self.closed.iter().chain([&self.active]).enumerate();
         let corrupt = segments.flat_map(|(at, segment)| {
-            // Without a replica to fetch them from, missing batches are a gap that readers skip.
-            let all = segment.corruptions().iter();
-            all.filter(move |it| is_replicated || it.problem != Problem::Missing).map(move |it| {
+            segment.corruptions().iter().map(move |it| {
                 let end = it.next.unwrap_or_else(|| self.end_of(at));
                 let awaits_repair = is_replicated && !self.damage.abandoned.contains(&end);
                 let cause = DamageCause::Corrupt(it.problem);
@@ -114,10 +116,8 @@ impl Log {
         if !matches!(damage.cause, DamageCause::Corrupt(_)) {
             self.damage.suspected.retain(|it| it.offsets.end != end);
             self.damage.accepted.insert(base);
-        } else if damage.cause != DamageCause::Corrupt(Problem::Missing) {
+        } else {
             self.damage.abandoned.insert(end);
-        } else if let Some(segment) = self.closed_at(base) {
-            segment.accept_gap();
         }
     }
 

@@ -5,8 +5,8 @@
 //!
 //! Replicas are compacted independently, so a range from one does not always fit into another: it
 //! may lack the tombstone of a value that is still here, or have a value whose tombstone is gone
-//! here. If a compacted segment does not come out at its old size, all closed segments are
-//! therefore copied from the source instead.
+//! here. If that is possible and the segment does not come out at its old size, all closed
+//! segments are therefore copied from the source instead.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use ottla_wire::base::Offset;
 
 use super::verify::has_wrong_epoch;
-use super::{Damage, DamageCause, Log, Supply, Wanted};
+use super::{Damage, DamageCause, Log, MAX_TXN_INDEX, Supply, Wanted};
 use crate::partition::LeaderEpochCache;
 use crate::storage::segment::{BatchMeta, Corruption, Part, ScanStart, SegmentScanner};
 use crate::storage::{
@@ -26,8 +26,6 @@ use crate::storage::{
 
 /// The local bytes that one step copies.
 const STEP_BYTES: u32 = 1 << 20;
-/// The largest transaction index that is carried over.
-const MAX_TXN_INDEX: usize = 1 << 30;
 /// Stands for batches that have left no bytes, so that their range is not taken for a gap.
 const PLACEHOLDER: &[u8] = b"missing\n";
 
@@ -76,7 +74,8 @@ impl RepairPlan {
     #[must_use]
     pub fn wanted(&self, damage: &Damage) -> Wanted {
         let needs_epoch = damage.cause == DamageCause::LeaderEpoch;
-        Wanted { needs_epoch, ..self.range(damage.offsets.clone()) }
+        let is_lost = matches!(damage.cause, DamageCause::Corrupt(_));
+        Wanted { needs_epoch, is_lost, ..self.range(damage.offsets.clone()) }
     }
 
     fn range(&self, offsets: Range<Offset>) -> Wanted {
@@ -87,6 +86,8 @@ impl RepairPlan {
             offsets,
             epochs: Arc::clone(&self.epochs),
             needs_epoch: false,
+            is_lost: false,
+            follows_loss: false,
             expired_end: self.expired_end,
             is_compacted: self.snapshot.config().compact,
         }
@@ -191,9 +192,7 @@ impl Rewrite {
             self.current = Some(segment);
             return Ok(wanted.map_or(RewriteStep::Continue, RewriteStep::Fetch));
         }
-        let has_old_size = segment.writer.size() + segment.deleted_bytes == segment.info.size;
-        let fits = has_old_size && segment.info.size > 0 || !self.plan.snapshot.config().compact;
-        if fits || self.is_copy {
+        if self.is_copy || segment.fits(&self.plan) {
             self.output.segments.push(segment.writer.finish()?);
         } else {
             let all = self.plan.snapshot.log_start_offset()..Offset(i64::MAX);
@@ -241,6 +240,8 @@ struct SegmentRewrite {
     suspected: Option<Damage>,
     /// False once no replica had a better batch than a suspected one.
     checks_epochs: bool,
+    /// Whether a source may have removed a tombstone or a marker from what it has supplied.
+    may_lack_tombstones: bool,
     writer: SegmentWriter,
     /// The first offset that is still to be written.
     next: Offset,
@@ -288,6 +289,7 @@ impl SegmentRewrite {
             suspected: own().find(|it| !is_corrupt(it)).cloned(),
             writer,
             checks_epochs: true,
+            may_lack_tombstones: false,
             asked: None,
             deleted_bytes: 0,
             local_batches: if is_copy { 0 } else { u64::MAX },
@@ -299,7 +301,13 @@ impl SegmentRewrite {
     fn take(&mut self, supply: Option<Supply>, output: &mut Output) -> Result<(), StorageError> {
         match (self.asked.take(), supply) {
             (None, _) => {}
-            (Some(_), Some(Supply { bytes, headers, next, expired, .. })) => {
+            (Some(asked), Some(Supply { bytes, headers, next, expired, follows_loss, .. })) => {
+                if let (Asked::Corrupt(it), true) = (asked, follows_loss) {
+                    self.keep_corrupt(it, output)?;
+                }
+                let records: i64 = headers.iter().map(|it| i64::from(it.records_count)).sum();
+                self.may_lack_tombstones |=
+                    records != next.0 - self.next.0 && expired.is_none_or(|it| it.end > self.next);
                 output.expired_end = output.expired_end.max(expired.unwrap_or_default().end);
                 let batches: Vec<_> = headers.iter().map(BatchMeta::from).collect();
                 self.append(&bytes, &batches, output)?;
@@ -310,14 +318,7 @@ impl SegmentRewrite {
                 (self.next, self.misses) = (next, 0);
             }
             (Some(Asked::Corrupt(it)), None) => {
-                if it.position == it.end {
-                    self.writer.append_corrupt(PLACEHOLDER)?;
-                }
-                for from in (it.position..it.end).step_by(STEP_BYTES as usize) {
-                    let bytes = self.read(from..it.end.min(from + STEP_BYTES))?;
-                    self.writer.append_corrupt(&bytes)?;
-                }
-                output.corrupt.push(self.writer.base_offset());
+                self.keep_corrupt(it, output)?;
                 self.next = it.next.unwrap_or(self.info.end_offset);
             }
             (Some(Asked::Suspected), None) => (self.suspected, self.checks_epochs) = (None, false),
@@ -327,6 +328,30 @@ impl SegmentRewrite {
             }
         }
         Ok(())
+    }
+
+    /// Carries over a corrupt range, of which no replica has the part from `next` on.
+    fn keep_corrupt(&mut self, it: Corruption, output: &mut Output) -> Result<(), StorageError> {
+        if it.position == it.end {
+            self.writer.append_corrupt(PLACEHOLDER)?;
+        }
+        for from in (it.position..it.end).step_by(STEP_BYTES as usize) {
+            let bytes = self.read(from..it.end.min(from + STEP_BYTES))?;
+            self.writer.append_corrupt(&bytes)?;
+        }
+        output.corrupt.push(self.writer.base_offset());
+        Ok(())
+    }
+
+    /// Whether the complete new segment fits between the log's other segments.
+    fn fits(&self, plan: &RepairPlan) -> bool {
+        let SegmentInfo { base_offset, end_offset, size } = self.info;
+        let missing = DamageCause::Corrupt(Problem::Missing);
+        let was_longer =
+            plan.damage.iter().any(|it| it.cause == missing && it.offsets.end == end_offset);
+        let has_old_size = !was_longer && self.writer.size() + self.deleted_bytes == size;
+        let has_tombstones = !self.may_lack_tombstones && plan.expired_end <= base_offset;
+        has_old_size || has_tombstones || !self.snapshot.config().compact
     }
 
     /// Copies a run of local batches. Returns the range to fetch, if that is what ended the run.
@@ -350,7 +375,8 @@ impl SegmentRewrite {
                     None => self.next = end,
                     Some(Part::Corruption(it)) => {
                         let offsets = self.next..it.next.unwrap_or(end);
-                        wanted = Some((Asked::Corrupt(it), plan.range(offsets)));
+                        let lost = Wanted { is_lost: true, ..plan.range(offsets) };
+                        wanted = Some((Asked::Corrupt(it), lost));
                     }
                     Some(Part::Batch(it)) if it.header.base_offset > self.next => {
                         self.next = it.header.base_offset;

@@ -8,12 +8,13 @@ use std::sync::Arc;
 use ottla_wire::base::Offset;
 
 use super::super::generation::Stamp;
+use super::aborted::AbortedCheck;
 use super::verify::has_wrong_epoch;
-use super::{DamageCause, Log};
+use super::{DamageCause, Log, MAX_TXN_INDEX};
 use crate::partition::LeaderEpochCache;
 use crate::storage::direct::UncachedFile;
 use crate::storage::segment::{Part, ScanStart, ScanState, SegmentScanner};
-use crate::storage::{Disk, ErrorClass, OpenMode, Problem, StorageError};
+use crate::storage::{Disk, ErrorClass, OpenMode, Problem, StorageError, names};
 
 /// The bytes that one step checks.
 const STEP_BYTES: u64 = 1 << 20;
@@ -31,6 +32,7 @@ pub struct ScrubJob {
     stamp: Stamp,
     scanner: Option<SegmentScanner>,
     wrong_epoch: Option<Range<Offset>>,
+    aborted: AbortedCheck,
     checked: u64,
 }
 
@@ -54,6 +56,14 @@ pub struct ScrubFinding {
     position: u64,
     cause: DamageCause,
     stamp: Stamp,
+}
+
+impl ScrubFinding {
+    /// The segment's base offset, if only its transaction index is damaged.
+    #[must_use]
+    pub fn corrupt_txn_index(&self) -> Option<Offset> {
+        (self.cause == DamageCause::Corrupt(Problem::Index)).then_some(self.offsets.start)
+    }
 }
 
 impl ScrubJob {
@@ -109,6 +119,10 @@ impl ScrubJob {
             None => {
                 let file = Arc::new(UncachedFile(self.disk.open(&self.path, OpenMode::Read)?));
                 let Range { start: base, end } = self.offsets;
+                let index = self.path.with_extension(names::TXN_INDEX);
+                let index = self.disk.read_small(&index, MAX_TXN_INDEX)?.unwrap_or_default();
+                let appended_from = if end < self.log_end { Offset(i64::MAX) } else { end };
+                self.aborted = AbortedCheck::new(&index, appended_from);
                 SegmentScanner::new(file, base, ScanStart::of_segment(base), self.size, Some(end))
             }
         };
@@ -117,6 +131,7 @@ impl ScrubJob {
             match scanner.next()? {
                 Some(Part::Batch(batch)) => {
                     let header = &batch.header;
+                    self.aborted.visit(header);
                     self.checked += header.size_in_bytes() as u64;
                     if has_wrong_epoch(header, &self.epochs) {
                         self.wrong_epoch.get_or_insert(header.base_offset..header.next_offset());
@@ -127,6 +142,13 @@ impl ScrubJob {
                 }
                 Some(Part::Corruption(it)) => {
                     return Ok(self.found(self.offsets.clone(), DamageCause::Corrupt(it.problem)));
+                }
+                None if self.known.is_empty()
+                    && self.wrong_epoch.is_none()
+                    && !self.aborted.matches() =>
+                {
+                    let cause = DamageCause::Corrupt(Problem::Index);
+                    return Ok(self.found(self.offsets.clone(), cause));
                 }
                 None => {
                     let found = |offsets| self.found(offsets, DamageCause::LeaderEpoch);
@@ -162,6 +184,7 @@ impl Log {
             stamp: self.generation.stamp(),
             scanner: None,
             wrong_epoch: None,
+            aborted: AbortedCheck::default(),
             checked: 0,
         })
     }

@@ -24,6 +24,10 @@ pub struct Wanted {
     /// Whether only a batch of the expected leader epoch is better than the local one.
     pub(super) needs_epoch: bool,
     pub(super) is_compacted: bool,
+    /// Whether this log has nothing in the range, so that a later part of it is of use too.
+    pub(super) is_lost: bool,
+    /// Whether this is such a later part.
+    pub(super) follows_loss: bool,
     /// The offset after the last tombstone or marker that this log has removed. A replica that has
     /// not reached it may have records that nothing here would delete or abort.
     pub expired_end: Offset,
@@ -36,10 +40,12 @@ pub struct Supply {
     pub(super) headers: Vec<BatchHeader>,
     /// The offset up to which the batches, and the gaps between them, cover the range.
     pub(super) next: Offset,
+    /// Whether no replica has the part of the range before the batches.
+    pub(super) follows_loss: bool,
     /// The number of offsets that the replica lacks at the start, although the log is not
     /// compacted. Another replica may have them.
     pub gap: i64,
-    /// The tombstones and markers that the replica has removed, if any from this range on.
+    /// The tombstones and markers that the replica has removed; `None` from an older release.
     pub expired: Option<Expired>,
 }
 
@@ -48,6 +54,19 @@ impl Wanted {
     #[must_use]
     pub fn fetch_offset(&self) -> Offset {
         self.offsets.start
+    }
+
+    /// The most offsets that may be skipped if no replica has the start of the range.
+    #[must_use]
+    pub fn max_skip(&self) -> i64 {
+        if self.is_lost { self.offsets.end.0 - self.offsets.start.0 - 1 } else { 0 }
+    }
+
+    /// The range without its first `count` offsets.
+    #[must_use]
+    pub fn skip(&self, count: i64) -> Self {
+        let offsets = self.offsets.start.plus(count)..self.offsets.end;
+        Self { offsets, follows_loss: true, ..self.clone() }
     }
 
     /// Takes the valid batches at the start of a fetch response; `None` if there are none.
@@ -78,7 +97,9 @@ impl Wanted {
             headers.push(header);
             (length, next) = (length + batch.bytes.len(), header.next_offset());
         }
-        (next > start).then(|| Supply {
+        let is_useful = if self.follows_loss { !headers.is_empty() } else { next > start };
+        is_useful.then(|| Supply {
+            follows_loss: self.follows_loss,
             bytes: records.slice(..length),
             headers,
             next,

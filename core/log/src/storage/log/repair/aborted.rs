@@ -1,0 +1,59 @@
+//! Compares a segment's transaction index, which has no checksum, with the segment's batches.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use ottla_wire::base::{Offset, ProducerId};
+use ottla_wire::record::BatchHeader;
+
+use crate::partition::AbortedTxn;
+
+/// The comparison of one index, which is given the batches in order.
+#[derive(Default)]
+pub(super) struct AbortedCheck {
+    /// The entries whose markers are still to come.
+    entries: VecDeque<AbortedTxn>,
+    /// The producers that the entries name.
+    producers: BTreeMap<ProducerId, Seen>,
+    is_wrong: bool,
+}
+
+/// A producer's last marker, and its first batch after that.
+#[derive(Default)]
+struct Seen {
+    marker: Option<Offset>,
+    first: Option<Offset>,
+}
+
+impl AbortedCheck {
+    /// Starts with the content of the index. Entries from `appended_from` on are left out.
+    pub(super) fn new(index: &[u8], appended_from: Offset) -> Self {
+        let decoded = index.chunks_exact(AbortedTxn::SIZE).map(AbortedTxn::decode);
+        let Some(mut entries) = decoded.collect::<Option<VecDeque<_>>>() else {
+            return Self { is_wrong: true, ..Self::default() };
+        };
+        while entries.pop_back_if(|it| it.last_offset >= appended_from).is_some() {}
+        let producers = entries.iter().map(|it| (it.producer_id, Seen::default())).collect();
+        Self { entries, producers, is_wrong: false }
+    }
+
+    pub(super) fn visit(&mut self, header: &BatchHeader) {
+        let Some(seen) = self.producers.get_mut(&header.producer_id) else { return };
+        let offset = header.base_offset;
+        if header.is_control() {
+            if let Some(entry) = self.entries.pop_front_if(|it| it.last_offset == offset) {
+                self.is_wrong |= entry.producer_id != header.producer_id
+                    || Some(entry.first_offset) <= seen.marker
+                    || seen.first.is_some_and(|first| first < entry.first_offset)
+                    || entry.last_stable_offset > header.next_offset();
+            }
+            *seen = Seen { marker: Some(offset), first: None };
+        } else if header.is_transactional() {
+            seen.first.get_or_insert(offset);
+        }
+    }
+
+    /// Whether every entry fits its transaction, once all batches have been visited.
+    pub(super) fn matches(&self) -> bool {
+        !self.is_wrong && self.entries.is_empty()
+    }
+}
