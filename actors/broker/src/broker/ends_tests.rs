@@ -32,7 +32,7 @@ const FAULTS: [FaultKind; 3] =
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The broker's actors by name prefix, and what still works when one fails permanently.
-const ACTORS: [(&str, Remaining); 9] = [
+const ACTORS: [(&str, Remaining); 11] = [
     ("controller", Remaining::Nothing),
     ("replica manager", Remaining::Nothing),
     // A failed storage actor is fatal here because the test broker has only one log directory.
@@ -41,6 +41,8 @@ const ACTORS: [(&str, Remaining); 9] = [
     ("partition __consumer_offsets-0", Remaining::All),
     ("groups 0", Remaining::All),
     ("cleaner", Remaining::All),
+    ("scrubber", Remaining::All),
+    ("repairer", Remaining::All),
     ("host", Remaining::All),
     ("acceptor", Remaining::All),
 ];
@@ -62,6 +64,7 @@ async fn start(dir: &TempDir) -> Broker {
         ("listeners", "PLAINTEXT://127.0.0.1:0"),
         ("ottla.cores", "1"),
         ("log.cleaner.backoff.ms", "20"),
+        ("ottla.scrub.interval.ms", "20"),
         ("offsets.topic.num.partitions", "1"),
     ];
     let settings = Arc::new(Settings::with(pairs).unwrap());
@@ -151,6 +154,7 @@ async fn end(broker: &Broker, name: &ActorName, way: FaultKind) {
     let deadline = tokio::time::Instant::now() + TIMEOUT;
     while fault::is_armed(name) {
         assert!(tokio::time::Instant::now() < deadline, "{name} is never polled");
+        broker.node().storage.damaged().wake();
         works(broker, None).await;
     }
 }

@@ -111,6 +111,12 @@ impl DamagedLogs {
         }
     }
 
+    /// Has the caller of [`Self::any`] polled, so that an injected fault reaches it.
+    #[cfg(test)]
+    pub(crate) fn wake(&self) {
+        self.found.notify_one();
+    }
+
     /// Whether a log has damage that another replica may be able to repair.
     pub(crate) fn awaits_repair(&self, partition: &TopicPartition) -> bool {
         self.state.lock().logs.get(partition).is_some_and(DamagedLog::awaits_repair)
