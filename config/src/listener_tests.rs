@@ -56,7 +56,7 @@ proptest! {
     }
 
     #[test]
-    fn a_listener_round_trips(host in "([a-z0-9.-]{0,20}|[0-9]{1,3}(\\.[0-9]{1,3}){3})", port: u16) {
+    fn it_round_trips(host in "([a-z0-9.-]{0,20}|[0-9]{1,3}(\\.[0-9]{1,3}){3})", port: u16) {
         let one = parse(&format!("INT://{host}:{port}")).expect("valid");
         prop_assert_eq!(parse(&one.to_string()).expect("valid"), one);
     }

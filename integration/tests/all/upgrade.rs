@@ -133,9 +133,11 @@ fn a_cluster_is_upgraded_node_by_node_under_load() {
     make_changes(&mut cluster, 3, "two-old", [3, 1]);
     let status = wait_for_status(&bootstrap, |it| it["status"] == "healthy");
     assert_eq!(of_nodes(&status, "supportedLevel"), json!([latest, before, before]));
-    let upgrade = format!("features upgrade --feature ottla.metadata.level={}", before + 1);
-    let refused = command_output(&upgrade, &first);
-    assert!(refused.contains("not supported by node 2, 3"), "{refused}");
+    if before < latest {
+        let upgrade = format!("features upgrade --feature ottla.metadata.level={}", before + 1);
+        let refused = command_output(&upgrade, &first);
+        assert!(refused.contains("not supported by node 2, 3"), "{refused}");
+    }
 
     // Until the level rises a node can be rolled back, also to a snapshot with a shrunken ISR.
     cluster.node(3).kill();
@@ -170,6 +172,10 @@ fn a_cluster_is_upgraded_node_by_node_under_load() {
         assert!(settings.contains("retention.ms=123456789"), "{settings}");
     }
 
+    if before == latest {
+        replace_binary(&mut cluster, 3, Some(previous_release()));
+        return assert_has(&cluster, LOADED, 0..count);
+    }
     // At the new level the previous release refuses to start, and leaves the data usable.
     cluster.node(3).stop();
     let data = cluster.node(3).data_dir();

@@ -14,7 +14,10 @@ use super::here::{self, LocalBroker};
 use super::process::{Holder, Process};
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::own::doctor::UNRESPONSIVE_MS;
+
+/// A quorum voter is reported as unresponsive if its last fetch is more than this much older than
+/// the most recent fetch of any voter.
+pub(crate) const UNRESPONSIVE_MS: i64 = 5_000;
 
 /// How long to wait before printing a progress message.
 const PROGRESS_DELAY: Duration = Duration::from_secs(2);

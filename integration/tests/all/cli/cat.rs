@@ -6,7 +6,7 @@ use std::process::{Command, Output, Stdio};
 use ottla_client::ClientConfig;
 use ottla_client::admin::{Admin, NewTopic};
 use ottla_integration::tools::{kcat, or_skip};
-use ottla_integration::{OttlaProcess, binary};
+use ottla_integration::{OttlaOptions, OttlaProcess, binary};
 
 use crate::kafka_tools::sentences::Sentences;
 
@@ -201,7 +201,8 @@ fn cat_reads_what_kcat_reads() {
     if or_skip(kcat()).is_none() {
         return;
     }
-    let broker = OttlaProcess::with_defaults();
+    // Some records have timestamps from 1970, which retention would delete during the test.
+    let broker = OttlaOptions::default().set("log.retention.ms", -1).start();
     let at = broker.bootstrap();
     three_partitions(&at);
     // Three records, with timestamps 1, 2 and 3 seconds after the Unix epoch.

@@ -59,6 +59,9 @@ pub(crate) fn start_tools(java: &Java, dir: &Path) -> ClientProgram {
 const SETTINGS: &[(&str, &str)] = &[
     ("group.initial.rebalance.delay.ms", "0"),
     ("offsets.topic.num.partitions", "3"),
+    // Ottla caps the segments of internal topics at this size, and reports that.
+    ("offsets.topic.segment.bytes", "16777216"),
+    ("transaction.state.log.segment.bytes", "16777216"),
     ("transaction.state.log.min.isr", "1"),
     ("transaction.state.log.num.partitions", "3"),
     ("auto.create.topics.enable", "false"),

@@ -23,15 +23,13 @@ use super::dirs::check_free_space;
 use super::offline::start_or_decommission;
 use super::report::Section;
 use crate::cli::server::here::LocalBroker;
+use crate::cli::server::stop::UNRESPONSIVE_MS;
 
 const BOOTSTRAP_SERVERS: &str = "bootstrap.servers";
 /// The connect timeout.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// A quorum voter is reported as unresponsive if its last fetch is more than this much older than
-/// the most recent fetch of any voter.
-pub(crate) const UNRESPONSIVE_MS: i64 = 5_000;
 /// The advice for an advertised address that cannot be reached.
 const ADVERTISED: &str = "start the broker if it is down; if it is running, it advertises the \
      wrong address: fix advertised.listeners";

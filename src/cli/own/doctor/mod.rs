@@ -26,7 +26,6 @@ use ottla_config::{Loaded, Settings};
 use ottla_metadata::CLUSTER_METADATA;
 use ottla_tools::kit::contexts::{self, DEFAULT_ADDRESS};
 
-pub(crate) use self::broker::UNRESPONSIVE_MS;
 use self::report::{Report, Section};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, print};

@@ -122,7 +122,7 @@ fn trailing_bytes_that_java_ignores_are_accepted() {
 
 proptest! {
     #[test]
-    fn compression_round_trips(data in prop::collection::vec(any::<u8>(), 0..3_000), times in 1usize..60) {
+    fn round_trip(data in prop::collection::vec(any::<u8>(), 0..3_000), times in 1usize..60) {
         let data = data.repeat(times);
         for codec in Compression::ALL {
             let compressed = compress(codec, None, &data).unwrap();
