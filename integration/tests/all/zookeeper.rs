@@ -152,8 +152,8 @@ fn a_refused_start_says_what_to_do() {
     let refusal = || String::from_utf8_lossy(&sandbox.try_start().stderr).into_owned();
     sandbox.start();
     assert!(refusal().contains("another ZooKeeper server uses data"), "{}", refusal());
-    sandbox.configure("server.1=a:2888:3888");
-    assert!(refusal().contains("zookeeper.properties:3: server.1 describes an ensemble"));
+    sandbox.configure("server.1=a:2888:3888\nserver.2=b:2888:3888");
+    assert!(refusal().contains("zookeeper.properties:4: server.2 describes an ensemble"));
 }
 
 /// Runs `ottla COMMAND WORDS` with `input`, and returns its exit code, stdout and stderr.
