@@ -14,6 +14,7 @@ use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, now, sleep, timeo
 use ottla_wire::base::BrokerId;
 use tokio::sync::watch;
 
+use crate::acl_znodes;
 use crate::client::{Ensemble, Session};
 use crate::command::Command;
 use crate::machine::{Bridge, Identity, Output, Request, Status};
@@ -196,7 +197,11 @@ impl Shared {
             }
             let request = bridge.poll(now(), self.host.status(), &mut out);
             self.offsets.set_owns_tree(bridge.owns_tree());
+            let is_elected = out.iter().any(|it| matches!(it, Output::Elected { .. }));
             out.drain(..).for_each(|output| self.report(output));
+            if is_elected && let Err(error) = acl_znodes::make_read_only(session).await {
+                tracing::warn!(%error, "cannot make the znodes of Kafka's ACLs read-only");
+            }
             match request {
                 Some(request) => self.perform(session, request, &mut bridge).await,
                 None => _ = timeout(TICK, session.event()).await,

@@ -12,8 +12,10 @@
 //! | `discovery` | Finds the cluster for a node without metadata, and the brokers for a tool |
 //! | `offsets` | The offsets under `/consumers`, for version 0 of OffsetCommit and OffsetFetch |
 //! | `takeover` | Reads the tree of a stopped Kafka cluster, and claims it |
+//! | `acl_znodes` | Makes the znodes of Kafka's ACLs read-only |
 //! | `actor` | `BridgeActor`: runs the machine |
 
+mod acl_znodes;
 mod actor;
 mod client;
 mod command;

@@ -120,8 +120,19 @@ fn acl_changes_in_zookeeper_after_a_takeover_are_reported() {
     let kafka = Stopped::with_isr("0");
     let old = "/kafka-acl-changes/acl_changes_0000000000";
     kafka.create(old, "Topic:old");
+    let resources = ["/kafka-acl/Topic/other", "/kafka-acl-extended/prefixed/Topic/other"];
+    let acls = r#"{"version":1,"acls":[]}"#;
+    for path in resources {
+        kafka.create(path, acls);
+    }
     let broker = ready(spawn(&kafka.broker(0, &fixture(1)), &OPEN_AUTHORIZER));
     wait_for("the old notification to go", LIMIT, || kafka.shell(&format!("get {old}")).err());
+    for path in resources {
+        assert!(kafka.shell(&format!("set {path} {acls}")).is_err(), "{path}");
+        assert!(kafka.shell(&format!("create {path}2 {acls}")).is_err(), "{path}");
+        assert!(kafka.shell(&format!("delete {path}")).is_err(), "{path}");
+        assert!(kafka.shell(&format!("get {path}")).is_ok(), "{path}");
+    }
     kafka.create("/kafka-acl-extended-changes/acl_changes_0000000000", "Topic:new");
     wait_for("the warning", LIMIT, || broker.output().find("Topic:new"));
     assert!(!broker.output().contains("Topic:old"));
