@@ -12,7 +12,7 @@ mod exactly_once;
 #[path = "../../examples/log_collection.rs"]
 mod log_collection;
 #[path = "../../examples/order_service.rs"]
-#[expect(dead_code, reason = "its test calls the routes without a server")]
+#[allow(dead_code, reason = "its test calls the routes without a server")]
 mod order_service;
 #[path = "../../examples/peak_shaving.rs"]
 mod peak_shaving;
