@@ -62,7 +62,11 @@ impl StorageActor {
         if slot.awaits_repair && msg.plan.lists_aborted && slot.log.has_transactions() {
             return msg.reply.send(Err(PartitionError::StorageError));
         }
-        let risk = ReadRisk { is_cold: range.is_some(), is_damaged: slot.awaits_repair };
+        let risk = ReadRisk {
+            is_cold: range.is_some(),
+            is_damaged: slot.awaits_repair,
+            is_consumer: msg.plan.is_consumer,
+        };
         let mut find = |log: &mut PartitionLog| {
             let mut read =
                 log.read_after(msg.start, msg.last_fetched_epoch, msg.max_bytes, msg.plan.limit)?;

@@ -19,6 +19,8 @@ pub(super) struct ReadRisk {
     pub(super) is_cold: bool,
     /// Whether its log awaits a repair.
     pub(super) is_damaged: bool,
+    /// Whether the reader is a consumer, which unlike a follower may not verify checksums itself.
+    pub(super) is_consumer: bool,
 }
 
 /// Verifies the reads of one storage actor.
@@ -45,7 +47,7 @@ impl Verifier {
             || risk.is_damaged
             || is_internal_topic(&log.log().partition().topic)
             || !slice.is_empty()
-                && !log.log().is_fresh(now, start)
+                && (risk.is_consumer || !log.log().is_fresh(now, start))
                 && self.spend(now, slice.length);
         if is_due { log.verify(start, slice) } else { Ok(()) }
     }
