@@ -73,6 +73,8 @@ mod sasl;
 mod settings;
 mod start;
 mod start_errors;
+// The attribute lets clippy treat the helpers in this module as test code.
+#[cfg(test)]
 mod streams;
 mod takeover;
 mod tidy;

@@ -33,8 +33,8 @@ impl Fetcher {
         let (mut batches, mut bytes) = (Vec::new(), 0);
         while bytes < max_bytes
             && let Some(index) = self.fetched.iter().position(|it| it.partition == *partition)
+            && let Some(fetched) = self.fetched.get_mut(index)
         {
-            let fetched = &mut self.fetched[index];
             let batch = match fetched.next_batch(&self.config) {
                 Ok(batch) => batch,
                 // The next call reports the error.
