@@ -123,23 +123,28 @@ fn a_broker_joins_a_cluster_with_large_metadata_over_10_mbit() {
 fn writes_resume_at_once_after_every_replica_has_lost_its_tail() {
     with_cluster(Fault::PowerAll, ALL_MACHINES, async |cluster| {
         cluster.clients.create_topics().await?;
-        for _ in 0..5 {
+        // a power loss may spare all unsynced records of a replica
+        for _ in 0..8 {
+            for _ in 0..5 {
+                cluster.clients.write_to_all().await?;
+            }
+            // once the high watermarks are checkpointed, recovery skips the lost offsets
+            sleep(Duration::from_secs(6)).await;
+            let mut machines = cluster.hold_all(&cluster.members()).await;
+            join_all(machines.iter_mut().map(|machine| machine.shut_down(Shutdown::Power))).await;
+            try_join_all(machines.iter_mut().map(|machine| machine.boot())).await?;
+            let begun = Instant::now();
             cluster.clients.write_to_all().await?;
+            assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
+            let disk = machines[0].disk();
+            // each batch has one offset
+            let has_gap =
+                |it: &TopicPartition| disk.batches(it).into_keys().zip(0..).any(|(a, b)| a != b);
+            if topics::partitions().iter().any(has_gap) {
+                return Ok(());
+            }
         }
-        // let the high watermarks reach their checkpoint, so that recovery skips the lost offsets
-        sleep(Duration::from_secs(6)).await;
-        let mut machines = cluster.hold_all(&cluster.members()).await;
-        join_all(machines.iter_mut().map(|machine| machine.shut_down(Shutdown::Power))).await;
-        try_join_all(machines.iter_mut().map(|machine| machine.boot())).await?;
-        let begun = Instant::now();
-        cluster.clients.write_to_all().await?;
-        assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
-        let disk = machines[0].disk();
-        // each batch has one offset
-        let has_gap =
-            |it: &TopicPartition| disk.batches(it).into_keys().zip(0..).any(|(a, b)| a != b);
-        assert!(topics::partitions().iter().any(has_gap), "no offsets were skipped");
-        Ok(())
+        Err("no offsets were skipped".to_owned())
     });
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ottla_metadata::MetadataImage;
 use ottla_wire::base::{BrokerId, TopicPartition};
+use ottla_wire::record::BatchHeader;
 use tokio::time::{Instant, sleep};
 
 use super::history::History;
@@ -75,7 +76,9 @@ pub(crate) fn check_whole(env: &Environment, partition: &TopicPartition) -> Resu
         start = retained.filter(|_| env.config.retention.is_some()).fold(deleted, i64::max);
     }
     let bases = |log: &[SegmentFile]| -> BTreeSet<i64> {
-        log.iter().flat_map(SegmentFile::batches).map(|(base, _)| base).collect()
+        // the empty batch after a lost tail has no timestamp, so retention may delete it at once
+        let batches = log.iter().flat_map(SegmentFile::batches);
+        batches.filter(|(_, batch)| batch.len() > BatchHeader::SIZE).map(|(base, _)| base).collect()
     };
     let compared = logs.iter().filter(|_| !is_compacted(partition));
     let all: BTreeSet<_> = compared.flat_map(|(_, log)| bases(log)).collect();
