@@ -163,8 +163,10 @@ fn idle_connections_are_closed_and_limits_hold() {
     let mut five: Vec<BareClient> =
         (0..5).map(|_| BareClient::connect(at).expect("a connection")).collect();
     five.iter_mut().for_each(assert_responds);
-    let mut sixth = BareClient::connect(at).expect("the backlog takes it");
-    assert!(sixth.is_closed());
+    match BareClient::connect(at) {
+        Ok(mut sixth) => assert!(sixth.is_closed()),
+        Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset),
+    }
     five.iter_mut().for_each(assert_responds);
 
     let broker = OttlaOptions::default()

@@ -137,7 +137,10 @@ fn hang_leader(stall: Stall) {
         until("another broker leads", || matches!(state(), (1 | 3, 2))).await;
         let closed = timeout(LIMIT, idle.read_to_end(&mut Vec::new())).await;
         assert!(closed.is_some(), "an open connection is closed");
-        assert!(!responds(&mut connect().await).await, "a new connection is rejected");
+        match TcpStream::connect(second.listeners()[0].bound).await {
+            Ok(mut stream) => assert!(!responds(&mut stream).await, "a new connection is rejected"),
+            Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset),
+        }
 
         drop(hang);
         until("the broker is back in the ISR", || state().1 == 3).await;

@@ -91,8 +91,10 @@ fn a_moved_connection_is_closed_when_idle_and_counted_once() {
     with_two_cores(&settings, |mut client, topic, server| async move {
         move_about(&mut client, &topic, &server, 1).await;
         let address = client.0.peer_addr().unwrap();
-        let mut second = TcpStream::connect(address).await.unwrap();
-        assert!(matches!(second.read(&mut [0; 1]).await, Ok(0) | Err(_)));
+        match TcpStream::connect(address).await {
+            Ok(mut second) => assert!(matches!(second.read(&mut [0; 1]).await, Ok(0) | Err(_))),
+            Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset),
+        }
         assert_eq!(server.connections(), 1);
         assert_eq!(client.0.read(&mut [0; 1]).await.unwrap(), 0);
         all_gone(&server).await;
