@@ -64,6 +64,12 @@ impl SlowDiskDetector {
         }
     }
 
+    /// Counts the disk as slow until the next slow operation ends.
+    #[cfg(test)]
+    pub(super) fn force_slow(&self) {
+        self.slow_until_ms.store(u64::MAX, Ordering::Relaxed);
+    }
+
     pub(super) fn is_slow(&self, now: Tick) -> bool {
         now.monotonic_ms < self.slow_until_ms.load(Ordering::Relaxed)
     }

@@ -167,6 +167,8 @@ fn slow_retention_does_not_block_other_logs() {
         for _ in 0..5 {
             rig.append(&heavy(), 1, batch(1)).await.expect("appended");
         }
+        // The next retention check may come after the detector's cooldown.
+        rig.storage.dirs()[0].slow_disk_detector().force_slow();
         disk.writes.set(true);
         // Wait until retention blocks on renaming a deleted segment.
         until(async || *disk.writes.waiting.lock() > 0).await;
