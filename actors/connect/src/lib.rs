@@ -1,0 +1,1 @@
+//! The connector runtime behind `ottla::connect`.

@@ -1,0 +1,1 @@
+//! Read models of a cluster, for commands and the HTTP API.
