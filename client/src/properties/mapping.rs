@@ -45,7 +45,7 @@ impl Properties {
     }
 
     /// Applies the settings that only producers have.
-    pub(crate) fn producer_only(&self, config: &mut ProducerConfig) -> Result<(), PropertyError> {
+    pub fn producer_only(&self, config: &mut ProducerConfig) -> Result<(), PropertyError> {
         config.acks = match self.get("acks") {
             None => config.acks,
             Some("all" | "-1") => Acks::All,

@@ -11,6 +11,25 @@ pub(super) static KEYS: &[Definition] = &[
     )
     .rule(Rule::NonEmptyText),
     key(
+        "ottla.connect.allowed.paths",
+        Kind::String,
+        "The files and directories that connectors may read and write, separated by commas. If \
+         not set: none.",
+    ),
+    key(
+        "ottla.connect.allowed.variables",
+        Kind::String,
+        "The environment variables that connector settings may refer to, separated by commas. A \
+         name may end in a star. If not set: none.",
+    ),
+    key(
+        "ottla.connect.secret",
+        Kind::Password,
+        "The key that encrypts the passwords of connectors, the same on all nodes. If not set: a \
+         random key, stored as a cluster-wide setting at first use.",
+    )
+    .cluster_wide(),
+    key(
         "ottla.controller.plaintext.fallback",
         Kind::Boolean,
         "Whether a controller listener that uses SSL also accepts and makes PLAINTEXT \
