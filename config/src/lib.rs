@@ -14,6 +14,7 @@ mod log_level;
 mod placeholder;
 #[cfg(test)]
 mod provider_tests;
+mod schema_rules;
 mod settings;
 mod table;
 mod topic;
@@ -32,6 +33,8 @@ pub use load::{
     system_properties,
 };
 pub use log_level::{log_filter, log_level};
+#[doc(hidden)]
+pub use schema_rules::{SchemaRule, SchemaRules, SubjectStrategy};
 pub use settings::{
     AuthorizerSettings, QuorumSettings, Settings, Voter, ZooKeeperSettings, definition_of,
 };

@@ -3,6 +3,16 @@
 use super::notes::{GROWING_FILES, NO_TIERED_STORAGE, ONE_LZ4_LEVEL};
 use crate::definition::{Definition, Kind, MayBeEmpty, Rule, Scope, hours, key, minutes, same};
 
+const TOPIC_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
+const SUBJECT_STRATEGIES: Rule = Rule::OneOf(&[
+    TOPIC_NAME_STRATEGY,
+    "io.confluent.kafka.serializers.subject.RecordNameStrategy",
+    "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy",
+    "TopicNameStrategy",
+    "RecordNameStrategy",
+    "TopicRecordNameStrategy",
+]);
+
 pub(super) static KEYS: &[Definition] = &[
     key(
         "cleanup.policy",
@@ -43,6 +53,36 @@ pub(super) static KEYS: &[Definition] = &[
         .between(-131072, 22)
         .scope(Scope::Topic)
         .synonyms(&[same("compression.zstd.level")]),
+    key(
+        "confluent.key.schema.validation",
+        Kind::Boolean,
+        "Whether a key must carry the id of a schema that is registered under its subject.",
+    )
+    .default("false")
+    .scope(Scope::Topic),
+    key(
+        "confluent.key.subject.name.strategy",
+        Kind::String,
+        "How validation names the subject of a key: by topic, by record type, or by both.",
+    )
+    .default(TOPIC_NAME_STRATEGY)
+    .rule(SUBJECT_STRATEGIES)
+    .scope(Scope::Topic),
+    key(
+        "confluent.value.schema.validation",
+        Kind::Boolean,
+        "Whether a value must carry the id of a schema that is registered under its subject.",
+    )
+    .default("false")
+    .scope(Scope::Topic),
+    key(
+        "confluent.value.subject.name.strategy",
+        Kind::String,
+        "How validation names the subject of a value: by topic, by record type, or by both.",
+    )
+    .default(TOPIC_NAME_STRATEGY)
+    .rule(SUBJECT_STRATEGIES)
+    .scope(Scope::Topic),
     key(
         "delete.retention.ms",
         Kind::Long,
@@ -175,6 +215,20 @@ pub(super) static KEYS: &[Definition] = &[
         .at_least(1)
         .scope(Scope::Topic)
         .synonyms(&[same("min.insync.replicas")]),
+    key(
+        "ottla.key.payload.validation",
+        Kind::Boolean,
+        "Like confluent.key.schema.validation, and the key must also match that schema.",
+    )
+    .default("false")
+    .scope(Scope::Topic),
+    key(
+        "ottla.value.payload.validation",
+        Kind::Boolean,
+        "Like confluent.value.schema.validation, and the value must also match that schema.",
+    )
+    .default("false")
+    .scope(Scope::Topic),
     key(
         "preallocate",
         Kind::Boolean,
