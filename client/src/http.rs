@@ -1,4 +1,5 @@
-//! Single HTTP requests to an identity provider, for its tokens and its public keys.
+//! Single HTTP requests: to an identity provider, for its tokens and its public keys, and to other
+//! services such as a schema registry.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -10,7 +11,7 @@ use base64::prelude::BASE64_STANDARD;
 use hyper::body::Body;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION};
 use hyper::http::request::Builder;
-use hyper::{Method, Request, Uri};
+use hyper::{Method, Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use ottla_runtime::{blocking, timeout};
 use ottla_sasl::{Secret, TokenEndpoint};
@@ -29,6 +30,16 @@ enum Reply {
     Body(Vec<u8>),
     /// Holds the `Location` header.
     Redirect(String),
+}
+
+/// A response with any status.
+#[doc(hidden)]
+pub struct HttpResponse {
+    /// The status code.
+    pub status: u16,
+    /// The body.
+    pub body: Vec<u8>,
+    location: Option<String>,
 }
 
 /// An `http:` or `https:` URL, with the transport that reaches it.
@@ -100,42 +111,75 @@ impl HttpEndpoint {
         }
     }
 
+    /// Sends a request to the URL followed by `path`, which is percent-encoded or empty. Follows no
+    /// redirect.
+    ///
+    /// # Errors
+    /// Why there is no response, or none of at most `max_bytes`.
+    pub async fn request(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: String,
+        max_bytes: usize,
+    ) -> Result<HttpResponse, String> {
+        let request = Request::builder().method(method);
+        let request = headers.iter().fold(request, |it, (name, value)| it.header(*name, *value));
+        self.send_to(path, request, body, max_bytes).await
+    }
+
     async fn send(&self, request: Builder, body: String) -> Result<Reply, String> {
+        match self.send_to("", request, body, MAX_BODY_BYTES).await? {
+            HttpResponse { status: 200..300, body, .. } => Ok(Reply::Body(body)),
+            HttpResponse { status: 300..400, location: Some(to), .. } => Ok(Reply::Redirect(to)),
+            HttpResponse { status, .. } => {
+                Err(format!("HTTP status {}", StatusCode::from_u16(status).unwrap_or_default()))
+            }
+        }
+    }
+
+    async fn send_to(
+        &self,
+        path: &str,
+        request: Builder,
+        body: String,
+        max_bytes: usize,
+    ) -> Result<HttpResponse, String> {
+        let target = match path {
+            "" => self.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned(),
+            path => format!("{}{path}", self.uri.path().trim_end_matches('/')),
+        };
         let request = request
-            .uri(self.uri.path_and_query().map_or("/", |path| path.as_str()))
+            .uri(target)
             .header(HOST, self.uri.authority().map_or("", |authority| authority.as_str()))
             .header(ACCEPT, "application/json");
-        let exchange = async { self.exchange(request.body(body)?).await };
-        let body = timeout(TIMEOUT, exchange).await.ok_or("no response in time")?;
-        body.map_err(|error| error.to_string())
+        let exchange = async { self.exchange(request.body(body)?, max_bytes).await };
+        let response = timeout(TIMEOUT, exchange).await.ok_or("no response in time")?;
+        response.map_err(|error| error.to_string())
     }
 
     async fn exchange(
         &self,
         request: Request<String>,
-    ) -> Result<Reply, Box<dyn std::error::Error>> {
+        max_bytes: usize,
+    ) -> Result<HttpResponse, Box<dyn std::error::Error>> {
         let host = self.uri.host().unwrap_or_default().trim_matches(['[', ']']);
         let stream = TokioIo::new(self.transport.connect(host, self.port).await?);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
         let mut response = pin!(async {
             let mut response = sender.send_request(request).await?;
-            if response.status().is_redirection()
-                && let Some(location) = response.headers().get(LOCATION)
-            {
-                return Ok(Reply::Redirect(location.to_str()?.to_owned()));
-            }
-            if !response.status().is_success() {
-                return Err(format!("HTTP status {}", response.status()).into());
-            }
+            let location = response.headers().get(LOCATION);
+            let location = location.and_then(|it| it.to_str().ok()).map(str::to_owned);
             let mut body = Vec::new();
             while let Some(frame) = poll_fn(|cx| Pin::new(response.body_mut()).poll_frame(cx)).await
             {
                 body.extend_from_slice(&frame?.into_data().unwrap_or_default());
-                if body.len() > MAX_BODY_BYTES {
-                    return Err("the response is longer than 1 MiB".into());
+                if body.len() > max_bytes {
+                    return Err(format!("the response is longer than {max_bytes} bytes").into());
                 }
             }
-            Ok(Reply::Body(body))
+            Ok(HttpResponse { status: response.status().as_u16(), body, location })
         });
         // Once the connection has ended, the response completes or fails without waiting.
         tokio::select! {

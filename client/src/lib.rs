@@ -50,7 +50,7 @@ pub use connection::{
 };
 pub use consumer::{Consumer, ConsumerConfig, ConsumerError, TransactionInput};
 pub use error::ClientError;
-pub use http::HttpEndpoint;
+pub use http::{HttpEndpoint, HttpResponse};
 pub use kafka_protocol::messages;
 pub use login::Login;
 pub use login::stream::log_in;
