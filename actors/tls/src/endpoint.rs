@@ -19,7 +19,7 @@ use crate::error::{ConfigError, HandshakeError};
 use crate::principal::PrincipalRules;
 use crate::settings::TlsSettings;
 use crate::stream::TlsStream;
-use crate::trust::{ClientVerifier, Role, ServerVerifier};
+use crate::trust::{ClientVerifier, Role, ServerVerifier, Trust};
 
 const CIPHER_SUITES: &str = "ssl.cipher.suites";
 const PROTOCOLS: &str = "ssl.enabled.protocols";
@@ -78,13 +78,27 @@ impl Credentials {
     /// # Errors
     /// A setting cannot be honoured.
     pub fn connector(&self) -> Result<Connector, ConfigError> {
-        let settings = &self.settings;
         let (trust, checks_host) = (self.trust_or_system(), self.checks_hosts());
+        self.connector_with(ServerVerifier { trust, checks_host, accepts_any: false })
+    }
+
+    /// Configures a client that encrypts but accepts any certificate, which is what PostgreSQL's
+    /// `sslmode=require` means. No Kafka setting leads here.
+    ///
+    /// # Errors
+    /// A setting cannot be honoured.
+    pub fn unverified_connector(&self) -> Result<Connector, ConfigError> {
+        let trust = Arc::new(Trust::new(Vec::new()));
+        self.connector_with(ServerVerifier { trust, checks_host: false, accepts_any: true })
+    }
+
+    fn connector_with(&self, verifier: ServerVerifier) -> Result<Connector, ConfigError> {
+        let settings = &self.settings;
         let builder = ClientConfig::builder_with_provider(provider(settings)?)
             .with_protocol_versions(&versions(settings)?)
             .map_err(|_| no_suite_for_versions(settings))?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(ServerVerifier { trust, checks_host }));
+            .with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = builder.with_client_cert_resolver(Arc::new(self.identities.clone()));
         config.resumption = Resumption::disabled();
         Ok(Connector { config: Arc::new(config) })

@@ -236,6 +236,7 @@ fn rejection(reason: String) -> Error {
 pub(crate) struct ServerVerifier {
     pub(crate) trust: Arc<Trust>,
     pub(crate) checks_host: bool,
+    pub(crate) accepts_any: bool,
 }
 
 impl ServerCertVerifier for ServerVerifier {
@@ -247,6 +248,9 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        if self.accepts_any {
+            return Ok(ServerCertVerified::assertion());
+        }
         let leaf = self.trust.verify_peer(leaf, issuers, Role::Server, now)?;
         if self.checks_host {
             leaf.check_host(&host.to_str()).map_err(rejection)?;
