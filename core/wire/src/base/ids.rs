@@ -58,6 +58,7 @@ impl Offset {
 
     /// Adds `count` to the offset, saturating on overflow.
     #[must_use]
+    #[inline]
     pub fn plus(self, count: i64) -> Self {
         Self(self.0.saturating_add(count))
     }

@@ -183,6 +183,7 @@ impl BatchBuilder {
         self.buffer.resize(BatchHeader::SIZE, 0);
     }
 
+    #[inline]
     fn records(&self) -> &[u8] {
         self.buffer.get(BatchHeader::SIZE..).unwrap_or_default()
     }
@@ -212,6 +213,7 @@ impl BatchBuilder {
 
     /// The uncompressed size of the batch in bytes.
     #[must_use]
+    #[inline]
     pub fn size_in_bytes(&self) -> usize {
         BatchHeader::SIZE + self.records().len()
     }
@@ -293,6 +295,7 @@ impl BatchBuilder {
     }
 }
 
+#[inline]
 fn length(length: usize) -> i64 {
     i64::try_from(length).unwrap_or(i64::MAX)
 }
@@ -301,6 +304,7 @@ fn saturated(length: usize) -> i32 {
     i32::try_from(length).unwrap_or(i32::MAX)
 }
 
+#[inline]
 pub(super) fn nullable_size(field: Option<&[u8]>) -> usize {
     match field {
         None => 1,
@@ -308,6 +312,7 @@ pub(super) fn nullable_size(field: Option<&[u8]>) -> usize {
     }
 }
 
+#[inline]
 pub(super) fn put_nullable(out: &mut Vec<u8>, field: Option<&[u8]>) {
     match field {
         None => varint::put_signed(out, -1),

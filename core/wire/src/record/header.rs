@@ -222,6 +222,7 @@ impl BatchHeader {
 
     /// The timestamp type.
     #[must_use]
+    #[inline]
     pub fn timestamp_type(&self) -> TimestampType {
         if self.attributes & LOG_APPEND_TIME == 0 {
             TimestampType::CreateTime

@@ -66,11 +66,13 @@ pub(crate) fn take_i64(bytes: &mut &[u8]) -> Option<i64> {
 }
 
 /// Appends a signed varint; the encoding is the same for 32-bit and 64-bit values.
+#[inline]
 pub(crate) fn put_signed(out: &mut Vec<u8>, value: i64) {
     put_u64(out, (value.wrapping_shl(1) ^ (value >> 63)).cast_unsigned());
 }
 
 #[expect(clippy::cast_possible_truncation, reason = "masked to seven bits")]
+#[inline]
 fn put_u64(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push((value & 0x7f) as u8 | 0x80);
@@ -80,10 +82,12 @@ fn put_u64(out: &mut Vec<u8>, mut value: u64) {
 }
 
 /// The number of bytes that [`put_signed`] writes.
+#[inline]
 pub(crate) fn size_signed(value: i64) -> usize {
     size_u64((value.wrapping_shl(1) ^ (value >> 63)).cast_unsigned())
 }
 
+#[inline]
 fn size_u64(value: u64) -> usize {
     let bits = u64::BITS - (value | 1).leading_zeros();
     bits.div_ceil(7) as usize
