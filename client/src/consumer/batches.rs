@@ -33,6 +33,14 @@ impl Consumer {
         Ok(taken?)
     }
 
+    /// Resumes a partition. Its lag dates from before the pause, so it is unknown until a fetch.
+    pub fn resume_batches(&self, partition: &TopicPartition) {
+        self.change(|state| {
+            state.fetcher.forget_lag(partition);
+            state.fetcher.pause(partition, false);
+        });
+    }
+
     /// Returns the error that the next poll would.
     pub fn take_error(&self) -> Result<(), ConsumerError> {
         let mut state = self.shared.lock();

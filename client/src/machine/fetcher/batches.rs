@@ -22,6 +22,13 @@ impl Fetcher {
         self.errors.pop_front()
     }
 
+    /// Makes the lag of a partition unknown until the next fetch of it is answered.
+    pub(crate) fn forget_lag(&mut self, partition: &TopicPartition) {
+        if let Some(state) = self.partitions.get_mut(partition) {
+            (state.high_watermark, state.last_stable) = (Offset::NONE, Offset::NONE);
+        }
+    }
+
     /// Takes batches until they have `max_bytes` when decompressed. Returns `None` while the
     /// partition has no position.
     pub(crate) fn take_batches(
