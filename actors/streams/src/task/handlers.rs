@@ -27,9 +27,7 @@ impl Handler<ProcessBatches> for TaskActor {
             task.on_caught_up(wall_ms);
         }
         for (input, fetched) in task.inputs.iter_mut().zip(message.fetched) {
-            if let Some(fetched) = fetched {
-                input.push(fetched.batches, fetched.position, fetched.lag);
-            }
+            input.push(fetched.batches, fetched.position, fetched.lag);
         }
         let limit = task.memory() + task.uncommitted_bytes() + message.allowance;
         let (mut result, mut stride) = (Ok(false), 1);

@@ -28,7 +28,7 @@ pub(crate) struct StartTask(pub(crate) Vec<Input>);
 #[rtype(result = "Progress")]
 pub(crate) struct ProcessBatches {
     /// For each input.
-    pub(crate) fetched: Vec<Option<FetchedBatches>>,
+    pub(crate) fetched: Vec<FetchedBatches>,
     /// Whether only to finish async calls, because a commit is due.
     pub(crate) drains: bool,
     /// The slice ends when memory and uncommitted data have grown by this many bytes.

@@ -16,6 +16,7 @@ use ottla_wire::record::BatchBuilder;
 
 use super::Worker;
 use super::slots::{Offsets, Slot};
+use super::timing::CommitSchedule;
 use crate::FailedRecord;
 use crate::error::Failure;
 use crate::instance::Instance;
@@ -24,9 +25,6 @@ use crate::task::{EndTransaction, PrepareCommit};
 
 /// The most failed records that are logged for one task and commit.
 const MAX_LOGGED: usize = 10;
-
-/// The longest that a backlog postpones a commit.
-const MAX_POSTPONEMENT_MS: u64 = 3_000;
 
 /// What one commit writes.
 struct Transaction {
@@ -44,8 +42,7 @@ impl Worker {
         let is_full = uncommitted >= self.budget.uncommitted || self.memory() > self.budget.stores;
         let started_ms = monotonic_ms();
         let has_backlog = self.slots.values().any(|slot| slot.progress.is_busy);
-        let is_postponed = has_backlog && started_ms < self.backlog_commit_ms;
-        if is_forced || is_full || started_ms >= self.next_commit_ms && !is_postponed {
+        if is_forced || is_full || self.schedule.is_due(started_ms, has_backlog) {
             self.slots.values_mut().for_each(|it| it.is_commit_due |= it.has_uncommitted_work());
         }
         let is_ready = |slot: &&mut Slot| slot.is_commit_due && slot.progress.can_commit;
@@ -74,10 +71,8 @@ impl Worker {
             slot.progress.memory = ask(&slot.actor, EndTransaction::Commit).await?;
             slot.on_committed(&ends);
         }
-        self.next_commit_ms =
-            monotonic_ms() + millis(self.instance.config.commit_interval).unsigned_abs();
-        let took_ms = monotonic_ms() - started_ms;
-        self.backlog_commit_ms = monotonic_ms() + MAX_POSTPONEMENT_MS.min(3 * took_ms);
+        let interval_ms = millis(self.instance.config.commit_interval).unsigned_abs();
+        self.schedule = CommitSchedule::after(started_ms, monotonic_ms(), interval_ms);
         self.failures = 0;
         self.waker.wake_by_ref();
         Ok(())

@@ -10,6 +10,7 @@ mod process;
 mod restore;
 mod slots;
 mod supervision;
+mod timing;
 mod upkeep;
 
 use std::cell::RefCell;
@@ -31,6 +32,7 @@ use ottla_streams_core::fault::Fault;
 use ottla_streams_core::task::Globals;
 use slots::Slot;
 pub(crate) use supervision::supervise;
+use timing::CommitSchedule;
 use tokio::sync::Notify;
 use upkeep::Upkeep;
 
@@ -92,9 +94,7 @@ struct Worker {
     damage: Rc<RefCell<Option<Box<Fault>>>>,
     wakeup: Arc<Wakeup>,
     waker: Waker,
-    next_commit_ms: u64,
-    /// Until when a backlog postpones the commit, so that slow commits leave time to process.
-    backlog_commit_ms: u64,
+    schedule: CommitSchedule,
     /// The rollbacks since the last commit.
     failures: u32,
     upkeep: Upkeep,
@@ -149,8 +149,7 @@ impl Worker {
             damage: Rc::default(),
             waker: wakeup.clone().into(),
             wakeup,
-            next_commit_ms: 0,
-            backlog_commit_ms: 0,
+            schedule: CommitSchedule::default(),
             failures: 0,
             upkeep: Upkeep::default(),
         })
@@ -175,7 +174,7 @@ impl Worker {
             if is_stopping && !has_work {
                 return self.checkpoint_all().await;
             }
-            let commit_in = self.next_commit_ms.checked_sub(monotonic_ms()).filter(|_| has_work);
+            let commit_in = self.schedule.next_ms.checked_sub(monotonic_ms()).filter(|_| has_work);
             let pause = Duration::from_millis(commit_in.unwrap_or(TICK_MS).clamp(1, TICK_MS));
             _ = tokio::time::timeout(pause, self.wakeup.0.notified()).await;
         }

@@ -43,36 +43,53 @@ fn truncated(InputSlot { partition, committed, .. }: &InputSlot) -> Failure {
     )))
 }
 
+impl InputSlot {
+    /// Takes batches of about `max_bytes`, and the current lag.
+    fn take(
+        &mut self,
+        consumer: &Consumer,
+        max_bytes: usize,
+        is_stateful: bool,
+    ) -> Result<FetchedBatches, Failure> {
+        let Some(fetched) = consumer.take_batches(&self.partition, max_bytes)? else {
+            return Ok(FetchedBatches { batches: Vec::new(), position: self.fetched, lag: None });
+        };
+        if is_stateful && fetched.position < self.fetched {
+            let is_committed = fetched.position < self.committed;
+            return Err(if is_committed { truncated(self) } else { Failure::TopicsChanged });
+        }
+        self.fetched = fetched.position;
+        Ok(fetched)
+    }
+}
+
 impl Slot {
-    /// Takes batches for the inputs that have run empty.
+    /// Takes batches for the inputs that have run empty, and the lag of all.
     ///
     /// The consumer stops fetching while its buffers are full. So an input that is not being
-    /// consumed is paused, which takes it out of that count.
+    /// consumed is paused, which takes it out of that count. Its lag is then unknown: an outdated
+    /// zero would let the other inputs overtake it.
     fn fetch(
         &mut self,
         consumer: &Consumer,
         is_stateful: bool,
-    ) -> Result<Vec<Option<FetchedBatches>>, Failure> {
+    ) -> Result<Vec<FetchedBatches>, Failure> {
         let (now, mut is_starved, mut all) = (monotonic_ms(), false, Vec::new());
         for (index, input) in self.inputs.iter_mut().enumerate() {
-            let progress = self.progress.inputs.get(index);
-            let mut fetched = None;
-            if progress.is_none_or(|it| it.is_empty) {
+            let is_empty = self.progress.inputs.get(index).is_none_or(|it| it.is_empty);
+            if is_empty {
                 input.wanted_ms = now;
                 if std::mem::take(&mut input.is_paused) {
-                    _ = consumer.resume(std::slice::from_ref(&input.partition));
+                    consumer.resume_batches(&input.partition);
                 }
-                fetched = consumer.take_batches(&input.partition, CHUNK_BYTES)?;
-                let is_rewound = fetched.as_ref().is_some_and(|it| it.position < input.committed);
-                if is_rewound && is_stateful {
-                    return Err(truncated(input));
-                }
-                is_starved |=
-                    fetched.as_ref().is_none_or(|it| it.batches.is_empty() && it.lag != Some(0));
             }
+            let max_bytes = if is_empty { CHUNK_BYTES } else { 0 };
+            let fetched = input.take(consumer, max_bytes, is_stateful)?;
+            is_starved |= is_empty && fetched.batches.is_empty() && fetched.lag != Some(0);
             all.push(fetched);
         }
-        for (input, progress) in self.inputs.iter_mut().zip(&self.progress.inputs) {
+        let inputs = self.inputs.iter_mut().zip(&self.progress.inputs);
+        for ((input, progress), fetched) in inputs.zip(&mut all) {
             if !input.is_paused
                 && !progress.is_empty
                 && (is_starved || now > input.wanted_ms + TICK_MS)
@@ -80,6 +97,7 @@ impl Slot {
                 input.is_paused = true;
                 _ = consumer.pause(std::slice::from_ref(&input.partition));
             }
+            fetched.lag.take_if(|_| input.is_paused);
         }
         Ok(all)
     }

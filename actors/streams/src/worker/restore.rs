@@ -16,7 +16,7 @@ use crate::{StreamsError, TaskPhase};
 
 impl Worker {
     pub(super) async fn restore(&mut self) -> Result<(), Failure> {
-        self.check_outage()?;
+        self.upkeep.contact.check(now().wall_ms, &self.setup.tombstone_retention_ms)?;
         match self.changelogs.consumer().take_error() {
             Err(ConsumerError::Fetch(
                 error @ (FetchError::OffsetOutOfRange { .. } | FetchError::Truncated { .. }),
@@ -129,6 +129,7 @@ impl Slot {
         }
         for input in &mut self.inputs {
             (input.committed, input.is_paused) = (goal.inputs[&input.partition], true);
+            input.fetched = input.committed;
             _ = consumer.seek(&input.partition, input.committed);
         }
         if !self.inputs.is_empty() {

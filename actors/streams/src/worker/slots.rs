@@ -40,6 +40,8 @@ pub(super) struct InputSlot {
     pub(super) source: usize,
     pub(super) partition: TopicPartition,
     pub(super) committed: Offset,
+    /// The position after the batches that the task has been given.
+    pub(super) fetched: Offset,
     pub(super) is_paused: bool,
     /// When the task last had room for records, in monotonic milliseconds.
     pub(super) wanted_ms: u64,
@@ -183,6 +185,7 @@ impl Worker {
                     source,
                     partition,
                     committed: Offset::NONE,
+                    fetched: Offset::NONE,
                     is_paused: true,
                     wanted_ms: 0,
                 }

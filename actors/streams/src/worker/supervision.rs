@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use ottla_client::task::{self, Backoff, StopSignal, TransactionalId};
 use ottla_client::{Error, TaskState};
+use ottla_runtime::monotonic_ms;
 use tokio::time::{sleep, timeout};
 
 use super::Worker;
+use super::timing::Rebuilds;
 use crate::StreamsError;
 use crate::disk::StateDir;
 use crate::error::Failure;
@@ -32,7 +34,7 @@ pub(crate) async fn supervise(
         Some(directory) => format!("{}-{}-{index}", plan.application, directory.instance),
         None => TransactionalId::new(client, &plan.application).as_str().to_owned(),
     };
-    let (mut is_first, mut rebuilds) = (true, 0);
+    let (mut is_first, mut rebuilds) = (true, Rebuilds::default());
     let mut session = async || {
         if !std::mem::take(&mut is_first) {
             let setup = Setup::run(client, plan, config).await?;
@@ -56,14 +58,10 @@ pub(crate) async fn supervise(
                 }
                 Err(Failure::Fatal(error)) => instance.fail(error),
                 Err(Failure::Damaged(reason)) => {
-                    let reason =
-                        format!("rebuilding damaged local state from changelogs: {reason}");
-                    instance.report(index, StreamsError::State(reason));
-                    if let Some(directory) = directory {
-                        directory.wipe(index).await.unwrap_or_else(|error| instance.fail(error));
-                    }
-                    rebuilds += 1;
-                    sleep(Backoff::default().delay(rebuilds)).await;
+                    let attempt = rebuilds.on_damage(monotonic_ms());
+                    let discarded =
+                        discard_state(&instance, index, directory, &reason, attempt).await;
+                    discarded.unwrap_or_else(|error| instance.fail(error));
                 }
             }
             if instance.check_running().is_err() {
@@ -87,6 +85,28 @@ pub(crate) async fn supervise(
     if let Some(directory) = directory {
         drop(directory.closed(index).await);
     }
+}
+
+/// Deletes a worker's local state for this attempt at a rebuild, if there is one left.
+async fn discard_state(
+    instance: &Instance,
+    index: usize,
+    directory: Option<&StateDir>,
+    reason: &str,
+    attempt: Option<u32>,
+) -> Result<(), StreamsError> {
+    let Some(attempt) = attempt else {
+        return Err(StreamsError::State(format!(
+            "the local state is damaged again after several rebuilds; check its disk: {reason}"
+        )));
+    };
+    let reason = format!("rebuilding damaged local state from changelogs: {reason}");
+    instance.report(index, StreamsError::State(reason));
+    if let Some(directory) = directory {
+        directory.wipe(index).await?;
+    }
+    sleep(Backoff::default().delay(attempt)).await;
+    Ok(())
 }
 
 impl Worker {

@@ -8,6 +8,7 @@ use ottla_runtime::{ask, monotonic_ms, now};
 use ottla_streams_core::millis;
 
 use super::slots::{Offsets, Slot};
+use super::timing::Contact;
 use super::{Lookup, Worker, finished};
 use crate::disk::Mark;
 use crate::error::Failure;
@@ -20,8 +21,6 @@ const CHECKPOINT_INTERVAL_MS: u64 = 60_000;
 const REVIEW_INTERVAL_MS: u64 = 10_000;
 /// How long the local state of a task is kept after the task has moved away.
 const UNUSED_STATE_MS: u64 = 600_000;
-/// A shorter time without a successful review may be due to load.
-const MIN_OUTAGE_MS: i64 = 300_000;
 
 #[derive(Default)]
 pub(super) struct Upkeep {
@@ -30,10 +29,7 @@ pub(super) struct Upkeep {
     /// Finds out whether the topics have changed.
     review: Option<Lookup<bool>>,
     next_review_ms: u64,
-    /// When the last review began, by the wall clock, which also runs while the host is suspended.
-    review_began_ms: i64,
-    /// The same for the last one that succeeded.
-    contact_ms: Option<i64>,
+    pub(super) contact: Contact,
     purged: Offsets,
     /// The stores on disk that no task has, and since when.
     unused: BTreeMap<String, u64>,
@@ -63,19 +59,8 @@ impl Worker {
         match finished(&mut self.upkeep.review, &self.waker) {
             Some(Ok(true)) => return Err(Failure::TopicsChanged),
             Some(Err(error)) => self.instance.report(self.index, error.into()),
-            Some(Ok(false)) => self.upkeep.contact_ms = Some(self.upkeep.review_began_ms),
+            Some(Ok(false)) => self.upkeep.contact.on_response(),
             None => {}
-        }
-        Ok(())
-    }
-
-    /// Fails after an outage in which compaction may have removed unread tombstones. Opening the
-    /// stores again finds those that must be rebuilt.
-    pub(super) fn check_outage(&mut self) -> Result<(), Failure> {
-        let wall_ms = now().wall_ms;
-        let outage_ms = wall_ms - *self.upkeep.contact_ms.get_or_insert(wall_ms);
-        if self.setup.tombstone_retention_ms.iter().any(|it| outage_ms > MIN_OUTAGE_MS.max(*it)) {
-            return Err(Failure::Disconnected);
         }
         Ok(())
     }
@@ -122,7 +107,8 @@ impl Worker {
         for store in &slot.stores {
             let Some(disk) = &store.disk else { continue };
             let writes = ask(&slot.actor, BeginCheckpoint(store.index)).await?;
-            if !writes.is_empty() {
+            // Changes that cancel out leave no writes, but still move the offsets.
+            if !writes.is_empty() || slot.unsaved_bytes > 0 {
                 let offsets = store.logs.iter().map(|log| log.position.map(|it| it.0)).collect();
                 disk.checkpoint(writes, &Mark { offsets, current_ms: store.current_ms }).await?;
             }
@@ -158,7 +144,7 @@ impl Worker {
 
     /// Deletes the processed records of repartition topics, and checks the topics for changes.
     fn review(&mut self) -> Lookup<bool> {
-        self.upkeep.review_began_ms = now().wall_ms;
+        self.upkeep.contact.on_request(now().wall_ms);
         let (instance, setup) = (self.instance.clone(), self.setup.clone());
         let inputs = self.slots.values().filter(|it| it.is_processing()).flat_map(|it| &it.inputs);
         let inputs = inputs.filter(|it| instance.plan.sources[it.source].repartition.is_some());

@@ -102,9 +102,15 @@ impl Context {
         Ok(())
     }
 
+    /// The highest timestamp that is not in the future.
+    #[inline]
+    pub(super) fn horizon(&self) -> i64 {
+        self.wall_ms.saturating_add(self.settings.max_clock_skew_ms)
+    }
+
     #[inline]
     pub(crate) fn is_in_future(&self, timestamp: i64) -> bool {
-        timestamp > self.wall_ms.saturating_add(self.settings.max_clock_skew_ms)
+        timestamp > self.horizon()
     }
 
     /// Advances a step's stream time for a record, and returns it. A timestamp in the future does

@@ -5,6 +5,9 @@ use std::collections::VecDeque;
 use ottla_wire::base::Offset;
 use ottla_wire::record::RecordCursor;
 
+/// How many records with future timestamps in a row are looked past.
+const LOOKAHEAD: usize = 16;
+
 /// One input partition.
 #[derive(Debug)]
 pub struct Input {
@@ -16,8 +19,12 @@ pub struct Input {
     pub(super) committed: Offset,
     /// The position after the buffered batches and any markers that follow them.
     fetched: Offset,
-    /// The offsets after `fetched`, if known.
-    unfetched: Option<i64>,
+    /// The end of the log, as last reported.
+    end: Option<Offset>,
+    /// Whether the broker is known to have nothing after `fetched`.
+    is_at_end: bool,
+    /// Caches `time`.
+    time: Option<i64>,
 }
 
 impl Input {
@@ -25,13 +32,24 @@ impl Input {
     #[must_use]
     pub fn new(source: usize, position: Offset) -> Self {
         let (committed, fetched) = (position, position);
-        Self { source, batches: VecDeque::new(), position, committed, fetched, unfetched: None }
+        Self {
+            source,
+            batches: VecDeque::new(),
+            position,
+            committed,
+            fetched,
+            end: None,
+            is_at_end: false,
+            time: None,
+        }
     }
 
-    /// Adds batches, none of them empty, that end before `position`. `lag` offsets follow.
+    /// Adds batches, none of them empty, that end before `position`. `lag` offsets follow, if that
+    /// is known.
     pub fn push(&mut self, batches: Vec<RecordCursor>, position: Offset, lag: Option<i64>) {
         self.batches.extend(batches);
-        (self.fetched, self.unfetched) = (position, lag);
+        (self.fetched, self.is_at_end) = (position, lag == Some(0));
+        self.end = lag.map(|lag| position.plus(lag)).or(self.end);
         if self.batches.is_empty() {
             self.position = position;
         }
@@ -39,6 +57,7 @@ impl Input {
 
     /// Whether it has no buffered record.
     #[must_use]
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.batches.is_empty()
     }
@@ -52,45 +71,120 @@ impl Input {
     /// The number of offsets that are not committed, if known.
     #[must_use]
     pub fn lag(&self) -> Option<i64> {
-        Some(self.unfetched? + (self.fetched.0 - self.committed.0).max(0))
+        Some((self.end?.max(self.fetched).0 - self.committed.0).max(0))
     }
 
     /// Whether the broker may have records, of which none is buffered.
+    #[inline]
     fn is_starved(&self) -> bool {
-        self.batches.is_empty() && self.unfetched != Some(0)
+        self.batches.is_empty() && !self.is_at_end
     }
 
     /// Moves past the first record, which has this offset and size.
     #[inline]
     pub(super) fn advance(&mut self, offset: Offset, size: usize) {
-        self.position = offset.plus(1);
+        (self.position, self.time) = (offset.plus(1), None);
         let Some(batch) = self.batches.front_mut() else { return };
         batch.advance(size);
         if batch.is_empty() {
             self.batches.pop_front();
-            self.push(Vec::new(), self.fetched, self.unfetched);
+            if self.batches.is_empty() {
+                self.position = self.fetched;
+            }
         }
     }
 
-    /// A malformed record sorts first, so that it is reported.
-    fn timestamp(&self) -> Option<i64> {
-        self.batches.front()?.peek().ok().map(|record| record.timestamp)
+    /// The time by which the next record is ordered. A malformed one sorts first, to be reported.
+    #[inline]
+    fn time(&mut self, horizon: i64) -> i64 {
+        let time = self.time.unwrap_or_else(|| match self.batches[0].peek() {
+            Ok(it) if it.timestamp > horizon => self.next_time(horizon).unwrap_or(it.timestamp),
+            record => record.map_or(i64::MIN, |it| it.timestamp),
+        });
+        *self.time.insert(time)
+    }
+
+    /// The next timestamp up to `horizon`. Ordered by its own, a record from the future would hold
+    /// up its input until the others were drained, and the records behind it would be late.
+    #[cold]
+    fn next_time(&self, horizon: i64) -> Option<i64> {
+        let times = self.batches.iter().cloned().flat_map(|mut batch| {
+            std::iter::from_fn(move || {
+                let (time, size) = batch.peek().ok().map(|it| (it.timestamp, it.size))?;
+                batch.advance(size);
+                Some(time)
+            })
+        });
+        // An input gets more records only when it is empty, so its last one cannot wait for them.
+        let mut times = times.take(LOOKAHEAD);
+        if times.clone().nth(1).is_none() && !self.is_at_end {
+            return Some(i64::MIN);
+        }
+        times.find(|time| *time <= horizon)
     }
 }
 
 /// Chooses the input with the oldest next record. Waits for an input that has unfetched records:
-/// otherwise a replay would join against an empty table (KIP-695).
+/// otherwise a replay would join against an empty table (KIP-695). Timestamps after `horizon` are
+/// in the future.
 #[inline]
-pub(super) fn choose(inputs: &mut [Input]) -> Option<&mut Input> {
+pub(super) fn choose(inputs: &mut [Input], horizon: i64) -> Option<&mut Input> {
     let mut chosen: Option<&mut Input> = None;
     for input in inputs {
         if input.is_starved() {
             return None;
         }
-        if !input.is_empty() && chosen.as_ref().is_none_or(|it| input.timestamp() < it.timestamp())
+        if !input.is_empty()
+            && chosen.as_mut().is_none_or(|it| input.time(horizon) < it.time(horizon))
         {
             chosen = Some(input);
         }
     }
     chosen
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_wire::base::LeaderEpoch;
+    use ottla_wire::record::{BatchBuilder, BatchIter, Compression, RecordIter};
+
+    use super::*;
+
+    fn input(times: &[i64], lag: i64) -> Input {
+        let (mut input, mut builder) = (Input::new(0, Offset::ZERO), BatchBuilder::new());
+        times.iter().for_each(|time| _ = builder.push(*time, None, None, &[]));
+        let bytes = builder.build(Offset::ZERO, LeaderEpoch::NONE, Compression::None);
+        let batch = BatchIter::new(&bytes).next().unwrap().unwrap();
+        let records = RecordIter::of_batch(&bytes, &batch, usize::MAX).unwrap();
+        let cursor = RecordCursor::new(batch.header, records, Offset::ZERO).unwrap();
+        input.push(vec![cursor], batch.header.next_offset(), Some(lag));
+        input
+    }
+
+    fn order(inputs: &mut [Input]) -> Vec<i64> {
+        Vec::from_iter(std::iter::from_fn(|| {
+            let input = choose(inputs, 100)?;
+            let record = input.batches[0].peek().unwrap();
+            let time = record.timestamp;
+            input.advance(record.offset, record.size);
+            Some(time)
+        }))
+    }
+
+    #[test]
+    fn a_future_timestamp_does_not_hold_up_its_input() {
+        let other = || input(&[2, 4], 0);
+        assert_eq!(order(&mut [other(), input(&[1, 999, 3], 0)]), [1, 2, 999, 3, 4]);
+        assert_eq!(order(&mut [other(), input(&[1, 999], 5)]), [1, 999]);
+        assert_eq!(order(&mut [other(), input(&[998, 999], 0)]), [2, 4, 998, 999]);
+    }
+
+    #[test]
+    fn an_input_whose_lag_has_become_unknown_is_waited_for() {
+        let mut inputs = [input(&[1], 0), input(&[2], 0)];
+        inputs[0].push(Vec::new(), Offset(1), None);
+        assert_eq!((order(&mut inputs), inputs[0].lag()), (vec![1], Some(1)));
+        inputs[0].push(Vec::new(), Offset(1), Some(0));
+        assert_eq!(order(&mut inputs), [2]);
+    }
 }

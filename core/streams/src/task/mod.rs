@@ -197,7 +197,9 @@ impl Task {
 
     #[inline]
     fn process(&mut self) -> Flow<bool> {
-        let Some(input) = input::choose(&mut self.inputs) else { return Ok(false) };
+        let Some(input) = input::choose(&mut self.inputs, self.cx.horizon()) else {
+            return Ok(false);
+        };
         let (source, batch) = (&self.plan.sources[input.source], &input.batches[0]);
         let record = batch.peek().map_err(|error| {
             let (topic, partition, offset) = (&source.topic, self.cx.id.partition, input.position);
