@@ -18,13 +18,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use fjall::compaction::Leveled;
 use fjall::config::{PartitioningPolicy, PinningPolicy};
-use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
+use fjall::{AbstractTree, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 use ottla_client::task::panic_text;
 use ottla_runtime::{blocking, new_id};
 use ottla_streams_core::store::{Backend, ByteView, Pair, Write};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, OwnedMutexGuard};
+use xxhash_rust::xxh3::xxh3_128;
 
 use crate::StreamsError;
 use crate::error::Failure;
@@ -34,6 +36,13 @@ const MARK: &[u8] = &[0];
 
 /// Checkpoints wait for compaction while a store has this many sorted runs at level 0.
 const MAX_RUNS: usize = 16;
+
+/// The size of a table file. Level 1 holds four, and is rewritten after every four checkpoints, so
+/// it must not be much larger than they are.
+const TABLE_BYTES: u64 = 16 << 20;
+
+/// `ENFILE` and `EMFILE`, which have no `ErrorKind`.
+const OUT_OF_DESCRIPTORS: [i32; 2] = [23, 24];
 
 fn unusable(path: &Path, error: impl std::fmt::Display) -> StreamsError {
     StreamsError::State(format!("cannot use the state directory {}: {error}", path.display()))
@@ -91,7 +100,8 @@ impl StateDir {
     /// Deletes a worker's database.
     pub(crate) async fn wipe(&self, worker: usize) -> Result<(), StreamsError> {
         let (_closed, path) = (self.closed(worker).await, self.database(worker));
-        let removed = blocking(move || fs::remove_dir_all(path)).await;
+        let remove = move || if path.exists() { fs::remove_dir_all(path) } else { Ok(()) };
+        let removed = blocking(remove).await;
         removed.map_err(io::Error::other).flatten().map_err(|it| unusable(&self.path, it))
     }
 
@@ -103,6 +113,7 @@ impl StateDir {
         let (in_use, path) = (self.closed(worker).await, self.database(worker));
         let files = (256 / self.in_use.len()).max(16);
         work(&self.path, move || {
+            verify_manifests(&path)?;
             let builder = Database::builder(&path).cache_size(cache_bytes as u64);
             let database = builder.worker_threads(1).max_cached_files(Some(files)).open()?;
             Ok(Arc::new(Disk { database, path, _in_use: in_use }))
@@ -118,6 +129,27 @@ impl Drop for StateDir {
     }
 }
 
+/// Verifies each keyspace's list of tables. fjall writes its checksum but never reads it, and a
+/// flipped bit in the list can hide a table or let old rows outrank new ones.
+fn verify_manifests(database: &Path) -> io::Result<()> {
+    for keyspace in database.join("keyspaces").read_dir().into_iter().flatten() {
+        let keyspace = keyspace?.path();
+        // fjall discards a keyspace without this file.
+        if !keyspace.join("current").exists() {
+            continue;
+        }
+        let (mut version, mut checksum) = ([0; 8], [0; 16]);
+        let mut current = File::open(keyspace.join("current"))?;
+        current.read_exact(&mut version)?;
+        current.read_exact(&mut checksum)?;
+        let manifest = keyspace.join(format!("v{}", u64::from_le_bytes(version)));
+        if xxh3_128(&fs::read(&manifest)?) != u128::from_le_bytes(checksum) {
+            return Err(io::Error::other(format!("{} has a wrong checksum", manifest.display())));
+        }
+    }
+    Ok(())
+}
+
 /// Runs `job` on a worker thread. A failure is damage, unless rebuilding could not help.
 async fn work<T: Send + 'static>(
     path: &Path,
@@ -128,7 +160,8 @@ async fn work<T: Send + 'static>(
     result.map_err(|error| match error {
         fjall::Error::Io(error) | fjall::Error::Storage(fjall::LsmError::Io(error))
             if [PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull]
-                .contains(&error.kind()) =>
+                .contains(&error.kind())
+                || error.raw_os_error().is_some_and(|it| OUT_OF_DESCRIPTORS.contains(&it)) =>
         {
             unusable(path, error).into()
         }
@@ -160,12 +193,27 @@ impl Disk {
     fn keyspace(&self, name: &str) -> fjall::Result<Keyspace> {
         // Pinned or unpartitioned indexes and filters would grow with the state, outside the cache.
         self.database.keyspace(name, || {
+            let strategy = Leveled::default().with_table_target_size(TABLE_BYTES);
             KeyspaceCreateOptions::default()
+                .compaction_strategy(Arc::new(strategy))
                 .index_block_pinning_policy(PinningPolicy::all(false))
                 .filter_block_pinning_policy(PinningPolicy::all(false))
                 .index_block_partitioning_policy(PartitioningPolicy::all(true))
                 .filter_block_partitioning_policy(PartitioningPolicy::all(true))
         })
+    }
+
+    /// Fails if a compaction has. fjall keeps no cause, so it is repeated to tell damage from a
+    /// full disk.
+    fn check_compactions(&self) -> fjall::Result<()> {
+        let result = self.database.persist(PersistMode::Buffer);
+        if let Err(fjall::Error::Poisoned) = result {
+            for name in self.stores() {
+                let keyspace = self.keyspace(&name)?;
+                keyspace.tree.compact(keyspace.config.compaction_strategy.clone(), 0)?;
+            }
+        }
+        result
     }
 
     /// Opens or creates a store, and returns it with its last checkpoint.
@@ -213,7 +261,6 @@ impl DiskStore {
         mut writes: Vec<Write>,
         mark: &Mark,
     ) -> Result<(), Failure> {
-        use fjall::AbstractTree;
         let (store, mark) = (self.clone(), (self.name.clone(), mark.clone()));
         work(&self.disk.path, move || {
             writes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
@@ -226,8 +273,7 @@ impl DiskStore {
                 }
             }
             run.finish()?;
-            // This reports a compaction that has met damage.
-            store.disk.database.persist(PersistMode::Buffer)
+            store.disk.check_compactions()
         })
         .await?;
         for _ in 0..1_000 {
@@ -253,9 +299,17 @@ impl Backend for DiskStore {
     }
 
     fn range(&self, from: &[u8], to: &[u8]) -> Box<dyn Iterator<Item = Result<Pair, String>>> {
-        let mut entries = self.keyspace.range(from..to).map(|entry| {
+        let entries = match read(|| Ok(self.keyspace.range(from..to))) {
+            Ok(entries) => entries,
+            Err(error) => return Box::new(std::iter::once(Err(error))),
+        };
+        let mut entries = entries.map(|entry| {
             entry.into_inner().map(|(key, value)| (ByteView::new(&key), ByteView::new(&value)))
         });
         Box::new(std::iter::from_fn(move || read(|| entries.next().transpose()).transpose()))
     }
 }
+
+#[cfg(test)]
+#[path = "disk_tests.rs"]
+mod tests;
