@@ -76,6 +76,8 @@ struct Entry {
     dirty: u32,
     /// Whether the committed value is newer than the backend's.
     needs_checkpoint: bool,
+    /// Whether the backend may have a value. If not, a deletion needs no tombstone.
+    may_be_stored: bool,
 }
 
 const CLEAN: u32 = u32::MAX;
@@ -102,10 +104,14 @@ pub struct Store {
     max_record_bytes: usize,
     heap_bytes: usize,
     dirty_bytes: usize,
+    /// The entries without a value.
     absent: usize,
+    /// The deletions since `remove_absent` that the backend need not learn of, or has.
+    deleted: usize,
 }
 
 /// The memory that a key or value takes besides its inline part, with the allocator's overhead.
+#[inline]
 fn heap_size(bytes: Option<&ByteView>) -> usize {
     bytes.map(ByteView::len).filter(|length| *length > 20).map_or(0, |it| it + it / 8 + 24)
 }
@@ -135,6 +141,7 @@ impl Store {
             heap_bytes: 0,
             dirty_bytes: 0,
             absent: 0,
+            deleted: 0,
         }
     }
 
@@ -183,7 +190,9 @@ impl Store {
         let key = ByteView::new(key);
         self.heap_bytes += heap_size(Some(&key)) + heap_size(value.as_ref());
         self.absent += usize::from(value.is_none());
-        self.entries.insert_full(key, Entry { value, dirty: CLEAN, needs_checkpoint: false }).0
+        let may_be_stored = value.is_some();
+        let entry = Entry { value, dirty: CLEAN, needs_checkpoint: false, may_be_stored };
+        self.entries.insert_full(key, entry).0
     }
 
     #[inline]
@@ -278,7 +287,13 @@ impl Store {
             return Ok(found);
         }
         let known = self.ordered.len();
-        self.ordered.extend(self.entries[known..].keys().cloned().zip(known..));
+        let added = self.entries[known..].keys().cloned().zip(known..);
+        if known == 0 {
+            // Building from sorted keys is several times faster than inserting them.
+            self.ordered = added.collect();
+        } else {
+            self.ordered.extend(added);
+        }
         let bounds = (Bound::Included(from), Bound::Excluded(to));
         let mut cached = self.ordered.range::<[u8], _>(bounds).peekable();
         let mut stored = self.backend.iter().flat_map(|it| it.range(from, to));
@@ -336,6 +351,10 @@ impl Store {
             let entry = &mut self.entries[slot];
             entry.dirty = CLEAN;
             entry.needs_checkpoint |= entry.value != committed;
+            if entry.value.is_none() && !entry.may_be_stored {
+                entry.needs_checkpoint = false;
+                self.deleted += 1;
+            }
         }
         self.committed_registers = self.registers;
         self.dirty_bytes = 0;
@@ -354,18 +373,22 @@ impl Store {
         self.commit();
     }
 
-    /// Frees deleted entries once they are the majority. With a backend, eviction does that.
+    /// Frees the entries without a value once they are a third of all. With a backend, lookups of
+    /// missing keys do not count, because their entries save reads.
     fn remove_absent(&mut self) {
-        if self.backend.is_some() || self.absent <= 64 + self.entries.len() / 2 {
+        let useless = if self.backend.is_some() { self.deleted } else { self.absent };
+        if useless.min(self.absent) <= 64 + self.entries.len() / 3 {
             return;
         }
         self.entries.retain(|key, entry| {
-            self.heap_bytes -= heap_size(entry.value.is_none().then_some(key));
-            entry.value.is_some()
+            let is_useless = entry.value.is_none() && !entry.may_be_stored;
+            self.heap_bytes -= heap_size(is_useless.then_some(key));
+            self.absent -= usize::from(is_useless);
+            !is_useless
         });
         self.entries.shrink_to(self.entries.len() * 4);
         self.ordered.clear();
-        self.absent = 0;
+        self.deleted = 0;
     }
 
     /// Applies a committed record of the changelog.
@@ -377,7 +400,8 @@ impl Store {
         }
         let slot = self.entries.get_index_of(key).unwrap_or_else(|| self.insert(key, None));
         self.replace(slot, value.map(ByteView::new));
-        self.entries[slot].needs_checkpoint = true;
+        let entry = &mut self.entries[slot];
+        (entry.needs_checkpoint, entry.may_be_stored) = (true, self.backend.is_some());
         self.remove_absent();
         Ok(())
     }
@@ -395,9 +419,13 @@ impl Store {
         if evict && self.dirty.is_empty() {
             self.entries = IndexMap::with_hasher(self.entries.hasher().clone());
             self.ordered.clear();
-            (self.heap_bytes, self.absent) = (0, 0);
+            (self.heap_bytes, self.absent, self.deleted) = (0, 0, 0);
         }
-        self.entries.values_mut().for_each(|entry| entry.needs_checkpoint = false);
+        for entry in self.entries.values_mut().filter(|entry| entry.needs_checkpoint) {
+            let committed = self.dirty.get(entry.dirty as usize).map_or(&entry.value, |it| &it.1);
+            (entry.needs_checkpoint, entry.may_be_stored) = (false, committed.is_some());
+            self.deleted += usize::from(committed.is_none());
+        }
     }
 
     /// An estimate of the memory in use, in bytes.

@@ -17,6 +17,7 @@ pub(crate) struct Queue {
 }
 
 impl Queue {
+    #[inline]
     fn register(self) -> Register {
         Register(4 + self.reader)
     }

@@ -54,7 +54,7 @@ fn a_store_and_its_restored_copy_agree_with_a_map() {
                         disk.borrow_mut().remove(&key);
                         disk.borrow_mut().extend(value.map(|value| (key, value)));
                     }
-                    store.on_checkpointed(true);
+                    store.on_checkpointed(seed == 0 || random.u8(..8) == 0);
                     assert_eq!(*disk.borrow(), committed);
                 }
                 6 => {
@@ -76,4 +76,20 @@ fn a_store_and_its_restored_copy_agree_with_a_map() {
             assert_eq!(contents(&mut store, View::Committed), Vec::from_iter(committed.clone()));
         }
     }
+}
+
+#[test]
+fn deleted_entries_leave_memory_and_only_stored_ones_leave_a_tombstone() {
+    let disk = Rc::new(RefCell::new(Map::from([(b"stored".into(), b"1".into())])));
+    let mut store = Store::open(Some(Box::new(disk)), 100).unwrap();
+    store.delete(b"stored").unwrap();
+    for number in 0..1_000 {
+        store.put(&keys::number(number), b"1").unwrap();
+        store.commit();
+        store.delete(&keys::number(number)).unwrap();
+    }
+    store.commit();
+    assert!(store.entries.len() < 200);
+    assert_eq!(store.get(b"stored").unwrap(), None);
+    assert_eq!(store.checkpoint(), [(b"stored".into(), None)]);
 }

@@ -74,6 +74,9 @@ impl Calls {
     /// Takes over the staged calls. `origin` is for those that have none.
     #[inline]
     pub(super) fn accept(&mut self, cx: &mut Context, origin: impl Fn() -> Option<Origin>) {
+        if cx.staged_calls.is_empty() {
+            return;
+        }
         for (step, call) in cx.staged_calls.drain(..) {
             let origin = call.origin.or_else(&origin).expect("every call has a cause");
             self.0[step].origins.push_back(origin);

@@ -23,7 +23,9 @@ impl Batches {
     pub(super) fn open(&mut self, size: usize, topic: &TopicLimits) -> &mut BatchBuilder {
         let limit = BATCH_BYTES.min(topic.max_record_bytes);
         if self.0.last().is_none_or(|batch| batch.size_in_bytes() + size > limit) {
-            self.0.push(BatchBuilder::new());
+            // Sized like its predecessor, a batch is not copied as it grows.
+            let expected = self.0.last().map_or(0, BatchBuilder::len).min(limit / size.max(1));
+            self.0.push(BatchBuilder::new().expecting(expected + expected / 16));
         }
         self.0.last_mut().expect("a batch was just ensured")
     }

@@ -47,6 +47,7 @@ pub(super) struct Span {
 }
 
 impl Shape {
+    #[inline]
     fn size(self) -> Option<i64> {
         match self {
             Self::Fixed { size, .. } | Self::Sliding { size } => Some(size),
@@ -54,6 +55,7 @@ impl Shape {
         }
     }
 
+    #[inline]
     pub(super) fn gap(self) -> i64 {
         if let Self::Session { gap } = self { gap } else { 0 }
     }
