@@ -91,6 +91,18 @@ impl Client {
         Self::new(Settings::new(config), Some(EventLoop::on_current_thread()))
     }
 
+    /// Like [`Self::on_current_thread`], with changes to the settings of its producer.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn on_current_thread_with(
+        config: ClientConfig,
+        change: impl FnOnce(&mut ProducerConfig),
+    ) -> Self {
+        let mut settings = Settings::new(config);
+        change(&mut settings.producer);
+        Self::new(settings, Some(EventLoop::on_current_thread()))
+    }
+
     pub(super) fn new(settings: Settings, event_loop: Option<EventLoop>) -> Self {
         Self(Arc::new(Inner {
             settings,

@@ -25,6 +25,7 @@ pub(super) struct Derived {
     pub(super) zookeeper: Option<ZooKeeperSettings>,
     pub(super) advertised_listeners: Vec<Listener>,
     pub(super) metrics_listener: Option<Listener>,
+    pub(super) http_listener: Option<Listener>,
     pub(super) listener_security_protocol_map: ProtocolMap,
     pub(super) inter_broker_listener_name: String,
     pub(super) log_retention_ms: i64,
@@ -69,7 +70,8 @@ impl Derived {
             authorizer: AuthorizerSettings::of(values)?,
             zookeeper,
             advertised_listeners: addresses.advertised,
-            metrics_listener: metrics_listener(values)?,
+            metrics_listener: web_listener(values, "ottla.metrics.listener", "METRICS")?,
+            http_listener: web_listener(values, "ottla.http.listener", "HTTP")?,
             listener_security_protocol_map: addresses.map,
             inter_broker_listener_name: addresses.inter_broker,
             log_retention_ms: retention_ms(values)?,
@@ -208,22 +210,26 @@ fn per_ip_overrides(values: &Values) -> Result<BTreeMap<String, i32>, SettingErr
     Ok(overrides)
 }
 
-fn metrics_listener(values: &Values) -> Result<Option<Listener>, SettingError> {
-    let key = "ottla.metrics.listener";
+/// A listener that speaks HTTP, from its address under `key`.
+fn web_listener(
+    values: &Values,
+    key: &'static str,
+    name: &str,
+) -> Result<Option<Listener>, SettingError> {
     let text = values.read::<Option<String>>(key)?.unwrap_or_default();
     if text.trim().is_empty() {
         return Ok(None);
     }
     let (protocol, address) = match text.trim().strip_prefix("https://") {
         Some(address) => (SecurityProtocol::Ssl, address),
-        None => (SecurityProtocol::Plaintext, text.as_str()),
+        None => (SecurityProtocol::Plaintext, text.trim().strip_prefix("http://").unwrap_or(&text)),
     };
     let (host, port) = listener::parse_address(address).ok_or_else(|| {
         let allowed = "host:port, or :port for all interfaces, after https:// for TLS";
         SettingError::invalid(key, &text, allowed)
     })?;
     Ok(Some(Listener {
-        name: "METRICS".to_owned(),
+        name: name.to_owned(),
         protocol,
         host,
         port,

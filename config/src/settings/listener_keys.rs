@@ -6,7 +6,8 @@ use crate::error::SettingError;
 use crate::values::Values;
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
-const METRICS: &str = "metrics";
+/// The listeners whose address is in `ottla.NAME.listener`.
+const WEB_LISTENERS: [&str; 2] = ["http", "metrics"];
 /// The beginnings of the keys that restrict who may connect.
 const RESTRICTIONS: [&str; 8] = [
     "connections.max.reauth.ms",
@@ -40,16 +41,17 @@ fn problem(values: &Values, key: &str, text: &str) -> Option<String> {
         all.map(|it| name_of(it).to_ascii_lowercase()).filter(|it| folded(it) == folded(written));
     let listener = match similar.max_by_key(|it| it == written) {
         Some(listener) => listener,
-        None if folded(written) == METRICS => {
-            let address =
-                values.text("ottla.metrics.listener").filter(|it| !it.trim().is_empty())?;
+        None if WEB_LISTENERS.contains(&folded(written).as_str()) => {
+            let listener = folded(written);
+            let address_key = format!("ottla.{listener}.listener");
+            let address = values.text(&address_key).filter(|it| !it.trim().is_empty())?;
             if !name.starts_with("ssl.") {
-                return Some("the metrics listener has no such setting: remove it".to_owned());
+                return Some(format!("the {listener} listener has no such setting: remove it"));
             }
             if name == CLIENT_AUTH && name_of(address) != "HTTPS" {
-                return Some("it needs TLS: begin ottla.metrics.listener with https://".to_owned());
+                return Some(format!("it needs TLS: begin {address_key} with https://"));
             }
-            METRICS.to_owned()
+            listener
         }
         None => return None,
     };
@@ -74,6 +76,7 @@ mod tests {
                 ("listeners", "SSL://:1,SASL_SSL://:2"),
                 ("ssl.keystore.location", "k"),
                 ("ottla.metrics.listener", ":3"),
+                ("ottla.http.listener", "http://:4"),
                 (format!("listener.name.{key}").as_str(), value),
             ])
         };
@@ -83,6 +86,7 @@ mod tests {
             ("Ssl.max.connections", "5", "set listener.name.ssl.max.connections"),
             ("ssl.max.connections.per.ip", "5", "whole broker"),
             ("metrics.ssl.client.auth", "required", "https://"),
+            ("http.ssl.client.auth", "required", "begin ottla.http.listener with https://"),
             ("metrics.max.connections", "5", "no such setting"),
         ] {
             let error = load(key, value).unwrap_err().to_string();

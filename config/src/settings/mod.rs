@@ -139,6 +139,13 @@ settings! {
         ottla_cores_min_active: i32 = "ottla.cores.min.active",
         ottla_disk_min_free_bytes: i64 = "ottla.disk.min.free.bytes",
         ottla_disk_reserve_bytes: i64 = "ottla.disk.reserve.bytes",
+        ottla_http_allowed_hosts: Option<String> = "ottla.http.allowed.hosts",
+        ottla_http_export_enable: bool = "ottla.http.export.enable",
+        ottla_http_listener_required: bool = "ottla.http.listener.required",
+        ottla_http_login_listener_name: Option<String> = "ottla.http.login.listener.name",
+        ottla_http_max_body_bytes: i32 = "ottla.http.max.body.bytes",
+        ottla_http_read_only: bool = "ottla.http.read.only",
+        ottla_http_session_ms: i64 = "ottla.http.session.ms",
         ottla_log_dir: Option<String> = "ottla.log.dir",
         ottla_log_files: i32 = "ottla.log.files",
         ottla_log_format: String = "ottla.log.format",
@@ -212,6 +219,8 @@ settings! {
         advertised_listeners: Vec<Listener>,
         /// The metrics endpoint, if enabled: `ottla.metrics.listener`.
         metrics_listener: Option<Listener>,
+        /// The listener of the HTTP API, if enabled: `ottla.http.listener`.
+        http_listener: Option<Listener>,
         /// The security protocol of each listener name (`listener.security.protocol.map`).
         listener_security_protocol_map: ProtocolMap,
         /// The name of the inter-broker listener.

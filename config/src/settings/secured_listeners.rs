@@ -151,8 +151,10 @@ pub(crate) fn is_unused_security_key(values: &Values, key: &str) -> bool {
     let mut protocols = secured(values).map(|one| one.protocol);
     match name.split_once('.') {
         Some(("ssl", _)) => {
-            let metrics = values.text("ottla.metrics.listener").unwrap_or_default();
-            !protocols.any(SecurityProtocol::uses_tls) && name_of(metrics) != "HTTPS"
+            let is_https = |key| name_of(values.text(key).unwrap_or_default()) == "HTTPS";
+            !(protocols.any(SecurityProtocol::uses_tls)
+                || is_https("ottla.metrics.listener")
+                || is_https("ottla.http.listener"))
         }
         Some(("sasl", _)) => protocols.all(|protocol| protocol == SecurityProtocol::Ssl),
         _ => false,

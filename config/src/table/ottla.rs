@@ -69,6 +69,51 @@ pub(super) static KEYS: &[Definition] = &[
     .default("8388608")
     .at_least(0),
     key(
+        "ottla.http.allowed.hosts",
+        Kind::String,
+        "Further names by which HTTP clients address this node, separated by commas; * allows \
+         all. IP addresses, names without a dot and the node's own names are always allowed.",
+    ),
+    key(
+        "ottla.http.export.enable",
+        Kind::Boolean,
+        "Whether the HTTP API and the console offer a topic's records as a file.",
+    )
+    .default("true"),
+    key(
+        "ottla.http.listener",
+        Kind::String,
+        "Address of the console, the schema registry and the HTTP API, as http://host:port; with \
+         https:// it uses TLS, as the listener HTTP. If not set: disabled, but ottla start \
+         without any settings uses http://127.0.0.1:8081.",
+    ),
+    key(
+        "ottla.http.listener.required",
+        Kind::Boolean,
+        "Whether startup fails if the port of ottla.http.listener is taken. If false, the broker \
+         warns and runs without HTTP.",
+    )
+    .default("true"),
+    key(
+        "ottla.http.login.listener.name",
+        Kind::String,
+        "The SASL listener whose users and tokens are valid over HTTP. If not set: the first one, \
+         with the inter-broker listener last.",
+    )
+    .rule(Rule::NonEmptyText),
+    key("ottla.http.max.body.bytes", Kind::Int, "The largest body of an HTTP request.")
+        .default("16777216")
+        .between(1024, 1_073_741_824),
+    key(
+        "ottla.http.read.only",
+        Kind::Boolean,
+        "Whether this node rejects every HTTP request that would change something.",
+    )
+    .default("false"),
+    key("ottla.http.session.ms", Kind::Long, "How long a login to the console lasts.")
+        .default("28800000")
+        .at_least(1000),
+    key(
         "ottla.jaas.file",
         Kind::String,
         "The JAAS file for SASL listeners that have no sasl.jaas.config. The option \

@@ -17,6 +17,7 @@ mod plain;
 mod scram;
 mod secret;
 mod session;
+mod stateless;
 
 pub use bootstrap::BootstrapUsers;
 pub use credentials::{Credentials, TokenEndpoint, TokenSource};
@@ -29,6 +30,7 @@ pub use oauth::{KeySet, Token};
 pub use scram::{ITERATIONS, SaltedPassword, ScramCredential};
 pub use secret::Secret;
 pub use session::{Authority, Identity, Session, Step};
+pub use stateless::{Proof, Verified, Verifier};
 
 /// Returns the value that is set for a key, if any.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;

@@ -250,7 +250,7 @@ impl Session {
         }
     }
 
-    fn validate(
+    pub(crate) fn validate(
         &self,
         now: Tick,
         token: &str,
@@ -269,7 +269,7 @@ impl Session {
         self.config.node.as_ref().filter(|node| node.mechanism == mechanism && node.user == user)
     }
 
-    fn scram_credential(
+    pub(crate) fn scram_credential(
         &self,
         hash: ScramMechanism,
         user: &str,

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::*;
 use crate::testing::{OAUTH, PLAIN, claims, key_set, lookup, sign};
-use crate::{Credentials, Exchange, ListenerSettings, Secret};
+use crate::{Credentials, Exchange, ListenerSettings, Proof, Secret, Verifier};
 
 const NAMES: [&str; 4] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"];
 
@@ -204,5 +204,28 @@ proptest! {
             }
             prop_assert!(!session.has_logged_in() && served <= MAX_VERSION_REQUESTS);
         }
+    }
+}
+
+#[test]
+fn a_ticket_is_valid_only_for_its_user_cluster_and_time() {
+    for mechanism in &NAMES[..3] {
+        let config = Arc::new(config(&format!("sasl.enabled.mechanisms={mechanism}")));
+        let verify = |cluster_id, wall_ms, proof: Proof| {
+            let (session, authority) = (Session::new(Arc::clone(&config)), &Fixed::default());
+            let verifier = Verifier { session, authority, cluster_id, ticket_ms: 1000 };
+            verifier.verify(Tick { wall_ms, monotonic_ms: 0 }, &proof).ok()
+        };
+        let password = |it| Proof::Password { user: "alice".into(), password: Secret::new(it) };
+        assert!(verify("a", 0, password("wrong")).is_none());
+        let ticket = verify("a", 0, password("pw")).unwrap().ticket.unwrap();
+        let with = |old, new| Proof::Ticket(Secret::new(ticket.expose().replace(old, new)));
+        assert_eq!(verify("a", 999, with("", "")).unwrap().user, "alice");
+        assert!(verify("a", 1001, with("", "")).is_none());
+        assert!(verify("b", 0, with("", "")).is_none());
+        assert!(verify("a", 0, with(".1000.", ".9000.")).is_none());
+        assert!(verify("a", 0, with("YWxpY2U.", "Ym9i.")).is_none());
+        let token = sign(&json!({"alg": "EdDSA", "kid": "k"}), &claims());
+        assert!(verify("a", 0, Proof::Bearer(Secret::new(token))).is_none());
     }
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq;
 
-use super::{ITERATIONS, attribute, decode, encode, escape_name, malformed, xor};
+use super::{ITERATIONS, attribute, decode, encode, escape_name, malformed};
 use crate::{Failure, SaltedPassword, ScramMechanism, Secret};
 
 /// The GS2 header: no channel binding and no authorization id.
@@ -76,7 +76,7 @@ impl Started {
         let credential = salted.credential();
         let covered = format!("c={},r={nonce}", encode(HEADER));
         let signed = format!("{},{challenge},{covered}", self.bare);
-        let proof = xor(&salted.client_key(), &mechanism.hmac(&credential.stored_key, &signed));
+        let proof = salted.prove(&signed);
         let proved = Proved { signature: mechanism.hmac(&credential.server_key, &signed) };
         Ok((proved, format!("{covered},p={}", encode(proof))))
     }

@@ -11,6 +11,7 @@ use std::ops::RangeInclusive;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use ring::{digest, hmac, pbkdf2};
+use subtle::ConstantTimeEq;
 
 use crate::{Failure, ScramMechanism};
 
@@ -70,6 +71,12 @@ impl SaltedPassword {
         self.mechanism.hmac(&self.hash, "Client Key")
     }
 
+    /// The client's proof over `message`.
+    pub(crate) fn prove(&self, message: &str) -> Vec<u8> {
+        let key = self.client_key();
+        xor(&key, &self.mechanism.hmac(&self.mechanism.hash(&key), message))
+    }
+
     /// What a server stores to verify this password.
     #[must_use]
     pub fn credential(&self) -> ScramCredential {
@@ -111,6 +118,12 @@ impl ScramCredential {
         iterations: i32,
     ) -> Self {
         SaltedPassword::new(mechanism, password, salt, iterations).credential()
+    }
+
+    /// Whether `proof` over `message` was made with this credential's password.
+    pub(crate) fn accepts(&self, mechanism: ScramMechanism, message: &str, proof: &[u8]) -> bool {
+        let key = xor(proof, &mechanism.hmac(&self.stored_key, message));
+        proof.len() == mechanism.hash_len() && mechanism.hash(&key).ct_eq(&self.stored_key).into()
     }
 
     /// Parses the form that Kafka keeps in ZooKeeper:

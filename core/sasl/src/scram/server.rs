@@ -1,8 +1,6 @@
 //! The server's two steps of SCRAM.
 
-use subtle::ConstantTimeEq;
-
-use super::{ITERATIONS, attribute, decode, encode, malformed, unescape_name, xor};
+use super::{ITERATIONS, attribute, decode, encode, malformed, unescape_name};
 use crate::error::check_authorization_id;
 use crate::{Failure, ScramCredential, ScramMechanism};
 
@@ -75,12 +73,10 @@ impl Challenged {
         if proof.len() != mechanism.hash_len() {
             return Err(malformed());
         }
-        let ScramCredential { stored_key, server_key, .. } = &self.credential;
         let signed = format!("{},{covered}", self.transcript);
-        let client_key = xor(&proof, &mechanism.hmac(stored_key, &signed));
-        if !bool::from(mechanism.hash(&client_key).ct_eq(stored_key)) {
+        if !self.credential.accepts(mechanism, &signed, &proof) {
             return Err(Failure::wrong_password(&self.user));
         }
-        Ok(format!("v={}", encode(mechanism.hmac(server_key, &signed))))
+        Ok(format!("v={}", encode(mechanism.hmac(&self.credential.server_key, &signed))))
     }
 }
