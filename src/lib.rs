@@ -25,6 +25,8 @@
 
 pub mod client;
 mod engine;
+#[cfg(feature = "http")]
+pub mod http;
 #[cfg(feature = "streams")]
 pub mod streams;
 

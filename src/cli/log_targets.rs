@@ -8,7 +8,7 @@
 /// appended.
 const LOGGERS: &[(&str, &[&str])] = &[
     ("ottla::cli", &["ottla::cli", "ottla_tools"]),
-    ("ottla::audit", &["ottla_broker::changes"]),
+    ("ottla::audit", &["ottla_broker::changes", "ottla_http::guard"]),
     ("ottla::authorizer", &["ottla_broker::access"]),
     ("ottla::broker", &["ottla_broker::broker", "ottla_broker::lifecycle"]),
     ("ottla::cleaner", &["ottla_broker::cleaner", "ottla_log::compaction"]),

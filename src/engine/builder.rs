@@ -197,7 +197,7 @@ impl EngineBuilder {
             "Ottla engine started in {} ms",
             broker.ready_after().as_millis()
         );
-        Ok(Engine::from_broker(broker, directory, self.principal))
+        Engine::from_broker(broker, directory, self.principal).start_services().await
     }
 
     fn temporary_directory(&mut self) -> Result<TempDir, StartError> {

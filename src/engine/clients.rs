@@ -61,6 +61,12 @@ impl Engine {
         }
         Ok(shared.clients.open(Some(principal)))
     }
+
+    /// The transport and the settings of a client with full access.
+    #[cfg(feature = "http")]
+    pub(crate) fn client_parts(&self) -> (InProcess, ClientConfig) {
+        (self.shared.clients.transport.clone(), self.shared.clients.internal_config())
+    }
 }
 
 pub(super) fn parse_principal(text: &str) -> Principal {

@@ -166,7 +166,7 @@ impl EphemeralCluster {
         let network = Network::Transport(wire);
         let options = StartOptions { clock: Clock::flowing(), network, ..StartOptions::default() };
         let broker = Broker::start_with_options(settings, Arc::new(ScratchDisk), options).await?;
-        let engine = Engine::from_broker(broker, None, None);
+        let engine = Engine::from_broker(broker, None, None).start_services().await?;
         let client = engine.listeners().first().map(|one| one.bound);
         if let (Some(client), Some((host, port))) = (client, engine.controller_address()) {
             let controller = format!("{host}:{port}");

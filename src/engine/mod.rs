@@ -114,6 +114,8 @@ pub struct Engine {
     shared: Arc<Shared>,
     /// The broker and its temporary directory; `None` once shutdown has begun.
     running: Option<Running>,
+    #[cfg(feature = "http")]
+    pub(crate) http: crate::http::Service,
 }
 
 /// The resources that a shutdown releases.
@@ -166,7 +168,25 @@ impl Engine {
     /// Returns why the start failed and what to do about it.
     pub async fn start(settings: Settings) -> Result<Self, StartError> {
         let broker = Broker::start(Arc::new(settings), Arc::new(RealDisk)).await?;
-        Ok(Self::from_broker(broker, None, None))
+        Self::from_broker(broker, None, None).start_services().await
+    }
+
+    /// Starts what runs on top of the broker. A failure stops the engine.
+    #[cfg_attr(not(feature = "http"), expect(unused_mut, reason = "only HTTP changes the engine"))]
+    async fn start_services(mut self) -> Result<Self, StartError> {
+        #[cfg(feature = "http")]
+        if let Err(error) = self.listen_for_http().await {
+            self.stop().await;
+            return Err(error);
+        }
+        if cfg!(not(feature = "http")) && self.broker_node().settings.http_listener.is_some() {
+            tracing::warn!("setting ottla.http.listener: no effect without the feature `http`");
+        }
+        Ok(self)
+    }
+
+    pub(crate) fn broker_node(&self) -> &Arc<ottla_broker::node::Node> {
+        self.shared.node_until_shutdown()
     }
 
     /// The number of voters in the metadata quorum.
@@ -181,6 +201,8 @@ impl Engine {
 
     /// Stops abruptly, as if the process were killed.
     async fn kill(mut self) {
+        #[cfg(feature = "http")]
+        self.http.stop().await;
         self.shared.stop();
         if let Some(running) = self.running.take() {
             running.broker.kill().await;
@@ -199,7 +221,12 @@ impl Engine {
             let mut paths = settings.log_dirs.iter().chain([&settings.metadata_log_dir]);
             paths.all(|path| path.starts_with(directory.path()))
         });
-        Self { shared, running: Some(Running { broker, directory, discards }) }
+        Self {
+            shared,
+            #[cfg(feature = "http")]
+            http: crate::http::Service::new(&broker),
+            running: Some(Running { broker, directory, discards }),
+        }
     }
 
     /// The shared state, for a handle that reads or writes. The first one starts the clean-up after
@@ -286,6 +313,8 @@ impl Engine {
     /// requests, closes the logs and marks them clean. Appends not completed by then, and all later
     /// calls, fail with [`EngineError::Stopped`].
     pub async fn stop(mut self) {
+        #[cfg(feature = "http")]
+        self.http.stop().await;
         self.shared.clients.close().await;
         self.shared.stop();
         if let Some(running) = self.running.take() {

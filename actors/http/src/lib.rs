@@ -1,1 +1,43 @@
 //! The HTTP API and the web console.
+//!
+//! Internal to Ottla: nothing here is a stable API.
+//!
+//! ```text
+//! Server, or a host application ─► Api::scope ─► guard ─► handler ─► the caller's Client
+//! ```
+//!
+//! Every endpoint is a [`Route`], which cannot be made without its [`Access`]. The guard and the
+//! OpenAPI description both follow from that table. The broker is behind the trait [`Node`].
+
+mod api;
+mod body;
+mod caller;
+mod error;
+mod guard;
+mod login;
+mod node;
+mod openapi;
+mod origin;
+mod route;
+mod server;
+mod session;
+mod state;
+
+pub use api::{Api, ApiBuilder};
+pub use body::Body;
+pub use caller::Caller;
+pub use error::{ApiError, ApiResult};
+pub use node::{Identity, Node, Standalone, User};
+pub use ottla_metadata::acl::{Operation, Resource};
+pub use ottla_sasl::{Proof, Verified};
+pub use route::{Access, Route};
+pub use server::{Connection, Server, Tls};
+pub use state::Options;
+
+/// The routes of a broker.
+#[must_use]
+pub fn all_routes() -> Vec<Route> {
+    let mut routes = session::routes();
+    routes.extend(openapi::routes());
+    routes
+}

@@ -70,7 +70,14 @@ impl Arguments {
                 other => other,
             })
         };
-        let loaded = load(&settings, None)?;
+        let mut loaded = load(&settings, None)?;
+        if self.settings.leaves_http_to_default(&loaded.settings) {
+            settings.set("ottla.http.listener", "http://127.0.0.1:8081");
+            if loaded.settings.values().given("ottla.http.listener.required").is_none() {
+                settings.set("ottla.http.listener.required", "false");
+            }
+            loaded = load(&settings, None)?;
+        }
         let Some(port) = self.port else { return Ok(loaded) };
         let values = loaded.settings.values();
         if let Some(place) = values.place("listeners") {

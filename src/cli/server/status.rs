@@ -45,13 +45,19 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
     let why = starting.as_deref().or(is_quorum_lost.then_some(kit::NO_QUORUM));
     let delay = why.map(|why| format!("Not ready: {why}\n")).unwrap_or_default();
     let running = |it| format!("Running: {}, data in {}\n{delay}", describe(it), found.dirs_text());
-    let (pid, ports) = (broker.map(|it| it.pid), broker.map(Process::ports));
+    let (pid, ports) = (broker.map(|it| it.pid), broker.map(ports));
     let result = json!({
         "running": broker.is_some(), "process": pid, "ports": ports, "data": found.paths(),
         "starting": starting, "quorumLost": is_quorum_lost
     });
     arguments.output.print(&broker.map(running).unwrap_or_default(), &result)?;
     Ok(if broker.is_some() { ExitCode::SUCCESS } else { found.report_not_running() })
+}
+
+/// The broker's ports without that of the HTTP API, because scripts connect to the first one.
+fn ports(broker: &Process) -> Vec<u16> {
+    let http = broker.settings().ok().and_then(|it| it.settings.http_listener).map(|it| it.port);
+    broker.ports().into_iter().filter(|port| Some(*port) != http).collect()
 }
 
 /// What the broker waits for, if it is a cluster node that is still starting.
@@ -63,8 +69,9 @@ fn startup_delay(broker: &Process) -> Option<String> {
     if let Some(Loaded { settings, .. }) = &loaded {
         let controllers = settings.quorum.iter().filter_map(|quorum| quorum.listener.as_ref());
         let all = settings.listeners.iter().chain(controllers).chain(&settings.metrics_listener);
-        let tls: Vec<_> = all.filter(|it| it.protocol.uses_tls()).map(|it| it.port).collect();
-        addresses.retain(|address| !tls.contains(&address.port()));
+        let skipped = all.filter(|it| it.protocol.uses_tls()).chain(&settings.http_listener);
+        let skipped: Vec<_> = skipped.map(|it| it.port).collect();
+        addresses.retain(|address| !skipped.contains(&address.port()));
     }
     let plain = |address| Access { address, security: Security::default() };
     let mut all: Vec<_> = addresses.iter().map(ToString::to_string).map(plain).collect();
@@ -86,7 +93,7 @@ fn has_lost_quorum(access: Access) -> bool {
 
 /// Describes the broker's process and listening ports.
 fn describe(broker: &Process) -> String {
-    let ports: Vec<String> = broker.ports().iter().map(u16::to_string).collect();
+    let ports: Vec<String> = ports(broker).iter().map(u16::to_string).collect();
     match &ports[..] {
         // No listening port is known: the broker is still recovering its logs, or belongs to
         // another user.

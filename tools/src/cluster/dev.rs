@@ -39,8 +39,8 @@ pub(crate) fn spec() -> Spec {
             "override",
             Kind::Text,
             "key=value",
-            "A setting for all brokers; repeatable. The port of ottla.metrics.listener is that of \
-             the first broker.",
+            "A setting for all brokers; repeatable. The ports of ottla.metrics.listener and \
+             ottla.http.listener are those of the first broker.",
         )
 }
 
@@ -74,6 +74,7 @@ pub(crate) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
             dir: dir.clone(),
             overrides: overrides(given, id),
             child: None,
+            log_start: 0,
         })
         .collect();
     block_on(async {
@@ -89,15 +90,18 @@ pub(crate) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     })
 }
 
-/// The `--override` settings of broker `id`, which needs a metrics port of its own.
+/// The `--override` settings of broker `id`, which needs HTTP ports of its own.
 fn overrides(given: &ParsedArgs, id: u16) -> Vec<String> {
     let with_own_port = |setting: &str| {
         let (start, port) = setting.rsplit_once([':', '='])?;
         let port = port.parse::<u16>().ok().filter(|port| *port > 0)?.checked_add(id - 1)?;
         let start = setting.get(..=start.len())?;
-        start.starts_with("ottla.metrics.listener=").then(|| format!("{start}{port}"))
+        let is_web =
+            matches!(start.split_once('=')?.0, "ottla.metrics.listener" | "ottla.http.listener");
+        is_web.then(|| format!("{start}{port}"))
     };
-    let all = given.values("override").into_iter();
+    let http = ["ottla.http.listener=http://127.0.0.1:8081", "ottla.http.listener.required=false"];
+    let all = http.into_iter().chain(given.values("override"));
     all.map(|it| with_own_port(it).unwrap_or_else(|| it.to_owned())).collect()
 }
 
@@ -122,6 +126,11 @@ async fn watch(brokers: &mut [Broker], out: &mut Out) -> Result<(), Stop> {
     out.line(format!(
         "data and logs in {dir}; Ctrl-C stops the cluster; a killed broker is restarted"
     ))?;
+    let urls: Vec<_> = brokers.iter().filter_map(Broker::http_url).collect();
+    out.line(match urls.is_empty() {
+        true => "no console: ottla.http.listener is off, or its ports are taken".to_owned(),
+        false => format!("console, schema registry and HTTP API at {}", urls.join(", ")),
+    })?;
     out.flush()?;
     let mut back: Vec<(u16, Instant)> = Vec::new();
     loop {
@@ -150,6 +159,8 @@ struct Broker {
     dir: PathBuf,
     overrides: Vec<String>,
     child: Option<Child>,
+    /// Where the lines of the latest start begin in the log file.
+    log_start: usize,
 }
 
 impl Broker {
@@ -191,6 +202,7 @@ impl Broker {
         remove(&self.file("port"));
         let log =
             File::options().create(true).append(true).open(self.file("log")).map_err(failed)?;
+        self.log_start = log.metadata().map_err(failed)?.len() as usize;
         let errors = log.try_clone().map_err(failed)?;
         let mut command = Command::new(std::env::current_exe().map_err(failed)?);
         command.arg("start").arg("--port-file").arg(self.file("port"));
@@ -200,6 +212,13 @@ impl Broker {
         command.stdin(Stdio::null()).stdout(log).stderr(errors);
         self.child = Some(command.spawn().map_err(failed)?);
         Ok(())
+    }
+
+    /// The URL that the broker has logged, if it has opened its HTTP listener.
+    fn http_url(&self) -> Option<String> {
+        let log = fs::read_to_string(self.file("log")).ok()?;
+        let (_, rest) = log.get(self.log_start..)?.split_once("HTTP API at ")?;
+        rest.split(['\n', '"']).next().map(str::to_owned)
     }
 
     fn is_ready(&self) -> bool {

@@ -21,6 +21,7 @@ pub const TOOL: Tool = Tool {
 };
 
 const SETTINGS: &str = "server.properties";
+const HTTP_URL: &str = "https://127.0.0.1:8081";
 
 fn spec() -> Spec {
     Spec::joptsimple()
@@ -81,6 +82,8 @@ fn create(
         vec![("log.dirs", path("data")), ("listeners", format!("SASL_SSL://{listener}"))];
     settings.extend(advertised.map(|it| ("advertised.listeners", format!("SASL_SSL://{it}"))));
     settings.extend(common_settings(path));
+    settings.push(("ottla.http.listener", HTTP_URL.to_owned()));
+    settings.push(("ottla.http.listener.required", "false".to_owned()));
     let pairs: Vec<_> = settings.iter().map(|(key, value)| (*key, value.as_str())).collect();
     write_private(&secrets.path(SETTINGS), &properties_text(&pairs))?;
 
@@ -92,6 +95,7 @@ fn create(
          Connect with Ottla:   ottla topics --list --command-config {admin}\n\
          Connect with Java:    the same file\n\
          Connect with kcat:    kcat -F {conf} -L\n\
+         Open the console:     {HTTP_URL}, as admin with the password in those files\n\
          Add a user:           ottla users add alice --produce orders --command-config {admin}",
         dir.display()
     );

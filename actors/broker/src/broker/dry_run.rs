@@ -55,6 +55,7 @@ async fn listener_errors(
     let is_running = matches!(locked, Err(StartError::LogDir(StorageError::Locked { .. })));
     let mut errors = listen::probe(settings).await;
     errors.extend(listen::bind_metrics(settings).await.err());
+    errors.extend(super::Gateway::bind(settings).await.err());
     errors.retain(|error| match error {
         StartError::Listen { source, .. } => !is_running || source.kind() != ErrorKind::AddrInUse,
         _ => true,

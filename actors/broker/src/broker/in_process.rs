@@ -4,7 +4,7 @@
 //! memory budget apply. Other brokers are reached over the node's connections, after a delegation.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ impl InProcess {
             node: Arc::downgrade(node),
             server: broker.server.as_ref().map_or_else(Weak::new, Arc::downgrade),
             listener: Arc::new(listener),
-            client: EmbeddedClient { principal: Principal::ANONYMOUS.into_node(), run },
+            client: EmbeddedClient { principal: Principal::ANONYMOUS.into_node(), run, host: None },
             has_ended: broker.has_ended.subscribe(),
             connector: None,
         }
@@ -67,7 +67,14 @@ impl InProcess {
     /// The same transport with the rights and quotas of `principal`, on every node.
     #[must_use]
     pub fn acting_as(&self, principal: Principal) -> Self {
-        Self { client: EmbeddedClient { principal, run: self.run() }, ..self.clone() }
+        Self { client: EmbeddedClient { principal, ..self.client }, ..self.clone() }
+    }
+
+    /// The same transport for a principal who connects from `host`.
+    #[must_use]
+    pub fn at_host(mut self, host: IpAddr) -> Self {
+        self.client.host = Some(host);
+        self
     }
 
     /// The same transport, reaching other brokers through `connector`.

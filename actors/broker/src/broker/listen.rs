@@ -91,13 +91,21 @@ pub(super) async fn probe(settings: &Settings) -> Vec<StartError> {
 /// The listener cannot be bound.
 pub(super) async fn bind_metrics(settings: &Settings) -> Result<Option<TcpListener>, StartError> {
     let Some(configured) = &settings.metrics_listener else { return Ok(None) };
+    bind_web(configured, METRICS_KEY).await.map(Some)
+}
+
+/// Binds a listener for HTTP, whose errors name the setting `key`.
+pub(super) async fn bind_web(
+    configured: &Configured,
+    key: &str,
+) -> Result<TcpListener, StartError> {
     let options = SocketOptions { send_buffer: None, receive_buffer: None, backlog: 0 };
     let bound = bind_one(configured, &options).await;
     let by = |listener: String| {
         let address = listener.split_once("://").map_or(listener.as_str(), |(_, address)| address);
-        format!("{METRICS_KEY}={address}")
+        format!("{key}={address}")
     };
-    bound.map(Some).map_err(|error| match error {
+    bound.map_err(|error| match error {
         StartError::Listen { listener, source } => {
             StartError::Listen { listener: by(listener), source }
         }

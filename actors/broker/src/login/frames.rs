@@ -17,7 +17,8 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{monotonic_ms, new_id, now};
 use ottla_sasl::{
-    Authority, Failure, FailureKind, Identity, KeySet, ScramCredential, ScramMechanism, Session,
+    Authority, Failure, FailureKind, Identity, KeySet, Proof, ScramCredential, ScramMechanism,
+    Session, Verified, Verifier,
 };
 use ottla_wire::base::Principal;
 use ottla_wire::codec::api::Api;
@@ -93,6 +94,20 @@ impl ConnectionLogin {
             }
         };
         verdict.unwrap_or_else(|| close("a SASL request is malformed".to_owned()))
+    }
+
+    /// Checks the credentials of an HTTP request instead of frames, and logs a failure.
+    pub(crate) fn verify(
+        self,
+        proof: &Proof,
+        peer: SocketAddr,
+        cluster_id: &str,
+        ticket_ms: u64,
+    ) -> Option<Verified> {
+        let Self { session, sources } = self;
+        let verifier = Verifier { session, authority: &sources, cluster_id, ticket_ms };
+        let log = |failure: &Failure| sources.listener.failures.log(peer, "HTTP", &failure.cause);
+        verifier.verify(now(), proof).inspect_err(log).ok()
     }
 
     /// Logs why the connection ends without a valid login.

@@ -42,6 +42,8 @@ pub(crate) struct EmbeddedClient {
     /// Who the host application acts as; a node if it has full access.
     pub(crate) principal: Principal,
     pub(crate) run: EngineRun,
+    /// The address of the HTTP client that the requests are made for, if any.
+    pub(crate) host: Option<IpAddr>,
 }
 
 /// The shared state of one connection.
@@ -130,7 +132,12 @@ impl ConnectionInfo {
 
     /// The address that ACLs are matched against. An embedded client has the same on every node.
     pub(crate) fn acl_host(&self) -> IpAddr {
-        self.embedded().map_or(self.peer.ip(), |_| Ipv4Addr::LOCALHOST.into())
+        self.embedded().map_or(self.peer.ip(), |it| it.host.unwrap_or(Ipv4Addr::LOCALHOST.into()))
+    }
+
+    /// The address that logs and group descriptions show for the client.
+    pub(crate) fn client_address(&self) -> SocketAddr {
+        self.embedded().and_then(|it| it.host).map_or(self.peer, |host| (host, 0).into())
     }
 
     /// Whether [`Self::authenticate`] has been called.

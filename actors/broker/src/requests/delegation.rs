@@ -4,7 +4,8 @@
 //! on the connection has that client's rights and quotas, for good. The response repeats the tag,
 //! because an earlier release ignores it and would go on serving the node.
 //!
-//! The field is text: the engine's run, then a space and the principal unless access is full.
+//! The field is text: the engine's run, then, unless access is full, the client's address or a
+//! dash, and the principal. Spaces separate them.
 
 use std::time::Duration;
 
@@ -26,8 +27,10 @@ pub(crate) async fn request(
     client: &EmbeddedClient,
     timeout: Duration,
 ) -> Result<bool, ClientError> {
-    let EmbeddedClient { principal, run } = client;
-    let field = if principal.is_node() { run.to_string() } else { format!("{run} {principal}") };
+    let EmbeddedClient { principal, run, host } = client;
+    let host = host.map_or("-".to_owned(), |host| host.to_string());
+    let field =
+        if principal.is_node() { run.to_string() } else { format!("{run} {host} {principal}") };
     let request = ApiVersionsRequest::default()
         .with_client_software_name(StrBytes::from_static_str("ottla"))
         .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")))
@@ -54,9 +57,11 @@ pub(super) fn accept(
 
 fn parse(field: &[u8]) -> Option<EmbeddedClient> {
     let text = str::from_utf8(field).ok()?;
-    let (run, principal) = match text.split_once(' ') {
-        Some((run, principal)) => (run, Principal::parse(principal)?),
-        None => (text, Principal::ANONYMOUS.into_node()),
+    let (run, host, principal) = match text.splitn(3, ' ').collect::<Vec<_>>()[..] {
+        [run] => (run, None, Principal::ANONYMOUS.into_node()),
+        [run, "-", principal] => (run, None, Principal::parse(principal)?),
+        [run, host, principal] => (run, Some(host.parse().ok()?), Principal::parse(principal)?),
+        _ => return None,
     };
-    Some(EmbeddedClient { principal, run: EngineRun::of(run)? })
+    Some(EmbeddedClient { principal, run: EngineRun::of(run)?, host })
 }

@@ -21,7 +21,7 @@ pub(super) fn caller(request: &Request, fresh_id: Uuid) -> Caller {
         client_id: Arc::from(request.header.client_id.as_deref().unwrap_or_default()),
         client_host: match request.is_in_process() {
             true => Arc::from(EMBEDDED.1),
-            false => Arc::from(java_host(request.peer)),
+            false => Arc::from(java_host(request.session.client_address())),
         },
         version: request.header.version,
         fresh_id,

@@ -93,7 +93,7 @@ impl ResponseMemory {
 pub(super) fn select_budget(node: &Node, peer: &ConnectionInfo, client_id: Option<&str>) {
     let is_broker = |id: &str| id.starts_with(FETCHER_CLIENT_ID) || id == interbroker::CLIENT_ID;
     let may_replicate = |control: &AccessControl| {
-        let subject = Subject { principal: peer.principal(), host: peer.peer.ip() };
+        let subject = Subject { principal: peer.principal(), host: peer.acl_host() };
         let (operation, resource) = (Operation::ClusterAction, Resource::CLUSTER);
         control.decide(&node.image.load(), Attempt { subject, operation, resource }).is_allowed()
     };

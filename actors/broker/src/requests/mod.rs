@@ -203,13 +203,16 @@ impl Request {
     /// The client that sent this request, for log lines that say who changed what.
     pub(crate) fn requester(&self) -> Requester {
         let client_id = self.header.client_id.as_deref().unwrap_or_default();
-        let requester = Requester::client(self.session.principal(), client_id, self.peer);
+        let requester =
+            Requester::client(self.session.principal(), client_id, self.session.client_address());
         if self.is_in_process() { requester.in_process() } else { requester }
     }
 
     /// Whether the client runs in this broker's own process.
     fn is_in_process(&self) -> bool {
-        self.session.embedded().is_some_and(|client| client.run.node == self.node.broker_id)
+        self.session
+            .embedded()
+            .is_some_and(|it| it.run.node == self.node.broker_id && it.host.is_none())
     }
 
     /// Logs why a client is rejected permanently, once for each connection: many clients do not

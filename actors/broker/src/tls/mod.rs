@@ -155,8 +155,9 @@ fn usages(settings: &Settings) -> Vec<Usage> {
                 ..Usage::served(name, protocol)
             }
         });
-    let metrics = settings.metrics_listener.iter().map(|it| Usage::served(&it.name, it.protocol));
-    clients.chain(controllers).chain(metrics).filter(|usage| usage.protocol.uses_tls()).collect()
+    let web = settings.metrics_listener.iter().chain(&settings.http_listener);
+    let web = web.map(|it| Usage::served(&it.name, it.protocol));
+    clients.chain(controllers).chain(web).filter(|usage| usage.protocol.uses_tls()).collect()
 }
 
 /// Whether [`FALLBACK`] is set.

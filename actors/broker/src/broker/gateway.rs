@@ -1,0 +1,141 @@
+//! What the HTTP API needs from a broker: its socket and TLS, its users, and its authorizer.
+
+use std::net::{SocketAddr, TcpListener};
+use std::sync::{Arc, Weak};
+
+use ottla_client::ByteStream;
+use ottla_config::{SettingError, Settings};
+use ottla_sasl::{Mechanism, Proof, Verified};
+use ottla_wire::base::Principal;
+use tokio::net::TcpStream;
+
+use super::{Broker, StartError, listen};
+use crate::access::Attempt;
+use crate::login::{ConnectionLogin, uses_sasl};
+use crate::node::Node;
+use crate::protocol::SecurityProtocol;
+
+const LISTENER: &str = "HTTP";
+
+/// A broker as the HTTP API sees it. Once the broker has stopped, it admits nobody.
+#[derive(Clone)]
+pub struct Gateway(Weak<Node>);
+
+impl Gateway {
+    /// The gateway to `broker`.
+    #[must_use]
+    pub fn new(broker: &Broker) -> Self {
+        Self(Arc::downgrade(&broker.node))
+    }
+
+    /// Checks the `ottla.http.*` settings, and binds the listener if there is to be one.
+    ///
+    /// # Errors
+    /// The settings conflict, or a required listener cannot be bound.
+    pub async fn bind(settings: &Settings) -> Result<Option<TcpListener>, StartError> {
+        let conflict = |key: &str, reason: &str| {
+            let (value, reason) = (settings.get(key).unwrap_or_default().into(), reason.into());
+            Err(StartError::Setting(SettingError::Conflict { key: key.into(), value, reason }))
+        };
+        let key = "ottla.http.listener";
+        if settings.listeners.is_empty() {
+            if settings.http_listener.is_some() {
+                tracing::warn!("setting {key}: no effect on a node that is only a controller");
+            }
+            return Ok(None);
+        }
+        if settings.ottla_http_login_listener_name.is_some() && login_listener(settings).is_none() {
+            return conflict("ottla.http.login.listener.name", "name a listener that uses SASL");
+        }
+        let Some(configured) = &settings.http_listener else { return Ok(None) };
+        if settings.listeners.iter().any(|it| it.name == LISTENER) {
+            return conflict(key, "its name is HTTP, so rename the Kafka listener of that name");
+        }
+        match listen::bind_web(configured, key).await {
+            Err(error @ StartError::Listen { .. }) if !settings.ottla_http_listener_required => {
+                tracing::warn!("running without the console and the HTTP API: {error}");
+                Ok(None)
+            }
+            bound => bound.map(Some),
+        }
+    }
+
+    /// Performs the listener's TLS handshake, and returns the stream and the certificate's user.
+    pub async fn handshake(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+    ) -> Option<(Box<dyn ByteStream + Send>, Option<Principal>)> {
+        let tls = Arc::clone(self.0.upgrade()?.tls.listener(LISTENER)?);
+        let accepted = tls.accept(Box::new(stream), peer, tokio::task::yield_now).await?;
+        Some((accepted.stream, accepted.principal))
+    }
+
+    /// Whether the broker has an authorizer, or a listener for clients that authenticates them.
+    #[must_use]
+    pub fn requires_login(&self) -> bool {
+        let Some(node) = self.0.upgrade() else { return true };
+        let mut listeners = node.settings.listeners.iter().chain(&node.settings.http_listener);
+        node.access.is_some()
+            || listeners.any(|it| {
+                uses_sasl(it.protocol)
+                    || node.tls.listener(&it.name).is_some_and(|tls| tls.requires_certificate())
+            })
+    }
+
+    /// Those of `password`, `token` and `certificate` that can be used.
+    #[must_use]
+    pub fn login_methods(&self) -> Vec<&'static str> {
+        let Some(node) = self.0.upgrade() else { return Vec::new() };
+        let (login, settings) = (begin_login(&node), node.dynamic.load());
+        let mechanisms = login.iter().flat_map(|it| it.session.config().mechanisms());
+        let name = |it| if it == Mechanism::OAuthBearer { "token" } else { "password" };
+        let mut methods: Vec<_> = mechanisms.map(name).collect();
+        methods.sort_unstable();
+        methods.dedup();
+        let asks = settings.for_listener(LISTENER, "ssl.client.auth");
+        let asks = asks.is_some_and(|(_, it)| !it.trim().eq_ignore_ascii_case("none"));
+        methods.extend(node.tls.listener(LISTENER).filter(|_| asks).map(|_| "certificate"));
+        methods
+    }
+
+    /// Checks a login, and logs a failure. Blocks for some milliseconds.
+    #[must_use]
+    pub fn verify(&self, proof: &Proof, peer: SocketAddr) -> Option<Verified> {
+        let node = self.0.upgrade()?;
+        let ticket_ms = node.settings.ottla_http_session_ms.unsigned_abs();
+        begin_login(&node)?.verify(proof, peer, &node.cluster_id, ticket_ms)
+    }
+
+    /// Whether the ACLs allow `attempt`.
+    #[must_use]
+    pub fn allows(&self, attempt: Attempt<'_>) -> bool {
+        self.0.upgrade().is_some_and(|node| {
+            node.access
+                .as_ref()
+                .is_none_or(|it| it.decide(&node.image.load(), attempt).is_allowed())
+        })
+    }
+
+    /// Logs and counts that `attempt` is denied.
+    pub fn log_denial(&self, attempt: Attempt<'_>) {
+        if let Some(node) = self.0.upgrade()
+            && let Some(control) = &node.access
+        {
+            control.deny(&node.image.load(), attempt, &LISTENER);
+        }
+    }
+}
+
+/// The SASL listener whose users are valid over HTTP.
+fn login_listener(settings: &Settings) -> Option<&str> {
+    let wanted = settings.ottla_http_login_listener_name.as_deref();
+    let names = settings.listeners.iter().filter(|it| uses_sasl(it.protocol)).map(|it| &*it.name);
+    names
+        .filter(|name| wanted.is_none_or(|it| it.trim().eq_ignore_ascii_case(name)))
+        .min_by_key(|name| *name == settings.inter_broker_listener_name)
+}
+
+fn begin_login(node: &Node) -> Option<Box<ConnectionLogin>> {
+    node.logins.begin(login_listener(&node.settings)?, SecurityProtocol::SaslSsl, &node.image)
+}

@@ -1,0 +1,80 @@
+//! What the HTTP API needs from the process that it runs in: logins, rights and connections.
+
+use std::net::{IpAddr, SocketAddr};
+
+use ottla_client::ClientConfig;
+use ottla_metadata::acl::{Operation, Resource};
+use ottla_sasl::{Proof, Verified};
+use ottla_wire::base::Principal;
+
+/// Who a request comes from, as ACLs see it.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Identity {
+    /// The authenticated user; anonymous only if the node has no logins.
+    pub principal: Principal,
+    /// The address of the peer. No header changes it.
+    pub address: IpAddr,
+}
+
+/// A user whom the host application has authenticated. A request that has one in its extensions
+/// needs no login, and gets that user's ACLs and quotas.
+#[derive(Clone, Debug)]
+pub struct User(pub(crate) Principal);
+
+impl User {
+    /// The user whom ACLs call `User:name`.
+    #[must_use]
+    pub fn new(name: &str) -> Self {
+        Self(Principal::user(name))
+    }
+}
+
+/// The broker, or whatever else serves the routes.
+pub trait Node: Send + Sync + 'static {
+    /// The cluster's id, if it is known without a request.
+    fn cluster_id(&self) -> Option<&str>;
+    /// The settings of a client that has the rights and quotas of `who` on every node.
+    fn client_config(&self, who: &Identity) -> ClientConfig;
+    /// Whether anonymous requests are rejected.
+    fn requires_login(&self) -> bool;
+    /// Those of `password`, `token` and `certificate` that can be used.
+    fn login_methods(&self) -> Vec<&'static str>;
+    /// Checks a login, and logs a failure. Blocks for some milliseconds.
+    fn verify(&self, proof: &Proof, peer: SocketAddr) -> Option<Verified>;
+    /// Whether the ACLs allow the operation. Logs nothing.
+    fn allows(&self, who: &Identity, operation: Operation, resource: Resource<'_>) -> bool;
+    /// Logs and counts a denial.
+    fn log_denial(&self, who: &Identity, operation: Operation, resource: Resource<'_>);
+}
+
+/// A process beside any Kafka cluster. It has no logins: every caller has the client's rights.
+#[derive(Debug)]
+pub struct Standalone(pub ClientConfig);
+
+impl Node for Standalone {
+    fn cluster_id(&self) -> Option<&str> {
+        None
+    }
+
+    fn client_config(&self, _: &Identity) -> ClientConfig {
+        self.0.clone()
+    }
+
+    fn requires_login(&self) -> bool {
+        false
+    }
+
+    fn login_methods(&self) -> Vec<&'static str> {
+        Vec::new()
+    }
+
+    fn verify(&self, _: &Proof, _: SocketAddr) -> Option<Verified> {
+        None
+    }
+
+    fn allows(&self, _: &Identity, _: Operation, _: Resource<'_>) -> bool {
+        true
+    }
+
+    fn log_denial(&self, _: &Identity, _: Operation, _: Resource<'_>) {}
+}

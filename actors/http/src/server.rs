@@ -1,0 +1,171 @@
+//! The listener: a thread of its own, so that no HTTP client delays a core of the broker.
+//!
+//! It accepts connections itself and hands them to actix-web, so that TLS has the same limits,
+//! reload and principal mapping as on the Kafka listeners. Each connection is a task, and a panic
+//! ends only that connection.
+
+use std::io;
+use std::net::{SocketAddr, TcpListener};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use actix_http::HttpService;
+use actix_service::{Service, ServiceFactory, map_config};
+use actix_web::dev::AppConfig;
+use actix_web::middleware::NormalizePath;
+use actix_web::{App, rt};
+use futures_util::future::LocalBoxFuture;
+use ottla_client::ByteStream;
+use ottla_runtime::{Clock, SideThread};
+use ottla_wire::base::Principal;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+
+use crate::{Api, User};
+
+/// Further connections wait in the accept queue.
+const MAX_CONNECTIONS: usize = 1024;
+const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longer than the 60 s for which load balancers keep an idle connection.
+const KEEP_ALIVE: Duration = Duration::from_secs(75);
+/// How long the rest of a rejected body is discarded, so that its sender gets the response.
+const LINGER: Duration = Duration::from_secs(2);
+/// A peer that reads nothing of a response for this long is disconnected.
+const STALL_MS: u32 = 60_000;
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+
+/// Performs a TLS handshake with a peer; `None` if it fails.
+pub type Tls =
+    Box<dyn Fn(TcpStream, SocketAddr) -> LocalBoxFuture<'static, Option<Connection>> + Send>;
+
+/// A connection that is ready for HTTP.
+pub struct Connection {
+    /// The decrypted bytes.
+    pub stream: Box<dyn ByteStream + Send>,
+    /// Who the client's certificate names.
+    pub principal: Option<Principal>,
+}
+
+/// A running listener. It stops when dropped.
+pub struct Server {
+    thread: SideThread,
+    address: SocketAddr,
+}
+
+impl Server {
+    /// Serves `api` on `socket`. Must be called inside a running actix system.
+    ///
+    /// # Errors
+    /// The thread cannot be started.
+    pub fn start(api: Api, socket: TcpListener, tls: Option<Tls>) -> io::Result<Self> {
+        socket.set_nonblocking(true)?;
+        let address = socket.local_addr()?;
+        let thread = SideThread::start("ottla-http", Clock::system())?;
+        thread.run(move || {
+            rt::spawn(async move {
+                if let Err(error) = serve(api, socket, tls).await {
+                    tracing::error!(%error, "cannot serve HTTP");
+                }
+            });
+        });
+        Ok(Self { thread, address })
+    }
+
+    /// The bound address.
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Closes the listener and all its connections.
+    pub async fn stop(&self) {
+        self.thread.stop().await;
+    }
+}
+
+async fn serve(api: Api, socket: TcpListener, tls: Option<Tls>) -> io::Result<()> {
+    let socket = tokio::net::TcpListener::from_std(socket)?;
+    // The router is built for the first client, so that an unused listener costs no time or memory.
+    let mut next = accept(&socket).await;
+    let config = AppConfig::new(socket.local_addr()?).with_secure(tls.is_some());
+    let app = App::new().wrap(NormalizePath::trim()).service(api.scope(""));
+    let factory = HttpService::build()
+        .keep_alive(KEEP_ALIVE)
+        .client_request_timeout(HEADER_TIMEOUT)
+        .client_disconnect_timeout(LINGER)
+        // A search or a tail ends as soon as its client has gone.
+        .h1_allow_half_closed(false)
+        .on_connect_ext(|connection: &Connection, data| {
+            if let Some(principal) = &connection.principal {
+                data.insert(User::new(principal.name()));
+            }
+        })
+        .h1(map_config(app, move |()| config.clone()));
+    let service = factory.new_service(()).await;
+    let service = Rc::new(service.map_err(|()| io::Error::other("cannot build the routes"))?);
+    let (tls, slots) = (Rc::new(tls), Arc::new(Semaphore::new(MAX_CONNECTIONS)));
+    loop {
+        let slot = Arc::clone(&slots).acquire_owned().await;
+        let ((stream, peer), service, tls) = (next, Rc::clone(&service), Rc::clone(&tls));
+        rt::spawn(async move {
+            let connection = match &*tls {
+                Some(handshake) => handshake(stream, peer).await,
+                None => Some(Connection { stream: Box::new(stream), principal: None }),
+            };
+            if let Some(connection) = connection
+                && let Err(error) = service.call((connection, Some(peer))).await
+            {
+                tracing::debug!(%peer, %error, "HTTP connection failed");
+            }
+            drop(slot);
+        });
+        next = accept(&socket).await;
+    }
+}
+
+async fn accept(socket: &tokio::net::TcpListener) -> (TcpStream, SocketAddr) {
+    loop {
+        match socket.accept().await {
+            Ok((stream, peer)) => {
+                // These fail only for a connection that is closed already.
+                _ = stream.set_nodelay(true);
+                _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, STALL_MS);
+                return (stream, peer);
+            }
+            Err(error) => tracing::debug!(%error, "cannot accept an HTTP connection"),
+        }
+        tokio::time::sleep(ACCEPT_BACKOFF).await;
+    }
+}
+
+impl AsyncRead for Connection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl AsyncWrite for Connection {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

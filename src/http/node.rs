@@ -1,0 +1,86 @@
+//! Connects the HTTP crate, which knows no broker, to an engine.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use ottla_broker::access::Attempt;
+use ottla_broker::broker::{Gateway, InProcess};
+use ottla_client::ClientConfig;
+use ottla_http::{Connection, Identity, Node, Operation, Options, Proof, Resource, Tls, Verified};
+use ottla_metadata::acl::Subject;
+
+use crate::Engine;
+
+pub(super) struct EngineNode {
+    gateway: Gateway,
+    cluster_id: Arc<str>,
+    transport: InProcess,
+    config: ClientConfig,
+}
+
+impl EngineNode {
+    pub(super) fn new(engine: &Engine, gateway: Gateway) -> Self {
+        let (transport, config) = engine.client_parts();
+        let config = ClientConfig { client_id: "ottla-http".to_owned(), ..config };
+        let cluster_id = Arc::clone(&engine.broker_node().cluster_id);
+        Self { gateway, cluster_id, transport, config }
+    }
+}
+
+impl Node for EngineNode {
+    fn cluster_id(&self) -> Option<&str> {
+        Some(&self.cluster_id)
+    }
+
+    fn client_config(&self, who: &Identity) -> ClientConfig {
+        let transport = self.transport.acting_as(who.principal.clone()).at_host(who.address);
+        ClientConfig { transport: Arc::new(transport), ..self.config.clone() }
+    }
+
+    fn requires_login(&self) -> bool {
+        self.gateway.requires_login()
+    }
+
+    fn login_methods(&self) -> Vec<&'static str> {
+        self.gateway.login_methods()
+    }
+
+    fn verify(&self, proof: &Proof, peer: SocketAddr) -> Option<Verified> {
+        self.gateway.verify(proof, peer)
+    }
+
+    fn allows(&self, who: &Identity, operation: Operation, resource: Resource<'_>) -> bool {
+        self.gateway.allows(Attempt { subject: subject(who), operation, resource })
+    }
+
+    fn log_denial(&self, who: &Identity, operation: Operation, resource: Resource<'_>) {
+        self.gateway.log_denial(Attempt { subject: subject(who), operation, resource });
+    }
+}
+
+fn subject(who: &Identity) -> Subject<'_> {
+    Subject { principal: &who.principal, host: who.address }
+}
+
+pub(super) fn options(engine: &Engine) -> Options {
+    let settings = &engine.broker_node().settings;
+    let listed = settings.ottla_http_allowed_hosts.iter().flat_map(|it| it.split(','));
+    let advertised = engine.listeners().iter().map(|it| it.advertised_host.as_str());
+    let own = settings.http_listener.iter().map(|it| it.host.as_str());
+    Options {
+        read_only: settings.ottla_http_read_only,
+        export: settings.ottla_http_export_enable,
+        max_body_bytes: settings.ottla_http_max_body_bytes.unsigned_abs() as usize,
+        allowed_hosts: listed.chain(advertised).chain(own).map(|it| it.trim().into()).collect(),
+    }
+}
+
+pub(super) fn tls(gateway: Gateway) -> Tls {
+    Box::new(move |stream, peer| {
+        let gateway = gateway.clone();
+        Box::pin(async move {
+            let (stream, principal) = gateway.handshake(stream, peer).await?;
+            Some(Connection { stream, principal })
+        })
+    })
+}
