@@ -8,6 +8,7 @@ mod calls;
 mod configs;
 mod describe;
 mod describe_groups;
+mod fetch;
 mod group_offsets;
 mod groups;
 mod log_dirs;

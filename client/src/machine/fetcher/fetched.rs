@@ -154,6 +154,37 @@ impl Fetched {
     }
 }
 
+/// The records of one fetch outside a consumer. They are decompressed as they are iterated.
+#[derive(Debug)]
+pub struct FetchedRecords(Fetched, FetcherConfig);
+
+impl FetchedRecords {
+    pub(crate) fn new(
+        partition: TopicPartition,
+        from: Offset,
+        bytes: Bytes,
+        aborted: Vec<(Offset, ProducerId)>,
+        isolation: IsolationLevel,
+    ) -> Self {
+        let config = FetcherConfig { isolation, ..FetcherConfig::default() };
+        Self(Fetched::new(partition, from, bytes, aborted), config)
+    }
+
+    /// The offset after all that has been returned or skipped.
+    #[must_use]
+    pub fn next_offset(&self) -> Offset {
+        self.0.next
+    }
+}
+
+impl Iterator for FetchedRecords {
+    type Item = Result<ConsumerRecord, RecordError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.0.next_record(&self.1)
+    }
+}
+
 #[cfg(test)]
 #[path = "fetched_tests.rs"]
 mod tests;

@@ -36,6 +36,7 @@ pub use batches::FetchedBatches;
 pub use config::{FetcherConfig, IsolationLevel, ResetPolicy, UnknownReset};
 pub use error::FetchError;
 use fetched::Fetched;
+pub use fetched::FetchedRecords;
 use kafka_protocol::messages::FetchRequest;
 use ottla_wire::base::{BrokerId, HashMap, LeaderEpoch, Offset, Tick, TopicName, TopicPartition};
 use partition::{Partition, Phase};
