@@ -1,1 +1,36 @@
 //! The schema registry and its clients.
+//!
+//! Internal to Ottla: only what `ottla::schemas` re-exports is a stable API.
+//!
+//! Every operation is a [`Call`](api::Call) of Confluent's REST API. A [`Registry`] sends it to a
+//! remote registry, or answers it from its own copy of the topic `_schemas`:
+//!
+//! ```text
+//! Registry ─► Remote ─► HTTP
+//!     └─────► Store ─► api (pure: state and call ─► response and records) ─► conditional append
+//!               ▲                                                                   │
+//!             State ◄────────────────────── _schemas ◄──────────────────────────────┘
+//! ```
+
+pub mod api;
+mod codec;
+mod error;
+mod imports;
+mod record;
+mod registry;
+mod remote;
+mod rights;
+mod state;
+mod store;
+mod subject;
+mod validation;
+mod worker;
+
+pub use codec::Registered;
+pub use error::RegistryError;
+pub use ottla_schema::{
+    Definition, Format, Framed, JsonStyle, Part, Reference, Schema, SchemaError, SchemaId,
+};
+pub use registry::{Registry, SubjectVersion};
+pub use rights::{Operation, Rights};
+pub use validation::Checker;

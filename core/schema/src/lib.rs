@@ -1,1 +1,27 @@
-//! Avro, Protobuf and JSON Schema: parsing, compatibility and codecs.
+//! Avro, Protobuf and JSON Schema behind one type, [`Schema`]: parsing, compatibility, and the
+//! conversion of records from and to JSON. A schema sees only the imports that it is given, never a
+//! file or a URL.
+//!
+//! Internal to Ottla: only what `ottla::schemas` re-exports is a stable API.
+
+mod avro;
+mod definition;
+mod error;
+mod framing;
+mod json;
+mod protobuf;
+mod schema;
+#[cfg(test)]
+mod tests;
+
+pub use definition::{Definition, Format, Import, JsonStyle, Reference};
+pub use error::SchemaError;
+pub use framing::{Framed, Part, SchemaId};
+pub use schema::{Schema, fingerprint};
+
+/// How deeply the types of a schema may nest.
+const MAX_SCHEMA_DEPTH: usize = 64;
+/// How deeply the values of a record may nest.
+const MAX_VALUE_DEPTH: usize = 256;
+/// How many incompatibilities one comparison reports.
+const MAX_PROBLEMS: usize = 20;

@@ -1,0 +1,200 @@
+//! The endpoints that take a schema: look it up, test it, register it.
+
+use ottla_schema::{Definition, Schema};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::context::Context;
+use super::settings::{LEVEL, MODE, require_writable};
+use crate::error::{
+    ID_DIFFERS, INCOMPATIBLE, INVALID_SUBJECT, INVALID_VERSION, NO_SCHEMA, NOT_PERMITTED, Result,
+    TOO_LARGE, error, fail, invalid_schema,
+};
+use crate::imports::MAX_IMPORTS;
+use crate::state::{CONTRACT, Version};
+use crate::subject;
+
+/// The limit for a schema's text, and for all else that is stored with it.
+const MAX_SCHEMA_BYTES: usize = 1 << 20;
+
+/// The schema in the call's body, with its references checked and pinned to versions.
+fn given(cx: &Context<'_>) -> Result<Version> {
+    let mut definition = Definition::deserialize(cx.body).map_err(invalid_schema)?;
+    let others = CONTRACT.iter().chain(&["references"]).map(|it| cx.body[it].to_string().len());
+    if definition.text.len().max(others.sum()) > MAX_SCHEMA_BYTES
+        || definition.references.len() > MAX_IMPORTS
+    {
+        return fail(TOO_LARGE, format!("a schema may have 1 MiB and {MAX_IMPORTS} references"));
+    }
+    for reference in &mut definition.references {
+        let (subject, number) =
+            (subject::relative_to(cx.subject, &reference.subject), reference.version);
+        let mut live = cx.state.versions(&subject).filter(|it| !it.deleted || cx.flag("deleted"));
+        let found = live.rfind(|it| number == -1 || it.version == number).ok_or_else(|| {
+            invalid_schema(format!("{subject} has no version {number}: register that first"))
+        });
+        reference.version = cx.readable(&subject, found)?.version;
+    }
+    let contract = CONTRACT.iter().filter(|it| cx.body[it].is_object());
+    let contract = contract.map(|it| ((*it).to_owned(), cx.body[it].clone())).collect();
+    Ok(Version::new(cx.subject, definition, contract))
+}
+
+/// Whether `known` is what the caller means. A caller need not repeat metadata and rules.
+fn is_meant(cx: &Context<'_>, given: &Version, known: &Version) -> bool {
+    given.rest.iter().all(|(name, it)| known.rest.get(name) == Some(it))
+        && cx.state.is_same(given, known)
+}
+
+/// The newest of `versions` that the caller means. Another registry may have given several ids to
+/// spellings of one schema, so the same spelling goes first.
+fn find<'a>(cx: &Context<'_>, given: &Version, versions: &[&'a Version]) -> Option<&'a Version> {
+    let exact = versions.iter().filter(|it| it.definition == given.definition);
+    versions.iter().chain(exact).copied().rfind(|it| is_meant(cx, given, it))
+}
+
+pub(super) fn lookup(cx: &mut Context<'_>) -> Result<Value> {
+    let versions = cx.versions(cx.flag("deleted"))?;
+    let missing = || error(NO_SCHEMA, format!("{} has no version with this schema", cx.subject));
+    cx.show(find(cx, &given(cx)?, &versions).ok_or_else(missing)?)
+}
+
+pub(super) fn test(cx: &mut Context<'_>) -> Result<Value> {
+    let given = given(cx)?;
+    let schema = cx.state.parsed(&given)?;
+    let mut versions = cx.versions(false).unwrap_or_default();
+    if cx.number()?.is_some() || cx.parameter("version").is_some() && !versions.is_empty() {
+        versions = vec![cx.version(false)?];
+    }
+    let messages = match find(cx, &given, &versions) {
+        Some(_) => Vec::new(),
+        None => problems(cx, &schema, &versions)?,
+    };
+    Ok(match cx.flag("verbose") {
+        true => json!({"is_compatible": messages.is_empty(), "messages": messages}),
+        false => json!({"is_compatible": messages.is_empty()}),
+    })
+}
+
+/// Why the subject's level does not let `new` follow `versions`: the problems with the newest
+/// version that has any.
+fn problems(cx: &Context<'_>, new: &Schema, versions: &[&Version]) -> Result<Vec<String>> {
+    new.check_defaults().map_err(invalid_schema)?;
+    let level = LEVEL.effective(cx);
+    let count = if level.ends_with("_TRANSITIVE") { usize::MAX } else { (level != "NONE").into() };
+    for version in versions.iter().rev().take(count) {
+        let mut found = Vec::new();
+        match cx.state.parsed(version) {
+            Err(error) => {
+                found.push(format!("{error}: delete that version, or use the level NONE"))
+            }
+            Ok(old) => {
+                if !level.starts_with("FORWARD") {
+                    found.extend(new.problems_reading(&old, true));
+                }
+                if !level.starts_with("BACKWARD") {
+                    found.extend(old.problems_reading(new, false));
+                }
+            }
+        }
+        if !found.is_empty() {
+            found.dedup();
+            return Ok(found
+                .iter()
+                .map(|it| format!("against version {}, {it}", version.version))
+                .collect());
+        }
+    }
+    Ok(Vec::new())
+}
+
+/// The id or the version that the body asks for. Clients send 0 or -1 for none.
+fn wanted(cx: &Context<'_>, name: &str) -> Result<Option<i32>> {
+    let number = Option::<i32>::deserialize(&cx.body[name]);
+    Ok(number.map_err(|error| invalid_schema(format!("{name}: {error}")))?.filter(|it| *it > 0))
+}
+
+pub(super) fn register(cx: &mut Context<'_>) -> Result<Value> {
+    let (given, id, number) = (given(cx)?, wanted(cx, "id")?, wanted(cx, "version")?);
+    let live = cx.versions(false).unwrap_or_default();
+    let mut fitting = live.clone();
+    fitting.retain(|it| id.unwrap_or(it.id) == it.id && number.unwrap_or(it.version) == it.version);
+    if let Some(known) = find(cx, &given, &fitting) {
+        return cx.show(known);
+    }
+    subject::check(cx.subject)?;
+    subject::topic_of(cx.subject).ok_or_else(|| error(INVALID_SUBJECT, "the subject is empty"))?;
+    require_writable(cx)?;
+    let last = cx.state.versions(cx.subject).next_back().map_or(0, |it| it.version);
+    let next = successor(last, "version")?;
+    let mut new = match (MODE.effective(cx) == "IMPORT", id) {
+        (true, Some(id)) => imported(cx, given, id, number)?,
+        (true, None) => return fail(NOT_PERMITTED, "in the mode IMPORT a schema needs an id"),
+        (false, Some(_)) => return fail(NOT_PERMITTED, "choosing an id needs the mode IMPORT"),
+        (false, None) if number.is_some_and(|it| it != next) => {
+            return fail(INVALID_VERSION, format!("the next version of {} is {next}", cx.subject));
+        }
+        (false, None) => evolved(cx, &given, &live)?,
+    };
+    new.version = number.unwrap_or(next);
+    cx.records.push(new.to_record(false));
+    cx.show(&new)
+}
+
+fn successor(last: i32, what: &str) -> Result<i32> {
+    last.checked_add(1)
+        .ok_or_else(|| error(NOT_PERMITTED, format!("no {what} is left after {last}")))
+}
+
+/// Another use of a known schema, with its id, its spelling and its GUID.
+fn reuse(cx: &Context<'_>, known: &Version) -> Version {
+    let mut new = Version::new(cx.subject, known.definition.clone(), known.rest.clone());
+    new.id = known.id;
+    new
+}
+
+fn evolved(cx: &Context<'_>, given: &Version, live: &[&Version]) -> Result<Version> {
+    let schema = cx.state.parsed(given)?;
+    let problems = problems(cx, &schema, live)?;
+    if !problems.is_empty() {
+        let (subject, level, all) = (cx.subject, LEVEL.effective(cx), problems.join("; "));
+        return fail(
+            INCOMPATIBLE,
+            format!("the schema is incompatible with {subject} ({level}): {all}"),
+        );
+    }
+    // A new version inherits metadata and rules, so that a field stays encrypted, for example.
+    let mut contract = live.last().map(|it| it.contract()).unwrap_or_default();
+    contract.extend(given.contract());
+    let mut new = Version::new(cx.subject, schema.definition().clone(), contract);
+    if new.definition != given.definition && !cx.state.is_same(given, &new) {
+        return Err(invalid_schema("the descriptor has no equivalent text: send the .proto file"));
+    }
+    let context = subject::split(cx.subject).0;
+    match cx
+        .state
+        .within(context)
+        .find(|it| cx.state.is_same(&new, it) && it.contract() == new.rest)
+    {
+        Some(known) => new = reuse(cx, known),
+        None => new.id = successor(cx.state.highest_id(context), "id")?,
+    }
+    Ok(new)
+}
+
+/// An import keeps its text, and so its GUID, and is not checked for compatibility.
+fn imported(cx: &Context<'_>, mut given: Version, id: i32, number: Option<i32>) -> Result<Version> {
+    cx.state.parsed(&given)?;
+    if let Some(it) =
+        number.and_then(|it| cx.state.version(cx.subject, it)).filter(|it| it.id != id)
+    {
+        let text = format!("version {} of {} already has the id {}", it.version, it.subject, it.id);
+        return fail(ID_DIFFERS, text);
+    }
+    given.id = id;
+    match cx.state.with_id(cx.subject, id.into()).next() {
+        None => Ok(given),
+        Some(known) if is_meant(cx, &given, known) => Ok(reuse(cx, known)),
+        Some(_) => fail(NOT_PERMITTED, format!("the id {id} belongs to another schema")),
+    }
+}

@@ -1,0 +1,174 @@
+//! Compatibility levels and modes. A subject inherits each from its context, then the registry.
+
+use serde_json::{Value, json};
+
+use super::context::Context;
+use crate::error::{
+    INVALID_LEVEL, INVALID_MODE, NO_LEVEL, NO_MODE, NO_SUBJECT, NOT_PERMITTED, Result, error, fail,
+};
+use crate::record::{KeyType, Record, key};
+use crate::{Operation, subject};
+
+pub(super) struct Setting {
+    name: &'static str,
+    kind: KeyType,
+    field: &'static str,
+    /// The first is the default.
+    values: &'static [&'static str],
+    unset_code: u32,
+    invalid_code: u32,
+}
+
+pub(super) const LEVEL: Setting = Setting {
+    name: "compatibility level",
+    kind: KeyType::Config,
+    field: "compatibilityLevel",
+    values: &[
+        "BACKWARD",
+        "BACKWARD_TRANSITIVE",
+        "FORWARD",
+        "FORWARD_TRANSITIVE",
+        "FULL",
+        "FULL_TRANSITIVE",
+        "NONE",
+    ],
+    unset_code: NO_LEVEL,
+    invalid_code: INVALID_LEVEL,
+};
+
+pub(super) const MODE: Setting = Setting {
+    name: "mode",
+    kind: KeyType::Mode,
+    field: "mode",
+    values: &["READWRITE", "READONLY", OVERRIDE, "IMPORT"],
+    unset_code: NO_MODE,
+    invalid_code: INVALID_MODE,
+};
+
+/// A read-only mode that no narrower setting lifts.
+const OVERRIDE: &str = "READONLY_OVERRIDE";
+
+/// Confluent's settings that would have no effect here.
+const UNSUPPORTED: [&str; 6] = [
+    "alias",
+    "compatibilityGroup",
+    "defaultMetadata",
+    "overrideMetadata",
+    "defaultRuleSet",
+    "overrideRuleSet",
+];
+
+impl Setting {
+    pub(super) fn effective<'a>(&self, cx: &Context<'a>) -> &'a str {
+        let scopes = [cx.subject, subject::split(cx.subject).0, ""].into_iter();
+        let set =
+            scopes.filter_map(|it| cx.state.setting(self.kind, it)?.get(self.field)?.as_str());
+        set.min_by_key(|it| *it != OVERRIDE).unwrap_or(self.values[0])
+    }
+
+    fn get(&self, cx: &Context<'_>) -> Result<Value> {
+        let own = cx.state.setting(self.kind, cx.subject);
+        if own.is_none() && !cx.subject.is_empty() && !cx.flag("defaultToGlobal") {
+            return fail(
+                self.unset_code,
+                format!("{} has no {} of its own", cx.subject, self.name),
+            );
+        }
+        let mut fields = own.cloned().unwrap_or_default();
+        fields.retain(|name, value| name != "subject" && !value.is_null());
+        fields.insert(self.field.to_owned(), self.effective(cx).into());
+        Ok(fields.into())
+    }
+
+    fn parse(&self, given: &Value) -> Result<&'static str> {
+        let given = given.as_str().unwrap_or_default();
+        self.values.iter().copied().find(|it| it.eq_ignore_ascii_case(given)).ok_or_else(|| {
+            error(
+                self.invalid_code,
+                format!("the {} must be one of {}", self.name, self.values.join(", ")),
+            )
+        })
+    }
+
+    /// Stores the value and `normalize`, where given, and keeps all other stored fields.
+    fn set(
+        &self,
+        cx: &mut Context<'_>,
+        value: Option<&str>,
+        normalize: Option<bool>,
+    ) -> Result<()> {
+        subject::check(cx.subject)?;
+        let mut fields = cx.state.setting(self.kind, cx.subject).cloned().unwrap_or_default();
+        fields.extend(value.map(|it| (self.field.to_owned(), it.into())));
+        fields.extend(normalize.map(|it| ("normalize".to_owned(), it.into())));
+        cx.records.push(Record::new(key(self.kind, cx.subject, None), &fields.into()));
+        Ok(())
+    }
+
+    pub(super) fn unset(&self, cx: &mut Context<'_>) {
+        if cx.state.setting(self.kind, cx.subject).is_some() {
+            cx.records.extend(cx.state.tombstones(key(self.kind, cx.subject, None)));
+        }
+    }
+
+    fn reset(&self, cx: &mut Context<'_>) -> Result<Value> {
+        self.unset(cx);
+        self.get(cx).map_err(|unset| error(NO_SUBJECT, unset))
+    }
+}
+
+pub(super) fn require_writable(cx: &Context<'_>) -> Result<()> {
+    match MODE.effective(cx) {
+        "READWRITE" | "IMPORT" => Ok(()),
+        mode => fail(NOT_PERMITTED, format!("the mode is {mode}: set it to READWRITE first")),
+    }
+}
+
+pub(super) fn level(cx: &mut Context<'_>) -> Result<Value> {
+    LEVEL.get(cx)
+}
+
+pub(super) fn set_level(cx: &mut Context<'_>) -> Result<Value> {
+    require_writable(cx)?;
+    if let Some(name) = UNSUPPORTED.iter().find(|it| !cx.body[it].is_null() && cx.body[it] != "") {
+        return fail(NOT_PERMITTED, format!("{name} is not supported"));
+    }
+    let (level, normalize) = (&cx.body["compatibility"], cx.body["normalize"].as_bool());
+    let level =
+        (!level.is_null() || normalize.is_none()).then(|| LEVEL.parse(level)).transpose()?;
+    LEVEL.set(cx, level, normalize)?;
+    let mut response = json!({"compatibility": level.unwrap_or(LEVEL.effective(cx))});
+    if let Some(normalize) = normalize {
+        response["normalize"] = normalize.into();
+    }
+    Ok(response)
+}
+
+pub(super) fn reset_level(cx: &mut Context<'_>) -> Result<Value> {
+    require_writable(cx)?;
+    LEVEL.reset(cx)
+}
+
+pub(super) fn mode(cx: &mut Context<'_>) -> Result<Value> {
+    MODE.get(cx)
+}
+
+pub(super) fn set_mode(cx: &mut Context<'_>) -> Result<Value> {
+    let mode = MODE.parse(&cx.body["mode"])?;
+    if mode == "IMPORT" {
+        // An import chooses ids, which all subjects share.
+        cx.require(Operation::AlterConfigs, "")?;
+        if !cx.flag("force")
+            && MODE.effective(cx) != mode
+            && cx.state.within(cx.subject).any(|it| !it.deleted)
+        {
+            return fail(NOT_PERMITTED, "schemas already exist: the mode IMPORT needs force=true");
+        }
+    }
+    MODE.set(cx, Some(mode), None)?;
+    Ok(json!({"mode": mode}))
+}
+
+pub(super) fn reset_mode(cx: &mut Context<'_>) -> Result<Value> {
+    MODE.reset(cx)
+}

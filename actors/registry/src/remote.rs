@@ -1,0 +1,128 @@
+//! The client of a registry that speaks Confluent's REST API.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use ottla_client::{HttpEndpoint, HttpResponse};
+use ottla_sasl::Secret;
+use ottla_schema::{Schema, SchemaId};
+use parking_lot::RwLock;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use serde_json::Value;
+
+use crate::api::Call;
+use crate::error::{BAD_REQUEST, Result, UNREACHABLE, error, fail};
+use crate::worker::Worker;
+
+pub(crate) const URL: &str = "schema.registry.url";
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+pub(crate) struct Remote {
+    pub(crate) worker: Worker,
+    pub(crate) schemas: RwLock<BTreeMap<SchemaId, Arc<Schema>>>,
+    pub(crate) servers: Vec<Arc<Server>>,
+    /// The index of the server that answered last.
+    preferred: AtomicUsize,
+}
+
+pub(crate) struct Server {
+    /// The URL without its user and password.
+    pub(crate) url: String,
+    endpoint: HttpEndpoint,
+    authorization: Option<Secret>,
+}
+
+impl Remote {
+    pub(crate) fn new(properties: &BTreeMap<&str, &str>) -> Result<Self> {
+        let get =
+            |key: &str| properties.get(&*format!("schema.registry.{key}")).or(properties.get(key));
+        let basic = |info: &[u8]| format!("Basic {}", BASE64_STANDARD.encode(info));
+        let configured = get("bearer.auth.token").map(|token| format!("Bearer {token}"));
+        let configured = configured.or(get("basic.auth.user.info").map(|it| basic(it.as_bytes())));
+        let tls = properties.iter().filter_map(|(key, value)| {
+            Some((
+                format!("ssl.{}", key.strip_prefix("schema.registry.ssl.")?),
+                Secret::new(*value),
+            ))
+        });
+        let tls: Vec<_> = tls.collect();
+        let servers = properties.get(URL).unwrap_or(&"").split(',').map(|url| {
+            let Some((scheme @ ("http" | "https"), rest)) = url.trim().split_once("://") else {
+                return fail(BAD_REQUEST, format!("{URL} must start with http:// or https://"));
+            };
+            let login = rest.rsplit_once('@');
+            let url = format!("{scheme}://{}", login.map_or(rest, |(_, address)| address));
+            let own = login.map(|(info, _)| basic(&Vec::from_iter(percent_decode_str(info))));
+            let endpoint =
+                HttpEndpoint::new(URL, &url, &tls).map_err(|it| error(BAD_REQUEST, it))?;
+            let authorization = own.or(configured.clone()).map(Secret::new);
+            Ok(Arc::new(Server { url, endpoint, authorization }))
+        });
+        let (servers, (schemas, preferred)) = (servers.collect::<Result<_>>()?, Default::default());
+        Ok(Self { worker: Worker::without_cluster(), schemas, servers, preferred })
+    }
+
+    /// Tries each server once, until one gives an answer that the others would repeat.
+    pub(crate) async fn call(&self, call: Call) -> Result<Value> {
+        let (first, count) = (self.preferred.load(Ordering::Relaxed), self.servers.len());
+        let mut result = Ok(Value::Null);
+        for index in (first..count).chain(0..first) {
+            let (server, call) = (Arc::clone(&self.servers[index]), call.clone());
+            result = self.worker.run(move |_| async move { server.send(&call).await }).await;
+            if !result.as_ref().is_err_and(|error| error.is_retriable()) {
+                self.preferred.store(index, Ordering::Relaxed);
+                break;
+            }
+        }
+        result
+    }
+}
+
+impl Server {
+    async fn send(&self, call: &Call) -> Result<Value> {
+        let mut headers = vec![("content-type", "application/vnd.schemaregistry.v1+json")];
+        headers.extend(self.authorization.as_ref().map(|it| ("authorization", it.expose())));
+        let body = Some(&call.arguments.body).filter(|it| !it.is_null()).map(Value::to_string);
+        let (url, method, path) = (&self.url, call.endpoint.method, target(call));
+        let response = self.endpoint.request(
+            method,
+            &path,
+            &headers,
+            body.unwrap_or_default(),
+            MAX_RESPONSE_BYTES,
+        );
+        let HttpResponse { status, body, .. } = response.await.map_err(|cause| {
+            error(UNREACHABLE, format!("cannot reach the schema registry at {url}: {cause}"))
+        })?;
+        let json: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let code = json["error_code"].as_u64().and_then(|it| it.try_into().ok());
+        match (status, json["message"].as_str()) {
+            (200..300, _) if !json.is_null() => Ok(json),
+            (_, Some(message)) => fail(code.unwrap_or(status.into()), message),
+            _ => fail(
+                UNREACHABLE,
+                format!("{url} does not answer like a schema registry: HTTP {status}"),
+            ),
+        }
+    }
+}
+
+/// The path and the query of a call.
+fn target(call: &Call) -> String {
+    let mut target = call.endpoint.path.to_owned();
+    for (name, value) in &call.arguments.parameters {
+        let (slot, value) =
+            (format!("{{{name}}}"), utf8_percent_encode(value, ESCAPED).to_string());
+        target = match target.contains(&slot) {
+            true => target.replace(&slot, &value),
+            false => {
+                format!("{target}{}{name}={value}", if target.contains('?') { '&' } else { '?' })
+            }
+        };
+    }
+    target
+}

@@ -1,0 +1,154 @@
+//! The registry that keeps its state in the topic `_schemas`. Any number of processes can do so at
+//! once, and each sees every change that was acknowledged before a call began.
+
+mod replica;
+mod topic;
+mod writer;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use ottla_client::task::StopSignal;
+use ottla_client::{Client, ClientConfig};
+use parking_lot::RwLockReadGuard;
+use replica::Replica;
+use serde_json::Value;
+use tokio::sync::{Mutex, Semaphore};
+use writer::Writer;
+
+use crate::Rights;
+use crate::api::{Call, Kind};
+use crate::error::{BUSY, Result, TIMED_OUT, error, fail};
+use crate::state::State;
+use crate::worker::{Main, Worker};
+
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How many calls with a body may wait for the registry's thread.
+const MAX_QUEUED: usize = 1024;
+
+pub(crate) struct Store {
+    pub(crate) worker: Worker,
+    shared: Arc<Shared>,
+    queue: Arc<Semaphore>,
+    /// Concurrent callers share one round of catching up. This counts the rounds that have begun.
+    rounds: AtomicU64,
+    /// The number and the result of the last round that has ended.
+    last_round: Mutex<(u64, Result<()>)>,
+}
+
+#[derive(Default)]
+struct Shared {
+    replica: Replica,
+    writer: Writer,
+}
+
+impl Store {
+    /// With `takes_over`, it protects an existing topic when it loads it, and not only to write.
+    pub(crate) fn new(client: &Client, takes_over: bool) -> Self {
+        let config = ClientConfig { auto_create_topics: false, ..client.config().clone() };
+        let shared = Arc::<Shared>::default();
+        let for_thread = Arc::clone(&shared);
+        let worker = Worker::new(client.clone(), config, move || -> Main {
+            let shared = Arc::clone(&for_thread);
+            Box::new(move |client, stop| shared.run(client, stop, takes_over).boxed_local())
+        });
+        let (queue, last_round) = (Arc::new(Semaphore::new(MAX_QUEUED)), Mutex::new((0, Ok(()))));
+        Self { worker, shared, queue, rounds: AtomicU64::new(0), last_round }
+    }
+
+    /// The state, which may lag.
+    pub(crate) fn state(&self) -> RwLockReadGuard<'_, State> {
+        self.shared.replica.state.read()
+    }
+
+    /// Waits until the state has every change that was acknowledged before this call.
+    pub(crate) async fn sync(&self) -> Result<()> {
+        let begun_before = self.rounds.load(Ordering::SeqCst);
+        let mut last = self.last_round.lock().await;
+        if last.0 <= begun_before {
+            let (round, shared) =
+                (self.rounds.fetch_add(1, Ordering::SeqCst) + 1, Arc::clone(&self.shared));
+            let job = move |client| async move {
+                shared
+                    .within(READ_TIMEOUT, async { Ok(shared.replica.catch_up(&client).await?) })
+                    .await
+            };
+            *last = (round, self.worker.run(job).await);
+        }
+        last.1.clone()
+    }
+
+    /// Reads something that never changes once it exists, so that only a miss has to wait.
+    pub(crate) async fn find<T>(&self, read: impl Fn(&State) -> Result<T>) -> Result<T> {
+        let found = read(&self.state());
+        if !found.as_ref().is_err_and(|error| error.is_not_found()) {
+            return found;
+        }
+        self.sync().await?;
+        read(&self.state())
+    }
+
+    pub(crate) async fn call(&self, call: Call, rights: Option<Arc<dyn Rights>>) -> Result<Value> {
+        let kind = call.endpoint.kind;
+        // A caller without the right does not get to wait, or to start the thread.
+        call.context(&State::default(), rights.as_deref())?;
+        let decide = move |state: &State| call.decide(state, rights.as_deref());
+        if kind == Kind::Fixed {
+            return Ok(self.find(decide).await?.0);
+        }
+        self.sync().await?;
+        if kind == Kind::Query {
+            return Ok(decide(&self.state())?.0);
+        }
+        let permit = Arc::clone(&self.queue).try_acquire_owned();
+        let permit = permit.map_err(|_| error(BUSY, "the schema registry is busy: try again"))?;
+        let shared = Arc::clone(&self.shared);
+        let job = move |client| async move {
+            let _permit = permit;
+            // Most registrations find their schema, and need not queue behind a slow write.
+            let (response, records) = decide(&shared.replica.state.read())?;
+            if records.is_empty() {
+                return Ok(response);
+            }
+            shared
+                .within(WRITE_TIMEOUT, shared.writer.change(&client, &shared.replica, decide))
+                .await
+        };
+        self.worker.run(job).await
+    }
+}
+
+impl Shared {
+    async fn run(self: Arc<Self>, client: Client, stop: StopSignal, takes_over: bool) {
+        let protect = async {
+            loop {
+                self.replica.loaded.notified().await;
+                if takes_over
+                    && let Err(error) = self.within(WRITE_TIMEOUT, self.protect(&client)).await
+                {
+                    tracing::warn!(%error, "cannot protect _schemas from retention and compaction");
+                }
+            }
+        };
+        tokio::select! {
+            () = self.replica.run(&client, &stop) => {}
+            () = protect => {}
+        }
+    }
+
+    async fn protect(&self, client: &Client) -> Result<()> {
+        topic::stop_retention(client).await?;
+        self.writer.change(client, &self.replica, |state| Ok(((), state.missing_marks()))).await
+    }
+
+    async fn within<T>(&self, limit: Duration, work: impl Future<Output = Result<T>>) -> Result<T> {
+        tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
+            let known = self.replica.progress.borrow().as_ref().map(ToString::to_string);
+            let cause = known.as_deref().unwrap_or("check its leader and its in-sync replicas");
+            fail(TIMED_OUT, format!("the topic _schemas did not respond in {limit:?}: {cause}"))
+        })
+    }
+}

@@ -1,0 +1,75 @@
+//! Changes `_schemas` without a leader: catch up, decide, and append only if the topic still ends
+//! where the decision was made. A writer that loses a race decides again.
+
+use ottla_client::{AppendAtError, Client, Error, NewRecord, Offset, Producer};
+use tokio::sync::Mutex;
+
+use super::replica::Replica;
+use super::topic;
+use crate::error::{NOT_PERMITTED, Result, STORE_FAILED, fail};
+use crate::record::Record;
+use crate::state::State;
+
+/// Its lock lets one change of this process run at a time, so that only processes race.
+#[derive(Default)]
+pub(super) struct Writer(Mutex<Option<Producer>>);
+
+impl Writer {
+    /// Runs without a time limit. Dropping it is safe: a late append still has its condition.
+    pub(super) async fn change<T>(
+        &self,
+        client: &Client,
+        replica: &Replica,
+        decide: impl Fn(&State) -> Result<(T, Vec<Record>)>,
+    ) -> Result<T> {
+        let mut slot = self.0.lock().await;
+        loop {
+            replica.catch_up(client).await?;
+            let ((response, records), position) = {
+                let state = replica.state.read();
+                (decide(&state)?, state.position)
+            };
+            if records.is_empty() {
+                return Ok(response);
+            }
+            let Some(position) = position else {
+                topic::create(client).await?;
+                continue;
+            };
+            topic::stop_retention(client).await?;
+            // After a failure or a timeout the slot stays empty, so the next change starts afresh.
+            let producer = slot.take().map_or_else(|| start_producer(client), Ok)?;
+            let count = records.len() as i64;
+            let records = records.into_iter().map(to_new_record).collect();
+            let (end, response) = match producer
+                .append_at(&topic::partition(), Offset(position), records)
+                .await
+            {
+                Ok(_) => (position + count, Some(response)),
+                Err(AppendAtError::Mismatch { end, .. }) => (end.0, None),
+                Err(AppendAtError::Unsupported) => {
+                    let text = "the leader of _schemas has no conditional append: upgrade it, or \
+                                use the URL of its registry";
+                    return fail(NOT_PERMITTED, text);
+                }
+                Err(error) => return fail(STORE_FAILED, format!("cannot write _schemas: {error}")),
+            };
+            *slot = Some(producer);
+            replica.reach(end).await;
+            if let Some(response) = response {
+                return Ok(response);
+            }
+        }
+    }
+}
+
+fn start_producer(client: &Client) -> Result<Producer, Error> {
+    let mut config = client.producer_config();
+    config.batching.linger_ms = 0;
+    config.batching.max_request_size = topic::MAX_BATCH_BYTES;
+    Ok(Producer::start(config)?)
+}
+
+fn to_new_record(Record { key, value }: Record) -> NewRecord {
+    NewRecord { key: Some(key.into()), value: value.map(Into::into), ..NewRecord::default() }
+}

@@ -1,0 +1,235 @@
+//! Converts JSON to Avro's binary encoding.
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bigdecimal::BigDecimal;
+use serde_json::{Map, Value};
+
+use super::model::{Field, MAX_DECIMAL_SIZE, Model, Scale, Shape, Type, simple_name};
+use crate::error::{Result, fail};
+use crate::framing::put_long;
+use crate::{JsonStyle, MAX_VALUE_DEPTH};
+
+/// Nested defaults, and trying the branches of nested unions, can take exponential time.
+const MAX_VALUES: usize = 4 << 20;
+const MAX_BYTES: usize = 128 << 20;
+
+pub(super) struct Writer<'a> {
+    model: &'a Model,
+    style: JsonStyle,
+    values: usize,
+    out: &'a mut Vec<u8>,
+}
+
+impl<'a> Writer<'a> {
+    pub(super) fn new(model: &'a Model, style: JsonStyle, out: &'a mut Vec<u8>) -> Self {
+        Self { model, style, values: 0, out }
+    }
+
+    pub(super) fn write(&mut self, kind: &Type, value: &Value, depth: usize) -> Result<()> {
+        self.values += 1;
+        if depth > MAX_VALUE_DEPTH || self.values > MAX_VALUES || self.out.len() > MAX_BYTES {
+            return fail("the value nests too deeply or expands too much");
+        }
+        match (kind, value) {
+            (Type::Union(branches), _) => self.union(kind, branches, value, depth),
+            (Type::Array(item), Value::Array(items)) => {
+                self.block(item, items.iter().map(|it| (None, it)), depth)
+            }
+            (Type::Map(item), Value::Object(entries)) => {
+                self.block(item, entries.iter().map(|(key, it)| (Some(key), it)), depth)
+            }
+            (Type::Bytes(scale), _) => self.bytes(kind, value, *scale, None),
+            (Type::Named(index), _) => match (&self.model.named[*index].shape, value) {
+                (Shape::Record(fields), Value::Object(given)) => self.record(fields, given, depth),
+                (Shape::Fixed(size, scale), _) => self.bytes(kind, value, *scale, Some(*size)),
+                (Shape::Enum { symbols, .. }, Value::String(text)) => self.symbol(symbols, text),
+                _ => self.mismatch(kind, value),
+            },
+            _ => self.primitive(kind, value).map_or_else(|| self.mismatch(kind, value), Ok),
+        }
+    }
+
+    /// Longs may be strings, because JavaScript rounds large numbers, and so may NaN and infinity.
+    fn primitive(&mut self, kind: &Type, value: &Value) -> Option<()> {
+        let special = || value.as_str()?.parse().ok().filter(|it: &f64| !it.is_finite());
+        let float = || value.as_f64().or_else(special);
+        match kind {
+            Type::Null => value.as_null()?,
+            Type::Boolean => self.out.push(value.as_bool()?.into()),
+            Type::Int => put_long(i32::try_from(value.as_i64()?).ok()?.into(), self.out),
+            Type::Long => {
+                put_long(value.as_i64().or_else(|| value.as_str()?.parse().ok())?, self.out)
+            }
+            Type::Float => {
+                let wide = float().filter(|it| (*it as f32).is_finite() == it.is_finite())?;
+                self.out.extend((wide as f32).to_le_bytes());
+            }
+            Type::Double => self.out.extend(float()?.to_le_bytes()),
+            Type::String => self.with_length(value.as_str()?.as_bytes()),
+            _ => return None,
+        }
+        Some(())
+    }
+
+    fn mismatch(&self, kind: &Type, value: &Value) -> Result<()> {
+        let found = match value {
+            Value::Array(_) => "an array".to_owned(),
+            Value::Object(_) => "an object".to_owned(),
+            Value::String(_) => "a string".to_owned(),
+            other => other.to_string(),
+        };
+        fail(format!("expected {}, found {found}", self.model.describe(kind)))
+    }
+
+    fn with_length(&mut self, bytes: &[u8]) {
+        put_long(bytes.len() as i64, self.out);
+        self.out.extend_from_slice(bytes);
+    }
+
+    fn symbol(&mut self, symbols: &[String], text: &str) -> Result<()> {
+        let Some(index) = symbols.iter().position(|it| it == text) else {
+            return fail(format!("{text:?} is not one of {}", symbols.join(", ")));
+        };
+        put_long(index as i64, self.out);
+        Ok(())
+    }
+
+    fn block<'v>(
+        &mut self,
+        kind: &Type,
+        items: impl ExactSizeIterator<Item = (Option<&'v String>, &'v Value)>,
+        depth: usize,
+    ) -> Result<()> {
+        if items.len() > 0 {
+            put_long(items.len() as i64, self.out);
+        }
+        for (index, (key, item)) in items.enumerate() {
+            if let Some(key) = key {
+                self.with_length(key.as_bytes());
+            }
+            let place = || key.cloned().unwrap_or_else(|| index.to_string());
+            self.write(kind, item, depth + 1).map_err(|error| error.within(place()))?;
+        }
+        self.out.push(0);
+        Ok(())
+    }
+
+    fn record(&mut self, fields: &[Field], given: &Map<String, Value>, depth: usize) -> Result<()> {
+        if fields.iter().filter(|it| given.contains_key(&it.name)).count() < given.len()
+            && let Some(name) = given.keys().find(|key| fields.iter().all(|it| it.name != **key))
+        {
+            return fail("it is not in the schema").map_err(|error| error.within(name));
+        }
+        for Field { name, kind, default, .. } in fields {
+            let result = match (given.get(name), default) {
+                (Some(value), _) => self.write(kind, value, depth + 1),
+                (None, Some(default)) => {
+                    let style = std::mem::replace(&mut self.style, JsonStyle::Avro);
+                    let result = self.write(kind, default, depth + 1);
+                    self.style = style;
+                    result
+                }
+                (None, None) => {
+                    let as_null = self.write(kind, &Value::Null, depth + 1);
+                    as_null.or_else(|_| fail("it is missing and has no default"))
+                }
+            };
+            result.map_err(|error| error.within(name))?;
+        }
+        Ok(())
+    }
+
+    /// Takes the first branch that accepts the value, among those that change it least.
+    fn union(&mut self, kind: &Type, branches: &[Type], value: &Value, depth: usize) -> Result<()> {
+        let wrapped = value.as_object().filter(|it| it.len() == 1).and_then(|it| it.iter().next());
+        let mut tries = Vec::new();
+        for (index, branch) in branches.iter().enumerate() {
+            let name = self.model.name_of(branch);
+            if let Some((_, inner)) = wrapped.filter(|it| it.0 == name || it.0 == simple_name(name))
+            {
+                tries.push((if self.style == JsonStyle::Avro { 0 } else { 4 }, index, inner));
+            }
+            tries.extend(self.rank(branch, value).map(|rank| (rank, index, value)));
+        }
+        tries.sort_by_key(|(rank, ..)| *rank);
+        let (start, mut first_error) = (self.out.len(), None);
+        for (_, index, value) in tries {
+            put_long(index as i64, self.out);
+            let Err(error) = self.write(&branches[index], value, depth + 1) else { return Ok(()) };
+            first_error.get_or_insert(error);
+            self.out.truncate(start);
+        }
+        first_error.map_or_else(|| self.mismatch(kind, value), Err)
+    }
+
+    /// How much a branch would convert a bare value, from 1 to 3; `None` if it cannot hold it.
+    fn rank(&self, branch: &Type, value: &Value) -> Option<u8> {
+        match (branch, value) {
+            (Type::Null, Value::Null)
+            | (Type::Boolean, Value::Bool(_))
+            | (Type::Int | Type::Long, Value::Number(_))
+            | (Type::String, Value::String(_))
+            | (Type::Array(_), Value::Array(_))
+            | (Type::Map(_), Value::Object(_)) => Some(1),
+            (Type::Named(index), _) => match (&self.model.named[*index].shape, value) {
+                (Shape::Record(_), Value::Object(_)) | (Shape::Enum { .. }, Value::String(_)) => {
+                    Some(1)
+                }
+                (Shape::Fixed(..), Value::String(_) | Value::Number(_)) => Some(2),
+                _ => None,
+            },
+            (Type::Double | Type::Bytes(_), Value::Number(_) | Value::String(_)) => Some(2),
+            (Type::Float | Type::Long, Value::Number(_) | Value::String(_)) => Some(3),
+            _ => None,
+        }
+    }
+
+    fn bytes(
+        &mut self,
+        kind: &Type,
+        value: &Value,
+        scale: Scale,
+        size: Option<usize>,
+    ) -> Result<()> {
+        let mut bytes = match (value, scale) {
+            (Value::Number(number), Some(scale)) => decimal(&number.to_string(), scale)?,
+            (Value::String(text), Some(scale)) if self.style == JsonStyle::Plain => {
+                decimal(text, scale)?
+            }
+            (Value::String(text), _) => bytes_of(text, self.style)?,
+            _ => return self.mismatch(kind, value),
+        };
+        if let Some(size) = scale.and(size) {
+            let sign = if bytes.first() >= Some(&0x80) { 0xff } else { 0 };
+            bytes.splice(..0, vec![sign; size.saturating_sub(bytes.len())]);
+        }
+        match size {
+            None => self.with_length(&bytes),
+            Some(size) if size == bytes.len() => self.out.extend(bytes),
+            Some(size) => return fail(format!("expected {size} bytes, found {}", bytes.len())),
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn bytes_of(text: &str, style: JsonStyle) -> Result<Vec<u8>> {
+    if style != JsonStyle::Avro {
+        return BASE64_STANDARD.decode(text).or_else(|_| fail("expected bytes in base64"));
+    }
+    let byte = |it| u8::try_from(it).or_else(|_| fail("expected bytes, \\u0000 to \\u00ff"));
+    text.chars().map(byte).collect()
+}
+
+/// The unscaled value in two's complement. It is never rounded.
+fn decimal(text: &str, scale: i64) -> Result<Vec<u8>> {
+    let short = Some(text).filter(|it| it.len() <= 2 * MAX_DECIMAL_SIZE);
+    let exact = short.and_then(|it| it.parse::<BigDecimal>().ok()).filter(|it| {
+        it.fractional_digit_count().unsigned_abs() <= MAX_DECIMAL_SIZE as u64
+            && it.with_scale(scale) == *it
+    });
+    match exact {
+        Some(it) => Ok(it.with_scale(scale).into_bigint_and_exponent().0.to_signed_bytes_be()),
+        None => fail(format!("expected a decimal with at most {scale} digits after the point")),
+    }
+}

@@ -1,0 +1,139 @@
+//! Avro. `apache-avro` parses schemas and encodes Rust values. It has no JSON encoding, its limits
+//! are global to the process, and its checker ignores aliases, so the conversion of JSON and the
+//! compatibility check work on a small [`Model`] of the parsed schema.
+
+mod compatibility;
+mod decode;
+mod encode;
+mod model;
+mod rewrite;
+
+use std::sync::OnceLock;
+
+use apache_avro::Schema;
+use apache_avro::reader::datum::GenericDatumReader;
+use apache_avro::types::Value as Datum;
+use apache_avro::writer::datum::GenericDatumWriter;
+use model::{Model, Named, Type};
+pub(crate) use rewrite::normalized;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::error::{Result, fail};
+use crate::{Import, JsonStyle, SchemaError};
+
+pub(crate) struct Avro {
+    /// The schema with its references inlined.
+    pub(crate) json: Value,
+    model: Model,
+    without_defaults: Schema,
+    /// Parsed when a Rust type first uses the schema.
+    with_defaults: OnceLock<Result<Schema>>,
+}
+
+impl Avro {
+    pub(crate) fn parse(text: &str, imports: &[Import]) -> Result<Self> {
+        let json = rewrite::inlined(text, imports)?;
+        let without_defaults =
+            Schema::parse(rewrite::hide_defaults(json.clone())?).or_else(fail)?;
+        let model = Model::of(&without_defaults)?;
+        Ok(Self { json, model, without_defaults, with_defaults: OnceLock::new() })
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        self.model.name_of(&self.model.root)
+    }
+
+    pub(crate) fn check_defaults(&self) -> Result<()> {
+        let mut out = Vec::new();
+        let mut writer = encode::Writer::new(&self.model, JsonStyle::Avro, &mut out);
+        for named in &self.model.named {
+            for field in named.fields() {
+                let Some(default) = &field.default else { continue };
+                writer.write(&field.kind, default, 0).map_err(|error| {
+                    let reason = format!("its default does not have its type: {error}");
+                    SchemaError::new(reason).within(&field.name).within(&named.name)
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn problems_reading(&self, writer: &Self, is_new: bool) -> Vec<String> {
+        compatibility::problems(&self.model, &writer.model, is_new)
+    }
+
+    pub(crate) fn decode(&self, bytes: &[u8], style: JsonStyle) -> Result<String> {
+        String::from_utf8(decode::read::<true>(&self.model, bytes, style)?).or_else(fail)
+    }
+
+    pub(crate) fn validate(&self, bytes: &[u8]) -> Result<()> {
+        decode::read::<false>(&self.model, bytes, JsonStyle::Plain).map(drop)
+    }
+
+    pub(crate) fn encode(&self, value: &Value, style: JsonStyle, out: &mut Vec<u8>) -> Result<()> {
+        if let (Type::Bytes(None), Some(text)) = (&self.model.root, value.as_str()) {
+            // Confluent's serializers write a value of the schema "bytes" without its length.
+            out.extend(encode::bytes_of(text, style)?);
+            return Ok(());
+        }
+        encode::Writer::new(&self.model, style, out).write(&self.model.root, value, 0)
+    }
+
+    fn with_defaults(&self) -> Result<&Schema> {
+        let parse = || Schema::parse(self.json.clone()).or_else(fail);
+        self.with_defaults.get_or_init(parse).as_ref().map_err(Clone::clone)
+    }
+
+    pub(crate) fn serialize(&self, value: &impl Serialize, out: &mut Vec<u8>) -> Result<()> {
+        let schema = self.with_defaults()?;
+        let value = apache_avro::to_value(value).and_then(|it| it.resolve(schema)).or_else(fail)?;
+        let writer = GenericDatumWriter::builder(schema).validate(false).build().or_else(fail)?;
+        writer.write_value_ref(out, &value).map(drop).or_else(fail)
+    }
+
+    pub(crate) fn deserialize<T: DeserializeOwned>(
+        &self,
+        mut bytes: &[u8],
+        reader: &Self,
+    ) -> Result<T> {
+        // The library allocates what a length claims, before it has seen the bytes.
+        self.validate(bytes)?;
+        let datum = GenericDatumReader::builder(&self.without_defaults).build();
+        let mut value = datum.and_then(|it| it.read_value(&mut bytes)).or_else(fail)?;
+        if !std::ptr::eq(self, reader) {
+            self.apply_aliases(&self.model.root, &mut value, &reader.model);
+            value = value.resolve(reader.with_defaults()?).or_else(fail)?;
+        }
+        apache_avro::from_value(&value).or_else(fail)
+    }
+
+    /// Gives fields the reader's names. The library would take a renamed field's default instead.
+    fn apply_aliases(&self, kind: &Type, value: &mut Datum, reader: &Model) {
+        let descend = |kind, value: &mut Datum| self.apply_aliases(kind, value, reader);
+        match (kind, value) {
+            (Type::Union(branches), Datum::Union(index, it)) => {
+                descend(&branches[*index as usize], it)
+            }
+            (Type::Array(kind), Datum::Array(all)) => {
+                all.iter_mut().for_each(|it| descend(kind, it))
+            }
+            (Type::Map(kind), Datum::Map(all)) => all.values_mut().for_each(|it| descend(kind, it)),
+            (Type::Named(index), Datum::Record(values)) => {
+                let written = &self.model.named[*index];
+                let wanted = reader.named.iter().find(|it| it.reads(written));
+                let wanted = wanted.map(Named::fields).unwrap_or_default();
+                for (field, (name, value)) in written.fields().iter().zip(values) {
+                    descend(&field.kind, value);
+                    if let Some(renamed) = wanted.iter().find(|it| it.aliases.contains(name))
+                        && written.fields().iter().all(|it| it.name != renamed.name)
+                    {
+                        name.clone_from(&renamed.name);
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! JSON Schema, by the `jsonschema` crate.
+
+mod compatibility;
+mod document;
+
+use document::Document;
+use jsonschema::Validator;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::Value;
+
+use crate::definition::compact_json;
+use crate::error::{Result, fail};
+use crate::{Import, SchemaError};
+
+pub(crate) struct JsonSchema {
+    document: Document,
+    validator: Validator,
+}
+
+impl JsonSchema {
+    pub(crate) fn parse(text: &str, imports: &[Import]) -> Result<Self> {
+        let document = Document::parse(text, imports)?;
+        let options = jsonschema::options().with_draft(document.draft);
+        let validator = options.with_retriever(document.imports.clone()).build(&document.json);
+        let validator = validator.map_err(|error| at(error.instance_path().as_str(), &error))?;
+        Ok(Self { document, validator })
+    }
+
+    pub(crate) fn title(&self) -> Result<&str> {
+        self.document.json["title"].as_str().map_or_else(|| fail("the schema has no title"), Ok)
+    }
+
+    pub(crate) fn validate(&self, value: &Value) -> Result<()> {
+        // Errors reach logs, so they leave out the record's contents.
+        let result = self.validator.validate(value);
+        result.map_err(|error| at(error.instance_path().as_str(), error.masked()))
+    }
+
+    pub(crate) fn problems_reading(&self, writer: &Self, is_new: bool) -> Vec<String> {
+        compatibility::problems(&self.document, &writer.document, is_new)
+    }
+}
+
+fn at(pointer: &str, reason: impl std::fmt::Display) -> SchemaError {
+    SchemaError::new(reason).within(pointer.trim_start_matches('/').replace('/', "."))
+}
+
+pub(crate) fn from_slice<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+    serde_json::from_slice(bytes).or_else(|error| fail(format!("invalid JSON: {error}")))
+}
+
+pub(crate) fn decode(bytes: &[u8]) -> Result<String> {
+    from_slice::<IgnoredAny>(bytes)?;
+    str::from_utf8(bytes).map(compact_json).or_else(fail)
+}

@@ -1,0 +1,104 @@
+//! Compiles `.proto` text, or a descriptor in base64, against imports that are held in memory.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use prost::Message;
+use prost_reflect::FileDescriptor;
+use protox::file::{File, FileResolver, GoogleFileResolver};
+use protox::{Compiler, Error};
+
+use super::builtin;
+use crate::definition::without_bom;
+use crate::error::{Result, fail};
+use crate::{Import, MAX_SCHEMA_DEPTH};
+
+/// The file name that Confluent's clients give to a schema.
+const ROOT: &str = "default";
+
+struct Files(BTreeMap<String, File>);
+
+impl FileResolver for Files {
+    fn open_file(&self, name: &str) -> std::result::Result<File, Error> {
+        match (self.0.get(name), builtin::source(name)) {
+            (Some(file), _) => Ok(file.clone()),
+            (None, Some(source)) => File::from_source(name, &source),
+            (None, None) => GoogleFileResolver::new().open_file(name),
+        }
+    }
+}
+
+/// Returns the compiled file, and its descriptor in base64.
+pub(super) fn compile(text: &str, imports: &[Import]) -> Result<(FileDescriptor, String)> {
+    if text.trim().is_empty() {
+        return fail("the schema is empty");
+    }
+    // Of two imports with one name, the more direct comes first and wins.
+    let texts = imports.iter().rev().map(|it| (&*it.name, &*it.text)).chain([(ROOT, text)]);
+    let files = texts.map(|(name, text)| Ok((name.to_owned(), read(name, text)?)));
+    let mut compiler = Compiler::with_file_resolver(Files(files.collect::<Result<_>>()?));
+    compiler.open_file(ROOT).or_else(explain)?;
+    // A set with one file is encoded like a message with one field of bytes.
+    let encoded = Vec::<u8>::decode(&*compiler.encode_file_descriptor_set()).or_else(fail)?;
+    let file = compiler.descriptor_pool().get_file_by_name(ROOT).expect("it was just compiled");
+    Ok((file, BASE64_STANDARD.encode(encoded)))
+}
+
+fn explain<T>(error: Error) -> Result<T> {
+    let cure = if error.is_file_not_found() { ": add a reference with that name" } else { "" };
+    // Only the debug format has the line and column.
+    let text = format!("{error:?}{cure}");
+    fail(text.strip_prefix("default:").unwrap_or(&text).trim_start())
+}
+
+/// The bytes of a descriptor. No `.proto` text is valid base64.
+pub(super) fn descriptor(text: &str) -> Option<Vec<u8>> {
+    BASE64_STANDARD.decode(text.trim()).ok()
+}
+
+fn read(name: &str, text: &str) -> Result<File> {
+    let Some(mut bytes) = descriptor(text) else {
+        check_nesting(text)?;
+        return File::from_source(name, without_bom(text)).or_else(explain);
+    };
+    // The last occurrence of a field counts, so this renames the file and keeps custom options.
+    prost::encoding::string::encode(1, &name.to_owned(), &mut bytes);
+    let file = File::decode_file_descriptor_proto(&*bytes)
+        .or_else(|_| fail("expected the text of a .proto file, or its descriptor in base64"))?;
+    // Such options hold text, which would escape `check_nesting`. No compiler leaves any.
+    if format!("{:?}", file.file_descriptor_proto()).contains("UninterpretedOption {") {
+        return fail("the descriptor has uninterpreted options: send the .proto text instead");
+    }
+    Ok(file)
+}
+
+/// The compiler recurses without a limit into the value of an option and along its dotted name.
+fn check_nesting(text: &str) -> Result<()> {
+    let (mut depth, mut dots) = (0_usize, 0);
+    let mut bytes = text.bytes().peekable();
+    while let Some(byte) = bytes.next() {
+        let mut last = 0;
+        match (byte, bytes.peek()) {
+            (b'/', Some(b'/')) | (b'#', _) => _ = bytes.find(|it| *it == b'\n'),
+            (b'/', Some(b'*')) => {
+                bytes.next();
+                bytes.find(|it| [std::mem::replace(&mut last, *it), *it] == *b"*/");
+            }
+            (b'"' | b'\'', _) => {
+                while let Some(inner) = bytes.next().filter(|it| *it != byte) {
+                    bytes.next_if(|_| inner == b'\\');
+                }
+            }
+            (b'{' | b'<' | b'[', _) => depth += 1,
+            (b'}' | b'>' | b']', _) => depth = depth.saturating_sub(1),
+            (b'.', _) => dots += 1,
+            (b'=' | b';' | b',' | b':', _) => dots = 0,
+            _ => {}
+        }
+        if depth.max(dots) > MAX_SCHEMA_DEPTH {
+            return fail(format!("the schema nests more than {MAX_SCHEMA_DEPTH} levels deep"));
+        }
+    }
+    Ok(())
+}

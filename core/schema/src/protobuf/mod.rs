@@ -1,0 +1,175 @@
+//! Protobuf. `protox` compiles schemas, and `prost-reflect` converts messages from and to JSON.
+
+mod builtin;
+mod compatibility;
+mod compile;
+mod print;
+
+use std::io;
+
+use prost::Message;
+use prost_reflect::{
+    DynamicMessage, FileDescriptor, MessageDescriptor, ReflectMessage, SerializeOptions, Value,
+};
+use serde_json::ser::Formatter;
+
+use crate::definition::without_bom;
+use crate::error::{Result, fail};
+use crate::framing::{put_long, take_long};
+use crate::{Framed, Import, SchemaError};
+
+/// Protobuf's usual limit on nested messages.
+const MAX_MESSAGE_DEPTH: usize = 100;
+
+pub(crate) struct Protobuf {
+    file: FileDescriptor,
+    /// The `FileDescriptorProto` in base64.
+    pub(crate) serialized: String,
+}
+
+/// How 64-bit integers appear in JSON.
+#[derive(PartialEq)]
+pub(crate) enum Longs {
+    Strings,
+    Numbers,
+}
+
+impl Protobuf {
+    pub(crate) fn parse(text: &str, imports: &[Import]) -> Result<Self> {
+        let (file, serialized) = compile::compile(text, imports)?;
+        Ok(Self { file, serialized })
+    }
+
+    pub(crate) fn printed(&self) -> String {
+        print::file(&self.file)
+    }
+
+    /// The `.proto` text of this schema, which was parsed from `given`.
+    pub(crate) fn source(&self, given: &str) -> String {
+        compile::descriptor(given).map_or_else(|| without_bom(given).to_owned(), |_| self.printed())
+    }
+
+    pub(crate) fn problems_reading(&self, writer: &Self, is_new: bool) -> Vec<String> {
+        compatibility::problems(&self.file, &writer.file, is_new)
+    }
+
+    /// Reads the message indexes, and returns the message type and the payload.
+    pub(crate) fn split<'a>(&self, framed: &Framed<'a>) -> Result<(MessageDescriptor, &'a [u8])> {
+        let mut rest = framed.header_rest.unwrap_or(framed.body);
+        let mut next = || take_long(&mut rest).ok().and_then(|it| usize::try_from(it).ok());
+        let message = next().and_then(|count| {
+            let outermost = self.file.messages().nth(if count == 0 { 0 } else { next()? })?;
+            (1..count).try_fold(outermost, |outer, _| outer.child_messages().nth(next()?))
+        });
+        match message {
+            Some(message) => Ok((message, framed.header_rest.map_or(rest, |_| framed.body))),
+            None => fail("the message indexes name no message of the schema"),
+        }
+    }
+
+    pub(crate) fn decode(&self, framed: &Framed<'_>, longs: Longs) -> Result<String> {
+        let (kind, payload) = self.split(framed)?;
+        to_json(kind, payload, longs)
+    }
+
+    /// Decodes with the field names and defaults of the same message in `reader`.
+    pub(crate) fn decode_as(&self, framed: &Framed<'_>, reader: &Self) -> Result<String> {
+        let (kind, payload) = self.split(framed)?;
+        to_json(reader.message(Some(kind.full_name()))?, payload, Longs::Numbers)
+    }
+
+    pub(crate) fn validate(&self, framed: &Framed<'_>) -> Result<()> {
+        let (kind, payload) = self.split(framed)?;
+        check_fields(&DynamicMessage::decode(kind, payload).or_else(fail)?)
+    }
+
+    fn message(&self, name: Option<&str>) -> Result<MessageDescriptor> {
+        let find = |name: &str| self.file.parent_pool().get_message_by_name(name);
+        let found = match name {
+            None => self.file.messages().next(),
+            Some(it) => find(it).or_else(|| find(&format!("{}.{it}", self.file.package_name()))),
+        };
+        let missing = || fail(format!("the schema has no message {}", name.unwrap_or("at all")));
+        found.filter(|it| it.parent_file() == self.file).map_or_else(missing, Ok)
+    }
+
+    pub(crate) fn encode(
+        &self,
+        json: &serde_json::Value,
+        name: Option<&str>,
+        out: &mut Vec<u8>,
+    ) -> Result<()> {
+        let kind = self.message(name)?;
+        let message = DynamicMessage::deserialize(kind.clone(), json)
+            .map_err(|error| locate(&kind, json, SchemaError::new(error)))?;
+        check_fields(&message)?;
+        // A descriptor's path alternates between field numbers and indexes.
+        let path = if kind.path() == [4, 0] { &[] } else { kind.path() };
+        put_long(path.len() as i64 / 2, out);
+        path.iter().skip(1).step_by(2).for_each(|index| put_long((*index).into(), out));
+        message.encode(out).or_else(fail)
+    }
+}
+
+/// Adds the name of the first field that fails on its own, which the library's errors lack.
+fn locate(kind: &MessageDescriptor, json: &serde_json::Value, error: SchemaError) -> SchemaError {
+    let failing = json.as_object().into_iter().flatten().find(|(name, value)| {
+        DynamicMessage::deserialize(kind.clone(), serde_json::json!({ *name: value })).is_err()
+    });
+    let Some((name, value)) = failing else { return error };
+    match kind.get_field_by_name(name).map(|field| field.kind()) {
+        Some(prost_reflect::Kind::Message(inner)) if !inner.is_map_entry() => {
+            locate(&inner, value, error).within(name)
+        }
+        _ => error.within(name),
+    }
+}
+
+/// Fails for unknown fields and missing required ones, which decoding accepts.
+fn check_fields(message: &DynamicMessage) -> Result<()> {
+    fn check(value: &Value) -> Result<()> {
+        match value {
+            Value::Message(message) => check_fields(message),
+            Value::List(items) => items.iter().try_for_each(check),
+            Value::Map(entries) => entries.values().try_for_each(check),
+            _ => Ok(()),
+        }
+    }
+    let kind = message.descriptor();
+    if let Some(unknown) = message.unknown_fields().next() {
+        return fail(format!("{} has no field number {}", kind.name(), unknown.number()));
+    }
+    if let Some(field) = kind.fields().find(|it| it.is_required() && !message.has_field(it)) {
+        return Err(SchemaError::new("it is required").within(field.name()));
+    }
+    message.fields().try_for_each(|(field, it)| check(it).map_err(|it| it.within(field.name())))
+}
+
+fn to_json(kind: MessageDescriptor, payload: &[u8], longs: Longs) -> Result<String> {
+    let message = DynamicMessage::decode(kind, payload).or_else(fail)?;
+    let options = SerializeOptions::new()
+        .use_proto_field_name(true)
+        .skip_default_fields(false)
+        .stringify_64_bit_integers(longs == Longs::Strings);
+    let mut json = serde_json::Serializer::with_formatter(Vec::new(), DepthLimit(0));
+    message.serialize_with_options(&mut json, &options).or_else(fail)?;
+    String::from_utf8(json.into_inner()).or_else(fail)
+}
+
+/// Limits the nesting of the output. The decoder's own limit starts again inside each `Any`.
+struct DepthLimit(usize);
+
+impl Formatter for DepthLimit {
+    fn begin_object<W: ?Sized + io::Write>(&mut self, out: &mut W) -> io::Result<()> {
+        self.0 += 1;
+        if self.0 > MAX_MESSAGE_DEPTH {
+            return Err(io::Error::other("the value nests too deeply"));
+        }
+        out.write_all(b"{")
+    }
+
+    fn end_object<W: ?Sized + io::Write>(&mut self, out: &mut W) -> io::Result<()> {
+        self.0 -= 1;
+        out.write_all(b"}")
+    }
+}

@@ -1,0 +1,209 @@
+//! A parsed schema of any format.
+
+use std::fmt;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::avro::{self, Avro};
+use crate::definition::{compact_json, parse_json};
+use crate::error::{Result, fail, shortened};
+use crate::framing::prefix;
+use crate::json::{self, JsonSchema};
+use crate::protobuf::{Longs, Protobuf};
+use crate::{Definition, Format, Framed, Import, JsonStyle, MAX_PROBLEMS, SchemaError};
+
+/// A schema that is parsed together with the schemas that it references.
+pub struct Schema {
+    definition: Definition,
+    parsed: Parsed,
+}
+
+enum Parsed {
+    Avro(Box<Avro>),
+    Protobuf(Protobuf),
+    Json(Box<JsonSchema>),
+}
+
+/// A digest that all spellings of a schema share. Unlike Avro's canonical form, it covers defaults,
+/// documentation and logical types. Only Protobuf needs the imports.
+pub fn fingerprint(definition: &Definition, imports: &[Import]) -> Result<[u8; 16]> {
+    let sorted = |mut json: Value| {
+        json.sort_all_objects();
+        json.to_string()
+    };
+    let text = match definition.format {
+        Format::Avro => sorted(avro::normalized(&definition.text)?),
+        Format::Json => sorted(parse_json(&definition.text)?),
+        Format::Protobuf => Protobuf::parse(&definition.text, imports)?.printed(),
+    };
+    let mut normal = Definition { text, references: definition.references.clone(), ..*definition };
+    normal.references.sort();
+    Ok(normal.guid(&definition.format.to_string()))
+}
+
+impl Schema {
+    /// Parses a schema. `imports` holds its direct and indirect references.
+    #[doc(hidden)]
+    pub fn parse(mut definition: Definition, imports: &[Import]) -> Result<Self> {
+        let text = &definition.text;
+        let parsed = match definition.format {
+            Format::Avro => Parsed::Avro(Box::new(Avro::parse(text, imports)?)),
+            Format::Protobuf => Parsed::Protobuf(Protobuf::parse(text, imports)?),
+            Format::Json => Parsed::Json(Box::new(JsonSchema::parse(text, imports)?)),
+        };
+        definition.text = match &parsed {
+            Parsed::Protobuf(protobuf) => protobuf.source(text),
+            _ => compact_json(text),
+        };
+        Ok(Self { definition, parsed })
+    }
+
+    /// Fails for an Avro default of the wrong type. Other registries store such schemas, so they
+    /// must parse.
+    #[doc(hidden)]
+    pub fn check_defaults(&self) -> Result<()> {
+        self.avro().map_or(Ok(()), Avro::check_defaults)
+    }
+
+    /// The schema as a registry stores it: compact JSON, or the text of a `.proto` file.
+    #[must_use]
+    pub fn definition(&self) -> &Definition {
+        &self.definition
+    }
+
+    /// The schema's language.
+    #[must_use]
+    pub fn format(&self) -> Format {
+        self.definition.format
+    }
+
+    fn avro(&self) -> Option<&Avro> {
+        if let Parsed::Avro(avro) = &self.parsed { Some(avro) } else { None }
+    }
+
+    /// An Avro schema as written, with each referenced type defined at its first use.
+    #[must_use]
+    pub fn avro_json(&self) -> Option<Value> {
+        self.avro().map(|avro| avro.json.clone())
+    }
+
+    /// A Protobuf schema as a `FileDescriptorProto` in base64.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn serialized(&self) -> Option<&str> {
+        if let Parsed::Protobuf(it) = &self.parsed { Some(&it.serialized) } else { None }
+    }
+
+    /// The full name of a record's type; for JSON Schema, the title.
+    #[doc(hidden)]
+    pub fn record_name(&self, framed: &Framed<'_>) -> Result<String> {
+        match &self.parsed {
+            Parsed::Avro(avro) => Ok(avro.name().to_owned()),
+            Parsed::Protobuf(protobuf) => Ok(protobuf.split(framed)?.0.full_name().to_owned()),
+            Parsed::Json(json) => json.title().map(str::to_owned),
+        }
+    }
+
+    /// Why this schema cannot read all that `writer` can write; empty if it can. Each entry names a
+    /// field and a cure. `is_new` tells whether this schema is the one that can still be changed.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn problems_reading(&self, writer: &Self, is_new: bool) -> Vec<String> {
+        let problems = match (&self.parsed, &writer.parsed) {
+            (Parsed::Avro(it), Parsed::Avro(writer)) => it.problems_reading(writer, is_new),
+            (Parsed::Protobuf(it), Parsed::Protobuf(writer)) => it.problems_reading(writer, is_new),
+            (Parsed::Json(it), Parsed::Json(writer)) => it.problems_reading(writer, is_new),
+            _ => vec![format!(
+                "{} cannot be read as {}: keep the format, or use another subject",
+                writer.format(),
+                self.format()
+            )],
+        };
+        problems.into_iter().take(MAX_PROBLEMS).map(shortened).collect()
+    }
+
+    /// Converts a key or value to one line of JSON, in which 64-bit numbers are exact.
+    ///
+    /// # Errors
+    /// The bytes were not written with this schema.
+    pub fn decode(&self, framed: &Framed<'_>, style: JsonStyle) -> Result<String> {
+        match &self.parsed {
+            Parsed::Avro(avro) => avro.decode(framed.body, style),
+            Parsed::Protobuf(protobuf) => protobuf.decode(framed, Longs::Strings),
+            Parsed::Json(_) => json::decode(framed.body),
+        }
+    }
+
+    /// Checks a key or value.
+    ///
+    /// # Errors
+    /// It does not match this schema.
+    pub fn validate(&self, framed: &Framed<'_>) -> Result<()> {
+        match &self.parsed {
+            Parsed::Avro(avro) => avro.validate(framed.body),
+            Parsed::Protobuf(protobuf) => protobuf.validate(framed),
+            Parsed::Json(json) => json.validate(&json::from_slice(framed.body)?),
+        }
+    }
+
+    /// Converts JSON to a key or value that starts with `id`. `message` names a Protobuf message
+    /// other than the first.
+    ///
+    /// # Errors
+    /// The value does not match this schema.
+    pub fn encode(
+        &self,
+        id: i32,
+        value: &Value,
+        style: JsonStyle,
+        message: Option<&str>,
+    ) -> Result<Vec<u8>> {
+        let mut out = prefix(id);
+        match &self.parsed {
+            Parsed::Avro(avro) => avro.encode(value, style, &mut out)?,
+            Parsed::Protobuf(protobuf) => protobuf.encode(value, message, &mut out)?,
+            Parsed::Json(json) => {
+                json.validate(value)?;
+                serde_json::to_writer(&mut out, value).or_else(fail)?;
+            }
+        }
+        Ok(out)
+    }
+
+    /// Like [`encode`](Self::encode), for a Rust value.
+    #[doc(hidden)]
+    pub fn serialize(&self, id: i32, value: &impl Serialize) -> Result<Vec<u8>> {
+        let Some(avro) = self.avro() else {
+            let json = serde_json::to_value(value).or_else(fail)?;
+            return self.encode(id, &json, JsonStyle::Plain, None);
+        };
+        let mut out = prefix(id);
+        avro.serialize(value, &mut out)?;
+        Ok(out)
+    }
+
+    /// Reads what this schema wrote as a Rust value whose own schema is `reader`.
+    #[doc(hidden)]
+    pub fn deserialize<T: DeserializeOwned>(
+        &self,
+        framed: &Framed<'_>,
+        reader: &Self,
+    ) -> Result<T> {
+        match (&self.parsed, &reader.parsed) {
+            (Parsed::Avro(avro), Parsed::Avro(reader)) => avro.deserialize(framed.body, reader),
+            (Parsed::Protobuf(protobuf), Parsed::Protobuf(reader)) => {
+                serde_json::from_str(&protobuf.decode_as(framed, reader)?).map_err(SchemaError::new)
+            }
+            (Parsed::Json(_), Parsed::Json(_)) => json::from_slice(framed.body),
+            _ => fail(format!("expected {}, found {}", reader.format(), self.format())),
+        }
+    }
+}
+
+impl fmt::Debug for Schema {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.definition.fmt(f)
+    }
+}

@@ -1,0 +1,267 @@
+//! Tests of the three formats through [`Schema`].
+
+use serde_json::{Value, json};
+
+use crate::Format::{Avro, Json, Protobuf};
+use crate::*;
+
+fn imports(all: &[(&str, &str)]) -> Vec<Import> {
+    all.iter().map(|(name, text)| Import { name: (*name).into(), text: (*text).into() }).collect()
+}
+
+fn parse_with(format: Format, text: impl ToString, all: &[(&str, &str)]) -> Result<Schema, String> {
+    Schema::parse(Definition::new(format, text.to_string()), &imports(all))
+        .map_err(|it| it.to_string())
+}
+
+fn parse(format: Format, text: impl ToString) -> Schema {
+    parse_with(format, text, &[]).unwrap()
+}
+
+fn record(fields: Value) -> Value {
+    json!({"type": "record", "name": "R", "namespace": "n", "fields": fields})
+}
+
+fn proto(body: &str) -> Schema {
+    parse(Protobuf, format!("syntax = \"proto3\"; {body}"))
+}
+
+fn round_trip(schema: &Schema, value: &Value, style: JsonStyle) -> Result<Value, String> {
+    let bytes = schema.encode(7, value, JsonStyle::Plain, None).map_err(|it| it.to_string())?;
+    let framed = Framed::parse(&bytes, None).unwrap();
+    schema.validate(&framed).unwrap();
+    let decoded = serde_json::from_str(&schema.decode(&framed, style).unwrap()).unwrap();
+    assert_eq!(schema.encode(7, &decoded, style, None).unwrap(), bytes);
+    Ok(decoded)
+}
+
+fn in_header(payload: &[u8]) -> Framed<'_> {
+    Framed::parse(payload, Some(&[0, 0, 0, 0, 1, 0])).unwrap()
+}
+
+#[track_caller]
+fn assert_problem(new: &Schema, old: &Schema, expected: &str) {
+    let found = new.problems_reading(old, true).join("\n");
+    assert!(
+        found.contains(expected) && found.is_empty() == expected.is_empty(),
+        "{new:?}: {found}"
+    );
+}
+
+#[test]
+fn avro_values_survive_every_style_and_errors_name_the_field() {
+    let price = json!({
+        "type": "fixed", "name": "P", "size": 4, "logicalType": "decimal", "precision": 8,
+        "scale": 2
+    });
+    let schema = parse(
+        Avro,
+        record(json!([
+            {"name": "id", "type": ["double", "long", "string"]},
+            {"name": "price", "type": price, "default": "\u{0}\u{0}\u{0}\u{ff}"},
+            {"name": "tags", "type": {"type": "map", "values": "bytes"}, "default": {}},
+            {"name": "next", "type": ["null", "R"]},
+        ])),
+    );
+    schema.check_defaults().unwrap();
+    let next = json!({"id": "12", "price": "2.55", "tags": {}, "next": null});
+    let value = json!({"id": i64::MAX, "price": "-0.50", "tags": {"\"": "/w=="}, "next": next});
+    assert_eq!(round_trip(&schema, &value, JsonStyle::Plain).unwrap(), value);
+    assert_eq!(round_trip(&schema, &json!({"id": "12"}), JsonStyle::Plain).unwrap(), next);
+    assert_eq!(round_trip(&schema, &value, JsonStyle::Raw).unwrap()["price"], "////zg==");
+    let wrapped = round_trip(&schema, &value, JsonStyle::Avro).unwrap();
+    assert_eq!(wrapped["next"]["n.R"]["id"], json!({"string": "12"}));
+    for (value, error) in [
+        (json!({"id": 1, "next": {}}), "field next.id: it is missing"),
+        (json!({"id": 1, "prize": 1}), "field prize: it is not in the schema"),
+        (json!({"id": 1, "price": "1.234"}), "field price: expected a decimal"),
+        (json!({"id": 1, "price": "1e999999999"}), "field price: expected a decimal"),
+        (json!({"id": true}), "field id: expected double or long or string, found true"),
+    ] {
+        let found = round_trip(&schema, &value, JsonStyle::Plain).unwrap_err();
+        assert!(found.starts_with(error), "{found}");
+    }
+    let bytes = schema.encode(1, &value, JsonStyle::Plain, None).unwrap();
+    assert!((5..bytes.len()).all(|end| schema.validate(&in_header(&bytes[5..end])).is_err()));
+}
+
+#[test]
+fn avro_references_are_defined_once_in_their_own_namespace() {
+    let unit = r#"{"type":"enum","name":"Unit","symbols":["KM"]}"#;
+    let leg = r#"{"type":"record","name":"geo.Leg","fields":[{"name":"u","type":"Unit"}]}"#;
+    let text = record(json!([{"name": "a", "type": "geo.Leg"}, {"name": "b", "type": "Unit"}]));
+    let schema = parse_with(Avro, &text, &[("geo.Leg", leg), ("Unit", unit)]).unwrap();
+    let value = json!({"a": {"u": "KM"}, "b": "KM"});
+    assert_eq!(round_trip(&schema, &value, JsonStyle::Plain).unwrap(), value);
+    assert!(parse_with(Avro, text, &[]).unwrap_err().starts_with("field a: unknown type geo.Leg"));
+}
+
+#[test]
+fn spellings_share_a_fingerprint_but_defaults_do_not() {
+    let of = |json: Value| fingerprint(&Definition::new(Avro, json.to_string()), &[]).unwrap();
+    let plain = of(record(json!([{"name": "a", "type": "int"}])));
+    let fields = json!([{"name": "a", "type": {"type": "int"}}]);
+    assert_eq!(plain, of(json!({"type": "record", "name": "n.R", "fields": fields})));
+    assert_ne!(plain, of(record(json!([{"name": "a", "type": "int", "default": 1}]))));
+}
+
+#[test]
+fn rust_values_are_read_with_the_readers_defaults_and_aliases() {
+    #[derive(serde::Serialize)]
+    struct Old {
+        km: i32,
+        note: Option<String>,
+    }
+    #[derive(Debug, PartialEq, serde::Deserialize)]
+    struct New {
+        length: i64,
+        note: Option<String>,
+        driver: String,
+    }
+    let note = json!({"name": "note", "type": ["string", "null"]});
+    let old = parse(Avro, record(json!([{"name": "km", "type": "int"}, note])));
+    let new = parse(
+        Avro,
+        record(json!([
+            {"name": "length", "aliases": ["km"], "type": "long"},
+            note,
+            {"name": "driver", "type": "string", "default": ""},
+        ])),
+    );
+    assert_problem(&new, &old, "");
+    assert_problem(&old, &new, "field R.km is new and has no default: give it a \"default\"");
+    let old_proto = proto("message R { int32 km = 1; optional string note = 2; }");
+    let new_proto =
+        proto("message R { int64 length = 1; optional string note = 2; string driver = 3; }");
+    for (old, new) in [(old_proto, new_proto), (old, new)] {
+        for note in [None, Some("x".to_owned())] {
+            let bytes = old.serialize(1, &Old { km: 3, note: note.clone() }).unwrap();
+            let read = old.deserialize(&Framed::parse(&bytes, None).unwrap(), &new);
+            assert_eq!(read, Ok(New { length: 3, note, driver: String::new() }));
+        }
+    }
+}
+
+#[test]
+fn a_descriptor_prints_as_text_that_compiles_to_the_same() {
+    let proto3 = r#"syntax = "proto3"; package p;
+        import "confluent/meta.proto"; import "google/type/datetime.proto";
+        option java_package = "a\"b"; option optimize_for = SPEED;
+        message A {
+          message Before {} map<string, E> m = 4; message After { sint64 n = 1; }
+          optional string s_t = 1 [json_name = "x", (confluent.field_meta) = {
+            tags: ["a", "b"], params: [{key: "k", value: "v"}] }];
+          oneof o { google.type.DateTime t = 3; bytes b = 2; }
+          reserved 9, 11 to max; reserved "z";
+        }
+        enum E { Z = 0; N = -1 [deprecated = true]; }"#;
+    let proto2 = r#"message A {
+          required string s = 1 [default = "é\n"]; optional bytes b = 2 [default = "\377"];
+          repeated group G = 3 { optional float f = 1 [default = -inf]; } extensions 10 to 20;
+        } extend A { optional int32 an_extra = 10; }"#;
+    for text in [proto3, proto2] {
+        let original = parse(Protobuf, text);
+        let printed = parse(Protobuf, original.serialized().unwrap()).definition().text.clone();
+        assert_eq!(parse(Protobuf, &printed).serialized(), original.serialized(), "{printed}");
+    }
+    let schema = parse(Protobuf, proto3);
+    let bytes = schema.encode(1, &json!({"n": -1}), JsonStyle::Plain, Some("A.After")).unwrap();
+    assert_eq!(bytes[5..], [4, 0, 4, 8, 1]);
+    let decoded = schema.decode(&Framed::parse(&bytes, None).unwrap(), JsonStyle::Plain);
+    assert_eq!(decoded.unwrap(), r#"{"n":"-1"}"#);
+    let error = round_trip(&schema, &json!({"t": {"day": []}}), JsonStyle::Plain).unwrap_err();
+    assert!(error.starts_with("field t.day: "), "{error}");
+    assert!(schema.validate(&in_header(&[80, 1])).is_err());
+}
+
+#[test]
+fn a_map_may_be_spelled_as_javas_serializer_does() {
+    let spelled = proto(
+        "message A { repeated .A.MEntry m = 1;
+           message MEntry { option map_entry = true; string key = 1; int32 value = 2; } }",
+    );
+    let short = proto("message A { map<string, int32> m = 1; }");
+    assert_eq!(fingerprint(spelled.definition(), &[]), fingerprint(short.definition(), &[]));
+}
+
+#[test]
+fn protobuf_changes_are_judged_by_their_encoding() {
+    for (old, new, problem) in [
+        ("int32 a = 1; string b = 2;", "bool c = 1; repeated bytes b = 2; float d = 3;", ""),
+        ("optional int32 a = 1; map<string, M> m = 2;", "map<string, M> renamed = 2;", ""),
+        ("int32 a = 1;", "oneof o { int32 a = 1; int32 b = 2; }", ""),
+        ("int32 a = 1;", "sint32 a = 1;", "field M.a: int32 cannot be read as sint32"),
+        ("int32 a = 1;", "repeated int32 a = 1;", "repeated"),
+        ("map<string, M> m = 1;", "map<string, float> m = 1;", "cannot be read as float"),
+        ("message N {}", "", "message M.N was removed"),
+        ("oneof o { int32 a = 1; int32 b = 2; }", "oneof o { int32 a = 1; }", "M.b of a oneof"),
+        ("int32 a = 1; int32 b = 2;", "oneof o { int32 a = 1; int32 b = 2; }", "share the oneof"),
+    ] {
+        let [old, new] = [old, new].map(|it| proto(&format!("message M {{ {it} }}")));
+        assert_problem(&new, &old, problem);
+    }
+    assert_problem(&proto("package a;"), &proto("package b;"), "keep \"b\"");
+    let required = parse(Protobuf, "message M { required int32 a = 1; }");
+    assert_problem(&required, &parse(Protobuf, "message M {}"), "M.a is required");
+}
+
+#[test]
+fn json_schema_refusals_name_the_field_and_the_cure() {
+    let object = |properties: Value, is_open: bool, required: &[&str]| {
+        let inner = json!({
+            "type": "object", "properties": properties, "additionalProperties": is_open,
+            "required": required
+        });
+        parse(Json, json!({"properties": {"o": inner}}))
+    };
+    let (int, none) = (json!({"a": {"type": "integer"}}), json!({}));
+    let closed = object(none.clone(), false, &[]);
+    assert_problem(&object(int.clone(), false, &[]), &closed, "");
+    assert_problem(&object(json!({"a": {"default": 1}}), false, &["a"]), &closed, "");
+    assert_problem(&object(int.clone(), false, &["a"]), &closed, "field o.a has become required");
+    let open = object(int, true, &[]);
+    assert_problem(&open, &object(none, true, &[]), "\"additionalProperties\": false");
+    assert_problem(&object(json!({"a": {"type": "string"}}), true, &[]), &open, "widen \"type\"");
+    let error = round_trip(&open, &json!({"o": {"a": "secret"}}), JsonStyle::Plain).unwrap_err();
+    assert!(error.starts_with("field o.a: ") && !error.contains("secret"), "{error}");
+}
+
+#[test]
+fn a_json_schema_can_move_to_a_later_version_of_a_reference() {
+    for name in ["n.json", "https://shop.example/n.json"] {
+        let [old, new] = ["integer", "number"].map(|kind| {
+            let text = json!({"properties": {"a": {"$ref": name}}});
+            let import = json!({"properties": {"n": {"type": kind}}}).to_string();
+            parse_with(Json, text, &[(name, &import)]).unwrap()
+        });
+        assert_problem(&new, &old, "");
+        assert_problem(&old, &new, "field a");
+    }
+}
+
+#[test]
+fn a_schema_reads_no_file() {
+    let file = concat!("file://", env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
+    let error = parse_with(Json, json!({"$ref": file}), &[]).unwrap_err();
+    assert!(error.contains("add a reference"), "{error}");
+    let error = parse_with(Protobuf, "import \"Cargo.toml\";", &[]).unwrap_err();
+    assert!(error.contains("add a reference"), "{error}");
+}
+
+#[test]
+fn nesting_and_expansion_are_limited() {
+    let nested = |open: &str, core: &str, depth| open.repeat(depth) + core + &"}".repeat(depth);
+    for (format, core) in [(Avro, "\"int\""), (Json, "true")] {
+        let arrays =
+            |depth| parse_with(format, nested(r#"{"type":"array","items":"#, core, depth), &[]);
+        assert!(!arrays(64).unwrap().problems_reading(&arrays(63).unwrap(), true).is_empty());
+        assert!(arrays(65).is_err() && arrays(50_000).is_err());
+    }
+    let option = format!("option (a) = {};", nested("{a:", "1", 50_000));
+    assert!(parse_with(Protobuf, option, &[]).unwrap_err().contains("levels deep"));
+    let nulls = parse(Avro, json!({"type": "array", "items": "null"}));
+    assert!(nulls.validate(&in_header(&[0xfe, 0xff, 0xff, 0xff, 0xff, 0x7f, 0])).is_err());
+    let endless = parse(Avro, record(json!([{"name": "a", "type": "R", "default": {}}])));
+    assert!(endless.decode(&in_header(&[]), JsonStyle::Plain).is_err());
+    assert!(endless.check_defaults().is_err());
+}
