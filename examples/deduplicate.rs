@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use ottla::Engine;
-use ottla::client::{HandlerResult, Output, Record, RecordHandler};
+use ottla::client::{HandlerResult, Output, RecordHandler, TypedRecord};
 use rusqlite::Connection;
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
@@ -28,7 +28,7 @@ fn open(path: &Path) -> rusqlite::Result<Connection> {
 }
 
 impl RecordHandler<String, i64> for Cashier {
-    async fn handle(&mut self, payment: Record<String, i64>, _: &mut Output) -> HandlerResult {
+    async fn handle(&mut self, payment: TypedRecord<String, i64>, _: &mut Output) -> HandlerResult {
         let transaction = self.0.transaction()?;
         let insert = "INSERT OR IGNORE INTO payment (id, cents) VALUES (?1, ?2)";
         if transaction.execute(insert, (&payment.key, payment.value))? == 1 {

@@ -8,13 +8,13 @@ use std::fs::{File, OpenOptions};
 use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
-use ottla::client::{Json, Topic};
+use ottla::client::{Json, TopicHandle};
 use ottla::{Engine, Offset};
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
 /// By file name: the position at which a line ends, and its text.
-type Log = Topic<String, Json<(u64, String)>>;
+type Log = TopicHandle<String, Json<(u64, String)>>;
 
 /// The number of bytes read from a file at a time.
 const CHUNK: u64 = 64 * 1024;

@@ -13,7 +13,7 @@ use std::io;
 use actix_web::web::{self, Data, Path, ServiceConfig};
 use actix_web::{App, HttpResponse, HttpServer};
 use ottla::Engine;
-use ottla::client::{Client, ConsumerHandle, Error, Json, Permanent, Table, Topic};
+use ottla::client::{Client, ConsumerHandle, Error, Json, Permanent, Table, TopicHandle};
 use serde::{Deserialize, Serialize};
 
 #[derive(Serialize, Deserialize)]
@@ -23,7 +23,7 @@ struct Order {
 }
 
 struct Shop {
-    orders: Topic<String, Json<Order>>,
+    orders: TopicHandle<String, Json<Order>>,
     /// The cents to pay, by order id.
     invoices: Table<String, u64>,
     billing: ConsumerHandle,

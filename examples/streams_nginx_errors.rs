@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use actix_web::{App, HttpResponse, HttpServer, web};
 use ottla::Engine;
-use ottla::client::{Client, Topic};
+use ottla::client::{Client, TopicHandle};
 use ottla::streams::{StreamsError, Topology, WindowView, Windows};
 use serde_json::json;
 use time::OffsetDateTime;
@@ -34,7 +34,7 @@ fn error_time(line: &str) -> Option<i64> {
 }
 
 async fn upload(
-    log: web::Data<Topic<String, String>>,
+    log: web::Data<TopicHandle<String, String>>,
     site: web::Path<String>,
     body: String,
 ) -> HttpResponse {

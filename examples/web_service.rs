@@ -7,14 +7,14 @@ use std::net::SocketAddr;
 
 use actix_web::{App, HttpResponse, HttpServer, web};
 use ottla::Engine;
-use ottla::client::{Error, Topic};
+use ottla::client::{Error, TopicHandle};
 
 /// Takes an order. The response is sent once the order is in the log and, with the settings in
 /// `main`, flushed to disk, so it survives a power loss.
 async fn order(
     table: web::Path<u32>,
     drink: web::Bytes,
-    orders: web::Data<Topic<String, web::Bytes>>,
+    orders: web::Data<TopicHandle<String, web::Bytes>>,
 ) -> actix_web::Result<HttpResponse> {
     let appended = orders.send(format!("table {table}"), drink).await;
     let appended = appended.map_err(status)?;
@@ -32,7 +32,7 @@ fn status(error: Error) -> actix_web::Error {
 
 /// Returns the HTTP server and its bound addresses.
 fn serve(
-    orders: Topic<String, web::Bytes>,
+    orders: TopicHandle<String, web::Bytes>,
     address: &str,
 ) -> std::io::Result<(actix_web::dev::Server, Vec<SocketAddr>)> {
     let service = move || {

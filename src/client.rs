@@ -1,7 +1,7 @@
 //! The API for applications, on an embedded engine or any Kafka cluster.
 //!
-//! Start with [`Client`]. It gives typed [`Topic`]s, [supervised consumers](ConsumerBuilder) and
-//! [`Table`]s, and works in any actix or tokio task.
+//! Start with [`Client`]. It gives [typed topics](TopicHandle),
+//! [supervised consumers](ConsumerBuilder) and [`Table`]s, and works in any actix or tokio task.
 //!
 //! ```no_run
 //! # async fn run() -> Result<(), ottla::client::Error> {
@@ -60,9 +60,11 @@ pub use ottla_client::{
     Header, Identity, IsolationLevel, Json, LeaderEpoch, Member, MemberAssignment,
     MemberSubscription, MembershipConfig, NewRecord, Offset, Output, PartitionAssignor,
     PartitionCounts, Partitions, Permanent, Position, ProduceError, Producer, ProducerConfig,
-    Record, RecordError, RecordHandler, RecordMetadata, ResetPolicy, Route, Security,
-    SecurityError, SeekTo, Strategy, Table, TableBuilder, TaskState, Tcp, TimestampType, Topic,
-    TopicName, TopicPartition, TransactionCause, TransactionConfig, TransactionError,
-    TransactionInput, TransactionalProducer, Transport, UnknownReset, WeakClient, WireError, admin,
-    consumer, messages, producer,
+    RecordError, RecordHandler, RecordMetadata, ResetPolicy, Route, Security, SecurityError,
+    SeekTo, Strategy, Table, TableBuilder, TaskState, Tcp, TimestampType, TopicName,
+    TopicPartition, TransactionCause, TransactionConfig, TransactionError, TransactionInput,
+    TransactionalProducer, Transport, UnknownReset, WeakClient, WireError, admin, consumer,
+    messages, producer,
 };
+// The crate's root has a `Record` and a `Topic`, and programs import both modules with `*`.
+pub use ottla_client::{Record as TypedRecord, Topic as TopicHandle};

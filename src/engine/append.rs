@@ -88,7 +88,7 @@ impl Topic {
     /// Appends a batch. If all its records have the same key, it goes to that key's partition, the
     /// one that Kafka's Java producer would pick. Batches with no key or several keys are
     /// distributed round-robin. That loses the order per key, so it is logged once per topic: use
-    /// [`send_all`](crate::client::Topic::send_all) to route each record by its key.
+    /// [`send_all`](crate::client::TopicHandle::send_all) to route each record by its key.
     ///
     /// The future borrows nothing, so an actor's handler can return it. Once it has sent the batch,
     /// dropping it does not cancel the append.

@@ -24,7 +24,11 @@ impl RecordHandler<i32, i32> for Counter {
         Ok(())
     }
 
-    async fn handle(&mut self, record: Record<i32, i32>, output: &mut Output) -> HandlerResult {
+    async fn handle(
+        &mut self,
+        record: TypedRecord<i32, i32>,
+        output: &mut Output,
+    ) -> HandlerResult {
         let count = self.counts.entry(record.key).or_default();
         *count += 1;
         output.send(self.table.topic(), record.key, *count)?;
@@ -69,7 +73,7 @@ pub(super) async fn concurrent_handlers_keep_the_order_of_each_key(
     topic.send_all((0..1000).map(|n| (n % 50, n))).await?;
     let (seen, barrier) = (Arc::new(Mutex::new(Vec::new())), Arc::new(Barrier::new(32)));
     let log = Arc::clone(&seen);
-    let handler = async move |record: Record<u64, u64>, _: &mut Output| {
+    let handler = async move |record: TypedRecord<u64, u64>, _: &mut Output| {
         if record.value < 32 {
             barrier.wait().await;
         }

@@ -10,7 +10,8 @@ pub(super) async fn each_error_policy_accounts_for_a_bad_record(client: Client) 
     let raw = client.topic::<(), String>("app.bad").create(1).await?;
     raw.send_all(["0", "{", "2", "3", "4", "5", "6"].map(|text| ((), text))).await?;
     let topic = client.topic::<(), Json<u8>>(raw.name());
-    let handler = async |record: Record<(), Json<u8>>, output: &mut Output| match *record.value {
+    let handler = async |record: TypedRecord<(), Json<u8>>, output: &mut Output| match *record.value
+    {
         2 => Err("busy".into()),
         3 => Err(Permanent::error("no such item")),
         4 => panic!("planted"),
@@ -55,7 +56,7 @@ pub(super) async fn each_error_policy_accounts_for_a_bad_record(client: Client) 
 
 /// Copies three records, and panics at the fourth.
 struct Copier {
-    to: Topic<(), i32>,
+    to: TopicHandle<(), i32>,
     copied: u8,
 }
 
@@ -63,10 +64,10 @@ impl actix::Actor for Copier {
     type Context = actix::Context<Self>;
 }
 
-impl actix::Handler<Record<(), i32>> for Copier {
+impl actix::Handler<TypedRecord<(), i32>> for Copier {
     type Result = HandlerResult<Output>;
 
-    fn handle(&mut self, record: Record<(), i32>, _: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, record: TypedRecord<(), i32>, _: &mut Self::Context) -> Self::Result {
         assert!(self.copied < 3, "planted");
         self.copied += 1;
         let mut output = Output::new();
@@ -105,10 +106,10 @@ impl actix::Actor for ShortLived {
     }
 }
 
-impl actix::Handler<Record<(), i32>> for ShortLived {
+impl actix::Handler<TypedRecord<(), i32>> for ShortLived {
     type Result = HandlerResult<Output>;
 
-    fn handle(&mut self, _: Record<(), i32>, context: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, _: TypedRecord<(), i32>, context: &mut Self::Context) -> Self::Result {
         actix::ActorContext::stop(context);
         Ok(Output::new())
     }

@@ -60,7 +60,9 @@ async fn until(condition: impl Fn() -> bool) {
 }
 
 /// Returns every committed record of a topic.
-async fn read_all<K: Codec, V: Codec>(topic: &Topic<K, V>) -> HandlerResult<Vec<Record<K, V>>> {
+async fn read_all<K: Codec, V: Codec>(
+    topic: &TopicHandle<K, V>,
+) -> HandlerResult<Vec<TypedRecord<K, V>>> {
     let (sender, records) = std::sync::mpsc::channel();
     let reader = topic.consume(&format!("{}.reader", topic.name()));
     let reader = reader.for_each(async move |it, _| sender.send(it).map_err(|_| "closed".into()));
