@@ -9,7 +9,7 @@ use super::handle::{ResultSink, Waiter};
 use super::{Delivery, Producer, ProducerActor};
 use crate::machine::accumulator::{Outputs, ProduceError};
 
-/// Sent by a `Producer` handle: send this batch as it is. The reply goes to the waiter.
+/// Sent by a `Producer` handle: send these records together. The reply goes to the waiter.
 #[derive(Message)]
 #[rtype(result = "()")]
 struct SendBatch {
@@ -19,8 +19,8 @@ struct SendBatch {
 }
 
 impl Producer {
-    /// Enqueues a batch, which is never split. The delivery has the location of its first record.
-    /// Internal to Ottla.
+    /// Enqueues a batch, which is never split but may join one that waits. The delivery has the
+    /// location of its first record. Internal to Ottla.
     #[doc(hidden)]
     pub async fn send_batch(
         &self,

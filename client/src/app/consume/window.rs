@@ -109,7 +109,10 @@ impl Window {
 
     pub(super) fn push(&mut self, records: Vec<ConsumerRecord>) {
         self.input_bytes += records.iter().map(input_size).sum::<usize>();
-        self.queued.extend(records);
+        match self.queued.is_empty() {
+            true => self.queued = records.into(),
+            false => self.queued.extend(records),
+        }
     }
 
     /// Takes the earliest record that may be handled now.

@@ -21,6 +21,8 @@ use crate::{Codec, ConsumerRecord, Error, ErrorPolicy, NewRecord, ProduceError};
 
 /// How long a worker takes further records before it lets the session fetch and commit.
 pub(super) const TIME_SLICE_MS: u64 = 5;
+/// The most records between two reads of the clock, which cost more than a simple handler.
+const CLOCK_STRIDE: u32 = 32;
 
 /// What a session and its workers share.
 pub(super) struct Work {
@@ -66,12 +68,14 @@ struct TypedWorker<K, V, H> {
 impl<K: Codec, V: Codec, H: RecordHandler<K, V>> Worker for TypedWorker<K, V, H> {
     fn run(mut self: Box<Self>, mut job: Job) -> LocalBoxFuture<'static, Box<dyn Worker>> {
         Box::pin(async move {
-            let until = monotonic_ms() + TIME_SLICE_MS;
+            let (until, mut handled) = (monotonic_ms() + TIME_SLICE_MS, 0_u32);
             while let Some(output) = self.process(&job.record).await {
                 self.activity().is_retrying.store(false, Relaxed);
                 let mut window = self.work.window.borrow_mut();
                 window.finish(&job, output);
-                if monotonic_ms() >= until {
+                handled += 1;
+                let is_due = handled.is_power_of_two() || handled.is_multiple_of(CLOCK_STRIDE);
+                if is_due && monotonic_ms() >= until {
                     break;
                 }
                 let Some(next) = window.take() else { break };

@@ -2,10 +2,17 @@
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::{BatchBuilder, BatchIter, Record, RecordIter};
 
 use super::{AccumulatorConfig, NewRecord, Sequence, WholeBatch};
+
+/// Who waits for a record, or for the records from it up to those of the next waiter.
+pub(super) struct Awaited<W> {
+    pub(super) waiter: W,
+    pub(super) timestamp: i64,
+    /// The record's index in the batch.
+    pub(super) index: usize,
+}
 
 /// Records of one partition that are sent together.
 pub(super) struct Batch<W> {
@@ -18,7 +25,7 @@ pub(super) struct Batch<W> {
     /// The encoded batch from the last send attempt, and the producer sequence that it was encoded
     /// with. `builder` is empty once this is set.
     encoded: Option<(Bytes, Option<Sequence>)>,
-    waiters: Vec<(W, i64)>,
+    waiters: Vec<Awaited<W>>,
     /// The number of records. A conditional or encoded batch has one waiter for all of them.
     count: usize,
     /// Whether the batch is written only at an expected offset. It is never split.
@@ -73,19 +80,35 @@ impl<W> Batch<W> {
     }
 
     pub(super) fn append(&mut self, record: &NewRecord, timestamp: i64, waiter: W) {
+        self.waiters.push(Awaited { waiter, timestamp, index: self.count });
         self.push(record, timestamp);
-        self.waiters.push((waiter, timestamp));
     }
 
-    /// Completes a conditional or encoded batch, and closes it.
-    pub(super) fn close_whole(&mut self, whole: WholeBatch, now_ms: i64) {
+    /// Whether an encoded batch of `size` bytes may join this one, which saves a request.
+    pub(super) fn has_room_for(&self, size: usize, batch_size: usize) -> bool {
+        self.attempts == 0 && !self.is_conditional && self.size() + size <= batch_size
+    }
+
+    /// Adds a conditional or encoded batch, and closes this one.
+    pub(super) fn append_whole(
+        &mut self,
+        first: &NewRecord,
+        whole: WholeBatch,
+        now_ms: i64,
+        waiter: W,
+    ) {
+        let timestamp = first.timestamp.unwrap_or(now_ms);
+        self.waiters.push(Awaited { waiter, timestamp, index: self.count });
         match whole {
             WholeBatch::Conditional(rest) => {
+                self.push(first, timestamp);
                 rest.iter().for_each(|it| self.push(it, it.timestamp.unwrap_or(now_ms)));
                 self.is_conditional = true;
             }
-            WholeBatch::Encoded(batch) => (self.count, self.builder) = (batch.len(), *batch),
+            WholeBatch::Encoded(batch) if self.count == 0 => self.builder = *batch,
+            WholeBatch::Encoded(batch) => self.builder.append(&batch),
         }
+        self.count = self.builder.len();
         self.is_open = false;
     }
 
@@ -115,7 +138,7 @@ impl<W> Batch<W> {
         if let Some(level) = config.compression_level {
             builder = builder.compression_level(level);
         }
-        let bytes = builder.build(Offset::ZERO, LeaderEpoch::NONE, config.compression);
+        let bytes = builder.into_bytes(config.compression);
         self.encoded = Some((bytes.clone(), self.sequence));
         bytes
     }
@@ -128,10 +151,11 @@ impl<W> Batch<W> {
     /// Splits the batch into two halves, in order.
     pub(super) fn split(self) -> [Self; 2] {
         let records = self.encoded.as_ref().map(|(bytes, _)| records_of(bytes)).unwrap_or_default();
-        let middle = self.len() / 2;
-        let (first, second) = records.split_at(middle.min(records.len()));
         let mut left = self.waiters;
-        let right = left.split_off(middle);
+        let mut right = left.split_off(left.len() / 2);
+        let middle = right.first().map_or(0, |it| it.index);
+        right.iter_mut().for_each(|it| it.index -= middle);
+        let (first, second) = records.split_at(middle.min(records.len()));
         let part = |records: &[(Record, i64)], waiters, skipped: usize| Self {
             key: (self.key.0, self.key.1 + skipped),
             created_ms: self.created_ms,
@@ -151,7 +175,7 @@ impl<W> Batch<W> {
         [part(first, left, 0), part(second, right, middle)]
     }
 
-    pub(super) fn into_waiters(self) -> Vec<(W, i64)> {
+    pub(super) fn into_waiters(self) -> Vec<Awaited<W>> {
         self.waiters
     }
 }

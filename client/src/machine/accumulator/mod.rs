@@ -27,7 +27,7 @@ mod sequence;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use batch::Batch;
+use batch::{Awaited, Batch};
 use bytes::Bytes;
 pub use config::AccumulatorConfig;
 pub use error::ProduceError;
@@ -478,14 +478,23 @@ impl<W> Accumulator<W> {
         if waiting.whole.is_some() {
             queue.close_open();
         }
-        let joined = queue.open_for(weight, self.config.batch_size);
+        let limit = self.config.batch_size;
+        let joined = match &waiting.whole {
+            // An empty batch must fail alone.
+            Some(WholeBatch::Encoded(batch)) if !batch.is_empty() => {
+                let limit = limit.min(self.config.max_request_size / 2);
+                queue.newest().is_some_and(|it| it.has_room_for(batch.size_in_bytes(), limit))
+            }
+            _ => queue.open_for(weight, limit),
+        };
         let number = waiting.number;
         if !joined {
             queue.push(Batch::open(number, waiting.accepted_ms));
         }
-        queue.append(waiting.record, timestamp, waiting.waiter);
-        if let Some(whole) = waiting.whole {
-            queue.close_whole(whole, now.wall_ms);
+        let batch = queue.newest().expect("a batch was joined or begun");
+        match waiting.whole {
+            None => batch.append(&waiting.record, timestamp, waiting.waiter),
+            Some(whole) => batch.append_whole(&waiting.record, whole, now.wall_ms, waiting.waiter),
         }
         let full = queue.close_full(self.config.batch_size);
         if joined {
@@ -514,10 +523,10 @@ impl<W> Accumulator<W> {
         out: &mut Outputs<W>,
     ) {
         self.untrack(batch.number());
-        for (delta, (waiter, timestamp)) in (0..).zip(batch.into_waiters()) {
+        for Awaited { waiter, timestamp, index } in batch.into_waiters() {
             let result = result.map(|(base, appended)| RecordMetadata {
                 partition: partition.clone(),
-                offset: if base == Offset::NONE { base } else { base.plus(delta) },
+                offset: if base == Offset::NONE { base } else { base.plus(index as i64) },
                 timestamp: if appended < 0 { timestamp } else { appended },
             });
             out.push(Output::Done { waiter, result });

@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 
 use ottla_wire::base::{ProducerEpoch, ProducerId};
 
+use super::Sequence;
 use super::batch::Batch;
-use super::{NewRecord, Sequence};
 
 /// The number of batches per producer that a leader retains for deduplication (KIP-98).
 const DEDUP_WINDOW: u64 = 5;
@@ -86,17 +86,9 @@ impl<W> Queue<W> {
         self.waiting.push_back(batch);
     }
 
-    pub(super) fn append(&mut self, record: NewRecord, timestamp: i64, waiter: W) {
-        if let Some(last) = self.waiting.back_mut() {
-            last.append(&record, timestamp, waiter);
-        }
-    }
-
-    /// Completes the conditional or encoded batch that was just begun.
-    pub(super) fn close_whole(&mut self, whole: super::WholeBatch, now_ms: i64) {
-        if let Some(last) = self.waiting.back_mut() {
-            last.close_whole(whole, now_ms);
-        }
+    /// The waiting batch that new records would join.
+    pub(super) fn newest(&mut self) -> Option<&mut Batch<W>> {
+        self.waiting.back_mut()
     }
 
     /// Closes the open batch if it is full. Returns whether the last batch is closed.

@@ -183,7 +183,7 @@ impl<W> Accumulator<W> {
         queue.release_sequence(&batch);
         self.untrack(batch.number());
         let waiters = batch.into_waiters().into_iter();
-        out.extend(waiters.map(|(waiter, _)| Output::Mismatch { waiter, end }));
+        out.extend(waiters.map(|it| Output::Mismatch { waiter: it.waiter, end }));
     }
 
     fn split(

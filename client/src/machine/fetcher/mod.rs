@@ -325,6 +325,8 @@ impl Fetcher {
                 held.push_back(fetched);
                 continue;
             }
+            records
+                .reserve((limit - records.len()).min(fetched.size() / size_of::<ConsumerRecord>()));
             let failed = fill(&mut records, limit, &mut fetched, &self.config);
             let next = fetched.next;
             debug_assert!(next >= state.position.offset, "{}: back to {next}", fetched.partition);

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::condition::is_condition;
 use super::header::{CONTROL, LOG_APPEND_TIME, TRANSACTIONAL};
 use super::{
-    BatchHeader, BuiltBatch, Compression, NO_TIMESTAMP, TimestampType, compress, crc, varint,
+    BatchHeader, BuiltBatch, Compression, NO_TIMESTAMP, TimestampType, compress, crc, raw, varint,
 };
 use crate::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
@@ -172,6 +172,16 @@ impl BatchBuilder {
         self
     }
 
+    /// Adds the records of another batch at the next offsets.
+    pub fn append(&mut self, other: &Self) {
+        let walked = raw::walk(other.records(), other.count, |record| {
+            let delta = self.last_offset_delta.saturating_add(1);
+            let timestamp = other.base_timestamp.wrapping_add(record.timestamp_delta);
+            self.push_at(delta, timestamp, record.key, record.value, record.headers);
+        });
+        assert!(walked.is_ok(), "a builder holds well-formed records");
+    }
+
     /// Reserves space for the header and the expected records, each `body` bytes plus its length.
     fn reserve(&mut self, body: usize) {
         /// The most bytes to preallocate on the basis of the expected record count, which is only
@@ -246,6 +256,28 @@ impl BatchBuilder {
     /// parsed when it is appended to a log. Uncompressed records are not copied.
     #[must_use]
     pub fn finish(mut self, compression: Compression) -> BuiltBatch {
+        BuiltBatch {
+            header: self.seal(compression),
+            payload: Bytes::from(self.buffer).slice(BatchHeader::SIZE..),
+            oldest_timestamp: self.oldest_timestamp,
+            keyless: self.keyless,
+            conditional: self.conditional,
+            contiguous: self.contiguous,
+        }
+    }
+
+    /// Encodes the batch as a producer sends it. Uncompressed records are not copied.
+    #[must_use]
+    pub fn into_bytes(mut self, compression: Compression) -> Bytes {
+        let header = self.seal(compression);
+        if let Some(front) = self.buffer.get_mut(..BatchHeader::SIZE) {
+            front.copy_from_slice(&header.encode());
+        }
+        self.buffer.into()
+    }
+
+    /// Compresses the records in the buffer, and returns their header with its checksum.
+    fn seal(&mut self, compression: Compression) -> BatchHeader {
         self.buffer.resize(self.buffer.len().max(BatchHeader::SIZE), 0);
         let compressed = self.compressed(compression);
         let codec = if compressed.is_some() { compression } else { Compression::None };
@@ -258,14 +290,7 @@ impl BatchBuilder {
             front.copy_from_slice(&header.encode());
         }
         header.crc = crc::crc32c(self.buffer.get(crc::CRC_START..).unwrap_or_default());
-        BuiltBatch {
-            header,
-            payload: Bytes::from(self.buffer).slice(BatchHeader::SIZE..),
-            oldest_timestamp: self.oldest_timestamp,
-            keyless: self.keyless,
-            conditional: self.conditional,
-            contiguous: self.contiguous,
-        }
+        header
     }
 
     fn compressed(&self, compression: Compression) -> Option<Vec<u8>> {

@@ -501,3 +501,24 @@ fn a_transactional_producer_never_bumps_its_own_epoch() {
     bench.machine.use_transactional_producer(ProducerId(7), ProducerEpoch(4));
     assert_eq!(sent(&bench.record("b", 2)), [(1, 1, 0)]);
 }
+
+#[test]
+fn waiting_encoded_batches_share_a_request_and_split_only_between_callers() {
+    let mut bench = Bench::known();
+    for (waiter, count) in [(1, 1), (2, 5), (3, 2)] {
+        let mut batch = BatchBuilder::new();
+        (0..count).for_each(|_| _ = batch.push(count, None, Some(b"v"), &[("h", None)]));
+        let to = TopicPartition::new("t", 0);
+        bench.machine.on_batch(bench.now, &bench.metadata, &to, batch, waiter, &mut bench.out);
+    }
+    let outputs = bench.poll();
+    assert_eq!(sent(&outputs), [(1, 8, 1)]);
+    let Output::Send { batches, .. } = &outputs[0] else { panic!("{outputs:?}") };
+    let valid = ottla_wire::record::validate(batches[0].records.clone(), &Default::default(), 0);
+    assert_eq!(valid.unwrap().header.max_timestamp, 5);
+    assert_eq!(sent(&bench.respond(1, ResponseError::MessageTooLarge.code(), -1)), [(2, 1, 1)]);
+    let outputs = bench.respond(2, 0, 10);
+    assert_eq!((results(&outputs), sent(&outputs)), (vec![(1, 10)], vec![(3, 7, 2)]));
+    assert_eq!(results(&bench.respond(3, 0, 11)), [(2, 11), (3, 16)]);
+    assert!(bench.machine.is_idle());
+}
