@@ -10,7 +10,6 @@ use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use super::builder::Settings;
-use super::lookups::PartitionCache;
 use crate::task::threads::{EventLoop, Job, run_on_new_thread};
 use crate::task::{Control, catch_panic};
 use crate::{
@@ -32,7 +31,6 @@ pub struct WeakClient(Weak<Inner>);
 
 pub(super) struct Inner {
     pub(super) settings: Settings,
-    pub(super) partition_counts: PartitionCache,
     has_threads: bool,
     parts: Mutex<Parts>,
     is_closed: watch::Sender<bool>,
@@ -106,7 +104,6 @@ impl Client {
     pub(super) fn new(settings: Settings, event_loop: Option<EventLoop>) -> Self {
         Self(Arc::new(Inner {
             settings,
-            partition_counts: PartitionCache::default(),
             has_threads: event_loop.is_none(),
             parts: Mutex::new(Parts { event_loop, ..Parts::default() }),
             is_closed: watch::Sender::new(false),
@@ -168,6 +165,10 @@ impl Client {
     pub async fn producer(&self) -> Result<Producer, Error> {
         let start = |client: &Self| Ok(Producer::start(client.producer_config())?);
         self.shared(|parts| &mut parts.producer, Producer::is_running, start).await
+    }
+
+    pub(super) fn started_producer(&self) -> Option<Producer> {
+        self.0.parts.lock().producer.clone()
     }
 
     /// Returns the shared admin client.

@@ -6,18 +6,28 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::protocol::StrBytes;
-use parking_lot::Mutex;
+use ottla_wire::base::TopicId;
 use tokio::time::{Instant, sleep};
 
 use crate::admin::{NewTopic, OffsetSpec, Refusal};
-use crate::{Client, ClientError, Error, Offset, Route, TopicPartition};
+use crate::{Client, ClientError, Error, Offset, Producer, Route, TopicPartition};
 
 /// How often a topic is looked up before it counts as missing. Brokers learn of a new topic at
 /// different times.
 const UNKNOWN_TOPIC_ATTEMPTS: u32 = 10;
 
-/// The partition count of each topic in use, and when it was looked up.
-pub(super) type PartitionCache = Mutex<BTreeMap<String, (i32, Instant)>>;
+/// A topic as a broker has described it.
+pub(super) struct Described {
+    /// Nil if the broker reports none.
+    pub(super) id: TopicId,
+    pub(super) count: i32,
+}
+
+impl Described {
+    pub(super) fn partitions(&self, topic: &str) -> Vec<TopicPartition> {
+        (0..self.count).map(|index| TopicPartition::new(topic, index)).collect()
+    }
+}
 
 impl Client {
     /// Checks that a broker responds.
@@ -30,6 +40,10 @@ impl Client {
     /// Asks once for a topic's partition count.
     #[doc(hidden)]
     pub async fn describe(&self, topic: &str, auto_create: bool) -> Result<i32, Error> {
+        Ok(self.describe_once(topic, auto_create).await?.count)
+    }
+
+    async fn describe_once(&self, topic: &str, auto_create: bool) -> Result<Described, Error> {
         let topic = topic.to_owned();
         let name = StrBytes::from_string(topic.clone()).into();
         let request = MetadataRequest::default()
@@ -38,12 +52,14 @@ impl Client {
         let response = self.admin().await?.ask(Route::Any, request).await?;
         let found = response.topics.first().ok_or(ClientError::NotKnown)?;
         let count = i32::try_from(found.partitions.len()).unwrap_or(i32::MAX);
-        let mut cache = self.0.partition_counts.lock();
-        cache.remove(&topic);
         match ResponseError::try_from_code(found.error_code) {
             None if count > 0 => {
-                cache.insert(topic, (count, Instant::now()));
-                Ok(count)
+                if let Some(producer) = self.started_producer()
+                    && producer.partition_count(&topic).is_some_and(|known| known != count)
+                {
+                    producer.learn_partition_count(&topic, count).await;
+                }
+                Ok(Described { id: found.topic_id, count })
             }
             Some(error) if !error.is_retriable() => {
                 Err(Error::Topic { topic, cause: Refusal { error, message: None } })
@@ -55,13 +71,17 @@ impl Client {
     /// Looks up the partition count of a topic that may have just been created.
     #[doc(hidden)]
     pub async fn partition_count(&self, topic: &str) -> Result<i32, Error> {
+        Ok(self.look_up(topic).await?.count)
+    }
+
+    pub(super) async fn look_up(&self, topic: &str) -> Result<Described, Error> {
         for _ in 1..UNKNOWN_TOPIC_ATTEMPTS {
-            match self.describe(topic, false).await {
+            match self.describe_once(topic, false).await {
                 Err(Error::UnknownTopic(_)) => sleep(self.config().retry_backoff).await,
                 result => return result,
             }
         }
-        self.describe(topic, false).await
+        self.describe_once(topic, false).await
     }
 
     /// Like [`Self::partition_count`], but waits up to `max.block.ms` for the topic and a broker.
@@ -78,18 +98,26 @@ impl Client {
         }
     }
 
-    /// The partition count by which to route records; at most `metadata.max.age.ms` old.
-    pub(super) async fn cached_partition_count(&self, topic: &str) -> Result<i32, Error> {
-        let cached = self.0.partition_counts.lock().get(topic).copied();
-        match cached {
-            Some((count, at)) if at.elapsed() < self.config().metadata_max_age => Ok(count),
-            _ => self.await_topic(topic, self.config().auto_create_topics).await,
+    /// The partition count by which `producer` routes the keys of a topic.
+    pub(super) async fn routing_count(
+        &self,
+        producer: &Producer,
+        topic: &str,
+    ) -> Result<i32, Error> {
+        if let Some(count) = producer.partition_count(topic) {
+            return Ok(count);
         }
+        // Boxed, so that the future of every write stays small.
+        Box::pin(async {
+            let found = self.await_topic(topic, self.config().auto_create_topics).await?;
+            producer.learn_partition_count(topic, found).await;
+            Ok(producer.partition_count(topic).unwrap_or(found))
+        })
+        .await
     }
 
     pub(super) async fn partitions(&self, topic: &str) -> Result<Vec<TopicPartition>, Error> {
-        let count = self.partition_count(topic).await?;
-        Ok((0..count).map(|index| TopicPartition::new(topic, index)).collect())
+        Ok(self.look_up(topic).await?.partitions(topic))
     }
 
     /// Creates a topic unless it exists. It looks first, because that needs no right to create.

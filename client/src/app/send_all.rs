@@ -57,7 +57,8 @@ struct Batches<'a> {
 
 impl<'a> Batches<'a> {
     async fn new(client: &'a Client, topic: &'a str, records: usize) -> Result<Self, Error> {
-        let count = client.cached_partition_count(topic).await? as usize;
+        let producer = client.producer().await?;
+        let count = client.routing_count(&producer, topic).await? as usize;
         let config = &client.0.settings.producer;
         let batching = &config.batching;
         let limit = (batching.max_request_size / 2).min(config.buffer_memory / count);
@@ -65,7 +66,7 @@ impl<'a> Batches<'a> {
         Ok(Self {
             client,
             topic,
-            producer: client.producer().await?,
+            producer,
             open: (0..count).map(|_| BatchBuilder::new().expecting(expected)).collect(),
             pending: VecDeque::new(),
             batch_size: batching.batch_size.min(limit),
@@ -125,6 +126,6 @@ impl<'a> Batches<'a> {
     }
 
     async fn explain(&self, cause: ProduceError) -> Error {
-        self.client.send_error(self.topic.to_owned(), cause).await
+        Box::pin(self.client.send_error(self.topic.to_owned(), cause)).await
     }
 }

@@ -1,5 +1,6 @@
 //! The producer handle, which takes records and returns delivery futures.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -9,10 +10,10 @@ use std::time::Duration;
 
 use actix::{Addr, Handler, Message};
 use ottla_runtime::{random, start_here, tell};
-use ottla_wire::base::Offset;
+use ottla_wire::base::{Offset, TopicName};
 use ottla_wire::record::Header;
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot, watch};
 
 use super::ProducerActor;
 use super::conditional::Rejected;
@@ -168,8 +169,8 @@ impl Future for Delivery {
     }
 }
 
-/// The actor's address, shared by all handles.
-struct Link(Addr<ProducerActor>);
+/// The actor's address and its partition counts, shared by all handles.
+struct Link(Addr<ProducerActor>, watch::Receiver<BTreeMap<TopicName, i32>>);
 
 impl Drop for Link {
     fn drop(&mut self) {
@@ -222,8 +223,9 @@ impl Producer {
         let actor =
             ProducerActor::new(machine, cluster, Arc::clone(&inbox), config.acks, transactions);
         let buffer_memory = config.buffer_memory.min(Semaphore::MAX_PERMITS);
+        let counts = actor.partition_counts.subscribe();
         Ok(Self {
-            link: Arc::new(Link(start_here(name, actor))),
+            link: Arc::new(Link(start_here(name, actor), counts)),
             inbox,
             buffer: Arc::new(Semaphore::new(buffer_memory)),
             buffer_memory,
@@ -293,6 +295,10 @@ impl Producer {
     /// Whether the producer still accepts records.
     pub(crate) fn is_running(&self) -> bool {
         self.link.0.connected() && !self.buffer.is_closed()
+    }
+
+    pub(super) fn partition_counts(&self) -> &watch::Receiver<BTreeMap<TopicName, i32>> {
+        &self.link.1
     }
 
     pub(super) fn tell<M>(&self, message: M)

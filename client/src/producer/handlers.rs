@@ -122,6 +122,7 @@ impl ProducerActor {
         outputs: &mut Outputs<super::Waiter>,
     ) {
         self.metadata.in_flight = false;
+        self.publish_partition_counts();
         let backoff = self.cluster.config().retry_backoff.as_millis();
         let backoff = u64::try_from(backoff).unwrap_or(u64::MAX);
         self.metadata.not_before = monotonic_ms().saturating_add(backoff);

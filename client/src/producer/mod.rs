@@ -7,6 +7,7 @@ mod handle;
 mod handlers;
 pub mod messages;
 pub(crate) mod outputs;
+mod partitions;
 mod transactional;
 mod transactions;
 
@@ -47,6 +48,7 @@ pub struct ProducerActor {
     flushes: HashMap<u64, oneshot::Sender<()>>,
     next_flush: u64,
     metadata: MetadataRefresh,
+    partition_counts: partitions::PublishedCounts,
     deadlines: DeadlineDriver,
     /// The in-flight requests. They are aborted with the actor, which closes its connections.
     tasks: JoinSet<()>,
@@ -105,6 +107,7 @@ impl ProducerActor {
             flushes: HashMap::default(),
             next_flush: 0,
             metadata,
+            partition_counts: Default::default(),
             deadlines: DeadlineDriver::new(),
             tasks: JoinSet::new(),
             closing: false,

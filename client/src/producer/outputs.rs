@@ -104,7 +104,9 @@ impl ProducerActor {
         }
         needs.in_flight = true;
         let age = self.cluster.config().metadata_max_age.as_millis();
-        needs.stale_at = monotonic_ms().saturating_add(u64::try_from(age).unwrap_or(u64::MAX));
+        let stale_at = monotonic_ms().saturating_add(u64::try_from(age).unwrap_or(u64::MAX));
+        // A refresh of some topics does not postpone that of the others.
+        needs.stale_at = needs.stale_at.min(stale_at);
         let topics: Vec<TopicName> = std::mem::take(&mut needs.topics).into_iter().collect();
         needs.used.extend(topics.iter().cloned());
         let (cluster, actor) = (Rc::clone(&self.cluster), ctx.address());

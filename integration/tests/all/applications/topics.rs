@@ -66,3 +66,20 @@ pub(super) async fn a_table_reports_an_undecodable_record(client: Client) -> Han
     assert_eq!(topic.table().skip_undecodable().await?.entries()?, [("a".to_owned(), 1)]);
     Ok(())
 }
+
+pub(super) async fn send_and_send_all_route_alike_after_partitions_are_added(
+    client: Client,
+) -> HandlerResult {
+    let topic = client.topic::<i32, ()>("app.grown").create(1).await?;
+    topic.send(-1, ()).await?;
+    client.admin().await?.create_partitions(&[(topic.name(), 3)]).await?.remove(0).1?;
+    while topic.partitions().await? < 3 {}
+    topic.send_all((0..8).map(|key| (key, ())).collect::<Vec<_>>()).await?;
+    let records = read_all(&topic).await?;
+    assert!(records.iter().any(|record| record.partition > 0));
+    for record in records {
+        let partition = topic.send(record.key, ()).await?.partition.partition;
+        assert!(record.key < 0 || partition == record.partition, "key {}", record.key);
+    }
+    Ok(())
+}
