@@ -1,5 +1,6 @@
 //! Tests of an engine's clients: the in-process transport, and principals on every node.
 
+use futures_util::TryStreamExt;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ApiVersionsRequest;
 use ottla_client::{Client, Connection, NewRecord, ProduceError, Tcp, TopicPartition};
@@ -8,7 +9,7 @@ use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::{BrokerId, Offset};
 
 use super::acl_tests::grant;
-use super::cluster_tests::{TIMEOUT, until};
+use super::cluster_tests::{TIMEOUT, collector, receive, until};
 use super::group::text;
 use super::*;
 
@@ -113,5 +114,23 @@ async fn only_a_batch_whose_keys_are_ignored_is_logged() {
     engine.topic("placed").partition(1).append(mixed.clone()).await.unwrap();
     engine.topic("mixed").append(mixed).await.unwrap();
     assert_eq!(Vec::from_iter(engine.shared.warned_of_keys.lock().clone()), ["mixed".into()]);
+    engine.stop().await;
+}
+
+#[actix::test]
+async fn readers_do_not_carry_their_positions_into_a_recreated_topic() {
+    let engine = Engine::ephemeral().without_listener().start().await.unwrap();
+    let log = engine.topic("t").partition(0);
+    log.append(Batch::value("old")).await.unwrap();
+    let mut stream = log.stream(Offset(0));
+    stream.try_next().await.unwrap();
+    let (subscriber, mut deliveries) = collector();
+    let _member = engine.group("g").join(&["t"], subscriber).await.unwrap();
+    assert_eq!(receive(&mut deliveries, 1).await, ["old"]);
+    engine.admin().delete_topic("t").await.unwrap();
+    log.append(["a", "b"].into_iter().collect()).await.unwrap();
+    assert_eq!(stream.try_next().await.unwrap_err().code(), ResponseError::UnknownTopicOrPartition);
+    let received = tokio::time::timeout(TIMEOUT, receive(&mut deliveries, 1)).await;
+    assert_eq!(received.unwrap(), ["a", "b"]);
     engine.stop().await;
 }

@@ -3,8 +3,8 @@
 use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use ottla_wire::base::Offset;
 
-use super::subscribe::{LONG_POLL, recover};
-use super::{EngineError, Partition, ReadOptions, Record};
+use super::subscribe::{long_poll, recover};
+use super::{EngineError, Partition, Record};
 
 impl Partition {
     /// Streams the records starting at an offset, including future ones. It buffers only the rest
@@ -33,16 +33,18 @@ impl Partition {
     /// # }
     /// ```
     pub fn stream(&self, from: Offset) -> BoxStream<'static, Result<Record, EngineError>> {
-        let reads = stream::try_unfold((self.clone(), from), |(partition, from)| async move {
-            let (records, next) =
-                match partition.read_with(from, ReadOptions::wait(LONG_POLL)).await {
-                    Ok(read) => (read.records, read.next_offset),
-                    Err(error) => (Vec::new(), recover(&partition, error, from).await?),
-                };
+        let read = |(partition, from): (Self, Offset)| async move {
+            let (records, next) = match long_poll(&partition, from).await {
+                Ok(read) => (read.records, read.next_offset),
+                Err(error) => (Vec::new(), recover(&partition, error, from).await?),
+            };
             Ok::<_, EngineError>(Some((stream::iter(records).map(Ok), (partition, next))))
+        };
+        let Self { topic, index } = self.clone();
+        let begun = stream::once(async move {
+            topic.ensure_exists().await?;
+            Ok::<_, EngineError>(stream::try_unfold((topic.pinned().partition(index), from), read))
         });
-        let topic = self.topic().clone();
-        let begun = stream::once(async move { topic.ensure_exists().await.map(|()| reads) });
         begun.try_flatten().try_flatten().boxed()
     }
 }

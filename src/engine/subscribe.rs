@@ -15,7 +15,7 @@ use tokio::task::{JoinHandle, JoinSet};
 use super::{EngineError, Partition, Read, ReadOptions, Record, Topic};
 
 /// The maximum wait of one long poll.
-pub(super) const LONG_POLL: Duration = Duration::from_secs(10);
+const LONG_POLL: Duration = Duration::from_secs(10);
 
 /// The backoff before a rejected read is retried, like a client's `retry.backoff.ms`.
 pub(super) const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -232,6 +232,7 @@ impl Topic {
         from: StartAt,
     ) -> Result<Subscription, EngineError> {
         self.ensure_exists().await?;
+        let topic = self.pinned();
         let mut begin = BTreeMap::new();
         for index in 0..self.partition_count()? {
             let partition = self.partition(index);
@@ -246,11 +247,8 @@ impl Topic {
             begin.insert(index, offset);
         }
         let positions = Arc::new(Mutex::new(begin));
-        let pump = Pump {
-            topic: self.clone(),
-            subscriber: Arc::new(subscriber),
-            positions: Arc::clone(&positions),
-        };
+        let pump =
+            Pump { topic, subscriber: Arc::new(subscriber), positions: Arc::clone(&positions) };
         Ok(Subscription { positions, task: tokio::task::spawn_local(pump.run()), end: None })
     }
 }
@@ -347,7 +345,7 @@ async fn next(
     subscriber: &Recipient<Delivery>,
     from: Offset,
 ) -> Result<Offset, SubscriptionEnd> {
-    let read = match partition.read_with(from, ReadOptions::wait(LONG_POLL)).await {
+    let read = match long_poll(partition, from).await {
         Ok(read) => read,
         Err(error) => {
             return recover(partition, error, from).await.map_err(SubscriptionEnd::Failed);
@@ -402,9 +400,20 @@ pub(super) async fn recover(
         return Ok(from.max(first));
     }
     let exists = partition.topic().partition_count().is_ok_and(|count| partition.index() < count);
-    if !exists || !error.is_retriable() {
+    if !exists || partition.topic().is_deleted() || !error.is_retriable() {
         return Err(error);
     }
     tokio::time::sleep(RETRY_BACKOFF).await;
     Ok(from)
+}
+
+/// Waits for records at a position in a [pinned](Topic::pinned) topic.
+pub(super) async fn long_poll(partition: &Partition, from: Offset) -> Result<Read, EngineError> {
+    if !partition.topic().is_deleted() {
+        let read = partition.read_with(from, ReadOptions::wait(LONG_POLL)).await;
+        if !partition.topic().is_deleted() {
+            return read;
+        }
+    }
+    Err(PartitionError::UnknownPartition.into())
 }

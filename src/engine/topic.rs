@@ -10,7 +10,7 @@ use ottla_client::machine::partition_for_key;
 use ottla_log::partition::PartitionError;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_metadata::validate_topic_name;
-use ottla_wire::base::{TopicName, TopicPartition};
+use ottla_wire::base::{TopicId, TopicName, TopicPartition};
 use tokio::sync::{Mutex, Semaphore};
 
 use super::batch::Keys;
@@ -55,6 +55,8 @@ pub struct Topic {
 struct Inner {
     shared: Arc<Shared>,
     name: TopicName,
+    /// If set, a topic of this name with another id counts as missing.
+    pinned: Option<TopicId>,
     in_flight: Arc<Semaphore>,
     /// An append holds this lock from before it waits for an in-flight slot and memory until it is
     /// sent to its partition, which keeps appends in order.
@@ -86,10 +88,30 @@ pub struct Partition {
 
 impl Topic {
     pub(super) fn new(shared: Arc<Shared>, name: &str) -> Self {
+        Self::with_id(shared, name, None)
+    }
+
+    /// A handle for a reader that keeps a position, which would skip records of a recreated topic.
+    pub(super) fn pinned(&self) -> Self {
+        let id = self.id().unwrap_or_default();
+        let Self { inner, .. } = Self::with_id(Arc::clone(self.shared()), self.name(), Some(id));
+        Self { inner, ..*self }
+    }
+
+    /// Whether the topic that this handle is pinned to has been deleted.
+    pub(super) fn is_deleted(&self) -> bool {
+        self.inner.pinned.is_some_and(|id| self.id() != Some(id))
+    }
+
+    fn id(&self) -> Option<TopicId> {
+        self.shared().node_until_shutdown().image.load().topic(self.name()).map(|topic| topic.id)
+    }
+
+    fn with_id(shared: Arc<Shared>, name: &str, pinned: Option<TopicId>) -> Self {
         let in_flight = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
         let turn = AtomicUsize::new(0);
         let gate = Mutex::new(());
-        let inner = Arc::new(Inner { shared, name: name.into(), in_flight, gate, turn });
+        let inner = Arc::new(Inner { shared, name: name.into(), pinned, in_flight, gate, turn });
         Self {
             inner,
             acks: Acks::default(),

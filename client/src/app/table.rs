@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use ottla_wire::base::TopicId;
 use parking_lot::RwLock;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
@@ -15,7 +16,7 @@ use super::topic::decode;
 use crate::admin::OffsetSpec;
 use crate::task::{Backoff, Control, StopSignal, TableReader, supervise};
 use crate::{
-    BoxError, Codec, ConsumerError, ConsumerRecord, Encode, Error, FetchError, Offset,
+    BoxError, Codec, ConsumerError, ConsumerRecord, Encode, Error, FetchError, NewRecord, Offset,
     RecordMetadata, Topic, TopicPartition,
 };
 
@@ -24,7 +25,13 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The entries by encoded key, which is also how compaction identifies them.
 type Entries<K, V> = BTreeMap<Box<[u8]>, (K, V)>;
-type Positions = BTreeMap<TopicPartition, Offset>;
+
+/// How far a table has read the topic with this id.
+#[derive(Default)]
+struct Positions {
+    topic_id: TopicId,
+    offsets: BTreeMap<TopicPartition, Offset>,
+}
 
 /// The options of a [`Table`]. Awaiting it returns the table once it holds every committed record.
 #[derive(Debug)]
@@ -45,9 +52,9 @@ struct Shared<K, V> {
     options: TableBuilder<K, V>,
     /// The entries, or why the table has stopped following its topic.
     entries: RwLock<Result<Entries<K, V>, Error>>,
-    /// How far `entries` reflects each partition; `None` before the first restore has ended.
-    positions: watch::Sender<Option<Positions>>,
-    /// Tells the task to look for added partitions.
+    /// How far `entries` reflects each partition; empty before the first restore has ended.
+    positions: watch::Sender<Arc<Positions>>,
+    /// Tells the task to look up its topic again.
     refresh: Notify,
 }
 
@@ -71,7 +78,7 @@ impl<K: Codec + Sync, V: Codec + Sync> IntoFuture for TableBuilder<K, V> {
         Box::pin(async move {
             // The task would retry an unreachable broker forever.
             self.topic.partitions().await?;
-            let (positions, mut restored) = watch::channel(None);
+            let (positions, mut restored) = watch::channel(Arc::default());
             let entries = RwLock::new(Ok(Entries::new()));
             let shared =
                 Arc::new(Shared { options: self, entries, positions, refresh: Notify::new() });
@@ -123,7 +130,7 @@ impl<K: Codec, V: Codec> Table<K, V> {
     /// # Errors
     /// As [`Topic::send`] and [`wait_for`](Self::wait_for).
     pub async fn put(&self, key: impl Encode<K>, value: impl Encode<V>) -> Result<(), Error> {
-        self.wait_for(&self.topic().send(key, value).await?).await
+        self.write(self.topic().record(key, value)?).await
     }
 
     /// Writes a tombstone and waits until the table has read it.
@@ -131,7 +138,17 @@ impl<K: Codec, V: Codec> Table<K, V> {
     /// # Errors
     /// As [`put`](Self::put).
     pub async fn delete(&self, key: impl Encode<K>) -> Result<(), Error> {
-        self.wait_for(&self.topic().delete(key).await?).await
+        self.write(self.topic().tombstone(key)?).await
+    }
+
+    async fn write(&self, record: NewRecord) -> Result<(), Error> {
+        let before = Arc::clone(&self.shared.positions.borrow());
+        let write = self.topic().client().send(record).await?;
+        // A write below the table's earlier position went to a log that has replaced the one read.
+        match before.offsets.get(&write.partition) > Some(&write.offset) {
+            true => self.sync().await,
+            false => self.wait_for(&write).await,
+        }
     }
 
     /// Waits until the table has read a given write.
@@ -147,7 +164,7 @@ impl<K: Codec, V: Codec> Table<K, V> {
         if write.offset == Offset::NONE {
             return self.sync().await;
         }
-        self.reach(write.partition.clone(), write.offset.plus(1)).await
+        self.reach(None, write.partition.clone(), write.offset.plus(1)).await
     }
 
     /// Waits until the table has read every write and transaction acknowledged before this call.
@@ -156,17 +173,24 @@ impl<K: Codec, V: Codec> Table<K, V> {
     /// The table has stopped following its topic, or `default.api.timeout.ms` has passed.
     pub async fn sync(&self) -> Result<(), Error> {
         let client = self.topic().client();
-        let partitions = client.partitions(self.topic().name()).await?;
+        let found = client.look_up(self.topic().name()).await?;
+        let partitions = found.partitions(self.topic().name());
         for (partition, end) in client.offsets(&partitions, OffsetSpec::Latest).await? {
-            self.reach(partition, end).await?;
+            self.reach(Some(found.id), partition, end).await?;
         }
         Ok(())
     }
 
-    async fn reach(&self, partition: TopicPartition, offset: Offset) -> Result<(), Error> {
+    async fn reach(
+        &self,
+        topic_id: Option<TopicId>,
+        partition: TopicPartition,
+        offset: Offset,
+    ) -> Result<(), Error> {
         let mut positions = self.shared.positions.subscribe();
         let reached = positions.wait_for(|positions| {
-            let position = positions.as_ref().and_then(|all| all.get(&partition));
+            let is_same_topic = topic_id.is_none_or(|id| id == positions.topic_id);
+            let position = positions.offsets.get(&partition).filter(|_| is_same_topic);
             if position.is_none() {
                 self.shared.refresh.notify_one();
             }
@@ -190,7 +214,8 @@ impl<K: Codec, V: Codec> Shared<K, V> {
         let attempt = async || loop {
             match self.follow().await {
                 Err(error) if is_position_lost(&error) => report(&error),
-                result => return result,
+                Ok(()) => tracing::warn!(topic, "reloading the table: its topic was recreated"),
+                failed => return failed,
             }
             tokio::time::sleep(client.config().retry_backoff).await;
         };
@@ -207,12 +232,13 @@ impl<K: Codec, V: Codec> Shared<K, V> {
         self.positions.send_modify(|_| {});
     }
 
-    /// Restores the table and then applies each change, until an error occurs. Readers keep the
-    /// previous entries during the restore.
+    /// Restores the table and then applies each change, until an error occurs or the topic has a
+    /// new id. Readers keep the previous entries during the restore.
     async fn follow(&self) -> Result<(), Error> {
         let (client, topic) = (self.options.topic.client(), self.options.topic.name());
         let mut reader = TableReader::start(client).await?;
-        let mut partitions = client.partitions(topic).await?;
+        let found = client.look_up(topic).await?;
+        let (topic_id, mut partitions) = (found.id, found.partitions(topic));
         partitions.iter().for_each(|partition| reader.add(partition.clone(), None));
         let ends = reader.high_watermarks(&partitions).await?;
         let mut restored = Entries::new();
@@ -232,14 +258,15 @@ impl<K: Codec, V: Codec> Shared<K, V> {
         let mut refresh_at = Instant::now() + REFRESH_INTERVAL;
         loop {
             let known = partitions.iter().filter_map(|it| Some((it.clone(), reader.position(it)?)));
-            self.positions.send_replace(Some(known.collect()));
+            self.positions.send_replace(Arc::new(Positions { topic_id, offsets: known.collect() }));
             tokio::task::yield_now().await;
             let records = tokio::select! {
                 biased;
                 _ = tokio::time::timeout_at(refresh_at, self.refresh.notified()) => {
-                    let all = match client.partitions(topic).await {
+                    let all = match client.look_up(topic).await {
                         Err(error) if error.is_retriable() => Vec::new(),
-                        all => all?,
+                        Ok(found) if found.id != topic_id => return Ok(()),
+                        found => found?.partitions(topic),
                     };
                     for added in all.into_iter().skip(partitions.len()) {
                         reader.add(added.clone(), None);

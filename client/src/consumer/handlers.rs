@@ -244,7 +244,8 @@ impl ConsumerActor {
     ) {
         let mut state = self.hold.0.lock();
         match response {
-            Ok(response) => {
+            Ok(mut response) => {
+                state.fetcher.name_topics(id, &mut response);
                 let hinted = hints(&self.cluster, &response);
                 state.fetcher.on_fetched(now(), id, &response, outputs);
                 // No metadata refresh is needed if the response already names the new leader.
@@ -268,12 +269,17 @@ impl ConsumerActor {
         let mut state = self.hold.0.lock();
         match response {
             Ok(offsets) => {
+                // The lookup may have found a new topic id, to which its offsets then belong.
+                state.fetcher.check_topic_ids(&self.cluster.metadata());
+                state.cluster_id = self.cluster.metadata().cluster_id().map(str::to_owned);
                 let positions = offsets.into_iter().map(|(partition, at)| (partition, at.into()));
                 state.fetcher.on_committed(id, &positions.collect());
             }
             Err(error) => {
                 state.fetcher.on_lookup_failed(now(), id, outputs);
-                state.report_error(error.into());
+                if !error.is_retriable() {
+                    state.report_error(error.into());
+                }
             }
         }
     }

@@ -15,6 +15,7 @@ pub mod messages;
 pub(crate) mod outputs;
 mod shared;
 mod supervised;
+mod topic_tag;
 mod transactional;
 
 use std::collections::BTreeSet;

@@ -16,14 +16,12 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_runtime::{monotonic_ms, tell};
 use ottla_wire::base::{BrokerId, TopicName, TopicPartition};
 
-use super::ConsumerActor;
 use super::commit::{self, Offsets};
 use super::messages::{Answered, Completion};
+use super::{ConsumerActor, topic_tag};
 use crate::cluster::{Cluster, Lane, Route};
 use crate::machine::fetcher::{EpochQuery, IsolationLevel, OffsetQuery, Output, Outputs};
 
-/// The last Fetch version that uses topic names rather than ids.
-const MAX_FETCH_VERSION: i16 = 12;
 /// The first OffsetForLeaderEpoch version that a consumer may use. Kafka 2.1 and 2.2 serve the
 /// earlier ones only to principals that may act as brokers (KIP-320).
 const MIN_EPOCH_END_VERSION: i16 = 3;
@@ -32,7 +30,9 @@ impl ConsumerActor {
     pub(super) fn apply_outputs(&mut self, outputs: Outputs, ctx: &mut Context<Self>) {
         for output in outputs {
             match output {
-                Output::Fetch { id, node, request } => self.fetch(id, node, request, ctx),
+                Output::Fetch { id, node, request, max_version } => {
+                    self.fetch(id, node, request, max_version, ctx)
+                }
                 Output::ListOffsets { id, node, queries } => {
                     self.list_offsets(id, node, &queries, ctx)
                 }
@@ -56,6 +56,7 @@ impl ConsumerActor {
                 },
                 None => Ok(Offsets::new()),
             };
+            let response = async { topic_tag::rewind_stale(&cluster, response?).await }.await;
             Completion::Committed { id, response }
         });
     }
@@ -76,14 +77,20 @@ impl ConsumerActor {
         });
     }
 
-    fn fetch(&mut self, id: u64, node: BrokerId, request: FetchRequest, ctx: &mut Context<Self>) {
+    fn fetch(
+        &mut self,
+        id: u64,
+        node: BrokerId,
+        request: FetchRequest,
+        max_version: i16,
+        ctx: &mut Context<Self>,
+    ) {
         self.spawn_request(ctx, async move |cluster| {
             let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
             let timeout = cluster.config().request_timeout.saturating_add(wait);
             let route = Route::Broker(node);
             let build = |_| request.clone();
-            let response =
-                cluster.call_on(Lane::Fetch, &route, MAX_FETCH_VERSION, timeout, build).await;
+            let response = cluster.call_on(Lane::Fetch, &route, max_version, timeout, build).await;
             Completion::Fetched { id, response }
         });
     }

@@ -50,6 +50,8 @@ pub(super) struct State {
     pub(super) subscription: BTreeSet<TopicName>,
     /// The consumer's identity in its group.
     pub(super) identity: Option<Identity>,
+    /// The cluster's id, once committed offsets have been fetched.
+    pub(super) cluster_id: Option<String>,
     /// Whether the actor has stopped.
     pub(super) closed: bool,
     /// Woken after each response, if the application takes batches instead of polling.
@@ -57,6 +59,10 @@ pub(super) struct State {
 }
 
 impl State {
+    pub(super) fn topic_tag(&self) -> Option<String> {
+        Some(super::topic_tag::tag(self.cluster_id.as_ref()?, self.fetcher.topic_id()?))
+    }
+
     /// Fails if the actor has stopped.
     pub(super) fn check(&self) -> Result<(), ClientError> {
         if self.closed { Err(ClientError::Closed) } else { Ok(()) }
@@ -93,6 +99,7 @@ impl Shared {
             rejoin: false,
             subscription: BTreeSet::new(),
             identity: None,
+            cluster_id: None,
             closed: false,
             batch_reader: None,
         };

@@ -12,12 +12,20 @@ use crate::cluster::Cluster;
 use crate::{ConsumerRecord, Identity, Position, SeekTo};
 
 impl Consumer {
-    /// Waits for records. With a `limit` of 0 it takes none, but still lets the group rebalance.
+    /// Waits for records, and returns them with their [`topic_tag`](Self::topic_tag). With a
+    /// `limit` of 0 it takes none, but still lets the group rebalance.
     pub(crate) async fn poll_at_most(
         &self,
         limit: usize,
-    ) -> Result<Vec<ConsumerRecord>, ConsumerError> {
-        self.read(limit.min(self.max_poll_records), None, |_| {}).await
+    ) -> Result<(Vec<ConsumerRecord>, Option<String>), ConsumerError> {
+        let (limit, mut tag) = (limit.min(self.max_poll_records), None);
+        let records = self.read(limit, None, |state| tag = state.topic_tag()).await?;
+        Ok((records, tag))
+    }
+
+    /// The metadata that ties a commit to the id of the one topic that this consumer reads now.
+    pub(crate) fn topic_tag(&self) -> Option<String> {
+        self.shared.lock().topic_tag()
     }
 
     /// The known positions; none while the assignment changes.

@@ -149,6 +149,10 @@ impl Metadata {
         newer
     }
 
+    pub(crate) fn cluster_id(&self) -> Option<&str> {
+        self.cluster_id.as_deref()
+    }
+
     /// Evicts a topic, so that its metadata is requested again.
     pub(crate) fn forget(&mut self, topic: &TopicName) {
         self.topics.remove(topic);

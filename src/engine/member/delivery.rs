@@ -21,13 +21,13 @@ use ottla_client::{
 };
 use ottla_coordinator::group::Request;
 use ottla_metadata::acl::{Operation, Resource};
-use ottla_wire::base::{Offset, TopicPartition};
+use ottla_wire::base::{Offset, TopicName, TopicPartition};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::engine::group::{COORDINATOR_TIMEOUT, text};
-use crate::engine::subscribe::{LONG_POLL, RETRY_BACKOFF, deliver, recover};
-use crate::engine::{Delivery, EngineError, Group, ReadOptions, SubscriptionEnd, Topic};
+use crate::engine::subscribe::{RETRY_BACKOFF, deliver, long_poll, recover};
+use crate::engine::{Delivery, EngineError, Group, SubscriptionEnd, Topic};
 
 /// The rebalance timeout: how long members may take to finish their work and rejoin.
 const REBALANCE_MS: u64 = 60_000;
@@ -57,6 +57,7 @@ pub(super) async fn run(
         subscriber: Rc::new(subscriber),
         changes,
         rebalance: None,
+        topics: BTreeMap::new(),
         readers: JoinSet::new(),
         stop_reading: watch::Sender::new(false),
         uncommitted: Rc::default(),
@@ -161,6 +162,8 @@ struct Member<'a> {
     changes: mpsc::Receiver<(Change, oneshot::Sender<()>)>,
     /// Holds up the current rebalance, also while a member that is leaving commits.
     rebalance: Option<oneshot::Sender<()>>,
+    /// The assigned topics, pinned before their committed offsets were fetched.
+    topics: BTreeMap<TopicName, Topic>,
     readers: JoinSet<Result<(), SubscriptionEnd>>,
     stop_reading: watch::Sender<bool>,
     /// The positions that have advanced since their last commit.
@@ -216,6 +219,8 @@ impl Member<'_> {
         drop(self.consumer.pause(&partitions));
         let mut committed = BTreeMap::new();
         for topic in partitions.iter().map(|it| &it.topic).collect::<BTreeSet<_>>() {
+            let handle = Topic::new(Arc::clone(self.group.shared()), topic);
+            self.topics.insert(topic.clone(), handle.isolation(self.group.isolation).pinned());
             committed.insert(topic, self.group.committed(topic).await?);
         }
         self.stop_reading.send_replace(false);
@@ -230,8 +235,7 @@ impl Member<'_> {
     }
 
     fn start_reader(&mut self, key: TopicPartition, mut from: Offset) {
-        let topic = Topic::new(Arc::clone(self.group.shared()), &key.topic);
-        let partition = topic.isolation(self.group.isolation).partition(key.partition);
+        let partition = self.topics[&key.topic].partition(key.partition);
         let (subscriber, uncommitted) = (Rc::clone(&self.subscriber), Rc::clone(&self.uncommitted));
         let mut stop = self.stop_reading.subscribe();
         self.readers.spawn_local(async move {
@@ -239,7 +243,7 @@ impl Member<'_> {
                 let read = tokio::select! {
                     biased;
                     _ = stop.wait_for(|it| *it) => return Ok(()),
-                    read = partition.read_with(from, ReadOptions::wait(LONG_POLL)) => read,
+                    read = long_poll(&partition, from) => read,
                 };
                 let next = match read {
                     Ok(read) => deliver(&partition, &subscriber, read).await?,
@@ -288,10 +292,10 @@ impl Member<'_> {
     async fn commit(&self) {
         // Once the engine has stopped, a handler may have returned because its own calls failed.
         let shared = self.group.shared();
-        let (Ok(node), Some(_)) = (shared.node(), self.consumer.group_metadata()) else { return };
-        let (mut offsets, image) = (self.uncommitted.borrow().clone(), node.image.load_full());
+        let (Ok(_), Some(_)) = (shared.node(), self.consumer.group_metadata()) else { return };
+        let mut offsets = self.uncommitted.borrow().clone();
         offsets.retain(|it, _| {
-            image.partition(&it.topic, it.partition).is_some()
+            !self.topics[&it.topic].is_deleted()
                 && shared.may(Operation::Read, Resource::topic(&it.topic))
         });
         if offsets.is_empty() || !shared.may(Operation::Read, Resource::group(self.group.id())) {

@@ -116,6 +116,8 @@ struct Session<'a> {
     last_commit: Option<Instant>,
     /// What this session has committed since it last rewound.
     committed: BTreeMap<TopicPartition, Offset>,
+    /// The tag of the topic that everything since the last rewind was read from.
+    topic_tag: Option<String>,
     failed_commits: u32,
     /// Whether the start positions must be committed before any record is handled. A reset policy
     /// that depends on the time would otherwise skip the input of a failed first commit.
@@ -143,6 +145,7 @@ impl<'a> Session<'a> {
             commit: None,
             last_commit: None,
             committed: BTreeMap::new(),
+            topic_tag: None,
             failed_commits: 0,
             must_commit_start: false,
         }
@@ -155,6 +158,9 @@ impl<'a> Session<'a> {
         consumer.subscribe_with(&[&self.status.options.topic], Listener(listener))?;
         let mut yielded = Instant::now();
         while !stop.is_requested() && work.failure.borrow().is_none() {
+            if !self.is_same_topic(consumer.topic_tag()) {
+                self.rebalance(Change::Assigned).await?;
+            }
             self.dispatch();
             let wait = self.commit_if_due();
             let room = if self.must_commit_start { 0 } else { work.window.borrow().room() };
@@ -169,7 +175,10 @@ impl<'a> Session<'a> {
                 }
                 () = work.commit_now.notified() => self.last_commit = None,
                 records = consumer.poll_at_most(room) => match records {
-                    Ok(records) => self.accept(records),
+                    Ok((records, tag)) => match self.is_same_topic(tag) {
+                        true => self.accept(records),
+                        false => self.rebalance(Change::Assigned).await?,
+                    },
                     Err(error) => _ = work.failure.replace(Some(error.into())),
                 },
                 Some(worker) = self.running.next() => self.idle.push(worker),
@@ -198,6 +207,12 @@ impl<'a> Session<'a> {
             () = self.stop.requested() => {}
         }
         Ok(())
+    }
+
+    /// Whether `tag` is that of the topic read so far. If not, the topic was deleted and created
+    /// again, and its partitions count as newly assigned.
+    fn is_same_topic(&mut self, tag: Option<String>) -> bool {
+        tag.is_none_or(|tag| *self.topic_tag.get_or_insert_with(|| tag.clone()) == tag)
     }
 
     fn accept(&mut self, records: Vec<ConsumerRecord>) {
@@ -246,19 +261,21 @@ impl<'a> Session<'a> {
             return;
         }
         let Some(mut committer) = self.committer.take() else { return };
-        let options = &self.status.options;
         // Read before the positions, so that they never belong to an earlier generation.
         let member = self.consumer.group_metadata();
+        let fetched = self.consumer.positions();
+        let is_same_topic = self.is_same_topic(self.consumer.topic_tag());
+        let options = &self.status.options;
         let mut window = self.work.window.borrow_mut();
         let Finished { positions, output } = window.take_finished();
         let named = |index| TopicPartition::new(&*options.topic, index);
         let mut offsets: Offsets =
             positions.into_iter().map(|(index, at)| (named(index), at.into())).collect();
-        if member.is_some() {
+        if member.is_some() && is_same_topic {
             // A partition without unfinished records is done up to its position, which may lie
             // beyond transaction markers.
             let unfinished = window.unfinished_partitions();
-            let done = self.consumer.positions().into_iter().filter(|(partition, at)| {
+            let done = fetched.into_iter().filter(|(partition, at)| {
                 !unfinished.contains(&partition.partition)
                     && self.committed.get(partition) != Some(&at.offset)
             });
@@ -268,6 +285,9 @@ impl<'a> Session<'a> {
             self.committer = Some(committer);
             return;
         }
+        offsets
+            .values_mut()
+            .for_each(|at| at.metadata = self.topic_tag.clone().unwrap_or_default());
         self.last_commit = Some(Instant::now());
         self.work.is_writing.set(!output.is_empty());
         let (status, consumer) = (Arc::clone(self.status), Arc::clone(self.consumer));
@@ -354,6 +374,7 @@ impl<'a> Session<'a> {
         assert!(self.running.is_empty() && self.commit.is_none(), "work is in flight");
         self.work.window.replace(Window::new(self.status.options.concurrency));
         self.committed.clear();
+        self.topic_tag = None;
         Ok(self.consumer.seek_to_committed()?)
     }
 

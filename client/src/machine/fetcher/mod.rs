@@ -38,8 +38,10 @@ pub use error::FetchError;
 use fetched::Fetched;
 pub use fetched::FetchedRecords;
 use kafka_protocol::messages::FetchRequest;
-use ottla_wire::base::{BrokerId, HashMap, LeaderEpoch, Offset, Tick, TopicName, TopicPartition};
-use partition::{Partition, Phase};
+use ottla_wire::base::{
+    BrokerId, HashMap, LeaderEpoch, Offset, Tick, TopicId, TopicName, TopicPartition,
+};
+use partition::{Origin, Partition, Phase};
 pub use partition::{Position, SeekTo};
 pub use record::ConsumerRecord;
 use session::{FetchParams, Session};
@@ -78,8 +80,10 @@ pub(crate) enum Output {
         id: u64,
         /// The target broker.
         node: BrokerId,
-        /// The request, valid in any version from 4 to 12.
+        /// The request, valid in any version from 4 to `max_version`.
         request: FetchRequest,
+        /// A version with topic ids, unless the id of a topic is unknown.
+        max_version: i16,
     },
     /// Send a ListOffsets request and pass the response to [`Fetcher::on_offsets`].
     ListOffsets {
@@ -191,6 +195,11 @@ impl Fetcher {
         self.partitions.keys()
     }
 
+    /// The id of the topic that the positions belong to, for a consumer of one topic.
+    pub(crate) fn topic_id(&self) -> Option<TopicId> {
+        self.partitions.values().map(|state| state.topic_id).find(|id| !id.is_nil())
+    }
+
     /// Whether a partition is assigned.
     #[must_use]
     pub(crate) fn is_assigned(&self, partition: &TopicPartition) -> bool {
@@ -203,6 +212,7 @@ impl Fetcher {
         let Some(state) = self.partitions.get_mut(partition) else { return false };
         let leader = state.leader_epoch;
         state.move_to(to, leader, version);
+        state.origin = Origin::Application;
         self.discard_buffered(partition);
         true
     }
@@ -383,7 +393,7 @@ impl Fetcher {
     /// Emits the requests that are due.
     pub(crate) fn poll(&mut self, now: Tick, metadata: &Metadata, out: &mut Outputs) {
         self.drained = false;
-        self.check_topic_ids(now, metadata);
+        self.check_topic_ids(metadata);
         self.apply_policy(now);
         self.check_leader_changes(metadata, out);
         self.request_offsets(now, metadata, out);
@@ -450,8 +460,9 @@ impl Fetcher {
                 known.session.on_no_response();
             }
             let (offset, leader_epoch) = (state.next_fetch, state.leader_epoch);
-            let max_bytes = self.config.partition_max_bytes;
-            requests.insert(name.clone(), FetchParams { offset, leader_epoch, max_bytes });
+            let (topic_id, max_bytes) = (state.topic_id, self.config.partition_max_bytes);
+            requests
+                .insert(name.clone(), FetchParams { topic_id, offset, leader_epoch, max_bytes });
             partitions.push((name, state.version, offset));
         }
         known.fetching = true;
@@ -464,7 +475,7 @@ impl Fetcher {
             .with_max_bytes(self.config.max_bytes)
             .with_isolation_level(self.config.isolation.code());
         self.in_flight.insert(id, InFlightRequest { node: Some(node), partitions });
-        out.push(Output::Fetch { id, node, request });
+        out.push(Output::Fetch { id, node, request, max_version: known.session.max_version() });
     }
 
     /// Returns the requests that close the fetch sessions.

@@ -6,43 +6,53 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{ListOffsetsResponse, OffsetForLeaderEpochResponse};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, Tick, TopicName, TopicPartition};
 
-use super::partition::{Phase, Position, SeekTo};
-use super::{EpochQuery, FetchError, Fetcher, InFlightRequest, OffsetQuery, Output, Outputs};
+use super::partition::{Origin, Phase, Position, SeekTo};
+use super::{
+    EpochQuery, FetchError, Fetcher, InFlightRequest, OffsetQuery, Output, Outputs, ResetPolicy,
+};
 use crate::machine::Metadata;
 
 impl Fetcher {
-    /// Treats a position in a deleted and recreated topic as out of range, because it would skip
-    /// the new topic's first records. Fetches name no topic id, so only a topic that was missing
-    /// shows that the position is the old topic's.
-    pub(super) fn check_topic_ids(&mut self, now: Tick, metadata: &Metadata) {
+    /// Finds the partitions whose topic was deleted and created again (KIP-516).
+    pub(crate) fn check_topic_ids(&mut self, metadata: &Metadata) {
         let mut recreated = Vec::new();
         for (partition, state) in &mut self.partitions {
             let Some(topic) = metadata.topic(&partition.topic) else {
-                state.was_missing = true;
+                if state.origin == Origin::Application && !state.topic_id.is_nil() {
+                    state.origin = Origin::Log;
+                }
                 continue;
             };
             let previous = std::mem::replace(&mut state.topic_id, topic.id);
-            if previous == topic.id || previous.is_nil() || topic.id.is_nil() {
-                continue;
-            }
-            // The leader epochs of the new topic restart.
-            state.leader_epoch = LeaderEpoch::NONE;
-            if state.was_missing && state.valid_position().is_some_and(|at| at.offset.0 > 0) {
+            if previous != topic.id && !previous.is_nil() && !topic.id.is_nil() {
                 recreated.push(partition.clone());
             }
         }
-        for partition in recreated {
-            let version = self.new_version();
-            let may_reset = SeekTo::by(self.config.reset, now).is_some();
-            self.discard_buffered(&partition);
-            let Some(state) = self.partitions.get_mut(&partition) else { continue };
-            state.reset(if may_reset { Phase::Policy } else { Phase::NoPosition }, version);
-            state.start = None;
-            if !may_reset {
-                let offset = state.position.offset;
+        recreated.into_iter().for_each(|partition| self.on_recreated(partition));
+    }
+
+    /// Gives up a position in the deleted topic. Every record of the new topic was written after
+    /// that position, so even the reset policy `latest` continues at its beginning.
+    fn on_recreated(&mut self, partition: TopicPartition) {
+        tracing::warn!(%partition, "the topic was deleted and created again");
+        let version = self.new_version();
+        self.fetched.retain(|fetched| fetched.partition != partition);
+        let Some(state) = self.partitions.get_mut(&partition) else { return };
+        let phase = match (state.valid_position(), state.origin) {
+            (None, _) | (_, Origin::Application) => state.phase,
+            (_, Origin::Group) => Phase::Committed,
+            (Some(Position { offset, .. }), _)
+                if offset.0 > 0 && self.config.reset == ResetPolicy::None =>
+            {
                 self.errors.push_back(FetchError::OffsetOutOfRange { partition, offset });
+                Phase::NoPosition
             }
-        }
+            _ => Phase::Seek(SeekTo::Beginning),
+        };
+        state.reset(phase, version);
+        state.start = state.start.map(|_| Offset::ZERO);
+        state.leader_epoch = LeaderEpoch::NONE;
+        (state.high_watermark, state.last_stable) = (Offset::NONE, Offset::NONE);
     }
 
     /// Applies the reset policy to partitions that have no position.
@@ -190,6 +200,7 @@ impl Fetcher {
                 Some(position) => {
                     let leader = state.leader_epoch;
                     state.move_to(position, leader, version);
+                    state.origin = Origin::Group;
                 }
                 None => state.reset(Phase::Policy, version),
             }
@@ -231,6 +242,7 @@ impl Fetcher {
                 // afterwards.
                 state.move_to(Position::at(Offset(found.offset)), leader, version);
                 state.position.epoch = epoch;
+                state.origin = Origin::Log;
                 state.processed = Some(state.position);
             }
         }

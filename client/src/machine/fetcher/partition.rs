@@ -74,6 +74,17 @@ pub(super) enum Phase {
     NoPosition,
 }
 
+/// Where a position comes from, which decides what becomes of it when the topic id changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// A seek that no fetch has followed. It may be meant for the new topic, so it stands.
+    Application,
+    /// The group's offset, which no fetch has followed. It is looked up again.
+    Group,
+    /// The log of the deleted topic.
+    Log,
+}
+
 #[derive(Debug)]
 pub(super) struct Partition {
     pub(super) phase: Phase,
@@ -103,8 +114,7 @@ pub(super) struct Partition {
     pub(super) halted: bool,
     /// The latest known id of the topic; nil if none was reported.
     pub(super) topic_id: TopicId,
-    /// Whether the topic was reported as unknown since the last successful fetch or seek.
-    pub(super) was_missing: bool,
+    pub(super) origin: Origin,
     /// The latest known leader epoch of the partition.
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) high_watermark: Offset,
@@ -128,7 +138,7 @@ impl Partition {
             broken: None,
             halted: false,
             topic_id: TopicId::nil(),
-            was_missing: false,
+            origin: Origin::Log,
             leader_epoch: LeaderEpoch::NONE,
             high_watermark: Offset::NONE,
             last_stable: Offset::NONE,
@@ -145,7 +155,6 @@ impl Partition {
         self.not_before = 0;
         self.broken = None;
         self.halted = false;
-        self.was_missing = false;
         if !matches!(phase, Phase::Ready | Phase::Validate) {
             self.processed = None;
         }

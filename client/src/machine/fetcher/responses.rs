@@ -8,10 +8,17 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 use ottla_wire::base::{LeaderEpoch, Offset, ProducerId, Tick, TopicName, TopicPartition};
 
 use super::fetched::{Fetched, complete_batches};
-use super::partition::{Phase, SeekTo};
+use super::partition::{Origin, Phase, SeekTo};
 use super::{FetchError, Fetcher, Output, Outputs};
 
 impl Fetcher {
+    /// Adds the topic names to the response to request `id`, if it has only topic ids.
+    pub(crate) fn name_topics(&self, id: u64, response: &mut FetchResponse) {
+        if let Some(node) = self.in_flight.get(&id).and_then(|it| self.nodes.get(&it.node?)) {
+            node.session.name_topics(response);
+        }
+    }
+
     /// Handles a Fetch response. Returns whether there are now records or an error for the
     /// application to take.
     pub(crate) fn on_fetched(
@@ -48,6 +55,15 @@ impl Fetcher {
                 }
             }
         }
+        // An incremental response omits the partitions that have no error and nothing new.
+        for (partition, state) in &mut self.partitions {
+            if state.origin != Origin::Log
+                && requested.contains_key(partition)
+                && !answered.contains(partition)
+            {
+                state.origin = Origin::Log;
+            }
+        }
         self.has_records()
     }
 
@@ -63,7 +79,7 @@ impl Fetcher {
             return self.on_fetch_error(now, &partition, from, error, out);
         }
         let Some(state) = self.partitions.get_mut(&partition) else { return };
-        state.was_missing = false;
+        state.origin = Origin::Log;
         state.high_watermark = Offset(data.high_watermark);
         state.last_stable = Offset(data.last_stable_offset);
         state.log_start = Offset(data.log_start_offset);
@@ -100,7 +116,10 @@ impl Fetcher {
         let (later, version) = (self.backoff_deadline(now), self.new_version());
         let Some(state) = self.partitions.get_mut(partition) else { return };
         state.not_before = later;
-        state.was_missing |= error == E::UnknownTopicOrPartition;
+        // A leader reports this for an id that it knew, so the topic has gone since the seek.
+        if error == E::UnknownTopicOrPartition && state.origin == Origin::Application {
+            state.origin = Origin::Log;
+        }
         match error {
             E::OffsetOutOfRange => {
                 // The fetch offset is out of range, but the records already buffered are still

@@ -3,20 +3,59 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
+use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use kafka_protocol::protocol::StrBytes;
-use ottla_wire::base::{LeaderEpoch, Offset, TopicName, TopicPartition};
+use ottla_wire::base::{HashMap, LeaderEpoch, Offset, TopicId, TopicName, TopicPartition};
+
+/// The first Fetch version that identifies topics by id.
+pub const FETCH_BY_ID: i16 = 13;
 
 /// The fetch parameters of one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FetchParams {
+    /// The topic id; nil if the broker reports none.
+    pub topic_id: TopicId,
     /// The fetch offset.
     pub offset: Offset,
     /// The current leader epoch, if known.
     pub leader_epoch: LeaderEpoch,
     /// The size limit for the partition, in bytes.
     pub max_bytes: i32,
+}
+
+/// Lists partitions in the given order, in which the broker also fills its response.
+pub(super) fn fetch_topics<'a>(
+    partitions: impl Iterator<Item = (&'a TopicPartition, &'a FetchParams)>,
+) -> Vec<FetchTopic> {
+    let mut topics: Vec<FetchTopic> = Vec::new();
+    for (partition, params) in partitions {
+        let asked = FetchPartition::default()
+            .with_partition(partition.partition)
+            .with_current_leader_epoch(params.leader_epoch.0)
+            .with_fetch_offset(params.offset.0)
+            .with_partition_max_bytes(params.max_bytes);
+        match topics.last_mut() {
+            Some(last)
+                if last.topic_id == params.topic_id && last.topic.as_str() == &*partition.topic =>
+            {
+                last.partitions.push(asked);
+            }
+            _ => {
+                let topic = FetchTopic::default().with_topic(text(&partition.topic));
+                topics.push(topic.with_topic_id(params.topic_id).with_partitions(vec![asked]));
+            }
+        }
+    }
+    topics
+}
+
+fn text(name: &str) -> kafka_protocol::messages::TopicName {
+    StrBytes::from_string(name.to_owned()).into()
+}
+
+fn has_ids(partitions: &BTreeMap<TopicPartition, FetchParams>) -> bool {
+    partitions.values().all(|params| !params.topic_id.is_nil())
 }
 
 /// One session with one broker.
@@ -33,43 +72,53 @@ impl Session {
         self.partitions.contains_key(partition)
     }
 
+    /// The highest version in which the last request can be sent.
+    pub(super) fn max_version(&self) -> i16 {
+        if has_ids(&self.partitions) { FETCH_BY_ID } else { FETCH_BY_ID - 1 }
+    }
+
+    /// Adds the topic names to a response that has only ids.
+    pub(super) fn name_topics(&self, response: &mut FetchResponse) {
+        let names: HashMap<_, _> =
+            self.partitions.iter().map(|(it, params)| (params.topic_id, &it.topic)).collect();
+        for topic in response.responses.iter_mut().filter(|it| !it.topic_id.is_nil()) {
+            topic.topic = names.get(&topic.topic_id).map(|name| text(name)).unwrap_or_default();
+        }
+    }
+
     /// Builds the full or incremental request that fetches exactly these partitions.
     pub(super) fn request(
         &mut self,
         requested: BTreeMap<TopicPartition, FetchParams>,
     ) -> FetchRequest {
+        // A session identifies each topic in one way for as long as it lasts.
+        let has_new_id = requested.iter().any(|(partition, params)| {
+            self.partitions.get(partition).is_some_and(|known| known.topic_id != params.topic_id)
+        });
+        if has_new_id || has_ids(&requested) != has_ids(&self.partitions) {
+            self.epoch = 0;
+        }
         let full = self.epoch == 0;
         let include = |partition: &TopicPartition, params: &FetchParams| {
             full || self.partitions.get(partition) != Some(params)
         };
-        let mut topics: BTreeMap<&TopicName, Vec<FetchPartition>> = BTreeMap::new();
-        for (partition, params) in
-            requested.iter().filter(|(partition, params)| include(partition, params))
-        {
-            let asked = FetchPartition::default()
-                .with_partition(partition.partition)
-                .with_current_leader_epoch(params.leader_epoch.0)
-                .with_fetch_offset(params.offset.0)
-                .with_partition_max_bytes(params.max_bytes);
-            topics.entry(&partition.topic).or_default().push(asked);
-        }
-        let mut forgotten: BTreeMap<&TopicName, Vec<i32>> = BTreeMap::new();
-        if !full {
-            for gone in self.partitions.keys().filter(|known| !requested.contains_key(known)) {
-                forgotten.entry(&gone.topic).or_default().push(gone.partition);
+        let topics = fetch_topics(requested.iter().filter(|(it, params)| include(it, params)));
+        let mut forgotten: BTreeMap<(&TopicName, TopicId), Vec<i32>> = BTreeMap::new();
+        for (known, params) in &self.partitions {
+            if !full && !requested.contains_key(known) {
+                forgotten.entry((&known.topic, params.topic_id)).or_default().push(known.partition);
             }
         }
-        let text = |name: &TopicName| StrBytes::from_string(name.to_string());
-        let topics = topics.into_iter().map(|(topic, partitions)| {
-            FetchTopic::default().with_topic(text(topic).into()).with_partitions(partitions)
-        });
-        let forgotten = forgotten.into_iter().map(|(topic, partitions)| {
-            ForgottenTopic::default().with_topic(text(topic).into()).with_partitions(partitions)
+        let forgotten = forgotten.into_iter().map(|((topic, id), partitions)| {
+            ForgottenTopic::default()
+                .with_topic(text(topic))
+                .with_topic_id(id)
+                .with_partitions(partitions)
         });
         let request = FetchRequest::default()
             .with_session_id(self.id)
             .with_session_epoch(self.epoch)
-            .with_topics(topics.collect())
+            .with_topics(topics)
             .with_forgotten_topics_data(forgotten.collect());
         self.partitions = requested;
         request

@@ -4,8 +4,12 @@
 use super::*;
 
 fn asks(offsets: &[(i32, i64)]) -> BTreeMap<TopicPartition, FetchParams> {
-    let ask =
-        |offset| FetchParams { offset: Offset(offset), leader_epoch: LeaderEpoch(3), max_bytes: 9 };
+    let ask = |offset| FetchParams {
+        topic_id: TopicId::nil(),
+        offset: Offset(offset),
+        leader_epoch: LeaderEpoch(3),
+        max_bytes: 9,
+    };
     offsets.iter().map(|(index, offset)| (TopicPartition::new("t", *index), ask(*offset))).collect()
 }
 

@@ -32,6 +32,7 @@ pub(crate) async fn suite(client: Client) {
     let cases = cases![
         topics::records_go_to_the_java_partition_of_their_key,
         topics::send_and_send_all_route_alike_after_partitions_are_added,
+        topics::a_recreated_topic_is_read_from_its_beginning,
         topics::a_table_restores_and_follows_committed_records,
         topics::a_table_reports_an_undecodable_record,
         consumers::counts_are_exact_through_panics_and_rebalances,

@@ -83,3 +83,29 @@ pub(super) async fn send_and_send_all_route_alike_after_partitions_are_added(
     }
     Ok(())
 }
+
+pub(super) async fn a_recreated_topic_is_read_from_its_beginning(client: Client) -> HandlerResult {
+    let topic = client.topic::<i32, i32>("app.again").create(1).await?;
+    let table = topic.table().await?;
+    table.put(-1, -1).await?;
+    // The handler finishes the old record only when the new topic exists, so its commit is stale.
+    let (release, mut released) = tokio::sync::watch::channel(false);
+    let (sender, mut seen) = tokio::sync::mpsc::unbounded_channel();
+    let consumer = topic.consume("app.again").exactly_once().for_each(async move |record, _| {
+        sender.send(record.key)?;
+        released.wait_for(|it| *it).await?;
+        Ok(())
+    });
+    let consumer = consumer.await?;
+    assert_eq!(seen.recv().await, Some(-1));
+    let admin = client.admin().await?;
+    admin.delete_topics(&[topic.name()]).await?.remove(0).1?;
+    while topic.partitions().await.is_ok() {}
+    topic.create(1).await?;
+    table.put(0, 0).await?;
+    assert_eq!(table.entries()?, [(0, 0)]);
+    topic.send(1, 1).await?;
+    release.send_replace(true);
+    assert_eq!([seen.recv().await, seen.recv().await], [Some(0), Some(1)]);
+    Ok(consumer.stop().await?)
+}

@@ -411,3 +411,35 @@ fn seek_to_committed_without_a_commit_rereads_the_aborted_input() {
     find_no_commit(&mut fetcher);
     assert_eq!(fetcher.position(&tp(0)), Some(Position::at(Offset(7))));
 }
+
+#[test]
+fn a_recreated_topic_is_read_from_its_beginning_without_having_been_missing() {
+    let (old, new) = (metadata_of(1, &[(1, 1)]), metadata_of(2, &[(1, 0)]));
+    let (mut fetcher, id) = reading(ResetPolicy::Latest, &old);
+    let mut response = fetched(3, vec![data(0, 0, Some(records(5, 2)))]);
+    response.responses[0].topic = Default::default();
+    response.responses[0].topic_id = TopicId::from_u128(1);
+    fetcher.name_topics(id, &mut response);
+    assert!(fetcher.on_fetched(Tick::at(1), id, &response, &mut Outputs::new()));
+    let (id, target) = the_lookup(&poll(&mut fetcher, 1, &new));
+    assert_eq!((target, fetcher.has_records()), (-2, false));
+    fetcher.on_offsets(Tick::at(2), id, &offset(0, 0, 0), &mut Outputs::new());
+    let out = poll(&mut fetcher, 2, &new);
+    let [Output::Fetch { request, max_version: 13, .. }] = &out[..] else { panic!("{out:?}") };
+    assert_eq!((request.session_epoch, request.topics[0].topic_id.as_u128()), (0, 2));
+}
+
+#[test]
+fn a_stale_topic_id_does_not_undo_a_seek_or_a_committed_offset() {
+    let (old, new) = (metadata_of(1, &[(1, 1)]), metadata_of(2, &[(1, 1)]));
+    let (mut fetcher, id) = reading(ResetPolicy::Earliest, &old);
+    let unknown = data(0, ResponseError::UnknownTopicId.code(), None);
+    fetcher.on_fetched(Tick::at(1), id, &fetched(0, vec![unknown]), &mut Outputs::new());
+    assert_eq!(the_fetch(&poll(&mut fetcher, 2, &new)).1, [(0, 5)]);
+
+    fetcher.seek_to_committed();
+    let [Output::Committed { id, .. }] = poll(&mut fetcher, 2, &new)[..] else { panic!() };
+    fetcher.on_committed(id, &BTreeMap::from([(tp(0), Position::at(Offset(9)))]));
+    let out = poll(&mut fetcher, 2, &metadata_of(3, &[(1, 1)]));
+    assert!(matches!(out[..], [Output::Committed { .. }]), "{out:?}");
+}

@@ -113,7 +113,7 @@ impl World {
         let output = self.in_flight.remove(which % self.in_flight.len());
         let (now, mut out) = (Tick::at(self.now), Outputs::new());
         match output {
-            Output::Fetch { id, node, request } => {
+            Output::Fetch { id, node, request, .. } => {
                 let response = self.fetch(node.0, &request, count);
                 self.fetcher.on_fetched(now, id, &response, &mut out);
             }
