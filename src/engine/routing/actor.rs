@@ -13,8 +13,10 @@ use arc_swap::ArcSwapOption;
 use futures_util::future::LocalBoxFuture;
 use kafka_protocol::messages::FetchResponse;
 use ottla_broker::node::Node;
-use ottla_client::ClientConfig;
 use ottla_client::brokers::Brokers;
+use ottla_client::machine::fetcher::FETCH_BY_ID;
+use ottla_client::machine::fetcher::read_queue::{InFlightFetch, ReadQueue, RemoteRead};
+use ottla_client::{ClientConfig, ClientError};
 use ottla_runtime::{Child, ExitNotice, LastResort, tell};
 use ottla_wire::base::{BrokerId, HashMap};
 use tokio::sync::watch;
@@ -23,8 +25,6 @@ use tokio::time::Instant;
 
 use super::appends::AppendDriver;
 use super::leaders::Leaders;
-use super::read_queue::{FETCH_VERSION, InFlightFetch, ReadQueue, RemoteRead};
-use crate::engine::EngineError;
 
 /// What the reads of one Fetch request have in common.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -138,8 +138,7 @@ impl RouterActor {
             self.tasks.spawn_local(async move {
                 let (request, wait) = (fetch.request(), fetch.wait());
                 let response =
-                    connections.long_poll(route.broker, FETCH_VERSION, &request, wait).await;
-                let response = response.map_err(super::failed_at(route.broker));
+                    connections.long_poll(route.broker, FETCH_BY_ID, &request, wait).await;
                 tell(&actor, FetchDone { route, fetch, response });
             });
         }
@@ -159,12 +158,13 @@ pub(super) struct Call(pub(super) Work);
 struct FetchDone {
     route: FetchRoute,
     fetch: InFlightFetch,
-    response: Result<FetchResponse, EngineError>,
+    response: Result<FetchResponse, ClientError>,
 }
 
-impl Message for RemoteRead {
-    type Result = ();
-}
+/// Sent by the router: read from this broker. The read carries its own reply channel.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct ReadFrom(pub(super) BrokerId, pub(super) RemoteRead);
 
 impl Message for AppendDriver {
     type Result = ();
@@ -186,12 +186,11 @@ impl Handler<AppendDriver> for RouterActor {
     }
 }
 
-impl Handler<RemoteRead> for RouterActor {
+impl Handler<ReadFrom> for RouterActor {
     type Result = ();
 
-    fn handle(&mut self, read: RemoteRead, ctx: &mut Context<Self>) {
-        let route =
-            FetchRoute { broker: read.leader.broker, is_committed_only: read.is_committed_only };
+    fn handle(&mut self, ReadFrom(broker, read): ReadFrom, ctx: &mut Context<Self>) {
+        let route = FetchRoute { broker, is_committed_only: read.is_committed_only };
         self.reads.entry(route).or_default().on_read(read);
         self.send_fetches(route, ctx);
     }

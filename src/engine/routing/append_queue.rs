@@ -6,7 +6,7 @@
 //! the queue asks: a batch that is there completes once it is committed, any other is sent again.
 //!
 //! **Forwarded** appends carry a producer id and sequence (KIP-98), so they can simply be repeated.
-//! They are sent in rounds of up to five, the number of batches that a leader remembers. A batch
+//! They are sent in rounds, under the rules of the client's producer (`Sequencer`). A batch
 //! whose outcome is in doubt is always forwarded, even to a local leader.
 //!
 //! The two paths are never in use at the same time. On either, appends go one at a time until the
@@ -15,9 +15,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use kafka_protocol::error::ResponseError;
 use ottla_broker::storage::replies::{AppendRejected, AppendReply, WriteStatus};
-use ottla_client::machine::accumulator::Sequence;
+use ottla_client::machine::accumulator::{Sequence, Sequencer};
 use ottla_log::partition::PartitionError;
 use ottla_log::storage::AppendInfo;
 use ottla_wire::base::{LeaderEpoch, Offset};
@@ -26,9 +25,6 @@ use tokio::time::Instant;
 
 use super::leaders::Leader;
 use super::retry::{backoff, is_leader_error};
-
-/// The number of batches per producer that a leader retains for deduplication.
-const MAX_FORWARDED: usize = 5;
 
 /// An append, and the value that comes back with its result.
 pub(in crate::engine) struct NewAppend<W> {
@@ -114,7 +110,8 @@ struct Entry<W> {
     sent_locally: Option<LeaderEpoch>,
     local_write: Option<LocalWrite>,
     times_forwarded: u32,
-    sequence: Option<Sequence>,
+    /// Whether the leader rejected the sequence of the last attempt.
+    is_out_of_sequence: bool,
     /// Whether a later batch was acknowledged, so that this one must not get a new sequence.
     is_overtaken: bool,
     last_error: Option<AppendRejected>,
@@ -132,11 +129,10 @@ impl<W> Entry<W> {
         Some(write.leader_epoch)
     }
 
-    /// The sequence numbers that the batch needs. `None` if it has them already, or is an encoded
-    /// batch with the application's own producer id, or is malformed.
+    /// The sequence numbers that the batch needs. `None` if it is an encoded batch with the
+    /// application's own producer id, or is malformed.
     fn sequences_needed(&self) -> Option<usize> {
         match &self.records {
-            _ if self.sequence.is_some() => None,
             Records::Built(batch) => Some(batch.len()),
             Records::Untrusted(bytes) => {
                 let header = BatchHeader::parse(bytes).ok().filter(|it| !it.has_producer_id())?;
@@ -154,7 +150,7 @@ impl<W> Entry<W> {
             acks: self.acks,
             timeout_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
             expected_offset: self.expected_offset,
-            sequence: self.sequence,
+            sequence: None,
         }
     }
 }
@@ -168,7 +164,7 @@ pub(super) struct AppendQueue<W> {
     /// The epochs whose leader has accepted a local or a forwarded append since the last failure.
     accepts_local: Option<LeaderEpoch>,
     accepts_forwarded: Option<LeaderEpoch>,
-    next_sequence: Option<Sequence>,
+    sequencer: Sequencer,
     failures: u32,
     retry_at: Option<Instant>,
 }
@@ -181,7 +177,7 @@ impl<W> AppendQueue<W> {
             has_driver: false,
             accepts_local: None,
             accepts_forwarded: None,
-            next_sequence: None,
+            sequencer: Sequencer::default(),
             failures: 0,
             retry_at: None,
         }
@@ -220,7 +216,7 @@ impl<W> AppendQueue<W> {
             sent_locally: leader.filter(|_| self.is_direct(leader)).map(|leader| leader.epoch),
             local_write: None,
             times_forwarded: 0,
-            sequence: None,
+            is_out_of_sequence: false,
             is_overtaken: false,
             last_error: None,
         };
@@ -329,33 +325,35 @@ impl<W> AppendQueue<W> {
     }
 
     fn forward(&mut self, now: Instant, leader: Leader) -> Step {
-        let head = &mut self.entries[0];
+        let has_producer_id = self.sequencer.prepare();
+        let first = self.sequencer.head().and_then(|id| self.index_of(id)).unwrap_or(0);
+        let head = &mut self.entries[first];
         if let Some(epoch) = head.unverified_epoch(leader) {
             return Step::FindEpochEnd(epoch);
         }
-        // A retry goes alone, so that no new batch pushes it out of the leader's retained batches.
         if head.sequences_needed().is_none() {
             head.times_forwarded += 1;
             return Step::Forward(vec![head.attempt(now)]);
         }
-        let Some(next) = &mut self.next_sequence else { return Step::InitProducerId };
-        let count = if self.accepts_forwarded == Some(leader.epoch) { MAX_FORWARDED } else { 1 };
+        if !has_producer_id {
+            return Step::InitProducerId;
+        }
+        let count = if self.accepts_forwarded == Some(leader.epoch) { usize::MAX } else { 1 };
         let mut attempts = Vec::new();
-        for entry in self.entries.iter_mut().take(count) {
+        for entry in self.entries.range_mut(first..).take(count) {
             let Some(needed) = entry.sequences_needed() else { break };
             if entry.unverified_epoch(leader).is_some() || leader.is_local && entry.is_unwritten() {
                 break;
             }
-            entry.sequence = Some(*next);
+            let Some(sequence) = self.sequencer.send(entry.id, needed) else { break };
             entry.times_forwarded += 1;
-            attempts.push(entry.attempt(now));
-            *next = next.after(needed);
+            attempts.push(Attempt { sequence: Some(sequence), ..entry.attempt(now) });
         }
         Step::Forward(attempts)
     }
 
     pub(super) fn on_producer_id(&mut self, first: Sequence) {
-        self.next_sequence = Some(first);
+        self.sequencer.on_producer_id(first.id, first.epoch);
     }
 
     /// Handles a [`Step::InitProducerId`] or [`Step::FindEpochEnd`] that failed.
@@ -398,8 +396,7 @@ impl<W> AppendQueue<W> {
     ) {
         let all_written = replies.iter().all(|forwarded| forwarded.reply.is_ok());
         self.accepts_forwarded = all_written.then_some(leader.epoch);
-        let mut needs_new_epoch = false;
-        for (position, Forwarded { id, reply }) in replies.into_iter().enumerate() {
+        for Forwarded { id, reply } in replies {
             // The append may have expired meanwhile.
             let Some(index) = self.index_of(id) else { continue };
             let entry = &mut self.entries[index];
@@ -413,31 +410,20 @@ impl<W> AppendQueue<W> {
                 }
                 Err(rejected) => rejected,
             };
-            let retries = if entry.sequence.is_some() && is_sequence_error(rejected.code) {
-                // The later batches of a round are expected to fail after an earlier one. For the
-                // first, an append that failed for good has left a gap in the sequence.
-                needs_new_epoch |= position == 0;
-                position > 0 || !entry.is_overtaken
-            } else {
-                // Only a retry can tell whether an earlier attempt was written.
-                is_leader_error(rejected.code) || is_resent && rejected.code.is_retriable()
-            };
-            if retries {
+            entry.is_out_of_sequence = self.sequencer.on_failed(id, rejected.code);
+            // Only a retry can tell whether an earlier attempt was written.
+            let is_in_doubt = is_resent && rejected.code.is_retriable();
+            if entry.is_out_of_sequence || is_leader_error(rejected.code) || is_in_doubt {
                 entry.last_error = Some(rejected);
                 self.back_off(now);
             } else {
                 self.complete(index, Err(rejected), out);
             }
         }
-        if needs_new_epoch {
-            self.bump_epoch();
-        }
-    }
-
-    /// Restarts the sequences in a new producer epoch, or with a new producer id after the last.
-    fn bump_epoch(&mut self) {
-        self.entries.iter_mut().for_each(|entry| entry.sequence = None);
-        self.next_sequence = self.next_sequence.and_then(Sequence::next_epoch);
+        self.complete_where(out, |entry| {
+            let is_lost = entry.is_overtaken && entry.is_out_of_sequence;
+            entry.last_error.as_ref().filter(|_| is_lost).cloned().map(Err)
+        });
     }
 
     /// Fails the appends whose timeout has passed, and returns the next deadline. Appends that are
@@ -488,6 +474,7 @@ impl<W> AppendQueue<W> {
 
     fn complete(&mut self, index: usize, result: AppendReply, out: &mut Vec<Output<W>>) {
         let entry = self.entries.remove(index).expect("the index was just found");
+        self.sequencer.complete(entry.id, result.is_ok());
         out.push(Output::Complete { waiter: entry.waiter, result });
     }
 
@@ -506,11 +493,6 @@ impl<W> AppendQueue<W> {
             }
         }
     }
-}
-
-fn is_sequence_error(code: ResponseError) -> bool {
-    use ResponseError as E;
-    matches!(code, E::OutOfOrderSequenceNumber | E::UnknownProducerId | E::InvalidProducerEpoch)
 }
 
 fn timed_out(last_error: Option<&AppendRejected>) -> AppendRejected {

@@ -1,10 +1,13 @@
 //! Tests of the append queue: single rules, and random leader changes against a model partition.
 
+use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{BrokerId, ProducerEpoch, ProducerId};
 use ottla_wire::record::{BatchBuilder, Compression};
 
 use super::*;
 
+/// The number of batches per producer that a leader retains for deduplication.
+const RETAINED: usize = 5;
 const TIMEOUT_MS: u32 = 3_600_000;
 
 fn leader(is_local: bool, epoch: i32) -> Leader {
@@ -188,11 +191,21 @@ fn appends_behind_an_invalid_one_continue_in_a_new_producer_epoch() {
     assert_eq!(fixture.forward(remote, vec![Ok(info(0))]), [(0, 0)]);
     let replies = vec![error(ResponseError::MessageTooLarge), gap(), gap()];
     assert_eq!(fixture.forward(remote, replies), [(0, 1), (0, 2), (0, 3)]);
-    assert_eq!(fixture.forward(remote, vec![gap()]), [(0, 2)]);
     assert_eq!(fixture.forward(remote, vec![Ok(info(1))]), [(1, 0)]);
     assert_eq!(fixture.forward(remote, vec![Ok(info(2))]), [(1, 1)]);
     let too_large = Err(ResponseError::MessageTooLarge);
     assert_eq!(fixture.results, [(0, Ok(0)), (1, too_large), (2, Ok(1)), (3, Ok(2))]);
+}
+
+#[test]
+fn a_batch_in_doubt_keeps_its_sequence_until_it_has_a_result() {
+    let (mut fixture, remote) = (Fixture::new(), leader(false, 0));
+    (0..3).for_each(|_| fixture.append(remote));
+    let code = ResponseError::UnknownProducerId;
+    fixture.forward(remote, vec![Ok(info(0))]);
+    fixture.forward(remote, vec![rejected(code, WriteStatus::Unknown), lost()]);
+    assert_eq!(fixture.forward(remote, vec![Ok(info(1))]), [(0, 2)]);
+    assert_eq!(fixture.results, [(0, Ok(0)), (2, Ok(1)), (1, Err(code))]);
 }
 
 #[test]
@@ -271,7 +284,7 @@ impl Model {
     fn write(&mut self, attempt: &Attempt) -> Result<usize, ResponseError> {
         let sequence = attempt.sequence.unwrap();
         let own = self.log.iter().enumerate().filter_map(|(at, it)| Some((at, it.sequence?)));
-        let retained: Vec<_> = own.rev().take(MAX_FORWARDED).collect();
+        let retained: Vec<_> = own.rev().take(RETAINED).collect();
         if let Some((offset, _)) = retained.iter().find(|(_, seen)| *seen == sequence) {
             return Ok(*offset);
         }

@@ -4,9 +4,9 @@
 //! message as without a cluster. Any other becomes a Kafka request, which the `RouterActor` sends
 //! through the client's `Brokers`. An engine outside a cluster has no router.
 //!
-//! The client's producer cannot take the place of `append_queue`. A local append has no producer
-//! id, so each new leader must be asked whether it has the batch before every retry. Nor can its
-//! consumer replace `read_queue`: it has one position per partition, and reads name any offset.
+//! The protocol is the client's: its `Sequencer` numbers and pipelines forwarded batches, and its
+//! `ReadQueue` fetches. What remains here follows from the local path: an append without a producer
+//! id must change to a remote leader without losing its place or being written twice.
 //!
 //! | file | provides |
 //! |---|---|
@@ -15,7 +15,6 @@
 //! | `append_queue` | the state machine that orders a partition's appends and retries them |
 //! | `appends`, `produce` | executes that machine's outputs; the requests that it needs |
 //! | `encode` | puts a sequence number or an expected offset into a finished batch |
-//! | `read_queue` | the state machine that combines reads into Fetch requests |
 //! | `offsets`, `groups` | offset lookups and record deletion; calls to a coordinator |
 //! | `actor` | the actor that owns the connections and all requests in flight |
 
@@ -27,14 +26,13 @@ mod groups;
 mod leaders;
 mod offsets;
 mod produce;
-mod read_queue;
 mod retry;
 
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actor::{ActorHandle, Call};
+use actor::{ActorHandle, Call, ReadFrom};
 pub(super) use append_queue::NewAppend;
 pub(super) use appends::PartitionAppends;
 pub(super) use encode::in_transaction;
@@ -44,12 +42,12 @@ use leaders::{Leaders, PartitionId};
 use ottla_broker::node::Node;
 use ottla_broker::partition::Partitions;
 use ottla_client::brokers::Brokers;
+pub(super) use ottla_client::machine::fetcher::read_queue::Fetched;
+use ottla_client::machine::fetcher::read_queue::{ReadError, RemoteRead};
 use ottla_client::{ClientConfig, ClientError};
 use ottla_log::partition::PartitionError;
 use ottla_wire::base::{BrokerId, HashMap, Offset, TopicPartition};
 use parking_lot::RwLock;
-pub(super) use read_queue::Fetched;
-use read_queue::RemoteRead;
 pub(super) use retry::{Retry, deadline_after};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::Instant;
@@ -159,20 +157,24 @@ impl Router {
         wait_until: Instant,
     ) -> Result<Fetched, EngineError> {
         let (reply, response) = oneshot::channel();
-        let (id, leader) = (target.id, target.leader);
-        self.actor.tell(RemoteRead {
-            id,
-            leader,
+        let read = RemoteRead {
+            partition: target.partition.clone(),
+            topic_id: target.id.topic_id,
+            leader_epoch: target.leader.epoch,
             offset,
             max_bytes,
             is_committed_only,
             wait_until,
             reply,
-        });
-        match response.await.unwrap_or(Err(PartitionError::LEADER_UNKNOWN.into())) {
-            Err(error) => Err(self.with_log_start(target, offset, error).await),
-            fetched => fetched,
-        }
+        };
+        self.actor.tell(ReadFrom(target.broker(), read));
+        let error = match response.await.map_err(|_| PartitionError::LEADER_UNKNOWN)? {
+            Ok(fetched) => return Ok(fetched),
+            Err(ReadError::Request(error)) => failed_at(target.broker())(error),
+            Err(ReadError::Refused(code)) => EngineError::Refused { code, message: None },
+            Err(ReadError::Record(error)) => error.into(),
+        };
+        Err(self.with_log_start(target, offset, error).await)
     }
 
     /// Runs `work` on the actor's core. Dropping the future cancels it.

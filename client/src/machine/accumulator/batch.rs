@@ -62,6 +62,11 @@ impl<W> Batch<W> {
         }
     }
 
+    /// Stands for `count` records that are held elsewhere.
+    pub(super) fn counted(number: u64, count: usize) -> Self {
+        Self { count, ..Self::open(number, 0) }
+    }
+
     pub(super) fn number(&self) -> u64 {
         self.key.0
     }

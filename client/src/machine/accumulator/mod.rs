@@ -24,6 +24,7 @@ mod queue;
 mod responses;
 mod sending;
 mod sequence;
+mod sequencer;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,6 +39,7 @@ use ottla_wire::record::{BatchBuilder, Header};
 use queue::Queue;
 pub(crate) use responses::PartitionResponse;
 pub use sequence::Sequence;
+pub use sequencer::Sequencer;
 
 use super::{Metadata, Partitioner};
 

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{ProducerEpoch, ProducerId};
 
 use super::Sequence;
@@ -9,6 +10,12 @@ use super::batch::Batch;
 
 /// The number of batches per producer that a leader retains for deduplication (KIP-98).
 const DEDUP_WINDOW: u64 = 5;
+
+/// Whether the leader rejected a batch for its sequence or its producer state.
+pub(super) fn is_sequence_error(error: ResponseError) -> bool {
+    use ResponseError as E;
+    matches!(error, E::OutOfOrderSequenceNumber | E::UnknownProducerId | E::InvalidProducerEpoch)
+}
 
 /// The batches of one partition: those waiting to be sent, of which the last may be open, and those
 /// in flight.
@@ -211,9 +218,23 @@ impl<W> Queue<W> {
         self.waiting.drain(..expired).collect()
     }
 
-    /// Bumps the producer epoch and resets the sequences. Returns false if the epochs are
-    /// exhausted.
-    pub(super) fn bump_epoch(&mut self) -> bool {
+    /// Removes a waiting batch.
+    pub(super) fn withdraw(&mut self, number: u64) {
+        self.waiting.retain(|batch| batch.number() != number);
+    }
+
+    /// Notes a sequence error, which is expected only while an older batch is being retried.
+    pub(super) fn on_sequence_rejected(&mut self, batch: &mut Batch<W>) {
+        batch.may_be_written = false;
+        self.needs_epoch_bump |= self.is_oldest(batch);
+    }
+
+    /// Bumps the producer epoch and resets the sequences, if that is needed and no batch is in
+    /// doubt. Returns false if the epochs are exhausted.
+    pub(super) fn bump_epoch_if_due(&mut self) -> bool {
+        if !self.needs_epoch_bump || self.has_batch_in_doubt() {
+            return true;
+        }
         self.needs_epoch_bump = false;
         self.is_known_to_leader = false;
         for batch in &mut self.waiting {

@@ -6,6 +6,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{Offset, Tick, TopicPartition};
 
 use super::batch::Batch;
+use super::queue::is_sequence_error;
 use super::{Accumulator, Output, Outputs, ProduceError, ProducerIdState};
 
 /// The leader's response for one batch of a request.
@@ -102,11 +103,7 @@ impl<W> Accumulator<W> {
                 self.finish(request, partition, Err(None), out);
             }
             ResponseError::MessageTooLarge => self.split(request, partition, error, out),
-            ResponseError::OutOfOrderSequenceNumber
-            | ResponseError::UnknownProducerId
-            | ResponseError::InvalidProducerEpoch
-                if self.identity != ProducerIdState::NotNeeded =>
-            {
+            _ if is_sequence_error(error) && self.identity != ProducerIdState::NotNeeded => {
                 self.out_of_order(now, request, partition, error, out);
             }
             _ if error.is_retriable() => {
@@ -154,14 +151,13 @@ impl<W> Accumulator<W> {
         let is_transactional = self.is_transactional();
         let Some(queue) = self.partitions.get_mut(partition) else { return };
         let Some(mut batch) = queue.take_sent(request) else { return };
-        batch.may_be_written = false;
         let is_oldest = queue.is_oldest(&batch);
         // Only the coordinator can bump a transactional producer's epoch, which ends the
         // transaction.
         if is_transactional && (is_oldest || error == ResponseError::InvalidProducerEpoch) {
             return self.complete_batch(partition, batch, Err(ProduceError::Refused(error)), out);
         }
-        queue.needs_epoch_bump |= is_oldest;
+        queue.on_sequence_rejected(&mut batch);
         self.retry(now, partition, batch, Some(error), out);
     }
 

@@ -9,7 +9,7 @@ use crate::machine::Metadata;
 
 /// The limit on in-flight batches per partition for an idempotent producer. The leader retains that
 /// many for deduplication (KIP-98, KAFKA-5494).
-const MAX_IDEMPOTENT_IN_FLIGHT: usize = 5;
+pub(super) const MAX_IDEMPOTENT_IN_FLIGHT: usize = 5;
 
 impl<W> Accumulator<W> {
     /// Expires old records and sends ready batches. Call it after every input and at
@@ -117,9 +117,7 @@ impl<W> Accumulator<W> {
     /// epoch left, a new producer id is needed.
     fn maybe_bump_epochs(&mut self) {
         for queue in self.partitions.values_mut() {
-            let is_exhausted =
-                queue.needs_epoch_bump && !queue.has_batch_in_doubt() && !queue.bump_epoch();
-            if is_exhausted && self.identity != ProducerIdState::Requested {
+            if !queue.bump_epoch_if_due() && self.identity != ProducerIdState::Requested {
                 self.identity = ProducerIdState::Missing;
             }
         }

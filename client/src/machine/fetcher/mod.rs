@@ -25,6 +25,7 @@ mod error;
 mod fetched;
 mod offsets;
 mod partition;
+pub mod read_queue;
 mod record;
 mod responses;
 mod session;
@@ -44,6 +45,7 @@ use ottla_wire::base::{
 use partition::{Origin, Partition, Phase};
 pub use partition::{Position, SeekTo};
 pub use record::ConsumerRecord;
+pub use session::FETCH_BY_ID;
 use session::{FetchParams, Session};
 
 use super::Metadata;

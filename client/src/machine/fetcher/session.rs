@@ -26,7 +26,7 @@ pub(super) struct FetchParams {
 
 /// Lists partitions in the given order, in which the broker also fills its response.
 pub(super) fn fetch_topics<'a>(
-    partitions: impl Iterator<Item = (&'a TopicPartition, &'a FetchParams)>,
+    partitions: impl Iterator<Item = (&'a TopicPartition, FetchParams)>,
 ) -> Vec<FetchTopic> {
     let mut topics: Vec<FetchTopic> = Vec::new();
     for (partition, params) in partitions {
@@ -102,7 +102,8 @@ impl Session {
         let include = |partition: &TopicPartition, params: &FetchParams| {
             full || self.partitions.get(partition) != Some(params)
         };
-        let topics = fetch_topics(requested.iter().filter(|(it, params)| include(it, params)));
+        let changed = requested.iter().filter(|(it, params)| include(it, params));
+        let topics = fetch_topics(changed.map(|(it, params)| (it, *params)));
         let mut forgotten: BTreeMap<(&TopicName, TopicId), Vec<i32>> = BTreeMap::new();
         for (known, params) in &self.partitions {
             if !full && !requested.contains_key(known) {

@@ -1,7 +1,6 @@
 //! Tests of how reads are combined into Fetch requests.
 
 use kafka_protocol::messages::fetch_response::FetchableTopicResponse;
-use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId};
 use ottla_wire::record::{BatchBuilder, Compression};
 
 use super::*;
@@ -9,7 +8,7 @@ use super::*;
 struct Fixture {
     queue: ReadQueue,
     now: Instant,
-    readers: Vec<oneshot::Receiver<Result<Fetched, EngineError>>>,
+    readers: Vec<oneshot::Receiver<Result<Fetched, ReadError>>>,
 }
 
 impl Fixture {
@@ -21,8 +20,9 @@ impl Fixture {
         let (reply, reader) = oneshot::channel();
         self.readers.push(reader);
         self.queue.on_read(RemoteRead {
-            id: PartitionId { topic_id: TopicId::nil(), index },
-            leader: Leader { broker: BrokerId(2), epoch: LeaderEpoch(0), is_local: false },
+            partition: TopicPartition::new("t", index),
+            topic_id: TopicId::nil(),
+            leader_epoch: LeaderEpoch(0),
             offset: Offset(offset),
             max_bytes: 1 << 20,
             is_committed_only: false,
@@ -101,7 +101,7 @@ fn records_that_did_not_fit_are_fetched_first_and_a_partial_batch_is_dropped() {
     fixture.read(1, 0, Duration::ZERO);
     let fetch = fixture.queue.next_fetch(fixture.now).unwrap();
     fixture.read(2, 0, Duration::ZERO);
-    let finished = fixture.respond(fetch, 5, &[&batch[..], &batch[..30]].concat());
+    let finished = fixture.respond(fetch, 5, &[&batch[..], &batch.slice(..30)].concat());
     assert_eq!(finished.iter().map(|it| &it.records).collect::<Vec<_>>(), [&batch]);
     assert_eq!(requested(&fixture.queue.next_fetch(fixture.now).unwrap()), [1, 2]);
 }
