@@ -15,7 +15,7 @@ use crate::kit::{self, Added, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on,
 pub const TOOL: Tool =
     Tool { name: "consume", about: "Print the records of a topic from the beginning", spec, run };
 
-/// How long the search for open transactions may delay the first record.
+/// How long the search for open transactions may take. An offline partition would block it.
 const WARNING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The options shown in the help: those needed to inspect records.
@@ -76,7 +76,22 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     if let Some(topic) = given.value("topic")? {
         block_on(check_start(given, topic))?;
     }
-    console_consumer::run_without_generated_group(given, start, out)
+    let warning =
+        async { _ = tokio::time::timeout(WARNING_TIMEOUT, warn_if_held_back(given)).await };
+    console_consumer::run_without_generated_group(given, start, warning, out)
+}
+
+/// Names the open transactions that hide records of the topic.
+async fn warn_if_held_back(given: &ParsedArgs) -> Result<(), Stop> {
+    if let (Some(topic), Some("read_committed")) =
+        (given.value("topic")?, given.value("isolation-level")?)
+    {
+        let admin = Admin::start(given.client_with(&given.properties()?)?)?;
+        let partitions = kit::partitions(&admin, topic, given.number("partition")?).await?;
+        let ends = lag::offsets(&admin, partitions.iter(), OffsetSpec::Latest).await?;
+        HeldBack::warn(&admin, &ends, &lag::stable_offsets(&admin, ends.keys()).await?).await;
+    }
+    Ok(())
 }
 
 /// Validates the topic, partition and offset. After a typo the consumer would wait forever, and the
@@ -87,15 +102,6 @@ async fn check_start(given: &ParsedArgs, topic: &str) -> Result<(), Stop> {
     let admin = Admin::start(given.client_with(&given.properties()?)?)?;
     let only = given.number("partition")?;
     let partitions = kit::partitions(&admin, topic, only).await?;
-    if given.value("isolation-level")? == Some("read_committed") {
-        let warning = async {
-            let ends = lag::offsets(&admin, partitions.iter(), OffsetSpec::Latest).await?;
-            HeldBack::warn(&admin, &ends, &lag::stable_offsets(&admin, ends.keys()).await?).await;
-            Ok::<_, Stop>(())
-        };
-        // An offline partition must not delay reading the others.
-        _ = tokio::time::timeout(WARNING_TIMEOUT, warning).await;
-    }
     let Some(at) = only.and(partitions.first()) else { return Ok(()) };
     let Some(Ok(wanted)) = given.value("offset")?.map(str::parse::<i64>) else { return Ok(()) };
     let offset = async |spec| {

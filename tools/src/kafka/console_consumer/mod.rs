@@ -18,6 +18,8 @@ use std::io::{self, IsTerminal};
 use std::pin::{Pin, pin};
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
+use futures_util::future::maybe_done;
 use kafka_protocol::error::ResponseError;
 use options::{From, Options, Source};
 use ottla_client::{Consumer, ConsumerError, ConsumerRecord};
@@ -39,7 +41,7 @@ const IDLE_POLL_TIMEOUT: Duration = Duration::from_secs(3_600);
 const CHUNK: usize = 256 << 10;
 /// How long a write in progress may take to finish after Ctrl-C.
 const GRACE: Duration = Duration::from_millis(500);
-/// How long to wait before warning that the requested topic or partition does not exist.
+/// How long to wait before a warning that explains why no records arrive.
 const WARN_DELAY: Duration = Duration::from_secs(2);
 
 /// The definition of `ottla console-consumer`, also run as `kafka-console-consumer`.
@@ -65,40 +67,35 @@ enum End {
 }
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
-    consume(given, &Options::read(given, out)?, None, out)
+    consume(given, &Options::read(given, out)?, None, async {}, out)
 }
 
 /// Runs the command, but joins a group only if the user names one. That spares the wait for the
-/// first rebalance, and leaves no empty group behind.
+/// first rebalance, and leaves no empty group behind. `explain_wait` runs once, if the command
+/// lasts longer than a moment or times out.
 pub(crate) fn run_without_generated_group(
     given: &ParsedArgs,
     start: Option<Start>,
+    explain_wait: impl Future<Output = ()>,
     out: &mut Out,
 ) -> Result<(), Stop> {
     let mut options = Options::read(given, out)?;
     if options.is_group_generated || start.is_some() {
         options.consumer.group = None;
     }
-    consume(given, &options, start, out)
+    consume(given, &options, start, explain_wait, out)
 }
 
 fn consume(
     given: &ParsedArgs,
     options: &Options,
     start: Option<Start>,
+    explain_wait: impl Future<Output = ()>,
     out: &mut Out,
 ) -> Result<(), Stop> {
     // Flush the warnings first: records are written through a different handle.
     io::Write::flush(out)?;
-    let include = match &options.source {
-        Source::Include(pattern) => {
-            // Compile the bare pattern first, so that an error quotes what the user typed.
-            Regex::new(pattern).map_err(fatal)?;
-            // As in Java, the whole name must match.
-            Some(Regex::new(&format!("^(?:{pattern})$")).map_err(fatal)?)
-        }
-        Source::Topic(_) | Source::Partition(..) => None,
-    };
+    let include = include_pattern(&options.source)?;
     block_on(async {
         let consumer = Consumer::start(options.consumer.clone())?;
         warn_of_unreachable(options.consumer.client.bootstrap.clone());
@@ -133,11 +130,17 @@ fn consume(
             None => matches!(&options.source, Source::Topic(name) if name == topic),
         };
         let mut ended = pin!(signalled());
+        let mut explain_wait = pin!(maybe_done(explain_wait));
+        let later = sleep(WARN_DELAY).then(|()| explain_wait.as_mut());
         let end = tokio::select! {
+            never = later.then(|()| std::future::pending()) => never,
             end = reader.read(ended.as_mut()) => end,
             never = warn_if_missing(&consumer, &options.source) => match never {},
             never = assign_all(&consumer, is_wanted), if is_standalone => match never {},
         };
+        if matches!(end, End::Done) && reader.remaining() > 0 {
+            explain_wait.await;
+        }
         let count = reader.count;
         reader.progress = None;
         let again = tokio::select! {
@@ -155,6 +158,14 @@ fn consume(
             (End::Done | End::Broken | End::Closed, None) => Ok(()),
         }
     })
+}
+
+fn include_pattern(source: &Source) -> Result<Option<Regex>, Stop> {
+    let Source::Include(pattern) = source else { return Ok(None) };
+    // Compile the bare pattern first, so that an error quotes what the user typed.
+    Regex::new(pattern).map_err(fatal)?;
+    // As in Java, the whole name must match.
+    Regex::new(&format!("^(?:{pattern})$")).map(Some).map_err(fatal)
 }
 
 fn fatal(error: impl std::fmt::Display) -> Stop {
