@@ -6,7 +6,7 @@
 
 use futures_util::future::join_all;
 
-use crate::client::{RequestError, Session};
+use crate::client::{Acl, CreateMode, RequestError, Session};
 use crate::layout::child;
 
 const ROOTS: [&str; 2] = ["/kafka-acl", "/kafka-acl-extended"];
@@ -16,11 +16,20 @@ const LEVELS: usize = 4;
 const MAX_REQUESTS: usize = 100;
 /// The permissions to remove. ADMIN stays, so that an operator can restore them.
 const WRITE_CREATE_DELETE: i32 = 0b1110;
+const READ_ADMIN: i32 = 0b1_0001;
 
-/// Protects every ACL znode that exists. Continues after a failure, and returns the first.
-pub(crate) async fn make_read_only(session: &Session) -> Result<(), String> {
+/// Protects every ACL znode. With an authorizer, it also creates missing roots, which Kafka's tool
+/// would create writable. Continues after a failure, and returns the first.
+pub(crate) async fn make_read_only(session: &Session, has_authorizer: bool) -> Result<(), String> {
     let mut level = Vec::from(ROOTS.map(str::to_owned));
     let mut outcome: Result<(), String> = Ok(());
+    let acl = [Acl { permissions: READ_ADMIN, scheme: "world".into(), id: "anyone".into() }];
+    for root in ROOTS.into_iter().filter(|_| has_authorizer) {
+        match session.create(root, &[], &acl, CreateMode::Persistent).await {
+            Ok(_) | Err(RequestError::NodeExists) => {}
+            Err(error) => outcome = outcome.and(Err(format!("{root}: {error}"))),
+        }
+    }
     for _ in 0..LEVELS {
         let paths = std::mem::take(&mut level);
         for chunk in paths.chunks(MAX_REQUESTS) {

@@ -199,7 +199,10 @@ impl Shared {
             self.offsets.set_owns_tree(bridge.owns_tree());
             let is_elected = out.iter().any(|it| matches!(it, Output::Elected { .. }));
             out.drain(..).for_each(|output| self.report(output));
-            if is_elected && let Err(error) = acl_znodes::make_read_only(session).await {
+            if is_elected
+                && let Err(error) =
+                    acl_znodes::make_read_only(session, self.host.status().has_authorizer).await
+            {
                 tracing::warn!(%error, "cannot make the znodes of Kafka's ACLs read-only");
             }
             match request {

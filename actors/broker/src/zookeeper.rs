@@ -71,7 +71,13 @@ impl Host for BridgeHost {
                 .broker(self.node_id)
                 .is_some_and(|it| it.incarnation_id == self.incarnation_id),
         };
-        Status { image, is_serving, may_delete_topics: self.settings.load().delete_topic_enable }
+        let settings = self.settings.load();
+        Status {
+            image,
+            is_serving,
+            may_delete_topics: settings.delete_topic_enable,
+            has_authorizer: settings.authorizer.is_some(),
+        }
     }
 
     fn catch_up(&self) -> LocalBoxFuture<'_, bool> {

@@ -65,6 +65,8 @@ pub struct Status {
     pub is_serving: bool,
     /// `delete.topic.enable`.
     pub may_delete_topics: bool,
+    /// Whether it enforces ACLs.
+    pub has_authorizer: bool,
 }
 
 /// The next thing to do. [`Bridge::on_read`] takes the results of a read, [`Bridge::on_done`] those

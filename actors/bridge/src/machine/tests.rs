@@ -216,7 +216,10 @@ impl World {
     fn poll(&mut self, id: usize) -> Option<Request> {
         let (image, may_delete_topics) =
             (Arc::clone(self.lagging.as_ref().unwrap_or(&self.image)), !self.keeps_topics);
-        let (status, mut out) = (Status { image, is_serving: true, may_delete_topics }, Vec::new());
+        let (status, mut out) = (
+            Status { image, is_serving: true, may_delete_topics, ..Status::default() },
+            Vec::new(),
+        );
         let request = self.bridges.get_mut(&id)?.poll(Tick::at(self.now_ms), status, &mut out);
         let text = |it| if let Output::Warning(text) = it { Some(text) } else { None };
         self.warnings.extend(out.into_iter().filter_map(text));

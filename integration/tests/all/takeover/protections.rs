@@ -142,6 +142,16 @@ fn acl_changes_in_zookeeper_after_a_takeover_are_reported() {
 }
 
 #[test]
+fn acl_znodes_cannot_be_created_after_a_takeover() {
+    let kafka = Stopped::with_isr("0");
+    let _broker = ready(spawn(&kafka.broker(0, &fixture(1)), &OPEN_AUTHORIZER));
+    for root in ["/kafka-acl", "/kafka-acl-extended"] {
+        wait_for("the root", LIMIT, || kafka.shell(&format!("ls {root}")).ok());
+        assert!(kafka.shell(&format!("create {root}/Topic x")).is_err(), "{root}");
+    }
+}
+
+#[test]
 fn brokers_with_a_scram_user_each_form_a_quorum_after_a_full_restart() {
     let kafka = Stopped::with_isr("0");
     let znode = format!(r#"{{"version":1,"config":{{"SCRAM-SHA-256":"{PENCIL}"}}}}"#);
