@@ -358,13 +358,14 @@ fn merge(partition: &mut PartitionImage, r: &PartitionChangeRecord) {
             if !isr.contains(&replica) {
                 let directory = partition.directory_of(replica);
                 let partition_epoch = partition.partition_epoch;
-                let exit = IsrExit { replica, partition_epoch, directory, is_suspect: false };
+                let exit = IsrExit { replica, partition_epoch, directory, suspect_after: None };
                 partition.isr_exits.push(exit);
             }
         }
     }
     for exit in &mut partition.isr_exits {
-        exit.is_suspect |= r.suspect == Some(exit.replica);
+        let after = r.suspect.filter(|it| it.replica == exit.replica).map(|it| it.after);
+        exit.suspect_after = exit.suspect_after.into_iter().chain(after).min();
     }
     if let Some(leader) = r.leader {
         partition.leader = leader;

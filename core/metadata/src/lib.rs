@@ -91,7 +91,8 @@ pub use producer_ids::retire_ids_after_election;
 pub use reassignment::{PartitionAlteration, PartitionOperation, alter_partitions};
 pub use record::{
     BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, IsrExit,
-    MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
+    MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, Suspect,
+    TopicRecord,
 };
 pub use record_codec::decode_records;
 #[cfg(test)]

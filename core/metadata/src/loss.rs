@@ -17,7 +17,7 @@ use super::level::MetadataLevel;
 use super::names::TRANSACTION_STATE;
 use super::partition_ref::PartitionRef;
 use super::producer_ids::retire_ids;
-use super::record::{MetadataRecord, RegisterBrokerRecord};
+use super::record::{MetadataRecord, RegisterBrokerRecord, Suspect};
 
 /// The condition of a replica's log when its broker starts, from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,9 +29,9 @@ pub enum LogCondition {
     /// so the log is doubted only as far as the other replicas can be consulted in time.
     Crashed,
     /// Records may be missing, as after a power loss or a failed fsync. Those that remain were in
-    /// the log when the process ended, because truncations are synced.
+    /// the log when [`LossReport::previous`] was current or later, because truncations are synced.
     Incomplete,
-    /// The log may be an older copy, and so may also have records that were truncated since.
+    /// The log may be a copy of any age, and so may also have records that were truncated since.
     Restored,
     /// The log is gone.
     Lost,
@@ -74,6 +74,14 @@ impl LossReport {
         }
     }
 
+    /// The last partition epoch that the log has seen. A snapshot of a volume looks like a power
+    /// loss, but the metadata in it shows its age.
+    fn known_epoch(&self, partition: PartitionRef<'_>) -> i32 {
+        let known = self.previous.partition_ref(partition.topic.id, partition.index);
+        let known = known.filter(|_| self.condition_of(partition) < LogCondition::Restored);
+        known.map_or(Suspect::UNDATED, |it| it.partition_epoch)
+    }
+
     /// The replicas that the broker's previous process knew to be complete. The current metadata
     /// does not tell, because it also drops replicas that went down together with this one.
     fn complete_before(&self, partition: PartitionRef<'_>) -> Vec<BrokerId> {
@@ -97,6 +105,7 @@ pub fn register_with_losses(
         let loss = Loss {
             broker,
             condition,
+            known_epoch: losses.known_epoch(partition),
             complete_before: losses.complete_before(partition),
             running: &losses.running,
         };
@@ -123,6 +132,7 @@ pub(super) fn resign_leader(partition: PartitionRef<'_>) -> Option<MetadataRecor
     Loss {
         broker: partition.leader,
         condition: LogCondition::Lost,
+        known_epoch: Suspect::UNDATED,
         complete_before: Vec::new(),
         running: &[],
     }
@@ -137,6 +147,7 @@ fn is_replicated_on(partition: PartitionRef<'_>, broker: BrokerId) -> bool {
 struct Loss<'a> {
     broker: BrokerId,
     condition: LogCondition,
+    known_epoch: i32,
     complete_before: Vec<BrokerId>,
     running: &'a [BrokerId],
 }
@@ -146,17 +157,18 @@ impl Loss<'_> {
     /// that may be another one, so the metadata remembers that until the replica has caught up.
     fn demote(&self, partition: PartitionRef<'_>) -> Option<MetadataRecord> {
         let removal = self.remove(partition);
-        if self.condition < LogCondition::Restored
+        if self.condition < LogCondition::Incomplete
             || partition.image.metadata_level() < MetadataLevel::REPLICA_RECOVERY
         {
             return removal;
         }
-        let is_trusted = partition.isr_exit(self.broker).is_some_and(|exit| !exit.is_suspect);
+        let (exit, after) = (partition.isr_exit(self.broker), self.known_epoch);
+        let is_trusted = exit.is_some_and(|it| it.suspect_after.is_none_or(|old| old > after));
         let mut record = match removal {
             Some(MetadataRecord::PartitionChange(record)) => record,
             _ => is_trusted.then(|| partition.change())?,
         };
-        record.suspect = Some(self.broker);
+        record.suspect = Some(Suspect { replica: self.broker, after });
         Some(MetadataRecord::PartitionChange(record))
     }
 

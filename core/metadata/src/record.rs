@@ -183,9 +183,22 @@ pub struct IsrExit {
     pub partition_epoch: i32,
     /// The log directory that held the replica then.
     pub directory: Uuid,
-    /// Whether the log may have changed since without a leader's doing: it may have lost records,
-    /// or have been replaced with an older copy.
-    pub is_suspect: bool,
+    /// Set if the log may have been replaced with an older copy: [`Suspect::after`].
+    pub suspect_after: Option<i32>,
+}
+
+/// A replica whose log may be an older copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Suspect {
+    /// The replica's broker.
+    pub replica: BrokerId,
+    /// The last partition epoch that is known to have begun before the copy was made.
+    pub after: i32,
+}
+
+impl Suspect {
+    /// The epoch of a copy that may be of any age.
+    pub(crate) const UNDATED: i32 = -1;
 }
 
 /// A change to a partition; `None` means unchanged.
@@ -214,7 +227,7 @@ pub struct PartitionChangeRecord {
     /// The new recovery state, from metadata level 2 on. Ignored if the partition has a leader.
     pub recovery: Option<ReplicaRecovery>,
     /// A replica whose [`IsrExit`] becomes suspect, from metadata level 2 on.
-    pub suspect: Option<BrokerId>,
+    pub suspect: Option<Suspect>,
 }
 
 impl PartitionChangeRecord {

@@ -16,7 +16,8 @@ use super::level::{METADATA_LEVEL_FEATURE, MetadataLevel};
 use super::log_extent::{EpochStart, LogExtent};
 use super::record::{
     BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, IsrExit,
-    MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, TopicRecord,
+    MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, Suspect,
+    TopicRecord,
 };
 use super::recovery::{ReplicaRecovery, ReplicaReport};
 use super::scram::ScramChange;
@@ -34,6 +35,9 @@ const RECOVERY_TAG: u32 = 10_001;
 /// The tagged field of a partition change record that holds `suspect`, an Ottla extension. Empty,
 /// it marks a suspect ISR exit.
 const SUSPECT_TAG: u32 = 10_002;
+
+/// The tagged field that dates the suspect log. A release that skips it only trusts the log less.
+const SUSPECT_AFTER_TAG: u32 = 10_003;
 
 /// The empty tagged field of a producer ids record that retires the ids allocated so far, an Ottla
 /// extension.
@@ -261,8 +265,14 @@ fn isr_exits(w: &mut Writer, exits: &[IsrExit]) {
         w.i32(exit.replica.0);
         w.i32(exit.partition_epoch);
         w.uuid(exit.directory);
-        w.tagged(exit.is_suspect.then(|| (SUSPECT_TAG, Writer::default())).into_iter().collect());
+        let fields = exit.suspect_after.map(|after| suspect_fields(Writer::default(), after));
+        w.tagged(fields.unwrap_or_default());
     });
+}
+
+fn suspect_fields(mark: Writer, after: i32) -> Vec<(u32, Writer)> {
+    let date = (after != Suspect::UNDATED).then(|| (SUSPECT_AFTER_TAG, field(|w| w.i32(after))));
+    [(SUSPECT_TAG, mark)].into_iter().chain(date).collect()
 }
 
 fn read_isr_exits(r: &mut Reader<'_>) -> Result<Vec<IsrExit>, CodecError> {
@@ -271,10 +281,14 @@ fn read_isr_exits(r: &mut Reader<'_>) -> Result<Vec<IsrExit>, CodecError> {
             replica: BrokerId(r.i32()?),
             partition_epoch: r.i32()?,
             directory: r.uuid()?,
-            is_suspect: false,
+            suspect_after: None,
         };
-        r.tagged(|tag, _| {
-            exit.is_suspect |= tag == SUSPECT_TAG;
+        r.tagged(|tag, r| {
+            match tag {
+                SUSPECT_TAG => exit.suspect_after = Some(Suspect::UNDATED),
+                SUSPECT_AFTER_TAG => exit.suspect_after = Some(r.i32()?),
+                _ => {}
+            }
             Ok(())
         })?;
         Ok(exit)
@@ -496,7 +510,9 @@ fn encode_partition_change(r: &PartitionChangeRecord, w: &mut Writer) {
         tags.push((8, field(|w| uuids(w, dirs))));
     }
     tags.extend(r.recovery.as_ref().map(recovery_field));
-    tags.extend(r.suspect.map(|replica| (SUSPECT_TAG, field(|w| w.i32(replica.0)))));
+    if let Some(Suspect { replica, after }) = r.suspect {
+        tags.extend(suspect_fields(field(|w| w.i32(replica.0)), after));
+    }
     tags.sort_by_key(|(tag, _)| *tag);
     w.tagged(tags);
 }
@@ -514,7 +530,14 @@ fn decode_partition_change(r: &mut Reader<'_>) -> Result<MetadataRecord, CodecEr
             5 => record.leader_recovery_state = Some(r.i8()?).filter(|state| *state != -1),
             6 => record.elr = r.nullable_array(|r| r.i32().map(BrokerId))?.unwrap_or_default(),
             8 => record.directories = r.nullable_array(Reader::uuid)?,
-            SUSPECT_TAG => record.suspect = Some(BrokerId(r.i32()?)),
+            SUSPECT_TAG => {
+                let replica = BrokerId(r.i32()?);
+                record.suspect = Some(Suspect { replica, after: Suspect::UNDATED });
+            }
+            SUSPECT_AFTER_TAG => {
+                let after = r.i32()?;
+                record.suspect = record.suspect.map(|it| Suspect { after, ..it });
+            }
             RECOVERY_TAG => record.recovery = Some(read_recovery(r)?),
             _ => {}
         }

@@ -86,6 +86,12 @@ impl MetadataImage {
         partition.map_or_else(Vec::new, |partition| partition.blocking_replicas())
     }
 
+    /// Whether `unclean.leader.election.enable` puts the partition's availability first.
+    #[must_use]
+    pub fn allows_unclean(&self, topic_id: TopicId, partition: i32) -> bool {
+        self.partition_ref(topic_id, partition).is_some_and(|it| it.unclean_election_enabled())
+    }
+
     /// The reports that `broker` owes.
     #[must_use]
     pub fn report_requests(&self, broker: BrokerId) -> Vec<ReportRequest> {
@@ -240,9 +246,9 @@ impl<'a> PartitionRef<'a> {
     /// As in Raft, a higher last epoch wins, and then a higher end offset. But unlike in Raft, a
     /// leader commits older records without writing one of its own epoch. So uncommitted records of
     /// a higher epoch lose against diverging ones on a replica that was in the ISR later. If that
-    /// replica's log is suspect, it may be a backup from before those records were overwritten, and
-    /// only its own high watermark shows that they were committed. Records below any candidate's
-    /// log start offset were deleted on purpose and do not count.
+    /// replica's log may date from before the other left the ISR, its records may have been
+    /// overwritten since, and only its own high watermark shows that they were committed. Records
+    /// below any candidate's log start offset were deleted on purpose and do not count.
     fn most_recent(&self, candidates: Vec<BrokerId>) -> Vec<BrokerId> {
         let reported = candidates.into_iter().filter_map(|id| Some((id, self.report_of(id)?)));
         let mut reported: Vec<_> = reported.collect();
@@ -252,7 +258,9 @@ impl<'a> PartitionRef<'a> {
         };
         let is_superseded = |id: BrokerId, log: &LogExtent| {
             reported.iter().any(|(other, theirs)| {
-                let is_suspect = self.isr_exit(*other).is_some_and(|exit| exit.is_suspect);
+                let left_at = self.isr_exit(id).map_or(-1, |exit| exit.partition_epoch);
+                let dated = self.isr_exit(*other).and_then(|exit| exit.suspect_after);
+                let is_suspect = dated.is_some_and(|epoch| epoch <= left_at);
                 let is_committed = |offset| !is_suspect || offset < theirs.high_watermark;
                 self.evidence(*other) > self.evidence(id)
                     && log.uncommitted_divergence(theirs).is_some_and(is_committed)

@@ -348,6 +348,30 @@ fn a_later_isr_member_wins_with_older_records_only_if_its_log_cannot_be_a_backup
     }
 }
 
+/// Broker 1 seems to have lost power, but its metadata shows when its volume was last written.
+#[test]
+fn a_snapshot_rules_out_only_replicas_that_it_saw_leave_the_isr() {
+    let older = LogExtent { high_watermark: Offset(100), ..extent(0, 0, 110) };
+    let mut newer = older.clone();
+    newer.epochs.push(EpochStart { epoch: LeaderEpoch(1), start: Offset(100) });
+    for ([seen, missed], leader) in [([2, 3], 1), ([3, 2], 2)] {
+        let mut cluster = Cluster::new(1);
+        cluster.fence(&[seen]);
+        let snapshot = cluster.clone();
+        cluster.fence(&[missed]);
+        cluster.restart(1, LogCondition::Incomplete, &snapshot);
+        // A second start has newer metadata, but the same log.
+        let caught_up = cluster.clone();
+        for id in [1, 2, 3] {
+            cluster.restart(id, LogCondition::Incomplete, &caught_up);
+        }
+        cluster.report_log(1, older.clone());
+        cluster.report_log(2, newer.clone());
+        cluster.report(3, 0, 50);
+        assert_eq!(cluster.leader(), leader);
+    }
+}
+
 #[test]
 fn a_backup_is_suspect_although_the_partition_had_a_leader_when_it_was_restored() {
     let mut cluster = Cluster::new(1);

@@ -88,7 +88,7 @@ impl KafkaPartition {
             replica: *replica,
             partition_epoch: BEFORE_TAKEOVER,
             directory: Uuid::nil(),
-            is_suspect: false,
+            suspect_after: None,
         };
         let stale = self.replicas.iter().filter(|id| !isr.is_empty() && !isr.contains(id));
         let await_all = || ReplicaRecovery { awaited: self.replicas.clone(), ..Default::default() };

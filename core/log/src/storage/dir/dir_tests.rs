@@ -316,6 +316,21 @@ fn a_power_loss_is_distinguished_from_a_copy_until_a_process_registers() {
 }
 
 #[test]
+fn the_metadata_log_dates_a_remounted_volume_for_one_start() {
+    let disk = CrashDisk::new();
+    let dir = open_data(&disk);
+    disk.create_dir_all(&dir.path().join(names::METADATA_LOG_DIR)).unwrap();
+    dir.record_incarnation(Uuid::from_u128(7)).unwrap();
+    let disk = disk.remount(Survival::Synced);
+    let dir = open_data(&disk);
+    assert_eq!(dir.previous_incarnation().unwrap().continuity, Continuity::Remounted);
+    assert!(dir.may_have_lost_writes());
+    dir.record_lost_writes().unwrap();
+    drop(dir);
+    assert_eq!(open_data(&disk).previous_incarnation(), None);
+}
+
+#[test]
 fn manifests_and_the_copy_of_log_starts_count_unless_an_earlier_release_has_run() {
     for has_run in [false, true] {
         let (disk, partition) = (CrashDisk::new(), TopicPartition::new("t", 0));

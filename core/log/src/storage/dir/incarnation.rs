@@ -18,7 +18,7 @@ use std::path::Path;
 use uuid::Uuid;
 
 use super::{LogDir, base64_uuid, boot, layout, meta, parse_base64_uuid};
-use crate::storage::{Disk, OpenMode, StorageError};
+use crate::storage::{Disk, OpenMode, StorageError, names};
 
 const FILE: &str = "ottla.incarnation";
 /// The size limit, in bytes, for reading the file.
@@ -28,13 +28,16 @@ const STOPPED: &str = "stopped";
 const INTERRUPTED: &str = "interrupted";
 const VERSION: &str = "2";
 
-/// How the files of a directory relate to those that its last process left.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// How the files of a directory relate to those that its last process left, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Continuity {
     /// They are the same files, and their page cache has outlived the process.
     Undisturbed,
     /// They are the same files, but a reboot or a disk failure may have taken unsynced writes.
     Interrupted,
+    /// Their volume was detached, or restored from a snapshot. It also holds the metadata log,
+    /// which shows their age until this process writes to it.
+    Remounted,
     /// They may be a copy from any moment of that process's run.
     MaybeCopied,
 }
@@ -66,10 +69,12 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Option<Incarnation> {
     let mut words = text.split_whitespace();
     let (id, state) = (parse_base64_uuid(words.next()?)?, words.next()?);
     let is_original = words.next()?.parse() == Ok(identity(disk, dir));
+    let has_metadata = || disk.exists(&dir.join(names::METADATA_LOG_DIR)).unwrap_or(false);
     let continuity = match (is_original, was_cached) {
         (true, _) if state == INTERRUPTED => Continuity::Interrupted,
         (true, true) => Continuity::Undisturbed,
         (true, false) if boot::has_changed(disk, dir) => Continuity::Interrupted,
+        (true, false) if has_metadata() => Continuity::Remounted,
         _ => Continuity::MaybeCopied,
     };
     Some(Incarnation { id, has_stopped: state == STOPPED, continuity })
@@ -123,7 +128,7 @@ impl LogDir {
     /// # Errors
     /// Fails if the file can be neither written nor removed.
     pub fn record_lost_writes(&self) -> Result<(), StorageError> {
-        match self.previous_incarnation.filter(|it| it.continuity != Continuity::MaybeCopied) {
+        match self.previous_incarnation.filter(|it| it.continuity <= Continuity::Interrupted) {
             Some(last) if self.write_incarnation(last.id, INTERRUPTED).is_ok() => Ok(()),
             _ => self.revoke_incarnation(),
         }
