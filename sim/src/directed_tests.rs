@@ -159,6 +159,28 @@ fn a_new_metadata_directory_survives_a_power_loss() {
     });
 }
 
+#[test]
+fn nodes_that_crashed_in_their_first_metadata_write_form_a_cluster() {
+    let result = on_simulation_thread(1, async || {
+        let options = Options { machines: 3, ..tests::options(&[], &[Workload::Records]) };
+        let cluster = Cluster::new(1, &options, &[]);
+        let log = Path::new(disk::ROOT).join("a/__cluster_metadata-0");
+        for disk in cluster.env.observer.borrow().disks.values() {
+            ottla_log::storage::Disk::create_dir_all(disk, &log).expect("a directory");
+            disk.restore(&log.join(format!("{:020}.log", 0)), &[]).expect("a segment");
+        }
+        // each node draws a cluster id of its own before it hears of the others
+        let heard = Instant::now() + Duration::from_secs(20);
+        for (from, to) in [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)] {
+            cluster.env.net.links.block(from, to, heard);
+        }
+        let result = cluster.start().await;
+        cluster.kill().await;
+        result
+    });
+    assert_eq!(result, Ok(Ok(())));
+}
+
 async fn connect(cluster: &Cluster, id: HostId) -> Connection {
     let (net, host) = (cluster.env.net.at(CLIENTS), names::address(id).to_string());
     Connection::connect(&net, &host, CLIENT_PORT, "test", LIMIT).await.expect("it listens")

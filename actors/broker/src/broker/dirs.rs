@@ -17,7 +17,7 @@ use ottla_log::storage::{
 };
 use ottla_metadata::{MetadataImage, MetadataImport};
 use ottla_runtime::{Clock, blocking, new_id};
-use ottla_wire::base::{BrokerId, Offset, ProducerId, TopicPartition};
+use ottla_wire::base::{BrokerId, ProducerId, TopicPartition};
 use uuid::Uuid;
 
 use super::{StartError, takeover};
@@ -266,9 +266,7 @@ fn with_space(disk: &dyn Disk, dir: &Path, error: StorageError) -> StorageError 
 
 /// Whether the node has no records and no metadata, and has never voted.
 fn is_unused_node(seen: &Inventory) -> bool {
-    let is_blank = |metadata: &MetadataScan| {
-        metadata.fault.is_none() && !metadata.is_empty && metadata.image.offset() < Offset::ZERO
-    };
+    let is_blank = |metadata: &MetadataScan| metadata.fault.is_none() && metadata.is_unused;
     seen.metadata.as_ref().is_none_or(is_blank)
         && seen.dirs.iter().all(|dir| dir.partitions.is_empty() && dir.unusable.is_none())
 }

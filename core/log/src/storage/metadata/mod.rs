@@ -30,6 +30,8 @@ pub struct MetadataScan {
     /// The metadata image at the end of the log. After a fault it is best effort and skips
     /// unreadable entries.
     pub image: MetadataImage,
+    /// Whether the log has neither an entry nor a Raft vote, as after a crash in its first write.
+    pub is_unused: bool,
     /// Whether the log has lost all its entries: it has none, yet a Raft vote is stored, and a vote
     /// is only ever stored after the first entry.
     pub is_empty: bool,

@@ -263,6 +263,7 @@ impl Reading {
     }
 
     fn finish(mut self, files: &Files) -> MetadataScan {
+        self.seen.is_unused = !files.voted && self.next == Offset::ZERO;
         self.seen.is_empty = files.voted && self.next == Offset::ZERO;
         let all: Vec<MetadataRecord> = self.entries.iter().flatten().cloned().collect();
         let whole = MetadataImage::default().apply(&all);
