@@ -29,7 +29,7 @@
 //!     00000000000000000042.damaged          marks a segment until its repair is complete
 //!     leader-epoch-checkpoint               the start offset of each leader epoch
 //!     partition.metadata                    the topic's id
-//!     ottla.segments                        the closed segments, to recognise a lost one
+//!     ottla.segments                        the segments, to recognise a lost one
 //!     ottla.expired                         the tombstones and markers that compaction removed
 //!     ottla.moved                           the log directory that this log was moved to
 //!   <topic>-<partition>.<uuid>-future/      a future replica, copied from another log directory

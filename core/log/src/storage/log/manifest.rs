@@ -1,9 +1,10 @@
-//! The manifest, `ottla.segments`: the closed segments in which a log has records.
+//! The manifest, `ottla.segments`: the segments in which a log has records.
 //!
 //! The files alone do not show that a segment is lost: without its first one a log looks as if
 //! retention had run, and without another as if it had been compacted. So a segment is listed when
-//! it is closed, and unlisted before it is changed on purpose. A crash may drop lines, which the
-//! next start adds again, but never leaves one too many. The last line about a segment counts.
+//! it is rolled to, gets its size when it is closed, and is unlisted before it is removed on
+//! purpose. A power loss may drop the lines since the last flush, which the next start adds again,
+//! but never leaves one too many. The last line about a segment counts, and size 0 unlists it.
 //!
 //! ```text
 //! 00000000000000004711 0000065536      base offset, and the least size of the intact file
@@ -16,7 +17,8 @@ use std::ops::{Range, RangeBounds};
 use ottla_metadata::CLUSTER_METADATA;
 use ottla_wire::base::{Bug, Offset};
 
-use super::{Log, OpenLog, leftovers};
+use super::{CleanedSegment, Log, OpenLog, SegmentSnapshot, leftovers};
+use crate::storage::dir::write_atomically;
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, FileKind, MANIFEST};
 use crate::storage::segment::Segment;
@@ -47,7 +49,28 @@ pub(super) fn read(open: &OpenLog<'_>, files: &[DirEntry]) -> Result<Listed, Sto
         let (base, size) = str::from_utf8(line).ok()?.strip_suffix('\n')?.split_once(' ')?;
         Some((Offset(base.parse().ok().filter(|base| *base >= 0)?), size.parse().ok()?))
     };
-    Ok(content.iter().flat_map(|content| content.chunks_exact(LINE)).filter_map(parse).collect())
+    let lines = content.iter().flat_map(|content| content.chunks_exact(LINE));
+    let mut listed: Listed = lines.filter_map(parse).collect();
+    listed.retain(|_, size| *size > 0);
+    Ok(listed)
+}
+
+fn encode(entries: &Listed) -> String {
+    let lines = entries.iter().map(|(base, size)| format!("{:020} {size:010}\n", base.0));
+    lines.collect::<Vec<_>>().concat()
+}
+
+/// Durably replaces the manifest. Blocks on fsync.
+pub(super) fn write(log: &SegmentSnapshot, entries: &Listed) -> Result<(), StorageError> {
+    write_atomically(log.location().disk, &log.dir().join(MANIFEST), encode(entries).as_bytes())
+}
+
+/// The manifests of a replacement of segments.
+#[derive(Debug)]
+pub(super) struct Transition {
+    /// What holds with the old segments and with the new ones, so that a crash hides no loss.
+    pub(super) during: Listed,
+    pub(super) after: Listed,
 }
 
 /// The segments that have left an index behind, and the start of a log that retention never moves.
@@ -90,7 +113,7 @@ pub(super) fn mark_losses(
                 }
                 continue;
             }
-            // Kafka and earlier releases merge segments without updating the manifest.
+            // The segment was merged into the one before it.
             if found.readable_end(location) > base {
                 continue;
             }
@@ -102,19 +125,30 @@ pub(super) fn mark_losses(
 }
 
 impl Log {
-    /// The entries for the closed segments whose base offset `is_wanted`.
+    /// The entries for the segments whose base offset `is_wanted`.
     fn manifest_entries(&self, is_wanted: impl Fn(&Offset) -> bool) -> Listed {
         let entry = |it: &Segment| (it.base_offset(), it.size() + u32::from(it.ends_short()));
-        let all = self.closed.iter().map(entry);
+        // A log that has never rolled needs no manifest.
+        let active = Some(self.active.base_offset()).filter(|base| *base > Offset::ZERO);
+        let all = self.closed.iter().map(entry).chain(active.map(|base| (base, 1)));
         all.filter(|(base, size)| *size > 0 && is_wanted(base)).collect()
     }
 
     /// Corrects the manifest of a log that has just been opened, which holds `listed`.
     pub(super) fn adopt_manifest(&mut self, listed: &Listed) -> Result<(), StorageError> {
-        // A loss may have been inferred from files that are gone now.
-        self.is_manifest_behind = self.manifest_entries(|_| true) != *listed
-            || self.closed.iter().any(Segment::ends_short);
-        self.complete_manifest()
+        let mut entries = self.manifest_entries(|_| true);
+        if listed.keys().any(|base| !entries.contains_key(base)) {
+            return self.unlist_segments(..Offset::ZERO);
+        }
+        // A loss may have been inferred from files that are gone now, and is then not in the file.
+        entries.retain(|base, size| listed.get(base) != Some(size) || self.is_corrupt_at(*base));
+        self.append_to_manifest(&entries).or_else(StorageError::ignore_if_transient)
+    }
+
+    /// Records that the active segment is about to be closed, and followed by one at `next`.
+    pub(super) fn list_roll(&mut self, next: Offset) -> Result<(), StorageError> {
+        let entries = Listed::from([(self.active.base_offset(), self.active.size()), (next, 1)]);
+        self.append_to_manifest(&entries).or_else(StorageError::ignore_if_transient)
     }
 
     /// Writes the manifest again if it lacks segments, as it may after a full disk.
@@ -125,7 +159,7 @@ impl Log {
         }
     }
 
-    /// Adds the closed segments with these base offsets to the manifest.
+    /// Adds the segments with these base offsets to the manifest.
     pub(super) fn list_segments(
         &mut self,
         bases: impl RangeBounds<Offset>,
@@ -145,17 +179,22 @@ impl Log {
         self.append_to_manifest(&kept).or_else(StorageError::ignore_if_transient)
     }
 
-    /// Leaves what holds both before and after `bases` are replaced with segments of which the
-    /// first has `first_size` bytes. A loss is thus still known if its repair is interrupted.
-    pub(super) fn unlist_replaced(
-        &mut self,
+    /// The manifests for replacing the segments in `bases` with `new`. An old segment is unlisted
+    /// early only if none of its batches stays.
+    pub(super) fn manifest_transition(
+        &self,
         bases: &Range<Offset>,
-        first_size: u32,
-    ) -> Result<(), StorageError> {
-        let mut kept = self.manifest_entries(|base| *base == bases.start || !bases.contains(base));
-        kept.entry(bases.start).and_modify(|size| *size = first_size.min(*size));
-        self.remove_manifest()?;
-        self.append_to_manifest(&kept)
+        new: &[CleanedSegment],
+    ) -> Transition {
+        let old = self.manifest_entries(|base| bases.contains(base));
+        let mut after = self.manifest_entries(|base| !bases.contains(base));
+        let mut during = after.clone();
+        for it in new {
+            during.extend(old.range(it.base_offset..it.end_offset.max(it.base_offset.plus(1))));
+            during.entry(it.base_offset).and_modify(|size| *size = it.size.min(*size));
+            after.insert(it.base_offset, it.size);
+        }
+        Transition { during, after }
     }
 
     fn remove_manifest(&mut self) -> Result<(), StorageError> {
@@ -171,8 +210,7 @@ impl Log {
         if entries.is_empty() || *self.partition.topic == *CLUSTER_METADATA {
             return Ok(());
         }
-        let lines = entries.iter().map(|(base, size)| format!("{:020} {size:010}\n", base.0));
-        let (text, path) = (lines.collect::<Vec<_>>().concat(), self.dir.join(MANIFEST));
+        let (text, path) = (encode(entries), self.dir.join(MANIFEST));
         let file = self.env.disk.open(&path, OpenMode::Create);
         let written = file.map_err(|e| StorageError::io("open", &path, e)).and_then(|file| {
             let end = file.len().map(|len| len / LINE as u64 * LINE as u64);

@@ -21,7 +21,7 @@ use std::{fmt, io};
 
 use ottla_wire::base::{Offset, Retriable, Tick, TopicPartition, may_block};
 
-use super::{CleanedSegment, Log, SegmentInfo, SegmentSnapshot, leftovers};
+use super::{CleanedSegment, Log, SegmentInfo, SegmentSnapshot, leftovers, manifest};
 use crate::storage::names::{self, CLEANED, SWAP};
 use crate::storage::segment::Segment;
 use crate::storage::shortage::is_out_of_descriptors;
@@ -156,6 +156,7 @@ pub struct ReplaceJob {
     /// What the log lacks after the replacement, unless its file says so already.
     pub(crate) expired: Option<Expired>,
     replacement: Replacement,
+    manifests: manifest::Transition,
     /// The offsets of the producer snapshots that go with the old segments.
     producer_snapshots: Vec<Offset>,
 }
@@ -190,6 +191,7 @@ impl ReplaceJob {
         if let Some(expired) = self.expired {
             expired.write(snapshot.location().disk, snapshot.dir())?;
         }
+        manifest::write(&snapshot, &self.manifests.during)?;
         self.remove_strays()?;
         self.sync_dir()?;
         // The segments must not remove their `.cleaned` files while a `.swap` file exists, because
@@ -207,7 +209,10 @@ impl ReplaceJob {
         (progress.stamp, progress.replaced_upto) = (stamp, end);
         drop(progress);
         // Only the next start can complete a replacement that fails half way.
-        self.swap(&suffixes).map_err(|error| health.fail(error))
+        let deleted = self.swap(&suffixes).map_err(|error| health.fail(error))?;
+        let listed = manifest::write(&snapshot, &self.manifests.after);
+        listed.or_else(StorageError::ignore_if_transient).map_err(|error| health.fail(error))?;
+        Ok(deleted)
     }
 
     /// Removes the files of earlier attempts that a start would confuse with this one.
@@ -315,14 +320,14 @@ impl Log {
             return Err(ReplaceError::Stale);
         }
         let range = replacement.range();
-        self.unlist_replaced(&range, replacement.new.first().map_or(0, |first| first.size))?;
+        let manifests = self.manifest_transition(&range, &replacement.new);
         self.open_files.retain(|base| !range.contains(base));
         // Forget all state of the old segments, so that no flush touches their files.
         for segment in self.closed.iter_mut().filter(|it| range.contains(&it.base_offset())) {
             segment.unload();
         }
         self.replacing = Some(range);
-        Ok(ReplaceJob { expired: None, replacement, producer_snapshots })
+        Ok(ReplaceJob { expired: None, replacement, manifests, producer_snapshots })
     }
 
     /// Ends a replacement: the new segments take the place of the old ones, if the job succeeded.
@@ -343,7 +348,8 @@ impl Log {
         self.closed.truncate(first);
         self.closed.extend(done.new.into_iter().chain(later));
         self.delete_later(now, deleted);
-        self.list_segments(range)?;
+        // The job has overwritten the lines of any roll since it began.
+        self.list_segments(range.start..)?;
         self.validate();
         Ok(())
     }

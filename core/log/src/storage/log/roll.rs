@@ -101,14 +101,15 @@ impl Log {
             Err(StorageError::Corrupt { .. }) | Ok(()) => {}
             failed => self.poison(failed)?,
         }
-        let fresh = self.fresh_segment(now, base)?;
+        self.list_roll(base)?;
+        let fresh =
+            self.fresh_segment(now, base).inspect_err(|_| self.is_manifest_behind = true)?;
         self.active.sealed();
         let full = std::mem::replace(&mut self.active, fresh);
         let base_of_full = full.base_offset();
         self.closed.push_back(full);
         self.note_open(base_of_full);
         self.flush.rolled();
-        self.list_segments(base_of_full..)?;
         debug_assert!(base_of_full <= base, "segment {base} rolled after segment {base_of_full}");
         tracing::debug!(partition = %self.partition, base_offset = %base, "rolled a new segment");
         Ok(base)

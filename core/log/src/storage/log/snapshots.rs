@@ -88,6 +88,12 @@ impl Log {
         self.poison(written)
     }
 
+    /// Removes the leader epoch checkpoint, which needs neither space nor a file descriptor.
+    pub(crate) fn delete_leader_epochs(&mut self) -> Result<(), StorageError> {
+        let removed = super::leftovers::remove(self.parts().0, names::LEADER_EPOCH_CHECKPOINT);
+        self.poison(removed)
+    }
+
     /// Marks the leader epoch checkpoint as unsynced, because an earlier process wrote it and it
     /// may not be durable. The next [`FlushJob`] syncs it.
     ///

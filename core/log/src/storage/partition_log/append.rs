@@ -309,12 +309,10 @@ impl PartitionLog {
     ) -> Result<AppendInfo, AppendError> {
         let mut producer = ProducerBatch::from(&checked.header);
         let meta = assign_offsets(checked, &mut producer, self.log.log_end_offset(), epoch);
-        self.changed = true;
         let header = checked.header.encode();
         let parts = [IoSlice::new(&header), IoSlice::new(&checked.payload)];
-        let written = self.log.append_parts(now, &parts, &[meta]);
+        let written = self.write_batches(now, &parts, &[meta], epoch, meta.base_offset);
         let written = written.inspect_err(|_| self.producers.on_rejected(&producer))?;
-        self.appended(written, epoch, written.first_offset)?;
         let transactions = if let Some(marker) = marker {
             let mut aborted = Vec::new();
             let change = self.apply_marker(&producer, &marker, &mut aborted);

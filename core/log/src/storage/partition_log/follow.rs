@@ -124,13 +124,11 @@ impl PartitionLog {
         let (Some(first), Some(batches)) = (metas.first(), records.get(from..from + bytes)) else {
             return Ok(());
         };
-        self.changed = true;
         // Compaction may have removed the first batches of the epoch. If it started too late here,
         // a replica that has older, diverging records in the gap would never be told to truncate.
         let is_compacted = self.log.config().compact;
         let start = if is_compacted { self.log.log_end_offset() } else { first.base_offset };
-        let written = self.log.append_parts(now, &[IoSlice::new(batches)], &metas)?;
-        self.appended(written, epoch, start)?;
+        let written = self.write_batches(now, &[IoSlice::new(batches)], &metas, epoch, start)?;
         if !Bug::FollowerSkipsProducerState.is_planted() {
             let mut aborted = Vec::new();
             for (batch, marker) in &producers {
@@ -177,9 +175,7 @@ impl PartitionLog {
         let size = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
         let meta =
             BatchMeta { size, base_offset: at, last_offset: at, max_timestamp: NO_TIMESTAMP };
-        self.changed = true;
-        let written = self.log.append(now, &bytes, &[meta])?;
-        self.appended(written, epoch, at)?;
+        let written = self.write_batches(now, &[IoSlice::new(&bytes)], &[meta], epoch, at)?;
         Ok(Some(AppendInfo {
             first_offset: at,
             last_offset: at,

@@ -206,9 +206,7 @@ impl PartitionLog {
             parts.extend([IoSlice::new(header), IoSlice::new(payload)]);
             metas.push(*meta);
         }
-        self.changed = true;
-        let written = self.log.append_parts(now, &parts, &metas)?;
-        self.appended(written, staged.epoch, first.base_offset)
+        self.write_batches(now, &parts, &metas, staged.epoch, first.base_offset).map(drop)
     }
 }
 

@@ -21,6 +21,7 @@ mod transactions;
 mod validate;
 
 use std::collections::BTreeSet;
+use std::io::IoSlice;
 use std::sync::Arc;
 
 pub use append::{AppendContext, AppendError, AppendInfo, AppendOrigin, OffsetMismatch};
@@ -370,22 +371,36 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// Updates snapshots and leader epochs after a write. The records are already in the log, so
-    /// only a disk failure can fail the append now.
-    fn appended(
+    /// Appends batches of `epoch`, which begins at `start` if it is new. The leader epoch
+    /// checkpoint is written first, so that recovery can tell a new epoch from a corrupt one.
+    fn write_batches(
         &mut self,
-        written: Appended,
+        now: Tick,
+        parts: &[IoSlice<'_>],
+        metas: &[BatchMeta],
         epoch: LeaderEpoch,
         start: Offset,
-    ) -> Result<(), StorageError> {
+    ) -> Result<Appended, StorageError> {
+        self.changed = true;
+        let before = (self.epochs.latest_epoch() != Some(epoch)).then(|| self.epochs.clone());
+        let mut ready = Ok(());
+        if self.epochs.assign(epoch, start) || self.epochs_dirty {
+            // Unlike an outdated checkpoint, a missing one is rebuilt from the batches.
+            ready = self.write_epochs().or_else(|error| {
+                error.ignore_if_transient()?;
+                self.log.delete_leader_epochs()
+            });
+        }
+        let written = ready.and_then(|()| self.log.append_parts(now, parts, metas));
+        if let Some(before) = before.filter(|_| written.is_err()) {
+            (self.epochs, self.epochs_dirty) = (before, true);
+        }
+        let written = written?;
         let snapshot = written.rolled.map_or(Ok(()), |base| self.snapshot_at(base));
         // A transient failure to write the producer snapshot is ignored: an older snapshot plus a
         // longer replay gives the same state.
         snapshot.or_else(StorageError::ignore_if_transient)?;
-        if self.epochs.assign(epoch, start) || self.epochs_dirty {
-            self.write_epochs().or_else(StorageError::ignore_if_transient)?;
-        }
-        Ok(())
+        Ok(written)
     }
 
     fn write_epochs(&mut self) -> Result<(), StorageError> {

@@ -85,11 +85,17 @@ impl PartitionLog {
             ),
             epochs: Epochs::new(epochs.clone(), open),
             checkpointed: epochs,
+            contradictions: 0,
             scanned_from: None,
         };
         let (mut log, recovery) = Log::open_listed(open, &files, &mut rebuild)?;
-        let Rebuild { replay, epochs, scanned_from, .. } = rebuild;
-        let mut epochs = epochs.cache;
+        let Rebuild { replay, epochs, scanned_from, checkpointed, contradictions, .. } = rebuild;
+        // The checkpoint is written before the batches and synced with them. If it cannot be behind
+        // and only the last batch contradicts it, that batch is corrupt.
+        let is_current =
+            !open.state.lost_power || log.log_end_offset() <= open.state.recovery_point;
+        let mut epochs =
+            if is_current && contradictions == 1 { checkpointed } else { epochs.cache };
         if !believed {
             let mut found = Epochs::new(LeaderEpochCache::default(), open);
             match log.visit(log.log_start_offset(), &mut found) {
@@ -285,6 +291,8 @@ struct Rebuild<'a> {
     epochs: Epochs,
     /// The leader epochs in the checkpoint file.
     checkpointed: LeaderEpochCache,
+    /// How many of the last batches have another leader epoch than `checkpointed` gives.
+    contradictions: u64,
     scanned_from: Option<Offset>,
 }
 
@@ -311,9 +319,9 @@ impl BatchVisitor for Rebuild<'_> {
         // If this batch and the checkpoint agree, the checkpoint is right up to here. Earlier
         // batches may be missing, or have a corrupt leader epoch, which no checksum covers.
         let epoch = Some(header.partition_leader_epoch);
-        if epoch != self.epochs.cache.latest_epoch()
-            && epoch == self.checkpointed.epoch_for_offset(header.base_offset)
-        {
+        let agrees = epoch == self.checkpointed.epoch_for_offset(header.base_offset);
+        self.contradictions = if agrees { 0 } else { self.contradictions + 1 };
+        if agrees && epoch != self.epochs.cache.latest_epoch() {
             self.epochs.cache.clone_from(&self.checkpointed);
             self.epochs.cache.truncate_from_end(header.next_offset());
         }
