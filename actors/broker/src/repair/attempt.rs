@@ -1,11 +1,13 @@
 //! One attempt to repair a log: finds a damaged range that another replica has, and rewrites its
-//! segment.
+//! segment. If no replica is compacted alike, it copies the log from its start.
 
 use std::sync::Arc;
 
-use ottla_log::storage::{Damage, DamageCause, RepairPlan, ReplaceError, Rewrite, RewriteStep};
+use ottla_log::storage::{
+    Damage, DamageCause, RepairPlan, ReplaceError, Rewrite, RewriteStep, Rewritten,
+};
 use ottla_runtime::{ReplyPort, blocking, monotonic_ms};
-use ottla_wire::base::TopicPartition;
+use ottla_wire::base::{Offset, TopicPartition};
 
 use super::sources::{Answer, Sources};
 use super::{LogAddress, RepairHandles};
@@ -16,13 +18,17 @@ use crate::storage::{DamagedLog, Install, RepairStep};
 /// release serves nothing above its high watermark, which may be late.
 const ABANDON_AFTER_MS: u64 = 3_000;
 
+const NO_FITTING_SOURCE: &str = "no running replica has supplied a whole copy, and their parts \
+    could bring back deleted or aborted records: start a replica that is intact, or accept that \
+    risk with unclean.leader.election.enable on the topic";
+
 /// How an attempt ended.
 pub(super) enum Outcome {
     /// Some damage was repaired.
     Repaired,
     /// The log or the other replicas are not ready, or none has the records.
     Waiting,
-    /// The repaired segments could not be written.
+    /// The repaired segments could not be written, or would not be safe.
     Failed(String),
 }
 
@@ -40,7 +46,7 @@ pub(super) async fn attempt(
 ) -> Outcome {
     let dir = handles.storage.dir(damaged.dir).filter(|dir| dir.is_online());
     let storage = dir.and_then(|dir| dir.storage(damaged.core));
-    let Some((storage, mut sources)) = storage.zip(Sources::of(&handles, &partition)) else {
+    let Some((storage, sources)) = storage.zip(Sources::of(&handles, &partition)) else {
         handles.storage.damaged().remove(&partition, damaged.dir);
         return Outcome::Waiting;
     };
@@ -49,12 +55,18 @@ pub(super) async fn attempt(
         return Outcome::Waiting;
     };
     let is_overdue = damaged.found_ms + ABANDON_AFTER_MS <= monotonic_ms();
+    let mut repair =
+        Repair { handles: &handles, log: &log, plan: &plan, sources, misfit_end: None };
     for damage in plan.damage() {
+        if Some(damage.offsets.start) < repair.misfit_end {
+            continue;
+        }
         let is_corrupt = matches!(damage.cause, DamageCause::Corrupt(_));
-        match sources.fetch(&plan.wanted(damage)).await {
+        match repair.sources.fetch(&plan.wanted(damage)).await {
             Answer::Supplied(_) => {
-                let repaired = repair(&handles, &log, &plan, damage, sources).await;
-                return repaired.unwrap_or_else(Outcome::Failed);
+                if let Some(outcome) = repair.try_sources(damage, || plan.rewrite(damage)).await {
+                    return outcome;
+                }
             }
             Answer::Unknown if is_corrupt => {}
             _ if !is_overdue || !damage.awaits_repair || !damaged.damage.contains(damage) => {}
@@ -68,78 +80,116 @@ pub(super) async fn attempt(
             }
         }
     }
-    Outcome::Waiting
+    match plan.damage().first().filter(|_| repair.misfit_end.is_some()) {
+        Some(first) => repair.copy(first).await,
+        None => Outcome::Waiting,
+    }
 }
 
-async fn repair(
-    handles: &RepairHandles,
-    log: &LogAddress,
-    plan: &RepairPlan,
-    damage: &Damage,
-    mut sources: Sources<'_>,
-) -> Result<Outcome, String> {
-    let Some(claim) = handles.cleaner.claim(&log.partition) else { return Ok(Outcome::Waiting) };
-    let started_ms = monotonic_ms();
-    let (mut work, mut supply) = (Work { rewrite: plan.rewrite(damage), claim }, None);
-    let rewritten = loop {
-        let answer = supply.take();
-        // After an error the files are removed on the worker thread.
-        let stepped = blocking(move || work.rewrite.step(answer).map(|step| (step, work))).await;
-        let step;
-        (step, work) = match stepped.map_err(|error| error.to_string())? {
-            Ok(stepped) => stepped,
-            Err(_) if !plan.is_current() => return Ok(Outcome::Waiting),
-            Err(error) => return Err(error.to_string()),
-        };
-        let wanted = match step {
-            RewriteStep::Continue => continue,
-            RewriteStep::Fetch(wanted) => wanted,
-            RewriteStep::Done(rewritten) => break rewritten,
-            RewriteStep::Unchanged => return Ok(Outcome::Waiting),
-        };
-        if work.rewrite.is_copy() {
-            sources.pin();
+/// The rewrites of one attempt.
+struct Repair<'a> {
+    handles: &'a RepairHandles,
+    log: &'a LogAddress,
+    plan: &'a RepairPlan,
+    sources: Sources<'a>,
+    /// The end of the last segment into which the fetched batches did not fit.
+    misfit_end: Option<Offset>,
+}
+
+impl Repair<'_> {
+    async fn copy(&mut self, damage: &Damage) -> Outcome {
+        let (plan, partition) = (self.plan, &self.log.partition);
+        let mut outcome = self.try_sources(damage, || plan.copy(false)).await;
+        let topic_id = self.sources.topic_id();
+        if outcome.is_none()
+            && self.handles.image.load().allows_unclean(topic_id, partition.partition)
+        {
+            tracing::warn!(%partition, "unclean repair: deleted or aborted records may return");
+            outcome = self.try_sources(damage, || plan.copy(true)).await;
         }
-        let source = sources.preferred();
-        match sources.fetch(&wanted).await {
-            // The source of a copy is damaged too, and the new one may have everything.
-            Answer::Supplied(_) if work.rewrite.is_copy() && sources.preferred() != source => {
-                let fresh = plan.rewrite(damage);
-                let restarted = blocking(move || {
-                    work.rewrite = fresh;
-                    work
-                });
-                work = restarted.await.map_err(|error| error.to_string())?;
-            }
-            Answer::Supplied(supplied) => supply = Some(supplied),
-            Answer::Unknown if work.rewrite.is_copy() => {
-                _ = blocking(move || drop(work)).await;
-                return Ok(Outcome::Waiting);
-            }
-            Answer::Lacking | Answer::Unknown => {}
-        }
-    };
-    let (fetched_bytes, whole_log) = (rewritten.fetched_bytes, rewritten.is_copy);
-    let ((reply, installed), claim) = (ReplyPort::oneshot(), work.claim);
-    // The storage actor now has the files, so the claim must last until it is done.
-    let reply = ReplyPort::new(move |result| {
-        drop(claim);
-        reply.send(result);
-    });
-    log.tell(RepairStep::Install(Install { rewritten, reply }));
-    match installed.await {
-        Ok(()) => {}
-        Err(ReplaceError::Stale) => return Ok(Outcome::Waiting),
-        Err(error) => return Err(error.to_string()),
+        outcome.unwrap_or_else(|| Outcome::Failed(NO_FITTING_SOURCE.to_owned()))
     }
-    handles.cleaner.note_repaired(&log.partition);
-    let mut counts = handles.status.counts.lock();
-    counts.repairs += 1;
-    counts.fetched_bytes += fetched_bytes;
-    tracing::info!(
-        partition = %log.partition, from_offset = %damage.offsets.start,
-        source = sources.preferred().map(|id| id.0), fetched_bytes, whole_log,
-        duration_ms = monotonic_ms() - started_ms, "repaired the log from another replica"
-    );
-    Ok(Outcome::Repaired)
+
+    /// Begins the rewrite with each replica in turn; `None` if every result is a misfit.
+    async fn try_sources(
+        &mut self,
+        damage: &Damage,
+        begin: impl Fn() -> Rewrite,
+    ) -> Option<Outcome> {
+        for source in self.sources.candidates() {
+            self.sources.prefer(source);
+            if let Some(result) = self.run(damage, begin()).await.transpose() {
+                return Some(result.unwrap_or_else(Outcome::Failed));
+            }
+        }
+        None
+    }
+
+    async fn run(&mut self, damage: &Damage, rewrite: Rewrite) -> Result<Option<Outcome>, String> {
+        let Some(claim) = self.handles.cleaner.claim(&self.log.partition) else {
+            return Ok(Some(Outcome::Waiting));
+        };
+        let (mut work, mut supply, started_ms) = (Work { rewrite, claim }, None, monotonic_ms());
+        loop {
+            let answer = supply.take();
+            // After an error the files are removed on the worker thread.
+            let stepped =
+                blocking(move || work.rewrite.step(answer).map(|step| (step, work))).await;
+            let step;
+            (step, work) = match stepped.map_err(|error| error.to_string())? {
+                Ok(stepped) => stepped,
+                Err(_) if !self.plan.is_current() => return Ok(Some(Outcome::Waiting)),
+                Err(error) => return Err(error.to_string()),
+            };
+            match step {
+                RewriteStep::Continue => {}
+                RewriteStep::Fetch(wanted) => {
+                    if let Answer::Supplied(supplied) = self.sources.fetch(&wanted).await {
+                        supply = Some(supplied);
+                    }
+                }
+                RewriteStep::Done(done) => {
+                    return Ok(Some(self.install(damage, done, work.claim, started_ms).await));
+                }
+                RewriteStep::Unchanged => return Ok(Some(Outcome::Waiting)),
+                RewriteStep::Misfit(end) => {
+                    self.misfit_end = Some(end);
+                    return Ok(None);
+                }
+            }
+        }
+    }
+
+    async fn install(
+        &self,
+        damage: &Damage,
+        rewritten: Box<Rewritten>,
+        claim: Claim,
+        started_ms: u64,
+    ) -> Outcome {
+        let Self { handles, log, sources, .. } = self;
+        let (fetched_bytes, whole_log) = (rewritten.fetched_bytes, rewritten.is_copy);
+        let (reply, installed) = ReplyPort::oneshot();
+        // The storage actor now has the files, so the claim must last until it is done.
+        let reply = ReplyPort::new(move |result| {
+            drop(claim);
+            reply.send(result);
+        });
+        log.tell(RepairStep::Install(Install { rewritten, reply }));
+        match installed.await {
+            Ok(()) => {}
+            Err(ReplaceError::Stale) => return Outcome::Waiting,
+            Err(error) => return Outcome::Failed(error.to_string()),
+        }
+        handles.cleaner.note_repaired(&log.partition);
+        let mut counts = handles.status.counts.lock();
+        counts.repairs += 1;
+        counts.fetched_bytes += fetched_bytes;
+        tracing::info!(
+            partition = %log.partition, from_offset = %damage.offsets.start,
+            source = sources.preferred().map(|id| id.0), fetched_bytes, whole_log,
+            duration_ms = monotonic_ms() - started_ms, "repaired the log from another replica"
+        );
+        Outcome::Repaired
+    }
 }

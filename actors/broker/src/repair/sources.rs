@@ -38,9 +38,6 @@ pub(super) struct Sources<'a> {
     topic_id: TopicId,
     /// In the order in which they are asked: the ISR first, until one has supplied something.
     brokers: Vec<BrokerId>,
-    is_pinned: bool,
-    /// How often the preferred replica has changed since it was pinned.
-    switches: usize,
 }
 
 impl<'a> Sources<'a> {
@@ -52,14 +49,7 @@ impl<'a> Sources<'a> {
         let mut brokers: Vec<_> = others.collect();
         brokers.sort_by_key(|id| !state.isr.contains(id));
         let topic_id = image.topic(&partition.topic)?.id;
-        Some(Self {
-            handles,
-            partition: partition.clone(),
-            topic_id,
-            brokers,
-            is_pinned: false,
-            switches: 0,
-        })
+        Some(Self { handles, partition: partition.clone(), topic_id, brokers })
     }
 
     pub(super) fn topic_id(&self) -> TopicId {
@@ -71,10 +61,16 @@ impl<'a> Sources<'a> {
         self.brokers.first().copied()
     }
 
-    /// From now on, asks the others only for what the preferred replica lacks. One that has it
-    /// becomes the preferred one, until all have had their turn.
-    pub(super) fn pin(&mut self) {
-        self.is_pinned = true;
+    /// The replicas with which to begin a rewrite: the preferred one, and the others that run.
+    pub(super) fn candidates(&self) -> Vec<BrokerId> {
+        let image = self.handles.image.load();
+        let others = self.brokers.iter().copied().skip(1).filter(|id| image.is_alive(*id));
+        self.preferred().into_iter().chain(others).collect()
+    }
+
+    /// Asks `broker` first, until another one supplies what it lacks.
+    pub(super) fn prefer(&mut self, broker: BrokerId) {
+        self.brokers.sort_by_key(|id| *id != broker);
     }
 
     fn state(&self) -> Option<PartitionImage> {
@@ -114,14 +110,10 @@ impl<'a> Sources<'a> {
             match self.fetch_from(self.brokers[at], wanted).await.unwrap_or(Answer::Unknown) {
                 Answer::Supplied(supply) if supply.gap > 0 => with_gaps.push(supply),
                 Answer::Supplied(supply) => {
-                    if at > 0 && self.switches + 1 < self.brokers.len() {
-                        self.switches += usize::from(self.is_pinned);
-                        self.brokers.rotate_left(at);
-                    }
+                    self.prefer(supply.source);
                     return Answer::Supplied(supply);
                 }
-                Answer::Unknown if self.is_pinned && at == 0 => return Answer::Unknown,
-                Answer::Unknown => is_unknown |= !self.is_pinned,
+                Answer::Unknown => is_unknown = true,
                 Answer::Lacking => {}
             }
         }
@@ -165,7 +157,7 @@ impl<'a> Sources<'a> {
         let committed = is_in_sync.then_some(Offset(data.high_watermark));
         match wanted.accept(&data.records.unwrap_or_default(), committed) {
             Some(mut supply) => {
-                supply.expired = expired;
+                (supply.expired, supply.source) = (expired, broker);
                 Some(Answer::Supplied(supply))
             }
             None => (!is_throttled).then_some(Answer::Lacking),

@@ -1,14 +1,16 @@
 //! The repair of one log from another, with and without compaction.
 
 use std::io::IoSlice;
+use std::path::Path;
 
 use ottla_wire::base::Offset;
 
-use super::fixture::{Fixture, RETENTION_MS, config};
+use super::fixture::{DIR, Fixture, RETENTION_MS, config};
+use crate::compaction::{Backlog, Pass, Plan};
 use crate::storage::crash::{Fault, Survival};
 use crate::storage::{
-    CleanerState, Disk, LogConfig, OpenMode, ReplaceError, RewriteStep, Rewritten, ScanDecision,
-    ScrubStep, StorageError, Supply, Wanted, names,
+    CleanerState, Disk, LogConfig, OpenMode, ReplaceError, Rewrite, RewriteStep, Rewritten,
+    ScanDecision, ScrubStep, StorageError, Supply, Wanted, names,
 };
 
 const COMMITTED: &str = "0:a=1 4:c=1 5:d=1 7:e=1";
@@ -80,7 +82,8 @@ fn supply(source: &mut Fixture, wanted: &Wanted) -> Option<Supply> {
     let mut supply = std::iter::once(wanted.clone())
         .chain(later)
         .find_map(|it| it.accept(&fetch(source, it.fetch_offset(), 1 << 20)?.into(), None))?;
-    supply.expired = source.log.expired().missed_from(wanted.fetch_offset());
+    supply.expired =
+        Some(source.log.expired().missed_from(wanted.fetch_offset()).unwrap_or_default());
     Some(supply)
 }
 
@@ -89,13 +92,18 @@ fn rewrite(it: &mut Fixture, source: &mut Fixture) -> Option<Rewritten> {
     it.flush();
     let plan = it.log.plan_repair(it.now).unwrap().unwrap();
     let damage = plan.damage().iter().find(|it| supply(source, &plan.wanted(it)).is_some())?;
-    let (mut rewrite, mut answer) = (plan.rewrite(damage), None);
+    run(plan.rewrite(damage), source).or_else(|| run(plan.copy(false), source))
+}
+
+fn run(mut rewrite: Rewrite, source: &mut Fixture) -> Option<Rewritten> {
+    let mut answer = None;
     loop {
         match rewrite.step(answer.take()).unwrap() {
             RewriteStep::Continue => {}
             RewriteStep::Fetch(wanted) => answer = supply(source, &wanted),
             RewriteStep::Done(rewritten) => return Some(*rewritten),
-            RewriteStep::Unchanged => panic!("the source has {damage:?}"),
+            RewriteStep::Unchanged => panic!("the source has supplied nothing"),
+            RewriteStep::Misfit(_) => return None,
         }
     }
 }
@@ -275,5 +283,184 @@ fn a_source_that_is_compacted_differently_brings_back_no_deleted_key() {
         repair(&mut it, &mut source);
         assert_eq!(it.text(), source.text());
         assert_eq!(it.log.expired().end, Offset(4), "followers must learn of the tombstone");
+    }
+}
+
+/// A segment for each step. The cleaned replica has lost all traces of the keys `a` and `x`.
+fn compacted(is_cleaned: bool) -> Fixture {
+    let mut it = Fixture::with(LogConfig { replicated: true, ..config() });
+    for words in ["a=1 b=1", "x=1", "c=1", "a d=1", "abort", "e=1", "f=1", "g=1", "h=1"] {
+        match words {
+            "x=1" => it.write_transactional(7, words),
+            "abort" => {
+                it.end_transaction(7, false);
+                it.write_transactional(7, "y=1");
+                it.end_transaction(7, true);
+            }
+            _ => it.write(words),
+        }
+        it.roll();
+        if let Some(pass) = it.begin().filter(|_| is_cleaned) {
+            it.finish(pass).unwrap();
+        }
+        it.wait(RETENTION_MS + 1);
+    }
+    it
+}
+
+/// Damages the batch with this index, and lets the log find that.
+fn damage_batch(it: &mut Fixture, index: usize) {
+    let (header, bytes) = it.batches().swap_remove(index);
+    let base = it.bases().into_iter().rfind(|base| *base <= header.base_offset.0).unwrap();
+    let position = segment(it, base).windows(bytes.len()).position(|it| it == bytes).unwrap();
+    flip(it, base, position + 30, 1);
+    scrub(it);
+}
+
+fn table(it: &mut Fixture) -> Vec<String> {
+    let all: Vec<_> = it.committed().into_iter().map(|it| it.text).collect();
+    let is_live = |text: &&String| !all.iter().any(|tombstone| *tombstone == text[..1]);
+    all.iter().filter(is_live).cloned().collect()
+}
+
+#[test]
+fn two_damaged_replicas_never_combine_to_a_deleted_key_or_an_aborted_record() {
+    let [whole, cleaned] = [false, true].map(|it| compacted(it).batches().len());
+    let (expected, mut healed) = (table(&mut compacted(true)), 0);
+    for (one, other) in (0..whole).flat_map(|one| (0..cleaned).map(move |other| (one, other))) {
+        let (mut it, mut source) = (compacted(false), compacted(true));
+        damage_batch(&mut it, one);
+        damage_batch(&mut source, other);
+        for _ in 0..4 {
+            repair(&mut it, &mut source);
+            if damaged_offsets(&it).is_empty() {
+                assert_eq!(table(&mut it), expected, "batches {one} and {other}");
+            }
+            std::mem::swap(&mut it, &mut source);
+        }
+        healed += usize::from([it, source].iter().all(|it| damaged_offsets(it).is_empty()));
+    }
+    assert!(healed * 4 > whole * cleaned * 3, "only {healed} of {whole} * {cleaned} pairs heal");
+}
+
+#[test]
+fn only_an_unclean_copy_goes_on_without_a_tombstone_that_no_disk_has() {
+    let (mut it, mut source) = (compacted(false), compacted(true));
+    damage_batch(&mut it, 3);
+    damage_batch(&mut source, 0);
+    assert!(rewrite(&mut it, &mut source).is_none() && it.files(names::CLEANED).is_empty());
+    let plan = it.log.plan_repair(it.now).unwrap().unwrap();
+    it.log.install_repair(None, it.now, run(plan.copy(true), &mut source).unwrap()).unwrap();
+    assert_eq!(table(&mut it)[..2], ["a=1", "b=1"]);
+}
+
+#[test]
+fn a_copy_destroys_no_record_that_its_source_has_lost_unnoticed() {
+    let [mut it, mut source] = [false, true].map(|has_holes| {
+        let mut it = Fixture::with(LogConfig { replicated: true, ..config() });
+        for words in ["a=1 b=1", "lost=1", "a c=1", "d=1", "lost=2", "e=1"] {
+            if has_holes && words.starts_with("lost") {
+                it.gap = 1;
+                continue;
+            }
+            it.write(words);
+            it.roll();
+            if has_holes {
+                it.clean();
+            }
+            it.wait(RETENTION_MS + 1);
+        }
+        it
+    });
+    let lost = segment(&it, 2);
+    damage_batch(&mut it, 2);
+    repair(&mut it, &mut source);
+    it.restart(Survival::Synced);
+    assert_eq!(it.text(), "1:b=1 4:c=1 5:d=1 6:lost=2 7:e=1");
+    assert_eq!(it.disk.read_small(&Fixture::path(2, "log.aside"), 1 << 20).unwrap(), Some(lost));
+}
+
+/// Cuts the power at each call of `work`, and then loses the segment that holds `offset`.
+fn assert_loss_is_noticed(offset: i64, work: impl Fn(&mut Fixture) -> bool) {
+    for survival in [Survival::Written, Survival::Synced, Survival::Random(1)] {
+        for call in 0.. {
+            let mut it = Fixture::with(LogConfig { replicated: true, ..config() });
+            for words in ["a=1 b=1", "a=2 c=1", "c=2"] {
+                it.write(words);
+                it.roll();
+            }
+            it.write("d=1");
+            it.flush();
+            it.disk.fault_at(it.disk.calls() + call, Fault::PowerLoss);
+            let is_done = work(&mut it);
+            it.disk = it.disk.restart(survival);
+            let bases = it.files(".log").into_iter().map(|name| name[..20].parse().unwrap());
+            if let Some(base) = bases.filter(|base| *base <= offset).max() {
+                it.disk.remove_file(&Fixture::path(base, names::LOG)).unwrap();
+            }
+            it.restart(Survival::Written);
+            let is_noticed = it.end() <= offset || damaged_offsets(&it).contains(&offset);
+            let is_kept = |it: &mut Fixture| it.committed().iter().any(|it| it.offset == offset);
+            assert!(is_noticed || is_kept(&mut it), "{offset}: call {call}, {survival:?}");
+            if is_done {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn a_segment_that_is_lost_during_its_compaction_is_noticed() {
+    for offset in [1, 2, 4] {
+        assert_loss_is_noticed(offset, |it| {
+            let backlog = Backlog::assess(&mut it.log, it.state, Offset(6), it.now);
+            let plan = backlog.ok().and_then(|due| Plan::new(&mut it.log, &due, it.now).ok());
+            plan.is_some_and(|plan| it.finish(Pass::new(plan.unwrap(), it.limits)).is_ok())
+        });
+    }
+}
+
+#[test]
+fn a_segment_that_is_lost_before_its_roll_is_flushed_is_noticed() {
+    let mut it = replica();
+    let manifest = Path::new(DIR).join(names::MANIFEST);
+    let synced = it.disk.open(&manifest, OpenMode::Write).unwrap();
+    let length = synced.len().unwrap();
+    it.log.roll_if_older(it.now, i64::MIN).unwrap();
+    it.write("f=1");
+    synced.set_len(length).unwrap();
+    it.disk.remove_file(&Fixture::path(5, names::LOG)).unwrap();
+    it.disk.write_back();
+    it.restart(Survival::Synced);
+    assert_eq!(damaged_offsets(&it), [5, 6, 7]);
+}
+
+#[test]
+fn a_flipped_leader_epoch_in_the_last_batch_is_repaired_after_a_crash() {
+    for survival in [Survival::Written, Survival::Synced] {
+        let (mut it, mut source) = (replica(), replica());
+        let last = segment(&it, 5).len() - it.batches().pop().unwrap().1.len();
+        flip(&it, 5, last + 15, 4);
+        it.restart(survival);
+        assert_eq!(it.log.extent(Offset::ZERO), source.log.extent(Offset::ZERO));
+        scrub(&mut it);
+        repair(&mut it, &mut source);
+        assert_eq!(segment(&it, 5), segment(&source, 5));
+    }
+}
+
+#[test]
+fn a_new_leader_epoch_is_never_taken_for_a_flipped_one() {
+    for fault in [Fault::PowerLoss, Fault::NoSpace] {
+        for call in 0..12 {
+            let mut it = replica();
+            let mut batch = it.batches().pop().unwrap().1.to_vec();
+            (batch[7], batch[15]) = (8, 4);
+            it.disk.fault_at(it.disk.calls() + call, fault);
+            drop(it.log.append_as_follower(it.now, &batch));
+            it.restart(Survival::Written);
+            let epochs = it.log.extent(Offset::ZERO).epochs.len();
+            assert_eq!(epochs == 2, it.end() == 9, "{fault:?} at call {call}");
+        }
     }
 }

@@ -190,9 +190,9 @@ impl FindingKind {
             }
             Self::Quarantined { file, .. } => {
                 return Cow::Owned(format!(
-                    "this may be the only copy. Produce again what the topic lacks, then delete \
-                     the file; it is also deleted with this replica. Read it with: ottla dump-log \
-                     --print-data-log --files {}",
+                    "this may be the only copy. Produce again what the topic lacks, unless it was \
+                     overwritten, deleted or aborted, then delete the file; it is also deleted \
+                     with this replica. Read it with: ottla dump-log --print-data-log --files {}",
                     file.display()
                 ));
             }

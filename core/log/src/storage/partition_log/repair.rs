@@ -64,15 +64,15 @@ impl PartitionLog {
     /// Fails on a log directory error.
     pub fn plan_repair(&mut self, now: Tick) -> Result<Option<RepairPlan>, StorageError> {
         // A copy must also replace the part of the active segment that was fetched compacted.
-        let expired_end = self.expired.end.min(self.log.log_end_offset());
+        let expired = self.expired.below(self.log.log_end_offset());
         let is_active =
-            |it: &Damage| it.offsets.end.max(expired_end) > self.log.active_base_offset();
+            |it: &Damage| it.offsets.end.max(expired.end) > self.log.active_base_offset();
         if self.log.damage().iter().any(is_active) {
             self.changed = true;
             self.log.roll(now)?;
             self.take_snapshot()?;
         }
-        Ok(self.log.repair_plan(&self.epochs, expired_end))
+        Ok(self.log.repair_plan(&self.epochs, expired))
     }
 
     /// Replaces damaged segments with repaired ones. Blocks. Returns whether the current producer
@@ -105,7 +105,7 @@ impl PartitionLog {
         self.log.sync_records()?;
         if is_copy {
             // The log now lacks what its sources have removed, and matches no other replica.
-            let end = expired_end.max(self.expired.end);
+            let end = expired_end.min(range.end).max(self.expired.end);
             self.set_expired(Expired::unknown(end, now.wall_ms.cast_unsigned()))?;
         }
         if let Some(dir) = dir.filter(|_| is_compacted) {

@@ -6,6 +6,7 @@
 //! | `scrub` | checks a whole segment, past the page cache |
 //! | `aborted` | the part of that check for the transaction index |
 //! | `wanted` | decides which batches of another replica belong in a damaged range |
+//! | `splice` | decides whether ranges of differently compacted replicas fit together |
 //! | `rewrite` | writes the segments that replace the damaged ones |
 //!
 //! An empty `.damaged` file marks a segment from the detection until the producer state has been
@@ -14,6 +15,7 @@
 mod aborted;
 mod rewrite;
 mod scrub;
+mod splice;
 mod verify;
 mod wanted;
 

@@ -5,8 +5,11 @@
 //!
 //! Replicas are compacted independently, so a range from one does not always fit into another: it
 //! may lack the tombstone of a value that is still here, or have a value whose tombstone is gone
-//! here. If that is possible and the segment does not come out at its old size, all closed
-//! segments are therefore copied from the source instead.
+//! here. If that is possible and the segment does not come out at its old size, the rewrite ends as
+//! a misfit. The remedy is to copy the log from its start, which is checked in the same way.
+//!
+//! A gap in the source may also be a segment that it lost before it had a manifest. So the local
+//! batches that a copy drops are quarantined.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
@@ -14,14 +17,17 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_wire::base::Offset;
+use ottla_wire::record::BatchHeader;
 
+use super::super::quarantine::copy_range;
+use super::splice::Splice;
 use super::verify::has_wrong_epoch;
 use super::{Damage, DamageCause, Log, MAX_TXN_INDEX, Supply, Wanted};
 use crate::partition::LeaderEpochCache;
 use crate::storage::segment::{BatchMeta, Corruption, Part, ScanStart, SegmentScanner};
 use crate::storage::{
-    CleanedSegment, DiskFile, Problem, Replacement, SegmentInfo, SegmentSnapshot, SegmentWriter,
-    StorageError, names,
+    CleanedSegment, DiskFile, Expired, Problem, Replacement, SegmentInfo, SegmentSnapshot,
+    SegmentWriter, StorageError, names,
 };
 
 /// The local bytes that one step copies.
@@ -35,7 +41,7 @@ pub struct RepairPlan {
     snapshot: SegmentSnapshot,
     epochs: Arc<LeaderEpochCache>,
     damage: Vec<Damage>,
-    expired_end: Offset,
+    expired: Expired,
 }
 
 impl Log {
@@ -43,17 +49,12 @@ impl Log {
     pub(crate) fn repair_plan(
         &self,
         epochs: &LeaderEpochCache,
-        expired_end: Offset,
+        expired: Expired,
     ) -> Option<RepairPlan> {
         let (snapshot, damage) = (self.segment_snapshot(), self.damage());
         let end = snapshot.segments().last()?.end_offset;
-        let is_ready = damage.iter().all(|it| it.offsets.end <= end) && expired_end <= end;
-        is_ready.then(|| RepairPlan {
-            snapshot,
-            epochs: Arc::new(epochs.clone()),
-            damage,
-            expired_end,
-        })
+        let is_ready = damage.iter().all(|it| it.offsets.end <= end) && expired.end <= end;
+        is_ready.then(|| RepairPlan { snapshot, epochs: Arc::new(epochs.clone()), damage, expired })
     }
 }
 
@@ -88,7 +89,7 @@ impl RepairPlan {
             needs_epoch: false,
             is_lost: false,
             follows_loss: false,
-            expired_end: self.expired_end,
+            expired_end: self.expired.end,
             is_compacted: self.snapshot.config().compact,
         }
     }
@@ -104,15 +105,30 @@ impl RepairPlan {
         self.rewrite_range(&damage.offsets, false)
     }
 
+    /// Starts to copy the log from its start, for as far as the local batches may not fit. With
+    /// `is_unclean`, the copy is completed even if deleted or aborted records may return.
+    #[must_use]
+    pub fn copy(&self, is_unclean: bool) -> Rewrite {
+        let offsets = self.snapshot.log_start_offset()..self.copy_end();
+        Rewrite { is_unclean, ..self.rewrite_range(&offsets, true) }
+    }
+
+    /// The offset from which this log is intact and has all its tombstones and markers.
+    fn copy_end(&self) -> Offset {
+        self.damage.iter().map(|it| it.offsets.end).fold(self.expired.end, Offset::max)
+    }
+
     fn rewrite_range(&self, offsets: &Range<Offset>, is_copy: bool) -> Rewrite {
         let old: Vec<_> = self.segments(offsets).collect();
+        let splice = if is_copy { Splice::Empty } else { Splice::Uniform(self.expired) };
         Rewrite {
             plan: self.clone(),
             pending: old.iter().copied().collect(),
             old,
             is_copy,
+            is_unclean: false,
             current: None,
-            output: Output::default(),
+            output: Output { splice, ..Output::default() },
         }
     }
 }
@@ -128,6 +144,8 @@ pub enum RewriteStep {
     Done(Box<Rewritten>),
     /// Nothing: no replica has supplied anything.
     Unchanged,
+    /// Nothing: the segment that ends at this offset could bring back deleted or aborted records.
+    Misfit(Offset),
 }
 
 /// Repaired segments. Dropping them removes their files.
@@ -141,7 +159,7 @@ pub struct Rewritten {
     pub(crate) epochs: LeaderEpochCache,
     /// The offset after the last tombstone or marker that a source has removed.
     pub(crate) expired_end: Offset,
-    /// Whether all closed segments were copied.
+    /// Whether the log was copied from its start.
     pub is_copy: bool,
     /// The bytes that came from other replicas.
     pub fetched_bytes: u64,
@@ -153,6 +171,7 @@ pub struct Rewrite {
     old: Vec<SegmentInfo>,
     pending: VecDeque<SegmentInfo>,
     is_copy: bool,
+    is_unclean: bool,
     current: Option<SegmentRewrite>,
     output: Output,
 }
@@ -165,15 +184,18 @@ struct Output {
     expired_end: Offset,
     /// `None` until a replica has supplied a range, which may be empty.
     fetched_bytes: Option<u64>,
+    splice: Splice,
+    dropped: Vec<Dropped>,
+}
+
+/// A run of valid local batches, of which a copy lacks at least the first and the last.
+struct Dropped {
+    segment: Offset,
+    first_offset: Offset,
+    bytes: Range<u32>,
 }
 
 impl Rewrite {
-    /// Whether the whole log is being copied, which must not change its source needlessly.
-    #[must_use]
-    pub fn is_copy(&self) -> bool {
-        self.is_copy
-    }
-
     /// Does a bounded part of the work. `supply` answers a preceding [`RewriteStep::Fetch`].
     ///
     /// # Errors
@@ -186,25 +208,46 @@ impl Rewrite {
                 None => return self.finish(),
             },
         };
+        if let Some(supply) = supply.as_ref().filter(|_| self.is_copy) {
+            let noted = segment.note_dropped(supply, &mut self.output.dropped);
+            noted.map_err(|error| segment.read_failed(error))?;
+        }
         segment.take(supply, &mut self.output)?;
         let wanted = segment.copy_local(&self.plan, &mut self.output)?;
-        if segment.next < segment.info.end_offset {
+        let end = segment.info.end_offset;
+        let is_misfit = match self.is_copy {
+            true => self.output.splice == Splice::Misfit && !self.is_unclean,
+            false => segment.next == end && !segment.fits(&self.plan, self.output.splice),
+        };
+        if is_misfit {
+            // Removing the files blocks, so it is not left to the caller.
+            self.output = Output::default();
+            return Ok(RewriteStep::Misfit(end));
+        }
+        if segment.next < end {
             self.current = Some(segment);
-            return Ok(wanted.map_or(RewriteStep::Continue, RewriteStep::Fetch));
-        }
-        if self.is_copy || segment.fits(&self.plan) {
-            self.output.segments.push(segment.writer.finish()?);
         } else {
-            let all = self.plan.snapshot.log_start_offset()..Offset(i64::MAX);
-            *self = self.plan.rewrite_range(&all, true);
+            self.output.segments.push(segment.writer.finish()?);
         }
-        Ok(RewriteStep::Continue)
+        Ok(wanted.map_or(RewriteStep::Continue, RewriteStep::Fetch))
+    }
+
+    fn quarantine(&self, dropped: Dropped) -> Result<(), StorageError> {
+        let (Dropped { segment, first_offset, bytes }, log) = (dropped, &self.plan.snapshot);
+        if let Some(kept) = copy_range(&log.0.env, log.location(), segment, bytes, first_offset)? {
+            tracing::warn!(
+                partition = %log.partition(), file = %kept.path.display(),
+                "kept records that the source of a repair lacks; it has probably compacted them"
+            );
+        }
+        Ok(())
     }
 
     fn finish(&mut self) -> Result<RewriteStep, StorageError> {
-        let Output { segments, corrupt, epochs, expired_end, fetched_bytes } =
+        let Output { segments, corrupt, epochs, expired_end, fetched_bytes, dropped, .. } =
             std::mem::take(&mut self.output);
         let Some(fetched_bytes) = fetched_bytes else { return Ok(RewriteStep::Unchanged) };
+        dropped.into_iter().try_for_each(|it| self.quarantine(it))?;
         let (snapshot, is_copy) = (self.plan.snapshot.clone(), self.is_copy);
         let mut replacement = snapshot.replacement(&self.old, segments)?;
         replacement.is_repair = true;
@@ -240,8 +283,8 @@ struct SegmentRewrite {
     suspected: Option<Damage>,
     /// False once no replica had a better batch than a suspected one.
     checks_epochs: bool,
-    /// Whether a source may have removed a tombstone or a marker from what it has supplied.
-    may_lack_tombstones: bool,
+    /// Whether no corrupt range has followed the last [`Dropped`] run of this segment.
+    extends_dropped: bool,
     writer: SegmentWriter,
     /// The first offset that is still to be written.
     next: Offset,
@@ -289,7 +332,7 @@ impl SegmentRewrite {
             suspected: own().find(|it| !is_corrupt(it)).cloned(),
             writer,
             checks_epochs: true,
-            may_lack_tombstones: false,
+            extends_dropped: false,
             asked: None,
             deleted_bytes: 0,
             local_batches: if is_copy { 0 } else { u64::MAX },
@@ -297,17 +340,52 @@ impl SegmentRewrite {
         })
     }
 
+    /// Adds the local batches that `supply` replaces with a gap to `dropped`.
+    fn note_dropped(&mut self, supply: &Supply, dropped: &mut Vec<Dropped>) -> io::Result<()> {
+        if self.suspected.as_ref().is_some_and(|it| it.cause == DamageCause::Unreadable) {
+            return Ok(());
+        }
+        let (start, segment) = (self.next, self.info.base_offset);
+        while self.next < supply.next {
+            let (position, header) = match self.peek()? {
+                Some(Part::Batch(it)) if it.header.base_offset < supply.next => {
+                    (it.position, it.header)
+                }
+                Some(Part::Corruption(it)) => {
+                    self.next = it.next.unwrap_or(self.info.end_offset);
+                    self.extends_dropped = false;
+                    continue;
+                }
+                _ => break,
+            };
+            self.next = header.next_offset();
+            let found = supply.headers.binary_search_by_key(&self.next, BatchHeader::next_offset);
+            if found.is_ok() || header.records_count == 0 {
+                continue;
+            }
+            let bytes = position..position + BatchMeta::from(&header).size;
+            match dropped.last_mut().filter(|_| self.extends_dropped) {
+                Some(last) => last.bytes.end = bytes.end,
+                None => dropped.push(Dropped { segment, first_offset: header.base_offset, bytes }),
+            }
+            self.extends_dropped = true;
+        }
+        self.next = start;
+        Ok(())
+    }
+
     /// Applies the answer to the last request.
     fn take(&mut self, supply: Option<Supply>, output: &mut Output) -> Result<(), StorageError> {
         match (self.asked.take(), supply) {
             (None, _) => {}
-            (Some(asked), Some(Supply { bytes, headers, next, expired, follows_loss, .. })) => {
+            (Some(asked), Some(supply)) => {
+                let Supply { bytes, headers, next, expired, follows_loss, source, .. } = supply;
                 if let (Asked::Corrupt(it), true) = (asked, follows_loss) {
                     self.keep_corrupt(it, output)?;
                 }
                 let records: i64 = headers.iter().map(|it| i64::from(it.records_count)).sum();
-                self.may_lack_tombstones |=
-                    records != next.0 - self.next.0 && expired.is_none_or(|it| it.end > self.next);
+                let anything = Expired::unknown(Offset(i64::MAX), source.0.unsigned_abs().into());
+                output.splice.extend(self.next..next, records, expired.unwrap_or(anything));
                 output.expired_end = output.expired_end.max(expired.unwrap_or_default().end);
                 let batches: Vec<_> = headers.iter().map(BatchMeta::from).collect();
                 self.append(&bytes, &batches, output)?;
@@ -344,14 +422,14 @@ impl SegmentRewrite {
     }
 
     /// Whether the complete new segment fits between the log's other segments.
-    fn fits(&self, plan: &RepairPlan) -> bool {
-        let SegmentInfo { base_offset, end_offset, size } = self.info;
+    fn fits(&self, plan: &RepairPlan, mut splice: Splice) -> bool {
+        let SegmentInfo { end_offset, size, .. } = self.info;
         let missing = DamageCause::Corrupt(Problem::Missing);
         let was_longer =
             plan.damage.iter().any(|it| it.cause == missing && it.offsets.end == end_offset);
         let has_old_size = !was_longer && self.writer.size() + self.deleted_bytes == size;
-        let has_tombstones = !self.may_lack_tombstones && plan.expired_end <= base_offset;
-        has_old_size || has_tombstones || !self.snapshot.config().compact
+        splice.extend(end_offset..Offset(i64::MAX), 0, plan.expired);
+        has_old_size || splice != Splice::Misfit || !self.snapshot.config().compact
     }
 
     /// Copies a run of local batches. Returns the range to fetch, if that is what ended the run.
@@ -361,7 +439,10 @@ impl SegmentRewrite {
         output: &mut Output,
     ) -> Result<Option<Wanted>, StorageError> {
         let (mut batches, mut run, mut wanted) = (Vec::new(), 0..0, None);
-        let end = self.info.end_offset;
+        let (from, end, mut records) = (self.next, self.info.end_offset, 0);
+        if from >= plan.copy_end() {
+            self.local_batches = u64::MAX;
+        }
         while wanted.is_none() && self.next < end && run.end - run.start < STEP_BYTES {
             if self.local_batches == 0 {
                 wanted = Some((Asked::Copy, plan.range(self.next..end)));
@@ -394,6 +475,7 @@ impl SegmentRewrite {
                         let start = if run.is_empty() { it.position } else { run.start };
                         run = start..it.position + batch.size;
                         batches.push(batch);
+                        records += i64::from(it.header.records_count);
                         self.next = it.header.next_offset();
                         self.local_batches -= 1;
                     }
@@ -403,6 +485,7 @@ impl SegmentRewrite {
         if self.next > end {
             return Err(StorageError::OutOfOrder { expected: self.next, got: end });
         }
+        output.splice.extend(from..self.next, records, plan.expired);
         let bytes = self.read(run)?;
         self.append(&bytes, &batches, output)?;
         let (asked, wanted) = wanted.unzip();

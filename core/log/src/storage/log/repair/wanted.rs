@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_wire::base::Offset;
+use ottla_wire::base::{BrokerId, Offset};
 use ottla_wire::record::{BatchHeader, BatchIter, verify_crc};
 
 use crate::partition::LeaderEpochCache;
@@ -47,6 +47,8 @@ pub struct Supply {
     pub gap: i64,
     /// The tombstones and markers that the replica has removed; `None` from an older release.
     pub expired: Option<Expired>,
+    /// The replica.
+    pub source: BrokerId,
 }
 
 impl Wanted {
@@ -105,6 +107,7 @@ impl Wanted {
             next,
             gap,
             expired: None,
+            source: BrokerId(-1),
         })
     }
 }
