@@ -135,6 +135,13 @@ impl SimDisk {
         log_dirs.iter().flat_map(|dir| self.subdirs(dir)).filter_map(replica).collect()
     }
 
+    /// Returns the directory of this machine's replica of `partition`, and of any obsolete copy.
+    pub(crate) fn log_dirs(&self, partition: &TopicPartition) -> impl Iterator<Item = PathBuf> {
+        let name = partition.dir_name();
+        let places = self.subdirs(Path::new(ROOT)).into_iter().map(move |dir| dir.join(&name));
+        places.filter(|dir| self.disk.exists(dir).unwrap_or(false))
+    }
+
     /// Whether the directory `dir` holds a segment.
     pub(crate) fn holds_log(&self, dir: &Path) -> bool {
         self.disk.list(dir).unwrap_or_default().iter().any(|file| file.name.ends_with(".log"))
@@ -142,10 +149,20 @@ impl SimDisk {
 
     /// Returns the segment files of this machine's replica of `partition`, oldest first.
     pub(crate) fn segment_files(&self, partition: &TopicPartition) -> Vec<SegmentFile> {
-        let dirs = self.replicas().into_iter().filter(|(other, _)| other == partition);
-        let files = dirs.flat_map(|(_, dir)| {
+        self.log_files(partition, str::is_empty)
+    }
+
+    /// Returns the replica's files whose name goes on after `.log` in a way that `is_wanted`.
+    pub(crate) fn log_files(
+        &self,
+        partition: &TopicPartition,
+        is_wanted: fn(&str) -> bool,
+    ) -> Vec<SegmentFile> {
+        let dirs = self.log_dirs(partition);
+        let files = dirs.flat_map(|dir| {
             self.disk.list(&dir).unwrap_or_default().into_iter().filter_map(move |file| {
-                let base = file.name.strip_suffix(".log")?.parse().ok()?;
+                let (base, _) = file.name.split_once(".log").filter(|(_, rest)| is_wanted(rest))?;
+                let base = base.parse().ok()?;
                 let path = dir.join(file.name);
                 Some(SegmentFile { base, content: self.content(&path).ok()?.into(), path })
             })
@@ -168,21 +185,21 @@ impl SimDisk {
             let batch = BatchIter::new(&content).map_while(Result::ok).last();
             batch.map(|it| it.header.next_offset().0).or(last.strip_suffix(".log")?.parse().ok())
         };
-        let dirs = self.replicas().into_iter().filter(|(other, _)| other == partition);
-        dirs.filter_map(|(_, dir)| end_of(dir)).max()
+        let dirs = self.log_dirs(partition);
+        dirs.filter_map(end_of).max()
     }
 
     /// Returns the base offset of the active segment of this machine's replica of `partition`.
     pub(crate) fn active_base(&self, partition: &TopicPartition) -> Option<i64> {
-        let dirs = self.replicas().into_iter().filter(|(other, _)| other == partition);
-        let files = dirs.flat_map(|(_, dir)| self.disk.list(&dir).unwrap_or_default());
+        let dirs = self.log_dirs(partition);
+        let files = dirs.flat_map(|dir| self.disk.list(&dir).unwrap_or_default());
         files.filter_map(|file| file.name.strip_suffix(".log")?.parse().ok()).max()
     }
 
     /// Returns the entries of the transaction indexes of this machine's replica of `partition`.
     pub(crate) fn aborted_transactions(&self, partition: &TopicPartition) -> Vec<AbortedTxn> {
         let mut entries = Vec::new();
-        for (_, dir) in self.replicas().into_iter().filter(|(other, _)| other == partition) {
+        for dir in self.log_dirs(partition) {
             let files = self.disk.list(&dir).unwrap_or_default();
             for file in files.iter().filter(|file| file.name.ends_with(".txnindex")) {
                 let content = self.content(&dir.join(&file.name)).unwrap_or_default();

@@ -8,7 +8,7 @@
 //! Each replica of a compacted partition cleans its log by itself, so a replica counts as having a
 //! batch that its cleaner has rewritten or removed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ottla_metadata::{CONSUMER_OFFSETS, PartitionImage, TRANSACTION_STATE};
@@ -17,7 +17,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, TopicPartition};
 use ottla_wire::record::BatchHeader;
 
 use super::observer::{Observer, machine_of};
-use crate::disk::{Batches, SimDisk};
+use crate::disk::{Batches, SegmentFile, SimDisk};
 use crate::environment::Environment;
 use crate::net::HostId;
 use crate::run_config::{MIN_ISR, RunConfig};
@@ -85,18 +85,18 @@ fn header(batch: &[u8]) -> BatchHeader {
     BatchHeader::parse(batch).expect("the batch has a valid checksum")
 }
 
-/// For the replicas from which the last fault of a disk took unsynced batches, the first missing
-/// offset. The unsynced batches after it go with it: their meaning may depend on a lost marker.
+/// The intact but unsynced batches that follow a page that a replica has lost, until it has
+/// recovered. They leave the log with that page: their meaning may depend on a lost marker.
 #[derive(Debug, Default)]
-struct Cuts(BTreeMap<(HostId, TopicPartition), i64>);
+struct Cuts(BTreeMap<(HostId, TopicPartition), Batches>);
 
 impl Cuts {
     /// Returns the batches that a stopped node has when it has recovered.
     fn recoverable(&self, id: HostId, partition: &TopicPartition, observer: &Observer) -> Batches {
         let Some(disk) = observer.disks.get(&id) else { return Batches::new() };
         let mut batches = disk.batches(partition);
-        let cut = self.0.get(&(id, partition.clone())).filter(|_| observer.damaged.contains(&id));
-        batches.retain(|base, _| cut.is_none_or(|cut| base < cut));
+        let cut = self.0.get(&(id, partition.clone()));
+        batches.retain(|base, _| cut.is_none_or(|cut| !cut.contains_key(base)));
         batches
     }
 }
@@ -172,8 +172,7 @@ impl Losses {
             if loss != Loss::Files
                 && let Some(&cut) = batches.keys().find(|base| !left.contains_key(base))
             {
-                left.retain(|base, _| *base < cut);
-                self.cuts.0.insert(replica, cut);
+                self.cuts.0.insert(replica, left.split_off(&cut));
             }
             let batches = Batch::all(&partition, batches);
             let at_risk = self.partitions.entry(partition).or_default();
@@ -187,6 +186,23 @@ impl Losses {
         let is_harmless = self.syncs && matches!(loss, Loss::Power | Loss::Tail);
         self.faults += usize::from(is_hit && !is_harmless);
         self.review(&observer, env);
+    }
+
+    /// Checks that the recovery of `node` has destroyed no batch that follows a lost page.
+    pub(crate) fn on_recovered(&mut self, node: HostId, disk: &SimDisk) -> Result<(), String> {
+        let own: Vec<_> = self.cuts.0.keys().filter(|(id, _)| *id == node).cloned().collect();
+        for replica @ (_, partition) in &own {
+            let mut cut = self.cuts.0.remove(replica).unwrap_or_default();
+            let files = disk
+                .log_files(partition, |suffix| suffix.is_empty() || suffix.starts_with(".aside"));
+            let kept: BTreeSet<_> = files.iter().flat_map(SegmentFile::batches).collect();
+            cut.retain(|base, bytes| !kept.contains(&(*base, bytes.clone())));
+            // a replica that was reassigned meanwhile has no files
+            if let Some(base) = cut.keys().next().filter(|_| !files.is_empty()) {
+                return Err(format!("{partition}: node {node} did not keep the batch at {base}"));
+            }
+        }
+        Ok(())
     }
 
     /// Reviews the batches at risk in the partitions whose leadership has changed.

@@ -172,6 +172,7 @@ impl Machine {
         observer.on_started(self.host_id, node)?;
         if self.env.topology.is_cluster() {
             observer.check_complete_replicas(&mut self.env.history.borrow_mut());
+            self.env.losses.borrow_mut().on_recovered(self.host_id, &self.disk)?;
         }
         Ok(Ok(()))
     }
@@ -280,6 +281,12 @@ impl Machine {
     /// Replaces every file of the stopped broker with a copy of it.
     pub(crate) fn copy_files(&mut self) {
         self.set_disk(self.disk.copy_files());
+    }
+
+    /// Gives the stopped broker's machine a new boot id.
+    pub(crate) fn reboot(&mut self) {
+        self.disk.write_back();
+        self.set_disk(self.disk.restart(Survival::Synced));
     }
 
     /// Mounts the stopped broker's volume again, which empties its page cache.

@@ -63,13 +63,6 @@ impl Operator<'_> {
         let partitions = self.replicated_on(broker);
         let mut machines = self.outage_ending_with(broker).await;
         let mut damaged = self.pick_segments(partitions, machines[0].disk());
-        // a log does not list the segments that its cleaner was replacing at a crash
-        damaged.retain(|it| {
-            let marker =
-                it.file.path.ancestors().nth(2).map(|dir| dir.join(".kafka_cleanshutdown"));
-            !is_compacted(&it.partition)
-                || marker.is_some_and(|it| machines[0].disk().content(&it).is_ok())
-        });
         machines[0].change_files(Loss::Files, |disk| {
             damaged.iter_mut().try_for_each(|it| self.lose(broker, disk, &mut it.file))
         })?;

@@ -94,6 +94,9 @@ impl<'a> Operator<'a> {
             if self.rng.bool() {
                 self.env.log("the files are new copies".to_owned());
                 machines[0].copy_files();
+            } else if self.rng.bool() {
+                self.env.log("the machine reboots".to_owned());
+                machines[0].reboot();
             } else {
                 // the files keep their identity, as when a snapshot of the device is restored
                 machines[0].remount();

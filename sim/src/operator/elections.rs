@@ -39,8 +39,8 @@ struct Written {
 
 impl Operator<'_> {
     /// The first leader writes a record that only the third replica copies, and the second leader
-    /// one that nobody copies. The third commits the former, and then the whole ISR loses power,
-    /// but no data.
+    /// one that nobody copies. The third commits the former, and then the whole ISR loses power or
+    /// its volumes, but no data.
     pub(super) async fn fail_two_leaders(&mut self) -> Done {
         let (env, partition) = (self.env, self.one_of(&partitions()));
         let Some(ids) = self.three_in_sync(&partition) else { return Ok(()) };
@@ -66,9 +66,16 @@ impl Operator<'_> {
                 }
             };
             try_join(start(env, first), commit).await?;
+            let remounts = self.rng.bool();
             let cut_power = async |machine: &mut Held<'_>| {
                 machine.disk().write_back();
-                shut_down(env, machine, Shutdown::Power).await;
+                // only the metadata log can show that a remounted volume is not a snapshot
+                let disk = machine.disk();
+                let is_dated = disk
+                    .log_dirs(&partition)
+                    .any(|log| log.parent().is_some_and(|dir| disk.has_metadata(dir)));
+                let how = if remounts && is_dated { Shutdown::LoseTail } else { Shutdown::Power };
+                shut_down(env, machine, how).await;
             };
             join(cut_power(first), cut_power(third)).await;
         }

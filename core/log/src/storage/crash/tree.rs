@@ -287,9 +287,8 @@ impl Tree {
     }
 
     pub(super) fn sync_dir(&mut self, dir: &Path) -> io::Result<()> {
-        let data = self.dir_mut(dir)?;
-        data.synced = data.live.clone();
-        data.pending.clear();
+        let DirData { synced, pending, .. } = self.dir_mut(dir)?;
+        pending.drain(..).for_each(|change| change.apply(synced));
         Ok(())
     }
 
