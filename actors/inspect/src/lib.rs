@@ -1,1 +1,30 @@
-//! Read models of a cluster, for commands and the HTTP API.
+//! Read models of a cluster, shared by the commands, `top`, `doctor` and the HTTP API. Everything
+//! here asks through an admin client, and so sees and changes only what that client may.
+//!
+//! Internal to Ottla: this crate has no stable API.
+
+pub mod acls;
+pub mod doctor;
+mod error;
+pub mod lag;
+pub mod probe;
+pub mod sample;
+pub mod spread;
+pub mod state;
+pub mod status;
+pub mod transactions;
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+pub use error::Error;
+
+/// Formats a count with its noun: `1 partition`, `3 partitions`.
+pub fn counted(count: usize, what: &str) -> String {
+    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
+}
+
+/// The wall-clock time, in milliseconds since the epoch.
+pub fn now_ms() -> i64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}

@@ -7,6 +7,7 @@
 //! `clippy.toml` bans the standard clocks, RNGs and hash maps, which would make a simulation
 //! irreproducible.
 
+mod activity;
 mod actor_stats;
 mod blocking;
 mod clock;
@@ -36,6 +37,7 @@ mod times;
 mod workers;
 mod world;
 
+pub use activity::Activity;
 pub use actor_stats::{ActorFailure, KindView};
 pub use blocking::{BlockingError, blocking};
 pub use clock::{Clock, monotonic_ms, now};

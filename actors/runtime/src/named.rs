@@ -6,7 +6,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Context as TaskContext, Poll};
+use std::task::{Context as TaskContext, Poll, Waker};
 
 use actix::dev::ContextFut;
 use actix::dev::channel::{AddressReceiver, channel};
@@ -15,6 +15,7 @@ use actix::{Actor, Addr, Context};
 /// The mailbox capacity of an actor started with `start_here`.
 const HERE_MAILBOX: usize = 16;
 
+use super::Activity;
 use super::actor_stats::Stopwatch;
 use super::fault::{self, Moment};
 
@@ -54,7 +55,13 @@ pub(super) fn build<A: Actor<Context = Context<A>>>(
         let _turn = CurrentActorGuard::of(&name);
         factory(&mut context)
     };
-    Named { name, stopwatch, future: Box::pin(context.into_future(actor)) }
+    Named {
+        name,
+        stopwatch,
+        activity: None,
+        waker: None,
+        future: Box::pin(context.into_future(actor)),
+    }
 }
 
 /// Starts an unsupervised actor on this thread's arbiter.
@@ -68,6 +75,10 @@ pub fn start_here<A: Actor<Context = Context<A>>>(name: impl Into<ActorName>, ac
 pub(super) struct Named<A: Actor<Context = Context<A>>> {
     name: Rc<ActorName>,
     stopwatch: Option<Stopwatch>,
+    /// Set for a supervised actor.
+    pub(super) activity: Option<Arc<Activity>>,
+    /// The waker that `activity` has, so that only a migration takes its lock.
+    waker: Option<Waker>,
     future: Pin<Box<ContextFut<A, Context<A>>>>,
 }
 
@@ -80,10 +91,19 @@ impl<A: Actor<Context = Context<A>>> Future for Named<A> {
         if fault::trigger(&this.name, Moment::Before) {
             return Poll::Ready(());
         }
+        if let Some(activity) = &this.activity
+            && !this.waker.as_ref().is_some_and(|it| it.will_wake(cx.waker()))
+        {
+            this.waker = Some(cx.waker().clone());
+            activity.set_waker(this.waker.clone());
+        }
         let begun = this.stopwatch.as_mut().and_then(Stopwatch::begin);
         let polled = this.future.as_mut().poll(cx);
         if let Some(stopwatch) = &this.stopwatch {
             stopwatch.end(begun);
+        }
+        if let Some(activity) = &this.activity {
+            activity.polled();
         }
         if polled.is_pending() {
             fault::trigger(&this.name, Moment::After);

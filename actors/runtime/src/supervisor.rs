@@ -22,7 +22,7 @@ use super::named::{self, ActorName, Named};
 use super::registry::Wanted;
 use super::scheduler::Scheduler;
 use super::{
-    Cores, ExitNotice, ExitReason, FatalError, Generation, Reaction, RestartDecision,
+    Activity, Cores, ExitNotice, ExitReason, FatalError, Generation, Reaction, RestartDecision,
     RestartPolicy, Restarts, Route,
 };
 
@@ -129,8 +129,7 @@ struct Shared {
     closing: AtomicBool,
     fatal_error: FatalError,
     stats: ActorStats,
-    /// The names of the supervised actors, so that a test can inject a fault into each.
-    children: Mutex<Vec<Weak<str>>>,
+    children: Mutex<Vec<Weak<Activity>>>,
 }
 
 impl Supervisor {
@@ -152,18 +151,20 @@ impl Supervisor {
     pub fn start<A: Actor<Context = Context<A>>>(&self, child: Child<A>) -> Arc<Addr<A>> {
         let mut children = self.0.children.lock();
         if children.len() == children.capacity() {
-            children.retain(|name| name.strong_count() > 0);
-            // Leave room for as many names again, so that pruning dead names takes amortized
+            children.retain(|it| it.strong_count() > 0);
+            // Leave room for as many actors again, so that pruning dead ones takes amortized
             // constant time per started actor.
             let living = children.len();
             children.reserve(living);
         }
-        children.push(Arc::downgrade(&child.name));
+        let activity = Arc::new(Activity::new(Arc::clone(&child.name), child.core, child.mailbox));
+        children.push(Arc::downgrade(&activity));
         drop(children);
         let supervised = Supervised {
             kind: self.0.stats.kind(&child.name),
             supervisor: Arc::clone(&self.0),
             child,
+            activity,
             restarts: Mutex::default(),
             wanted: Wanted::default(),
         };
@@ -184,6 +185,12 @@ impl Supervisor {
     /// The names of the actors that are still supervised.
     #[must_use]
     pub fn children(&self) -> Vec<ActorName> {
+        self.activities().iter().map(|it| Arc::clone(&it.name)).collect()
+    }
+
+    /// What the supervised actors are doing.
+    #[must_use]
+    pub fn activities(&self) -> Vec<Arc<Activity>> {
         self.0.children.lock().iter().filter_map(Weak::upgrade).collect()
     }
 
@@ -209,6 +216,7 @@ struct Supervised<A: Actor<Context = Context<A>>> {
     supervisor: Arc<Shared>,
     kind: Arc<Kind>,
     child: Child<A>,
+    activity: Arc<Activity>,
     restarts: Mutex<Restarts>,
     wanted: Wanted,
 }
@@ -238,6 +246,7 @@ fn start<A: Actor<Context = Context<A>>>(
     let watched = Arc::clone(supervised);
     let exit_notice = ExitNotice::new(move |reason| {
         watched.kind.ended();
+        watched.activity.set_waker(None);
         on_exit(&watched, generation, reason);
     });
     let watched = Arc::clone(supervised);
@@ -248,7 +257,9 @@ fn start<A: Actor<Context = Context<A>>>(
         let child = &watched.child;
         let name = Arc::clone(&child.name);
         let stopwatch = watched.supervisor.stats.stopwatch(&name, &watched.kind);
-        let actor = named::build(name, stopwatch, receiver, |it| (child.factory)(it, exit_notice));
+        let mut actor =
+            named::build(name, stopwatch, receiver, |it| (child.factory)(it, exit_notice));
+        actor.activity = Some(Arc::clone(&watched.activity));
         match migration {
             Some((spawn, scheduler)) => spawn(actor, child.core, scheduler),
             None => drop(actix_rt::spawn(actor)),
@@ -309,6 +320,7 @@ fn restart<A: Actor<Context = Context<A>>>(
             tokio::time::sleep(Duration::from_millis(pause_ms)).await;
             if again.is_wanted() {
                 again.kind.restarted();
+                again.activity.restarted();
                 start(&again, Generation(generation.0 + 1));
             }
         });

@@ -13,6 +13,13 @@ pub const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 /// The registered feature of a broker whose static settings cordon all its log directories.
 const CORDONED: &str = "ottla.cordoned";
 
+/// Whether a value of [`CORDONED_LOG_DIRS`] covers all of a broker's `log_dirs` directories.
+#[must_use]
+pub fn cordons_all(value: &str, log_dirs: usize) -> bool {
+    value.trim() == "*"
+        || value.split(',').filter(|it| !it.trim().is_empty()).count() >= log_dirs.max(1)
+}
+
 impl RegisterBrokerRecord {
     /// Marks the broker as cordoned, unless a dynamic setting overrides that.
     pub fn cordon(&mut self) {
@@ -27,8 +34,7 @@ impl MetadataImage {
         let Some(broker) = self.broker(id) else { return false };
         match self.dynamic_cordon(id) {
             None => broker.features.iter().any(|(name, ..)| name == CORDONED),
-            Some("") => false,
-            Some(dirs) => dirs == "*" || dirs.split(',').count() >= broker.log_dirs.len(),
+            Some(dirs) => cordons_all(dirs, broker.log_dirs.len()),
         }
     }
 

@@ -38,6 +38,7 @@ mod reassignment;
 mod record;
 mod record_codec;
 mod recovery;
+pub mod reports;
 mod rules;
 mod scram;
 mod shared_map;
@@ -58,7 +59,7 @@ pub use brokers::{
     unregister_broker,
 };
 pub use codec::{CodecError, Writer};
-pub use cordon::CORDONED_LOG_DIRS;
+pub use cordon::{CORDONED_LOG_DIRS, cordons_all};
 pub use create_partitions::create_partitions;
 pub use create_topics::{create_topics, too_many_partitions};
 pub use decision::{Decision, DecisionContext, MAX_PARTITIONS_PER_REQUEST};

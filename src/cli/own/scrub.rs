@@ -5,8 +5,8 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use ottla_broker::repair::{DamageReport, ReportedDamage};
 use ottla_client::{Admin, Route};
+use ottla_metadata::reports::{DamageReport, ReportedDamage};
 use ottla_tools::kit::{block_on, remember_cluster};
 use ottla_wire::base::BrokerId;
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use kafka_protocol::messages::describe_quorum_response::ReplicaState;
 use ottla_client::Admin;
+use ottla_inspect::probe::UNRESPONSIVE_MS;
 use ottla_log::storage::{LogDir, RealDisk};
 use rustix::process::Signal;
 use serde_json::json;
@@ -14,10 +15,6 @@ use super::here::{self, LocalBroker};
 use super::process::{Holder, Process};
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-
-/// A quorum voter is reported as unresponsive if its last fetch is more than this much older than
-/// the most recent fetch of any voter.
-pub(crate) const UNRESPONSIVE_MS: i64 = 5_000;
 
 /// How long to wait before printing a progress message.
 const PROGRESS_DELAY: Duration = Duration::from_secs(2);

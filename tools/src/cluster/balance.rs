@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use ottla_client::Admin;
 use ottla_client::admin::ResourceKind;
+use ottla_inspect::spread::{self, Placement, Planner};
+use ottla_inspect::state::{ClusterState, Partition};
 use ottla_metadata::{TRANSACTION_STATE, is_internal_topic};
 use ottla_wire::base::TopicPartition;
 
 use super::load::{Amounts, Load, megabytes};
 use super::moves::{self, Waiter};
-use super::state::{ClusterState, Partition};
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, counted, left, widest};
 use crate::reassignment::log_dir_moves::Dirs;
 use crate::reassignment::placement_file::{PlacementFile, print_plan};
-use crate::reassignment::spread::{self, Placement, Planner};
 use crate::reassignment::temporary_throttle::TemporaryThrottle;
 use crate::reassignment::throttles;
 

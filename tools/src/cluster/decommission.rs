@@ -10,6 +10,8 @@ use std::time::Duration;
 use kafka_protocol::error::ResponseError;
 use ottla_client::admin::{ConfigChange, ResourceKind};
 use ottla_client::{Admin, ClientError};
+use ottla_inspect::spread::Placement;
+use ottla_inspect::state::{ClusterState, Partition, some_of};
 use ottla_metadata::CORDONED_LOG_DIRS;
 use ottla_wire::base::TopicPartition;
 use serde_json::json;
@@ -17,9 +19,7 @@ use uuid::Uuid;
 
 use super::load::Load;
 use super::moves::{self, Waiter};
-use super::state::{ClusterState, Partition, some_of};
 use crate::kit::{Out, ParsedArgs, Spec, Stop, counted};
-use crate::reassignment::spread::Placement;
 use crate::reassignment::temporary_throttle::TemporaryThrottle;
 use crate::reassignment::throttles::Reassignment;
 

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use ottla_client::Admin;
+use ottla_inspect::state::ClusterState;
 use ottla_wire::base::TopicPartition;
 
-use super::state::ClusterState;
 use crate::kit::Stop;
 
 /// The weight of an empty, idle partition. Size and traffic each add twice as much to a partition

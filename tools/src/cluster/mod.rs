@@ -7,7 +7,6 @@ mod dev;
 mod hosts;
 mod load;
 mod moves;
-mod state;
 mod status;
 
 use ottla_client::messages::describe_cluster_response::DescribeClusterBroker;

@@ -6,13 +6,13 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use ottla_client::Admin;
+use ottla_inspect::spread::Placement;
+use ottla_inspect::state::{ClusterState, Partition, some_of};
 use ottla_metadata::is_internal_topic;
 
 use super::load::{Amounts, megabytes, replica_sizes};
-use super::state::{ClusterState, Partition, some_of};
 use crate::kafka::reassign_partitions::start_reassignments;
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, counted};
-use crate::reassignment::spread::Placement;
 
 /// How often to read the cluster's state while waiting.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -206,8 +206,7 @@ impl Waiter {
             match ClusterState::fetch(admin).await {
                 Ok(state) => return Ok(state),
                 Err(error) => {
-                    let reason = error.reason().unwrap_or_default();
-                    self.pause(format!("Waiting for the cluster: {reason}"), out).await?;
+                    self.pause(format!("Waiting for the cluster: {error}"), out).await?;
                 }
             }
         }

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::UpdateFeaturesRequest;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
-use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, UpdateFeaturesRequest};
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::admin::Refusal;
 use ottla_client::{Admin, ClientError, Route};
+use ottla_inspect::probe::{api_versions, finalized_level};
 use ottla_metadata::METADATA_LEVEL_FEATURE;
 use ottla_wire::base::BrokerId;
 use serde_json::{Value, json};
@@ -85,24 +86,6 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         let outcome = update(&admin, command, options, &levels).await?;
         report(command, options, &levels, outcome, out)
     })
-}
-
-/// Returns the ApiVersions response, with the features, of the broker that `route` selects.
-pub(crate) async fn api_versions(
-    admin: &Admin,
-    route: Route,
-) -> Result<ApiVersionsResponse, ClientError> {
-    let request = ApiVersionsRequest::default()
-        .with_client_software_name(StrBytes::from_static_str("ottla"))
-        .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-    let response = admin.ask(route, request).await?;
-    ClientError::check(response.error_code)?;
-    Ok(response)
-}
-
-/// The finalized level of the feature `name`, if the response has one.
-pub(crate) fn finalized_level(response: &ApiVersionsResponse, name: &str) -> Option<i16> {
-    response.finalized_features.iter().find(|it| &*it.name == name).map(|it| it.max_version_level)
 }
 
 async fn describe(admin: &Admin, options: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use ottla_client::Admin;
 use ottla_client::admin::{Reassignment, TopicDescription};
+use ottla_inspect::spread::{Placement, Planner};
 use ottla_wire::base::TopicPartition;
 use serde_json::json;
 
 use crate::kit::{Kind, Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, exception};
 use crate::reassignment::log_dir_moves::{self, Dirs, Progress};
 use crate::reassignment::placement_file::{PlacementFile, print_plan, topics_to_move};
-use crate::reassignment::spread::{Placement, Planner};
 use crate::reassignment::throttles;
 
 /// The definition of `ottla reassign-partitions`, also run as `kafka-reassign-partitions`.

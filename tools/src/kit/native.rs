@@ -58,8 +58,3 @@ impl ParsedArgs {
         }
     }
 }
-
-/// Formats a count with its noun: `1 partition`, `3 partitions`.
-pub fn counted(count: usize, what: &str) -> String {
-    format!("{count} {what}{}", if count == 1 { "" } else { "s" })
-}

@@ -7,17 +7,17 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use ottla_client::{
     Admin, ClientConfig, ClientError, Connection, STARTUP_PROBE_CLIENT_ID, STARTUP_TAG, Transport,
 };
+use ottla_inspect::probe::{is_quorum_lost, reach};
 use ottla_wire::base::host_and_port;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 
-use super::stale::{is_quorum_lost, warn_of_lost_quorum};
+use super::stale::warn_of_lost_quorum;
 
 /// How long a command may run before the cluster's addresses are probed to explain the delay.
 const DIAGNOSIS_DELAY: Duration = Duration::from_secs(1);
@@ -113,15 +113,6 @@ pub async fn startup_delay(transport: &dyn Transport, address: &str) -> Option<S
 const NO_BROKER: &str = "does not respond like a broker: it hangs, the port is not a client \
                          listener, or it needs another security.protocol";
 
-/// The message for a cluster whose metadata quorum has no majority.
-pub const NO_QUORUM: &str =
-    "controller quorum lost: a majority of the voters is unreachable; start those that are down";
-
-/// Whether this DescribeQuorum error means that the quorum has no majority.
-pub(crate) fn is_without_quorum(error: &ClientError) -> bool {
-    matches!(error, ClientError::Refused(ResponseError::NotLeaderOrFollower))
-}
-
 /// Builds the warning for a broker whose advertised address is unreachable.
 fn unreachable_message(broker: &DescribeClusterBroker, why: &str) -> String {
     let (id, address) = (broker.broker_id.0, host_and_port(&broker.host, broker.port));
@@ -129,24 +120,6 @@ fn unreachable_message(broker: &DescribeClusterBroker, why: &str) -> String {
         "cannot connect to {address}: {why}. This is the advertised address: start broker {id}, \
          or correct advertised.listeners of broker {id}"
     )
-}
-
-/// Checks that an address accepts TCP connections.
-///
-/// # Errors
-/// Returns why the connection failed.
-pub async fn reach(address: &str) -> Result<(), String> {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    match timeout(PROBE_TIMEOUT, TcpStream::connect(address)).await {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(error)) => Err(match error.kind() {
-            ErrorKind::ConnectionRefused => "connection refused".to_owned(),
-            // Resolver errors have neither their own kind nor an OS error number.
-            _ if error.raw_os_error().is_none() => format!("cannot resolve host {host}"),
-            _ => error.to_string(),
-        }),
-        Err(_) => Err(format!("no connection within {} s", PROBE_TIMEOUT.as_secs())),
-    }
 }
 
 /// Checks that an address has the form `host:port`.

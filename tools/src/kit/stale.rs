@@ -1,44 +1,21 @@
-//! Detects a lost controller quorum.
+//! Warns of a lost controller quorum, and of records that lag does not count.
 //!
 //! Without a quorum nobody fences dead brokers or shrinks an ISR, so the surviving brokers keep
 //! describing the cluster as it was. Commands that report its state must check the quorum.
 
 use std::cell::Cell;
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use ottla_client::Admin;
-use tokio::time::{Instant, sleep, timeout};
+use ottla_inspect::probe::{NO_QUORUM, is_quorum_lost};
+use ottla_inspect::transactions::HeldBack;
+use ottla_wire::base::{Offset, TopicPartition};
 
 use super::Out;
-use super::reach::{NO_QUORUM, is_without_quorum};
-
-/// How long to wait for a DescribeQuorum response.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the quorum may be without a leader before it counts as lost, to allow for an election.
-const ELECTION: Duration = Duration::from_millis(1_500);
-/// The interval between two probes during an election.
-const RETRY: Duration = Duration::from_millis(100);
 
 thread_local! {
     /// Whether the command has printed the warning.
     static HAS_WARNED: Cell<bool> = const { Cell::new(false) };
-}
-
-/// Whether the cluster reports that its controller quorum has no leader, for longer than an
-/// election takes. False if it does not say, like a Kafka with ZooKeeper or one that denies
-/// DescribeQuorum to this client.
-pub async fn is_quorum_lost(admin: &Admin) -> bool {
-    let deadline = Instant::now() + ELECTION;
-    loop {
-        match timeout(PROBE_TIMEOUT, admin.describe_quorum()).await {
-            Ok(Err(error)) if is_without_quorum(&error) => {}
-            _ => return false,
-        }
-        if Instant::now() >= deadline {
-            return true;
-        }
-        sleep(RETRY).await;
-    }
 }
 
 /// Warns and records a [failure](Out::fail) if the quorum is lost, and returns whether it is.
@@ -55,5 +32,16 @@ pub(crate) async fn warn_if_stale(admin: &Admin, out: &mut Out) -> bool {
 pub(super) fn warn_of_lost_quorum() {
     if !HAS_WARNED.replace(true) {
         eprintln!("WARN {NO_QUORUM}. Until then, brokers report outdated leaders and ISRs");
+    }
+}
+
+/// Prints a warning if open transactions hide records.
+pub(crate) async fn warn_if_held_back(
+    admin: &Admin,
+    ends: &BTreeMap<TopicPartition, Offset>,
+    stable_ends: &BTreeMap<TopicPartition, Offset>,
+) {
+    if let Some(held) = HeldBack::find(admin, ends, stable_ends).await {
+        eprintln!("WARN {held}; see `ottla transactions`");
     }
 }

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use ottla_client::ClientError;
 use ottla_client::admin::Refusal;
 
-use super::write_stdout;
+use super::{exception, write_stdout};
 
 /// The exit code after stdout was closed by its reader, as a shell reports SIGPIPE.
 const PIPE: u8 = 141;
@@ -71,6 +71,13 @@ impl From<ClientError> for Stop {
 impl From<ottla_client::PropertyError> for Stop {
     fn from(error: ottla_client::PropertyError) -> Self {
         Self::error(error)
+    }
+}
+
+impl From<ottla_inspect::Error> for Stop {
+    fn from(error: ottla_inspect::Error) -> Self {
+        let ottla_inspect::Error::AclRefused(refusal) = &error else { return Self::error(error) };
+        Self::error(format!("Error while executing ACL command: {}", exception::refused(refusal)))
     }
 }
 

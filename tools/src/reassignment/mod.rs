@@ -1,7 +1,6 @@
-//! Reassignment plans, files and throttles, shared by `reassign-partitions` and `cluster`.
+//! Reassignment files and throttles, shared by `reassign-partitions` and `cluster`.
 
 pub(crate) mod log_dir_moves;
 pub(crate) mod placement_file;
-pub(crate) mod spread;
 pub(crate) mod temporary_throttle;
 pub(crate) mod throttles;

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use ottla_inspect::spread::Placement;
 use ottla_wire::base::TopicPartition;
 use serde_json::{Value, json};
 
 use super::log_dir_moves::{ANY, Dirs};
-use super::spread::Placement;
 use crate::kit::{JsonFile, Out, ParsedArgs, Stop};
 
 /// A replica assignment, with the log directories given for some of the replicas.

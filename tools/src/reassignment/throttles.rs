@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_client::Admin;
 use ottla_client::admin::{ConfigChange, ResourceKind};
+use ottla_inspect::spread::Placement;
 
-use super::spread::Placement;
 use crate::kit::{Out, Stop, exception};
 
 pub(super) const RATES: [&str; 2] =

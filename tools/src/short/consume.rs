@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use ottla_client::Admin;
 use ottla_client::admin::OffsetSpec;
+use ottla_inspect::lag;
 
 use crate::clients::producing::now_ms;
 use crate::kafka::console_consumer::{self, Start};
-use crate::kafka::transactions::HeldBack;
-use crate::kit::{self, Added, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, lag};
+use crate::kit::{self, Added, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 
 /// The definition of `ottla consume`.
 pub const TOOL: Tool =
@@ -89,7 +89,8 @@ async fn warn_if_held_back(given: &ParsedArgs) -> Result<(), Stop> {
         let admin = Admin::start(given.client_with(&given.properties()?)?)?;
         let partitions = kit::partitions(&admin, topic, given.number("partition")?).await?;
         let ends = lag::offsets(&admin, partitions.iter(), OffsetSpec::Latest).await?;
-        HeldBack::warn(&admin, &ends, &lag::stable_offsets(&admin, ends.keys()).await?).await;
+        kit::warn_if_held_back(&admin, &ends, &lag::stable_offsets(&admin, ends.keys()).await?)
+            .await;
     }
     Ok(())
 }

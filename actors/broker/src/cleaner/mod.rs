@@ -21,7 +21,6 @@ use ottla_log::compaction::{Outcome, Scheduler, SchedulerOutput};
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{Child, ExitNotice, LastResort, Supervisor, now, run_later};
 use ottla_wire::base::TopicPartition;
-pub use report::{CleanerReport, ReportedFailure};
 pub(crate) use view::Claim;
 pub use view::{CleanerHandle, CleanerView, Uncleanable};
 

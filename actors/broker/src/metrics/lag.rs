@@ -10,7 +10,7 @@ use ottla_log::partition::{Isolation, ReadRequest};
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{ReplyPort, now};
 use ottla_wire::base::{HashMap, HashSet, Offset, TopicPartition};
-use ottla_wire::record::{BatchHeader, TimestampType};
+use ottla_wire::record::BatchHeader;
 
 use super::remote::{EARLIEST, LATEST, Remote};
 use crate::node::Node;
@@ -119,7 +119,7 @@ impl Lags {
                 let (start, end) = (Some(scan.next), ends.get(&one.partition).copied());
                 one.lag = Lag::of(LagOffsets { committed: one.committed, start, end });
             }
-            let written_ms = scan.and_then(|scan| written(&scan.found?));
+            let written_ms = scan.and_then(|scan| scan.written_ms());
             let age = written_ms.map(|at| (now_ms - at).max(0) as f64 / 1e3);
             one.seconds = if one.lag.value() == Some(0) { Some(0.0) } else { age };
         }
@@ -213,13 +213,4 @@ async fn advance_locally(
         aborted.map(|it| Aborted { first_offset: it.first_offset, producer_id: it.producer_id });
     scan.advance(headers.take(MAX_HEADERS), &aborted.collect::<Vec<_>>());
     Some(scan)
-}
-
-/// Returns the timestamp of the first record of a batch.
-fn written(header: &BatchHeader) -> Option<i64> {
-    // In a batch with a delete horizon, that takes the place of the first timestamp.
-    let has_first = header.timestamp_type() == TimestampType::CreateTime
-        && header.delete_horizon_ms().is_none();
-    let at = if has_first { header.base_timestamp } else { header.max_timestamp };
-    (at >= 0).then_some(at)
 }

@@ -26,7 +26,6 @@ use ottla_metadata::MetadataImage;
 use ottla_runtime::{ReplyPort, Supervisor, tell};
 use ottla_wire::base::{BrokerId, TopicPartition};
 pub(crate) use report::RepairStatus;
-pub use report::{DamageReport, ReportedDamage};
 pub(crate) use sources::REPAIR_REPLICA_ID;
 
 use crate::cleaner::CleanerHandle;

@@ -8,10 +8,11 @@ use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use kafka_protocol::protocol::StrBytes;
 use ottla_log::storage::{Expired, Supply, Wanted};
+use ottla_metadata::reports::DamageReport;
 use ottla_metadata::{Handover, PartitionImage};
 use ottla_wire::base::{BrokerId, Offset, TopicId, TopicPartition};
 
-use super::{DamageReport, RepairHandles};
+use super::RepairHandles;
 
 /// The replica id of a repair's fetches. As in Kafka, it reads any replica up to its log end offset
 /// and reports no progress. Older releases take it for a consumer's.

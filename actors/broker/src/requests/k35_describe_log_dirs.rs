@@ -19,12 +19,11 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::acl::{Operation, Resource};
+use ottla_metadata::reports::{CleanerReport, DamageReport};
 use ottla_wire::base::{HashMap, HashSet, TopicPartition};
 
 use super::Request;
-use crate::cleaner::CleanerReport;
 use crate::partition::FutureReplicaView;
-use crate::repair::DamageReport;
 use crate::storage::{DirListing, LogSize};
 
 /// The approximate memory in bytes for one log, from its listing to the encoded response.
@@ -75,7 +74,7 @@ async fn serve(request: Request, body: DescribeLogDirsRequest) {
         let mut response = DescribeLogDirsResponse::default().with_results(results);
         if wants_report {
             let paused = request.node.cleaner_handles().pause_reason();
-            let report = CleanerReport::of(&request.node.cleaner.view(), paused);
+            let report = request.node.cleaner.view().report(paused);
             response.unknown_tagged_fields.insert(CleanerReport::TAG, report.encode());
         }
         response.unknown_tagged_fields.extend(damage.map(|it| (DamageReport::TAG, it.encode())));

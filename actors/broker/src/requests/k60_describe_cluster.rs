@@ -5,8 +5,8 @@
 //! | 1 | endpoint type: brokers or controllers (KIP-919) |
 //! | 2 | fenced brokers, if requested (KIP-1073) |
 //!
-//! An Ottla-specific tagged field adds the [`NodeDirectory`] for `ottla cluster status`, if
-//! the client may describe the cluster.
+//! Ottla's tagged fields add the [`NodeDirectory`] and the [`ActorReport`], if the client may
+//! describe the cluster.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -15,9 +15,10 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::acl::{Operation, Resource};
+use ottla_metadata::reports::ActorReport;
 use ottla_metadata::{NodeDirectory, OPERATIONS_OMITTED};
 
-use super::{Request, advertise};
+use super::{Request, actor_report, advertise};
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
@@ -25,7 +26,7 @@ const CONTROLLERS: i8 = 2;
 /// Responds from the metadata image.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<DescribeClusterRequest>() else { return };
-    let response = match body.endpoint_type {
+    let mut response = match body.endpoint_type {
         BROKERS => build_response(&request, &body),
         CONTROLLERS => error_response(
             ResponseError::MismatchedEndpointType,
@@ -36,7 +37,19 @@ pub(crate) fn handle(mut request: Request) {
             format!("unknown endpoint type {other}"),
         ),
     };
-    request.respond(&response);
+    let Some(filter) = body.unknown_tagged_fields.get(&ActorReport::TAG) else {
+        return request.respond(&response);
+    };
+    if let Err(denied) = request.check(Operation::Describe, Resource::CLUSTER) {
+        return request.respond(&response.with_error_code(denied.code()));
+    }
+    let filter = String::from_utf8_lossy(filter).into_owned();
+    actix_rt::spawn(async move {
+        let report = actor_report::take(&request.node.supervisor, &filter).await;
+        let field = serde_json::to_vec(&report).map(|json| (ActorReport::TAG, json.into()));
+        response.unknown_tagged_fields.extend(field);
+        request.respond(&response);
+    });
 }
 
 fn error_response(code: ResponseError, text: String) -> DescribeClusterResponse {

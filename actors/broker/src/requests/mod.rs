@@ -5,6 +5,7 @@
 //! `memory.rs` describes how its memory is reserved from the memory budget, `rights.rs` how access
 //! is checked, and `throttling.rs` how quotas apply.
 
+mod actor_report;
 mod admin;
 mod advertise;
 mod any_broker;

@@ -11,7 +11,7 @@
 use std::fmt;
 
 use ottla_wire::base::{Offset, ProducerId};
-use ottla_wire::record::BatchHeader;
+use ottla_wire::record::{BatchHeader, TimestampType};
 
 /// The offsets that determine a group's lag in one partition; `None` where one is not known.
 #[derive(Clone, Copy, Debug, Default)]
@@ -55,6 +55,17 @@ impl Scan {
     #[must_use]
     pub fn is_open(&self, end: Offset) -> bool {
         self.found.is_none() && self.next < end
+    }
+
+    /// Returns the timestamp of the first record of the batch that was found.
+    #[must_use]
+    pub fn written_ms(&self) -> Option<i64> {
+        let header = self.found?;
+        // In a batch with a delete horizon, that takes the place of the first timestamp.
+        let has_first = header.timestamp_type() == TimestampType::CreateTime
+            && header.delete_horizon_ms().is_none();
+        let at = if has_first { header.base_timestamp } else { header.max_timestamp };
+        (at >= 0).then_some(at)
     }
 
     /// Continues with the result of a `read_committed` fetch at [`next`](Self::next).

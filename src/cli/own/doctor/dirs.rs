@@ -4,34 +4,11 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use ottla_inspect::doctor::{Section, check_free_space};
 use ottla_log::storage::check::{CheckReport, Severity, check_dir_with, segment_bytes};
-use ottla_log::storage::{Disk, DiskSpace, FreeSpaceConfig, RealDisk};
+use ottla_log::storage::{Disk, FreeSpaceConfig, RealDisk};
 use ottla_tools::kit::Progress;
 use ottla_wire::base::TopicPartition;
-
-use super::report::Section;
-
-/// A disk is reported as nearly full if its free space is below `total / MIN_FREE_DIVISOR`, that
-/// is, 5%.
-pub(super) const MIN_FREE_DIVISOR: u64 = 20;
-
-/// Checks a disk's free space. Returns the severity, the problem and the advice, if there is a
-/// problem.
-pub(super) fn check_free_space(
-    space: DiskSpace,
-    rules: FreeSpaceConfig,
-) -> Option<(Severity, String, &'static str)> {
-    if space.free < rules.capped_for(space).min_free.max(1) {
-        let what = format!("disk full, {space}: writes are rejected");
-        let advice = "delete records or topics, lower the retention, or enlarge the disk; do not \
-             delete files in the directory by hand";
-        return Some((Severity::Error, what, advice));
-    }
-    (space.free < space.total / MIN_FREE_DIVISOR).then(|| {
-        let advice = "lower the retention, delete records, or enlarge the disk";
-        (Severity::Warning, format!("disk nearly full, {space}"), advice)
-    })
-}
 
 /// Checks each directory, and that they all belong to the same node. `node` is the configured node
 /// id, and `rules` are the broker's free space limits.
@@ -113,6 +90,8 @@ fn summary(checked: &CheckReport) -> String {
 
 #[cfg(test)]
 mod tests {
+    use ottla_log::storage::DiskSpace;
+
     use super::*;
 
     fn meta(node: i32) -> String {

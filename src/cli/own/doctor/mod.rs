@@ -4,18 +4,9 @@
 //! The exit code is 1 if any finding is an error, otherwise 0.
 
 mod broker;
-mod cleaner;
-mod damage;
 mod dirs;
-mod groups;
-mod min_isr;
-mod offline;
-mod overridden;
-mod report;
 mod settings;
 mod start;
-mod topics;
-mod transactions;
 mod zookeeper;
 
 use std::path::PathBuf;
@@ -23,10 +14,10 @@ use std::process::ExitCode;
 
 use ottla_broker::storage::free_space_rules;
 use ottla_config::{Loaded, Settings};
+use ottla_inspect::doctor::{Report, Section};
 use ottla_metadata::CLUSTER_METADATA;
 use ottla_tools::kit::contexts::{self, DEFAULT_ADDRESS};
 
-use self::report::{Report, Section};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Output, print};
 use crate::cli::server::here::LocalBroker;

@@ -5,11 +5,10 @@ use std::iter;
 use ottla_broker::broker::{read_tls, with_stored_id};
 use ottla_broker::login::Logins;
 use ottla_config::{Loaded, Notice, Settings};
+use ottla_inspect::doctor::{Replication, Section};
 use ottla_log::storage::RealDisk;
 use ottla_log::storage::check::Severity;
 
-use super::min_isr::Replication;
-use super::report::Section;
 use crate::cli::failure::Failure;
 
 /// Checks the settings that `ottla start` would load, and returns them if it would accept them.

@@ -1,10 +1,9 @@
 //! Checks whether a broker would start on its log directories, using the startup code's own logic.
 
+use ottla_inspect::doctor::Section;
 use ottla_log::storage::check::Severity;
 use ottla_log::storage::start::{StartupConflict, StartupSettings, decide, inspect};
 use ottla_log::storage::{DirOrigin, RealDisk, StorageError};
-
-use super::report::Section;
 
 /// Checks the log directories against the metadata, without changing anything.
 pub(super) fn check(asked: &StartupSettings) -> Section {

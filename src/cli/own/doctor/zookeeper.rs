@@ -7,9 +7,8 @@ use ottla_bridge::Ensemble;
 use ottla_bridge::layout::{ACL_CHANGES, OWNER};
 use ottla_client::Tcp;
 use ottla_client::admin::ConfigEntry;
+use ottla_inspect::doctor::Section;
 use ottla_log::storage::check::Severity;
-
-use super::report::Section;
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(6);
 

@@ -6,7 +6,6 @@
 
 mod draw;
 mod rates;
-pub(crate) mod sample;
 mod terminal;
 
 use std::future::{Future, poll_fn};
@@ -15,11 +14,11 @@ use std::process::ExitCode;
 use std::task::Poll;
 use std::time::Duration;
 
-use ottla_client::{Admin, ClientError};
+use ottla_client::{Admin, ClientError, Tcp};
+use ottla_inspect::sample::{self, Sample};
 use ottla_tools::kit::{block_on, interrupted, remember_cluster};
 
 use self::rates::{History, View};
-use self::sample::Sample;
 use super::connection::Connection;
 use crate::cli::failure::Failure;
 use crate::cli::output::print;
@@ -80,7 +79,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<ExitCode, Failure> {
         config.client_id = "ottla-top".to_owned();
         config.api_timeout = Duration::from_secs(10);
         let admin = Admin::start(config).map_err(Failure::Client)?;
-        let first = sample::take(&admin).await.map_err(Failure::Client)?;
+        let first = sample::take(&admin, &Tcp).await.map_err(Failure::Client)?;
         if !live {
             return write(arguments, &admin, History::new(first)).await;
         }
@@ -107,7 +106,7 @@ async fn write(
             () = tokio::time::sleep(interval(arguments)) => {}
             () = &mut stopped => return Ok(ExitCode::SUCCESS),
         }
-        let view = history.add(sample::take(admin).await.map_err(Failure::Client)?);
+        let view = history.add(sample::take(admin, &Tcp).await.map_err(Failure::Client)?);
         match arguments.output {
             Output::Table => print(&view.text(arguments.rows))?,
             Output::Json => print(&format!("{}\n", view.json(arguments.rows)))?,
@@ -148,7 +147,7 @@ async fn show(
         screen.draw(|frame| draw::draw(frame, &title, &view)).map_err(Failure::Terminal)?;
         let next = async {
             tokio::time::sleep(interval(arguments)).await;
-            sample::take(admin).await
+            sample::take(admin, &Tcp).await
         };
         tokio::pin!(next);
         let found = loop {

@@ -4,11 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use ottla_coordinator::group::Lag;
+use ottla_inspect::sample::{Health, Sample};
 use ottla_metadata::is_internal_topic;
 use ottla_wire::base::{Offset, TopicPartition};
 use serde_json::{Value, json};
-
-use super::sample::{Health, Sample};
 
 /// The time over which rates are averaged. Consumers commit only every five seconds by default, so
 /// a shorter window would show bursts with no consumption in between.
@@ -343,7 +342,8 @@ fn float(records: i64) -> f64 {
 mod tests {
     use std::time::Instant;
 
-    use super::super::sample::example as sample;
+    use ottla_inspect::sample::example as sample;
+
     use super::*;
 
     #[test]

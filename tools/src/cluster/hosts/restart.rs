@@ -8,13 +8,13 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use ottla_client::{Admin, ClientConfig};
+use ottla_inspect::state::{ClusterState, Partition, SESSION_TIMEOUT_MS};
 use serde_json::json;
 
 use super::file::Host;
 use super::remote::{Binary, Remote};
 use super::{Node, POLL_INTERVAL, Plan, inspect};
 use crate::cluster::moves::elect_preferred_leaders;
-use crate::cluster::state::{ClusterState, Partition, SESSION_TIMEOUT_MS};
 use crate::kit::{Out, ParsedArgs, Stop, block_on, counted};
 
 /// How long an unhealthy cluster gets to recover before the restart is refused.
@@ -95,12 +95,11 @@ async fn wait_until_healthy(
     client: &ClientConfig,
     timeout: Duration,
 ) -> Result<ClusterState, String> {
-    let reason = |error: Stop| error.reason().unwrap_or_default().to_owned();
     let (begun, admin) =
         (Instant::now(), Admin::start(client.clone()).map_err(|error| error.to_string())?);
     loop {
         let checked = async {
-            let state = ClusterState::fetch(&admin).await.map_err(reason)?;
+            let state = ClusterState::fetch(&admin).await.map_err(|error| error.to_string())?;
             check_health(&state, hosts)?;
             // The metadata can lag behind a restart, so also have each broker respond itself.
             for host in hosts.iter().filter(|host| host.is_broker()) {

@@ -2,22 +2,15 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use kafka_protocol::messages::DescribeConfigsRequest;
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use ottla_client::{Admin, Route};
-use ottla_metadata::ResourceType;
+use ottla_inspect::acls::{self, ALLOW_IF_NO_ACL, SUPER_USERS, authorizer};
 use ottla_metadata::acl::{
     Acls, Authorizer, Denial, Operation, PatternFilter, Resource, ResourceKind, Subject, Verdict,
 };
-use ottla_wire::base::{BrokerId, Principal};
+use ottla_wire::base::Principal;
 use serde_json::{Value, json};
 
-use super::calls::{self, text};
 use super::options::{self, Target};
 use crate::kit::{Out, ParsedArgs, Stop, block_on};
-
-const SUPER_USERS: &str = "super.users";
-const ALLOW_IF_NO_ACL: &str = "allow.everyone.if.no.acl.found";
 
 /// One operation to explain.
 struct Question {
@@ -61,7 +54,7 @@ pub(super) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         let admin = given.admin()?;
         let mut filters: Vec<_> = questions.iter().map(|it| it.target.filter()).collect();
         filters.dedup();
-        let acls = calls::describe(&admin, &filters).await?;
+        let acls = acls::describe(&admin, &filters).await?;
         if host.is_none() && acls.iter().any(|acl| acl.host != "*") {
             eprintln!("WARN some ACLs apply only to certain hosts: pass --host to include them");
         }
@@ -81,29 +74,6 @@ pub(super) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         let (values, lines): (Vec<Value>, Vec<String>) = answers.unzip();
         given.report(&values.into(), &lines.join("\n"), out)
     })
-}
-
-/// Reads a broker's settings; `None` if it does not reveal them.
-pub(crate) async fn authorizer(admin: &Admin) -> Result<Option<Authorizer>, Stop> {
-    let Some(broker) = admin.describe_cluster().await?.brokers.pop() else { return Ok(None) };
-    let resource = DescribeConfigsResource::default()
-        .with_resource_type(ResourceType::Broker.code())
-        .with_resource_name(text(&broker.broker_id.0.to_string()))
-        .with_configuration_keys(Some([SUPER_USERS, ALLOW_IF_NO_ACL].map(text).into()));
-    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
-    let response = admin.ask(Route::Broker(BrokerId(broker.broker_id.0)), request).await?;
-    let Some(result) = response.results.first().filter(|it| it.error_code == 0) else {
-        return Ok(None);
-    };
-    // A broker lists these keys only if they are set, and Kafka then hides their values.
-    let value = |key: &str| match result.configs.iter().find(|it| it.name.as_str() == key) {
-        Some(setting) => setting.value.as_deref(),
-        None => Some(""),
-    };
-    Ok(value(SUPER_USERS).zip(value(ALLOW_IF_NO_ACL)).map(|(users, allow)| Authorizer {
-        super_users: users.split(';').map(|user| user.trim().to_owned()).collect(),
-        allow_if_no_acl: allow.trim().eq_ignore_ascii_case("true"),
-    }))
 }
 
 /// Formats a decision, whether or not it is a denial, as JSON and as text.

@@ -1,6 +1,5 @@
 //! `kafka-acls`: lists, adds and removes ACLs, and explains which one decides.
 
-mod calls;
 mod explain;
 mod options;
 
@@ -8,13 +7,10 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use ottla_client::Admin;
+use ottla_inspect::acls;
 use ottla_metadata::acl::{Acl, AclFilter, PatternFilter};
 use serde_json::{Value, json};
 
-pub(crate) use self::calls::{
-    create as create_acls, delete as delete_acls, describe_if_enabled as describe_acls,
-};
-pub(crate) use self::explain::authorizer;
 use self::options::{Selection, Target};
 use crate::kit::{Out, ParsedArgs, Stop, Tool, block_on, counted};
 
@@ -92,7 +88,7 @@ async fn list(
 ) -> Result<(), Stop> {
     let mut filters: Vec<_> = targets.iter().map(Target::filter).collect();
     filters.extend(targets.is_empty().then(AclFilter::default));
-    let mut acls = calls::describe(&given.admin()?, &filters).await?;
+    let mut acls = acls::describe(&given.admin()?, &filters).await?;
     acls.retain(|acl| principals.is_empty() || principals.contains(&acl.principal));
     if given.output()?.print(&acls.iter().map(as_json).collect(), out)? {
         return Ok(());
@@ -128,11 +124,11 @@ async fn add(
         eprintln!("WARN {host} is not an IP address, so its ACLs will match no client");
     }
     let filters: Vec<_> = selections.iter().map(|it| it.target.filter()).collect();
-    let existing = calls::describe(admin, &filters).await?;
+    let existing = acls::describe(admin, &filters).await?;
     let (old, new): (Vec<&Acl>, Vec<&Acl>) = wanted.iter().partition(|acl| existing.contains(acl));
     if !new.is_empty() {
         given.confirm_change(admin, &format!("Add {}", counted(new.len(), "ACL"))).await?;
-        calls::create(admin, &new).await?;
+        acls::create(admin, &new).await?;
     }
     let added: Value = new.iter().map(|acl| as_json(acl)).collect();
     if given.output()?.print(&json!({"added": added}), out)? {
@@ -152,14 +148,14 @@ async fn remove(
 ) -> Result<(), Stop> {
     let filters: Vec<_> = selections.iter().flat_map(Selection::filters).collect();
     if !given.has("force") && !given.has("yes") {
-        let found = calls::describe(admin, &filters).await?;
+        let found = acls::describe(admin, &filters).await?;
         if !found.is_empty() {
             print("Current", &Vec::from_iter(&found), out)?;
             ask(&format!("Remove {}? (y/n)", counted(found.len(), "ACL")), out)?;
         }
     }
     given.confirm_change(admin, "Remove ACLs").await?;
-    let removed = calls::delete(admin, &filters).await?;
+    let removed = acls::delete(admin, &filters).await?;
     let value = json!({"removed": removed.iter().map(as_json).collect::<Value>()});
     if given.output()?.print(&value, out)? || !given.is_native() {
         return Ok(());

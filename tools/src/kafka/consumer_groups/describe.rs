@@ -4,14 +4,13 @@ use std::collections::BTreeMap;
 
 use ottla_client::admin::{CommittedOffset, GroupDescription, GroupMember, OffsetSpec};
 use ottla_client::{Admin, ClientError};
+use ottla_inspect::lag::{GroupPosition, Logs, stable_offsets};
 use ottla_wire::base::{Offset, TopicPartition};
 use serde_json::{Value, json};
 
 use super::print::{self, OffsetRow};
 use super::{ActionError, error, selected_groups, topics};
-use crate::kafka::transactions::HeldBack;
-use crate::kit::lag::{GroupPosition, Logs, stable_offsets};
-use crate::kit::{Out, ParsedArgs, exception};
+use crate::kit::{Out, ParsedArgs, exception, warn_if_held_back};
 
 /// Prints the view selected by `--offsets` (the default), `--members` or `--state`.
 pub(super) async fn describe(
@@ -134,7 +133,7 @@ async fn measure_lag(admin: &Admin, rows: &mut [OffsetRow]) -> Result<(), Client
     };
     let positions: Vec<_> = rows.iter().map(position).collect();
     let stable_ends = stable_offsets(admin, ends.keys()).await?;
-    HeldBack::warn(admin, &ends, &stable_ends).await;
+    warn_if_held_back(admin, &ends, &stable_ends).await;
     let logs = Logs::read(admin, positions.iter(), stable_ends, &ends).await?;
     for (row, position) in rows.iter_mut().zip(&positions) {
         if row.lag > Some(0) {

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use kafka_protocol::error::ResponseError;
 use ottla_client::admin::OffsetSpec;
 use ottla_client::{Admin, ClientError};
 use ottla_config::read_text;
+use ottla_inspect::now_ms;
 use ottla_wire::base::{Offset, TopicPartition};
 use serde_json::json;
 
@@ -424,11 +424,6 @@ fn clamped(partition: &TopicPartition, offset: i64, range: LogRange) -> (i64, Op
         (Some(start), _) if offset < start => moved(start, "before the earliest offset"),
         _ => (offset, None),
     }
-}
-
-fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_client::Admin;
+use ottla_inspect::lag::{GroupSample, LagQuery};
 use serde_json::{Value, json};
 
 use super::{ActionError, describe, listing};
-use crate::kafka::transactions::HeldBack;
-use crate::kit::{GroupSample, LagQuery, Out, Output, ParsedArgs, counted, left, widest};
+use crate::kit::{Out, Output, ParsedArgs, counted, left, warn_if_held_back, widest};
 
 /// The summary of one group.
 struct Row {
@@ -33,7 +33,7 @@ pub(super) async fn print(
         return Err(ActionError::of(error));
     }
     warn_of_hidden_groups(&topics, out);
-    HeldBack::warn(admin, &sample.ends, &sample.stable_ends).await;
+    warn_if_held_back(admin, &sample.ends, &sample.stable_ends).await;
     let mut rows: Vec<_> = sample.groups.into_iter().map(|(id, group)| Row { id, group }).collect();
     // Hide the empty groups that consumers with a generated group id leave behind for a while.
     rows.retain(|row| row.group.members > 0 || !row.group.committed.is_empty());

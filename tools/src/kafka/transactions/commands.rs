@@ -2,11 +2,11 @@
 
 use ottla_client::ClientError;
 use ottla_client::admin::{AbortMarker, ProducerDescription, TransactionFilter};
+use ottla_inspect::transactions::{Standing, judge, open_in, standing};
 use ottla_wire::base::{BrokerId, Offset, TopicPartition};
 use serde_json::{Map, Value, json};
 
-use super::survey::{self, Standing};
-use super::{Call, explain};
+use super::Call;
 use crate::clients::producing::now_ms;
 use crate::kit::{Out, Stop, exception, left};
 
@@ -87,11 +87,11 @@ impl Call<'_> {
         let partitions: Vec<_> = partitions.into_iter().map(|it| it.partition).collect();
         let (mut old, cutoff_ms) = (Vec::new(), now_ms() - minutes * 60_000);
         for Producers { partition, producers } in self.producers(&partitions).await? {
-            old.extend(survey::open_in(&partition, &producers));
+            old.extend(open_in(&partition, &producers));
         }
         old.retain(|it| it.producer.last_timestamp < cutoff_ms);
         let mut rows = Vec::new();
-        for open in survey::judge(self.admin, old).await? {
+        for open in judge(self.admin, old).await? {
             let (at, producer) = (&open.partition, &open.producer);
             match &open.standing {
                 Standing::Unknown(why) => {
@@ -161,10 +161,10 @@ impl Call<'_> {
         marker: AbortMarker,
     ) -> Result<(), Stop> {
         let found = self.producers(std::slice::from_ref(at)).await?;
-        let open = found.iter().flat_map(|it| survey::open_in(at, &it.producers));
+        let open = found.iter().flat_map(|it| open_in(at, &it.producers));
         let open = open.filter(|it| it.producer.producer_id == marker.producer_id).collect();
         let id = marker.producer_id;
-        let Some(open) = survey::judge(self.admin, open).await?.pop() else {
+        let Some(open) = judge(self.admin, open).await?.pop() else {
             return Err(Stop::error(format!("producer {id} has no open transaction in {at}")));
         };
         if matches!(open.standing, Standing::Hanging(_)) {
@@ -173,7 +173,7 @@ impl Call<'_> {
         Err(Stop::error(format!(
             "nothing was aborted, because the transaction could still be committed in other \
              partitions: {}\n{}",
-            explain::standing(&open, now_ms()),
+            standing(&open, now_ms()),
             open.advice(),
         )))
     }

@@ -3,19 +3,12 @@
 //! | file | what it does |
 //! |---|---|
 //! | `commands` | the subcommands of Kafka's tool |
-//! | `survey` | finds open transactions, and what their coordinators know of them |
-//! | `explain` | puts that into words |
-//! | `held` | sums it up for the commands that show lag |
-//! | `open` | Ottla's own subcommand, which shows and aborts them |
+//! | `open` | Ottla's own subcommand, which shows and aborts open transactions |
 
 mod commands;
-mod explain;
-mod held;
 mod open;
-mod survey;
 
-pub use held::HeldBack;
-pub use survey::{OpenTransaction, Scope, Standing, Survey};
+use ottla_inspect::transactions::Scope;
 
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 

@@ -1,27 +1,19 @@
 //! `ottla transactions open`: explains the transactions that hold a last stable offset back, and
-//! aborts them in a way that cannot tear one.
-//!
-//! A transaction that a coordinator knows is aborted by that coordinator, in all its partitions. A
-//! marker is written directly only for one that no coordinator knows.
+//! aborts them.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use ottla_client::admin::{AbortMarker, TransactionDescription};
 use ottla_client::{Admin, ClientError};
+use ottla_inspect::transactions::{Aborts, OpenTransaction, Standing, Survey, abort_all};
 use ottla_metadata::CONSUMER_OFFSETS;
 use ottla_wire::base::{Offset, TopicPartition};
 use serde_json::{Value, json};
 
 use super::Call;
-use super::survey::{self, OpenTransaction, Standing, Survey};
 use crate::clients::producing::now_ms;
 use crate::kit::{Out, Stop, counted};
 
-/// How long a transaction must be seen hanging before a marker is written. A broker that has just
-/// become a coordinator, or ceased to be one, finds out within this time.
-const CONFIRMATION_DELAY: Duration = Duration::from_secs(2);
 /// The maximum number of waiting groups that a line names.
 const MAX_NAMED_GROUPS: usize = 10;
 
@@ -104,7 +96,12 @@ impl Call<'_> {
         if !chosen.is_empty() {
             self.confirm(&format!("Abort {}", counted(chosen.len(), "open transaction"))).await?;
         }
-        let ended = self.end(chosen, out).await?;
+        let Aborts { ended, fenced, failures } = abort_all(self.admin, chosen).await?;
+        fenced.iter().for_each(|id| eprintln!("Fenced the producer of {}.", id.escape_debug()));
+        for failure in failures {
+            eprintln!("{failure}");
+            out.fail();
+        }
         let objects = ended.iter().map(|it| object(it, &[], now_ms()));
         if self.options.output()?.print(&json!({"aborted": Vec::from_iter(objects)}), out)? {
             return Ok(());
@@ -121,71 +118,6 @@ impl Call<'_> {
             let on = self.given.context_suffix();
             out.line(format!("Aborted the transaction of producer {id} in {at}{on}, {how}."))
         })
-    }
-
-    /// Ends running and hanging transactions, and returns those for which that succeeded.
-    async fn end(
-        &self,
-        chosen: Vec<OpenTransaction>,
-        out: &mut Out,
-    ) -> Result<Vec<OpenTransaction>, Stop> {
-        if chosen.iter().any(|it| matches!(it.standing, Standing::Hanging(_))) {
-            tokio::time::sleep(CONFIRMATION_DELAY).await;
-        }
-        // The confirmation may have taken long, too.
-        let current = survey::judge(self.admin, chosen.clone()).await?;
-        let (mut ended, mut fenced) = (Vec::new(), BTreeSet::new());
-        for open in current {
-            let is_unchanged =
-                |it: &OpenTransaction| it.is(&open) && it.standing.name() == open.standing.name();
-            let outcome = match chosen.iter().any(is_unchanged) {
-                true => abort(self.admin, &open, &mut fenced).await.map_err(|it| it.to_string()),
-                false => Err(open.summary(now_ms())),
-            };
-            match outcome {
-                Ok(()) => ended.push(open),
-                Err(why) => {
-                    eprintln!("{}: not aborted: {why}", open.partition);
-                    out.fail();
-                }
-            }
-        }
-        Ok(ended)
-    }
-}
-
-/// Aborts one transaction. `fenced` collects the transactional ids that have been fenced.
-async fn abort(
-    admin: &Admin,
-    open: &OpenTransaction,
-    fenced: &mut BTreeSet<String>,
-) -> Result<(), ClientError> {
-    if let Some(known) = to_fence(open).filter(|known| !fenced.contains(&known.id)) {
-        admin.fence_producer(&known.id).await?;
-        eprintln!("Fenced the producer of {}.", known.id.escape_debug());
-        fenced.insert(known.id.clone());
-    }
-    match open.standing {
-        Standing::Hanging(_) => {
-            admin.write_abort_marker(&open.partition, AbortMarker::of(&open.producer)).await
-        }
-        _ => Ok(()),
-    }
-}
-
-/// Returns the id whose producer must be fenced to abort `open`.
-///
-/// That includes the producer of a hanging transaction that still has the same epoch. Its next
-/// transaction could continue the hanging one, and the marker would then abort a part of it. With a
-/// newer epoch, the partition rejects the marker in that case.
-fn to_fence(open: &OpenTransaction) -> Option<&TransactionDescription> {
-    match &open.standing {
-        Standing::Running(known) => Some(known),
-        Standing::Hanging(known) => known.as_ref().filter(|known| {
-            known.producer_id == open.producer.producer_id
-                && known.producer_epoch <= open.producer.producer_epoch
-        }),
-        Standing::Completing(_) | Standing::Unknown(_) => None,
     }
 }
 

@@ -10,10 +10,10 @@ mod rights;
 
 use kafka_protocol::error::ResponseError;
 use ottla_client::Admin;
+use ottla_inspect::acls::{self, authorizer};
 use ottla_sasl::ScramMechanism;
 use serde_json::json;
 
-use crate::kafka::acls::{authorizer, delete_acls, describe_acls};
 use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
 
 /// The definition of `ottla users`.
@@ -105,7 +105,7 @@ async fn list(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
 async fn describe(given: &ParsedArgs, user: &str, out: &mut Out) -> Result<(), Stop> {
     let admin = given.admin()?;
     let mechanisms: Vec<_> = existing(&admin, user).await?.iter().map(|it| it.0.name()).collect();
-    let rights = rights::words(&describe_acls(&admin, rights::of_user(user)).await?);
+    let rights = rights::words(&acls::describe_if_enabled(&admin, acls::of_user(user)).await?);
     let is_super = authorizer(&admin).await?.map(|it| rights::is_super_user(&it, user));
     let text = format!(
         "User:         {user}\nMechanisms:   {}\nRights:       {}",
@@ -129,7 +129,7 @@ async fn delete(given: &ParsedArgs, user: &str, out: &mut Out) -> Result<(), Sto
         deleted.map_err(|it| Stop::error(format!("cannot delete the user {user}: {it}")))?;
     }
     if !acls.is_empty() {
-        delete_acls(&admin, &rights::filters(&acls)).await?;
+        acls::delete(&admin, &acls::filters(&acls)).await?;
     }
     let rights = rights::words(&acls);
     let text = format!(

@@ -6,12 +6,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use ottla_client::Admin;
+use ottla_inspect::acls::{self, authorizer};
 use ottla_metadata::acl::Acl;
 use ottla_sasl::{ITERATIONS, ScramMechanism};
 use serde_json::json;
 
 use super::{credentials, existing, rights};
-use crate::kafka::acls::{authorizer, create_acls, delete_acls, describe_acls};
 use crate::kit::client_files::{ClientFiles, new_password, write_private};
 use crate::kit::{Out, ParsedArgs, Properties, Stop, absolute, block_on, check_address};
 
@@ -87,10 +87,10 @@ impl Login<'_> {
                  a resource closes it to other users"
             ),
         }
-        let earlier = describe_acls(admin, rights::of_user(user)).await?;
+        let earlier = acls::describe_if_enabled(admin, acls::of_user(user)).await?;
         acls.retain(|acl| !earlier.contains(acl));
         if !acls.is_empty() {
-            create_acls(admin, &acls.iter().collect::<Vec<_>>()).await?;
+            acls::create(admin, &acls.iter().collect::<Vec<_>>()).await?;
         }
         self.write_files()?;
         if let Err(refusal) =
@@ -100,7 +100,7 @@ impl Login<'_> {
             if !refusal.error.is_retriable() {
                 self.remove_files();
                 if !acls.is_empty() {
-                    delete_acls(admin, &rights::filters(&acls)).await?;
+                    acls::delete(admin, &acls::filters(&acls)).await?;
                 }
             }
             return Err(Stop::error(format!("cannot create the user {user}: {refusal}")));

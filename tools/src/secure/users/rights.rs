@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 
 use ottla_client::Admin;
+use ottla_inspect::acls::{covers, describe_if_enabled, grants};
 use ottla_metadata::acl::{
-    Acl, AclFilter, Authorizer, Operation, PatternFilter, PatternType, Permission, ResourceKind,
+    Acl, AclFilter, Authorizer, Operation, PatternType, Permission, ResourceKind,
 };
 
-use crate::kafka::acls::{authorizer, describe_acls};
 use crate::kit::{ParsedArgs, Stop};
 
 /// The ACLs that the options ask for. Read and Write include Describe.
@@ -41,22 +41,10 @@ pub(super) fn requested(given: &ParsedArgs, user: &str) -> Result<Vec<Acl>, Stop
     Ok(acls)
 }
 
-/// Whether `outer` matches every resource that `inner` does.
-fn covers(outer: &Acl, inner: &Acl) -> bool {
-    let is_wildcard = |acl: &Acl| acl.pattern == PatternType::Literal && acl.name == "*";
-    outer.kind == inner.kind
-        && match outer.pattern {
-            PatternType::Literal => {
-                is_wildcard(outer) || inner.pattern == outer.pattern && inner.name == outer.name
-            }
-            PatternType::Prefixed => !is_wildcard(inner) && inner.name.starts_with(&outer.name),
-        }
-}
-
 /// Narrows `wanted` to the resources that have ACLs already, where all others are open.
 pub(super) async fn without_open(admin: &Admin, wanted: Vec<Acl>) -> Result<Vec<Acl>, Stop> {
     let (existing, mut granted) =
-        (describe_acls(admin, AclFilter::default()).await?, BTreeSet::new());
+        (describe_if_enabled(admin, AclFilter::default()).await?, BTreeSet::new());
     for acl in wanted {
         if existing.iter().any(|it| covers(it, &acl)) {
             granted.insert(acl);
@@ -79,45 +67,21 @@ pub(super) async fn without_open(admin: &Admin, wanted: Vec<Acl>) -> Result<Vec<
 }
 
 /// The ACLs that allow `user` something, except those whose removal may open a resource to all.
-/// Denials stay, because the name may still have connections or another login.
 pub(super) async fn revocable(admin: &Admin, user: &str) -> Result<BTreeSet<Acl>, Stop> {
-    let mut own =
-        describe_acls(admin, AclFilter { permission: Some(Permission::Allow), ..of_user(user) })
-            .await?;
-    if !own.is_empty() && authorizer(admin).await?.is_none_or(|it| it.allow_if_no_acl) {
-        let others = &describe_acls(admin, AclFilter::default()).await? - &own;
-        for acl in own.extract_if(.., |acl| !others.iter().any(|it| covers(it, acl))) {
-            eprintln!(
-                "WARN keeping {}: allow.everyone.if.no.acl.found would open a resource without \
-                 ACLs to all; to remove it, run `ottla acls --remove {}`",
-                word(&acl),
-                acl.options()
-            );
-        }
+    let grants = grants(admin, user).await?;
+    for acl in grants.kept {
+        eprintln!(
+            "WARN keeping {}: allow.everyone.if.no.acl.found would open a resource without \
+             ACLs to all; to remove it, run `ottla acls --remove {}`",
+            word(&acl),
+            acl.options()
+        );
     }
-    Ok(own)
+    Ok(grants.revocable)
 }
 
 pub(super) fn is_super_user(authorizer: &Authorizer, user: &str) -> bool {
     authorizer.super_users.contains(&format!("User:{user}"))
-}
-
-pub(super) fn of_user(user: &str) -> AclFilter {
-    AclFilter { principal: Some(format!("User:{user}")), ..AclFilter::default() }
-}
-
-/// The filters that select exactly these ACLs.
-pub(super) fn filters<'a>(acls: impl IntoIterator<Item = &'a Acl>) -> Vec<AclFilter> {
-    let filter = |acl: &Acl| AclFilter {
-        kind: Some(acl.kind),
-        name: Some(acl.name.clone()),
-        pattern: PatternFilter::Only(acl.pattern),
-        principal: Some(acl.principal.clone()),
-        host: Some(acl.host.clone()),
-        operation: Some(acl.operation),
-        permission: Some(acl.permission),
-    };
-    acls.into_iter().map(filter).collect()
 }
 
 fn word(acl: &Acl) -> String {

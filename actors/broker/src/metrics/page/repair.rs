@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use ottla_metadata::reports::DamageReport;
+
 use super::{NONE, Page};
-use crate::repair::DamageReport;
 
 impl Page<'_> {
     pub(super) fn repair(&mut self, report: &DamageReport) -> fmt::Result {

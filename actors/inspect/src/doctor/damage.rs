@@ -1,8 +1,8 @@
 //! Checks a running broker for damaged logs.
 
-use ottla_broker::repair::{DamageReport, ReportedDamage};
 use ottla_client::{Admin, Route};
 use ottla_log::storage::check::Severity;
+use ottla_metadata::reports::{DamageReport, ReportedDamage};
 use ottla_wire::base::BrokerId;
 
 use super::report::Section;

@@ -10,11 +10,11 @@ use ottla_client::admin::{ConfigEntry, ConfigSource, Reassignment, ResourceKind}
 use ottla_client::{Admin, ClientError};
 use ottla_log::storage::check::Severity;
 use ottla_metadata::{CONSUMER_OFFSETS, TRANSACTION_STATE};
-use ottla_tools::kit::counted;
 
 use super::min_isr::Replication;
 use super::offline::{self, start_or_decommission};
 use super::report::Section;
+use crate::counted;
 
 /// The maximum number of partitions per DescribeTopicPartitions response.
 const PARTITIONS_PER_RESPONSE: i32 = 2_000;

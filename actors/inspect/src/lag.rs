@@ -1,4 +1,4 @@
-//! Measures the lag of consumer groups through a client, for `groups`, `top` and `doctor`.
+//! Measures the lag of consumer groups through a client.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +16,8 @@ const SCAN_BYTES: i32 = 1 << 20;
 /// The maximum number of fetch rounds in that search. A group behind more aborted data than these
 /// cover is shown with the difference of the offsets.
 const SCAN_ROUNDS: usize = 64;
+/// The fetch size per partition in each round of the search for a timestamp.
+const AGE_BYTES: [i32; 5] = [2 << 10, 32 << 10, SCAN_BYTES, SCAN_BYTES, SCAN_BYTES];
 
 /// An offset for each partition.
 type Offsets = BTreeMap<TopicPartition, Offset>;
@@ -31,8 +33,19 @@ pub struct GroupSample {
     pub committed: BTreeMap<TopicPartition, Offset>,
     /// The lag in all topics for which the group has a committed offset or an assignment.
     pub lag: Lag,
+    /// The lag in each partition of those topics.
+    pub partitions: BTreeMap<TopicPartition, PartitionLag>,
     /// Why the committed offsets could not be fetched.
     pub error: Option<ClientError>,
+}
+
+/// A group's lag in one partition.
+#[derive(Clone, Copy, Debug)]
+pub struct PartitionLag {
+    /// The lag.
+    pub lag: Lag,
+    /// The committed offset, or the log start offset if that is higher.
+    pub next: Option<Offset>,
 }
 
 /// The positions of groups, and the log ends that their lag was measured against.
@@ -103,6 +116,11 @@ impl LagQuery<'_> {
             let is_unknown = covered.is_empty() || sample.error.is_some();
             let lag = covered.iter().map(|position| logs.lag(position)).sum();
             sample.lag = if is_unknown { Lag::UNKNOWN } else { lag };
+            for position in covered {
+                let next = position.committed.max(logs.starts.get(&position.partition).copied());
+                let lag = logs.lag(&position);
+                sample.partitions.insert(position.partition, PartitionLag { lag, next });
+            }
             groups.insert(group.id.clone(), sample);
         }
         Ok(LagSample { groups, ends, stable_ends: logs.stable_ends })
@@ -111,13 +129,15 @@ impl LagQuery<'_> {
 
 /// A group's committed offset in one partition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct GroupPosition {
-    pub(crate) partition: TopicPartition,
-    pub(crate) committed: Option<Offset>,
+pub struct GroupPosition {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// The offset, if there is one.
+    pub committed: Option<Offset>,
 }
 
 /// What the logs hold after the positions of groups.
-pub(crate) struct Logs {
+pub struct Logs {
     starts: Offsets,
     stable_ends: Offsets,
     /// The searches for a readable record after the positions that needed one.
@@ -130,7 +150,7 @@ impl Logs {
     ///
     /// # Errors
     /// The client is closed.
-    pub(crate) async fn read(
+    pub async fn read(
         admin: &Admin,
         positions: impl Iterator<Item = &GroupPosition>,
         stable_ends: Offsets,
@@ -155,7 +175,7 @@ impl Logs {
     }
 
     /// Returns the lag at one of the positions that were read.
-    pub(crate) fn lag(&self, position: &GroupPosition) -> Lag {
+    pub fn lag(&self, position: &GroupPosition) -> Lag {
         let GroupPosition { partition, committed } = position;
         let scanned = self.scans.get(position).map(|scan| scan.next);
         let start = scanned.or_else(|| self.starts.get(partition).copied());
@@ -233,6 +253,32 @@ impl Logs {
     }
 }
 
+impl GroupSample {
+    /// Finds the timestamp of the oldest unconsumed batch of each partition. Partitions that the
+    /// client may not read are omitted.
+    pub async fn oldest_unconsumed(&self, admin: &Admin) -> BTreeMap<TopicPartition, i64> {
+        let behind = self.partitions.iter().filter(|(_, it)| it.lag.records > 0);
+        let mut from: Offsets =
+            behind.filter_map(|(at, it)| Some((at.clone(), it.next?))).collect();
+        let mut found = BTreeMap::new();
+        for bytes in AGE_BYTES {
+            if from.is_empty() {
+                break;
+            }
+            let read = admin.read_stable(&from, bytes).await.unwrap_or_default();
+            from.retain(|at, next| {
+                let Some(Ok(read)) = read.get(at) else { return false };
+                let mut scan = Scan::at(*next);
+                advance(&mut scan, read);
+                *next = scan.next;
+                found.extend(scan.written_ms().map(|ms| (at.clone(), ms)));
+                scan.found.is_none()
+            });
+        }
+        found
+    }
+}
+
 fn advance(scan: &mut Scan, read: &StableBatches) {
     let aborted = read.aborted.iter().map(|it| Aborted {
         first_offset: it.first_offset,
@@ -257,7 +303,7 @@ fn consumed(group: &GroupDescription, sample: &GroupSample) -> BTreeSet<TopicNam
 }
 
 /// Looks up an offset of each partition, and omits those whose leader does not report it.
-pub(crate) async fn offsets(
+pub async fn offsets(
     admin: &Admin,
     partitions: impl Iterator<Item = &TopicPartition>,
     which: OffsetSpec,
@@ -266,7 +312,7 @@ pub(crate) async fn offsets(
 }
 
 /// Like [`offsets`], for the last stable offsets.
-pub(crate) async fn stable_offsets(
+pub async fn stable_offsets(
     admin: &Admin,
     partitions: impl Iterator<Item = &TopicPartition>,
 ) -> Result<Offsets, ClientError> {

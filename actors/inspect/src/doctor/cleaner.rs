@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use kafka_protocol::messages::DescribeLogDirsRequest;
-use ottla_broker::cleaner::CleanerReport;
 use ottla_client::{Admin, Route};
 use ottla_log::storage::check::Severity;
+use ottla_metadata::reports::CleanerReport;
 use ottla_wire::base::BrokerId;
 
 use super::report::Section;

@@ -7,14 +7,15 @@ use ottla_client::Admin;
 use ottla_client::admin::ResourceKind;
 use ottla_client::messages::DescribeQuorumResponse;
 use ottla_client::messages::describe_quorum_response::ReplicaState;
-use ottla_metadata::CORDONED_LOG_DIRS;
+use ottla_metadata::{CORDONED_LOG_DIRS, cordons_all};
 use ottla_wire::base::TopicPartition;
 
-use crate::kit::{NO_QUORUM, Stop, counted, is_without_quorum};
-use crate::reassignment::spread::{Placement, Planner};
+use crate::probe::{NO_QUORUM, is_without_quorum};
+use crate::spread::{Placement, Planner};
+use crate::{Error, counted};
 
 /// A quorum member that the active controller has not heard from for this long counts as down.
-pub(super) const SESSION_TIMEOUT_MS: i64 = 2_000;
+pub const SESSION_TIMEOUT_MS: i64 = 2_000;
 
 /// How often, and after what pause, a cluster without a quorum leader is asked again, so that an
 /// election does not fail a command.
@@ -22,66 +23,77 @@ const QUORUM_RETRIES: u32 = 10;
 const QUORUM_RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// Describes the quorum, waiting out an election.
-async fn describe_quorum(admin: &Admin) -> Result<DescribeQuorumResponse, Stop> {
+async fn describe_quorum(admin: &Admin) -> Result<DescribeQuorumResponse, Error> {
     for _ in 0..QUORUM_RETRIES {
         match admin.describe_quorum().await {
             Err(error) if is_without_quorum(&error) => tokio::time::sleep(QUORUM_RETRY_PAUSE).await,
             described => return Ok(described?),
         }
     }
-    Err(Stop::error(NO_QUORUM))
+    Err(Error::Unavailable(NO_QUORUM.to_owned()))
 }
 
 /// A registered broker.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Broker {
-    pub(super) rack: Option<String>,
-    pub(super) is_fenced: bool,
-    pub(super) is_cordoned: bool,
+pub struct Broker {
+    /// Its `broker.rack`.
+    pub rack: Option<String>,
+    /// Whether the controller has fenced it.
+    pub is_fenced: bool,
+    /// Whether it receives no new replicas.
+    pub is_cordoned: bool,
 }
 
 /// The replicas of a partition.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Partition {
-    pub(super) leader: Option<i32>,
+pub struct Partition {
+    /// The leader, if that is a running broker.
+    pub leader: Option<i32>,
     /// All replicas, including those that a reassignment is adding or removing.
-    pub(super) replicas: Vec<i32>,
-    pub(super) isr: Vec<i32>,
-    pub(super) adding: Vec<i32>,
-    pub(super) removing: Vec<i32>,
+    pub replicas: Vec<i32>,
+    /// The in-sync replicas.
+    pub isr: Vec<i32>,
+    /// The replicas that a reassignment is adding.
+    pub adding: Vec<i32>,
+    /// The replicas that it is removing.
+    pub removing: Vec<i32>,
 }
 
 impl Partition {
-    pub(super) fn is_moving(&self) -> bool {
+    /// Whether a reassignment is in progress.
+    pub fn is_moving(&self) -> bool {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
     /// The replicas once the reassignment in progress, if any, has completed.
-    pub(super) fn target(&self) -> Vec<i32> {
+    pub fn target(&self) -> Vec<i32> {
         self.replicas.iter().copied().filter(|id| !self.removing.contains(id)).collect()
     }
 
     /// The replicas before the reassignment in progress, if any.
-    pub(super) fn original(&self) -> Vec<i32> {
+    pub fn original(&self) -> Vec<i32> {
         self.replicas.iter().copied().filter(|id| !self.adding.contains(id)).collect()
     }
 }
 
 /// The state of a cluster that has a quorum.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ClusterState {
-    pub(super) brokers: BTreeMap<i32, Broker>,
-    pub(super) partitions: BTreeMap<TopicPartition, Partition>,
-    pub(super) active_controller: i32,
+pub struct ClusterState {
+    /// The brokers, by id.
+    pub brokers: BTreeMap<i32, Broker>,
+    /// The partitions of all topics.
+    pub partitions: BTreeMap<TopicPartition, Partition>,
+    /// The quorum leader.
+    pub active_controller: i32,
     /// The voters, and whether each is running.
-    pub(super) voters: BTreeMap<i32, bool>,
+    pub voters: BTreeMap<i32, bool>,
     /// The observers, and whether each is running.
-    pub(super) observers: BTreeMap<i32, bool>,
+    pub observers: BTreeMap<i32, bool>,
 }
 
 impl ClusterState {
     /// Reads the state. Fails without a quorum, because the brokers' metadata is then stale.
-    pub(super) async fn fetch(admin: &Admin) -> Result<Self, Stop> {
+    pub async fn fetch(admin: &Admin) -> Result<Self, Error> {
         let quorum = describe_quorum(admin).await?;
         let mut state = Self::default();
         for broker in admin.describe_cluster_with(true).await?.brokers {
@@ -119,7 +131,7 @@ impl ClusterState {
     }
 
     /// Like [`fetch`](Self::fetch), but also asks each running broker whether it is cordoned.
-    pub(super) async fn fetch_for_planning(admin: &Admin) -> Result<Self, Stop> {
+    pub async fn fetch_for_planning(admin: &Admin) -> Result<Self, Error> {
         let mut state = Self::fetch(admin).await?;
         for (id, broker) in state.brokers.iter_mut().filter(|(_, it)| !it.is_fenced) {
             let all =
@@ -128,14 +140,13 @@ impl ClusterState {
             let of = |key: &str| all.iter().find(|it| it.name == key)?.value.as_deref();
             let count = |dirs: &str| dirs.split(',').filter(|it| !it.trim().is_empty()).count();
             let cordoned = of(CORDONED_LOG_DIRS).unwrap_or_default();
-            broker.is_cordoned =
-                cordoned == "*" || count(cordoned) >= of("log.dirs").map_or(0, count).max(1);
+            broker.is_cordoned = cordons_all(cordoned, of("log.dirs").map_or(0, count));
         }
         Ok(state)
     }
 
     /// The topics with a reassignment in progress.
-    pub(super) fn moving_topics(&self) -> BTreeSet<String> {
+    pub fn moving_topics(&self) -> BTreeSet<String> {
         let moving = self.partitions.iter().filter(|(_, it)| it.is_moving());
         moving.map(|(at, _)| at.topic.to_string()).collect()
     }
@@ -158,18 +169,18 @@ impl ClusterState {
     }
 
     /// Whether this id is that of a registered, unfenced broker.
-    pub(super) fn is_live_broker(&self, id: i32) -> bool {
+    pub fn is_live_broker(&self, id: i32) -> bool {
         self.brokers.get(&id).is_some_and(|broker| !broker.is_fenced)
     }
 
     /// The assignment once all reassignments in progress have completed.
-    pub(super) fn targets(&self) -> Placement {
+    pub fn targets(&self) -> Placement {
         self.partitions.iter().map(|(at, it)| (at.clone(), it.target())).collect()
     }
 
     /// A planner that moves replicas off the `excluded` and the unregistered brokers, to those that
     /// are neither fenced nor cordoned.
-    pub(super) fn planner(&self, excluded: &[i32]) -> Planner {
+    pub fn planner(&self, excluded: &[i32]) -> Planner {
         let racks = |unavailable: bool| {
             let all = self.brokers.iter().filter(|(id, _)| !excluded.contains(id));
             let all =
@@ -181,13 +192,13 @@ impl ClusterState {
 
     /// Describes the partitions that satisfy `test`, as in `3 partitions (such as t-0)`. `None` if
     /// there are none.
-    pub(super) fn describe(&self, test: impl Fn(&Partition) -> bool) -> Option<String> {
+    pub fn describe(&self, test: impl Fn(&Partition) -> bool) -> Option<String> {
         some_of(self.partitions.iter().filter(|(_, it)| test(it)).map(|(at, _)| at))
     }
 }
 
 /// Counts partitions and names the first. `None` if there are none.
-pub(super) fn some_of<'a>(mut all: impl Iterator<Item = &'a TopicPartition>) -> Option<String> {
+pub fn some_of<'a>(mut all: impl Iterator<Item = &'a TopicPartition>) -> Option<String> {
     let first = all.next()?;
     Some(match all.count() {
         0 => format!("1 partition ({first})"),
@@ -195,11 +206,12 @@ pub(super) fn some_of<'a>(mut all: impl Iterator<Item = &'a TopicPartition>) -> 
     })
 }
 
-#[cfg(test)]
+/// Fixtures for the tests of other crates.
+#[doc(hidden)]
 impl ClusterState {
     /// A healthy cluster whose brokers 1 to 3 are voters, with one partition of `t` for each
     /// replica list.
-    pub(super) fn example(brokers: i32, partitions: &[&[i32]]) -> Self {
+    pub fn example(brokers: i32, partitions: &[&[i32]]) -> Self {
         let partition = |(index, replicas): (i32, &&[i32])| {
             let (leader, isr) = (replicas.first().copied(), replicas.to_vec());
             let it = Partition { leader, replicas: isr.clone(), isr, ..Partition::default() };
@@ -215,7 +227,7 @@ impl ClusterState {
     }
 
     /// Fences a broker as the controller would.
-    pub(super) fn kill(&mut self, id: i32) {
+    pub fn kill(&mut self, id: i32) {
         self.brokers.entry(id).or_default().is_fenced = true;
         for members in [&mut self.voters, &mut self.observers] {
             members.entry(id).and_modify(|is_running| *is_running = false);

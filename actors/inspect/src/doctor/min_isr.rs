@@ -1,26 +1,28 @@
 //! Compares `min.insync.replicas` with a replication factor, for a config file and for live topics.
 
 use ottla_log::storage::check::Severity;
-use ottla_tools::kit::counted;
 
 use super::report::Section;
+use crate::counted;
 
 /// A replication factor and the `min.insync.replicas` that applies with it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Replication {
-    pub(super) replicas: usize,
-    pub(super) min_isr: usize,
+pub struct Replication {
+    /// The replication factor.
+    pub replicas: usize,
+    /// The configured minimum.
+    pub min_isr: usize,
 }
 
 impl Replication {
     /// The ISR size below which brokers reject writes with acks=all. As in Kafka, it is never more
     /// than the replication factor.
-    pub(super) fn effective_min_isr(self) -> usize {
+    pub fn effective_min_isr(self) -> usize {
         self.min_isr.min(self.replicas)
     }
 
     /// Notes that the topics at `place` have too few replicas for the configured minimum.
-    pub(super) fn note_if_capped(self, place: &str, section: &mut Section) {
+    pub fn note_if_capped(self, place: &str, section: &mut Section) {
         if self.min_isr > self.replicas {
             let (min_isr, replicas) = (self.min_isr, counted(self.replicas, "replica"));
             let what = format!(

@@ -18,10 +18,9 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_client::admin::ResourceKind;
 use ottla_client::{Admin, ClientConfig, ClientError, Route};
 use ottla_metadata::{CLUSTER_METADATA, METADATA_LEVEL_FEATURE, NodeDirectory};
-use ottla_wire::base::{BrokerId, TopicPartition, host_and_port};
+use ottla_wire::base::{BrokerId, TopicPartition};
 
-use crate::kafka::features::{api_versions, finalized_level};
-use crate::kit::reach;
+use crate::probe::{api_versions, finalized_level, reach_broker};
 
 /// How long a broker may take to respond before it counts as unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -67,10 +66,10 @@ struct View {
 pub(super) async fn survey(config: ClientConfig) -> Result<Survey, ClientError> {
     let admin = Admin::start(config.clone())?;
     let cluster = admin.describe_cluster_with(true).await?;
-    let prober = Admin::start(with_probe_timeouts(config))?;
+    let prober = Admin::start(with_probe_timeouts(config.clone()))?;
     let probes = cluster.brokers.iter().filter(|it| !it.is_fenced).map(async |broker| {
         // The client would retry a refused connection until its timeout.
-        let view = match reach(&host_and_port(&broker.host, broker.port)).await {
+        let view = match reach_broker(&*config.transport, broker).await {
             Ok(()) => {
                 let route = Route::Broker(BrokerId(broker.broker_id.0));
                 view(&prober, route).await.map_err(|error| error.to_string())

@@ -1,36 +1,53 @@
 //! The checks' findings, and their output formats.
 
 use ottla_log::storage::check::Severity;
-use ottla_tools::kit::counted;
+use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
+use utoipa::ToSchema;
+
+use crate::counted;
 
 /// One problem that a check found.
-#[derive(Debug)]
-pub(super) struct Finding {
-    pub(super) severity: Severity,
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Finding {
+    /// `note`, `warning` or `error`.
+    #[serde(serialize_with = "by_name")]
+    #[schema(value_type = String)]
+    pub severity: Severity,
     /// The affected file, broker, topic or setting.
-    pub(super) place: String,
-    pub(super) what: String,
-    pub(super) advice: String,
+    pub place: String,
+    /// What is wrong.
+    pub what: String,
+    /// What to do about it; may be empty.
+    pub advice: String,
+}
+
+fn by_name<S: Serializer>(severity: &Severity, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(severity.name())
 }
 
 /// One section of the `doctor` report: the results of checking one subject, such as a log directory
 /// or the topics.
-#[derive(Debug, Default)]
-pub(super) struct Section {
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub struct Section {
     /// The subject's name.
-    pub(super) title: String,
+    #[serde(rename = "checked")]
+    pub title: String,
     /// A summary of what was checked.
-    pub(super) summary: String,
-    pub(super) findings: Vec<Finding>,
+    #[serde(rename = "seen")]
+    pub summary: String,
+    /// The problems.
+    pub findings: Vec<Finding>,
 }
 
 impl Section {
-    pub(super) fn new(title: impl Into<String>) -> Self {
+    /// An empty section.
+    pub fn new(title: impl Into<String>) -> Self {
         Self { title: title.into(), ..Self::default() }
     }
 
-    pub(super) fn add(
+    /// Adds a finding.
+    pub fn add(
         &mut self,
         severity: Severity,
         place: impl Into<String>,
@@ -43,14 +60,15 @@ impl Section {
 }
 
 /// The results of all checks.
-#[derive(Debug)]
-pub(super) struct Report {
-    pub(super) sections: Vec<Section>,
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Report {
+    /// One section for each subject.
+    pub sections: Vec<Section>,
 }
 
 impl Report {
     /// Whether no finding is an error.
-    pub(super) fn is_healthy(&self) -> bool {
+    pub fn is_healthy(&self) -> bool {
         self.count(Severity::Error) == 0
     }
 
@@ -60,7 +78,7 @@ impl Report {
     }
 
     /// Formats the report as text.
-    pub(super) fn text(&self) -> String {
+    pub fn text(&self) -> String {
         let mut text = String::new();
         for section in &self.sections {
             text.push_str(&format!("{}: {}\n", section.title, section.summary));
@@ -81,26 +99,11 @@ impl Report {
     }
 
     /// Formats the report as JSON.
-    pub(super) fn json(&self) -> Value {
-        let sections = self.sections.iter().map(|section| {
-            let findings = section.findings.iter().map(|line| {
-                json!({
-                    "severity": line.severity.name(),
-                    "place": line.place,
-                    "what": line.what,
-                    "advice": line.advice,
-                })
-            });
-            json!({
-                "checked": section.title,
-                "seen": section.summary,
-                "findings": findings.collect::<Vec<_>>(),
-            })
-        });
+    pub fn json(&self) -> Value {
         json!({
             "errors": self.count(Severity::Error),
             "warnings": self.count(Severity::Warning),
-            "sections": sections.collect::<Vec<_>>(),
+            "sections": self.sections,
         })
     }
 }

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ottla_client::admin::GroupFilter;
-use ottla_client::{Admin, ClientError};
+use ottla_client::{Admin, ClientError, Transport};
 use ottla_coordinator::group::Lag;
 use ottla_log::storage::check::Severity;
-use ottla_tools::kit::counted;
 
 use super::report::Section;
-use crate::cli::own::top::sample::{self, Sample};
+use crate::counted;
+use crate::sample::{self, Sample};
 
 /// A rebalance that is still in progress after this long is reported.
 const REBALANCE: Duration = Duration::from_secs(3);
@@ -22,15 +22,18 @@ const SAMPLE_DELAYS: [Duration; 2] = [Duration::from_secs(1), Duration::from_sec
 
 /// Reports groups that are stuck in a rebalance, have a growing or unknown lag, or have committed
 /// offsets beyond the log end.
-pub(super) async fn check(admin: &Admin) -> Result<Section, ClientError> {
+pub(super) async fn check(
+    admin: &Admin,
+    transport: &dyn Transport,
+) -> Result<Section, ClientError> {
     let mut section = Section::new("groups");
     let all = admin.list_groups().await?;
     section.summary = counted(all.len(), "group");
     if !all.is_empty() {
-        let first = sample::take(admin).await?;
+        let first = sample::take(admin, transport).await?;
         ahead_of_logs(&first, &mut section);
         unknown_lag(&first, &mut section);
-        falling_behind(admin, first, &mut section).await?;
+        falling_behind(admin, transport, first, &mut section).await?;
     }
     let before = rebalancing(admin).await?;
     if before.is_empty() {
@@ -55,6 +58,7 @@ async fn rebalancing(admin: &Admin) -> Result<BTreeSet<String>, ClientError> {
 
 async fn falling_behind(
     admin: &Admin,
+    transport: &dyn Transport,
     first: Sample,
     section: &mut Section,
 ) -> Result<(), ClientError> {
@@ -66,7 +70,7 @@ async fn falling_behind(
             break;
         }
         tokio::time::sleep(pause).await;
-        last = sample::take(admin).await?;
+        last = sample::take(admin, transport).await?;
         suspects.retain(|id| falls_behind(id, &first, &last));
     }
     for id in suspects {

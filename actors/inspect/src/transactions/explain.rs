@@ -10,7 +10,7 @@ const GRACE_MS: i64 = 60_000;
 
 impl Standing {
     /// The name in machine-readable output.
-    pub(super) fn name(&self) -> &'static str {
+    pub fn name(&self) -> &'static str {
         match self {
             Self::Running(_) => "running",
             Self::Completing(_) => "completing",
@@ -20,7 +20,7 @@ impl Standing {
     }
 
     /// The coordinator's state of this very transaction.
-    pub(super) fn transaction(&self) -> Option<&TransactionDescription> {
+    pub fn transaction(&self) -> Option<&TransactionDescription> {
         self.description().filter(|_| !matches!(self, Self::Hanging(_)))
     }
 }
@@ -33,7 +33,7 @@ impl OpenTransaction {
     }
 
     /// When its coordinator aborts it. A two-phase transaction (KIP-939) has no timeout.
-    pub(super) fn deadline_ms(&self) -> Option<i64> {
+    pub fn deadline_ms(&self) -> Option<i64> {
         let timeout_ms = self.standing.transaction()?.timeout_ms;
         let start_ms = self.start_time_ms().filter(|_| timeout_ms < i32::MAX)?;
         Some(start_ms.saturating_add(timeout_ms.into()))
@@ -81,7 +81,7 @@ impl OpenTransaction {
 }
 
 /// Says what will become of a transaction.
-pub(super) fn standing(open: &OpenTransaction, now_ms: i64) -> String {
+pub fn standing(open: &OpenTransaction, now_ms: i64) -> String {
     match &open.standing {
         Standing::Running(known) => {
             let end = match open.deadline_ms().map(|at| at.saturating_sub(now_ms)) {

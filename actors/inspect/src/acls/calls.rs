@@ -11,7 +11,7 @@ use ottla_client::admin::Refusal;
 use ottla_client::{Admin, Route};
 use ottla_metadata::acl::{Acl, AclFilter, Operation, Permission, ResourceKind};
 
-use crate::kit::{Stop, exception};
+use crate::Error;
 
 /// The code that matches every value in a filter.
 const ANY: i8 = 1;
@@ -20,10 +20,10 @@ pub(super) fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-fn check(code: i16, message: Option<&StrBytes>) -> Result<(), Stop> {
+fn check(code: i16, message: Option<&StrBytes>) -> Result<(), Error> {
     let Some(error) = ResponseError::try_from_code(code) else { return Ok(()) };
     let refusal = Refusal { error, message: message.map(ToString::to_string) };
-    Err(Stop::error(format!("Error while executing ACL command: {}", exception::refused(&refusal))))
+    Err(Error::AclRefused(refusal))
 }
 
 fn wire_filter(filter: &AclFilter) -> DeleteAclsFilter {
@@ -37,20 +37,18 @@ fn wire_filter(filter: &AclFilter) -> DeleteAclsFilter {
         .with_permission_type(filter.permission.map_or(ANY, Permission::code))
 }
 
-fn read(acl: &AclCreation) -> Result<Acl, Stop> {
-    Acl::from_wire(acl).map_err(|why| Stop::error(format!("the broker has an unknown ACL: {why}")))
+fn read(acl: &AclCreation) -> Result<Acl, Error> {
+    Acl::from_wire(acl)
+        .map_err(|why| Error::Unavailable(format!("the broker has an unknown ACL: {why}")))
 }
 
 /// The ACLs that any of `filters` selects.
-pub(super) async fn describe(admin: &Admin, filters: &[AclFilter]) -> Result<BTreeSet<Acl>, Stop> {
+pub async fn describe(admin: &Admin, filters: &[AclFilter]) -> Result<BTreeSet<Acl>, Error> {
     describe_unless(admin, filters, None).await
 }
 
 /// The ACLs that `filter` selects; none if the cluster has no authorizer.
-pub(crate) async fn describe_if_enabled(
-    admin: &Admin,
-    filter: AclFilter,
-) -> Result<BTreeSet<Acl>, Stop> {
+pub async fn describe_if_enabled(admin: &Admin, filter: AclFilter) -> Result<BTreeSet<Acl>, Error> {
     describe_unless(admin, &[filter], Some(ResponseError::SecurityDisabled)).await
 }
 
@@ -58,7 +56,7 @@ async fn describe_unless(
     admin: &Admin,
     filters: &[AclFilter],
     tolerated: Option<ResponseError>,
-) -> Result<BTreeSet<Acl>, Stop> {
+) -> Result<BTreeSet<Acl>, Error> {
     let mut acls = BTreeSet::new();
     for filter in filters.iter().map(wire_filter) {
         let request = DescribeAclsRequest::default()
@@ -91,7 +89,7 @@ async fn describe_unless(
 }
 
 /// Creates the ACLs; one that exists is no error.
-pub(crate) async fn create(admin: &Admin, acls: &[&Acl]) -> Result<(), Stop> {
+pub async fn create(admin: &Admin, acls: &[&Acl]) -> Result<(), Error> {
     let creations = acls.iter().map(|acl| {
         AclCreation::default()
             .with_resource_type(acl.kind.code())
@@ -108,7 +106,7 @@ pub(crate) async fn create(admin: &Admin, acls: &[&Acl]) -> Result<(), Stop> {
 }
 
 /// Deletes the ACLs that any of `filters` selects, and returns them.
-pub(crate) async fn delete(admin: &Admin, filters: &[AclFilter]) -> Result<BTreeSet<Acl>, Stop> {
+pub async fn delete(admin: &Admin, filters: &[AclFilter]) -> Result<BTreeSet<Acl>, Error> {
     let request =
         DeleteAclsRequest::default().with_filters(filters.iter().map(wire_filter).collect());
     let mut acls = BTreeSet::new();

@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 
 use ottla_metadata::{BrokerImage, MetadataLevel, is_internal_topic};
 use ottla_wire::base::{BrokerId, host_and_port};
+use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::survey::{PartitionState, Survey};
-use crate::kit::{NO_QUORUM, counted};
+use crate::counted;
+use crate::probe::NO_QUORUM;
 
 /// How long the quorum leader may not have heard from a running controller.
 const MAX_SILENCE_MS: i64 = 2_000;
@@ -15,8 +18,10 @@ const MAX_SILENCE_MS: i64 = 2_000;
 const FIRST_RELEASE: &str = "0.1.0";
 
 /// The health of a cluster, from best to worst.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Verdict {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Verdict {
+    /// Nothing is missing.
     #[default]
     Healthy,
     /// Every partition serves, but a node or a replica is missing.
@@ -26,7 +31,8 @@ pub(super) enum Verdict {
 }
 
 impl Verdict {
-    pub(super) fn name(self) -> &'static str {
+    /// The name in output.
+    pub fn name(self) -> &'static str {
         match self {
             Self::Healthy => "healthy",
             Self::Degraded => "degraded",
@@ -35,8 +41,11 @@ impl Verdict {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NodeState {
+/// Whether a node runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum NodeState {
+    /// It responds.
     Up,
     /// A broker that the controller has fenced.
     Fenced,
@@ -47,7 +56,8 @@ pub(super) enum NodeState {
 }
 
 impl NodeState {
-    pub(super) fn name(self) -> &'static str {
+    /// The name in output.
+    pub fn name(self) -> &'static str {
         match self {
             Self::Up => "up",
             Self::Fenced => "fenced",
@@ -57,30 +67,56 @@ impl NodeState {
     }
 }
 
-#[derive(Debug)]
-pub(super) struct NodeStatus {
-    pub(super) id: i32,
-    pub(super) roles: Vec<&'static str>,
-    pub(super) address: Option<String>,
-    pub(super) rack: Option<String>,
-    pub(super) version: Option<String>,
-    pub(super) supported_level: Option<i16>,
-    pub(super) state: NodeState,
-    pub(super) leaders: usize,
-    pub(super) replicas: usize,
+/// A broker or controller.
+#[derive(Debug, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct NodeStatus {
+    /// The node id.
+    pub id: i32,
+    /// `broker`, `controller` or both.
+    pub roles: Vec<&'static str>,
+    /// Its advertised address.
+    pub address: Option<String>,
+    /// Its `broker.rack`.
+    pub rack: Option<String>,
+    /// Its release.
+    pub version: Option<String>,
+    /// The highest metadata level that it reads.
+    pub supported_level: Option<i16>,
+    /// Whether it runs.
+    pub state: NodeState,
+    /// The number of partitions that it leads.
+    pub leaders: usize,
+    /// The number of replicas that it hosts.
+    pub replicas: usize,
 }
 
-#[derive(Debug, Default)]
-pub(super) struct Assessment {
-    pub(super) cluster_id: String,
-    pub(super) active_controller: Option<i32>,
-    pub(super) level: Option<i16>,
-    pub(super) nodes: Vec<NodeStatus>,
-    pub(super) partitions: usize,
-    pub(super) offline: usize,
-    pub(super) under_replicated: usize,
-    pub(super) verdict: Verdict,
-    pub(super) problems: Vec<String>,
+/// The nodes and the health of a cluster.
+#[derive(Debug, Default, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Assessment {
+    /// The cluster id.
+    pub cluster_id: String,
+    /// The quorum leader, if there is one.
+    pub active_controller: Option<i32>,
+    /// The finalized metadata level.
+    #[serde(rename = "metadataLevel")]
+    pub level: Option<i16>,
+    /// The brokers and controllers.
+    pub nodes: Vec<NodeStatus>,
+    /// The number of partitions.
+    pub partitions: usize,
+    /// How many have no reachable leader.
+    #[serde(rename = "offlinePartitions")]
+    pub offline: usize,
+    /// How many lack an in-sync replica.
+    #[serde(rename = "underReplicatedPartitions")]
+    pub under_replicated: usize,
+    /// The worst consequence of the problems.
+    #[serde(rename = "status")]
+    pub verdict: Verdict,
+    /// What is wrong, in words.
+    pub problems: Vec<String>,
 }
 
 pub(super) fn assess(survey: &Survey) -> Assessment {

@@ -1,12 +1,11 @@
 //! Checks a cluster for transactions that block `read_committed` consumers.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use ottla_client::Admin;
 use ottla_log::storage::check::Severity;
-use ottla_tools::kafka::transactions::{Scope, Standing, Survey};
 
 use super::report::Section;
+use crate::now_ms;
+use crate::transactions::{Scope, Standing, Survey};
 
 /// A transaction that is within its timeout gets a warning once it is older than Kafka's default
 /// timeout.
@@ -17,14 +16,13 @@ pub(super) async fn check(admin: &Admin) -> Option<Section> {
     let mut section = Section::new("transactions");
     let open = match Survey::take(admin, &Scope::default()).await {
         Ok(survey) => survey.open,
-        Err(stop) => {
+        Err(error) => {
             section.summary = "cannot be searched".to_owned();
-            section.add(Severity::Warning, "cluster", stop.message().unwrap_or_default(), "");
+            section.add(Severity::Warning, "cluster", error.to_string(), "");
             return Some(section);
         }
     };
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let now_ms = i64::try_from(now.as_millis()).unwrap_or(i64::MAX);
+    let now_ms = now_ms();
     section.summary = format!("{} open", open.len());
     for open in &open {
         let severity = if open.is_stuck(now_ms) {

@@ -17,8 +17,9 @@ use ottla_client::{Admin, ClientError};
 use ottla_metadata::TRANSACTION_STATE;
 use ottla_wire::base::{Offset, TopicPartition};
 
-use crate::kit::lag::{offsets, stable_offsets};
-use crate::kit::{Stop, is_quorum_lost};
+use crate::Error;
+use crate::lag::{offsets, stable_offsets};
+use crate::probe::is_quorum_lost;
 
 /// The partitions to search. The default is all of them.
 #[derive(Clone, Debug, Default)]
@@ -30,9 +31,11 @@ pub struct Scope {
 }
 
 /// A partition within a [`Scope`].
-pub(super) struct Selected {
-    pub(super) partition: TopicPartition,
-    pub(super) replicas: Vec<i32>,
+pub struct Selected {
+    /// The partition.
+    pub partition: TopicPartition,
+    /// The brokers that host it.
+    pub replicas: Vec<i32>,
     has_leader: bool,
 }
 
@@ -41,7 +44,7 @@ impl Scope {
     ///
     /// # Errors
     /// The scope names a topic or partition that does not exist.
-    pub(super) fn select(&self, topics: &[MetadataResponseTopic]) -> Result<Vec<Selected>, Stop> {
+    pub fn select(&self, topics: &[MetadataResponseTopic]) -> Result<Vec<Selected>, Error> {
         let mut selected = Vec::new();
         for topic in topics {
             let name = topic.name.as_ref().map_or("", |name| name.as_str());
@@ -57,10 +60,10 @@ impl Scope {
         }
         match (&self.topic, self.partition) {
             (Some(topic), Some(index)) if selected.is_empty() => {
-                Err(Stop::error(format!("there is no partition {topic}-{index}")))
+                Err(Error::NotFound(format!("there is no partition {topic}-{index}")))
             }
             (Some(topic), None) if selected.is_empty() => {
-                Err(Stop::error(format!("there is no topic {topic}")))
+                Err(Error::NotFound(format!("there is no topic {topic}")))
             }
             _ => Ok(selected),
         }
@@ -98,7 +101,7 @@ impl Standing {
     }
 
     /// The coordinator's state of the producer's transactional id, if it has one.
-    pub(super) fn description(&self) -> Option<&TransactionDescription> {
+    pub fn description(&self) -> Option<&TransactionDescription> {
         match self {
             Self::Running(known) | Self::Completing(known) => Some(known),
             Self::Hanging(known) => known.as_ref(),
@@ -122,7 +125,7 @@ pub struct OpenTransaction {
 
 impl OpenTransaction {
     /// Whether both are the same transaction, seen at different times.
-    pub(super) fn is(&self, other: &Self) -> bool {
+    pub fn is(&self, other: &Self) -> bool {
         self.partition == other.partition
             && self.first_offset == other.first_offset
             && self.producer.producer_id == other.producer.producer_id
@@ -146,7 +149,7 @@ impl Survey {
     ///
     /// # Errors
     /// The topics cannot be listed, or the scope names none of them.
-    pub async fn take(admin: &Admin, scope: &Scope) -> Result<Self, Stop> {
+    pub async fn take(admin: &Admin, scope: &Scope) -> Result<Self, Error> {
         let selected = scope.select(&admin.list_topics().await?)?;
         let led = || selected.iter().filter(|it| it.has_leader).map(|it| &it.partition);
         let ends = offsets(admin, led(), OffsetSpec::Latest).await?;
@@ -158,7 +161,7 @@ impl Survey {
     }
 
     /// Searches the partitions whose last stable offset is behind their high watermark in `ends`.
-    pub(super) async fn between(
+    pub async fn between(
         admin: &Admin,
         ends: BTreeMap<TopicPartition, Offset>,
         stable_ends: &BTreeMap<TopicPartition, Offset>,
@@ -180,7 +183,7 @@ impl Survey {
 }
 
 /// Returns the open transactions of a partition's producers, oldest first and not yet judged.
-pub(super) fn open_in(
+pub fn open_in(
     partition: &TopicPartition,
     producers: &[ProducerDescription],
 ) -> Vec<OpenTransaction> {
@@ -201,7 +204,7 @@ pub(super) fn open_in(
 ///
 /// # Errors
 /// The client is closed.
-pub(super) async fn judge(
+pub async fn judge(
     admin: &Admin,
     mut open: Vec<OpenTransaction>,
 ) -> Result<Vec<OpenTransaction>, ClientError> {

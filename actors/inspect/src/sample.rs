@@ -8,11 +8,14 @@ use kafka_protocol::messages::metadata_response::{
     MetadataResponsePartition, MetadataResponseTopic,
 };
 use ottla_client::admin::{GroupDescription, Reassignment};
-use ottla_client::{Admin, ClientError};
+use ottla_client::{Admin, ClientError, Transport};
 use ottla_coordinator::group::{Lag, LagOffsets};
-use ottla_tools::kafka::transactions::HeldBack;
-use ottla_tools::kit::{GroupSample, LagQuery, LagSample, counted, is_quorum_lost, reach};
-use ottla_wire::base::{Offset, TopicPartition, host_and_port};
+use ottla_wire::base::{Offset, TopicPartition};
+
+use crate::counted;
+use crate::lag::{GroupSample, LagQuery, LagSample};
+use crate::probe::{is_quorum_lost, reach_broker};
+use crate::transactions::HeldBack;
 
 /// The maximum number of consumer groups whose offsets one sample fetches. More would take longer
 /// than the interval between samples.
@@ -20,33 +23,37 @@ const MAX_GROUPS: usize = 500;
 
 /// A snapshot of a cluster's offsets and health.
 #[derive(Clone, Debug)]
-pub(crate) struct Sample {
-    pub(crate) at: Instant,
+pub struct Sample {
+    /// When it was taken.
+    pub at: Instant,
     /// The latest offset of each partition that has a leader.
-    pub(crate) ends: BTreeMap<TopicPartition, Offset>,
+    pub ends: BTreeMap<TopicPartition, Offset>,
     /// The last stable offset of each of those that a group consumes.
-    pub(crate) stable_ends: BTreeMap<TopicPartition, Offset>,
-    pub(crate) health: Health,
-    pub(crate) groups: BTreeMap<String, GroupSample>,
+    pub stable_ends: BTreeMap<TopicPartition, Offset>,
+    /// The problems at that time.
+    pub health: Health,
+    /// The groups, by id.
+    pub groups: BTreeMap<String, GroupSample>,
 }
 
 /// The availability problems of a cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Health {
+pub struct Health {
     /// The partitions without a reachable leader.
-    pub(crate) offline: Vec<TopicPartition>,
+    pub offline: Vec<TopicPartition>,
     /// The number of partitions whose ISR is smaller than their replication factor.
-    pub(crate) under_replicated: usize,
+    pub under_replicated: usize,
     /// The brokers that host replicas and are unreachable.
-    pub(crate) down: BTreeSet<i32>,
-    pub(crate) quorum_lost: bool,
+    pub down: BTreeSet<i32>,
+    /// Whether the controller quorum has no leader.
+    pub quorum_lost: bool,
     /// What open transactions hide from the groups.
-    pub(crate) held_back: Option<HeldBack>,
+    pub held_back: Option<HeldBack>,
 }
 
 impl Health {
     /// Summarises the problems in one line, or returns `None` if there are none.
-    pub(super) fn summary(&self) -> Option<String> {
+    pub fn summary(&self) -> Option<String> {
         let down: Vec<_> = self.down.iter().map(ToString::to_string).collect();
         let parts = [
             (self.quorum_lost, "no quorum".to_owned()),
@@ -64,7 +71,7 @@ impl Sample {
     /// Whether group `id` has consumed everything that the logs held at the `earlier` sample. This
     /// tells a group that keeps up from one that does not, although the lag of both grows between
     /// two commits.
-    pub(crate) fn has_caught_up_with(&self, id: &str, earlier: &Self) -> bool {
+    pub fn has_caught_up_with(&self, id: &str, earlier: &Self) -> bool {
         let committed = self.groups.get(id).into_iter().flat_map(|group| &group.committed);
         let lag = committed.map(|(at, offset)| {
             let end = earlier.stable_ends.get(at).copied();
@@ -75,8 +82,8 @@ impl Sample {
 }
 
 /// Fetches the latest offsets of all partitions and the committed offsets of all groups.
-pub(crate) async fn take(admin: &Admin) -> Result<Sample, ClientError> {
-    let Brokers { reached, unreachable } = brokers(admin).await?;
+pub async fn take(admin: &Admin, transport: &dyn Transport) -> Result<Sample, ClientError> {
+    let Brokers { reached, unreachable } = brokers(admin, transport).await?;
     let quorum_lost = is_quorum_lost(admin).await;
     let topics = admin.list_topics().await?;
     // Groups and reassignments are listed by particular brokers, and would wait for a dead one.
@@ -125,14 +132,17 @@ fn health(
 
 /// The unfenced brokers, by whether they accept connections.
 #[derive(Default)]
-struct Brokers {
-    reached: BTreeSet<i32>,
-    unreachable: BTreeSet<i32>,
+pub(crate) struct Brokers {
+    pub(crate) reached: BTreeSet<i32>,
+    pub(crate) unreachable: BTreeSet<i32>,
 }
 
-async fn brokers(admin: &Admin) -> Result<Brokers, ClientError> {
+pub(crate) async fn brokers(
+    admin: &Admin,
+    transport: &dyn Transport,
+) -> Result<Brokers, ClientError> {
     let listed = admin.describe_cluster().await?.brokers;
-    let tried = listed.iter().map(async |it| reach(&host_and_port(&it.host, it.port)).await);
+    let tried = listed.iter().map(|it| reach_broker(transport, it));
     let tried = join_all(tried).await;
     // If no broker accepts a connection, the advertised addresses are wrong. Treat all brokers as
     // reachable then, so that the next request fails with an error that says so.
@@ -155,9 +165,9 @@ async fn groups(admin: &Admin) -> Result<Vec<GroupDescription>, ClientError> {
     Ok(described.into_iter().filter_map(|(_, group)| group.ok()).collect())
 }
 
-/// Builds a sample of topic `t` and group `g`, with offsets by partition.
-#[cfg(test)]
-pub(crate) fn example(at: Instant, ends: &[(i32, i64)], committed: &[(i32, i64)]) -> Sample {
+/// Builds a sample of topic `t` and group `g`, with offsets by partition, for tests.
+#[doc(hidden)]
+pub fn example(at: Instant, ends: &[(i32, i64)], committed: &[(i32, i64)]) -> Sample {
     let by_partition = |offsets: &[(i32, i64)]| -> BTreeMap<_, _> {
         offsets
             .iter()

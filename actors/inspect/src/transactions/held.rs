@@ -8,7 +8,7 @@ use ottla_client::Admin;
 use ottla_wire::base::{Offset, TopicPartition};
 
 use super::survey::Survey;
-use crate::clients::producing::now_ms;
+use crate::now_ms;
 
 /// Younger transactions are the normal work of a transactional producer.
 const MIN_AGE_MS: i64 = 1_000;
@@ -49,17 +49,6 @@ impl HeldBack {
             }
         }
         (held.offsets > 0).then_some(held)
-    }
-
-    /// Prints a warning if [`find`](Self::find) has a result.
-    pub(crate) async fn warn(
-        admin: &Admin,
-        ends: &BTreeMap<TopicPartition, Offset>,
-        stable_ends: &BTreeMap<TopicPartition, Offset>,
-    ) {
-        if let Some(held) = Self::find(admin, ends, stable_ends).await {
-            eprintln!("WARN {held}; see `ottla transactions`");
-        }
     }
 }
 

@@ -11,41 +11,41 @@ use std::ops::Range;
 use ottla_wire::base::TopicPartition;
 
 /// A replica assignment: the brokers of each partition, preferred leader first.
-pub(crate) type Placement = BTreeMap<TopicPartition, Vec<i32>>;
+pub type Placement = BTreeMap<TopicPartition, Vec<i32>>;
 
 /// Brokers by id, with their racks.
-pub(crate) type Racks = BTreeMap<i32, Option<String>>;
+pub type Racks = BTreeMap<i32, Option<String>>;
 
 /// Differences of less than `mean load / TOLERANCE_DIVISOR`, or 5%, are not worth a move.
 const TOLERANCE_DIVISOR: i64 = 20;
 
 /// The constraints of a plan.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Planner {
+pub struct Planner {
     /// The brokers that may receive replicas.
-    pub(crate) brokers: Racks,
+    pub brokers: Racks,
     /// Brokers that keep their replicas but receive none. Replicas leave any broker that is neither
     /// here nor in `brokers`.
-    pub(crate) unavailable: Racks,
+    pub unavailable: Racks,
     /// The load that a replica of each partition puts on its broker; 1 if not listed.
-    pub(crate) weights: BTreeMap<TopicPartition, u32>,
+    pub weights: BTreeMap<TopicPartition, u32>,
     /// The minimum replica count per partition. Partitions not listed keep their current count.
-    pub(crate) replicas: BTreeMap<TopicPartition, usize>,
+    pub replicas: BTreeMap<TopicPartition, usize>,
     /// Partitions that count towards the load but must not change.
-    pub(crate) pinned: BTreeSet<TopicPartition>,
+    pub pinned: BTreeSet<TopicPartition>,
 }
 
 impl Planner {
     /// Replaces the replicas that must leave their brokers and adds missing ones, as far as there
     /// are brokers for them. Nothing else moves.
-    pub(crate) fn repair(&self, before: &Placement) -> Placement {
+    pub fn repair(&self, before: &Placement) -> Placement {
         let mut plan = Plan::new(self, before);
         plan.repair();
         plan.into_placement()
     }
 
     /// Like [`repair`](Self::repair), and then balances replicas and preferred leaders.
-    pub(crate) fn spread(&self, before: &Placement) -> Placement {
+    pub fn spread(&self, before: &Placement) -> Placement {
         let mut plan = Plan::new(self, before);
         plan.repair();
         plan.balance(Role::Replica);
@@ -337,7 +337,7 @@ fn gain(weight: i64, gap: i64) -> i128 {
 }
 
 /// Returns each added replica's broker, paired with the broker it replaces, if any.
-pub(crate) fn moves(before: &[i32], after: &[i32]) -> Vec<(Option<i32>, i32)> {
+pub fn moves(before: &[i32], after: &[i32]) -> Vec<(Option<i32>, i32)> {
     let old: BTreeSet<i32> = before.iter().copied().collect();
     let new: BTreeSet<i32> = after.iter().copied().collect();
     let mut leaving = old.difference(&new);

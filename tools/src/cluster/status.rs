@@ -1,13 +1,8 @@
 //! `cluster status`: the nodes of a cluster, and a verdict on its health.
-//!
-//! `survey` asks the brokers, `assessment` judges their responses, and this file prints the result.
 
-mod assessment;
-mod survey;
+use ottla_inspect::status::{Assessment, NodeStatus, Verdict, assess};
+use serde_json::json;
 
-use serde_json::{Value, json};
-
-use self::assessment::{Assessment, NodeStatus, Verdict};
 use crate::kit::{Out, ParsedArgs, Spec, Stop, block_on, left, widest};
 
 /// The options of `--hosts`, which is optional here, and those of a connection.
@@ -25,36 +20,9 @@ pub(super) fn spec() -> Spec {
 pub(super) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     given.require(&["bootstrap-server"])?;
     let config = given.client()?;
-    let status = assessment::assess(&block_on(survey::survey(config))?);
-    given.report(&to_json(&status), &to_text(&status), out)?;
+    let status = block_on(assess(config))?;
+    given.report(&json!(status), &to_text(&status), out)?;
     if status.verdict == Verdict::Healthy { Ok(()) } else { Err(Stop::Exit(1)) }
-}
-
-fn to_json(status: &Assessment) -> Value {
-    let nodes = status.nodes.iter().map(|node| {
-        json!({
-            "id": node.id,
-            "roles": node.roles,
-            "address": node.address,
-            "rack": node.rack,
-            "version": node.version,
-            "supportedLevel": node.supported_level,
-            "state": node.state.name(),
-            "leaders": node.leaders,
-            "replicas": node.replicas,
-        })
-    });
-    json!({
-        "clusterId": status.cluster_id,
-        "status": status.verdict.name(),
-        "activeController": status.active_controller,
-        "metadataLevel": status.level,
-        "partitions": status.partitions,
-        "offlinePartitions": status.offline,
-        "underReplicatedPartitions": status.under_replicated,
-        "nodes": nodes.collect::<Vec<_>>(),
-        "problems": status.problems,
-    })
 }
 
 fn or_else(value: Option<impl ToString>, absent: &str) -> String {

@@ -1,0 +1,16 @@
+//! The checks of a running cluster behind `ottla doctor` and the console's overview.
+
+mod brokers;
+mod cleaner;
+mod damage;
+mod groups;
+mod min_isr;
+mod offline;
+mod overridden;
+mod report;
+mod topics;
+mod transactions;
+
+pub use brokers::{check_cluster, check_free_space};
+pub use min_isr::Replication;
+pub use report::{Finding, Report, Section};

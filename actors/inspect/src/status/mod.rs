@@ -1,0 +1,13 @@
+//! The nodes of a cluster, and a verdict on its health: `survey` asks the brokers, and
+//! `assessment` judges their responses.
+
+mod assessment;
+mod survey;
+
+pub use assessment::{Assessment, NodeState, NodeStatus, Verdict};
+use ottla_client::{ClientConfig, ClientError};
+
+/// Assesses a cluster, with clients that it starts on this thread.
+pub async fn assess(config: ClientConfig) -> Result<Assessment, ClientError> {
+    Ok(assessment::assess(&survey::survey(config).await?))
+}

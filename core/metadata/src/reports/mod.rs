@@ -1,0 +1,12 @@
+//! What a broker tells `doctor` and the console about itself.
+//!
+//! Kafka has no requests for these reports. A client asks with a tagged field, which other brokers
+//! ignore, and the report comes back in the same field of the response.
+
+mod actors;
+mod cleaner;
+mod damage;
+
+pub use actors::{ActorReport, ReportedActor, ReportedExit, ReportedKind};
+pub use cleaner::{CleanerReport, ReportedFailure};
+pub use damage::{DamageReport, ReportedDamage};
