@@ -6,6 +6,7 @@
 pub mod acls;
 pub mod doctor;
 mod error;
+pub mod history;
 pub mod lag;
 pub mod probe;
 pub mod sample;
@@ -13,8 +14,7 @@ pub mod spread;
 pub mod state;
 pub mod status;
 pub mod transactions;
-
-use std::time::{SystemTime, UNIX_EPOCH};
+pub mod views;
 
 pub use error::Error;
 
@@ -25,6 +25,5 @@ pub fn counted(count: usize, what: &str) -> String {
 
 /// The wall-clock time, in milliseconds since the epoch.
 pub fn now_ms() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+    ottla_runtime::now().wall_ms
 }

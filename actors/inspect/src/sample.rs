@@ -34,6 +34,8 @@ pub struct Sample {
     pub health: Health,
     /// The groups, by id.
     pub groups: BTreeMap<String, GroupSample>,
+    /// False if an outage kept the groups from being listed.
+    pub has_groups: bool,
 }
 
 /// The availability problems of a cluster.
@@ -97,11 +99,11 @@ pub async fn take(admin: &Admin, transport: &dyn Transport) -> Result<Sample, Cl
     let mut health = Health { quorum_lost, ..health(&topics, &reached, &reassignments) };
     health.down.extend(unreachable);
     let groups = if can_list { groups(admin).await? } else { Vec::new() };
-    let at = Instant::now();
+    let at = tokio::time::Instant::now().into_std();
     let query = LagQuery { groups: &groups, topics: &topics, down: &health.down, all_ends: true };
     let LagSample { groups, ends, stable_ends } = query.measure(admin).await?;
     health.held_back = HeldBack::find(admin, &ends, &stable_ends).await;
-    Ok(Sample { at, ends, stable_ends, health, groups })
+    Ok(Sample { at, ends, stable_ends, health, groups, has_groups: can_list })
 }
 
 fn health(
@@ -181,5 +183,12 @@ pub fn example(at: Instant, ends: &[(i32, i64)], committed: &[(i32, i64)]) -> Sa
     let (state, lag) = ("Stable".to_owned(), lag.sum());
     let group = GroupSample { state, committed, lag, ..GroupSample::default() };
     let groups = BTreeMap::from([("g".to_owned(), group)]);
-    Sample { at, stable_ends: ends.clone(), ends, health: Health::default(), groups }
+    Sample {
+        at,
+        stable_ends: ends.clone(),
+        ends,
+        health: Health::default(),
+        groups,
+        has_groups: true,
+    }
 }

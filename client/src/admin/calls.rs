@@ -186,7 +186,8 @@ async fn leaders<T>(
     let mut unknown: Vec<TopicName> = Vec::new();
     for partition in partitions {
         let known = cluster.metadata().leader(partition).is_some();
-        if !known && !unknown.contains(&partition.topic) {
+        // The partitions are sorted, so those of one topic are adjacent.
+        if !known && unknown.last() != Some(&partition.topic) {
             unknown.push(TopicName::clone(&partition.topic));
         }
     }

@@ -17,7 +17,7 @@ use ottla_log::storage::{DiskSpace, FreeSpaceConfig};
 use ottla_wire::base::{BrokerId, host_and_port};
 
 use super::offline::start_or_decommission;
-use super::report::Section;
+use super::report::{Report, Section};
 use crate::probe::{UNRESPONSIVE_MS, is_quorum_lost, reach_broker};
 
 /// The advice for an advertised address that cannot be reached.
@@ -64,6 +64,17 @@ pub fn check_free_space(
         let advice = "lower the retention, delete records, or enlarge the disk";
         (Severity::Warning, format!("disk nearly full, {space}"), advice)
     })
+}
+
+/// Checks a cluster. A failure is added to the findings so far, which are often its cause.
+pub async fn examine(admin: &Admin, transport: &dyn Transport) -> Report {
+    let mut sections = Vec::new();
+    if let Err(error) = check_cluster(admin, transport, async |_, _, _| {}, &mut sections).await {
+        let mut section = Section::new("cluster");
+        section.add(Severity::Error, "cluster", format!("cannot be described: {error}"), "");
+        sections.push(section);
+    }
+    Report { sections }
 }
 
 /// Checks the cluster and appends the findings to `sections`. `check_settings` is a further

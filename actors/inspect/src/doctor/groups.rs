@@ -124,13 +124,15 @@ fn lag(id: &str, sample: &Sample) -> Lag {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
+    use tokio::time::Instant;
 
     use super::*;
 
     #[test]
     fn only_a_group_slower_than_its_producers_falls_behind() {
-        let look = |end, committed| sample::example(Instant::now(), &[(0, end)], &[(0, committed)]);
+        let look = |end, committed| {
+            sample::example(Instant::now().into_std(), &[(0, end)], &[(0, committed)])
+        };
         let first = look(5_000, 1_000);
         assert!(falls_behind("g", &first, &look(9_000, 2_000)));
         assert!(!falls_behind("g", &first, &look(5_000, 1_000)), "no new records");

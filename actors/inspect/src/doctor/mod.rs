@@ -11,6 +11,6 @@ mod report;
 mod topics;
 mod transactions;
 
-pub use brokers::{check_cluster, check_free_space};
+pub use brokers::{check_cluster, check_free_space, examine};
 pub use min_isr::Replication;
 pub use report::{Finding, Report, Section};

@@ -1,0 +1,67 @@
+//! The log directories and the actors of one broker.
+
+use kafka_protocol::messages::DescribeClusterRequest;
+use ottla_client::{ClientError, Route};
+use ottla_metadata::reports::ActorReport;
+use ottla_wire::base::BrokerId;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::Viewer;
+use crate::Error;
+use crate::probe::reach_broker;
+
+/// A log directory.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct LogDir {
+    path: String,
+    /// Why it is offline.
+    error: Option<String>,
+    replicas: usize,
+    /// The size of its logs.
+    bytes: i64,
+    /// The size of its file system.
+    total_bytes: Option<i64>,
+    free_bytes: Option<i64>,
+}
+
+impl Viewer {
+    /// Fails at once if a broker does not exist or is down, where a request would be retried.
+    pub async fn require_broker(&self, id: i32) -> Result<(), Error> {
+        let brokers = self.admin.describe_cluster_with(true).await?.brokers;
+        let down = |why: &str| Error::Unavailable(format!("broker {id} is unreachable: {why}"));
+        match brokers.iter().find(|it| it.broker_id.0 == id) {
+            None => Err(Error::NotFound(format!("there is no broker {id}"))),
+            Some(broker) if broker.is_fenced => Err(down("it is fenced")),
+            Some(broker) => reach_broker(&*self.transport, broker).await.map_err(|why| down(&why)),
+        }
+    }
+
+    /// Lists the log directories of a broker.
+    pub async fn log_dirs(&self, id: i32) -> Result<Vec<LogDir>, Error> {
+        self.require_broker(id).await?;
+        let dirs = self.admin.describe_log_dirs(id).await?.into_iter().map(|dir| LogDir {
+            path: dir.path,
+            error: dir.error.map(|error| ClientError::Refused(error).to_string()),
+            replicas: dir.replicas.len(),
+            bytes: dir.replicas.iter().map(|it| it.size).sum(),
+            total_bytes: dir.total_bytes,
+            free_bytes: dir.usable_bytes,
+        });
+        Ok(dirs.collect())
+    }
+
+    /// Reports a broker's actors, and lists those whose names contain `filter`.
+    pub async fn actors(&self, id: i32, filter: String) -> Result<ActorReport, Error> {
+        self.require_broker(id).await?;
+        let request = DescribeClusterRequest::default()
+            .with_unknown_tagged_field(ActorReport::TAG, filter.into());
+        let response = self.admin.ask(Route::Broker(BrokerId(id)), request).await?;
+        ClientError::check(response.error_code)?;
+        let field = response.unknown_tagged_fields.get(&ActorReport::TAG);
+        let report = field.and_then(|json| serde_json::from_slice(json).ok());
+        report.ok_or_else(|| {
+            Error::NotFound(format!("the release of broker {id} does not report its actors"))
+        })
+    }
+}

@@ -1,0 +1,165 @@
+//! Consumer groups, with their lag in records and in seconds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ottla_client::admin::GroupDescription;
+use ottla_metadata::acl::{Operation, Resource};
+use ottla_wire::base::{Offset, TopicPartition};
+use serde::Serialize;
+use tokio::time::{Instant, timeout_at};
+use utoipa::ToSchema;
+
+use super::{Int64, Viewer};
+use crate::lag::{GroupSample, LagQuery};
+use crate::{Error, now_ms};
+
+/// How long one response may spend reading timestamps. Later groups get no lag in seconds.
+const AGE_BUDGET: Duration = Duration::from_secs(3);
+
+/// A row of the group list.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct GroupSummary {
+    id: String,
+    state: String,
+    member_count: usize,
+    topics: BTreeSet<String>,
+    /// The number of unconsumed records.
+    lag: Option<i64>,
+    /// Whether the lag of some partitions is unknown, so that `lag` is a lower bound.
+    lag_is_partial: bool,
+    /// The age of the oldest unconsumed record. It needs the right to read the topics.
+    lag_seconds: Option<f64>,
+}
+
+/// A group with its members and offsets.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Group {
+    #[serde(flatten)]
+    summary: GroupSummary,
+    coordinator: i32,
+    assignor: String,
+    members: Vec<GroupMember>,
+    partitions: Vec<GroupPartition>,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+struct GroupMember {
+    id: String,
+    client_id: String,
+    host: String,
+}
+
+#[derive(Debug, Serialize, ToSchema)]
+struct GroupPartition {
+    topic: String,
+    partition: i32,
+    committed: Option<Int64>,
+    /// The last stable offset.
+    end_offset: Option<Int64>,
+    lag: Option<i64>,
+    lag_seconds: Option<f64>,
+    /// The id of the member that it is assigned to.
+    member: Option<String>,
+}
+
+impl Viewer {
+    /// Lists the groups, by id.
+    pub async fn groups(&self) -> Result<Vec<GroupSummary>, Error> {
+        self.require_all_brokers().await?;
+        let listed = self.admin.list_groups().await?;
+        let mut ids: Vec<_> = listed.iter().map(|it| it.group_id.to_string()).collect();
+        ids.retain(|id| (self.may)(Operation::Describe, Resource::group(id)));
+        ids.sort_unstable();
+        let described = self.admin.describe_consumer_groups(&ids).await?;
+        let groups = described.into_iter().filter_map(|(_, group)| group.ok()).collect();
+        Ok(self.measure_groups(groups).await?.into_iter().map(|it| it.summary).collect())
+    }
+
+    /// Describes one group.
+    pub async fn group(&self, id: &str) -> Result<Group, Error> {
+        let described = self.describe_group(id).await?;
+        self.measure_groups(vec![described]).await?.pop().ok_or_else(|| missing(id))
+    }
+
+    pub(super) async fn describe_group(&self, id: &str) -> Result<GroupDescription, Error> {
+        let found = self.admin.describe_consumer_groups(&[id.to_owned()]).await?.pop();
+        let found = found.map(|(_, group)| group).transpose()?;
+        found.filter(|group| group.state != "Dead").ok_or_else(|| missing(id))
+    }
+
+    async fn measure_groups(&self, groups: Vec<GroupDescription>) -> Result<Vec<Group>, Error> {
+        let topics = self.admin.list_topics().await?;
+        let down = crate::sample::brokers(&self.admin, &*self.transport).await?.unreachable;
+        let query = LagQuery { groups: &groups, topics: &topics, down: &down, all_ends: false };
+        let lag = query.measure(&self.admin).await?;
+        let deadline = Instant::now() + AGE_BUDGET;
+        let mut measured = Vec::new();
+        for group in groups {
+            let Some(sample) = lag.groups.get(&group.id) else { continue };
+            let mut written = BTreeMap::new();
+            if Instant::now() < deadline {
+                let search = timeout_at(deadline, sample.oldest_unconsumed(&self.admin));
+                written = search.await.unwrap_or_default();
+            }
+            let partitions = partitions(&group, sample, &lag.stable_ends, &written);
+            measured.push(summarise(group, sample, partitions));
+        }
+        Ok(measured)
+    }
+}
+
+fn missing(id: &str) -> Error {
+    Error::NotFound(format!("there is no group {id}"))
+}
+
+fn partitions(
+    group: &GroupDescription,
+    sample: &GroupSample,
+    ends: &BTreeMap<TopicPartition, Offset>,
+    written_ms: &BTreeMap<TopicPartition, i64>,
+) -> Vec<GroupPartition> {
+    let owners = group.members.iter().flat_map(|it| it.assignment.iter().map(|at| (at, &it.id)));
+    let (owners, now_ms) = (owners.collect::<BTreeMap<_, _>>(), now_ms());
+    let each = sample.partitions.iter().map(|(at, it)| GroupPartition {
+        topic: at.topic.to_string(),
+        partition: at.partition,
+        committed: sample.committed.get(at).map(Int64::from),
+        end_offset: ends.get(at).map(Int64::from),
+        lag: it.lag.value(),
+        lag_seconds: match it.lag.value() {
+            Some(0) => Some(0.0),
+            _ => written_ms.get(at).map(|ms| (now_ms - ms).max(0) as f64 / 1e3),
+        },
+        member: owners.get(at).copied().cloned(),
+    });
+    each.collect()
+}
+
+fn summarise(
+    group: GroupDescription,
+    sample: &GroupSample,
+    partitions: Vec<GroupPartition>,
+) -> Group {
+    let mut known = partitions.iter().filter(|it| it.lag.is_some());
+    let oldest = known.try_fold(0.0, |oldest, it| Some(it.lag_seconds?.max(oldest)));
+    let summary = GroupSummary {
+        id: group.id,
+        state: group.state,
+        member_count: group.members.len(),
+        topics: partitions.iter().map(|it| it.topic.clone()).collect(),
+        lag: sample.lag.value(),
+        lag_is_partial: sample.lag.unknown_partitions() > 0,
+        lag_seconds: sample.lag.value().and(oldest),
+    };
+    let members = group.members.into_iter();
+    let members =
+        members.map(|it| GroupMember { id: it.id, client_id: it.client_id, host: it.host });
+    Group {
+        summary,
+        coordinator: group.coordinator.id,
+        assignor: group.assignor,
+        members: members.collect(),
+        partitions,
+    }
+}

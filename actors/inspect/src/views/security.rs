@@ -1,0 +1,184 @@
+//! SCRAM users and ACLs.
+
+use kafka_protocol::error::ResponseError;
+use ottla_client::admin::Refusal;
+use ottla_metadata::acl::{
+    Acl, AclFilter, Operation, PatternType, Permission, Resource, ResourceKind,
+};
+use ottla_sasl::{ITERATIONS, ScramMechanism};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{Viewer, optional};
+use crate::{Error, acls};
+
+/// A SCRAM user.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct User {
+    name: String,
+    mechanisms: Vec<&'static str>,
+}
+
+/// What is left of a deleted user.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct DeletedUser {
+    /// Its grants that stay, because their removal could open a resource to everyone.
+    kept_acls: Vec<AclEntry>,
+}
+
+/// An ACL, in the words of Kafka's tools.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AclEntry {
+    principal: String,
+    host: String,
+    /// `Allow` or `Deny`.
+    permission: String,
+    /// `Read`, `Write`, `Describe` and so on.
+    operation: String,
+    /// `Topic`, `Group`, `Cluster` or `TransactionalId`.
+    resource_type: String,
+    /// `Literal` or `Prefixed`.
+    pattern_type: String,
+    resource_name: String,
+}
+
+/// The ACLs of a cluster.
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub struct AclList {
+    /// Whether the cluster has an authorizer.
+    enabled: bool,
+    /// `allow.everyone.if.no.acl.found`, if the caller may read it.
+    allow_if_no_acl: Option<bool>,
+    /// `super.users`, if the caller may read it.
+    super_users: Option<Vec<String>>,
+    acls: Vec<AclEntry>,
+}
+
+impl From<Acl> for AclEntry {
+    fn from(acl: Acl) -> Self {
+        Self {
+            principal: acl.principal,
+            host: acl.host,
+            permission: acl.permission.to_string(),
+            operation: acl.operation.to_string(),
+            resource_type: acl.kind.to_string(),
+            pattern_type: acl.pattern.to_string(),
+            resource_name: acl.name,
+        }
+    }
+}
+
+impl TryFrom<AclEntry> for Acl {
+    type Error = Error;
+
+    fn try_from(entry: AclEntry) -> Result<Self, Error> {
+        let unknown = |field: &str| Error::Invalid(format!("unknown {field}"));
+        Ok(Self {
+            kind: ResourceKind::from_name(&entry.resource_type)
+                .ok_or_else(|| unknown("resource_type"))?,
+            pattern: PatternType::from_name(&entry.pattern_type)
+                .ok_or_else(|| unknown("pattern_type"))?,
+            operation: Operation::from_name(&entry.operation)
+                .ok_or_else(|| unknown("operation"))?,
+            permission: Permission::from_name(&entry.permission)
+                .ok_or_else(|| unknown("permission"))?,
+            name: entry.resource_name,
+            principal: entry.principal,
+            host: entry.host,
+        })
+    }
+}
+
+impl Viewer {
+    /// Lists all ACLs.
+    pub async fn acls(&self) -> Result<AclList, Error> {
+        let all = match acls::describe(&self.admin, &[AclFilter::default()]).await {
+            Err(Error::AclRefused(it)) if it.error == ResponseError::SecurityDisabled => {
+                return Ok(AclList::default());
+            }
+            described => described?,
+        };
+        let settings = match (self.may)(Operation::DescribeConfigs, Resource::CLUSTER) {
+            true => optional(acls::authorizer(&self.admin)).await,
+            false => None,
+        };
+        Ok(AclList {
+            enabled: true,
+            allow_if_no_acl: settings.as_ref().map(|it| it.allow_if_no_acl),
+            super_users: settings
+                .map(|it| it.super_users.into_iter().filter(|it| !it.is_empty()).collect()),
+            acls: all.into_iter().map(AclEntry::from).collect(),
+        })
+    }
+
+    /// Lists the SCRAM users.
+    pub async fn users(&self) -> Result<Vec<User>, Error> {
+        let users = self.admin.describe_scram(&[]).await??.into_iter().map(|user| {
+            let codes = user.credentials.into_iter().flatten().map(|(code, _)| code);
+            let mechanisms = codes.filter_map(ScramMechanism::from_code).map(ScramMechanism::name);
+            User { name: user.name, mechanisms: mechanisms.collect() }
+        });
+        Ok(users.collect())
+    }
+
+    /// Creates a user with a credential for each SCRAM mechanism.
+    pub async fn create_user(&self, name: &str, password: &str) -> Result<(), Error> {
+        // Clients that have not logged in have this name.
+        if name == "ANONYMOUS" {
+            return Err(Error::Invalid("a user cannot be called ANONYMOUS".to_owned()));
+        }
+        match self.credentials(name).await {
+            Err(Error::NotFound(_)) => {}
+            Err(error) => return Err(error),
+            Ok(_) => {
+                let message = Some(format!("the user {name} exists"));
+                return Err(Refusal { error: ResponseError::DuplicateResource, message }.into());
+            }
+        }
+        let credentials = ScramMechanism::ALL.map(|it| (it.code(), *ITERATIONS.start()));
+        self.set_credentials(name, password, &credentials).await
+    }
+
+    /// Changes the password of all credentials of a user.
+    pub async fn change_password(&self, name: &str, password: &str) -> Result<(), Error> {
+        self.set_credentials(name, password, &self.credentials(name).await?).await
+    }
+
+    /// Deletes a user and its grants. The credentials go first: the broker refuses that for the
+    /// nodes' own user, which must then keep its ACLs.
+    pub async fn delete_user(&self, name: &str) -> Result<DeletedUser, Error> {
+        let grants = acls::grants(&self.admin, name).await?;
+        for (mechanism, _) in self.credentials(name).await? {
+            self.admin.delete_scram(name, &[mechanism]).await??;
+        }
+        if !grants.revocable.is_empty() {
+            acls::delete(&self.admin, &acls::filters(&grants.revocable)).await?;
+        }
+        Ok(DeletedUser { kept_acls: grants.kept.into_iter().map(AclEntry::from).collect() })
+    }
+
+    /// The mechanism and iteration count of each credential of an existing user.
+    async fn credentials(&self, name: &str) -> Result<Vec<(i8, i32)>, Error> {
+        match self.admin.describe_scram(&[name]).await??.pop().map(|user| user.credentials) {
+            Some(Ok(all)) if !all.is_empty() => Ok(all),
+            Some(Err(it)) if it.error != ResponseError::ResourceNotFound => Err(it.into()),
+            _ => Err(Error::NotFound(format!("there is no SCRAM user {name}"))),
+        }
+    }
+
+    async fn set_credentials(
+        &self,
+        name: &str,
+        password: &str,
+        credentials: &[(i8, i32)],
+    ) -> Result<(), Error> {
+        if password.is_empty() {
+            return Err(Error::Invalid("the password is empty".to_owned()));
+        }
+        for (mechanism, iterations) in credentials {
+            self.admin.set_scram(name, *mechanism, password, *iterations).await??;
+        }
+        Ok(())
+    }
+}
