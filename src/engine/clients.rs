@@ -62,6 +62,12 @@ impl Engine {
         Ok(shared.clients.open(Some(principal)))
     }
 
+    /// A new client with full access, which the engine closes when it stops.
+    #[cfg(feature = "http")]
+    pub(crate) fn internal_client(&self) -> Client {
+        self.shared.clients.open(None)
+    }
+
     /// The transport and the settings of a client with full access.
     #[cfg(feature = "http")]
     pub(crate) fn client_parts(&self) -> (InProcess, ClientConfig) {

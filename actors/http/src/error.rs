@@ -99,6 +99,7 @@ fn of_code(code: Code) -> u32 {
         | Code::TransactionalIdNotFound
         | Code::ResourceNotFound => 404,
         Code::TopicAlreadyExists
+        | Code::DuplicateResource
         | Code::NonEmptyGroup
         | Code::GroupSubscribedToTopic
         | Code::UnknownMemberId

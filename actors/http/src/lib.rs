@@ -12,6 +12,8 @@
 mod api;
 mod body;
 mod caller;
+mod cluster;
+mod console;
 mod error;
 mod guard;
 mod login;
@@ -26,6 +28,7 @@ mod state;
 pub use api::{Api, ApiBuilder};
 pub use body::Body;
 pub use caller::Caller;
+pub use cluster::Recorder;
 pub use error::{ApiError, ApiResult};
 pub use node::{Identity, Node, Standalone, User};
 pub use ottla_metadata::acl::{Operation, Resource};
@@ -38,6 +41,8 @@ pub use state::Options;
 #[must_use]
 pub fn all_routes() -> Vec<Route> {
     let mut routes = session::routes();
+    routes.extend(cluster::routes());
+    routes.extend(console::routes());
     routes.extend(openapi::routes());
     routes
 }

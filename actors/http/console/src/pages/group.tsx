@@ -1,0 +1,233 @@
+// One consumer group, and the reset of its offsets.
+import { RotateCcw, Trash2, Users } from "lucide-preact";
+import { useState } from "preact/hooks";
+import { request, useResource } from "../lib/api";
+import { count, counted, duration, numbers, UNKNOWN } from "../lib/format";
+import { url } from "../lib/router";
+import type { GroupSummary, Timeline } from "../lib/types";
+import { Charts } from "../ui/charts";
+import { Action, Change, PreviewDialog } from "../ui/dialog";
+import { Field, type Values } from "../ui/fields";
+import { Card, Empty, Loaded, Notice, Page, State, Stats } from "../ui/layout";
+import { actions, amount, type Column, figure, link, Table, text } from "../ui/table";
+import { catchUp, lagOf } from "./groups";
+
+interface Position {
+  topic: string;
+  partition: number;
+  committed: string | null;
+  end_offset: string | null;
+  lag: number | null;
+  lag_seconds: number | null;
+  member: string | null;
+}
+
+interface Member {
+  id: string;
+  client_id: string;
+  host: string;
+}
+
+interface Group extends GroupSummary {
+  coordinator: number;
+  assignor: string;
+  members: Member[];
+  partitions: Position[];
+}
+
+interface NewOffset {
+  topic: string;
+  partition: number;
+  current: string | null;
+  offset: string;
+}
+
+const TARGETS = {
+  earliest: "The earliest offset",
+  latest: "The latest offset",
+  timestamp: "A point in time",
+  offset: "An offset",
+  shift: "The current offset ± N",
+};
+
+function effect({ current, offset }: NewOffset): string {
+  if (current === null) return "First offset";
+  const by = BigInt(offset) - BigInt(current);
+  if (by === 0n) return "Unchanged";
+  return by > 0n ? `Skips ${count(by)}` : `Reads ${count(-by)} again`;
+}
+
+const PREVIEW: Column<NewOffset>[] = [
+  text("Topic", (it) => it.topic),
+  figure("Partition", (it) => it.partition),
+  figure("Current", (it) => it.current),
+  figure("New", (it) => it.offset),
+  figure("Effect", effect),
+];
+
+function ResetDialog({ group, only }: { group: Group; only?: Position }) {
+  const [target, setTarget] = useState("earliest");
+  const path = url`api/groups/${group.id}/offsets`;
+  const plan = async (values: Values) => {
+    const value = target === "timestamp" ? String(Date.parse(values("value"))) : values("value");
+    const { offsets } = await request<{ offsets: NewOffset[] }>("POST", `${path}/plan`, {
+      topic: values("topic") || null,
+      partitions: values("partitions") ? numbers(values("partitions")) : null,
+      to: value ? { [target]: value } : target,
+    });
+    if (offsets.length === 0) throw new Error("the group has no offset in these partitions");
+    return offsets;
+  };
+  const apply = async (offsets: NewOffset[]) => {
+    await request("PUT", path, { offsets });
+    return `Reset ${counted(offsets.length, "offset")}`;
+  };
+  const topics = { "": "All topics", ...Object.fromEntries(group.topics.map((it) => [it, it])) };
+  return (
+    <PreviewDialog
+      title={`Reset the offsets of ${group.id}`}
+      submit="Reset"
+      danger
+      plan={plan}
+      apply={apply}
+      show={(rows) => (
+        <Card>
+          <Table name="preview" rows={rows} columns={PREVIEW} />
+        </Card>
+      )}
+    >
+      {group.member_count > 0 && (
+        <Notice tone="warn">
+          The group has {counted(group.member_count, "member")}. You can preview a reset, but must
+          stop the consumers to apply it.
+        </Notice>
+      )}
+      <div class="fields">
+        <Field label="Topic" name="topic" options={topics} initial={only?.topic ?? ""} />
+        <Field
+          label="Partitions"
+          name="partitions"
+          placeholder="All, or a list such as 0, 2"
+          initial={only?.partition.toString()}
+        />
+      </div>
+      <div class="fields">
+        <Field label="Move to" name="target" options={TARGETS} onChange={setTarget} />
+        {target === "timestamp" && (
+          <Field label="Local time" name="value" type="datetime-local" required />
+        )}
+        {target === "offset" && <Field label="Offset" name="value" required />}
+        {target === "shift" && <Field label="Shift by" name="value" placeholder="-100" required />}
+      </div>
+    </PreviewDialog>
+  );
+}
+
+function Assignments({ group }: { group: Group }) {
+  const next = (it: Position) =>
+    url`#/topics/${it.topic}?partition=${it.partition}&order=oldest&offset=${it.committed ?? ""}`;
+  const offsets: Column<Position>[] = [
+    link(
+      "Topic",
+      (it) => it.topic,
+      (it) => url`#/topics/${it.topic}`,
+    ),
+    text("Partition", (it) => it.partition),
+    text("Consumer", (it) => group.members.find((member) => member.id === it.member)?.client_id),
+    figure(
+      "Committed",
+      (it) => it.committed,
+      (it) =>
+        it.committed ? (
+          <a href={next(it)} title="Show the records from here on">
+            {it.committed}
+          </a>
+        ) : (
+          UNKNOWN
+        ),
+    ),
+    figure("End offset", (it) => it.end_offset),
+    amount("Lag", (it) => it.lag),
+    amount("Behind by", (it) => it.lag_seconds, duration),
+    actions((it) => (
+      <Action label="Reset">
+        <ResetDialog group={group} only={it} />
+      </Action>
+    )),
+  ];
+  const members: Column<Member>[] = [
+    text("Client", (it) => it.client_id),
+    text("Member id", (it) => it.id),
+    text("Host", (it) => it.host),
+    amount("Partitions", ({ id }) => group.partitions.filter((it) => it.member === id).length),
+  ];
+  return (
+    <>
+      <Card title="Offsets">
+        <Table name="offsets" rows={group.partitions} columns={offsets} />
+      </Card>
+      <Card title="Members">
+        <Table
+          name="members"
+          rows={group.members}
+          columns={members}
+          empty={<Empty icon={Users} title="No consumer is connected" />}
+        />
+      </Card>
+    </>
+  );
+}
+
+export function GroupPage({ id }: { id: string }) {
+  const path = url`api/groups/${id}`;
+  const group = useResource<Group>(path);
+  const history = useResource<Timeline>(url`api/history?group=${id}`);
+  const tools = group.data && (
+    <>
+      <Change
+        label="Delete group"
+        icon={Trash2}
+        title={`Delete ${id}?`}
+        danger
+        run={() => request("DELETE", path)}
+        done="Deleted the group"
+        next="#/groups"
+      >
+        <p>
+          Its offsets are deleted for good. Its next consumer starts where{" "}
+          <code>auto.offset.reset</code> says.
+        </p>
+      </Change>
+      <Action label="Reset offsets" icon={RotateCcw} primary>
+        <ResetDialog group={group.data} />
+      </Action>
+    </>
+  );
+  return (
+    <Page
+      title={id}
+      trail={[["Consumer groups", "#/groups"]]}
+      badge={group.data && <State of={group.data.state} />}
+      actions={tools}
+    >
+      <Loaded from={group}>
+        {(it) => (
+          <>
+            <Stats
+              of={{
+                Lag: lagOf(it),
+                "Behind by": duration(it.lag_seconds),
+                "Catches up": catchUp(it, history.data),
+                Members: it.member_count,
+                Assignor: it.assignor || UNKNOWN,
+                Coordinator: `Broker ${it.coordinator}`,
+              }}
+            />
+            <Charts from={history} ofGroup />
+            <Assignments group={it} />
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}

@@ -1,0 +1,88 @@
+// The list of consumer groups.
+import { Users } from "lucide-preact";
+import { useResource } from "../lib/api";
+import { count, duration, own, UNKNOWN } from "../lib/format";
+import { url } from "../lib/router";
+import type { GroupSummary, Timeline } from "../lib/types";
+import { Card, Empty, Loaded, Page, State } from "../ui/layout";
+import { amount, type Column, figure, link, Table, text } from "../ui/table";
+
+/** A lag this young is only the time between two commits. */
+const KEEPING_UP_SECONDS = 10;
+
+export function lagOf(group: GroupSummary): string {
+  return count(group.lag) + (group.lag && group.lag_is_partial ? "+" : "");
+}
+
+/** When the lag reaches 0 if its recent trend continues. */
+export function catchUp(group: GroupSummary, history?: Timeline): string {
+  const trend = own(history?.lag_trends, group.id);
+  if (group.lag === null) return UNKNOWN;
+  if (group.lag === 0) return "Caught up";
+  if (group.member_count && (group.lag_seconds ?? Infinity) < KEEPING_UP_SECONDS)
+    return "Keeping up";
+  if (trend === undefined) return UNKNOWN;
+  if (trend < 0) return `In ${duration(group.lag / -trend)}`;
+  return trend > 0 ? "Falling behind" : "No progress";
+}
+
+export function groupColumns(history?: Timeline): Column<GroupSummary>[] {
+  return [
+    link(
+      "Group",
+      (it) => it.id,
+      (it) => url`#/groups/${it.id}`,
+    ),
+    text(
+      "State",
+      (it) => it.state,
+      (it) => <State of={it.state} />,
+    ),
+    text(
+      "Topics",
+      (it) => it.topics.join(),
+      ({ topics }) =>
+        topics.slice(0, 3).join(", ") + (topics.length > 3 ? ` and ${topics.length - 3} more` : ""),
+    ),
+    amount("Members", (it) => it.member_count),
+    figure("Lag", (it) => it.lag, lagOf),
+    amount("Behind by", (it) => it.lag_seconds, duration),
+    figure("Catches up", (it) => catchUp(it, history)),
+  ];
+}
+
+export function NoGroups() {
+  return (
+    <Empty icon={Users} title="No consumer groups" command="ottla consume TOPIC --group readers">
+      A group appears when a consumer joins it or commits an offset.
+    </Empty>
+  );
+}
+
+export function GroupList({ topic }: { topic?: string }) {
+  const groups = useResource<GroupSummary[]>("api/groups");
+  const history = useResource<Timeline>("api/history");
+  return (
+    <Card>
+      <Loaded from={groups}>
+        {(rows) => (
+          <Table
+            name="groups"
+            filter
+            rows={rows.filter((it) => !topic || it.topics.includes(topic))}
+            columns={groupColumns(history.data)}
+            empty={<NoGroups />}
+          />
+        )}
+      </Loaded>
+    </Card>
+  );
+}
+
+export function GroupsPage() {
+  return (
+    <Page title="Consumer groups">
+      <GroupList />
+    </Page>
+  );
+}

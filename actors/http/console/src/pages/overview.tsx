@@ -1,0 +1,140 @@
+// The state of the cluster at a glance.
+import { CircleCheck } from "lucide-preact";
+import { type Resource, useResource } from "../lib/api";
+import { bytes, count, sentence, sum, time, UNKNOWN } from "../lib/format";
+import type { Cluster, GroupSummary, Timeline, TopicSummary } from "../lib/types";
+import { Charts } from "../ui/charts";
+import { Badge, Card, Loaded, Page, Prose, State, Stats } from "../ui/layout";
+import { type Column, Table } from "../ui/table";
+import { groupColumns, NoGroups } from "./groups";
+import { isInternal, NoTopics, rateOf, topicColumns } from "./topics";
+
+const TOP_ROWS = 5;
+const TONES = { error: "bad", warning: "warn", note: "info" } as const;
+
+interface Finding {
+  severity: keyof typeof TONES;
+  place: string;
+  what: string;
+  advice: string;
+}
+
+function Findings() {
+  const report = useResource<{ sections: { checked: string; findings: Finding[] }[] }>(
+    "api/doctor",
+    30_000,
+  );
+  const rank = (finding: Finding) => Object.keys(TONES).indexOf(finding.severity);
+  return (
+    <Card
+      title="Health checks"
+      actions={report.loadedAt && <small>Checked at {time(report.loadedAt).slice(11, 19)}</small>}
+    >
+      <Loaded from={report}>
+        {({ sections }) => {
+          const findings = sections
+            .flatMap((it) => it.findings)
+            .sort((one, other) => rank(one) - rank(other));
+          return (
+            <ul class="findings">
+              {findings.length === 0 && (
+                <li>
+                  <Badge tone="good">
+                    <CircleCheck />
+                    Passed
+                  </Badge>
+                  Nothing is wrong with{" "}
+                  {new Intl.ListFormat("en", { type: "disjunction" }).format(
+                    sections.map((it) => it.checked),
+                  )}
+                  .
+                </li>
+              )}
+              {findings.map((it, index) => (
+                <li key={index}>
+                  <Badge tone={TONES[it.severity]}>{sentence(it.severity)}</Badge>
+                  <div>
+                    <strong>{it.place}</strong>: {it.what}
+                    <p class="muted">
+                      <Prose text={sentence(it.advice)} />
+                    </p>
+                  </div>
+                </li>
+              ))}
+            </ul>
+          );
+        }}
+      </Loaded>
+    </Card>
+  );
+}
+
+function top<T>(rows: T[], by: (row: T) => number | null): T[] {
+  return rows.toSorted((one, other) => (by(other) ?? 0) - (by(one) ?? 0)).slice(0, TOP_ROWS);
+}
+
+function only<T>(columns: Column<T>[], ...titles: string[]): Column<T>[] {
+  return columns.filter((it) => titles.includes(it.title));
+}
+
+export function OverviewPage({ cluster }: { cluster: Resource<Cluster> }) {
+  const topics = useResource<TopicSummary[]>("api/topics");
+  const groups = useResource<GroupSummary[]>("api/groups");
+  const history = useResource<Timeline>("api/history");
+  const listed = topics.data?.filter((it) => !isInternal(it));
+  const current = cluster.error ? undefined : cluster.data;
+  return (
+    <Page
+      title="Overview"
+      badge={current && <State of={current.status} />}
+      actions={
+        current && (
+          <small>
+            Cluster <code>{current.clusterId}</code>
+          </small>
+        )
+      }
+    >
+      <Stats
+        of={{
+          "Nodes up": current
+            ? `${current.nodes.filter((it) => it.state === "up").length} of ${current.nodes.length}`
+            : UNKNOWN,
+          Topics: count(listed?.length),
+          Partitions: count(listed && sum(listed.map((it) => it.partition_count))),
+          Records: count(listed && sum(listed.map((it) => it.records))),
+          Size: bytes(listed && sum(listed.map((it) => it.bytes))),
+          "Consumer groups": count(groups.data?.length),
+        }}
+      />
+      <Charts from={history} />
+      {cluster.error?.status !== 403 && <Findings />}
+      <div class="columns">
+        <Card title="Busiest topics" actions={<a href="#/topics">All topics</a>}>
+          <Loaded from={{ ...topics, data: listed }}>
+            {(rows) => (
+              <Table
+                name="topics"
+                rows={top(rows, (it) => rateOf(it.name, history.data))}
+                columns={only(topicColumns(history.data), "Topic", "Records/s", "Records", "Size")}
+                empty={<NoTopics />}
+              />
+            )}
+          </Loaded>
+        </Card>
+        <Card title="Groups furthest behind" actions={<a href="#/groups">All groups</a>}>
+          <Loaded from={groups}>
+            {(rows) => (
+              <Table
+                name="groups"
+                rows={top(rows, (it) => it.lag)}
+                columns={only(groupColumns(), "Group", "State", "Lag", "Behind by")}
+                empty={<NoGroups />}
+              />
+            )}
+          </Loaded>
+        </Card>
+      </div>
+    </Page>
+  );
+}

@@ -1,0 +1,214 @@
+// The dialogs that produce, resend, import and export records.
+import { useState } from "preact/hooks";
+import { asError, request } from "../../lib/api";
+import { count, counted, pairs } from "../../lib/format";
+import { type Params, query, url } from "../../lib/router";
+import type { Data, KafkaRecord } from "../../lib/types";
+import { FormDialog, PreviewDialog } from "../../ui/dialog";
+import { Check, Field, type Values } from "../../ui/fields";
+import { Notice } from "../../ui/layout";
+import { ENCODINGS } from "./search";
+
+function encodingOf(data?: Data | null): string {
+  if (data === null) return "null";
+  const format = data?.format ?? "text";
+  if (format === "internal") return "json";
+  return format in ENCODINGS ? format : "registry";
+}
+
+function exactly(data: Data | null) {
+  return data && { format: "base64", text: data.base64 };
+}
+
+/** What was not edited keeps its bytes, which decoding and a text area may both change. */
+function encoded(part: "key" | "value", values: Values, original?: Data | null) {
+  const [format, text] = [values(`${part}_format`), values(part)];
+  if (format === "null" && text) throw new Error(`a null ${part} cannot have a text`);
+  if (original && format === encodingOf(original) && text === original.text.replace(/\r\n?/g, "\n"))
+    return exactly(original);
+  if (format === "null" || (part === "key" && !text)) return null;
+  const id = original?.schema_id;
+  return {
+    format,
+    text,
+    schema_id: format === "registry" && typeof id === "number" ? id : undefined,
+  };
+}
+
+export function ProduceDialog({ topic, original }: { topic: string; original?: KafkaRecord }) {
+  const kept = original?.headers.map(({ name, value }) => ({ name, value: exactly(value) })) ?? [];
+  const run = async (values: Values) => {
+    const added = pairs(values("headers")).map(([name, value]) => ({ name, value }));
+    const record = {
+      partition: values("partition") ? Number(values("partition")) : undefined,
+      key: encoded("key", values, original?.key),
+      value: encoded("value", values, original?.value),
+      headers: [...(values("keep") ? kept : []), ...added],
+    };
+    type Written = { records: [{ partition: number; offset: string; error?: string }] };
+    const [written] = (
+      await request<Written>("POST", url`api/topics/${values("topic")}/records`, {
+        records: [record],
+      })
+    ).records;
+    if (written.error) throw new Error(written.error);
+    return `Wrote offset ${written.offset} of partition ${written.partition}`;
+  };
+  return (
+    <FormDialog title="Produce a record" submit="Produce" run={run}>
+      <div class="fields lead">
+        <Field label="Key" name="key" rows={1} initial={original?.key?.text} placeholder="None" />
+        <Field
+          label="Key format"
+          name="key_format"
+          options={ENCODINGS}
+          initial={encodingOf(original?.key)}
+        />
+        <Field label="Value" name="value" rows={7} initial={original?.value?.text} />
+        <Field
+          label="Value format"
+          name="value_format"
+          options={{ ...ENCODINGS, null: "Null (tombstone)" }}
+          initial={encodingOf(original?.value)}
+          hint="“Schema registry” encodes JSON with the topic's schema."
+        />
+        <Field label="Topic" name="topic" initial={topic} required />
+        <Field label="Partition" name="partition" type="number" placeholder="By key" />
+      </div>
+      <Field label="Headers" name="headers" rows={2} placeholder="name=value" />
+      {kept.length > 0 && (
+        <Check
+          label={`Keep the original's ${counted(kept.length, "header")}`}
+          name="keep"
+          initial
+        />
+      )}
+    </FormDialog>
+  );
+}
+
+interface Resent {
+  written: number;
+  skipped: number;
+  topics: Record<string, number>;
+  cursor: string | null;
+}
+
+interface ResendProps {
+  topic: string;
+  params: Params;
+  /** Empty for all records that match. */
+  chosen: KafkaRecord[];
+  example?: KafkaRecord;
+}
+
+export function ResendDialog({ topic, params, chosen, example }: ResendProps) {
+  const isDeadLetter = example?.headers.some((it) => /(errors?|original)[.-]topic$/.test(it.name));
+  const [target, setTarget] = useState(isDeadLetter ? "origin" : "topic");
+  const send = (body: object, cursor = "") =>
+    request<Resent>("POST", url`api/topics/${topic}/resend` + query({ ...params, cursor }), body);
+  const plan = async (values: Values) => {
+    const records = chosen.length
+      ? chosen.map(({ partition, offset }) => ({ partition, offset }))
+      : undefined;
+    const body =
+      target === "origin" ? { records, dead_letters: true } : { records, to: values("to") };
+    return { body, ...(await send({ ...body, dry_run: true })) };
+  };
+  const apply = async ({ body }: { body: object }, form: HTMLFormElement) => {
+    let [written, cursor] = [0, ""];
+    do {
+      const step = await send(body, cursor).catch((thrown) => {
+        throw new Error(
+          asError(thrown).message + (written ? ` (after ${counted(written, "record")})` : ""),
+        );
+      });
+      [written, cursor] = [written + step.written, step.cursor ?? ""];
+    } while (cursor && form.isConnected);
+    return `${cursor ? "Stopped after" : "Resent"} ${counted(written, "record")}`;
+  };
+  const show = ({ topics, skipped, cursor }: Resent) => (
+    <Notice tone="info">
+      {Object.entries(topics).map(([name, total]) => (
+        <p key={name}>
+          {cursor && "At least "}
+          {counted(total, "record")} to <strong>{name}</strong>
+        </p>
+      ))}
+      {skipped > 0 && <p>{count(skipped)} cannot be resent and will be skipped.</p>}
+      <p>The originals stay, so resending twice makes two copies.</p>
+    </Notice>
+  );
+  return (
+    <PreviewDialog<Resent & { body: object }>
+      title={`Resend ${chosen.length ? counted(chosen.length, "record") : "all records that match"}`}
+      submit="Resend"
+      plan={plan}
+      show={show}
+      apply={apply}
+    >
+      <div class="fields">
+        <Field
+          label="Destination"
+          name="target"
+          initial={target}
+          onChange={setTarget}
+          options={{ topic: "A topic", origin: "Each dead letter's original topic" }}
+        />
+        {target === "topic" && <Field label="Topic" name="to" initial={topic} required />}
+      </div>
+    </PreviewDialog>
+  );
+}
+
+export function ImportDialog({ topic }: { topic: string }) {
+  const run = async (values: Values, form: HTMLFormElement) => {
+    const file = new FormData(form).get("file") as File;
+    const options = {
+      format: /\.csv$/i.test(file.name) ? "csv" : "jsonl",
+      keep_partitions: values("partitions") || "false",
+      keep_timestamps: values("timestamps") || "false",
+    };
+    const { written } = await request<{ written: number }>(
+      "POST",
+      url`api/topics/${topic}/import` + query(options),
+      file,
+    );
+    return `Imported ${counted(written, "record")}`;
+  };
+  return (
+    <FormDialog title={`Import into ${topic}`} submit="Import" run={run}>
+      <Field
+        label="File"
+        name="file"
+        type="file"
+        hint="JSON Lines or CSV, as Export writes them."
+        required
+      />
+      <Check label="Keep the partitions" name="partitions" />
+      <Check label="Keep the timestamps, by which retention deletes records" name="timestamps" />
+    </FormDialog>
+  );
+}
+
+export function ExportDialog({ topic, params }: { topic: string; params: Params }) {
+  const run = async (values: Values) => {
+    const href =
+      url`api/topics/${topic}/export` +
+      query({ ...params, format: values("format"), limit: values("limit") });
+    Object.assign(document.createElement("a"), { href, download: "" }).click();
+    return "Started the download";
+  };
+  return (
+    <FormDialog title="Export the records that match" submit="Export" run={run}>
+      <div class="fields">
+        <Field
+          label="Format"
+          name="format"
+          options={{ jsonl: "JSON Lines (exact)", csv: "CSV (for spreadsheets)" }}
+        />
+        <Field label="At most" name="limit" type="number" placeholder="All records" />
+      </div>
+    </FormDialog>
+  );
+}

@@ -1,0 +1,136 @@
+// Open transactions and transactional ids.
+import { ArrowLeftRight, CircleCheck } from "lucide-preact";
+import { request, useResource } from "../lib/api";
+import { counted, sentence, time } from "../lib/format";
+import { url } from "../lib/router";
+import { Change } from "../ui/dialog";
+import { Badge, Card, Empty, Loaded, Notice, Page, State } from "../ui/layout";
+import { actions, amount, type Column, figure, link, Table, text } from "../ui/table";
+
+interface Id {
+  id: string;
+  state: string;
+  producer_id: string;
+  coordinator: number;
+}
+
+interface Open {
+  topic: string;
+  partition: number;
+  first_offset: string;
+  held_back: number | null;
+  producer_id: string;
+  transactional_id: string | null;
+  start_time_ms: number | null;
+  standing: string;
+  stuck: boolean;
+  explanation: string;
+}
+
+function owner(open: Open): string {
+  return open.transactional_id ?? `producer ${open.producer_id}`;
+}
+
+function abort(open: Open) {
+  const { topic, partition, first_offset, standing } = open;
+  return (
+    ["running", "hanging"].includes(standing) && (
+      <Change
+        label="Abort"
+        title={`Abort the transaction of ${owner(open)}?`}
+        danger
+        run={() => request("POST", "api/transactions/abort", { topic, partition, first_offset })}
+        done="Aborted the transaction"
+      >
+        <p>
+          Its records in {standing === "running" ? "all partitions" : "this partition"} are
+          discarded. If its producer still runs, it is fenced and must be restarted.
+        </p>
+      </Change>
+    )
+  );
+}
+
+const OPEN: Column<Open>[] = [
+  text("Transaction", owner, (it) => (
+    <>
+      <span class="name">{owner(it)}</span>
+      <small class="description">{sentence(it.explanation)}</small>
+    </>
+  )),
+  text(
+    "State",
+    (it) => it.standing,
+    (it) => (
+      <>
+        <State of={it.standing} />
+        {it.stuck && <Badge tone="bad">Stuck</Badge>}
+      </>
+    ),
+  ),
+  link(
+    "Partition",
+    (it) => `${it.topic}-${it.partition}`,
+    (it) =>
+      url`#/topics/${it.topic}?partition=${it.partition}&order=oldest&offset=${it.first_offset}&isolation=read_uncommitted`,
+  ),
+  amount("Begun", (it) => it.start_time_ms, time),
+  amount("Holds back", (it) => it.held_back),
+  actions(abort),
+];
+
+const IDS: Column<Id>[] = [
+  text("Transactional id", (it) => it.id),
+  text(
+    "State",
+    (it) => it.state,
+    (it) => <State of={it.state} />,
+  ),
+  figure("Producer id", (it) => it.producer_id),
+  figure("Coordinator", (it) => `Broker ${it.coordinator}`),
+];
+
+export function TransactionsPage() {
+  const all = useResource<{ ids: Id[]; open: Open[] | null; unsearched: number }>(
+    "api/transactions",
+  );
+  const noneOpen = (
+    <Empty icon={CircleCheck} title="No transaction holds consumers back">
+      Consumers with <code>read_committed</code> wait at the first record of an open transaction.
+    </Empty>
+  );
+  const noIds = (
+    <Empty icon={ArrowLeftRight} title="No transactional producers">
+      A producer with a <code>transactional.id</code> appears here when it starts.
+    </Empty>
+  );
+  return (
+    <Page title="Transactions">
+      <Loaded from={all}>
+        {({ ids, open, unsearched }) => (
+          <>
+            {unsearched > 0 && (
+              <Notice tone="warn">
+                {counted(unsearched, "unavailable partition")} could not be searched.
+              </Notice>
+            )}
+            {open && (
+              <Card title="Open transactions">
+                <Table name="open" rows={open} columns={OPEN} empty={noneOpen} />
+              </Card>
+            )}
+            <Card title="Transactional ids">
+              <Table
+                name="ids"
+                filter
+                rows={ids.toSorted((one, other) => one.id.localeCompare(other.id))}
+                columns={IDS}
+                empty={noIds}
+              />
+            </Card>
+          </>
+        )}
+      </Loaded>
+    </Page>
+  );
+}

@@ -1,0 +1,94 @@
+//! SCRAM users and ACLs.
+
+use actix_web::web::{Json, Path};
+use ottla_inspect::acls;
+use ottla_inspect::views::{AclEntry, AclList, DeletedUser, User};
+use ottla_metadata::acl::Acl;
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use super::{Done, Reply, done, viewer};
+use crate::{Access, Body, Caller, Operation, Route};
+
+const EXAMPLE: &str = r#"{"acls":[{"principal":"User:billing","host":"*","permission":"Allow",
+    "operation":"Read","resource_type":"Topic","pattern_type":"Literal",
+    "resource_name":"orders"}]}"#;
+
+pub(super) fn routes() -> Vec<Route> {
+    use Access::Cluster;
+    use Operation::{Alter, Describe};
+    vec![
+        Route::get("/api/users", Cluster(Describe), "Lists SCRAM users", users)
+            .returns_list::<User>(),
+        Route::post("/api/users", Cluster(Alter), "Creates a user", create_user).body::<NewUser>(),
+        Route::patch("/api/users/{user}", Cluster(Alter), "Changes a password", change_password)
+            .body::<NewPassword>(),
+        Route::delete(
+            "/api/users/{user}",
+            Cluster(Alter),
+            "Deletes a user and its grants",
+            delete_user,
+        )
+        .returns::<DeletedUser>(),
+        Route::get("/api/acls", Cluster(Describe), "Lists ACLs", list).returns::<AclList>(),
+        Route::post("/api/acls", Cluster(Alter), "Adds ACLs", add).body::<Acls>().example(EXAMPLE),
+        Route::post("/api/acls/delete", Cluster(Alter), "Removes exactly these ACLs", remove)
+            .body::<Acls>()
+            .example(EXAMPLE),
+    ]
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewUser {
+    name: String,
+    password: String,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewPassword {
+    password: String,
+}
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Acls {
+    acls: Vec<AclEntry>,
+}
+
+impl Acls {
+    fn parse(self) -> Result<Vec<Acl>, ottla_inspect::Error> {
+        self.acls.into_iter().map(Acl::try_from).collect()
+    }
+}
+
+async fn users(caller: Caller) -> Reply<Vec<User>> {
+    Ok(Json(viewer(caller).await?.users().await?))
+}
+
+async fn create_user(caller: Caller, Body(new): Body<NewUser>) -> Done {
+    done(viewer(caller).await?.create_user(&new.name, &new.password).await)
+}
+
+async fn change_password(caller: Caller, user: Path<String>, Body(new): Body<NewPassword>) -> Done {
+    done(viewer(caller).await?.change_password(&user, &new.password).await)
+}
+
+async fn delete_user(caller: Caller, user: Path<String>) -> Reply<DeletedUser> {
+    Ok(Json(viewer(caller).await?.delete_user(&user).await?))
+}
+
+async fn list(caller: Caller) -> Reply<AclList> {
+    Ok(Json(viewer(caller).await?.acls().await?))
+}
+
+async fn add(caller: Caller, Body(body): Body<Acls>) -> Done {
+    let new = body.parse()?;
+    done(acls::create(&caller.admin().await?, &Vec::from_iter(&new)).await)
+}
+
+async fn remove(caller: Caller, Body(body): Body<Acls>) -> Done {
+    let filters = acls::filters(&body.parse()?);
+    done(acls::delete(&caller.admin().await?, &filters).await.map(drop))
+}

@@ -1,0 +1,114 @@
+//! Topics, their partitions and their settings.
+
+use std::collections::BTreeMap;
+
+use actix_web::web::{Json, Path, Query};
+use ottla_client::admin::{NewTopic, ResourceKind};
+use ottla_inspect::views::{Setting, Topic, TopicSummary};
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use super::{Done, Reply, done, viewer};
+use crate::{Access, Body, Caller, Operation, Route};
+
+pub(super) fn routes() -> Vec<Route> {
+    use Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs};
+    let (topic, configs) = ("/api/topics/{topic}", "/api/topics/{topic}/settings");
+    vec![
+        Route::get("/api/topics", Access::Filtered("Describe on each topic"), "Lists topics", list)
+            .returns_list::<TopicSummary>(),
+        Route::post(
+            "/api/topics",
+            Access::Checked("Create on the topic"),
+            "Creates a topic",
+            create,
+        )
+        .body::<TopicCreation>()
+        .example(r#"{"name":"invoices","partitions":3}"#),
+        Route::get(topic, Access::Topic(Describe), "Describes a topic", describe)
+            .returns::<Topic>(),
+        Route::patch(topic, Access::Topic(Alter), "Adds partitions", grow)
+            .body::<TopicGrowth>()
+            .example(r#"{"partitions":6}"#),
+        Route::delete(topic, Access::Topic(Delete), "Deletes a topic", delete),
+        Route::delete(
+            "/api/topics/{topic}/records",
+            Access::Topic(Delete),
+            "Deletes all records of a topic",
+            empty,
+        ),
+        Route::get(configs, Access::Topic(DescribeConfigs), "Lists a topic's settings", settings)
+            .returns_list::<Setting>(),
+        Route::patch(configs, Access::Topic(AlterConfigs), "Changes a topic's settings", configure)
+            .body::<SettingChanges>()
+            .example(r#"{"retention.ms":"86400000"}"#),
+    ]
+}
+
+/// A new topic. The broker's defaults apply to what is left out.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct TopicCreation {
+    name: String,
+    partitions: Option<i32>,
+    replication_factor: Option<i16>,
+    #[serde(default)]
+    settings: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct TopicGrowth {
+    /// The new total.
+    partitions: i32,
+}
+
+/// New values by name; null restores the default.
+#[derive(Debug, Deserialize, ToSchema)]
+pub(super) struct SettingChanges(pub(super) BTreeMap<String, Option<String>>);
+
+async fn list(caller: Caller) -> Reply<Vec<TopicSummary>> {
+    Ok(Json(viewer(caller).await?.topics().await?))
+}
+
+async fn create(caller: Caller, Body(new): Body<TopicCreation>) -> Done {
+    let topic = NewTopic {
+        replication_factor: new.replication_factor.unwrap_or(-1),
+        configs: new.settings,
+        ..NewTopic::new(&new.name, new.partitions.unwrap_or(-1))
+    };
+    let results = caller.admin().await?.create_topics(&[topic], false).await?;
+    done(results.into_iter().try_for_each(|(_, result)| result))
+}
+
+async fn describe(caller: Caller, topic: Path<String>) -> Reply<Topic> {
+    Ok(Json(viewer(caller).await?.topic(&topic).await?))
+}
+
+async fn grow(caller: Caller, topic: Path<String>, Body(new): Body<TopicGrowth>) -> Done {
+    let results =
+        caller.admin().await?.create_partitions(&[(topic.as_str(), new.partitions)]).await?;
+    done(results.into_iter().try_for_each(|(_, result)| result))
+}
+
+async fn delete(caller: Caller, topic: Path<String>) -> Done {
+    let results = caller.admin().await?.delete_topics(&[topic.as_str()]).await?;
+    done(results.into_iter().try_for_each(|(_, result)| result))
+}
+
+/// Has no fields, so that a search query is rejected and not ignored while everything is deleted.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct NoQuery {}
+
+async fn empty(caller: Caller, topic: Path<String>, _: Query<NoQuery>) -> Done {
+    done(viewer(caller).await?.empty_topic(&topic).await)
+}
+
+async fn settings(caller: Caller, topic: Path<String>) -> Reply<Vec<Setting>> {
+    Ok(Json(viewer(caller).await?.settings(ResourceKind::Topic, &topic).await?))
+}
+
+async fn configure(caller: Caller, topic: Path<String>, Body(new): Body<SettingChanges>) -> Done {
+    done(viewer(caller).await?.change_settings(ResourceKind::Topic, &topic, new.0).await)
+}
