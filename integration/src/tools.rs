@@ -202,6 +202,18 @@ pub fn old_python(file: &str) -> Result<Command, Missing> {
     Ok(command)
 }
 
+/// A command that runs one of the console's test scripts, which drive the system's Chromium.
+pub fn browser_script(file: &str) -> Result<Command, Missing> {
+    require("chromium", "--version", "chromium")?;
+    let from = workspace_dir().join("actors/http/console");
+    let mut all = files(&from.join("test"));
+    all.extend(["package.json", "package-lock.json"].map(|name| from.join(name)));
+    let mut command = Command::new("node");
+    // The optional packages are the native programs of the bundler and the linters.
+    command.arg(npm_kit("browser", &all, &["--omit=optional"])?.join(file));
+    Ok(command)
+}
+
 /// kcat, from the system's packages.
 pub fn kcat() -> Result<Command, Missing> {
     static FOUND: OnceLock<Result<(), Missing>> = OnceLock::new();
@@ -281,21 +293,23 @@ fn python() -> Result<Python, Missing> {
 }
 
 fn node() -> Result<Node, Missing> {
+    Ok(Node { modules: npm_kit("node", &files(&sources().join("node")), &[])? })
+}
+
+/// Copies the files of an npm package into the kit `name`, and installs its dependencies.
+fn npm_kit(name: &str, all: &[PathBuf], options: &[&str]) -> Result<PathBuf, Missing> {
     require("node", "--version", "nodejs")?;
     require("npm", "--version", "npm")?;
-    let from = sources().join("node");
-    let all = files(&from);
     let inputs: Vec<&Path> = all.iter().map(PathBuf::as_path).collect();
-    let modules = kit("node", &inputs, |dir| {
-        for file in &all {
+    kit(name, &inputs, |dir| {
+        for file in all {
             let name = file.file_name().unwrap_or_default();
             fs::copy(file, dir.join(name)).map_err(|e| io("copy", &e))?;
         }
         let mut npm = Command::new("npm");
         npm.args(["ci", "--silent", "--no-fund", "--no-audit", "--ignore-scripts"]);
-        run(npm.current_dir(dir))
-    })?;
-    Ok(Node { modules })
+        run(npm.args(options).current_dir(dir))
+    })
 }
 
 fn go() -> Result<Go, Missing> {

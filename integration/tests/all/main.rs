@@ -26,6 +26,8 @@ mod cluster_status;
 mod compaction;
 mod conditional_append;
 mod connection_resets;
+#[cfg(test)]
+mod console;
 mod container_images;
 mod corruption;
 mod costs;

@@ -39,6 +39,7 @@ export interface Timeline {
 
 export interface TopicSummary {
   name: string;
+  internal: boolean;
   partition_count: number;
   replication_factor: number;
   offline: number;

@@ -66,8 +66,10 @@ function CreateDialog() {
   const [chosen = plugins.data?.[0]?.class, choose] = useState<string>();
   const all =
     useResource<Setting[]>(chosen && url`connector-plugins/${chosen}/config`, 0).data ?? [];
-  const settings = all.filter((it) => !["name", "connector.class"].includes(it.name));
-  const isBasic = (it: Setting) => it.required || ["topic", "topics"].includes(it.name);
+  const settings = all.filter((it) => !["name", "connector.class", "topics"].includes(it.name));
+  const isBasic = (it: Setting) =>
+    it.required || /^(file|(database|connection)\.(user|password))$/.test(it.name);
+  const isSink = plugins.data?.find((it) => it.class === chosen)?.type === "sink";
   const field = (it: Setting) => (
     <Field
       key={it.name}
@@ -79,7 +81,9 @@ function CreateDialog() {
     />
   );
   const run = async (values: Values) => {
-    const given = settings.map(({ name }) => [name, values(name)]).filter(([, value]) => value);
+    const given = ["topics", ...settings.map((it) => it.name)]
+      .map((name) => [name, values(name)])
+      .filter(([, value]) => value);
     const name = values("name");
     const config = {
       "connector.class": chosen,
@@ -102,12 +106,18 @@ function CreateDialog() {
               name="connector.class"
               onChange={choose}
               options={Object.fromEntries(
-                found.map((it) => [it.class, `${shortName(it.class)} (${it.type})`]),
+                found.map((it) => [
+                  it.class,
+                  `${shortName(it.class)} (${it.class.split(".", 2).join(".")})`,
+                ]),
               )}
             />
           )}
         </Loaded>
       </div>
+      {isSink && (
+        <Field label="topics" name="topics" hint="The topics to read, separated by commas." />
+      )}
       {settings.filter(isBasic).map(field)}
       <details>
         <summary>Optional settings</summary>

@@ -70,7 +70,7 @@ export function ReassignDialog({ topic }: { topic?: string }) {
       {!topic && <Field label="Topic" name="topic" required />}
       <div class="fields">
         <Field label="Replication factor" name="factor" type="number" placeholder="Unchanged" />
-        <Field label="Brokers to leave" name="exclude" placeholder="None" />
+        <Field label="Move off these brokers" name="exclude" placeholder="None" />
       </div>
     </PreviewDialog>
   );

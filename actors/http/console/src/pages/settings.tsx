@@ -26,8 +26,8 @@ const SOURCES: Record<string, string> = {
 function inUnits({ name, value }: Setting): string {
   const number = Number(value);
   if (!Number.isSafeInteger(number) || number < 1000) return "";
-  if (name.endsWith(".ms")) return duration(number / 1000);
-  return name.endsWith(".bytes") ? bytes(number) : "";
+  if (name.endsWith(".ms")) return `(${duration(number / 1000)})`;
+  return name.endsWith(".bytes") ? `(${bytes(number)})` : "";
 }
 
 function Edit({ setting, path, own }: { setting: Setting; path: string; own: string }) {

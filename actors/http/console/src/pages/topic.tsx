@@ -56,7 +56,7 @@ export function TopicPage({ name, tab }: { name: string; tab: string }) {
       title={name}
       trail={[["Topics", "#/topics"]]}
       badge={topic.data && !topic.error && <State of={healthOf(topic.data)} />}
-      actions={topic.data && actions}
+      actions={topic.data?.internal === false && actions}
     >
       <Loaded from={topic}>
         {(it) => (

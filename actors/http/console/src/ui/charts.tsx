@@ -22,12 +22,13 @@ function options(lines: Line[], onCursor: (index?: number) => void): uPlot.Optio
     padding: [14, 28, 0, 0],
     legend: { show: false },
     cursor: { y: false, drag: { x: false } },
-    scales: { y: { range: (_plot, _min, max) => [0, Math.max(1, max * 1.15)] } },
+    scales: { y: { range: (_plot, _min, max) => [0, Math.max(4, max * 1.15)] } },
     axes: [
       {
         ...axis,
         size: 32,
-        space: 90,
+        space: 70,
+        incrs: [1, 5, 10, 30, 60, 120, 300, 600, 1800].map((seconds) => seconds * 1000),
         grid: { show: false },
         values: (_plot, ticks, _axis, _space, step) => ticks.map((at) => clock(at, step)),
       },

@@ -1,0 +1,83 @@
+// Uses the console of a new cluster of three: node cluster.js URL1 URL3 PID3. Node 3 is read-only
+// and forbids exports. The script kills it.
+import assert from "node:assert/strict";
+import {
+  api,
+  check,
+  connect,
+  dialog,
+  fill,
+  main,
+  press,
+  run,
+  see,
+  submit,
+  visit,
+} from "./browser.js";
+
+const [first = "", third = "", pid] = process.argv.slice(2);
+
+async function emptyPages() {
+  await connect(first);
+  await see("3 of 3");
+  const pages = {
+    "": "Checked at",
+    topics: "No topics yet",
+    groups: "No consumer groups",
+    schemas: "No schemas yet",
+    connectors: "No connectors yet",
+    transactions: "No transactional producers",
+    brokers: "No partition is moving",
+    security: "no authorizer",
+  };
+  for (const [path, text] of Object.entries(pages)) {
+    await visit(path);
+    await see(text);
+    await check(`empty-${path}`);
+  }
+}
+
+async function replicationFactor() {
+  await api("POST", "api/topics", { name: "orders", partitions: 3, replication_factor: 1 });
+  await api("POST", "api/topics/orders/records", { records: [{ value: "espresso" }] });
+  await visit("topics/orders/partitions");
+  await press("Reassign");
+  await fill({ "Replication factor": "3" });
+  await press("Preview", dialog);
+  await see("To brokers");
+  await check("reassign");
+  await submit();
+  await see(/^Replicas3$/, "Healthy");
+  await visit("actors?broker=3&contains=orders");
+  await see(
+    "Supervisor of broker 3",
+    "partition orders-0",
+    "partition orders-1",
+    "partition orders-2",
+  );
+}
+
+async function readOnly() {
+  await connect(third);
+  await visit("topics/orders");
+  await see("Read-only", "espresso");
+  assert.equal(
+    await main.getByRole("button", { name: /Produce|Delete|Resend|Import|Export/ }).count(),
+    0,
+  );
+}
+
+async function outage() {
+  process.kill(Number(pid), "SIGKILL");
+  await see("Stale data from", "does not respond", "espresso");
+  await check("stale");
+  await connect(first);
+  await see("The cluster is degraded", "2 of 3", "ottla cluster decommission 3");
+  await check("degraded");
+  await visit("topics/orders/partitions");
+  await see("3 out of sync");
+  await visit("actors?broker=3");
+  await see("Broker 3 is unreachable");
+}
+
+await run(emptyPages, replicationFactor, readOnly, outage);

@@ -1,0 +1,318 @@
+// Uses every page: node pages.js URL DIRECTORY. The broker has logins and ACLs, the super user
+// admin, and an open transaction of `checkout`. Connectors may write to the directory.
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import {
+  api,
+  check,
+  connect,
+  dialog,
+  fill,
+  main,
+  page,
+  press,
+  run,
+  see,
+  submit,
+  visit,
+} from "./browser.js";
+
+const [address = "", directory] = process.argv.slice(2);
+const MARKUP = "<img src=x onerror=alert(1)>";
+const NAME = `a/b?c#d%41&"é ${MARKUP}`;
+const LONG = "9007199254740993";
+
+/** @param {string} name */
+function follow(name) {
+  return main.getByRole("link", { name, exact: true }).first().click();
+}
+
+/** @type {(user: string, password: string) => Promise<void>} */
+async function logIn(User, Password) {
+  await fill({ User, Password }, main);
+  await page.keyboard.press("Enter");
+}
+
+async function login() {
+  await connect(address);
+  await logIn("admin", "wrong");
+  await main.getByRole("alert").waitFor();
+  await check("login");
+  await logIn("admin", "secret");
+  await see("Healthy", "1 of 1", "Checked at");
+  await check("overview");
+}
+
+async function topics() {
+  await visit("topics");
+  await press("Create topic");
+  await submit({ Name: "orders", Partitions: "1", Settings: "retention.ms=86400000" });
+  await see("No records yet");
+  await follow("Partitions");
+  await press("Add partitions");
+  await submit({ "New total": "2" });
+  await main.getByRole("link", { name: "1", exact: true }).waitFor();
+  await check("partitions");
+  await visit("topics/orders/settings?settings=86400000&changed=true");
+  await press("Edit");
+  await submit({ Value: "172800000" });
+  await fill({ "Filter settings": "" }, main);
+  await see("2 d");
+  await check("settings");
+}
+
+async function records() {
+  const plain = Array.from({ length: 60 }, (_, n) => ({
+    partition: 0,
+    key: `k${n % 3}`,
+    value: `{"n":${n}}`,
+    timestamp: Date.now() - 7_200_000,
+  }));
+  await api("POST", "api/topics/orders/records", { records: plain });
+  await visit("topics/orders");
+  await press("Produce");
+  await fill({
+    Key: MARKUP,
+    Value: `{"id":${LONG},"${MARKUP}":"a,{\\"b"}`,
+    Headers: `h=${MARKUP}`,
+    Partition: "0",
+  });
+  await check("produce");
+  await submit();
+  await main.getByText(LONG).click();
+  await see(`"id": ${LONG},`, `"${MARKUP}": "a,{\\"b"`);
+  await check("records");
+  await follow("Older");
+  await see("11 records ·");
+  await page.goBack();
+  await follow("Link to record 0/60");
+  await page.reload();
+  await press("Bytes");
+  await see("7b 22 69 64");
+  await check("record");
+}
+
+async function search() {
+  await visit("topics/orders");
+  await press("Filters");
+  await fill({ "CEL expression": "value.n >= 56" }, main);
+  await page.keyboard.press("Enter");
+  await see("4 records ·");
+  await press("Save filter");
+  await submit({ Name: MARKUP });
+  await follow("Clear");
+  await see("50 records ·");
+  await fill({ "Exact key": "k1", "Value decoder": "hex" }, main);
+  await see("20 records ·");
+  await main.getByLabel("Latest value per key").check();
+  await see("1 record ·", Buffer.from('{"n":58}').toString("hex"));
+  await follow(MARKUP);
+  await see("4 records ·");
+  assert.equal(await main.getByLabel("Exact key").inputValue(), "");
+  await check("search");
+  await press("Live");
+  await see("Listening");
+  await api("POST", "api/topics/orders/records", {
+    records: [1, 777].map((n) => ({ partition: 1, value: `{"n":${n}}` })),
+  });
+  await see('{"n":777}', "1 received");
+  await check("tail");
+}
+
+async function transfer() {
+  await api("POST", "api/topics", { name: "orders.dlq" });
+  const letter = { value: "again", headers: [{ name: "ottla.error.topic", value: "orders" }] };
+  await api("POST", "api/topics/orders.dlq/records", { records: [letter, letter] });
+  await visit("topics/orders.dlq");
+  await press("Resend all");
+  await press("Preview", dialog);
+  await see("2 records to orders");
+  await submit();
+  await visit("topics/orders?contains=again");
+  await see("2 records ·");
+  await press("Export");
+  const [download] = await Promise.all([page.waitForEvent("download"), submit()]);
+  await press("Import");
+  await dialog.getByLabel("File").setInputFiles(await download.path());
+  await submit();
+  await see("Imported 2 records", "4 records ·");
+}
+
+async function groups() {
+  const path = `api/groups/${encodeURIComponent(NAME)}`;
+  const committed = async () => (await api("GET", path)).partitions[0].committed;
+  await api("PUT", `${path}/offsets`, {
+    offsets: [{ topic: "orders", partition: 0, offset: "30" }],
+  });
+  await visit("groups");
+  await see(/^2(\.\d)? h$/);
+  await check("groups");
+  await follow(NAME);
+  await press("Reset");
+  await press("Preview", dialog);
+  await see("Reads 30 again");
+  await fill({ "Move to": "shift", "Shift by": "-7" });
+  await press("Preview", dialog);
+  await see("Reads 7 again");
+  await check("reset");
+  assert.equal(await committed(), "30");
+  await submit();
+  assert.equal(await committed(), "23");
+  await main.locator("canvas").first().waitFor();
+  await check("group");
+}
+
+async function schemas() {
+  /** @param {object[]} more */
+  const schema = (...more) =>
+    JSON.stringify({
+      type: "record",
+      name: "Order",
+      doc: MARKUP,
+      fields: [{ name: "id", type: "long" }, ...more],
+    });
+  await visit("schemas");
+  await press("Register schema");
+  await submit({ Subject: NAME, Schema: schema() });
+  await press("New version");
+  await fill({ Schema: schema({ name: "coupon", type: "string" }) });
+  await press("Register", dialog);
+  await dialog.getByRole("alert").getByText("coupon").first().waitFor();
+  await submit({ Schema: schema({ name: "coupon", type: "string", default: "" }) });
+  await fill({ Compare: "1" }, main);
+  await main.locator("ins", { hasText: "coupon" }).waitFor();
+  await press("Compatibility");
+  await submit({ Level: "FULL" });
+  await see("FULL");
+  await check("subject");
+  await api("POST", "subjects/orders-value/versions", { schema: schema() });
+  await follow("Schemas");
+  await see(NAME, "orders-value");
+  await check("schemas");
+  await visit("topics/orders?key=typed");
+  await press("Produce");
+  await submit({ Key: "typed", Value: `{"id":${LONG}}`, "Value format": "registry" });
+  await main.getByText(LONG).click();
+  await see("avro, schema 1");
+  await press("Edit a copy");
+  await submit({ Key: "copy" });
+  await visit("topics/orders?key=copy&value_format=hex");
+  await see("00000000018280808080808020");
+}
+
+async function connectors() {
+  const file = `${directory}/letters.txt`;
+  await visit("connectors");
+  await press("Create connector");
+  await fill({
+    Name: "archive",
+    Class: "org.apache.kafka.connect.file.FileStreamSinkConnector",
+    topics: "orders.dlq",
+    file,
+    "Further configuration": `value.converter=org.apache.kafka.connect.storage.StringConverter\nnote=${MARKUP}`,
+  });
+  await check("new-connector");
+  await submit();
+  await see("Running", MARKUP, /^2$/);
+  assert.equal(readFileSync(file, "utf8"), "again\nagain\n");
+  await check("connector");
+  await press("Pause");
+  await submit();
+  await follow("Connectors");
+  await see("Paused", "Sink");
+  await check("connectors");
+  await follow("archive");
+  await press("Delete");
+  await submit({ "Type the name to confirm": "archive" });
+  await see("No connectors yet");
+}
+
+async function transactions() {
+  await visit("transactions");
+  await see("checkout", "Running");
+  await check("transactions");
+  await press("Abort");
+  await submit();
+  await see("No transaction holds consumers back");
+}
+
+async function brokersAndActors() {
+  await visit("brokers");
+  await follow("Broker 1");
+  await see("Size of logs", "auto.create.topics.enable");
+  await check("broker");
+  await follow("Actors");
+  await press("partition");
+  await see("partition orders-0", /\d (µs|ms)$/);
+  await check("actors");
+}
+
+async function keyboardAndTheme() {
+  await page.keyboard.press("Control+k");
+  await fill({ Name: "rs.dl" });
+  await dialog.getByText("orders.dlq").waitFor();
+  await check("palette");
+  await page.keyboard.press("Enter");
+  await see("2 records ·");
+  await page.keyboard.type("/absent\n");
+  await see("No records found");
+  await press("Switch theme", page.locator("aside"));
+  await page.reload();
+  await page.waitForFunction(
+    () => getComputedStyle(document.body).backgroundColor === "rgb(14, 17, 22)",
+  );
+  await press("Switch theme", page.locator("aside"));
+}
+
+async function deletion() {
+  await visit("topics/orders.dlq");
+  await press("Delete records");
+  await fill({ "Type the name to confirm": "orders" });
+  await page.keyboard.press("Enter");
+  await see("The name does not match");
+  assert.equal((await api("GET", "api/topics/orders.dlq")).records, 2);
+  await submit({ "Type the name to confirm": "orders.dlq" });
+  await see("No records yet");
+  await press("Delete topic");
+  await submit({ "Type the name to confirm": "orders.dlq" });
+  await see("payments");
+  await check("topics");
+  assert.equal(await main.getByText("orders.dlq").count(), 0);
+}
+
+async function usersAndAcls() {
+  await visit("security");
+  await press("Create user");
+  await submit({ Name: MARKUP, Password: "first" });
+  await press("Change password");
+  await submit({ Password: "second" });
+  await press("Add ACLs");
+  await dialog.getByLabel("Read").check();
+  await check("new-acl");
+  await submit({ Principal: `User:${MARKUP}`, Name: "orders" });
+  await see(`User:${MARKUP}`);
+  await check("security");
+  await Promise.all([page.waitForEvent("load"), press("Log out admin", page.locator("aside"))]);
+  await logIn(MARKUP, "second");
+  await see("No access");
+  await visit("");
+  await see("orders", "No consumer groups");
+  await check("restricted");
+  assert.equal(await main.getByText("payments").count(), 0);
+}
+
+await run(
+  login,
+  topics,
+  records,
+  search,
+  transfer,
+  groups,
+  schemas,
+  connectors,
+  transactions,
+  brokersAndActors,
+  keyboardAndTheme,
+  deletion,
+  usersAndAcls,
+);

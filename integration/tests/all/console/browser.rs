@@ -1,0 +1,57 @@
+//! Runs the scripts of `actors/http/console/test` in headless Chromium.
+
+use std::process::Command;
+use std::time::Duration;
+
+use actix_web::{App, HttpServer};
+use ottla::Engine;
+use ottla_client::{NewRecord, TransactionConfig};
+use ottla_integration::tools::{browser_script, or_skip};
+use ottla_integration::{OttlaCluster, OttlaOptions};
+
+use super::SECURED;
+
+fn run(script: &mut Command) {
+    let output = script.output().unwrap();
+    let [said, errors] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+    assert!(output.status.success(), "{said}\n{errors}");
+}
+
+#[actix::test]
+async fn every_page_works_under_a_prefix_in_a_host_application() {
+    let Some(mut script) = or_skip(browser_script("pages.js")) else { return };
+    let files = tempfile::tempdir().unwrap();
+    let builder = Engine::ephemeral().config("ottla.connect.allowed.paths", files.path().display());
+    let builder = SECURED.iter().fold(builder, |builder, (key, value)| builder.config(*key, value));
+    let engine = builder.start().await.unwrap();
+    let mut config = TransactionConfig::new("checkout");
+    config.timeout = Duration::from_secs(900);
+    let client = engine.client();
+    let mut producer = client.transactional_producer(config).await.unwrap();
+    producer.begin().await.unwrap();
+    producer.send(NewRecord::new("payments", "pending")).await.unwrap().await.unwrap();
+
+    let http = engine.http();
+    let host = HttpServer::new(move || App::new().service(http.scope("/tools/kafka")));
+    let host = host.workers(2).disable_signals().bind("127.0.0.1:0").unwrap();
+    script.arg(format!("http://{}/tools/kafka", host.addrs()[0])).arg(files.path());
+    let host = host.run();
+    let handle = host.handle();
+    actix_rt::spawn(host);
+    tokio::task::spawn_blocking(move || run(&mut script)).await.unwrap();
+
+    assert!(producer.commit().await.is_err(), "the script has aborted the transaction");
+    handle.stop(false).await;
+    engine.stop().await;
+}
+
+#[test]
+fn a_cluster_shows_empty_pages_reassignments_read_only_mode_and_an_outage() {
+    let Some(mut script) = or_skip(browser_script("cluster.js")) else { return };
+    let options = OttlaOptions::default().with_http();
+    let read_only =
+        options.clone().set("ottla.http.read.only", true).set("ottla.http.export.enable", false);
+    let mut cluster = OttlaCluster::start_each(&[options.clone(), options, read_only]);
+    script.args([1, 3].map(|id| cluster.node(id).http().url()));
+    run(script.arg(cluster.node(3).id().to_string()));
+}
