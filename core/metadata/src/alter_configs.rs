@@ -48,6 +48,9 @@ pub struct ResourceAlteration {
     pub alteration: Result<ConfigAlteration, ApiError>,
 }
 
+/// The key that encrypts the passwords of connectors.
+const CONNECT_SECRET: &str = "ottla.connect.secret";
+
 /// Handles a whole request; the results are in the order of `resources`.
 pub fn alter_configs(
     context: &DecisionContext<'_>,
@@ -100,7 +103,10 @@ fn alter_one(
             incremental(context, kind, &existing, operations)?
         }
         ConfigAlteration::Replace(settings) => {
-            let gone = existing.keys().filter(|key| !settings.contains_key(*key));
+            // No client can read the generated key, so none could repeat it here.
+            let gone = existing
+                .keys()
+                .filter(|key| !settings.contains_key(*key) && *key != CONNECT_SECRET);
             let set = settings.iter().map(|(key, value)| (key.clone(), Some(value.clone())));
             set.chain(gone.map(|key| (key.clone(), None))).collect()
         }
@@ -115,6 +121,9 @@ fn alter_one(
     }
     context.rules.validate(&resource, &after, &existing)?;
     check_min_isr(&resource, &after, &existing)?;
+    if existing.get(CONNECT_SECRET).zip(after.get(CONNECT_SECRET)).is_some_and(|(a, b)| a != b) {
+        return invalid(format!("{CONNECT_SECRET} protects stored passwords: delete it first"));
+    }
     if kind == ResourceType::Topic && context.image.topic(&resource.name).is_none() {
         let text = format!("The topic '{}' does not exist.", resource.name);
         return Err(ApiError::new(ResponseError::UnknownTopicOrPartition, text));

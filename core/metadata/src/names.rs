@@ -15,6 +15,8 @@ pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 pub const TRANSACTION_STATE: &str = "__transaction_state";
 /// The topic that holds the state of share groups.
 pub(crate) const SHARE_GROUP_STATE: &str = "__share_group_state";
+/// The topic that holds the connectors of the brokers, and whose rights each has.
+pub const CONNECT_CONFIGS: &str = "__connect-configs";
 /// The name of the metadata log; never a topic.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 

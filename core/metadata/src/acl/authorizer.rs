@@ -8,6 +8,7 @@ use ottla_wire::base::Principal;
 use super::binding::{Acl, Resource};
 use super::store::{Acls, Hosts, Rule, Rules};
 use super::terms::{Operation, PatternType, Permission, ResourceKind};
+use crate::names::CONNECT_CONFIGS;
 
 /// In an ACL, matches every principal.
 const EVERYBODY: &str = "User:*";
@@ -78,13 +79,18 @@ impl Authorizer {
         if subject.principal.is_node() || self.super_users.contains(subject.principal.as_str()) {
             return Verdict::Privileged;
         }
-        let (mut allowed_by, mut is_protected) = (None, false);
+        // Whoever writes a connector's record chooses its principal, so no wildcard reaches those.
+        let needs_exact_acl = resource.name == CONNECT_CONFIGS
+            && resource.kind == ResourceKind::Topic
+            && !matches!(operation, Operation::Describe | Operation::DescribeConfigs);
+        let (mut allowed_by, mut is_protected) = (None, needs_exact_acl);
         for rules in acls.covering(resource) {
             is_protected = true;
             for Rule { acl, .. } in subject.select(rules) {
                 let is_named = acl.operation == operation || acl.operation == Operation::All;
                 match acl.permission {
                     Permission::Deny if is_named => return Verdict::ByAcl(acl),
+                    Permission::Allow if needs_exact_acl && *acl.name != *resource.name => {}
                     Permission::Allow if is_named || acl.operation.implies(operation) => {
                         allowed_by = allowed_by.or(Some(&**acl));
                     }
