@@ -49,6 +49,7 @@ pub struct HttpEndpoint {
     port: u16,
     tls: Vec<(String, Secret)>,
     transport: Arc<dyn Transport>,
+    timeout: Duration,
 }
 
 impl HttpEndpoint {
@@ -68,7 +69,19 @@ impl HttpEndpoint {
         let pairs = tls.iter().map(|(key, value)| (key.as_str(), value.expose()));
         let security = Security::from_properties(pairs.chain([("security.protocol", protocol)]))?;
         let port = uri.port_u16().unwrap_or(port);
-        Ok(Self { uri, port, tls: tls.to_vec(), transport: security.over(Arc::new(Tcp)) })
+        Ok(Self {
+            uri,
+            port,
+            tls: tls.to_vec(),
+            transport: security.over(Arc::new(Tcp)),
+            timeout: TIMEOUT,
+        })
+    }
+
+    /// Replaces the time limit of a request.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
     }
 
     /// Returns the body of the response to a GET request. Follows redirects, but none from HTTPS
@@ -155,7 +168,7 @@ impl HttpEndpoint {
             .header(HOST, self.uri.authority().map_or("", |authority| authority.as_str()))
             .header(ACCEPT, "application/json");
         let exchange = async { self.exchange(request.body(body)?, max_bytes).await };
-        let response = timeout(TIMEOUT, exchange).await.ok_or("no response in time")?;
+        let response = timeout(self.timeout, exchange).await.ok_or("no response in time")?;
         response.map_err(|error| error.to_string())
     }
 
