@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use futures_util::FutureExt;
+use kafka_protocol::error::ResponseError;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
@@ -137,7 +138,9 @@ impl Client {
         {
             return error;
         }
-        Error::Send { topic, cause }
+        let is_invalid = cause == ProduceError::Refused(ResponseError::InvalidRecord);
+        let producer = self.0.parts.lock().producer.clone().filter(|_| is_invalid);
+        Error::Send { reason: producer.and_then(|it| it.rejections().last(&topic)), topic, cause }
     }
 
     /// The settings of the client's connections.

@@ -37,6 +37,8 @@ pub enum Error {
         topic: String,
         /// The producer's error.
         cause: ProduceError,
+        /// Why the broker last found a record for this topic invalid, if that is the cause.
+        reason: Option<String>,
     },
     /// A record does not decode, or its handler has failed.
     #[non_exhaustive]
@@ -74,7 +76,7 @@ impl Error {
     #[doc(hidden)]
     #[must_use]
     pub fn send(topic: String, cause: ProduceError) -> Self {
-        Self::Send { topic, cause }
+        Self::Send { topic, cause, reason: None }
     }
 
     pub(crate) fn of_record(record: &ConsumerRecord, cause: BoxError) -> Self {
@@ -155,7 +157,10 @@ impl fmt::Display for Error {
             Self::UnknownTopic(topic) => write!(f, "topic {topic} does not exist"),
             Self::Topic { topic, cause } => write!(f, "topic {topic}: {cause}"),
             Self::Encode(cause) => write!(f, "cannot encode the record: {cause}"),
-            Self::Send { topic, cause } => write!(f, "cannot write to topic {topic}: {cause}"),
+            Self::Send { topic, reason: Some(reason), .. } => {
+                write!(f, "cannot write to topic {topic}: {reason}")
+            }
+            Self::Send { topic, cause, .. } => write!(f, "cannot write to topic {topic}: {cause}"),
             Self::Record { partition: TopicPartition { topic, partition }, offset, cause } => {
                 write!(f, "topic {topic}, partition {partition}, offset {offset}: {cause}")
             }

@@ -186,6 +186,7 @@ impl Drop for Link {
 pub struct Producer {
     link: Arc<Link>,
     inbox: Arc<Inbox>,
+    pub(super) rejections: super::Rejections,
     buffer: Arc<Semaphore>,
     buffer_memory: usize,
     /// How long a send waits for buffer space.
@@ -225,6 +226,7 @@ impl Producer {
         let buffer_memory = config.buffer_memory.min(Semaphore::MAX_PERMITS);
         let counts = actor.partition_counts.subscribe();
         Ok(Self {
+            rejections: actor.rejections.clone(),
             link: Arc::new(Link(start_here(name, actor), counts)),
             inbox,
             buffer: Arc::new(Semaphore::new(buffer_memory)),

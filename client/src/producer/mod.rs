@@ -8,6 +8,7 @@ mod handlers;
 pub mod messages;
 pub(crate) mod outputs;
 mod partitions;
+mod rejections;
 mod transactional;
 mod transactions;
 
@@ -21,6 +22,8 @@ pub use handle::{Acks, Delivery, Producer, ProducerConfig};
 use handle::{Inbox, Waiter};
 use ottla_runtime::{DeadlineDriver, monotonic_ms};
 use ottla_wire::base::{HashMap, TopicName};
+#[doc(hidden)]
+pub use rejections::Rejections;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 pub use transactional::TransactionalProducer;
@@ -41,6 +44,7 @@ pub struct ProducerActor {
     machine: Accumulator<Waiter>,
     cluster: Rc<Cluster>,
     inbox: Arc<Inbox>,
+    rejections: Rejections,
     acks: Acks,
     /// `None` unless the producer is transactional.
     transactions: Option<Transactions>,
@@ -102,6 +106,7 @@ impl ProducerActor {
             machine,
             cluster,
             inbox,
+            rejections: Rejections::default(),
             acks,
             transactions,
             flushes: HashMap::default(),

@@ -126,6 +126,7 @@ impl ProducerActor {
         match response {
             Ok(None) => self.machine.on_sent(request, outputs),
             Ok(Some(response)) => {
+                self.rejections.note(&response);
                 let responses = partition_results(&self.cluster, &response);
                 self.machine.on_response(now(), request, &responses, outputs);
             }

@@ -53,11 +53,11 @@ impl Committer {
                     let topic = record.topic.clone();
                     match producer.send(record).await {
                         Ok(delivery) => deliveries.push((topic, delivery)),
-                        Err(cause) => return Err(Error::Send { topic, cause }),
+                        Err(cause) => return Err(Error::send(topic, cause)),
                     }
                 }
                 for (topic, delivery) in deliveries {
-                    delivery.await.map_err(|cause| Error::Send { topic, cause })?;
+                    delivery.await.map_err(|cause| Error::send(topic, cause))?;
                 }
                 Ok(consumer.commit_as(member, offsets).await?)
             }
@@ -80,7 +80,7 @@ impl Committer {
                 let aborted = ProduceError::Refused(ResponseError::TransactionAbortable);
                 let failed = deliveries.into_iter().find_map(|(topic, delivery)| {
                     let cause = tokio::task::unconstrained(delivery).now_or_never()?.err()?;
-                    (cause != aborted).then_some(Error::Send { topic, cause })
+                    (cause != aborted).then_some(Error::send(topic, cause))
                 });
                 Err(failed.unwrap_or(error.into()))
             }

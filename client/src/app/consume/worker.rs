@@ -226,7 +226,7 @@ impl Work {
         let limit = self.status.options.settings.producer.batching.max_request_size;
         let Some(large) = output.0.iter().find(|it| it.weight() > limit) else { return Ok(()) };
         let cause = ProduceError::TooLarge { size: large.weight(), limit };
-        Err(Permanent::error(Error::Send { topic: large.topic.clone(), cause }))
+        Err(Permanent::error(Error::send(large.topic.clone(), cause)))
     }
 
     /// Applies the error policy. Returns what to write for the record, unless the consumer stops.
