@@ -27,6 +27,8 @@ pub mod client;
 mod engine;
 #[cfg(feature = "http")]
 pub mod http;
+#[cfg(feature = "schemas")]
+pub mod schemas;
 #[cfg(feature = "streams")]
 pub mod streams;
 

@@ -1,6 +1,6 @@
 //! The clients of an engine, which it closes before it stops.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -84,14 +84,16 @@ pub(super) struct Clients {
     transport: InProcess,
     own: Mutex<Option<Client>>,
     all: Mutex<Vec<WeakClient>>,
+    /// Closed last, because the others decode and validate records until they have finished.
+    registry: OnceLock<Client>,
     /// Set when the engine stops. Each group member holds a receiver until it has left.
     stopping: watch::Sender<bool>,
 }
 
 impl Clients {
     pub(super) fn new(transport: InProcess) -> Self {
-        let (own, all, stopping) = Default::default();
-        Self { transport, own, all, stopping }
+        let (own, all, registry, stopping) = Default::default();
+        Self { transport, own, all, registry, stopping }
     }
 
     pub(super) fn run(&self) -> EngineRun {
@@ -107,6 +109,12 @@ impl Clients {
             // The transport ignores the address, which appears only in messages.
             ..ClientConfig::new(&format!("{}:0", EMBEDDED.1))
         }
+    }
+
+    /// The client of the schema registry.
+    #[cfg(feature = "schemas")]
+    pub(super) fn for_registry(&self) -> &Client {
+        self.registry.get_or_init(|| Client::from_config(self.internal_config()))
     }
 
     fn open(&self, principal: Option<Principal>) -> Client {
@@ -140,6 +148,7 @@ impl Clients {
             );
             self.close_clients().now_or_never();
         }
+        self.close_registry().await;
     }
 
     /// Tells the clients of a killed engine to stop. Waits only for the group members, whose
@@ -148,6 +157,13 @@ impl Clients {
         self.stopping.send_replace(true);
         self.close_clients().now_or_never();
         _ = tokio::time::timeout(CLOSE_TIMEOUT, self.stopping.closed()).await;
+        self.close_registry().await;
+    }
+
+    async fn close_registry(&self) {
+        if let Some(client) = self.registry.get() {
+            _ = tokio::time::timeout(CLOSE_TIMEOUT, client.close()).await;
+        }
     }
 
     async fn close_clients(&self) {

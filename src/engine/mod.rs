@@ -34,6 +34,8 @@ mod group_admin;
 mod log_dirs;
 mod member;
 mod read;
+#[cfg(feature = "schemas")]
+mod registry;
 mod routing;
 mod shared;
 mod stream;

@@ -35,6 +35,8 @@ pub(super) struct Shared {
     pub(super) own_sessions: Arc<Sessions>,
     pub(super) finisher: Finisher,
     pub(super) clients: Clients,
+    #[cfg(feature = "schemas")]
+    pub(super) schemas: Arc<super::registry::Schemas>,
     /// The topics for which a batch with several keys has been logged.
     pub(super) warned_of_keys: Mutex<HashSet<TopicName>>,
 }
@@ -45,7 +47,11 @@ impl Shared {
         let clients = Clients::new(transport);
         let router =
             broker.is_in_cluster().then(|| Router::start(&node, clients.internal_config()));
+        #[cfg(not(feature = "schemas"))]
+        node.partitions.validation().install(None);
         Self {
+            #[cfg(feature = "schemas")]
+            schemas: super::registry::Schemas::install(&node, clients.for_registry()),
             clients,
             warned_of_keys: Mutex::default(),
             own_sessions: Sessions::own(&node),

@@ -29,6 +29,7 @@ pub mod storage;
 mod throttle;
 pub mod tls;
 pub mod transaction;
+pub mod validation;
 mod zookeeper;
 
 #[cfg(test)]

@@ -62,7 +62,7 @@ impl Registry {
     ///
     /// # Errors
     /// The schema does not exist, or `T` is bound to another schema or registry. A binding lasts
-    /// until its engine or client stops, and for a remote registry until the process ends.
+    /// until its engine stops, and for any other registry until the process ends.
     pub async fn bind_id<T: 'static>(&self, id: i32) -> Result<(), RegistryError> {
         let schema = self.schema(id).await?;
         let new = Binding { registry: self.clone(), id, schema, writers: RwLock::default() };

@@ -63,7 +63,8 @@ impl Registry {
     /// that topic instead of the subjects' topics. Only Ottla's brokers accept its writes.
     #[must_use]
     pub fn from_client(client: &Client) -> Self {
-        Self::new(Backend::Store(Store::new(client, false)))
+        // A client of its own keeps decoding while the consumers of `client` finish.
+        Self::new(Backend::Store(Store::new(&Client::from_config(client.config().clone()), false)))
     }
 
     /// Uses the REST API at one of these comma-separated URLs, which may hold `user:password@`.

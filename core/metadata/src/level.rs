@@ -34,8 +34,10 @@ impl MetadataLevel {
     pub const TRANSACTIONS: Self = Self(3);
     /// Adds the records for ACLs, SCRAM credentials and client quotas.
     pub const SECURITY: Self = Self(4);
+    /// Adds the topic settings of schema validation, which an older leader would ignore.
+    pub const SCHEMAS: Self = Self(5);
     /// The highest level that this build reads and writes.
-    pub const LATEST: Self = Self::SECURITY;
+    pub const LATEST: Self = Self::SCHEMAS;
 
     /// The record that finalizes this level.
     pub(super) fn record(self) -> MetadataRecord {
@@ -65,7 +67,12 @@ impl MetadataImage {
 
     /// Fails unless every node reads and enforces `what`, which level 4 has added.
     pub(super) fn require_security_level(&self, what: &str) -> Result<(), ApiError> {
-        let (level, needed) = (self.metadata_level(), MetadataLevel::SECURITY);
+        self.require_level(MetadataLevel::SECURITY, what)
+    }
+
+    /// Fails unless every node reads and enforces `what`, which the level `needed` has added.
+    pub fn require_level(&self, needed: MetadataLevel, what: &str) -> Result<(), ApiError> {
+        let level = self.metadata_level();
         if level >= needed {
             return Ok(());
         }

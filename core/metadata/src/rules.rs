@@ -16,6 +16,16 @@ pub trait ConfigRules {
         existing: &BTreeMap<String, String>,
     ) -> Result<(), ApiError>;
 
+    /// Fails if a node of the cluster would not enforce the valid settings of a topic.
+    fn check_supported(
+        &self,
+        _image: &crate::MetadataImage,
+        _topic: &str,
+        _settings: &BTreeMap<String, String>,
+    ) -> Result<(), ApiError> {
+        Ok(())
+    }
+
     /// Whether values can be appended to and subtracted from `key`.
     fn is_list(&self, kind: ResourceType, key: &str) -> bool;
 

@@ -15,7 +15,7 @@ pub(crate) fn metadata_level(bootstrap: &str) -> String {
 
 #[test]
 fn a_new_broker_is_at_the_latest_level() {
-    assert_eq!(metadata_level(&OttlaProcess::with_defaults().bootstrap()), "4");
+    assert_eq!(metadata_level(&OttlaProcess::with_defaults().bootstrap()), "5");
 }
 
 #[test]
@@ -28,16 +28,16 @@ fn a_held_level_is_raised_by_following_the_advice_and_never_lowered() {
         assert!(output.contains(text), "{command}: {output}");
         assert_eq!(metadata_level(&bootstrap), level, "after {command}");
     };
-    let upgrade = "features upgrade --feature ottla.metadata.level=4";
+    let upgrade = "features upgrade --feature ottla.metadata.level=5";
     expect("features describe", "FinalizedVersionLevel: 4.3-IV0", "1");
     expect("cluster status", &format!("`ottla {upgrade}`"), "1");
     let release = "features upgrade --release-version 4.3 --dry-run";
-    expect(release, "ottla.metadata.level can be upgraded to 4.", "1");
-    expect("features upgrade --feature ottla.metadata.level=99", "supports levels 1 to 4", "1");
+    expect(release, "ottla.metadata.level can be upgraded to 5.", "1");
+    expect("features upgrade --feature ottla.metadata.level=99", "supports levels 1 to 5", "1");
     expect("features upgrade --feature ottla.metadata.level", "takes name=number", "1");
-    expect(upgrade, "ottla.metadata.level was upgraded to 4.", "4");
-    expect("features downgrade --unsafe --feature ottla.metadata.level=1", "a backup", "4");
-    expect("features disable --feature ottla.metadata.level", "cannot be disabled", "4");
+    expect(upgrade, "ottla.metadata.level was upgraded to 5.", "5");
+    expect("features downgrade --unsafe --feature ottla.metadata.level=1", "a backup", "5");
+    expect("features disable --feature ottla.metadata.level", "cannot be disabled", "5");
     broker.restart();
-    assert_eq!(metadata_level(&bootstrap), "4");
+    assert_eq!(metadata_level(&bootstrap), "5");
 }

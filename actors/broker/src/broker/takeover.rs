@@ -65,7 +65,11 @@ pub(super) async fn kafka_broker(
         allows_missing_logs: asked.missing != MissingLogsPolicy::Refuse,
         has_authorizer: settings.authorizer.is_some(),
         has_sasl: settings.listeners.iter().any(|listener| uses_sasl(listener.protocol)),
-        rules: Box::new(SettingsRules { settings: Arc::clone(settings), dynamic }),
+        rules: Box::new(SettingsRules {
+            settings: Arc::clone(settings),
+            dynamic,
+            validation: None,
+        }),
         new_id: fresh_id,
     }))
 }

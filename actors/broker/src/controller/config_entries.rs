@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_config::{Definition, Kind, Layer, Scope, Settings, Standing};
+use ottla_config::{Definition, Kind, Layer, SchemaRules, Scope, Settings, Standing};
 use ottla_runtime::{LOGGERS, ROOT_LOGGER, log_levels};
 
 /// Kafka's codes for the source of a value (`ConfigEntry.ConfigSource`).
@@ -97,6 +97,8 @@ pub(crate) fn topic_entries(
     overrides: &BTreeMap<String, String>,
 ) -> Vec<Entry> {
     let keys = ottla_config::topic_definitions().iter().filter(|it| !it.internal);
+    // Tools copy the described settings to Kafka, which rejects those of schema validation.
+    let keys = keys.filter(|it| !SchemaRules::has_key(it.name) || overrides.contains_key(it.name));
     keys.map(|definition| {
         let own = overrides.get(definition.name);
         let server = definition.synonyms.first();

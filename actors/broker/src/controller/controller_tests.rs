@@ -50,7 +50,8 @@ pub(super) fn context(
     image: &Arc<ArcSwap<MetadataImage>>,
 ) -> ControllerContext {
     let published = Arc::clone(image);
-    let rules = SettingsRules { settings: Arc::default(), dynamic: Arc::default() };
+    let rules =
+        SettingsRules { settings: Arc::default(), dynamic: Arc::default(), validation: None };
     ControllerContext {
         bootstrap_users: Arc::default(),
         broker: BrokerId(1),

@@ -5,16 +5,19 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use kafka_protocol::error::ResponseError;
-use ottla_config::{Kind, Scope, SettingError, Settings, Update, definition_of, lookup};
+use ottla_config::{
+    Kind, SchemaRules, Scope, SettingError, Settings, Update, definition_of, lookup,
+};
 use ottla_metadata::{
     ApiError, CONSUMER_OFFSETS, ConfigResource, ConfigRules, EffectiveConfig, MetadataImage,
-    ResourceType, TRANSACTION_STATE, TopicDefaults,
+    MetadataLevel, ResourceType, TRANSACTION_STATE, TopicDefaults,
 };
 use ottla_wire::base::{BrokerId, TopicName};
 
 use super::config_entries::topic_entries;
 use super::{AutoTopic, ControllerRules, InternalTopic};
 use crate::partition::MAX_INTERNAL_SEGMENT_BYTES;
+use crate::validation::{UNSUPPORTED, Validation};
 
 /// The controller's rules, backed by this node's settings.
 #[derive(Clone, Debug)]
@@ -23,6 +26,8 @@ pub(crate) struct SettingsRules {
     pub settings: Arc<Settings>,
     /// The effective settings, including the dynamic ones of the current image.
     pub dynamic: Arc<ArcSwap<Settings>>,
+    /// The schema validation; `None` before the node exists.
+    pub validation: Option<Arc<Validation>>,
 }
 
 /// The effective settings of `broker` under `image`. A dynamic setting that conflicts with the
@@ -83,6 +88,25 @@ impl ConfigRules for SettingsRules {
                 validate_broker(&self.settings, &resource.name, settings, existing)
             }
         }
+    }
+
+    fn check_supported(
+        &self,
+        image: &MetadataImage,
+        topic: &str,
+        settings: &BTreeMap<String, String>,
+    ) -> Result<(), ApiError> {
+        if settings.keys().any(|key| SchemaRules::has_key(key)) {
+            image.require_level(MetadataLevel::SCHEMAS, "the settings of schema validation")?;
+        }
+        let reason = match SchemaRules::of(settings) {
+            Some(_) if self.validation.as_ref().is_some_and(|it| it.is_unsupported()) => {
+                UNSUPPORTED
+            }
+            Some(_) if topic == "_schemas" => "the registry's own records have no schema",
+            _ => return Ok(()),
+        };
+        Err(ApiError::new(ResponseError::InvalidConfig, reason))
     }
 
     fn is_list(&self, kind: ResourceType, key: &str) -> bool {

@@ -69,6 +69,7 @@ pub(crate) async fn start(node: &Arc<Node>, found: Option<Import>) -> Result<(),
         rules: Arc::new(SettingsRules {
             settings: Arc::clone(&node.settings),
             dynamic: Arc::clone(&node.dynamic),
+            validation: Some(Arc::clone(node.partitions.validation())),
         }),
         bootstrap_users: node.logins.bootstrap_users(),
         publish: {

@@ -31,6 +31,16 @@ impl Handler<Append> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: Append, ctx: &mut Context<Self>) {
+        if self.schema_checks.holds_appends() && msg.origin != AppendOrigin::Coordinator {
+            return self.hold_for_schema_check(msg, ctx);
+        }
+        self.append(msg, ctx);
+    }
+}
+
+impl PartitionActor {
+    #[inline]
+    pub(super) fn append(&mut self, msg: Append, ctx: &mut Context<Self>) {
         let leader_epoch = match self.admit(&msg) {
             Ok(epoch) => epoch,
             Err(refusal) => return msg.refuse(refusal),
@@ -57,7 +67,7 @@ impl Handler<TransactionVerified> for PartitionActor {
 
 impl PartitionActor {
     /// Checks that an append may start, and returns its leader epoch.
-    fn admit(&self, msg: &Append) -> Result<LeaderEpoch, PartitionError> {
+    pub(super) fn admit(&self, msg: &Append) -> Result<LeaderEpoch, PartitionError> {
         if msg.origin == AppendOrigin::Client {
             self.machine.admit_client()?;
         }

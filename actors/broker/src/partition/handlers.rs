@@ -233,6 +233,7 @@ impl Handler<SpecChanged> for PartitionActor {
                 "inconsistent metadata: the leader is outside the ISR, or the ISR has a non-replica"
             );
         }
+        self.schema_checks.is_on = spec.schemas.is_some();
         let epoch = self.machine.leader_epoch();
         self.machine.on_leadership(spec.leadership.clone(), &mut self.out);
         if epoch != self.machine.leader_epoch() || !self.machine.serves() {

@@ -21,6 +21,7 @@ mod outputs;
 mod partitions;
 mod relocating;
 mod relocations;
+mod schema_checks;
 mod sessions;
 mod spec;
 mod tail;
@@ -51,6 +52,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
 pub use partitions::{Partitions, Refusable};
 pub(crate) use relocating::{ReadForFutureReplica, Relocate, Relocated};
 pub(crate) use relocations::{FutureReplicaView, Relocation, Relocations};
+use schema_checks::SchemaChecks;
 pub use sessions::FetchSessionCache;
 pub(crate) use spec::MAX_INTERNAL_SEGMENT_BYTES;
 use spec::PartitionCell;
@@ -65,6 +67,7 @@ pub(crate) use wait::{FollowerWatcher, ReadyPartitions};
 use crate::storage::events::LogOwner;
 use crate::storage::replies::{AppendReply, DeleteRecordsReply};
 use crate::storage::{Attach, HighWatermark, LogId, Release, StorageActor};
+use crate::validation::Validation;
 
 /// A reply that waits for the ISR.
 pub(crate) enum ParkedAck {
@@ -88,6 +91,7 @@ pub struct PartitionActor {
     published: Option<ReadView>,
     /// The watchers that publishing a view has taken from the [`Tail`], until they are woken.
     woken: Vec<Watcher>,
+    schema_checks: SchemaChecks,
     verifications: Verifications<Append>,
     high_watermark: Arc<HighWatermark>,
     storage: Option<Arc<Addr<StorageActor>>>,
@@ -113,11 +117,13 @@ impl PartitionActor {
         local: BrokerId,
         core: usize,
         proposals: IsrProposals,
+        validation: Arc<Validation>,
         exit_notice: ExitNotice,
     ) -> Self {
         let spec = cell.spec.load();
         let leadership = spec.leadership.clone();
         let machine = PartitionMachine::new(local, leadership, spec.rules, DEFAULT_MAX_WAITERS);
+        let schema_checks = SchemaChecks::new(validation, spec.schemas.is_some());
         drop(spec);
         let high_watermark = Arc::clone(&cell.high_watermark);
         high_watermark.set(Offset::NONE);
@@ -129,6 +135,7 @@ impl PartitionActor {
             out: Vec::new(),
             published: None,
             woken: Vec::new(),
+            schema_checks,
             verifications: Verifications::default(),
             storage: None,
             log: None,

@@ -26,6 +26,7 @@ use super::{
 };
 use crate::storage::replies::AppendRejected;
 use crate::storage::{Evict, StorageDir};
+use crate::validation::Validation;
 
 /// A partition's mailbox capacity: enough for one request from each of thousands of clients that
 /// all produce to it. Only queued messages use memory, and their data is already reserved from the
@@ -127,6 +128,7 @@ pub struct Partitions {
     offline: Arc<AtomicUsize>,
     proposals: IsrProposals,
     relocations: Relocations,
+    validation: Arc<Validation>,
     pub(super) removed_totals: RemovedTotals,
 }
 
@@ -139,6 +141,7 @@ impl Partitions {
         let (proposals, removed_totals) = (IsrProposals::default(), RemovedTotals::default());
         let relocations = Relocations::default();
         Arc::new(Self {
+            validation: Validation::new(supervisor.cores().count()),
             local,
             supervisor,
             routes,
@@ -148,6 +151,12 @@ impl Partitions {
             relocations,
             removed_totals,
         })
+    }
+
+    /// The schema validation that all partitions share.
+    #[must_use]
+    pub fn validation(&self) -> &Arc<Validation> {
+        &self.validation
     }
 
     /// The queue in which leaders put their ISR proposals.
@@ -223,7 +232,7 @@ impl Partitions {
 
     fn spawn(&self, partition: TopicPartition, cell: Arc<PartitionCell>) {
         let core = self.supervisor.cores().core_of(&partition);
-        let local = self.local;
+        let (local, validation) = (self.local, Arc::clone(&self.validation));
         let (routes, given_up) = (Arc::clone(&self.routes), Arc::clone(&cell));
         let (count, proposals) = (Arc::clone(&self.offline), self.proposals.clone());
         // After a permanent failure, all messages are rejected until the partition is deleted.
@@ -233,7 +242,8 @@ impl Partitions {
         });
         let name = format!("partition {partition}");
         let child = Child::new(name, core, offline, move |_, exit_notice| {
-            PartitionActor::new(Arc::clone(&cell), local, core, proposals.clone(), exit_notice)
+            let (cell, validation) = (Arc::clone(&cell), Arc::clone(&validation));
+            PartitionActor::new(cell, local, core, proposals.clone(), validation, exit_notice)
         });
         #[expect(unsafe_code, reason = "see Child::migrating")]
         // SAFETY: the actor spawns nothing into its context but the runtime's timers.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32};
 
 use arc_swap::ArcSwap;
-use ottla_config::{CompressionType, Settings, TopicConfig};
+use ottla_config::{CompressionType, SchemaRules, Settings, TopicConfig};
 use ottla_log::partition::{Leadership, PartitionRules};
 use ottla_log::storage::relocation::FutureLogSpec;
 use ottla_log::storage::{LogConfig, PartitionLogRules};
@@ -38,6 +38,8 @@ pub struct PartitionSpec {
     pub log: Arc<LogConfig>,
     /// The record validation and producer settings.
     pub records: PartitionLogRules,
+    /// The checks against the schema registry.
+    pub schemas: Option<SchemaRules>,
 }
 
 /// The settings common to all partitions of a topic: built once and shared.
@@ -49,6 +51,7 @@ pub(crate) struct TopicSpec {
     /// `log` for the partitions that have several replicas.
     replicated_log: Arc<LogConfig>,
     records: PartitionLogRules,
+    schemas: Option<SchemaRules>,
 }
 
 impl TopicSpec {
@@ -58,6 +61,7 @@ impl TopicSpec {
         name: &str,
         topic_id: TopicId,
         topic: &TopicConfig,
+        schemas: Option<SchemaRules>,
         settings: &Settings,
     ) -> Self {
         let rules = PartitionRules {
@@ -77,7 +81,7 @@ impl TopicSpec {
             producer_expiration_ms: i64::from(settings.producer_id_expiration_ms),
         };
         let replicated_log = Arc::new(LogConfig { replicated: true, ..log.clone() });
-        Self { topic_id, rules, log: Arc::new(log), replicated_log, records }
+        Self { topic_id, rules, log: Arc::new(log), replicated_log, records, schemas }
     }
 
     /// Builds the spec of one of the topic's partitions.
@@ -96,6 +100,7 @@ impl TopicSpec {
             rules: self.rules,
             log: Arc::clone(log),
             records: self.records.clone(),
+            schemas: self.schemas,
         }
     }
 }
