@@ -71,6 +71,7 @@ fn api(engine: &Engine) -> Api {
     let node = EngineNode::new(engine, engine.http.gateway.clone());
     let api = Api::builder(node, node::options(engine)).routes(ottla_http::all_routes());
     let api = api.part(ottla_http::Recorder::new(engine.internal_client()));
+    let api = api.part(engine.internal_registry());
     api.build()
 }
 

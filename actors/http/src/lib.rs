@@ -20,6 +20,7 @@ mod login;
 mod node;
 mod openapi;
 mod origin;
+mod registry;
 mod route;
 mod server;
 mod session;
@@ -41,6 +42,7 @@ pub use state::Options;
 #[must_use]
 pub fn all_routes() -> Vec<Route> {
     let mut routes = session::routes();
+    routes.extend(registry::routes());
     routes.extend(cluster::routes());
     routes.extend(console::routes());
     routes.extend(openapi::routes());
