@@ -25,7 +25,7 @@ const HEADINGS: [(&str, &[&str]); 7] = [
     ),
     (
         "Topics and records",
-        &["topics", "consume", "produce", "trim", "configs", "get-offsets", "cat"],
+        &["topics", "consume", "produce", "schemas", "trim", "configs", "get-offsets", "cat"],
     ),
     ("Groups", &["groups", "consumer-groups"]),
     ("Security", &["users", "acls"]),

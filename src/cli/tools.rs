@@ -51,8 +51,15 @@ pub(crate) const TOOLS: &[Tool] = &[
 ];
 
 /// Shorthands for everyday tasks. They wrap the other commands and have no `kafka-` name.
-pub(crate) const SHORT: &[Tool] =
-    &[consume::TOOL, groups::TOOL, init::TOOL, produce::TOOL, trim::TOOL, users::TOOL];
+pub(crate) const SHORT: &[Tool] = &[
+    consume::TOOL,
+    groups::TOOL,
+    init::TOOL,
+    produce::TOOL,
+    ottla_tools::schemas::TOOL,
+    trim::TOOL,
+    users::TOOL,
+];
 
 /// Returns the command that this invocation names.
 pub(crate) fn find(call: &Invocation) -> Option<&'static Tool> {

@@ -9,5 +9,6 @@ pub mod cluster;
 pub mod kafka;
 pub mod kit;
 mod reassignment;
+pub mod schemas;
 pub mod secure;
 pub mod short;

@@ -19,13 +19,16 @@ pub const TOOL: Tool =
 const WARNING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The options shown in the help: those needed to inspect records.
-const SHOWN: [&str; 15] = [
+const SHOWN: [&str; 18] = [
     "new",
     "tail",
     "since",
     "max-messages",
     "timeout-ms",
     "key",
+    "decode",
+    "raw",
+    "schema-registry",
     "output",
     "group",
     "partition",
@@ -59,6 +62,11 @@ fn spec() -> Spec {
         .ottla_only()
         .flag("key", "Print the key before the value.")
         .ottla_only()
+        .flag("decode", "Print records that have a schema as JSON. Default on a terminal.")
+        .ottla_only()
+        .flag("raw", "Do not decode records.")
+        .ottla_only()
+        .schema_registry()
         .default_of("offset", "earliest")
         .default_of("isolation-level", "read_committed")
         .positional("topic", "TOPIC")

@@ -13,8 +13,11 @@ pub const TOOL: Tool =
 const LINGER: &str = "5";
 
 /// The options shown in the help: those needed to produce records.
-const SHOWN: [&str; 8] = [
+const SHOWN: [&str; 11] = [
     "key-separator",
+    "schema",
+    "key-schema",
+    "schema-registry",
     "compression-codec",
     "reader-property",
     "command-property",
@@ -27,7 +30,11 @@ const SHOWN: [&str; 8] = [
 fn spec() -> Spec {
     let spec = Spec {
         example: "orders < orders.txt",
-        examples: &["orders", "orders --key-separator : < pairs.txt"],
+        examples: &[
+            "orders",
+            "orders --key-separator : < pairs.txt",
+            "orders --schema order.avsc < orders.jsonl",
+        ],
         ..(console_producer::TOOL.spec)()
     };
     spec.value(
@@ -37,6 +44,17 @@ fn spec() -> Spec {
         "The separator between key and value in each line.",
     )
     .ottla_only()
+    .value(
+        "schema",
+        Kind::Text,
+        "source",
+        "Encode JSON values: latest, an id, subject[:version], or a file to register.",
+    )
+    .more("Add #Name for a Protobuf message other than the first.")
+    .ottla_only()
+    .value("key-schema", Kind::Text, "source", "The same for keys.")
+    .ottla_only()
+    .schema_registry()
     .output()
     .positional("topic", "TOPIC")
     .short_help(&SHOWN)

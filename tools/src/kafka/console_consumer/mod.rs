@@ -34,6 +34,7 @@ use tokio::time::{sleep, timeout};
 use crate::kit::{
     Out, ParsedArgs, Progress, Stop, Tool, block_on, exception, signalled, warn_of_unreachable,
 };
+use crate::schemas::Decoder;
 
 /// The poll timeout when `--timeout-ms` is not given.
 const IDLE_POLL_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -67,7 +68,7 @@ enum End {
 }
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
-    consume(given, &Options::read(given, out)?, None, async {}, out)
+    consume(given, &Options::read(given, out)?, None, async {}, None, out)
 }
 
 /// Runs the command, but joins a group only if the user names one. That spares the wait for the
@@ -83,7 +84,7 @@ pub(crate) fn run_without_generated_group(
     if options.is_group_generated || start.is_some() {
         options.consumer.group = None;
     }
-    consume(given, &options, start, explain_wait, out)
+    consume(given, &options, start, explain_wait, Decoder::of(given)?, out)
 }
 
 fn consume(
@@ -91,6 +92,7 @@ fn consume(
     options: &Options,
     start: Option<Start>,
     explain_wait: impl Future<Output = ()>,
+    decoder: Option<Decoder>,
     out: &mut Out,
 ) -> Result<(), Stop> {
     // Flush the warnings first: records are written through a different handle.
@@ -102,6 +104,7 @@ fn consume(
         let mut reader = Reader {
             consumer: &consumer,
             options,
+            decoder,
             output: Output::start()?,
             text: Vec::new(),
             count: 0,
@@ -221,6 +224,7 @@ async fn warn_if_missing(consumer: &Consumer, source: &Source) -> std::convert::
 struct Reader<'a> {
     consumer: &'a Consumer,
     options: &'a Options,
+    decoder: Option<Decoder>,
     output: Output,
     text: Vec<u8>,
     /// The number of records processed.
@@ -249,7 +253,7 @@ impl Reader<'_> {
                 code = ended.as_mut() => return End::Signalled(code),
                 polled = self.consumer.poll(left) => polled,
             };
-            let records = match polled {
+            let mut records = match polled {
                 Ok(records) => records,
                 Err(error) => {
                     eprintln!("ERROR {error}");
@@ -257,6 +261,13 @@ impl Reader<'_> {
                 }
             };
             if !records.is_empty() {
+                let wanted = records.len().min(self.remaining());
+                if let Some(decoder) = &mut self.decoder
+                    && let Err(stop) = decoder.decode(&mut records[..wanted]).await
+                {
+                    self.rewind(&records);
+                    return End::Failed(stop);
+                }
                 if let Err(end) = self.print(&records, ended.as_mut()).await {
                     return end;
                 }

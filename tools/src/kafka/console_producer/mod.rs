@@ -27,6 +27,7 @@ use crate::clients::producing::{DeliveryError, start};
 use crate::kit::{
     Out, Output, ParsedArgs, Spec, Stop, Tool, block_on, counted, interrupted, is_missing,
 };
+use crate::schemas::Encoder;
 
 /// The definition of `ottla console-producer`, also run as `kafka-console-producer`.
 pub const TOOL: Tool = Tool {
@@ -53,11 +54,15 @@ pub(crate) fn run(given: &ParsedArgs, input: Input, out: &mut Out) -> Result<(),
     // a summary of the records sent; `console-producer` does not.
     let reports = matches!(input, Input::Text(_)) && given.output()? == Output::Table;
     block_on(async {
+        let encoders = match input {
+            Input::Text(_) => Encoder::all(given, &topic).await?,
+            _ => Vec::new(),
+        };
         let producer = start(&config)?;
         let is_new = reports && is_missing(config.client.clone(), &topic).await;
         let shared = Arc::new(Shared { topic, written: 0.into(), failed: 0.into() });
         let sender = Sender { producer, shared: Arc::clone(&shared) };
-        let source = Source::start(rules, input);
+        let source = Source::start(rules, encoders, input);
         let read = tokio::select! {
             read = sender.send_all(source, sync) => read,
             () = interrupted() => Err(Stop::Exit(INTERRUPTED)),
@@ -156,6 +161,9 @@ impl Sender {
         if abandoned.get() {
             self.producer.close(Duration::ZERO).await;
             return Err(Stop::Exit(INTERRUPTED));
+        }
+        if let Some(reason) = self.producer.rejections().last(&self.shared.topic) {
+            eprintln!("The broker's reason: {reason}");
         }
         read?;
         match self.shared.failed.load(Ordering::Relaxed) {

@@ -11,6 +11,7 @@ use super::Input;
 use super::lines::Lines;
 use super::rules::Rules;
 use crate::kit::{Progress, length_of_input};
+use crate::schemas::Encoder;
 
 /// The read buffer size.
 const BUFFER: usize = 128 << 10;
@@ -33,13 +34,13 @@ pub(super) struct Source {
 
 impl Source {
     /// Starts the reader thread.
-    pub(super) fn start(rules: Rules, input: Input) -> Self {
+    pub(super) fn start(rules: Rules, encoders: Vec<Encoder>, input: Input) -> Self {
         let (to, chunks) = mpsc::channel(READ_AHEAD);
         let is_interactive = io::stdin().is_terminal() && io::stdout().is_terminal();
         let prompt =
             is_interactive.then(|| io::stdout().as_fd().try_clone_to_owned().ok()).flatten();
         // The thread ends with the input or with the process.
-        std::thread::spawn(move || read(&rules, input, prompt.map(File::from), &to));
+        std::thread::spawn(move || read(&rules, &encoders, input, prompt.map(File::from), &to));
         Self { chunks }
     }
 
@@ -49,10 +50,16 @@ impl Source {
     }
 }
 
-fn read(rules: &Rules, mut input: Input, prompt: Option<File>, to: &mpsc::Sender<Chunk>) {
+fn read(
+    rules: &Rules,
+    encoders: &[Encoder],
+    mut input: Input,
+    prompt: Option<File>,
+    to: &mpsc::Sender<Chunk>,
+) {
     let mut stdin = io::stdin().lock();
     let mut buffer = vec![0; BUFFER];
-    let mut taken = LineParser { rules, lines: Lines::default(), number: 0, prompt };
+    let mut taken = LineParser { rules, encoders, lines: Lines::default(), number: 0, prompt };
     let mut progress = Progress::of_bytes(length_of_input());
     taken.show_prompt();
     loop {
@@ -83,6 +90,7 @@ fn read(rules: &Rules, mut input: Input, prompt: Option<File>, to: &mpsc::Sender
 /// The parser state.
 struct LineParser<'a> {
     rules: &'a Rules,
+    encoders: &'a [Encoder],
     lines: Lines,
     number: u64,
     /// A duplicate of the stdout descriptor for the `>` prompt, if the session is interactive.
@@ -104,15 +112,22 @@ impl LineParser<'_> {
         let mut records = Vec::with_capacity(lines.len());
         for line in lines {
             self.number += 1;
-            match self.rules.parse(&line, self.number) {
-                Ok(parts) => records.push(NewRecord {
+            if !self.encoders.is_empty() && line.trim_ascii().is_empty() {
+                continue;
+            }
+            let mut record = match self.rules.parse(&line, self.number) {
+                Ok(parts) => NewRecord {
                     key: parts.key,
                     value: parts.value,
                     headers: parts.headers,
                     ..NewRecord::default()
-                }),
+                },
                 Err(error) => return Chunk::Failed(records, error.to_string()),
+            };
+            if let Err(error) = self.encoders.iter().try_for_each(|it| it.encode(&mut record)) {
+                return Chunk::Failed(records, format!("line {}: {error}", self.number));
             }
+            records.push(record);
             self.show_prompt();
         }
         Chunk::Records(records)

@@ -1,0 +1,235 @@
+//! `ottla schemas`, and the schemas of `ottla produce` and `ottla consume`.
+//!
+//! | file | provides |
+//! |---|---|
+//! | `connection` | which registry a command uses, and schemas from files |
+//! | `records` | encoding and decoding records |
+
+mod connection;
+mod records;
+
+use ottla_registry::api::{self, Call};
+use ottla_registry::{Format, Registry};
+pub(crate) use records::{Decoder, Encoder};
+use serde_json::{Value, json};
+
+use crate::kit::{Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on};
+
+/// The definition of `ottla schemas`.
+pub const TOOL: Tool =
+    Tool { name: "schemas", about: "Register, check, show and delete schemas", spec, run };
+
+const ACTIONS: &[&str] = &["list", "describe", "register", "check", "delete", "config"];
+
+/// The options that only some actions take.
+const OPTIONS: [(&str, &[&str]); 9] = [
+    ("file", &["register", "check"]),
+    ("type", &["register", "check"]),
+    ("reference", &["register", "check"]),
+    ("schema-version", &["describe", "check", "delete"]),
+    ("id", &["describe"]),
+    ("deleted", &["list", "describe"]),
+    ("permanent", &["delete"]),
+    ("compatibility", &["config"]),
+    ("mode", &["config"]),
+];
+
+fn spec() -> Spec {
+    Spec::joptsimple()
+        .example("register orders-value --file order.avsc")
+        .examples(&["list", "describe orders-value", "config orders-value --compatibility FULL"])
+        .verbs(ACTIONS, "subject")
+        .flag("list", "List the subjects, or those that start with a name.")
+        .flag("describe", "Print a schema.")
+        .flag("register", "Add the schema in --file to the subject.")
+        .flag("check", "Fail unless the subject would accept the schema in --file.")
+        .flag("delete", "Delete the subject, or one version. Records can still be decoded.")
+        .flag("config", "Show or set the level and the mode; without a subject, the defaults.")
+        .value("subject", Kind::Text, "name", "The subject, such as TOPIC-value.")
+        .value("file", Kind::File, "path", "A .avsc, .proto or .json file.")
+        .value("type", Kind::Text, "avro|protobuf|json", "The format, if the name does not tell.")
+        .value("reference", Kind::Text, "name=subject[:version]", "A schema it uses; repeatable.")
+        .value("schema-version", Kind::Text, "number", "One version, or latest.")
+        .value("id", Kind::Integer, "id", "The schema to print, instead of a subject.")
+        .flag("deleted", "Include what is deleted, but not permanently.")
+        .flag("permanent", "Erase what is already deleted. Its records become unreadable.")
+        .value("compatibility", Kind::Text, "level", "BACKWARD, FORWARD, FULL, NONE or default.")
+        .more("The first three also with _TRANSITIVE, which checks all versions.")
+        .value("mode", Kind::Text, "mode", "READWRITE, READONLY, IMPORT or default.")
+        .schema_registry()
+        .bootstrap()
+        .command_config()
+        .yes()
+        .output()
+}
+
+fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
+    given.require_one(ACTIONS)?;
+    let action = *ACTIONS.iter().find(|it| given.has(it)).unwrap_or(&"list");
+    for (option, _) in OPTIONS.iter().filter(|(_, actions)| !actions.contains(&action)) {
+        given.exclude(action, &[option])?;
+    }
+    given.exclude("id", &["subject", "schema-version"])?;
+    if !["list", "config"].contains(&action) && !given.has("id") {
+        given.require(&["subject"])?;
+    }
+    given.output()?;
+    let subject = given.value("subject")?.unwrap_or_default();
+    let version = given.value("schema-version")?;
+    let command = Command { given, registry: given.registry()?, subject, version };
+    let (value, text) = block_on(async {
+        match action {
+            "list" => command.list().await,
+            "describe" => command.describe().await,
+            "register" => command.register().await,
+            "check" => command.check().await,
+            "delete" => command.delete().await,
+            _ => command.config().await,
+        }
+    })?;
+    given.report(&value, text.trim_end(), out)?;
+    if value["is_compatible"] == false { Err(Stop::Exit(1)) } else { Ok(()) }
+}
+
+/// The result for `--output`, and as text.
+type Outcome = Result<(Value, String), Stop>;
+
+struct Command<'a> {
+    given: &'a ParsedArgs,
+    registry: Registry,
+    subject: &'a str,
+    version: Option<&'a str>,
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+impl Command<'_> {
+    async fn call(&self, call: Call) -> Result<Value, Stop> {
+        self.registry.call(call).await.map_err(Stop::error)
+    }
+
+    async fn list(&self) -> Outcome {
+        let mut call = api::SCHEMAS.call().with("deleted", self.given.has("deleted"));
+        if !self.subject.is_empty() {
+            call = call.with("subjectPrefix", self.subject);
+        }
+        let all = self.call(call).await?;
+        let all = all.as_array().map_or(&[][..], Vec::as_slice);
+        let width = all.iter().map(|it| text(&it["subject"]).len()).fold(7, usize::max);
+        let mut table = format!("{:width$}  TYPE      LATEST-ID  VERSIONS\n", "SUBJECT");
+        let mut rows = Vec::new();
+        for versions in all.chunk_by(|one, next| one["subject"] == next["subject"]) {
+            let latest = &versions[versions.len() - 1];
+            let (subject, id) = (text(&latest["subject"]), latest["id"].as_i64().unwrap_or(-1));
+            let kind = latest["schemaType"].as_str().unwrap_or("AVRO");
+            let numbers: Vec<_> = versions.iter().map(|it| &it["version"]).collect();
+            let list = numbers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+            table += &format!("{subject:width$}  {kind:8}  {id:<9}  {list}\n");
+            rows.push(json!({"subject": subject, "type": kind, "id": id, "versions": numbers}));
+        }
+        if rows.is_empty() {
+            table = "There are no subjects. Add one with `ottla schemas register`.".to_owned();
+        }
+        Ok((rows.into(), table))
+    }
+
+    async fn describe(&self) -> Outcome {
+        let call = match self.given.value("id")? {
+            Some(id) => api::BY_ID.call().with("id", id),
+            None => api::VERSION.of(self.subject).with("version", self.version.unwrap_or("latest")),
+        };
+        let found = self.call(call.with("deleted", self.given.has("deleted"))).await?;
+        let schema = text(&found["schema"]).to_owned();
+        Ok((found, schema))
+    }
+
+    fn definition(&self) -> Result<Value, Stop> {
+        self.given.require(&["file"])?;
+        let format = self.given.value("type")?.map(str::parse::<Format>).transpose();
+        let path = self.given.value("file")?.unwrap_or_default();
+        let mut definition = connection::read(path, format.map_err(Stop::error)?)?;
+        definition.references =
+            self.given.values("reference").into_iter().map(connection::reference).collect();
+        Ok(json!(definition))
+    }
+
+    async fn register(&self) -> Outcome {
+        let (subject, body) = (self.subject, self.definition()?);
+        let mut found = self.call(api::REGISTER.of(subject).body(body.clone())).await?;
+        // Other registries answer with the id alone.
+        if found["version"].is_null() {
+            found = self.call(api::LOOKUP.of(subject).body(body)).await?;
+        }
+        let (version, id, place) = (&found["version"], &found["id"], self.given.context_suffix());
+        let sentence =
+            format!("The schema is version {version} of {subject}{place}, with id {id}.");
+        Ok((json!({"subject": subject, "version": version, "id": id}), sentence))
+    }
+
+    async fn check(&self) -> Outcome {
+        let call = match self.version {
+            Some(version) => api::TEST_VERSION.of(self.subject).with("version", version),
+            None => api::TEST.of(self.subject),
+        };
+        let verdict = self.call(call.with("verbose", true).body(self.definition()?)).await?;
+        let not = if verdict["is_compatible"] == true { "" } else { "not " };
+        let mut lines = format!("The schema is {not}compatible with {}.", self.subject);
+        lines.extend(
+            verdict["messages"].as_array().into_iter().flatten().flat_map(|it| ["\n  ", text(it)]),
+        );
+        Ok((verdict, lines))
+    }
+
+    async fn delete(&self) -> Outcome {
+        let Self { given, subject, .. } = *self;
+        let (call, what) = match self.version {
+            Some(it) => (
+                api::DELETE_VERSION.of(subject).with("version", it),
+                format!("version {it} of {subject}"),
+            ),
+            None => (api::DELETE_SUBJECT.of(subject), format!("the subject {subject}")),
+        };
+        let what = if given.has("permanent") { what + " permanently" } else { what };
+        // A registry that the command line names need not belong to any cluster that it knows.
+        if !given.has("schema-registry") {
+            given.confirm(&given.admin()?, &format!("Delete {what}")).await?;
+        }
+        let deleted = self.call(call.with("permanent", given.has("permanent"))).await?;
+        let versions = if deleted.is_array() { deleted } else { json!([deleted]) };
+        let sentence = format!("Deleted {what}{}.", given.context_suffix());
+        Ok((json!({"subject": subject, "versions": versions}), sentence))
+    }
+
+    async fn config(&self) -> Outcome {
+        let (levels, modes) = match self.subject {
+            "" => (
+                [&api::GLOBAL_LEVEL, &api::SET_GLOBAL_LEVEL, &api::RESET_GLOBAL_LEVEL],
+                [&api::GLOBAL_MODE, &api::SET_GLOBAL_MODE, &api::RESET_GLOBAL_MODE],
+            ),
+            _ => (
+                [&api::LEVEL, &api::SET_LEVEL, &api::RESET_LEVEL],
+                [&api::MODE, &api::SET_MODE, &api::RESET_MODE],
+            ),
+        };
+        let mut settings = [("mode", modes), ("compatibility", levels)];
+        // The level cannot change in a read-only mode.
+        if self.given.value("mode")?.is_some_and(|it| it.to_uppercase().starts_with("READONLY")) {
+            settings.reverse();
+        }
+        let mut shown = json!({});
+        for (name, endpoints) in settings {
+            let [get, set, reset] = endpoints.map(|it| it.of(self.subject));
+            if let Some(value) = self.given.value(name)? {
+                self.call(if value == "default" { reset } else { set.body(json!({name: value})) })
+                    .await?;
+            }
+            let now = self.call(get.with("defaultToGlobal", true)).await?;
+            shown[name] = now.get("compatibilityLevel").unwrap_or(&now[name]).clone();
+        }
+        let (level, mode) = (text(&shown["compatibility"]), text(&shown["mode"]));
+        let lines = format!("Compatibility: {level}\nMode:          {mode}");
+        Ok((shown, lines))
+    }
+}

@@ -1,0 +1,135 @@
+//! Converts the JSON lines of `ottla produce` to records, and the records of `ottla consume` back.
+
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_client::{ConsumerRecord, Header, NewRecord};
+use ottla_registry::{Framed, JsonStyle, Part, Registry, RegistryError, Schema, SchemaId};
+
+use super::connection::{format_of, read, versioned};
+use crate::kit::{ParsedArgs, Stop};
+
+/// Binary keys that only look as if they had a schema id can name any number of them.
+const MAX_CACHED: usize = 10_000;
+
+/// Encodes the keys or the values.
+pub(crate) struct Encoder {
+    part: Part,
+    id: i32,
+    schema: Arc<Schema>,
+    message: Option<String>,
+}
+
+impl Encoder {
+    /// The encoders that `--key-schema` and `--schema` ask for.
+    pub(crate) async fn all(given: &ParsedArgs, topic: &str) -> Result<Vec<Self>, Stop> {
+        let mut all = Vec::new();
+        for (part, option) in [(Part::Key, "key-schema"), (Part::Value, "schema")] {
+            let Some(text) = given.value(option)? else { continue };
+            let (registry, subject) = (given.registry()?, part.subject(topic));
+            let (source, message) = text
+                .rsplit_once('#')
+                .map_or((text, None), |(it, name)| (it, Some(name.to_owned())));
+            let id = match (source.parse(), versioned(source)) {
+                (Ok(id), _) => Ok(id),
+                _ if format_of(source).is_some() => {
+                    registry.register(&subject, &read(source, None)?).await
+                }
+                (_, ("latest", None)) => registry.version(&subject, None).await.map(|it| it.id),
+                (_, (subject, version)) => registry.version(subject, version).await.map(|it| it.id),
+            };
+            let failed = |error| Stop::error(format!("--{option}: {error}"));
+            let id = id.map_err(failed)?;
+            all.push(Self {
+                part,
+                id,
+                schema: registry.schema(id).await.map_err(failed)?,
+                message,
+            });
+        }
+        Ok(all)
+    }
+
+    pub(crate) fn encode(&self, record: &mut NewRecord) -> Result<(), String> {
+        let part = self.part;
+        let slot = if part == Part::Key { &mut record.key } else { &mut record.value };
+        let Some(text) = slot else { return Ok(()) };
+        let json =
+            serde_json::from_slice(text).map_err(|it| format!("the {part} is not JSON: {it}"))?;
+        let bytes = self.schema.encode(self.id, &json, JsonStyle::Plain, self.message.as_deref());
+        *text = bytes.map_err(|error| format!("invalid {part}: {error}"))?.into();
+        Ok(())
+    }
+}
+
+/// Replaces each key and value that has a schema with its JSON.
+pub(crate) struct Decoder {
+    registry: Registry,
+    /// Whether the user asked for decoding, so that a failure matters.
+    is_explicit: bool,
+    /// Whether the registry has failed, and records are printed as they are.
+    has_given_up: bool,
+    schemas: BTreeMap<SchemaId, Result<Arc<Schema>, RegistryError>>,
+}
+
+impl Decoder {
+    /// Scripts get the bytes unless they ask, and people at a terminal get JSON.
+    pub(crate) fn of(given: &ParsedArgs) -> Result<Option<Self>, Stop> {
+        given.exclude("raw", &["decode", "schema-registry"])?;
+        let is_explicit = given.has("decode") || given.has("schema-registry");
+        let expects_bytes = ["raw", "formatter", "key-deserializer", "value-deserializer"];
+        if !is_explicit
+            && (!io::stdout().is_terminal() || expects_bytes.iter().any(|it| given.has(it)))
+        {
+            return Ok(None);
+        }
+        let (registry, schemas) = (given.registry()?, BTreeMap::new());
+        Ok(Some(Self { registry, is_explicit, has_given_up: false, schemas }))
+    }
+
+    /// What does not decode stays as it is. Fails if the registry cannot be asked.
+    pub(crate) async fn decode(&mut self, records: &mut [ConsumerRecord]) -> Result<(), Stop> {
+        for ConsumerRecord { topic, partition, offset, key, value, headers, .. } in records {
+            for (part, bytes) in [(Part::Key, key), (Part::Value, value)] {
+                let Some(bytes) = bytes.as_mut().filter(|_| !self.has_given_up) else { continue };
+                let Err(error) = self.replace(part, bytes, headers).await else { continue };
+                match (error.status(), self.is_explicit) {
+                    (404 | 422, true) if part == Part::Value => {
+                        eprintln!(
+                            "WARN cannot decode offset {offset} of {topic}-{partition}: {error}"
+                        );
+                    }
+                    (404 | 422, _) => {}
+                    (_, true) => return Err(Stop::error(error)),
+                    (_, false) => {
+                        eprintln!("WARN records are not decoded: {error}");
+                        self.has_given_up = true;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn replace(
+        &mut self,
+        part: Part,
+        bytes: &mut Bytes,
+        headers: &[Header],
+    ) -> Result<(), RegistryError> {
+        let header = headers.iter().rfind(|it| it.key == part.header());
+        let Some(framed) = Framed::parse(bytes, header.and_then(|it| it.value.as_deref())) else {
+            return Ok(());
+        };
+        if !self.schemas.contains_key(&framed.id) {
+            if self.schemas.len() >= MAX_CACHED {
+                self.schemas.clear();
+            }
+            self.schemas.insert(framed.id, self.registry.schema(framed.id).await);
+        }
+        *bytes = self.schemas[&framed.id].clone()?.decode(&framed, JsonStyle::Plain)?.into();
+        Ok(())
+    }
+}
