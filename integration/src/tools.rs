@@ -214,6 +214,15 @@ pub fn browser_script(file: &str) -> Result<Command, Missing> {
     Ok(command)
 }
 
+/// A command that runs Apache Avro's compatibility check on a file of schema pairs.
+pub fn avro_checker() -> Result<Command, Missing> {
+    let jars = maven_jars("avro", "avro/pom.xml", &[])?;
+    let mut command = Command::new("java");
+    command.args(["-XX:TieredStopAtLevel=1", "-cp"]).arg(jars.join("*"));
+    command.arg(sources().join("avro/Checker.java"));
+    Ok(command)
+}
+
 /// kcat, from the system's packages.
 pub fn kcat() -> Result<Command, Missing> {
     static FOUND: OnceLock<Result<(), Missing>> = OnceLock::new();

@@ -1,6 +1,7 @@
 // Go clients under test: JSON commands on standard input, JSON events on standard output.
 //
 //	clients franz-go|sarama|kafka-go HOST:PORT
+//	clients registry URL HOST:PORT
 //
 // CLIENT_PROPERTIES may name a file with TLS and SASL settings, under librdkafka's names.
 package main
@@ -230,6 +231,10 @@ func run(client library, c command, commands <-chan command) (fields, error) {
 }
 
 func main() {
+	if os.Args[1] == "registry" {
+		useRegistry(os.Args[2], os.Args[3])
+		return
+	}
 	if len(os.Args) != 3 {
 		fmt.Fprintln(os.Stderr, "usage: clients franz-go|sarama|kafka-go HOST:PORT")
 		os.Exit(2)

@@ -72,6 +72,8 @@ mod resource_limits;
 mod restored_voter;
 mod rolling;
 mod sasl;
+#[cfg(test)]
+mod schemas;
 mod settings;
 mod start;
 mod start_errors;

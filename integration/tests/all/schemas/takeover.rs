@@ -1,0 +1,47 @@
+//! A topic `_schemas` that Karapace wrote gives the same answers here.
+
+use std::time::Duration;
+
+use ottla_integration::{OttlaOptions, wait_for};
+use serde_json::Value;
+
+use super::{cli, fixed, json_lines};
+
+fn includes(found: &Value, expected: &Value) -> bool {
+    match (found, expected) {
+        (_, Value::Object(fields)) => fields.iter().all(|(name, it)| includes(&found[name], it)),
+        (Value::Array(found), Value::Array(all)) => {
+            found.len() == all.len() && all.iter().all(|it| found.contains(it))
+        }
+        _ => found == expected,
+    }
+}
+
+#[test]
+fn karapaces_topic_keeps_its_answers_and_ids_with_either_tombstone() {
+    let broker = OttlaOptions::default().with_http().start();
+    let (http, at) = (broker.http(), &broker.bootstrap());
+    for tombstone in ["", "NULL"] {
+        wait_for("an empty registry", Duration::from_secs(60), || {
+            (http.get("/subjects").body == "[]").then_some(())
+        });
+        let mut lines = String::new();
+        for record in json_lines(include_str!("../../../fixtures/karapace-records.jsonl")) {
+            let value = record["value"].as_str().filter(|it| !it.is_empty()).unwrap_or(tombstone);
+            lines.extend([record["key"].as_str().unwrap(), "|", value, "\n"]);
+        }
+        cli(at, "produce _schemas --key-separator | --reader-property null.marker=NULL", &lines)
+            .unwrap();
+        for answer in json_lines(include_str!("../../../fixtures/karapace-answers.jsonl")) {
+            let found = http.get(answer["get"].as_str().unwrap());
+            let is_same =
+                answer["status"] == found.status && includes(&found.json(), &answer["body"]);
+            assert!(is_same, "{answer}: {}", found.body);
+        }
+        let mark = cli(at, "consume _schemas --max-messages 21 --timeout-ms 60000", "").unwrap();
+        assert!(mark.ends_with("{\"ottla.max.id\":10}\n"), "{mark}");
+        assert_eq!(http.post("/subjects/new/versions", &fixed(1)).ok()["id"], 11);
+        assert!(cli(at, "topics --describe --topic _schemas", "").unwrap().contains("=compact"));
+        cli(at, "topics --delete --topic _schemas", "").unwrap();
+    }
+}
