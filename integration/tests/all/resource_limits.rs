@@ -173,7 +173,7 @@ impl SmallDisk {
     }
 
     /// The path of `name` on the disk, as reachable from this process.
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         let dir = self.dir.path().display();
         PathBuf::from(format!("/proc/{}/root{dir}", self.holder.id())).join(name)
     }

@@ -151,6 +151,5 @@ async fn assert_exact(client: &Client, orders: usize) {
 }
 
 async fn members(client: &Client) -> usize {
-    tokio::time::sleep(Duration::from_millis(200)).await;
     client.admin().await.unwrap().describe_group("shop").await.unwrap().members.len()
 }

@@ -68,6 +68,34 @@ async fn async_calls_keep_their_order_and_time_out() {
 }
 
 #[actix::test]
+async fn a_join_waits_for_rows_that_were_written_while_its_table_was_paused() {
+    let (_broker, client, input) = broker().await;
+    let rows = client.topic::<String, String>("rows").create(2).await.unwrap();
+    let record = |topic: &str, value: &'static str, time: i64| NewRecord {
+        timestamp: Some(ottla_runtime::now().wall_ms - 3_600_000 + time * 600_000),
+        ..NewRecord::new(topic, value).with_key("a")
+    };
+    for (topic, value, time) in [("input", "slow", 1), ("rows", "old", 2), ("input", "", 4)] {
+        client.send(record(topic, value, time)).await.unwrap();
+    }
+    let (app, writer) = (Topology::new("paused"), client.clone());
+    let stream = app.stream(&input);
+    stream.filter(|_, value| value == "slow").map_async(AsyncLimits::new(1), move |_, _| {
+        let writer = writer.clone();
+        async move {
+            // A task that is held up for this long has its inputs paused.
+            tokio::time::sleep(Duration::from_millis(500)).await;
+            writer.send(record("rows", "new", 3)).await.map(drop)
+        }
+    });
+    stream.join("join", &app.table("rows", &rows), |_, row| row.clone()).to("out");
+    let running = app.start(&client).await.unwrap();
+    catch_up(&running).await;
+    assert_eq!(values::<String>(&client, "out").await, ["new"]);
+    running.stop().await.unwrap();
+}
+
+#[actix::test]
 async fn an_idle_task_closes_its_last_window() {
     let (_broker, client, input) = broker().await;
     input.send_all([("a", "99999999999999"), ("a", "1"), ("a", "2")]).await.unwrap();

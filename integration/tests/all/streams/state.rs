@@ -9,6 +9,7 @@ use ottla_client::{NewRecord, Offset, TransactionConfig};
 use ottla_streams::TaskPhase;
 
 use super::*;
+use crate::resource_limits::SmallDisk;
 
 fn restored(running: &Streams) -> i64 {
     running.tasks().iter().map(|task| task.restored).sum()
@@ -47,6 +48,27 @@ async fn state_beyond_the_budget_is_kept_on_disk_and_rebuilt_after_damage() {
         assert_eq!(restored(&running) <= 2, round == 1, "round {round}");
         running.stop().await.unwrap();
     }
+}
+
+#[actix::test]
+async fn a_disk_with_room_for_the_state_but_not_for_its_compaction_stops_the_instance() {
+    let Some(disk) = SmallDisk::mount() else { return };
+    let (_broker, client, input) = broker().await;
+    std::fs::write(disk.path("ballast"), vec![0; 8 << 20]).unwrap();
+    input.send_all((0..700).map(|it| (it.to_string(), "x".repeat(10_000)))).await.unwrap();
+    let app = Topology::new("full").memory_budget(1 << 20).state_dir(disk.path("state"));
+    let table = app.table("rows", &input);
+    let running = app.start(&client).await.unwrap();
+    let error = tokio::time::timeout(TIMEOUT, running.stopped()).await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("No space left"), "{error}");
+
+    std::fs::remove_file(disk.path("ballast")).unwrap();
+    let running = app.memory_budget(64 << 20).start(&client).await.unwrap();
+    catch_up(&running).await;
+    assert_eq!(running.table(&table).range(.., usize::MAX).await.unwrap().len(), 700);
+    assert!(restored(&running) < 200, "the local state was lost: {:?}", running.tasks());
+    // The last checkpoint may fill the disk again.
+    _ = running.stop().await;
 }
 
 #[actix::test]
