@@ -1,1 +1,39 @@
 //! The connector runtime behind `ottla::connect`.
+//!
+//! ```text
+//! Source ─► transforms ─► converters ─► one transaction with its offsets ─► topics
+//! topics ─► converters ─► transforms ─► Sink ─► the offsets of the group connect-NAME
+//! ```
+//!
+//! A [`Worker`] keeps the connectors' settings in a compacted topic, shares their tasks with the
+//! other members of a consumer group, and runs each on a thread of the client's task runtime.
+
+mod allowed;
+mod builtin;
+mod config;
+mod convert;
+mod data;
+mod error;
+mod plugin;
+mod secret;
+mod setting;
+mod sink;
+mod source;
+mod status;
+mod task;
+mod transform;
+mod worker;
+
+pub use config::{Config, Properties};
+pub use data::{Data, Field, Record, Schema, Text, Type, Value, View};
+pub use error::{Error, ErrorKind, Problem, Result};
+pub use plugin::Plugins;
+pub use secret::{SECRET_KEY, new_secret_key};
+pub use setting::Setting;
+pub use sink::{Offsets, Sink, SinkRecord};
+pub use source::{Commits, Source, SourceContext};
+pub use status::{Progress, State, TaskStatus};
+pub use worker::{
+    ConnectorStatus, Creator, Host, OffsetEntry, Submission, Worker, WorkerBuilder, WorkerError,
+    merge_json,
+};

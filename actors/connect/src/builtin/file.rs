@@ -1,0 +1,165 @@
+//! The file source, which sends each line as a string, and the file sink, which appends each value
+//! as a line.
+
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::cursor::{MAX_LINE_BYTES, Next, open};
+use super::tail::{self, Followed, Tail};
+use crate::{
+    Config, Error, Offsets, Problem, Record, Result, Setting, Sink, SinkRecord, Source,
+    SourceContext, Text,
+};
+
+const SCAN_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(crate) struct FileSource;
+
+impl Source for FileSource {
+    const CLASSES: &[&str] = &["org.apache.kafka.connect.file.FileStreamSourceConnector"];
+    const SETTINGS: &[Setting] = &[
+        Setting::path("file", "The file to follow, or a pattern such as /var/log/*.log.")
+            .required(),
+        Setting::string("topic", "The topic for the lines.").required(),
+    ];
+
+    async fn validate(config: &Config) -> Vec<Problem> {
+        let path = Path::new(config.string("file"));
+        let error = open(config, path, File::options().read(true)).err().filter(|_| path.exists());
+        tail::pattern(config)
+            .err()
+            .into_iter()
+            .chain(error.map(|it| Problem::new("file", it)))
+            .collect()
+    }
+
+    async fn run(config: &Config, context: &mut SourceContext) -> Result<()> {
+        let (mut tail, topic) =
+            (Tail::new(config, context.offsets())?, config.string("topic").into());
+        loop {
+            let started = Instant::now();
+            let is_settled = tail.scan()?;
+            // Scans of many files take a small share of the time.
+            let pause = (started.elapsed() * 10).clamp(SCAN_INTERVAL, 20 * SCAN_INTERVAL);
+            context.ready();
+            context.warn(warning(config, &tail).as_deref());
+            if is_settled {
+                send_backlog(&mut tail, &topic, context).await?;
+            }
+            sleep(pause).await;
+        }
+    }
+}
+
+fn warning(config: &Config, tail: &Tail<'_>) -> Option<String> {
+    if tail.files.is_empty() {
+        return Some(format!("no file matches {} on this worker", config.string("file")));
+    }
+    let path = tail.lost.as_ref()?.display();
+    Some(format!(
+        "{path} was replaced, and no uncompressed copy is left: its last lines may be missing"
+    ))
+}
+
+async fn send_backlog(
+    tail: &mut Tail<'_>,
+    topic: &Text,
+    context: &mut SourceContext,
+) -> Result<()> {
+    for (id, length) in tail.backlog()? {
+        while let Some(file) = tail.files.get_mut(&id).filter(|it| it.mark.position < length)
+            && send_lines(file, topic, context).await?
+        {
+            tail.save(|partition, offset| context.set_offset(partition, offset));
+            context.checkpoint().await?;
+        }
+    }
+    tail.save(|partition, offset| context.set_offset(partition, offset));
+    context.checkpoint().await.map(drop)
+}
+
+/// Sends the lines of one read, and returns whether the position has moved.
+async fn send_lines(
+    file: &mut Followed,
+    topic: &Text,
+    context: &mut SourceContext,
+) -> Result<bool> {
+    let (position, next) = (file.mark.position, file.next()?);
+    let path = file.path.display();
+    let text = match next {
+        Next::End => return Ok(false),
+        Next::TooLong => {
+            let reason =
+                format!("{path}: the line at byte {position} exceeds {MAX_LINE_BYTES} bytes");
+            return context.reject(Error::bad_record(reason)).map(|()| true);
+        }
+        Next::Lines(it) if position == 0 && matches!(*it, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) => {
+            return Err(Error::fatal(format!("{path} is UTF-16: convert it to UTF-8")));
+        }
+        Next::Lines(bytes) => Text::lossy(bytes),
+    };
+    for line in text.strip_prefix('\u{feff}').filter(|_| position == 0).unwrap_or(&text).lines() {
+        if context.is_full() {
+            context.flush().await?;
+        }
+        context.send(Record::new(topic.clone(), text.slice_ref(line)))?;
+    }
+    Ok(true)
+}
+
+pub(crate) struct FileSink(Config);
+
+impl Sink for FileSink {
+    const CLASSES: &[&str] = &["org.apache.kafka.connect.file.FileStreamSinkConnector"];
+    const SETTINGS: &[Setting] = &[Setting::path("file", "The file to append to.")];
+
+    async fn validate(config: &Config) -> Vec<Problem> {
+        let reason = match config.get("file").map(Path::new) {
+            None => config.allowed.as_ref().map(|_| "a value is required".to_owned()),
+            Some(_) if config.get("ottla.worker").is_some() => None,
+            Some(path) if path.exists() => {
+                open(config, path, File::options().append(true)).err().map(|it| it.to_string())
+            }
+            Some(path) => {
+                (!path.with_file_name(".").is_dir()).then(|| "create its directory".into())
+            }
+        };
+        Vec::from_iter(reason.map(|reason| Problem::new("file", reason)))
+    }
+
+    async fn start(config: &Config) -> Result<Self> {
+        Ok(Self(config.clone()))
+    }
+
+    async fn put(&mut self, records: &[SinkRecord], _: &Offsets) -> Result<()> {
+        let mut lines = Vec::new();
+        for SinkRecord { record, .. } in records {
+            record.value.view().write_plain(&mut lines);
+            lines.push(b'\n');
+        }
+        let Some(path) = self.0.get("file").map(Path::new) else {
+            return Ok(std::io::stdout().write_all(&lines)?);
+        };
+        // Opening the file for each batch follows its rotation.
+        let file = open(&self.0, path, File::options().read(true).append(true).create(true))?;
+        append(&file, path, &lines).map_err(|error| Error::from(error).within(path.display()))
+    }
+}
+
+fn append(mut file: &File, path: &Path, lines: &[u8]) -> std::io::Result<()> {
+    file.lock()?;
+    let (length, mut last) = (file.metadata()?.len(), [b'\n']);
+    file.read_at(&mut last, length.saturating_sub(1))?;
+    if length == 0 {
+        File::open(path.with_file_name("."))?.sync_all()?;
+    } else if last != [b'\n'] {
+        // A crash has cut the last line short.
+        file.write_all(b"\n")?;
+    }
+    file.write_all(lines).and_then(|()| file.sync_data()).inspect_err(|_| _ = file.set_len(length))
+}

@@ -1,0 +1,313 @@
+//! The HTTP sink, under the settings of Confluent's and Aiven's connectors.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName, HeaderValue, RETRY_AFTER};
+use hyper::{HeaderMap, Request, Response, Uri};
+use ottla_client::{ClientConfig, Security};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use tokio::time::timeout;
+
+use super::http_client::HttpClient;
+use crate::data::parse;
+use crate::data::print::Style;
+use crate::{Config, Error, Offsets, Problem, Record, Result, Setting, Sink, SinkRecord, Value};
+
+const URL: &str = "http.api.url";
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
+/// Settings of the other connectors that would change where or what this one sends.
+const UNSUPPORTED: [&str; 4] = ["http.proxy.", "oauth2.", "regex.patterns", "batch.key.pattern"];
+
+pub(crate) struct HttpSink {
+    config: Config,
+    client: HttpClient,
+    /// The URL's path and query, with their placeholders.
+    target: String,
+    headers: HeaderMap,
+}
+
+impl Sink for HttpSink {
+    const CLASSES: &[&str] = &[
+        "io.confluent.connect.http.HttpSinkConnector",
+        "io.aiven.kafka.connect.http.HttpSinkConnector",
+    ];
+    const SETTINGS: &[Setting] = &[
+        Setting::string(URL, "The URL. Its path and query may hold ${topic} and ${key}.")
+            .required()
+            .aliases(&["http.url"]),
+        Setting::string("request.method", "The method.")
+            .default("POST")
+            .one_of(&["POST", "PUT", "PATCH"]),
+        Setting::string("request.body.format", "Lines of text, or a JSON array.")
+            .default("string")
+            .one_of(&["string", "json"]),
+        Setting::int("batch.max.size", "The most records in a request.").range(1, 1_000_000),
+        Setting::boolean("batching.enabled", "Whether that is 500 by default, and not 1."),
+        Setting::boolean("batch.json.as.array", "Whether one record is an array too.")
+            .default("true"),
+        Setting::password("headers", "Headers, as Name:value|Name:value."),
+        Setting::string("header.separator", "What separates those.").default("|"),
+        Setting::password("http.headers.additional", "Headers, as Name:value,Name:value."),
+        Setting::password("http.headers.authorization", "The Authorization header."),
+        Setting::string("http.headers.content.type", "The Content-Type header."),
+        Setting::string("auth.type", "The kind of login.")
+            .aliases(&["http.authorization.type"])
+            .one_of(&["NONE", "BASIC", "static"]),
+        Setting::string("connection.user", "The user for BASIC."),
+        Setting::password("connection.password", "The password for BASIC."),
+        Setting::string("behavior.on.null.values", "What a tombstone does.")
+            .default("ignore")
+            .one_of(&["ignore", "log", "delete", "fail"]),
+        Setting::int("http.request.timeout.ms", "The time limit of a request.").range(1, 240_000),
+        Setting::int("http.timeout", "The same in seconds.").default("30").range(1, 240),
+        Setting::int("retry.backoff.ms", "The shortest wait before a retry.").range(0, 3_600_000),
+    ];
+
+    async fn validate(config: &Config) -> Vec<Problem> {
+        Vec::from_iter(Self::new(config).err())
+    }
+
+    async fn start(config: &Config) -> Result<Self> {
+        Ok(Self::new(config)?)
+    }
+
+    fn max_batch(&self) -> usize {
+        match (self.config.get("batching.enabled"), self.config.int("batch.max.size")) {
+            (Some("true"), 0) => 500,
+            (Some("false"), _) | (_, 0) => 1,
+            (_, size) => size as usize,
+        }
+    }
+
+    async fn put(&mut self, records: &[SinkRecord], _: &Offsets) -> Result<()> {
+        let mut routed = Vec::new();
+        for SinkRecord { record, offset, .. } in records {
+            match (record.value.value.is_null(), self.config.string("behavior.on.null.values")) {
+                (true, "ignore") => {}
+                (true, "log") => {
+                    tracing::info!(topic = &*record.topic, offset, "skipping a tombstone")
+                }
+                (true, "fail") => return Err(Error::bad_record("the value is null")),
+                (is_delete, _) => routed.push(((self.target_of(record)?, is_delete), record)),
+            }
+        }
+        for run in routed.chunk_by(|a, b| a.0 == b.0) {
+            let (target, is_delete) = &run[0].0;
+            let request = Request::builder().uri(target);
+            let request = if *is_delete {
+                request.method("DELETE").body(Vec::new())
+            } else {
+                let body = self.body(&Vec::from_iter(run.iter().map(|(_, record)| *record)));
+                request.method(self.config.string("request.method")).body(body)
+            };
+            self.send(request.map_err(Error::bad_record)?).await?;
+        }
+        Ok(())
+    }
+}
+
+impl HttpSink {
+    fn new(config: &Config) -> Result<Self, Problem> {
+        let mut given = config.iter().filter(|(_, value)| !value.is_empty());
+        if let Some((key, _)) =
+            given.find(|(key, _)| UNSUPPORTED.iter().any(|it| key.starts_with(it)))
+        {
+            return Err(Problem::new(key, "not supported: remove it"));
+        }
+        let invalid =
+            || Problem::new(URL, "give an http or https URL with a fixed host and no login");
+        let (scheme, rest) = config.string(URL).split_once("://").ok_or_else(invalid)?;
+        let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        let uri: Uri = config.string(URL).parse().map_err(|_| invalid())?;
+        let host = uri
+            .host()
+            .filter(|it| !it.is_empty() && !authority.contains('@'))
+            .ok_or_else(invalid)?;
+        let (protocol, port) = match scheme {
+            "http" => ("PLAINTEXT", 80),
+            "https" => ("SSL", 443),
+            _ => return Err(invalid()),
+        };
+        let port = if host == authority { port } else { uri.port_u16().ok_or_else(invalid)? };
+        let tls = config.section("https");
+        tls.check_locations()?;
+        let pairs = tls.iter().filter(|(key, _)| key.starts_with("ssl."));
+        let security = Security::from_properties(pairs.chain([("security.protocol", protocol)]));
+        let security = security.map_err(|error| Problem::new("https.ssl", error))?;
+        Ok(Self {
+            client: HttpClient::new(
+                ClientConfig::new("").with_security(&security).transport,
+                host,
+                port,
+            ),
+            target: format!("/{}", target.strip_prefix('/').unwrap_or(target)),
+            headers: headers(config, authority)?,
+            config: config.clone(),
+        })
+    }
+
+    fn target_of(&self, record: &Record) -> Result<String> {
+        let mut target = self.target.clone();
+        let key = record.key.view().to_plain().unwrap_or_default();
+        for (placeholder, text) in [("${topic}", record.topic.as_bytes()), ("${key}", &key)] {
+            // Such a path would name the collection or its parent.
+            if target.contains(placeholder) && matches!(text, b"" | b"." | b"..") {
+                return Err(Error::bad_record(format!("{placeholder} is empty or only dots")));
+            }
+            target = target.replace(placeholder, &percent_encode(text, RESERVED).to_string());
+        }
+        Ok(target)
+    }
+
+    fn body(&self, records: &[&Record]) -> Vec<u8> {
+        let config = &self.config;
+        let is_json = config.string("request.body.format") == "json";
+        let [prefix, separator, suffix] = match is_json {
+            true if records.len() > 1 || config.boolean("batch.json.as.array") => ["[", ",", "]"],
+            true => [""; 3],
+            false => {
+                // Confluent's connector separates by commas, and Aiven's ends each line.
+                let end = if config.boolean("batching.enabled") { "\n" } else { "" };
+                let between = if config.get("http.url").is_some() { "\n" } else { "," };
+                [("batch.prefix", ""), ("batch.separator", between), ("batch.suffix", end)]
+                    .map(|(key, default)| config.written(key).unwrap_or(default))
+            }
+        };
+        let mut body = Vec::new();
+        for (index, Record { value, .. }) in records.iter().enumerate() {
+            body.extend(if index == 0 { prefix } else { separator }.bytes());
+            let is_document = matches!(&value.value, Value::String(text)
+                if text.starts_with(['{', '[']) && parse::value(text, None).is_ok());
+            if is_json && !is_document {
+                Style::READABLE.write(value.view(), &mut body);
+            } else {
+                value.view().write_plain(&mut body);
+            }
+        }
+        body.extend(suffix.bytes());
+        body
+    }
+
+    async fn send(&mut self, mut request: Request<Vec<u8>>) -> Result<()> {
+        let Self { config, client, headers, .. } = self;
+        request.headers_mut().clone_from(headers);
+        let millis = |key| Duration::from_millis(config.int(key).unsigned_abs());
+        let limit = Some(millis("http.request.timeout.ms")).filter(|it| !it.is_zero());
+        let error =
+            match timeout(limit.unwrap_or(millis("http.timeout") * 1000), client.send(request))
+                .await
+            {
+                Ok(Ok(response)) if response.status().is_success() => return Ok(()),
+                Ok(Ok(response)) => refusal(&response, config),
+                Ok(Err(error)) => Error::retriable(error),
+                Err(_) => Error::retriable("no response in time"),
+            };
+        let delay = error.delay.max(millis("retry.backoff.ms"));
+        Err(error.retry_after(delay).within(format!("{}:{}", client.host, client.port)))
+    }
+}
+
+fn headers(config: &Config, host: &str) -> Result<HeaderMap, Problem> {
+    let login =
+        format!("{}:{}", config.string("connection.user"), config.string("connection.password"));
+    let basic = format!("Basic {}", BASE64_STANDARD.encode(login));
+    let is_json = config.string("request.body.format") == "json";
+    let media_type = if is_json { "application/json" } else { "text/plain; charset=utf-8" };
+    let mut all =
+        vec![(URL, format!("{HOST}:{host}")), (URL, format!("{CONTENT_TYPE}:{media_type}"))];
+    if config.string("auth.type") == "BASIC" {
+        all.push(("auth.type", format!("{AUTHORIZATION}:{basic}")));
+    }
+    for (key, name) in
+        [("http.headers.content.type", CONTENT_TYPE), ("http.headers.authorization", AUTHORIZATION)]
+    {
+        all.extend(config.get(key).map(|value| (key, format!("{name}:{value}"))));
+    }
+    for (key, separator) in
+        [("headers", config.string("header.separator")), ("http.headers.additional", ",")]
+    {
+        all.extend(config.string(key).split_terminator(separator).map(|it| (key, it.to_owned())));
+    }
+    let mut headers = HeaderMap::new();
+    for (key, line) in all {
+        let parsed = line.split_once(':').and_then(|(name, value)| {
+            let name = HeaderName::try_from(name.trim()).ok()?;
+            let frames = ["content-length", "transfer-encoding"].contains(&name.as_str());
+            headers
+                .try_insert(name, HeaderValue::try_from(value.trim()).ok().filter(|_| !frames)?)
+                .ok()
+        });
+        parsed.ok_or_else(|| {
+            Problem::new(key, "write each header as Name:value, and leave out the length")
+        })?;
+    }
+    Ok(headers)
+}
+
+/// Only a status that blames the content makes a bad record. A missing route or right is an outage.
+fn refusal(response: &Response<Vec<u8>>, config: &Config) -> Error {
+    let status = response.status();
+    match status.as_u16() {
+        400 | 409 | 413 | 414 | 422 => {
+            let body = config.scrub(&String::from_utf8_lossy(response.body()));
+            Error::bad_record(format!("{status}: {:?}", &body[..body.floor_char_boundary(200)]))
+        }
+        300..400 => Error::fatal(format!("{status}: set {URL} to the new location")),
+        _ => {
+            let header = response.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok());
+            let delay = header.and_then(|it| retry_after(it, ottla_runtime::now().wall_ms));
+            Error::retriable(status).retry_after(delay.unwrap_or_default().min(MAX_RETRY_AFTER))
+        }
+    }
+}
+
+/// Reads seconds or a date (RFC 9110, 10.2.3).
+fn retry_after(text: &str, now_ms: i64) -> Option<Duration> {
+    let now = UNIX_EPOCH + Duration::from_millis(now_ms.unsigned_abs());
+    let until = || httpdate::parse_http_date(text).ok()?.duration_since(now).ok();
+    text.parse().ok().map(Duration::from_secs).or_else(until)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sink(pairs: &[(&str, &str)]) -> Result<HttpSink, Problem> {
+        let url = [(URL, "http://127.0.0.1:1/${topic}/${key}")];
+        HttpSink::new(&Config::new(HttpSink::SETTINGS, url.iter().chain(pairs).copied()))
+    }
+
+    #[test]
+    fn a_record_cannot_change_the_request() {
+        let sink = sink(&[("request.body.format", "json")]).unwrap();
+        let record = |text| Record::new("t", text).with_key(text);
+        assert_eq!(sink.target_of(&record("../a?b\r\n")).unwrap(), "/t/..%2Fa%3Fb%0D%0A");
+        assert!(sink.target_of(&record("..")).is_err());
+        assert_eq!(sink.body(&[&record("{}"), &record("{},{}")]), br#"[{},"{},{}"]"#);
+    }
+
+    #[test]
+    fn invalid_settings_are_named() {
+        for (key, value) in [
+            (URL, "http://${key}/"),
+            (URL, "ftp://127.0.0.1/"),
+            (URL, "http://127.0.0.1:99999/"),
+            ("headers", "A:b\r\nC:d"),
+            ("http.proxy.host", "127.0.0.1"),
+        ] {
+            assert_eq!(sink(&[(key, value)]).err().unwrap().key, key);
+        }
+    }
+
+    #[test]
+    fn retry_after_is_seconds_or_a_date() {
+        let read = |text| retry_after(text, 1000).map(|it| it.as_secs());
+        assert_eq!(
+            ["7", "Thu, 01 Jan 1970 00:01:00 GMT", "-1"].map(read),
+            [Some(7), Some(59), None]
+        );
+    }
+}

@@ -1,0 +1,12 @@
+//! The connectors for files and HTTP.
+
+mod cursor;
+mod file;
+mod http;
+mod http_client;
+mod tail;
+#[cfg(test)]
+mod tail_tests;
+
+pub(crate) use file::{FileSink, FileSource};
+pub(crate) use http::HttpSink;

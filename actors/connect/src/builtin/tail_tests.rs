@@ -1,0 +1,143 @@
+//! Rotates real files under a [`Tail`] that is restarted from its offsets at random.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Write;
+use std::path::Path;
+
+use serde_json::{Value as Json, json};
+
+use super::cursor::{MAX_LINE_BYTES, Next};
+use super::tail::Tail;
+use crate::Config;
+
+/// What the transactions of a source would hold.
+#[derive(Default)]
+struct Committed {
+    offsets: BTreeMap<String, Json>,
+    text: String,
+}
+
+impl Committed {
+    fn start<'a>(&self, config: &'a Config) -> Tail<'a> {
+        let offsets = self.offsets.iter().filter(|(_, offset)| !offset.is_null());
+        Tail::new(config, offsets.map(|(key, offset)| (key.parse().unwrap(), offset))).unwrap()
+    }
+
+    fn read(&mut self, tail: &mut Tail<'_>) {
+        assert!(tail.scan().unwrap());
+        for (id, _) in tail.backlog().unwrap() {
+            loop {
+                self.text += &match tail.files.get_mut(&id).unwrap().next().unwrap() {
+                    Next::Lines(lines) => String::from_utf8(lines.into()).unwrap(),
+                    Next::TooLong => "too long\n".to_owned(),
+                    Next::End => break,
+                };
+            }
+        }
+        tail.save(|partition, offset| _ = self.offsets.insert(partition.to_string(), offset));
+    }
+}
+
+fn append(path: &Path) -> File {
+    File::options().create(true).append(true).open(path).unwrap()
+}
+
+fn config(path: &Path) -> Config {
+    Config::new(&[], [("file", path.to_str().unwrap())])
+}
+
+fn rotate_at_random(seed: u64) {
+    let (directory, mut random) = (tempfile::tempdir().unwrap(), fastrand::Rng::with_seed(seed));
+    let live = directory.path().join("a.log");
+    let rotated = |number: u32| directory.path().join(format!("a.log.{number}"));
+    let config = config(&directory.path().join(["a.log", "*.log", "a.log*"][seed as usize % 3]));
+    let (mut log, mut committed, mut written) = (append(&live), Committed::default(), 0);
+    let mut tail = committed.start(&config);
+    committed.read(&mut tail);
+    let mut meanwhile = |log: Option<&File>| {
+        for _ in 0..random.u8(..3) {
+            match (random.u8(..4), log) {
+                (0, _) => tail = committed.start(&config),
+                (1, _) => committed.read(&mut tail),
+                (_, None) => {}
+                (_, Some(mut log)) => {
+                    writeln!(log, "{written}{}", " ".repeat(random.usize(..900))).unwrap();
+                    written += 1;
+                }
+            }
+        }
+        random.bool()
+    };
+    for round in 0..6 {
+        for number in (0..round).rev() {
+            fs::rename(rotated(number), rotated(number + 1)).unwrap();
+            meanwhile(Some(&log));
+        }
+        if meanwhile(Some(&log)) {
+            fs::rename(&live, rotated(0)).unwrap();
+            meanwhile(Some(&log));
+            let new = append(&live);
+            meanwhile(Some(&log));
+            log = new;
+        } else {
+            let content = fs::read(&live).unwrap();
+            for part in [&[][..]].into_iter().chain(content.chunks(700)) {
+                append(&rotated(0)).write_all(part).unwrap();
+                meanwhile(None);
+            }
+            log.set_len(0).unwrap();
+        }
+    }
+    committed.read(&mut tail);
+    let mut lines =
+        Vec::from_iter(committed.text.lines().map(|it| it.trim().parse::<u32>().unwrap()));
+    lines.sort_unstable();
+    assert_eq!(lines, Vec::from_iter(0..written), "seed {seed}");
+}
+
+#[test]
+fn each_line_is_read_once_through_rotations_and_restarts() {
+    let seeds = std::env::var("OTTLA_TEST_SEEDS").map_or(150, |it| it.parse().unwrap());
+    (0..seeds).for_each(rotate_at_random);
+}
+
+#[test]
+fn a_first_start_skips_history_and_accepts_an_offset_of_kafkas_connector() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = |name| directory.path().join(name);
+    fs::write(at("a.log"), "1\n2\n3").unwrap();
+    fs::write(at("a.log.1"), "history\n").unwrap();
+    let (config, mut committed) = (config(&at("a.log")), Committed::default());
+    committed.offsets.insert(json!({"filename": at("a.log")}).to_string(), json!({"position": 2}));
+    committed.read(&mut committed.start(&config));
+    assert_eq!(committed.text, "2\n");
+
+    let long = "x".repeat(MAX_LINE_BYTES as usize + 9);
+    append(&at("a.log")).write_all(format!("\n{long}\n4\n").as_bytes()).unwrap();
+    fs::rename(at("a.log"), at("unusual")).unwrap();
+    fs::write(at("a.log"), "\0\0five\n").unwrap();
+    committed.read(&mut committed.start(&config));
+    assert_eq!(committed.text, "2\n3\ntoo long\n4\nfive\n");
+
+    fs::rename(at("a.log"), at("a.log.2.gz")).unwrap();
+    let mut tail = committed.start(&config);
+    assert!(!tail.scan().unwrap(), "a worker without the files would forget their offsets");
+    fs::write(at("a.log"), "").unwrap();
+    committed.read(&mut tail);
+    assert_eq!(tail.lost, Some(at("a.log")));
+}
+
+#[test]
+fn lines_that_were_read_between_a_copy_and_its_truncation_do_not_repeat_the_copy() {
+    let directory = tempfile::tempdir().unwrap();
+    let live = directory.path().join("a.log");
+    let (config, mut committed) = (config(&live), Committed::default());
+    let mut tail = committed.start(&config);
+    fs::write(&live, "1\n2\n").unwrap();
+    committed.read(&mut tail);
+    fs::write(directory.path().join("a.log-20240101"), "1\n").unwrap();
+    fs::write(&live, "3\n4\n5\n").unwrap();
+    committed.read(&mut tail);
+    assert_eq!(committed.text, "1\n2\n3\n4\n5\n");
+}

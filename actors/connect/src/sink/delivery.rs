@@ -1,0 +1,171 @@
+//! Passes one poll to a sink. No offset moves past a bad record before its dead letter is written.
+
+use std::collections::BTreeSet;
+
+use ottla_client::task::dead_letter;
+use ottla_client::{ConsumerRecord, Header, NewRecord, Offset, Producer, TopicPartition};
+
+use super::{AnySink, Offsets, SinkRecord};
+use crate::task::{CONTEXT_HEADERS, Stages, Task, ensure_topic};
+use crate::{Data, Error, ErrorKind, Record, Result, Text, Value};
+
+/// The bad records of a delivery that has not succeeded yet. Its retries do not report them again.
+pub(super) type Skipped = BTreeSet<(TopicPartition, Offset)>;
+
+/// An error, and Connect's name for the stage that has raised it.
+type Failure = (Error, &'static str);
+
+/// Room for the headers that a dead letter adds to a record of the largest default size.
+const DEAD_LETTER_BYTES: usize = 2 << 20;
+
+pub(super) struct Delivery<'a> {
+    task: &'a Task,
+    pub(super) sink: Box<dyn AnySink>,
+    stages: Stages,
+    dead_letters: Option<(String, Producer)>,
+    /// The last topic, whose name the next record usually shares.
+    topic: Text,
+}
+
+impl<'a> Delivery<'a> {
+    pub(super) async fn new(task: &'a Task, sink: Box<dyn AnySink>) -> Result<Self> {
+        let mut dead_letters = None;
+        if let Some(mut topic) = task.dead_letter_topic() {
+            let mut config = task.producer_config()?;
+            let limit = config.batching.max_request_size.max(DEAD_LETTER_BYTES);
+            config.batching.max_request_size = limit;
+            topic.configs.insert("max.message.bytes".to_owned(), limit.to_string());
+            ensure_topic(&task.client, topic.clone()).await?;
+            dead_letters = Some((topic.name, Producer::start(config).map_err(Error::of_client)?));
+        }
+        Ok(Self { task, sink, stages: task.stages()?, dead_letters, topic: Text::default() })
+    }
+
+    /// Delivers `polled` in order. `done` receives the offsets to commit, also after an error.
+    pub(super) async fn deliver(
+        &mut self,
+        polled: &[ConsumerRecord],
+        skipped: &mut Skipped,
+        done: &mut Offsets,
+    ) -> Result<()> {
+        let (mut records, mut origins) = (Vec::with_capacity(polled.len()), Vec::new());
+        let (mut end, mut outcome) = (polled.len(), Ok(()));
+        for (index, raw) in polled.iter().enumerate() {
+            match self.convert(raw).await {
+                Ok(None) => {}
+                Ok(Some(record)) => {
+                    records.push(record);
+                    origins.push(index);
+                }
+                Err(failure) => outcome = self.skip(raw, failure, skipped).await,
+            }
+            if outcome.is_err() {
+                end = index;
+                break;
+            }
+        }
+        origins.push(end);
+        // The ends of the parts that remain, the nearest last.
+        let (mut ends, mut start, mut covered) = (vec![records.len()], 0, 0);
+        while let Some(&end) = ends.last().filter(|end| origins[**end] > covered) {
+            let (part, offsets) =
+                (&records[start..end], offsets_after(&polled[covered..origins[end]]));
+            match self.sink.put(part, &offsets).await {
+                Ok(()) => {
+                    self.task.monitor.update(|it| it.records += part.len() as u64);
+                    offsets.keys().for_each(|(topic, _)| self.task.monitor.uses(topic));
+                    done.extend(offsets);
+                    (start, covered) = (end, origins[end]);
+                    ends.pop();
+                }
+                Err(error) if error.kind() != ErrorKind::BadRecord || part.is_empty() => {
+                    return Err(error);
+                }
+                Err(_) if part.len() > 1 => ends.push(start.midpoint(end)),
+                Err(error) => {
+                    self.skip(&polled[origins[start]], (error, "TASK_PUT"), skipped).await?;
+                    start = end;
+                }
+            }
+        }
+        outcome.map(|()| skipped.clear())
+    }
+
+    async fn convert(&mut self, raw: &ConsumerRecord) -> Result<Option<SinkRecord>, Failure> {
+        if *self.topic != *raw.topic {
+            self.topic = Text::from(&*raw.topic);
+        }
+        let key = self.stages.key.decode(raw.key.as_ref(), &raw.headers).await;
+        let key = key.map_err(|error| (error.within("key.converter"), "KEY_CONVERTER"))?;
+        let value = self.stages.value.decode(raw.value.as_ref(), &raw.headers).await;
+        let record = Record {
+            topic: self.topic.clone(),
+            partition: Some(raw.partition),
+            timestamp: Some(raw.timestamp).filter(|it| *it >= 0),
+            key,
+            value: value.map_err(|error| (error.within("value.converter"), "VALUE_CONVERTER"))?,
+            headers: raw.headers.iter().map(header).collect(),
+        };
+        let mut converted = SinkRecord::new(record, raw.partition, raw.offset.0);
+        let is_kept = self.stages.transforms.apply(&mut converted.record, Some(raw.offset.0));
+        Ok(is_kept.map_err(|error| (error, "TRANSFORMATION"))?.then_some(converted))
+    }
+
+    async fn skip(
+        &self,
+        raw: &ConsumerRecord,
+        failure: Failure,
+        skipped: &mut Skipped,
+    ) -> Result<()> {
+        let ConsumerRecord { topic, partition, offset, .. } = raw;
+        if skipped.contains(&(raw.topic_partition(), *offset)) {
+            return Ok(());
+        }
+        let place = format!("topic {topic}, partition {partition}, offset {offset}");
+        self.task.monitor.tolerate(&self.task.config, failure.0.clone().within(place))?;
+        if let Some((topic, producer)) = &self.dead_letters {
+            let sent = async { producer.send(self.letter(topic, raw, &failure)).await?.await };
+            sent.await.map_err(|cause| ottla_client::Error::send(topic.clone(), cause))?;
+        }
+        skipped.insert((raw.topic_partition(), *offset));
+        Ok(())
+    }
+
+    fn letter(&self, topic: &str, raw: &ConsumerRecord, (error, stage): &Failure) -> NewRecord {
+        let Task { config, monitor, .. } = self.task;
+        let mut message = config.scrub(error);
+        message.truncate(message.floor_char_boundary(2048));
+        let mut letter = dead_letter(topic, &self.task.group(), raw, &message, 1);
+        if config.boolean(CONTEXT_HEADERS) {
+            let context = [
+                ("topic", raw.topic.to_string()),
+                ("partition", raw.partition.to_string()),
+                ("offset", raw.offset.to_string()),
+                ("connector.name", config.name().to_owned()),
+                ("task.id", monitor.update(|it| it.id).to_string()),
+                ("stage", (*stage).to_owned()),
+                ("exception.message", message),
+            ];
+            letter.headers.extend(context.map(|(name, value)| Header {
+                key: format!("__connect.errors.{name}").into(),
+                value: Some(value.into()),
+            }));
+        }
+        letter
+    }
+}
+
+fn header(header: &Header) -> (Text, Data) {
+    let value =
+        header.value.clone().map(|it| Text::from_utf8(it.clone()).map_or(it.into(), Value::String));
+    (Text::lossy(header.key.clone()), Value::from(value).into())
+}
+
+fn offsets_after(records: &[ConsumerRecord]) -> Offsets {
+    let runs = records.chunk_by(|a, b| a.partition == b.partition && a.topic == b.topic);
+    let mut offsets = Offsets::new();
+    for last in runs.filter_map(<[_]>::last) {
+        offsets.insert((last.topic.to_string(), last.partition), last.offset.0 + 1);
+    }
+    offsets
+}

@@ -1,0 +1,126 @@
+//! Sink tasks. Each is a member of its connector's consumer group (`session`), and passes what it
+//! polls to the connector, isolating bad records (`delivery`).
+
+mod delivery;
+mod session;
+
+use std::collections::BTreeMap;
+
+use futures_util::future::LocalBoxFuture;
+pub(crate) use session::Session;
+
+use crate::task::{DEAD_LETTERS, Task};
+use crate::{Config, Problem, Record, Result, Setting, Text};
+
+pub(crate) const SETTINGS: &[Setting] = &[
+    Setting::list("topics", "The topics to read."),
+    Setting::string("topics.regex", "A pattern for the whole names of the topics to read."),
+];
+
+/// The next offset to read, by topic and partition.
+pub type Offsets = BTreeMap<(String, i32), i64>;
+
+/// A record with the place that it was read from.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct SinkRecord {
+    /// The record after the transforms.
+    pub record: Record,
+    /// The topic before the transforms.
+    pub topic: Text,
+    /// The partition.
+    pub partition: i32,
+    /// The offset.
+    pub offset: i64,
+}
+
+impl SinkRecord {
+    /// A record that was read from its own topic.
+    #[must_use]
+    pub fn new(record: Record, partition: i32, offset: i64) -> Self {
+        Self { topic: record.topic.clone(), record, partition, offset }
+    }
+}
+
+/// A connector that takes records out of topics: at least once, or exactly once if it stores the
+/// offsets with them. Each task has a thread of its own with an actix system.
+#[expect(async_fn_in_trait, reason = "a task never leaves its thread")]
+pub trait Sink: Sized + 'static {
+    /// The `connector.class`, followed by other names for it.
+    const CLASSES: &'static [&'static str];
+    /// The connector's own settings.
+    const SETTINGS: &'static [Setting];
+
+    /// Checks the settings against the outside world, before they are stored.
+    async fn validate(config: &Config) -> Vec<Problem> {
+        _ = config;
+        Vec::new()
+    }
+
+    /// Starts a task, also after each outage.
+    async fn start(config: &Config) -> Result<Self>;
+
+    /// Receives all partitions of a new assignment, and returns the offsets that the sink has
+    /// stored for them. A former owner may still be running, so such a sink must fence it.
+    async fn open(&mut self, partitions: &[(String, i32)]) -> Result<Offsets> {
+        _ = partitions;
+        Ok(Offsets::new())
+    }
+
+    /// Writes all records durably, or none. `offsets` says where to resume after them; it also
+    /// moves past dropped records, so `records` may be empty.
+    ///
+    /// After an [`Error::bad_record`](crate::Error::bad_record), the runtime calls this again with
+    /// halves of the batch until it has found the record.
+    async fn put(&mut self, records: &[SinkRecord], offsets: &Offsets) -> Result<()>;
+
+    /// The most records for one [`Self::put`].
+    fn max_batch(&self) -> usize {
+        10_000
+    }
+
+    /// Changes the stored offsets of a stopped connector. `None` deletes all, and -1 deletes one.
+    async fn alter_offsets(config: &Config, offsets: Option<&Offsets>) -> Result<()> {
+        _ = (config, offsets);
+        Ok(())
+    }
+}
+
+pub(crate) type Call<'a, T> = LocalBoxFuture<'a, Result<T>>;
+pub(crate) type Start = fn(&Config) -> Call<'_, Box<dyn AnySink>>;
+
+/// A [`Sink`] of any type, so that the runtime is compiled once.
+pub(crate) trait AnySink {
+    fn open<'a>(&'a mut self, partitions: &'a [(String, i32)]) -> Call<'a, Offsets>;
+    fn put<'a>(&'a mut self, records: &'a [SinkRecord], offsets: &'a Offsets) -> Call<'a, ()>;
+    fn max_batch(&self) -> usize;
+}
+
+impl<S: Sink> AnySink for S {
+    fn open<'a>(&'a mut self, partitions: &'a [(String, i32)]) -> Call<'a, Offsets> {
+        Box::pin(Sink::open(self, partitions))
+    }
+
+    fn put<'a>(&'a mut self, records: &'a [SinkRecord], offsets: &'a Offsets) -> Call<'a, ()> {
+        Box::pin(Sink::put(self, records, offsets))
+    }
+
+    fn max_batch(&self) -> usize {
+        Sink::max_batch(self)
+    }
+}
+
+pub(crate) fn check(task: &Task) -> Result<(), Problem> {
+    let (config, topics) = (&task.config, task.config.list("topics"));
+    if topics.is_empty() == config.get("topics.regex").is_none() {
+        return Err(Problem::new("topics", "set either topics or topics.regex"));
+    }
+    if topics.contains(&config.string(DEAD_LETTERS)) {
+        return Err(Problem::new(DEAD_LETTERS, "the sink would read its own dead letters"));
+    }
+    topics
+        .iter()
+        .try_for_each(|it| task.check_topic(it))
+        .map_err(|it| Problem::new("topics", it))?;
+    config.regex("topics.regex", config.string("topics.regex")).map(drop)
+}

@@ -1,0 +1,117 @@
+//! Runs each transform on a JSON object and on the same data as a struct.
+
+use super::*;
+use crate::data::parse;
+
+/// Builds one transform from its class and `key=value` settings, separated by semicolons.
+fn chain(settings: &str) -> Result<Chain, Problem> {
+    let settings = format!("type={settings}");
+    let pairs = settings.split(';').map(|it| it.split_once('=').unwrap());
+    let fixed = [("transforms", "t"), ("predicates.gone.type", "RecordIsTombstone")];
+    let pairs = pairs.map(|(key, value)| (format!("transforms.t.{key}"), value));
+    Chain::new(&Config::new(&[], pairs.chain(fixed.map(|(key, it)| (key.to_owned(), it)))))
+}
+
+fn show(record: &Record) -> String {
+    let mut out = record.topic.as_bytes().to_vec();
+    for data in
+        [&record.key, &record.value].into_iter().chain(record.headers.iter().map(|it| &it.1))
+    {
+        out.push(b' ');
+        data.view().write_json(&mut out);
+    }
+    String::from_utf8(out).unwrap().replace('"', "'")
+}
+
+/// The results without and with a schema, as topic, key, value and header values.
+fn results(settings: &str, json: &str) -> [String; 2] {
+    let plain = Data::from(parse::value(&json.replace('\'', "\"").into(), None).unwrap());
+    let schema = outbox::infer(&plain.value).unwrap();
+    let typed = Data::new(schema.clone(), parse::conform(plain.view(), &schema).unwrap());
+    let mut chain = chain(settings).unwrap();
+    [plain, typed].map(|value| {
+        let mut first = Record { timestamp: Some(86_400_000), ..Record::new("db.t", value) };
+        let mut second = first.clone();
+        let is_kept = chain.apply(&mut first, Some(5)).unwrap();
+        chain.apply(&mut second, Some(5)).unwrap();
+        let schemas = first.value.schema.as_ref().zip(second.value.schema.as_ref());
+        assert!(schemas.is_none_or(|(a, b)| a.is_same(b)), "{settings} builds a schema per record");
+        if is_kept { show(&first) } else { "dropped".to_owned() }
+    })
+}
+
+fn check(settings: &str, json: &str, expected: &str) {
+    assert_eq!(results(settings, json), [expected; 2], "{settings}");
+}
+
+#[test]
+fn fields_are_added_removed_and_moved() {
+    let row = "{'a':1,'b':{'c.d':2}}";
+    let insert = "InsertField$Value;offset.field=o!;static.field=b;static.value=x";
+    check(insert, row, "db.t null {'a':1,'b':'x','o':5}");
+    check(insert, "null", "db.t null null");
+    check("ReplaceField$Value;blacklist=b;renames=a:z", row, "db.t null {'z':1}");
+    check("ExtractField$Value;field=b.`c.d`;field.syntax.version=v2", row, "db.t null 2");
+    check("ExtractField$Key;field=a", "1", "db.t null 1");
+    check("ValueToKey;fields=a", row, &format!("db.t {{'a':1}} {row}"));
+}
+
+#[test]
+fn records_are_routed_and_filtered() {
+    check(r"RegexRouter;regex=(\w+)\.(.*);replacement=$2_of_$1", "1", "t_of_db null 1");
+    check("RegexRouter;regex=db;replacement=x", "1", "db.t null 1");
+    check("TimestampRouter", "1", "db.t-19700102 null 1");
+    check("Filter;predicate=gone", "null", "dropped");
+    check("Filter;predicate=gone;negate=true", "null", "db.t null null");
+}
+
+#[test]
+fn times_are_converted() {
+    let to = |rest| format!("TimestampConverter$Value;target.type={rest}");
+    let iso = to("string;format=yyyy-MM-dd'T'HH:mm:ss.SSSXXX;unix.precision=microseconds");
+    check(&iso, "1500000", "db.t null '1970-01-01T00:00:01.500Z'");
+    let nginx = to("unix;field=t;format=[dd/MMM/yyyy:HH:mm:ss Z];unix.precision=seconds");
+    check(&nginx, "{'t':'[01/Jan/1970:00:00:01 -0130]'}", "db.t null {'t':5401}");
+    let dates = results(&to("Date;field=t"), "{'t':-1}");
+    assert_eq!(dates, ["db.t null {'t':'1969-12-31'}", "db.t null {'t':-1}"]);
+}
+
+#[test]
+fn change_events_become_rows() {
+    let event =
+        |op| format!("{{'before':{{'a':1}},'after':{{'a':2}},'source':{{'lsn':9}},'op':'{op}'}}");
+    let plain = "ExtractNewRecordState";
+    check(plain, &event("u"), "db.t null {'a':2}");
+    check(plain, &event("d"), "db.t null null");
+    check(plain, &event("t"), "dropped");
+    check(plain, "{'ts_ms':1}", "db.t null {'ts_ms':1}");
+    let old = format!("{plain};drop.tombstones=false");
+    check(&old, &event("d"), "dropped");
+    check(&old, "null", "db.t null null");
+    let rewrite = format!("{plain};delete.handling.mode=rewrite;add.fields=lsn:at;add.headers=op");
+    check(&rewrite, &event("d"), "db.t null {'a':1,'__deleted':'true','__at':9} 'd'");
+}
+
+#[test]
+fn outbox_rows_become_events() {
+    let row = r"{'id':7,'aggregatetype':'Order','aggregateid':'k','payload':'{\'n\':1}'}";
+    let event = |op| format!("{{'after':{row},'source':{{}},'op':'{op}'}}");
+    let expanded = "EventRouter;table.expand.json.payload=true";
+    check(expanded, &event("c"), "outbox.event.Order 'k' {'n':1} 7");
+    check(expanded, &event("d"), "dropped");
+    let placed = format!("{expanded};table.fields.additional.placement=id:envelope:e");
+    check(&placed, &event("c"), "outbox.event.Order 'k' {'payload':{'n':1},'e':7} 7");
+}
+
+#[test]
+fn a_setting_that_cannot_be_honoured_is_named() {
+    for (settings, key) in [
+        ("Unknown", "transforms.t.type"),
+        ("ReplaceField$Value;exlude=a", "transforms.t.exlude"),
+        ("RegexRouter;regex=a;replacement=$1", "transforms.t.replacement"),
+        ("TimestampRouter;timestamp.format=G", "transforms.t.timestamp.format"),
+        ("Filter;predicate=other", "predicates.other.type"),
+    ] {
+        assert_eq!(chain(settings).err().unwrap().key, key);
+    }
+}

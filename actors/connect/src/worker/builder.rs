@@ -1,0 +1,121 @@
+//! Collects the settings of a worker, under the names of Connect's `worker.properties`.
+
+use std::sync::Arc;
+
+use ottla_client::Client;
+
+use super::handle::Reply;
+use super::host::Remote;
+use super::shared::Shared;
+use super::{Host, Worker};
+use crate::allowed::{self, Allowed};
+use crate::task::Storage;
+use crate::{Config, Plugins, Problem, Properties, SECRET_KEY, Setting};
+
+const SETTINGS: &[Setting] = &[
+    Setting::string("group.id", "The name that the workers share.").required(),
+    Setting::int("session.timeout.ms", "").default("10000").range(3, i32::MAX as i64),
+    Setting::int("heartbeat.interval.ms", "").default("1000").range(1, i32::MAX as i64),
+    Setting::int("config.storage.replication.factor", "").range(-1, i16::MAX as i64),
+    Setting::int("offset.storage.replication.factor", "").range(-1, i16::MAX as i64),
+    Setting::int("status.storage.replication.factor", "").range(-1, i16::MAX as i64),
+];
+
+/// Builds a [`Worker`].
+#[must_use]
+pub struct WorkerBuilder {
+    client: Client,
+    plugins: Plugins,
+    properties: Properties,
+    is_standalone: bool,
+    task_clients: Option<(Client, Client)>,
+}
+
+impl Worker {
+    /// A worker that shares its connectors with all others of `group`. Their topics' names begin
+    /// with that.
+    pub fn builder(client: &Client, group: &str, plugins: Plugins) -> WorkerBuilder {
+        let (client, (properties, is_standalone, task_clients)) =
+            (client.clone(), Default::default());
+        WorkerBuilder { client, plugins, properties, is_standalone, task_clients }
+            .set("group.id", group)
+    }
+}
+
+impl WorkerBuilder {
+    /// Sets a worker property, such as `value.converter` or `ottla.connect.allowed.paths`.
+    pub fn set(mut self, key: &str, value: impl ToString) -> Self {
+        self.properties.insert(key.to_owned(), value.to_string());
+        self
+    }
+
+    /// Makes the worker run alone. It stores only offsets, so the program creates its connectors at
+    /// each start. Those may use any file and variable.
+    pub fn standalone(self) -> Self {
+        Self { is_standalone: true, ..self }
+    }
+
+    /// Gives sources and sinks other logins than the worker's.
+    #[doc(hidden)]
+    pub fn task_clients(self, sources: Client, sinks: Client) -> Self {
+        Self { task_clients: Some((sources, sinks)), ..self }
+    }
+
+    /// Starts the worker, and waits until it has read its topics.
+    ///
+    /// # Errors
+    /// A property is invalid, or the topics cannot be created or read.
+    pub async fn start(mut self) -> Reply<Worker> {
+        let (sources, sinks) =
+            self.task_clients.take().unwrap_or((self.client.clone(), self.client.clone()));
+        let secret_key = self.settings()?.get(SECRET_KEY).map(str::to_owned);
+        let worker = self.build(Arc::new(Remote { sources, sinks, secret_key }))?;
+        drop(worker.begin_change().await?);
+        Ok(worker)
+    }
+
+    fn settings(&self) -> Result<Config, Problem> {
+        let resolve = |(key, text): (&String, &String)| {
+            let value = allowed::resolve(text, &self.properties, None, &mut Vec::new());
+            value.map(|it| (key.clone(), it.trim().to_owned())).map_err(|it| Problem::new(key, it))
+        };
+        let resolved: Properties = self.properties.iter().map(resolve).collect::<Result<_, _>>()?;
+        Config::new(&[], resolved).checked(SETTINGS)
+    }
+
+    /// Returns a worker that starts at its first use.
+    #[doc(hidden)]
+    pub fn build(self, host: Arc<dyn Host>) -> Result<Worker, Problem> {
+        let settings = self.settings()?;
+        let group = settings.string("group.id").to_owned();
+        let [configs, offsets, status] =
+            [("config", "s"), ("offset", "s"), ("status", "")].map(|(kind, plural)| {
+                let given = settings.get(&format!("{kind}.storage.topic"));
+                given.map_or_else(|| format!("{group}-{kind}{plural}"), str::to_owned)
+            });
+        if configs == offsets || configs == status || offsets == status {
+            return Err(Problem::new(
+                "config.storage.topic",
+                "the three storage topics must differ",
+            ));
+        }
+        let paths = settings.list(allowed::PATHS).into_iter().map(Into::into).collect();
+        let variables = settings.list(allowed::VARIABLES).into_iter().map(Into::into).collect();
+        let id = settings.get("ottla.worker").map(str::to_owned);
+        let (tables, plan, outage, monitors) = Default::default();
+        Ok(Worker::new(Shared {
+            id: id.unwrap_or_else(|| format!("worker-{:08x}", ottla_runtime::random() as u32)),
+            is_standalone: self.is_standalone,
+            settings,
+            storage: Storage { group, configs, offsets, status },
+            allowed: Arc::new(Allowed { paths, variables }),
+            plugins: self.plugins,
+            host,
+            client: self.client,
+            tables,
+            plan,
+            outage,
+            monitors,
+        }))
+    }
+}

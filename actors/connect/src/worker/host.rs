@@ -1,0 +1,66 @@
+//! What a worker needs from the process that it runs in.
+
+use std::net::IpAddr;
+
+use futures_util::future::BoxFuture;
+use ottla_client::Client;
+use ottla_registry::Registry;
+use serde::{Deserialize, Serialize};
+
+use crate::Result;
+
+/// Who last configured a connector over HTTP.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Creator {
+    /// The principal, such as `User:ann`.
+    pub principal: String,
+    /// The address, which ACLs may name.
+    pub address: IpAddr,
+}
+
+/// A broker, or a process that is a client of one.
+pub trait Host: Send + Sync {
+    /// The client for a task, with its creator's rights.
+    fn client(&self, creator: Option<&Creator>, is_sink: bool) -> Client;
+
+    /// The built-in schema registry, with the creator's rights.
+    fn registry(&self, creator: Option<&Creator>) -> Option<Registry>;
+
+    /// Whether connectors may exist. Until they do, reading about them starts nothing.
+    fn is_in_use(&self) -> bool;
+
+    /// The key that encrypts secrets, if there is one.
+    fn secret_key(&self) -> Option<String>;
+
+    /// Generates the key, if the host can share one with the other workers.
+    fn create_secret_key(&self) -> BoxFuture<'_, Result<()>>;
+}
+
+/// A process outside the brokers, whose connectors all have the worker's logins.
+pub(super) struct Remote {
+    pub(super) sources: Client,
+    pub(super) sinks: Client,
+    pub(super) secret_key: Option<String>,
+}
+
+impl Host for Remote {
+    fn client(&self, _: Option<&Creator>, is_sink: bool) -> Client {
+        if is_sink { self.sinks.clone() } else { self.sources.clone() }
+    }
+
+    fn registry(&self, _: Option<&Creator>) -> Option<Registry> {
+        None
+    }
+
+    fn is_in_use(&self) -> bool {
+        true
+    }
+
+    fn secret_key(&self) -> Option<String> {
+        self.secret_key.clone()
+    }
+
+    fn create_secret_key(&self) -> BoxFuture<'_, Result<()>> {
+        Box::pin(async { Ok(()) })
+    }
+}

@@ -1,0 +1,33 @@
+//! A worker: one process's share of the connectors.
+//!
+//! There is no leader for requests. Any worker writes a change to the config topic, and each one
+//! compares that topic and its assignment with the tasks that it runs.
+//!
+//! | file | provides |
+//! |---|---|
+//! | `tables` | the contents of the config and status topics |
+//! | `assignor` | the distribution of tasks in the consumer group |
+//! | `host` | what differs between a broker and a process of its own |
+//! | `shared` | the state that all of the following use |
+//! | `runner` | the thread of one task: fencing, retries and backoff |
+//! | `herder` | the worker's thread: reads the topics, starts and stops tasks, publishes reports |
+//! | `handle`, `submit`, `offsets` | the calls of [`Worker`] |
+//! | `builder`, `submission` | the settings of the worker and of a connector |
+
+mod assignor;
+mod builder;
+mod handle;
+mod herder;
+mod host;
+mod offsets;
+mod runner;
+mod shared;
+mod submission;
+mod submit;
+mod tables;
+
+pub use builder::WorkerBuilder;
+pub use handle::{ConnectorStatus, Worker, WorkerError};
+pub use host::{Creator, Host};
+pub use offsets::OffsetEntry;
+pub use submission::{Submission, merge_json};

@@ -1,0 +1,156 @@
+//! Reads and changes the offsets of a connector (KIP-875).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::error::ResponseError;
+use ottla_client::{ClientError, Offset, TopicPartition};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, json};
+use tokio::time::{Instant, sleep};
+
+use super::Worker;
+use super::handle::Reply;
+use super::shared::Shared;
+use crate::plugin::Code;
+use crate::source::offsets;
+use crate::status::Monitor;
+use crate::task::Task;
+use crate::{Error, Offsets, Result, State};
+
+/// How long a change waits for the tasks of a connector that was just stopped.
+const STOP_WAIT: Duration = Duration::from_secs(20);
+
+/// The offset of one partition, as Connect's REST API has it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct OffsetEntry {
+    partition: Json,
+    /// Null deletes the offset.
+    offset: Json,
+}
+
+impl OffsetEntry {
+    fn of_sink(&self) -> Option<((String, i32), i64)> {
+        let number =
+            |it: &Json| it.as_i64().or_else(|| it.as_str()?.parse().ok()).filter(|it| *it >= 0);
+        let index = number(&self.partition["kafka_partition"])?.try_into().ok()?;
+        let offset = if self.offset.is_null() { -1 } else { number(&self.offset["kafka_offset"])? };
+        Some(((self.partition["kafka_topic"].as_str()?.to_owned(), index), offset))
+    }
+}
+
+impl Worker {
+    /// The committed offsets of a connector.
+    #[doc(hidden)]
+    pub async fn offsets(&self, name: &str) -> Reply<Vec<OffsetEntry>> {
+        let (_, stored) = self.change(name).await?;
+        let read = async move |shared: Arc<Shared>, stop| -> Result<_> {
+            let (plugin, task) = shared.task(&stored, Monitor::default(), stop)?;
+            if !plugin.is_sink() {
+                return of_source(&shared, &task).await;
+            }
+            let all = task.client.admin().await?.group_offsets(&task.group()).await;
+            let entry = |(it, offset): (TopicPartition, Offset)| OffsetEntry {
+                partition: json!({"kafka_topic": &*it.topic, "kafka_partition": it.partition}),
+                offset: json!({"kafka_offset": offset.0}),
+            };
+            Ok(all.map_err(Error::of_client)?.into_iter().map(entry).collect())
+        };
+        Ok(self.on_thread(read).await??)
+    }
+
+    /// Changes offsets of a stopped connector, or deletes all.
+    #[doc(hidden)]
+    pub async fn alter_offsets(&self, name: &str, changes: Option<Vec<OffsetEntry>>) -> Reply<()> {
+        let ((_guard, stored), started) = (self.change(name).await?, Instant::now());
+        if self.shared.tables.borrow().target(name) != State::Stopped {
+            return Err(
+                Error::fatal(format!("stop connector {name} before changing its offsets")).into()
+            );
+        }
+        while self.status(name).await?.state != State::Stopped && started.elapsed() < STOP_WAIT {
+            sleep(Duration::from_millis(50)).await;
+        }
+        let alter = async move |shared: Arc<Shared>, stop| {
+            let (plugin, task) = shared.task(&stored, Monitor::default(), stop)?;
+            let Code::Sink { alter_offsets, .. } = plugin.code else {
+                return alter_source(&shared, &task, changes).await;
+            };
+            let advice = || Error::fatal("give kafka_topic, kafka_partition and kafka_offset");
+            let parse = |all: Vec<OffsetEntry>| {
+                all.iter().map(|it| it.of_sink().ok_or_else(advice)).collect()
+            };
+            let changes: Option<Offsets> =
+                changes.map(parse).map_or(Ok(None), |it: Result<_>| it.map(Some))?;
+            // The group goes first, because it refuses the change while a task is still a member.
+            alter_group(&task, changes.as_ref()).await?;
+            let altered = alter_offsets(&task.config, changes.as_ref()).await;
+            altered.map_err(|error| Error::retriable(task.config.scrub(&error)))
+        };
+        Ok(self.on_thread(alter).await??)
+    }
+}
+
+async fn of_source(shared: &Shared, task: &Task) -> Result<Vec<OffsetEntry>> {
+    let all = offsets::read(&shared.client, &shared.storage, task.config.name()).await?;
+    let entry = |(key, offset): (String, Json)| OffsetEntry {
+        partition: key.parse().unwrap_or_default(),
+        offset,
+    };
+    Ok(all.into_iter().map(entry).collect())
+}
+
+async fn alter_source(
+    shared: &Shared,
+    task: &Task,
+    changes: Option<Vec<OffsetEntry>>,
+) -> Result<()> {
+    let (storage, name) = (&task.storage, task.config.name());
+    let mut producer = offsets::fence(task.producer_config()?, storage, name, None).await?;
+    let deletion = |entry| OffsetEntry { offset: Json::Null, ..entry };
+    let changes = match changes {
+        Some(changes) => changes,
+        None => of_source(shared, task).await?.into_iter().map(deletion).collect(),
+    };
+    let transaction = async {
+        producer.begin().await?;
+        for OffsetEntry { partition, offset } in &changes {
+            drop(
+                producer
+                    .send(offsets::record(storage, name, &partition.to_string(), offset))
+                    .await?,
+            );
+        }
+        producer.commit().await
+    };
+    let result = transaction.await.map_err(Error::of_client);
+    producer.close(STOP_WAIT).await;
+    result
+}
+
+async fn alter_group(task: &Task, changes: Option<&Offsets>) -> Result<()> {
+    let (admin, group) = (task.client.admin().await?, task.group());
+    let of_group = |error| Error::of_client(error).within(format!("group {group}"));
+    let Some(changes) = changes else {
+        return match admin.delete_group(&group).await {
+            Err(ClientError::Refused(ResponseError::GroupIdNotFound)) => Ok(()),
+            result => result.map_err(of_group),
+        };
+    };
+    let all = changes
+        .iter()
+        .map(|((topic, index), at)| (TopicPartition::new(&**topic, *index), Offset(*at)));
+    let (set, deleted): (BTreeMap<_, _>, BTreeMap<_, _>) = all.partition(|(_, at)| at.0 >= 0);
+    let mut results = Vec::new();
+    if !set.is_empty() {
+        results = admin.alter_group_offsets(&group, &set).await.map_err(of_group)?;
+    }
+    if !deleted.is_empty() {
+        let partitions = Vec::from_iter(deleted.into_keys());
+        results.extend(admin.delete_group_offsets(&group, &partitions).await.map_err(of_group)?);
+    }
+    results
+        .into_iter()
+        .try_for_each(|(it, result)| result.map_err(|error| Error::fatal(error).within(it)))
+}

@@ -1,0 +1,162 @@
+//! Validates and stores the settings of a connector.
+
+use std::sync::Arc;
+
+use serde_json::{Value as Json, json};
+
+use super::handle::Reply;
+use super::shared::Shared;
+use super::tables::{CONNECTOR, Stored};
+use super::{Creator, Submission, Worker, WorkerError};
+use crate::status::Monitor;
+use crate::{Problem, Properties, SECRET_KEY, State, secret};
+
+const MAX_NAME_BYTES: usize = 200;
+
+fn check_name(name: &str, properties: &mut Properties) -> Result<(), Problem> {
+    let is_plain = !name.contains(char::is_control) && !name.contains("${") && name == name.trim();
+    if !is_plain || ["", ".", ".."].contains(&name) || name.len() > MAX_NAME_BYTES {
+        return Err(Problem::new(
+            "name",
+            format!("give 1 to {MAX_NAME_BYTES} bytes of plain text"),
+        ));
+    }
+    match properties.insert("name".to_owned(), name.to_owned()) {
+        Some(other) if other.trim() != name => {
+            Err(Problem::new("name", format!("{other} differs from the connector's name, {name}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+impl Worker {
+    /// Creates a connector, or changes its settings. Its tasks follow soon.
+    ///
+    /// # Errors
+    /// A setting is invalid, or the brokers do not respond.
+    pub async fn put(
+        &self,
+        name: &str,
+        settings: impl IntoIterator<Item = (impl Into<String>, impl Into<String>)>,
+    ) -> Reply<()> {
+        let properties = settings.into_iter().map(|(key, it)| (key.into(), it.into())).collect();
+        self.submit(name, Submission { properties, ..Submission::default() }).await.map(drop)
+    }
+
+    /// The masked settings as the base of a change: unlike a status, they are never outdated.
+    #[doc(hidden)]
+    pub async fn current_config(&self, name: &str) -> Reply<Properties> {
+        Ok(self.shared.masked(&self.change(name).await?.1.properties))
+    }
+
+    /// Like [`Self::put`]. Returns whether the connector is new.
+    #[doc(hidden)]
+    pub async fn submit(&self, name: &str, submission: Submission) -> Reply<bool> {
+        let Submission { mut properties, creator, create_as } = submission;
+        let existing = || match self.shared.tables.borrow().connectors.get(name) {
+            Some(_) if create_as.is_some() => Err(WorkerError::Exists(name.to_owned())),
+            found => Ok(found.cloned()),
+        };
+        check_name(name, &mut properties)?;
+        let validated = self.validate(&mut properties, creator.clone()).await;
+        existing().and(validated)?;
+        let _guard = self.begin_change().await?;
+        let old = existing()?;
+        let new = self.seal(&properties, creator).await?;
+        match &old {
+            None => self.write_state(name, create_as.unwrap_or(State::Running)).await?,
+            // A program that configures its connectors at each start does not interrupt them.
+            Some(old)
+                if old.creator.is_none()
+                    && new.creator.is_none()
+                    && old.properties == new.properties
+                    && self.shared.decrypt(old).as_ref() == Ok(&properties) =>
+            {
+                return Ok(false);
+            }
+            Some(_) => {}
+        }
+        self.write(format!("{CONNECTOR}{name}"), json!(new)).await?;
+        Ok(old.is_none())
+    }
+
+    /// Builds the record for the config topic, in which secrets are encrypted.
+    async fn seal(&self, properties: &Properties, creator: Option<Creator>) -> Reply<Stored> {
+        let Shared { host, storage, is_standalone, .. } = &*self.shared;
+        let is_sink = Some(self.shared.plugin(properties)?.is_sink());
+        let plain =
+            Stored { properties: properties.clone(), creator, is_sink, ..Stored::default() };
+        let masked = self.shared.masked(properties);
+        let first_secret = masked.iter().find(|(key, value)| properties.get(*key) != Some(value));
+        let (Some((setting, _)), false) = (first_secret, is_standalone) else { return Ok(plain) };
+        if host.secret_key().is_none() {
+            host.create_secret_key().await?;
+        }
+        let key = host.secret_key().ok_or_else(|| {
+            let advice = format!(
+                "every reader of topic {} would see this secret: give all workers the same long \
+                 random {SECRET_KEY}, or write ${{file:PATH:KEY}} or ${{env:NAME}} here",
+                storage.configs
+            );
+            Problem::new(setting, advice)
+        })?;
+        Ok(Stored {
+            encrypted: Some(secret::encrypt(&key, properties)),
+            properties: masked,
+            ..plain
+        })
+    }
+
+    /// Replaces masks by the stored secrets, and checks the result.
+    async fn validate(&self, properties: &mut Properties, creator: Option<Creator>) -> Reply<()> {
+        if self.shared.host.is_in_use() {
+            drop(self.begin_change().await?);
+        }
+        let name = properties.get("name");
+        let old = name.and_then(|it| self.shared.tables.borrow().connectors.get(it).cloned());
+        // Another class could show what this one treats as a secret.
+        let class = |it: &Properties| it.get("connector.class").cloned();
+        let old = old.filter(|it| class(&it.properties) == class(properties)).unwrap_or_default();
+        let secrets = self.shared.decrypt(&old).unwrap_or_default();
+        secret::unmask(properties, &self.shared.masked(&old.properties), &secrets)?;
+        let properties = properties.clone();
+        let validate = async move |shared: Arc<Shared>, stop| {
+            let (plugin, task) =
+                shared.prepare(&properties, creator.as_ref(), Monitor::default(), stop)?;
+            let mut problems = (plugin.validate)(&task.config).await;
+            problems.iter_mut().for_each(|it| it.message = task.config.scrub(&it.message));
+            if problems.is_empty() { Ok(()) } else { Err(problems) }
+        };
+        self.on_thread(validate).await?.map_err(WorkerError::Invalid)
+    }
+
+    /// Validates settings, and reports on each as Connect's REST API does.
+    #[doc(hidden)]
+    pub async fn report_on(&self, mut properties: Properties, creator: Creator) -> Reply<Json> {
+        let settings = self.shared.plugin(&properties)?.all_settings();
+        let shown = self.shared.masked(&properties);
+        let problems = match self.validate(&mut properties, Some(creator)).await {
+            Err(WorkerError::Invalid(problems)) => problems,
+            other => other.map(|()| Vec::new())?,
+        };
+        let mut all = Vec::from_iter(settings.iter().map(|it| (it.name, *it)));
+        for Problem { key, .. } in &problems {
+            if all.iter().all(|(name, _)| name != key) {
+                all.push((key, crate::Setting::string("", "")));
+            }
+        }
+        let configs = Vec::from_iter(all.into_iter().map(|(name, setting)| {
+            let errors =
+                Vec::from_iter(problems.iter().filter(|it| it.key == name).map(|it| &it.message));
+            let mut definition = setting.describe();
+            (definition["name"], definition["display_name"]) = (json!(name), json!(name));
+            let value = json!({
+                "name": name, "value": shown.get(name).map(String::as_str).or(setting.default),
+                "recommended_values": setting.choices, "errors": errors, "visible": true,
+            });
+            json!({"definition": definition, "value": value})
+        }));
+        let class = shown.get("connector.class");
+        Ok(json!({"name": class, "error_count": problems.len(), "groups": [], "configs": configs}))
+    }
+}
