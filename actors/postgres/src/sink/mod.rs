@@ -1,0 +1,186 @@
+//! The sink: writes each batch of records, with its offsets, in one database transaction.
+//!
+//! ```text
+//! record ─change─► cells ─render─► a line of COPY text ─batch─► groups ─statement─► SQL
+//! ```
+//!
+//! Grouping reorders rows of different keys. If that violates a constraint, the error counts as a
+//! bad record, and the runtime halves the batch until the original order is back.
+
+mod batch;
+mod change;
+mod offsets;
+mod render;
+mod settings;
+mod statement;
+mod table;
+mod writer;
+
+use ottla_connect::{
+    Config, Error, ErrorKind, Offsets, Problem, Result, Setting, Sink, SinkRecord,
+};
+
+use self::change::Change;
+use self::offsets::OffsetStore;
+use self::settings::{InsertMode, OFFSETS_TABLE, Settings, URL};
+use self::table::{Table, blame};
+use self::writer::Writer;
+use crate::connection::Connection;
+use crate::error::{DbResult, LOGIN_FAILURE};
+
+/// The most tables whose columns are cached between batches.
+const MAX_TABLES: usize = 2000;
+
+/// A stalled task must not block its successor for ever. A commit must be durable, because the
+/// consumer group's offsets follow it.
+const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED; \
+    SET LOCAL idle_in_transaction_session_timeout = '60s'; \
+    SELECT set_config('synchronous_commit', 'local', true) \
+    WHERE current_setting('synchronous_commit') = 'off'";
+
+/// Writes records to PostgreSQL's tables, each exactly once.
+pub struct PostgresSink {
+    settings: Settings,
+    db: Connection,
+    offsets: OffsetStore,
+    writers: Vec<Writer>,
+}
+
+async fn connect(settings: &Settings) -> DbResult<Connection> {
+    let mut db = Connection::open(&settings.endpoint, &[]).await?;
+    if let Some(schema) = settings.endpoint.0.get("currentschema") {
+        db.query("SELECT set_config('search_path', $1, false)", &[schema]).await?;
+    }
+    Ok(db)
+}
+
+/// Checks the login and the rights, in a transaction that is never committed.
+async fn check(config: &Config) -> Result<(), Problem> {
+    let settings = Settings::new(config)?;
+    let mut db = connect(&settings).await.map_err(|error| {
+        Problem::new(if error.is(&[LOGIN_FAILURE]) { "connection.password" } else { URL }, error)
+    })?;
+    let stored = async {
+        db.run(BEGIN).await?;
+        OffsetStore::open(&mut db, config).await?.claim(&mut db, &[]).await
+    };
+    stored.await.map_err(|error| Problem::new(OFFSETS_TABLE, error))?;
+    // Otherwise only the records tell which tables are needed.
+    if config.get("transforms").is_none() && !settings.table_format.contains("${source.") {
+        for topic in config.list("topics") {
+            let checked = check_table(&mut db, &settings, topic).await;
+            checked.map_err(|error| Problem::new("table.name.format", error))?;
+        }
+    }
+    db.close().await;
+    Ok(())
+}
+
+async fn check_table(db: &mut Connection, settings: &Settings, topic: &str) -> Result<()> {
+    let mut table = Table::of(settings, topic, [""; 3])?;
+    table.load(db).await?;
+    if table.oid == 0 {
+        return if settings.creates { Ok(()) } else { Err(table.missing()) };
+    }
+    let rights = [
+        ("INSERT", settings.insert_mode != InsertMode::Update),
+        ("UPDATE", settings.insert_mode != InsertMode::Insert),
+        ("SELECT", settings.insert_mode != InsertMode::Insert || settings.deletes),
+        ("DELETE", settings.deletes),
+        ("TRUNCATE", settings.truncates),
+    ];
+    for (right, _) in rights.into_iter().filter(|(_, is_needed)| *is_needed) {
+        let scope = if ["DELETE", "TRUNCATE"].contains(&right) { "table" } else { "any_column" };
+        let sql = format!("SELECT has_{scope}_privilege($1::text, $2), quote_ident(current_user)");
+        let row = db.query_row(&sql, &[&table.quoted, right]).await?;
+        if !row.flag(0) {
+            let cure = format!("GRANT {right} ON {} TO {}", table.quoted, row.text(1));
+            return Err(Error::fatal(format!("a right is missing: run {cure}")));
+        }
+    }
+    Ok(())
+}
+
+impl PostgresSink {
+    async fn write(&mut self, records: &[SinkRecord], offsets: &Offsets) -> Result<()> {
+        self.db.run(BEGIN).await?;
+        self.offsets.store(&mut self.db, offsets).await?;
+        let uses_origin = self.settings.table_format.contains("${source.");
+        let (mut route, mut index) = (None, 0);
+        for record in records {
+            let Some(change) = Change::of(record, &self.settings)? else { continue };
+            let topic = &*record.record.topic;
+            let origin = if uses_origin { change.origin() } else { [""; 3] };
+            if route.replace((topic, origin)) != Some((topic, origin)) {
+                index = self.writer(Table::of(&self.settings, topic, origin)?).await?;
+            }
+            self.writers[index].add(&mut self.db, &self.settings, &change).await?;
+        }
+        for writer in &mut self.writers {
+            writer.flush(&mut self.db).await?;
+        }
+        self.db.run("COMMIT").await.map(drop).map_err(|error| blame("at the commit", error))
+    }
+
+    /// The index of the writer of `table`.
+    async fn writer(&mut self, table: Table) -> Result<usize> {
+        let known = self.writers.iter().position(|it| it.table.quoted == table.quoted);
+        let index = known.unwrap_or_else(|| {
+            self.writers.push(Writer::new(table));
+            self.writers.len() - 1
+        });
+        let table = &mut self.writers[index].table;
+        if table.oid == 0 {
+            table.load(&mut self.db).await?;
+        }
+        if table.oid == self.offsets.table.oid {
+            return Err(Error::bad_record(format!("{} holds the sink's offsets", table.quoted)));
+        }
+        Ok(index)
+    }
+}
+
+impl Sink for PostgresSink {
+    const CLASSES: &'static [&'static str] = &[
+        "io.confluent.connect.jdbc.JdbcSinkConnector",
+        "io.debezium.connector.jdbc.JdbcSinkConnector",
+        "io.aiven.connect.jdbc.JdbcSinkConnector",
+    ];
+    const SETTINGS: &'static [Setting] = settings::SETTINGS;
+
+    async fn validate(config: &Config) -> Vec<Problem> {
+        check(config).await.err().into_iter().collect()
+    }
+
+    async fn start(config: &Config) -> Result<Self> {
+        let settings = Settings::new(config).map_err(crate::error::invalid)?;
+        let mut db = connect(&settings).await?;
+        let offsets = OffsetStore::open(&mut db, config).await?;
+        Ok(Self { settings, db, offsets, writers: Vec::new() })
+    }
+
+    async fn open(&mut self, partitions: &[(String, i32)]) -> Result<Offsets> {
+        self.offsets.claim(&mut self.db, partitions).await
+    }
+
+    async fn put(&mut self, records: &[SinkRecord], offsets: &Offsets) -> Result<()> {
+        self.writers.drain(..self.writers.len().saturating_sub(MAX_TABLES));
+        let result = self.write(records, offsets).await;
+        if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::BadRecord) {
+            self.writers.iter_mut().for_each(Writer::reset);
+            self.db.run("ROLLBACK").await?;
+        }
+        result
+    }
+
+    fn max_batch(&self) -> usize {
+        self.settings.batch_size
+    }
+
+    async fn alter_offsets(config: &Config, offsets: Option<&Offsets>) -> Result<()> {
+        let mut sink = Self::start(config).await?;
+        let Some(offsets) = offsets else { return sink.offsets.clear(&mut sink.db).await };
+        sink.open(&offsets.keys().cloned().collect::<Vec<_>>()).await?;
+        sink.put(&[], offsets).await
+    }
+}

@@ -1,0 +1,86 @@
+//! Consumed offsets in the target database, where they commit together with the rows.
+//!
+//! A task that is assigned a partition writes its id into that partition's row. This waits for a
+//! commit in flight, and fences the previous owner.
+
+use ottla_connect::{Config, Error, Offsets, Result};
+use serde_json::json;
+
+use super::settings::OFFSETS_TABLE;
+use super::table::Table;
+use crate::connection::Connection;
+
+pub(super) struct OffsetStore {
+    pub(super) table: Table,
+    connector: String,
+    owner: String,
+}
+
+/// The rows of the JSON in the third parameter.
+const GIVEN: &str = "json_to_recordset($3) AS given(t text, p int, o bigint)";
+
+fn given(offsets: &Offsets) -> String {
+    let rows = offsets.iter().map(|((t, p), o)| json!({ "t": t, "p": p, "o": o }));
+    rows.collect::<serde_json::Value>().to_string()
+}
+
+impl OffsetStore {
+    /// Creates the table if it is missing.
+    pub(super) async fn open(db: &mut Connection, config: &Config) -> Result<Self> {
+        let parts: Vec<_> =
+            config.string(OFFSETS_TABLE).splitn(2, '.').map(str::to_owned).collect();
+        let mut table = Table::named(&parts, "", true).map_err(Error::fatal)?;
+        table.load(db).await?;
+        if table.oid == 0 {
+            let sql = format!(
+                "CREATE TABLE {} (connector text, topic text, partition int, next_offset bigint, \
+                 owner text, PRIMARY KEY (connector, topic, partition))",
+                table.quoted
+            );
+            db.query(&sql, &[]).await.map_err(|mut error| {
+                error.message += &format!(": grant CREATE on the schema, or run {sql}");
+                error
+            })?;
+            table.load(db).await?;
+        }
+        let owner = ottla_runtime::new_id().to_string();
+        Ok(Self { table, connector: config.name().to_owned(), owner })
+    }
+
+    /// Takes over partitions, and returns the offsets that are stored for them.
+    pub(super) async fn claim(
+        &self,
+        db: &mut Connection,
+        partitions: &[(String, i32)],
+    ) -> Result<Offsets> {
+        let sql = format!(
+            "INSERT INTO {} (connector, owner, topic, partition) SELECT $1, $2, t, p FROM {GIVEN} \
+             ON CONFLICT (connector, topic, partition) DO UPDATE SET owner = excluded.owner \
+             RETURNING topic, partition, next_offset",
+            self.table.quoted
+        );
+        let given = given(&partitions.iter().map(|it| (it.clone(), -1)).collect());
+        let rows = db.query(&sql, &[&self.connector, &self.owner, &given]).await?;
+        let stored = rows.iter().filter(|row| row.get(2).is_some());
+        Ok(stored.map(|row| ((row.text(0).to_owned(), row.number(1)), row.number(2))).collect())
+    }
+
+    /// Stores offsets of claimed partitions; -1 removes one.
+    pub(super) async fn store(&self, db: &mut Connection, offsets: &Offsets) -> Result<()> {
+        let sql = format!(
+            "UPDATE {} SET next_offset = nullif(o, -1) FROM {GIVEN} \
+             WHERE (connector, owner, topic, partition) = ($1, $2, t, p) RETURNING 1",
+            self.table.quoted
+        );
+        let rows = db.query(&sql, &[&self.connector, &self.owner, &given(offsets)]).await?;
+        match rows.len() == offsets.len() {
+            true => Ok(()),
+            false => Err(Error::retriable("another task has taken over a partition of this one")),
+        }
+    }
+
+    pub(super) async fn clear(&self, db: &mut Connection) -> Result<()> {
+        let sql = format!("DELETE FROM {} WHERE connector = $1", self.table.quoted);
+        Ok(db.query(&sql, &[&self.connector]).await.map(drop)?)
+    }
+}

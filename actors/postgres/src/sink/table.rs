@@ -1,0 +1,194 @@
+//! A target table: its columns from the catalog, and the DDL that creates and extends it.
+
+use ottla_connect::{Error, Result, View};
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+
+use super::change::Cell;
+use super::render::{Family, Target, column_type};
+use super::settings::Settings;
+use crate::connection::Connection;
+use crate::error::DbError;
+
+/// PostgreSQL silently cuts longer names, which could merge two of them.
+const MAX_NAME_BYTES: usize = 63;
+
+/// The catalogs have OIDs below 16384, and are never a target.
+const TABLE: &str = "SELECT oid, relkind IN ('r', 'p') AND NOT relrowsecurity AND NOT relhasrules \
+    FROM pg_class WHERE oid = to_regclass($1) AND oid >= 16384";
+
+/// A cast names the type without its domain and length: an explicit cast would cut a long value,
+/// whereas the assignment rejects it.
+const COLUMNS: &str = "
+    WITH RECURSIVE a AS (
+        SELECT attnum, attname, attgenerated, atttypid AS id, atttypmod AS modifier
+        FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped
+        UNION ALL
+        SELECT attnum, attname, attgenerated, typbasetype, greatest(modifier, typtypmod)
+        FROM a JOIN pg_type t ON t.oid = id AND typtype = 'd')
+    SELECT attname, format_type(id, -1), coalesce(e.typname, t.typname), e.oid IS NOT NULL,
+        modifier, attgenerated <> ''
+    FROM a JOIN pg_type t ON t.oid = id AND t.typtype <> 'd'
+    LEFT JOIN pg_type e ON e.typarray = t.oid ORDER BY attnum";
+
+pub(super) struct Column {
+    pub(super) name: String,
+    pub(super) quoted: String,
+    pub(super) cast: String,
+    pub(super) target: Target,
+    pub(super) is_generated: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Table {
+    pub(super) quoted: String,
+    /// 0 while the table does not exist.
+    pub(super) oid: u32,
+    pub(super) accepts_copy: bool,
+    pub(super) columns: Vec<Column>,
+    schema: Option<String>,
+    keeps_case: bool,
+}
+
+fn quote(name: &str) -> Result<String> {
+    if name.is_empty() || name.len() > MAX_NAME_BYTES || name.contains('\0') {
+        let name: String = name.chars().take(100).collect();
+        let message = format!("{name:?} cannot be a name in PostgreSQL: it needs 1 to 63 bytes");
+        return Err(Error::bad_record(message));
+    }
+    Ok(escape_identifier(name))
+}
+
+/// The error of a statement that holds a record's names or values.
+pub(super) fn blame(table: &str, error: DbError) -> Error {
+    // Bad data, constraints, check options, exceptions of triggers, limits, and bad input syntax.
+    if error.is(&["21", "22", "23", "44", "P0", "54", "42601", "42701"]) {
+        Error::bad_record(format!("{table}: {error}"))
+    } else if error.is(&["42P10"]) {
+        Error::fatal(format!("an upsert into {table} needs a unique index on the key's columns"))
+    } else {
+        error.into()
+    }
+}
+
+impl Table {
+    /// The table for records of `topic`. `origin` is their table, schema and database; a dot in
+    /// one of these stays part of a name.
+    pub(super) fn of(settings: &Settings, topic: &str, origin: [&str; 3]) -> Result<Self> {
+        let topic = if settings.replaces_dots { topic.replace('.', "_") } else { topic.to_owned() };
+        let format = settings.table_format.replace("${topic}", &topic).replace("${source.", "${");
+        let fill = |part: &str| {
+            let pairs = ["${table}", "${schema}", "${db}"].into_iter().zip(origin);
+            let name = pairs.fold(part.to_owned(), |name, (from, to)| name.replace(from, to));
+            if settings.keeps_case { name } else { name.to_ascii_lowercase() }
+        };
+        let parts: Vec<_> = format.split('.').map(fill).collect();
+        Self::named(&parts, settings.endpoint.get("dbname"), settings.keeps_case)
+    }
+
+    pub(super) fn missing(&self) -> Error {
+        let name = &self.quoted;
+        Error::fatal(format!("there is no table {name}: create it, or set auto.create=true"))
+    }
+
+    pub(super) fn named(parts: &[String], database: &str, keeps_case: bool) -> Result<Self> {
+        let (schema, name) = match parts {
+            [name] => (None, name),
+            [schema, name] => (Some(quote(schema)?), name),
+            [first, schema, name] if first == database => (Some(quote(schema)?), name),
+            _ => {
+                return Err(Error::fatal(format!(
+                    "{} is not a table of the database {database}: set table.name.format, for \
+                     example to ${{source.schema}}.${{source.table}}",
+                    parts.join(".")
+                )));
+            }
+        };
+        let prefix = schema.as_ref().map(|it| format!("{it}.")).unwrap_or_default();
+        Ok(Self { quoted: prefix + &quote(name)?, schema, keeps_case, ..Self::default() })
+    }
+
+    pub(super) async fn load(&mut self, db: &mut Connection) -> Result<()> {
+        let row = db.query_row(TABLE, &[&self.quoted]).await?;
+        (self.oid, self.accepts_copy) = (row.number(0), row.flag(1));
+        let rows = db.query(COLUMNS, &[&self.oid.to_string()]).await?;
+        let columns = rows.iter().map(|row| Column {
+            name: row.text(0).to_owned(),
+            quoted: escape_identifier(row.text(0)),
+            cast: row.text(1).to_owned(),
+            target: Target {
+                family: Family::of(row.text(2)),
+                is_array: row.flag(3),
+                modifier: row.number(4),
+            },
+            is_generated: row.flag(5),
+        });
+        self.columns = columns.collect();
+        Ok(())
+    }
+
+    /// The column of a field. Fields mostly come in the columns' order, so `guess` is tried first.
+    pub(super) fn position(&self, field: &str, guess: usize) -> Option<usize> {
+        if self.columns.get(guess).is_some_and(|it| it.name == field) {
+            return Some(guess);
+        }
+        let exact = self.columns.iter().position(|it| it.name == field);
+        exact.or_else(|| self.columns.iter().position(|it| it.name.eq_ignore_ascii_case(field)))
+    }
+
+    /// Whether the table needs a new column for `cell`. A null without a schema has no type yet.
+    pub(super) fn lacks(&self, cell: &Cell<'_>, guess: usize) -> bool {
+        (cell.view.schema.is_some() || !cell.view.value.is_null())
+            && self.position(cell.name, guess).is_none()
+    }
+
+    fn column_name(&self, cell: &Cell<'_>) -> Result<String> {
+        if self.keeps_case { quote(cell.name) } else { quote(&cell.name.to_ascii_lowercase()) }
+    }
+
+    /// Creates the table. The first `keys` cells become its primary key.
+    pub(super) async fn create(
+        &mut self,
+        db: &mut Connection,
+        cells: &[Cell<'_>],
+        keys: usize,
+    ) -> Result<()> {
+        let (mut parts, mut key) = (Vec::new(), Vec::new());
+        for (index, cell) in cells.iter().enumerate().filter(|(_, it)| self.lacks(it, 0)) {
+            let name = self.column_name(cell)?;
+            parts.push(format!("{name} {}", column_type(cell.view, index < keys)));
+            key.extend((index < keys).then_some(name));
+        }
+        parts.extend((keys > 0).then(|| format!("PRIMARY KEY ({})", key.join(", "))));
+        if let Some(schema) = &self.schema
+            && db.query_row("SELECT to_regnamespace($1) IS NULL", &[schema]).await?.flag(0)
+        {
+            db.query(&format!("CREATE SCHEMA IF NOT EXISTS {schema}"), &[]).await?;
+        }
+        self.alter(db, format!("CREATE TABLE {} ({})", self.quoted, parts.join(", "))).await
+    }
+
+    /// Adds a column. Existing rows get the field's default, as they did in a captured table.
+    pub(super) async fn add_column(&mut self, db: &mut Connection, cell: &Cell<'_>) -> Result<()> {
+        let (name, kind) = (self.column_name(cell)?, column_type(cell.view, false));
+        let mut sql = format!("ALTER TABLE {} ADD COLUMN IF NOT EXISTS {name} {kind}", self.quoted);
+        let default = cell.view.schema.and_then(|it| it.default_value());
+        if let Some(default) = default.filter(|it| !it.is_null()) {
+            let family = Family::of(kind.trim_end_matches("[]"));
+            let target = Target { family, is_array: kind.ends_with("[]"), modifier: -1 };
+            let mut text = String::new();
+            target.render(View::new(cell.view.schema, default), false, &mut text)?;
+            sql += &format!(" DEFAULT {}", escape_literal(&text.replace('\0', "")));
+        }
+        self.alter(db, sql).await
+    }
+
+    async fn alter(&mut self, db: &mut Connection, sql: String) -> Result<()> {
+        // A race with another task's DDL is no fault of the record.
+        db.query(&sql, &[]).await.map_err(|error| match error.is_transient() {
+            true => error.into(),
+            false => blame(&self.quoted, error),
+        })?;
+        tracing::info!(statement = ?sql, "changing a table to fit a record");
+        self.load(db).await
+    }
+}

@@ -1,0 +1,145 @@
+//! What the source needs from the server, the role and the tables, each with its cure.
+
+use ottla_connect::{Config, Problem};
+
+use super::publication::{Listed, Publication};
+use super::settings::Settings;
+use super::slot::{Replication, Slot};
+use crate::connection::Connection;
+use crate::error::{DbError, DbResult, LOGIN_FAILURE, TLS_FAILURE};
+
+const HOST: &str = "database.hostname";
+const USER: &str = "database.user";
+const TABLES: &str = "table.include.list";
+/// The most tables that one report names.
+pub(super) const MAX_FINDINGS: usize = 20;
+
+const SERVER: &str = "
+    SELECT current_setting('server_version_num'), current_setting('wal_level'),
+        has_database_privilege(current_database(), 'CREATE'), quote_ident(current_user),
+        quote_ident(current_database()),
+        current_setting('max_replication_slots')::int
+            > (SELECT count(*) FROM pg_replication_slots)";
+
+/// Checks a configuration without changing the database.
+pub(super) async fn validate(config: &Config) -> Vec<Problem> {
+    let settings = match Settings::new(config) {
+        Ok(settings) => settings,
+        Err(problem) => return vec![problem],
+    };
+    let checked = async {
+        let mut db = settings.connect(&[]).await?;
+        let problems = problems(&mut db, &settings).await;
+        db.close().await;
+        problems
+    };
+    checked.await.unwrap_or_else(|error: DbError| {
+        let key = match &*error.code {
+            LOGIN_FAILURE => "database.password",
+            TLS_FAILURE => "database.sslmode",
+            "28000" | "42501" => USER,
+            "3D000" => "database.dbname",
+            _ => HOST,
+        };
+        vec![Problem::new(key, error)]
+    })
+}
+
+async fn problems(db: &mut Connection, settings: &Settings) -> DbResult<Vec<Problem>> {
+    let server = db.query_row(SERVER, &[]).await?;
+    let (version, role) = (server.number::<u32>(0) / 10_000, server.text(3));
+    if version < 13 {
+        return Ok(vec![Problem::new(HOST, "the source needs PostgreSQL 13 or later")]);
+    }
+    let mut problems = Vec::new();
+    let mut report = |key, message: &str| problems.push(Problem::new(key, message));
+    if server.text(1) != "logical" {
+        let cure = "run ALTER SYSTEM SET wal_level = logical, and restart PostgreSQL";
+        report(HOST, &format!("wal_level is {}: {cure}", server.text(1)));
+    }
+    if version < 17 && settings.config.boolean("slot.failover") {
+        report("slot.failover", "this needs PostgreSQL 17 or later: remove it");
+    }
+    match Replication::open(settings).await {
+        Ok(replication) => replication.close().await,
+        Err(error) if error.is(&["42501"]) => {
+            report(USER, &format!("the role may not replicate: run ALTER ROLE {role} REPLICATION"));
+        }
+        Err(error) => report(HOST, &error.to_string()),
+    }
+    match Slot::find(db, &settings.slot).await? {
+        Some(slot) if !slot.is_suitable => {
+            report("slot.name", "this slot is for another database or plug-in: choose another name")
+        }
+        None if !server.flag(5) => {
+            report("slot.name", "no slot is free: drop one, or raise max_replication_slots")
+        }
+        _ => {}
+    }
+    let publication = Publication::find(db, settings).await?;
+    if !publication.exists && settings.config.string("publication.autocreate.mode") == "disabled" {
+        report(
+            "publication.name",
+            "create this publication, or change publication.autocreate.mode",
+        );
+    } else if !publication.exists && !server.flag(2) {
+        let cure = format!("run GRANT CREATE ON DATABASE {} TO {role}", server.text(4));
+        report(USER, &format!("the role may not create the publication: create it, or {cure}"));
+    }
+    let tables = publication.tables(db, settings).await?;
+    let obstacles = tables.iter().filter_map(|table| obstacle(table, &publication, role));
+    problems.extend(obstacles.take(MAX_FINDINGS));
+    Ok(problems)
+}
+
+fn identity_cure(table: &Listed) -> String {
+    format!(
+        "{0} has no replica identity, so its updates and deletes cannot be captured: add a \
+         primary key, run ALTER TABLE {0} REPLICA IDENTITY FULL (or NOTHING, to capture only \
+         inserts), or exclude it",
+        table.quoted
+    )
+}
+
+/// What keeps the connector from starting to capture `table`.
+fn obstacle(table: &Listed, publication: &Publication, role: &str) -> Option<Problem> {
+    let (name, is_added) = (&table.quoted, publication.adds_tables && !table.is_published);
+    if !table.is_captured || !table.is_logged || !(is_added || table.is_published) {
+        None
+    } else if is_added && !table.has_identity && !table.declines_identity {
+        Some(Problem::new(TABLES, identity_cure(table)))
+    } else if is_added && !table.is_owned {
+        let cure = format!("grant the owner's role to {role}, or create the publication yourself");
+        Some(Problem::new(USER, format!("only its owner may publish {name}: {cure}")))
+    } else if table.wants_snapshot && !table.is_readable {
+        let cure = "with USAGE on its schema, and BYPASSRLS if it has row security";
+        let message = format!("the snapshot needs GRANT SELECT ON {name} TO {role}, {cure}");
+        Some(Problem::new(USER, message))
+    } else {
+        None
+    }
+}
+
+/// What the operator of a running connector should know about a captured table.
+pub(super) fn warning(
+    table: &Listed,
+    publication: &Publication,
+    settings: &Settings,
+) -> Option<String> {
+    let name = &table.quoted;
+    if let Some(problem) = obstacle(table, publication, settings.endpoint.get("user")) {
+        Some(problem.message)
+    } else if !table.is_logged {
+        Some(format!("{name} is unlogged, so it is not captured"))
+    } else if !table.is_published {
+        let is_expected = publication.adds_tables || settings.config.get(TABLES).is_some();
+        is_expected.then(|| format!("{name} is not in the publication {}", publication.name))
+    } else if !table.has_identity && !table.declines_identity {
+        Some(identity_cure(table))
+    } else {
+        let cure = "its deletes have no key: use REPLICA IDENTITY DEFAULT or FULL";
+        table
+            .identity_lacks_key
+            .then(|| format!("the identity of {name} lacks the primary key, so {cure}"))
+    }
+}

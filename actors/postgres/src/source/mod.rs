@@ -1,0 +1,182 @@
+//! The source: a snapshot of each captured table, then its changes from logical replication.
+//!
+//! ```text
+//! scan ─► snapshot ─┐
+//!                   ├─► table, column, codec ─► events ─► the runtime's transaction
+//! slot ─► stream ─► decoder                      state ─┘
+//! ```
+//!
+//! `state` has the invariant behind exactly-once delivery, and `snapshot` says how it is kept.
+
+mod catalog;
+mod checks;
+mod codec;
+mod column;
+mod decoder;
+mod events;
+mod filter;
+mod geometry;
+mod literals;
+mod mask;
+mod order;
+mod publication;
+mod scan;
+mod schemas;
+mod settings;
+mod slot;
+mod snapshot;
+mod state;
+mod stream;
+mod table;
+mod task;
+
+use std::collections::BTreeMap;
+
+use ottla_connect::{Config, Error, Problem, Progress, Result, Setting, Source, SourceContext};
+
+use self::settings::Settings;
+use self::slot::{Replication, Slot};
+use self::snapshot::Snapshot;
+use self::state::{Coverage, Position};
+use self::task::Task;
+use crate::endpoint::Endpoint;
+
+const CLASS: &str = "io.debezium.connector.postgresql.PostgresConnector";
+const WAITING: &str = "waiting for the database's open transactions";
+
+/// Captures every change of PostgreSQL's tables, in Debezium's format.
+pub struct PostgresSource;
+
+/// The settings `connector.class` and `database.*` for a libpq or JDBC URL.
+///
+/// # Errors
+/// The URL is malformed. The message does not repeat it.
+pub fn source_config_from_url(url: &str) -> Result<BTreeMap<String, String>, String> {
+    let Endpoint(mut parameters) = Endpoint::from_url(url)?;
+    let user = parameters.entry("user".into()).or_insert_with(|| "postgres".into()).clone();
+    parameters.entry("dbname".into()).or_insert(user);
+    let settings = parameters.into_iter().map(|(name, value)| (format!("database.{name}"), value));
+    Ok(settings.chain([("connector.class".to_owned(), CLASS.to_owned())]).collect())
+}
+
+impl Source for PostgresSource {
+    const CLASSES: &'static [&'static str] = &[CLASS];
+    const SETTINGS: &'static [Setting] = settings::SETTINGS;
+
+    async fn validate(config: &Config) -> Vec<Problem> {
+        checks::validate(config).await
+    }
+
+    async fn run(config: &Config, context: &mut SourceContext) -> Result<()> {
+        let settings = Settings::new(config).map_err(crate::error::invalid)?;
+        let mut task = Task::open(&settings, context).await?;
+        let is_once = settings.snapshot_mode() == "initial_only";
+        if !(is_once && task.state.position.finished) {
+            Box::pin(start(&mut task)).await?;
+            Box::pin(capture(&mut task, is_once)).await?;
+            task.state.position.finished = true;
+            task.state.commit(task.context).await?;
+        }
+        Slot::remove(&mut task.db, &settings.slot).await?;
+        Ok(task.publication.remove(&mut task.db).await?)
+    }
+}
+
+/// Alternates between snapshots and the stream. Returns only if `is_once`.
+async fn capture(task: &mut Task<'_>, is_once: bool) -> Result<()> {
+    loop {
+        if task.review().await? {
+            let mut replication = Replication::open(task.settings).await?;
+            task.context.progress(Some(Progress::new(WAITING, 0, 0)));
+            let exported = replication.export().await?;
+            Snapshot::import(task, replication, &exported).await?.run(task).await?;
+        }
+        task.context.progress(None);
+        task.state.abandon_cursor();
+        if is_once {
+            return Ok(());
+        }
+        stream::run(task, None).await?;
+    }
+}
+
+/// Makes sure that the slot continues where the offsets end, or starts from the beginning.
+async fn start(task: &mut Task<'_>) -> Result<()> {
+    let (name, mode) = (&task.settings.slot, task.settings.snapshot_mode());
+    let replication = Replication::open(task.settings).await?;
+    let slot = Slot::find(&mut task.db, name).await?;
+    if let Some(pid) = slot.as_ref().and_then(|it| it.reader.as_ref()) {
+        let cure = "each connector needs its own slot.name";
+        return Err(Error::retriable(format!("process {pid} reads the slot {name}: {cure}")));
+    }
+    let position = &mut task.state.position;
+    if position.lsn == 0 {
+        return begin(task, replication, slot).await;
+    }
+    // These offsets are Debezium's or an operator's, and the snapshot is behind them.
+    let is_adopted = position.system.is_empty();
+    if is_adopted {
+        position.system.clone_from(&replication.system);
+    }
+    if let Some(reason) = replication.gap(slot.as_ref(), position).filter(|_| mode == "when_needed")
+    {
+        tracing::warn!("the replication slot {name} {reason}: taking a new snapshot");
+        return begin(task, replication, slot).await;
+    }
+    task.check_slot(&replication).await?;
+    replication.close().await;
+    if !task.publication.exists {
+        return Err(Error::fatal(format!(
+            "the publication {} no longer exists, so changes may be missing: for a new snapshot, \
+             stop the connector and delete its offsets",
+            task.publication.name
+        )));
+    }
+    let tables = task.tables().await?;
+    let repeats = mode == "always" && !tables.iter().any(|it| task.needs_snapshot(it));
+    for table in tables.iter().filter(|it| it.is_captured && it.is_published) {
+        if repeats {
+            task.state.cover(table.oid, Coverage::Stale);
+        } else if is_adopted && task.state.coverage(table.oid).is_none() {
+            task.state.cover(table.oid, Coverage::Complete(table.entry));
+        }
+    }
+    Ok(())
+}
+
+/// The first start. The publication comes before the slot, which decodes with the catalog of the
+/// time of each change.
+async fn begin(
+    task: &mut Task<'_>,
+    mut replication: Replication,
+    mut slot: Option<Slot>,
+) -> Result<()> {
+    let settings = task.settings;
+    if !task.publication.exists {
+        if settings.config.string("publication.autocreate.mode") == "disabled" {
+            return Err(Error::fatal(format!("create the publication {}", task.publication.name)));
+        }
+        task.publication.create(&mut task.db, settings).await?;
+    }
+    let tables = task.tables().await?;
+    for sql in tables.iter().filter_map(|it| task.publication.correction(it)) {
+        task.db.run(&sql).await?;
+    }
+    if slot.take_if(|it| it.is_invalid).is_some() {
+        Slot::remove(&mut task.db, &settings.slot).await?;
+    }
+    task.context.progress(Some(Progress::new(WAITING, 0, 0)));
+    let exported = match slot {
+        Some(_) => replication.export().await?,
+        None => replication.create_slot(settings).await?,
+    };
+    // Without a snapshot, the changes that an existing slot holds are all that a table gets.
+    let needs_backlog =
+        task.publication.exists && tables.iter().any(|it| it.is_captured && !it.wants_snapshot);
+    let lsn = slot.filter(|_| needs_backlog).map_or(exported.lsn, |it| it.confirmed_lsn);
+    task.state.reset(Position { lsn, system: replication.system.clone(), ..Position::default() });
+    let snapshot = Snapshot::import(task, replication, &exported).await?;
+    snapshot.tables.iter().for_each(|it| task.state.cover(it.oid, Coverage::Missing));
+    task.state.checkpoint(task.context).await?;
+    snapshot.run(task).await
+}

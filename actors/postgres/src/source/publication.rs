@@ -1,0 +1,222 @@
+//! The publications that the source reads, and the tables in them.
+//!
+//! PostgreSQL refuses updates and deletes of a table that publishes them without a replica
+//! identity, so `FOR ALL TABLES` can break an application. The source creates two publications
+//! instead: one with the inserts of every captured table, and one with all changes of those that
+//! have an identity. A publication that it did not create is read as it is.
+
+use md5::{Digest, Md5};
+use postgres_protocol::escape::{escape_identifier, escape_literal};
+
+use super::settings::Settings;
+use crate::connection::{Connection, Row};
+use crate::error::DbResult;
+
+/// Starts the comment on a publication that a connector manages. Its slot's name follows.
+const MARK: &str = "Managed by Ottla for the slot ";
+
+/// Whether the table `c`, or each of its partitions, has a replica identity.
+const HAS_IDENTITY: &str = "NOT EXISTS (
+    SELECT FROM pg_class leaf WHERE leaf.oid = ANY (CASE c.relkind WHEN 'p'
+        THEN ARRAY(SELECT relid::oid FROM pg_partition_tree(c.oid)) ELSE ARRAY[c.oid] END)
+    AND leaf.relkind = 'r' AND leaf.relreplident <> 'f' AND NOT EXISTS (
+        SELECT FROM pg_index WHERE indrelid = leaf.oid AND indisvalid AND indimmediate AND
+        CASE leaf.relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END))";
+
+const TABLES: &str = "
+    SELECT c.oid, nspname, relname, format('%I.%I', nspname, relname), relkind = 'p',
+        relpersistence = 'p', {has_identity}, relreplident = 'n',
+        relreplident = 'i' AND EXISTS (
+            SELECT FROM pg_index k JOIN pg_index i USING (indrelid) WHERE indrelid = c.oid
+            AND k.indisprimary AND i.indisreplident AND NOT k.indkey::int2[] <@ i.indkey::int2[]),
+        has_any_column_privilege(c.oid, 'SELECT') AND has_schema_privilege(n.oid, 'USAGE')
+            AND NOT row_security_active(c.oid),
+        pg_has_role(relowner, 'USAGE'), greatest(reltuples, 0)::bigint,
+        (nspname, relname) IN (
+            SELECT schemaname, tablename FROM pg_publication_tables WHERE pubname = $2),
+        (SELECT r.oid FROM pg_publication_rel r JOIN pg_publication p ON p.oid = prpubid
+         WHERE prrelid = c.oid AND pubname = $1)
+    FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+    WHERE c.oid >= 16384 AND relpersistence <> 't' AND nspname <> 'information_schema'
+        AND CASE WHEN NOT $3 THEN relkind = 'r' ELSE relkind IN ('r', 'p') AND (NOT relispartition
+            OR (nspname, relname) IN (
+                SELECT schemaname, tablename FROM pg_publication_tables WHERE pubname = $2)) END
+    ORDER BY nspname, relname";
+
+/// A table of the database, captured or not.
+pub(super) struct Listed {
+    pub(super) oid: u32,
+    pub(super) schema: String,
+    pub(super) name: String,
+    pub(super) quoted: String,
+    pub(super) is_partitioned: bool,
+    pub(super) is_logged: bool,
+    pub(super) has_identity: bool,
+    /// Whether its owner has chosen `REPLICA IDENTITY NOTHING`.
+    pub(super) declines_identity: bool,
+    pub(super) identity_lacks_key: bool,
+    pub(super) is_readable: bool,
+    pub(super) is_owned: bool,
+    pub(super) estimated_rows: u64,
+    pub(super) is_published: bool,
+    /// The OID of its entry in the publication of all changes; 0 if it has none.
+    pub(super) entry: u32,
+    pub(super) is_captured: bool,
+    pub(super) wants_snapshot: bool,
+}
+
+pub(super) struct Publication {
+    pub(super) name: String,
+    pub(super) exists: bool,
+    /// Whether this connector maintains the pair of publications.
+    pub(super) is_managed: bool,
+    /// Whether this connector adds the tables that it captures.
+    pub(super) adds_tables: bool,
+    /// Whether a table that appears in it by itself has been there since its creation.
+    pub(super) has_new_tables: bool,
+    pub(super) via_root: bool,
+    /// Names the trigger and its schema, and needs no quoting.
+    stem: String,
+}
+
+impl Publication {
+    pub(super) async fn find(db: &mut Connection, settings: &Settings) -> DbResult<Self> {
+        let (config, slot) = (&settings.config, &settings.slot);
+        let (name, mode) =
+            (config.string("publication.name"), config.string("publication.autocreate.mode"));
+        let stem = match slot.len() {
+            ..=48 => format!("ottla_{slot}"),
+            _ => format!("ottla_{:x}", u128::from_be_bytes(Md5::digest(slot).into())),
+        };
+        let sql = "SELECT pubname, obj_description(oid, 'pg_publication'), puballtables, \
+                   pubviaroot FROM pg_publication";
+        let rows = db.query(sql, &[]).await?;
+        let own = rows.iter().find(|row| row.text(1).strip_prefix(MARK) == Some(slot));
+        let named = rows.iter().find(|row| row.text(0) == name);
+        let found = own.or(named.filter(|row| !row.text(1).starts_with(MARK)));
+        let is_managed =
+            own.is_some() || (found.is_none() && ["all_tables", "filtered"].contains(&mode));
+        // Connectors often share the default name, but each must know what it has published itself.
+        let free_name = if named.is_some() { &stem } else { name };
+        let has_all = found.is_some_and(|row| row.flag(2));
+        Ok(Self {
+            name: found.map_or(free_name, |row| row.text(0)).to_owned(),
+            exists: found.is_some(),
+            is_managed,
+            adds_tables: is_managed || (mode == "filtered" && !has_all),
+            has_new_tables: is_managed || has_all,
+            via_root: found.map_or(config.boolean("publish.via.partition.root"), |row| row.flag(3)),
+            stem,
+        })
+    }
+
+    /// The publication that holds every published table.
+    pub(super) fn inserts(&self) -> String {
+        if self.is_managed { format!("{}_inserts", self.stem) } else { self.name.clone() }
+    }
+
+    /// Creates the publications without tables, in one transaction. Only a superuser can add the
+    /// event trigger; without it, the connector's periodic review does the same a little later.
+    pub(super) async fn create(&self, db: &mut Connection, settings: &Settings) -> DbResult<()> {
+        let (name, stem, inserts) = (escape_identifier(&self.name), &self.stem, self.inserts());
+        let (options, mark) = (
+            format!("publish_via_partition_root = {}", self.via_root),
+            format!("{MARK}{}", settings.slot),
+        );
+        let mut sql = format!("CREATE PUBLICATION {name} WITH ({options});");
+        if self.is_managed {
+            sql += &format!(
+                "{} COMMENT ON PUBLICATION {name} IS '{mark}';
+                 CREATE PUBLICATION {inserts} WITH ({options}, publish = 'insert, truncate');",
+                self.drop_helpers()
+            );
+        }
+        if self.is_managed && db.query_row("SHOW is_superuser", &[]).await?.text(0) == "on" {
+            let adds_tables = settings.config.string("publication.autocreate.mode") == "all_tables";
+            let body = include_str!("trigger.sql")
+                .replace("{mark}", &mark)
+                .replace("{inserts}", &inserts)
+                .replace("{adds_tables}", &adds_tables.to_string())
+                .replace("{has_identity}", HAS_IDENTITY);
+            sql += &format!(
+                "CREATE SCHEMA {stem};
+                 CREATE FUNCTION {stem}.publish() RETURNS event_trigger LANGUAGE plpgsql
+                 SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS {};
+                 CREATE EVENT TRIGGER {stem} ON ddl_command_end EXECUTE FUNCTION {stem}.publish();
+                 ALTER EVENT TRIGGER {stem} ENABLE ALWAYS",
+                escape_literal(&body)
+            );
+        }
+        tracing::info!(publication = self.name, "creating a publication");
+        db.run(&sql).await.map(drop)
+    }
+
+    fn drop_helpers(&self) -> String {
+        let (stem, inserts) = (&self.stem, self.inserts());
+        format!(
+            "DROP FUNCTION IF EXISTS {stem}.publish() CASCADE; DROP SCHEMA IF EXISTS {stem};
+             DROP PUBLICATION IF EXISTS {inserts};"
+        )
+    }
+
+    /// Removes what `create` made for a managed publication.
+    pub(super) async fn remove(&self, db: &mut Connection) -> DbResult<()> {
+        if self.is_managed {
+            let name = escape_identifier(&self.name);
+            db.run(&format!("{} DROP PUBLICATION IF EXISTS {name}", self.drop_helpers())).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn tables(
+        &self,
+        db: &mut Connection,
+        settings: &Settings,
+    ) -> DbResult<Vec<Listed>> {
+        let sql = TABLES.replace("{has_identity}", HAS_IDENTITY);
+        let rows =
+            db.query(&sql, &[&self.name, &self.inserts(), &self.via_root.to_string()]).await?;
+        let listed = |row: &Row| Listed {
+            oid: row.number(0),
+            schema: row.text(1).to_owned(),
+            name: row.text(2).to_owned(),
+            quoted: row.text(3).to_owned(),
+            is_partitioned: row.flag(4),
+            is_logged: row.flag(5),
+            has_identity: row.flag(6),
+            declines_identity: row.flag(7),
+            identity_lacks_key: row.flag(8),
+            is_readable: row.flag(9),
+            is_owned: row.flag(10),
+            estimated_rows: row.number(11),
+            is_published: row.flag(12),
+            entry: row.number(13),
+            is_captured: settings.captures(row.text(1), row.text(2)),
+            wants_snapshot: settings.snapshots(row.text(1), row.text(2)),
+        };
+        Ok(rows.iter().map(listed).collect())
+    }
+
+    /// The statements that give `table` its right place in the publications, if it lacks that.
+    pub(super) fn correction(&self, table: &Listed) -> Option<String> {
+        let alter = |name: &str, verb| {
+            format!(
+                "ALTER PUBLICATION {} {verb} TABLE ONLY {};",
+                escape_identifier(name),
+                table.quoted
+            )
+        };
+        let is_wanted = self.adds_tables && table.is_captured && table.is_logged;
+        let mut sql = String::new();
+        if is_wanted && !table.is_published && (self.is_managed || table.has_identity) {
+            sql += &alter(&self.inserts(), "ADD");
+        }
+        if self.is_managed && is_wanted && table.has_identity && table.entry == 0 {
+            sql += &alter(&self.name, "ADD");
+        } else if self.is_managed && !table.has_identity && table.entry != 0 {
+            sql += &alter(&self.name, "DROP");
+        }
+        // The wait is longer than `deadlock_timeout`, after which autovacuum yields its lock.
+        (table.is_owned && !sql.is_empty()).then(|| format!("SET LOCAL lock_timeout = '3s'; {sql}"))
+    }
+}

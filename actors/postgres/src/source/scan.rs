@@ -1,0 +1,116 @@
+//! Prepares the query that reads one table in a snapshot.
+
+use ottla_connect::{Error, Result};
+use postgres_protocol::escape::escape_identifier;
+
+use super::catalog::{Attribute, Relation};
+use super::order::{Order, SortColumn};
+use super::publication::Listed;
+use super::state::Cursor;
+use super::table::Table;
+use super::task::Task;
+use crate::connection::Connection;
+
+/// A smaller table is read as it lies on disk, and committed as a whole.
+const RESUMABLE_BYTES: u64 = 2 << 20;
+
+/// TRUNCATE and a rewriting ALTER TABLE make a table look empty to an older snapshot. The catalog's
+/// rows are then older than what its functions return.
+const STORAGE: &str = "
+    SELECT bool_and(relfilenode = coalesce(pg_relation_filenode(oid), 0))
+        AND to_regclass($2) = $1::oid, sum(pg_table_size(oid))
+    FROM pg_class WHERE oid = ANY ($1::oid || ARRAY(SELECT relid::oid FROM pg_partition_tree($1)))";
+
+/// Column lists and row filters exist from PostgreSQL 15 on.
+const PUBLISHED: &str = "SELECT to_jsonb(p) ->> 'attnames', to_jsonb(p) ->> 'rowfilter' \
+    FROM pg_publication_tables p WHERE (pubname, schemaname, tablename) = ($1, $2, $3)";
+
+const ATTRIBUTES: &str = "
+    SELECT attname, atttypid, atttypmod, format_type(atttypid, atttypmod)
+        || coalesce(' COLLATE ' || nullif(attcollation, 0)::regcollation, ''), attgenerated = '',
+        atttypid < 16384
+    FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped ORDER BY attnum";
+
+pub(super) struct Scan {
+    pub(super) table: Table,
+    pub(super) order: Order,
+    pub(super) is_large: bool,
+    /// One expression for each of the relation's columns. In an ordered scan, the sort key follows.
+    pub(super) columns: Vec<String>,
+    from: String,
+}
+
+impl Scan {
+    /// Locks the table against DDL, and describes it as the snapshot sees it.
+    pub(super) async fn prepare(
+        db: &mut Connection,
+        task: &Task<'_>,
+        listed: &Listed,
+    ) -> Result<Self> {
+        let (oid, quoted) = (listed.oid.to_string(), &listed.quoted);
+        let from = format!("FROM {} {quoted} t", if listed.is_partitioned { "" } else { "ONLY" });
+        db.query(&format!("SELECT {from} LIMIT 0"), &[]).await?;
+        let storage = db.query_row(STORAGE, &[&oid, quoted]).await?;
+        if !storage.flag(0) {
+            return Err(Error::retriable(format!("{quoted} was rewritten during the snapshot")));
+        }
+        let publication = task.publication.inserts();
+        let published =
+            db.query_row(PUBLISHED, &[&publication, &listed.schema, &listed.name]).await?;
+        let (mut rows, names) = (db.query(ATTRIBUTES, &[&oid]).await?, published.list(0));
+        rows.retain(|row| names.is_empty() || names.iter().any(|it| it == row.text(0)));
+        let attributes = rows.iter().map(|row| Attribute {
+            name: row.text(0).to_owned(),
+            type_id: row.number(1),
+            modifier: row.number(2),
+            is_identity: false,
+        });
+        let relation = Relation {
+            oid: listed.oid,
+            schema: listed.schema.clone(),
+            name: listed.name.clone(),
+            has_default_identity: false,
+            attributes: attributes.collect(),
+        };
+        let table = Table::load(db, &relation, task.settings).await?;
+        let mut indexes = relation.unique_indexes(db).await?.into_iter();
+        let key = indexes.rfind(|it| it.is_identity || it.is_primary).map(|it| it.columns);
+        // Logged changes lack generated columns.
+        let is_logged = |position: &usize| rows.get(*position).is_some_and(|row| row.flag(4));
+        let key = key.filter(|it| it.iter().all(is_logged));
+        let is_hashed = key.is_none();
+        let key = key.unwrap_or_else(|| (0..rows.len()).filter(|it| table.reads(*it)).collect());
+        let sorted = key.into_iter().filter(is_logged).filter_map(|it| rows.get(it));
+        let sorted = sorted.map(|row| SortColumn {
+            name: row.text(0).into(),
+            cast: row.text(3).into(),
+            is_built_in: row.flag(5),
+        });
+        // The role may lack the right to read an excluded column.
+        let columns = rows.iter().enumerate().map(|(position, row)| match table.reads(position) {
+            true => escape_identifier(row.text(0)),
+            false => "NULL".to_owned(),
+        });
+        Ok(Self {
+            order: Order { columns: sorted.collect(), is_hashed },
+            is_large: storage.number::<u64>(1) >= RESUMABLE_BYTES,
+            columns: columns.collect(),
+            from: format!("{from} WHERE ({})", published.get(1).unwrap_or("true")),
+            table,
+        })
+    }
+
+    /// The query. Its parameters are the cursor's key.
+    pub(super) fn sql(&self, cursor: Option<&Cursor>) -> String {
+        let (from, key) = (&self.from, self.order.key());
+        let select = format!(
+            "SELECT {} {from}",
+            [&self.columns[..], std::slice::from_ref(&key)].concat().join(", ")
+        );
+        match cursor {
+            Some(cursor) => format!("{select} AND {}", self.order.after(cursor)),
+            None if self.is_large => format!("{select} ORDER BY {key}"),
+            None => format!("SELECT {} {from}", self.columns.join(", ")),
+        }
+    }
+}

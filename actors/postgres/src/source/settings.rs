@@ -1,0 +1,288 @@
+//! The source's settings, under Debezium's names.
+
+use std::path::Path;
+
+use ottla_connect::{Config, Problem, Setting};
+
+use super::filter::{Filter, Patterns};
+use super::mask::Mask;
+use crate::connection::Connection;
+use crate::endpoint::{Endpoint, FILES, SSL_MODES};
+use crate::error::DbResult;
+use crate::placeholder;
+
+/// A setting whose first value is its default.
+const fn choice(name: &'static str, doc: &'static str, values: &'static [&'static str]) -> Setting {
+    Setting::string(name, doc).one_of(values).default(values[0])
+}
+
+const ADJUSTMENTS: &[&str] = &["none", "avro", "avro_unicode"];
+
+pub(super) const SETTINGS: &[Setting] = &[
+    Setting::string("database.hostname", "The server's host").required(),
+    Setting::int("database.port", "The server's port").range(1, 65_535).default("5432"),
+    Setting::string("database.user", "A role with the REPLICATION attribute").required(),
+    Setting::password("database.password", "The role's password"),
+    Setting::string("database.dbname", "The database to capture").required(),
+    Setting::string("database.sslmode", "TLS as in libpq; prefer if unset").one_of(SSL_MODES),
+    Setting::path("database.sslrootcert", "The certificates of trusted CAs"),
+    Setting::path("database.sslcert", "The client's certificate"),
+    Setting::path("database.sslkey", "The client's private key"),
+    Setting::password("database.sslpassword", "The private key's password"),
+    Setting::string("topic.prefix", "Starts each topic's name")
+        .required()
+        .aliases(&["database.server.name"]),
+    Setting::string("topic.delimiter", "Separates the parts of a topic's name").default("."),
+    choice("plugin.name", "The logical decoding plug-in", &["pgoutput"]),
+    Setting::string("slot.name", "The connector's own replication slot").default("debezium"),
+    Setting::boolean("slot.failover", "Lets standbys copy the slot").default("false"),
+    Setting::string("publication.name", "The publication to read").default("dbz_publication"),
+    choice(
+        "publication.autocreate.mode",
+        "Which tables the connector publishes",
+        &["all_tables", "filtered", "no_tables", "disabled"],
+    ),
+    Setting::boolean("publish.via.partition.root", "One topic for all partitions").default("false"),
+    Setting::string("schema.include.list", "Schemas to capture").aliases(&["schema.whitelist"]),
+    Setting::string("schema.exclude.list", "Schemas to skip").aliases(&["schema.blacklist"]),
+    Setting::string("table.include.list", "Tables to capture").aliases(&["table.whitelist"]),
+    Setting::string("table.exclude.list", "Tables to skip").aliases(&["table.blacklist"]),
+    Setting::string("column.include.list", "Columns to capture").aliases(&["column.whitelist"]),
+    Setting::string("column.exclude.list", "Columns to skip").aliases(&["column.blacklist"]),
+    Setting::string("message.prefix.include.list", "Logical decoding messages to capture"),
+    Setting::string("message.prefix.exclude.list", "Logical decoding messages to skip"),
+    Setting::string("message.key.columns", "Other keys: SCHEMA.TABLE:COLUMN,COLUMN;…"),
+    Setting::string("column.propagate.source.type", "Columns whose schemas name their type"),
+    Setting::string("datatype.propagate.source.type", "Types that schemas name"),
+    choice(
+        "snapshot.mode",
+        "When existing rows are read",
+        &["initial", "no_data", "never", "initial_only", "always", "when_needed", "exported"],
+    ),
+    Setting::string("snapshot.include.collection.list", "Tables whose existing rows are read"),
+    choice("decimal.handling.mode", "The form of decimals", &["precise", "string", "double"]),
+    choice(
+        "time.precision.mode",
+        "The form of dates and times",
+        &[
+            "adaptive",
+            "adaptive_time_microseconds",
+            "connect",
+            "isostring",
+            "microseconds",
+            "nanoseconds",
+        ],
+    ),
+    choice("interval.handling.mode", "The form of intervals", &["numeric", "string"]),
+    choice("hstore.handling.mode", "The form of hstore", &["json", "map"]),
+    choice(
+        "binary.handling.mode",
+        "The form of bytea",
+        &["bytes", "base64", "base64-url-safe", "hex"],
+    ),
+    Setting::int("money.fraction.digits", "The scale of money").range(0, 10).default("2"),
+    Setting::boolean("include.unknown.datatypes", "Captures other types as bytes").default("false"),
+    choice("schema.name.adjustment.mode", "Makes schema names fit Avro", ADJUSTMENTS),
+    choice("field.name.adjustment.mode", "Makes field names fit Avro", ADJUSTMENTS),
+    Setting::boolean("tombstones.on.delete", "A tombstone follows a delete").default("true"),
+    Setting::list("skipped.operations", "Any of c, u, d and t, or none").default("t"),
+    Setting::boolean("skip.messages.without.change", "Skips idle updates").default("false"),
+    Setting::boolean("provide.transaction.metadata", "Marks transactions").default("false"),
+    Setting::string("topic.transaction", "Ends the transaction topic's name")
+        .default("transaction"),
+    Setting::int("heartbeat.interval.ms", "0 for no heartbeats").range(0, 1 << 31).default("0"),
+    Setting::string("heartbeat.action.query", "A statement to run with each heartbeat"),
+    Setting::string("topic.heartbeat.prefix", "Starts the heartbeat topic's name")
+        .default("__debezium-heartbeat")
+        .aliases(&["heartbeat.topics.prefix"]),
+    placeholder::SETTING,
+];
+
+const NO_JAVA: &str = "Ottla runs no Java classes";
+const NO_SIGNALS: &str = "an added table gets its snapshot without a signal";
+const CONFIRMS: &str = "the connector confirms what it has committed";
+
+/// Debezium's settings that would change the result: the key, the value that asks for nothing, and
+/// what to do instead. Those that only tune Debezium are ignored.
+const UNSUPPORTED: [(&str, &str, &str); 16] = [
+    ("converters", "", NO_JAVA),
+    ("post.processors", "", NO_JAVA),
+    ("sourceinfo.struct.maker", "", NO_JAVA),
+    ("transaction.metadata.factory", "", NO_JAVA),
+    ("topic.naming.strategy", "io.debezium.schema.SchemaTopicNamingStrategy", "use RegexRouter"),
+    ("signal.data.collection", "", NO_SIGNALS),
+    ("signal.kafka.topic", "", NO_SIGNALS),
+    ("notification.enabled.channels", "log", "the connector's status shows a snapshot's progress"),
+    ("snapshot.select.statement.overrides", "", "give the publication a row filter"),
+    ("replica.identity.autoset.values", "", "run ALTER TABLE … REPLICA IDENTITY"),
+    ("database.initial.statements", "", "run ALTER ROLE … SET"),
+    ("slot.drop.on.stop", "false", "call pg_drop_replication_slot after deleting the connector"),
+    ("slot.stream.params", "", "the connector sets the options of pgoutput"),
+    ("flush.lsn.source", "true", CONFIRMS),
+    ("include.schema.comments", "false", "schemas carry no comments"),
+    ("sanitize.field.names", "false", "set field.name.adjustment.mode=avro"),
+];
+
+/// An entry of `message.key.columns`.
+pub(super) struct CustomKey {
+    pub(super) table: Patterns,
+    pub(super) columns: Vec<Patterns>,
+}
+
+pub(super) struct Settings {
+    pub(super) config: Config,
+    pub(super) endpoint: Endpoint,
+    /// Holds only characters that need no quoting.
+    pub(super) slot: String,
+    pub(super) columns: Filter,
+    pub(super) messages: Filter,
+    pub(super) masks: Vec<(Mask, Patterns)>,
+    pub(super) keys: Vec<CustomKey>,
+    pub(super) described_columns: Patterns,
+    pub(super) described_types: Patterns,
+    schemas: Filter,
+    tables: Filter,
+    snapshots: Patterns,
+}
+
+impl Settings {
+    pub(super) fn new(config: &Config) -> Result<Self, Problem> {
+        check(config)?;
+        let mut masks = Vec::new();
+        for (key, list) in config.iter() {
+            if let Some(mask) = Mask::of(key)? {
+                masks.push((mask, Patterns::new(key, list)?));
+            }
+        }
+        let slot = match (config.string("slot.name"), config.string("snapshot.mode")) {
+            // This slot is dropped at the end, so it must not be another connector's.
+            (name, "initial_only") => format!("{name:.58}_once"),
+            (name, _) => name.to_owned(),
+        };
+        Ok(Self {
+            config: config.clone(),
+            endpoint: endpoint(config)?,
+            slot,
+            columns: Filter::of(config, "column")?,
+            messages: Filter::of(config, "message.prefix")?,
+            masks,
+            keys: custom_keys(config)?,
+            described_columns: Patterns::of(config, "column.propagate.source.type")?,
+            described_types: Patterns::of(config, "datatype.propagate.source.type")?,
+            schemas: Filter::of(config, "schema")?,
+            tables: Filter::of(config, "table")?,
+            snapshots: Patterns::of(config, "snapshot.include.collection.list")?,
+        })
+    }
+
+    /// Connects without the timeouts that the role has for an application. The role is often a
+    /// superuser, so no function of another user may stand in for one of the catalog.
+    pub(super) async fn connect(&self, parameters: &[(&str, &str)]) -> DbResult<Connection> {
+        let sql = "SET search_path = pg_catalog; \
+                   SELECT set_config(name, '0', false) FROM pg_settings WHERE name IN \
+                   ('statement_timeout', 'lock_timeout', 'transaction_timeout', \
+                   'idle_session_timeout', 'idle_in_transaction_session_timeout')";
+        let mut connection = Connection::open(&self.endpoint, parameters).await?;
+        connection.run(sql).await?;
+        Ok(connection)
+    }
+
+    pub(super) fn prefix(&self) -> &str {
+        self.config.string("topic.prefix")
+    }
+
+    pub(super) fn snapshot_mode(&self) -> &str {
+        self.config.string("snapshot.mode")
+    }
+
+    pub(super) fn captures(&self, schema: &str, table: &str) -> bool {
+        // Capturing a sink's offsets could feed that sink for ever. The other table is PostGIS's.
+        !["ottla_sink_offsets", "spatial_ref_sys"].contains(&table)
+            && self.schemas.allows(schema)
+            && self.tables.allows(&format!("{schema}.{table}"))
+    }
+
+    /// Whether the existing rows of a captured table are wanted.
+    pub(super) fn snapshots(&self, schema: &str, table: &str) -> bool {
+        !["no_data", "never"].contains(&self.snapshot_mode())
+            && self.snapshots.allows(&format!("{schema}.{table}"))
+    }
+
+    pub(super) fn topic(&self, parts: &[&str]) -> String {
+        parts.join(self.config.string("topic.delimiter")).replace(|c| !fits_topic(c), "_")
+    }
+
+    /// A name under `schema.name.adjustment.mode` or `field.name.adjustment.mode`.
+    pub(super) fn adjusted(&self, subject: &str, name: &str) -> String {
+        let mode = self.config.string(&format!("{subject}.name.adjustment.mode"));
+        let adjust = |(index, c): (usize, char)| match mode {
+            _ if c.is_ascii_alphabetic() || (index > 0 && c.is_ascii_digit()) => c.to_string(),
+            _ if c == '.' && subject == "schema" => c.to_string(),
+            "avro" if c.is_ascii_digit() => format!("_{c}"),
+            "avro" => "_".to_owned(),
+            "avro_unicode" => format!("_u{:04x}", u32::from(c)),
+            _ => c.to_string(),
+        };
+        name.char_indices().map(adjust).collect()
+    }
+}
+
+fn fits_topic(c: char) -> bool {
+    c.is_ascii_alphanumeric() || "._-".contains(c)
+}
+
+fn check(config: &Config) -> Result<(), Problem> {
+    for (key, harmless, cure) in UNSUPPORTED {
+        if config.get(key).is_some_and(|it| !it.eq_ignore_ascii_case(harmless)) {
+            return Err(Problem::new(key, format!("this is not supported, so remove it: {cure}")));
+        }
+    }
+    let is_name = |key| (1..64).contains(&config.string(key).len());
+    let fits_slot = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
+    let is_operation = |it: &&str| ["c", "u", "d", "t", "none"].contains(it);
+    Err(if !is_name("slot.name") || !config.string("slot.name").chars().all(fits_slot) {
+        Problem::new("slot.name", "use 1 to 63 lowercase letters, digits and underscores")
+    } else if !is_name("publication.name") {
+        Problem::new("publication.name", "use 1 to 63 bytes")
+    } else if !config.string("topic.prefix").chars().all(fits_topic) {
+        Problem::new("topic.prefix", "use only letters, digits, dots, hyphens and underscores")
+    } else if !config.list("skipped.operations").iter().all(is_operation) {
+        Problem::new("skipped.operations", "list any of c, u, d and t, or none")
+    } else if config.string("lsn.flush.mode").eq_ignore_ascii_case("manual") {
+        Problem::new("lsn.flush.mode", format!("manual is not supported: {CONFIRMS}"))
+    } else if config.string(placeholder::KEY).starts_with("hex:") {
+        Problem::new(placeholder::KEY, "hex: is not supported: write the text itself")
+    } else {
+        return Ok(());
+    })
+}
+
+fn endpoint(config: &Config) -> Result<Endpoint, Problem> {
+    let mut endpoint = Endpoint::default();
+    for (key, value) in config.iter() {
+        if let Some(name) = key.strip_prefix("database.").or(key.strip_prefix("driver.")) {
+            endpoint.set(name, value);
+            if !value.is_empty() && FILES.iter().any(|it| it.eq_ignore_ascii_case(name)) {
+                config.check_path(Path::new(value)).map_err(|error| Problem::new(key, error))?;
+            }
+            if let Some(message) = endpoint.unsupported() {
+                return Err(Problem::new(key, message));
+            }
+        }
+    }
+    Ok(endpoint)
+}
+
+fn custom_keys(config: &Config) -> Result<Vec<CustomKey>, Problem> {
+    let key = "message.key.columns";
+    let parse = |entry: &str| {
+        let malformed = || Problem::new(key, "expected SCHEMA.TABLE:COLUMN,COLUMN;…");
+        let (table, columns) = entry.rsplit_once(':').ok_or_else(malformed)?;
+        let columns = columns.split(',').map(|it| Patterns::new(key, it));
+        Ok(CustomKey {
+            table: Patterns::new(key, table)?,
+            columns: columns.collect::<Result<_, _>>()?,
+        })
+    };
+    config.string(key).split_terminator(';').map(parse).collect()
+}

@@ -1,0 +1,166 @@
+//! The source's offsets. They state one invariant: the topics hold the *covered* rows of the
+//! database as they were at the *position*.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use ottla_connect::{Error, Result, SourceContext};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Position {
+    /// Every transaction that committed before this LSN has been sent; 0 before the first start.
+    pub(super) lsn: u64,
+    /// The system identifier of the database cluster. Debezium's offsets have none.
+    pub(super) system: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) partial: Option<Partial>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) cursor: Option<Cursor>,
+    /// Set at the end of `snapshot.mode=initial_only`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) finished: bool,
+}
+
+/// How much of the next transaction has been sent. Changes are counted, because the rows of one
+/// `COPY` share an LSN.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub(super) struct Partial {
+    pub(super) commit_lsn: u64,
+    pub(super) changes: u64,
+}
+
+/// The last row that an unfinished snapshot of a table has sent.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Cursor {
+    pub(super) table: u32,
+    /// Describes the order of the rows, to notice that DDL has changed it.
+    pub(super) order: String,
+    pub(super) key: Vec<String>,
+    /// The sent rows with this key. Only a table without a primary key has several.
+    pub(super) copies: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Coverage {
+    /// Changes are dropped, because a snapshot will contain them.
+    Missing,
+    /// Changes are sent, and another snapshot is due.
+    Stale,
+    /// The table has been published since its creation.
+    New,
+    /// Complete while the table keeps this entry in the publication, or has none.
+    #[serde(untagged)]
+    Complete(u32),
+}
+
+pub(super) struct State {
+    pub(super) position: Position,
+    tables: BTreeMap<u32, Coverage>,
+    tables_changed: bool,
+    saved: Position,
+    prefix: String,
+    /// The numbers and LSNs of the checkpoints that may not be committed yet.
+    checkpoints: VecDeque<(u64, u64)>,
+    committed_lsn: u64,
+}
+
+/// Debezium's source partition.
+fn position_key(prefix: &str) -> Value {
+    json!({ "server": prefix })
+}
+
+/// The list of tables is long and rarely changes, so it has a partition of its own.
+fn tables_key(prefix: &str) -> Value {
+    json!({ "server": prefix, "part": "tables" })
+}
+
+impl State {
+    pub(super) fn load(context: &SourceContext, prefix: &str) -> Result<Self> {
+        let unreadable = |error| Error::fatal(format!("reset the unreadable offsets: {error}"));
+        let none = json!({});
+        let stored = context.offset(&position_key(prefix)).unwrap_or(&none);
+        let mut position = Position::deserialize(stored).map_err(unreadable)?;
+        // Debezium's `lsn` may lie inside a transaction, and its snapshots cannot be resumed.
+        position.lsn = stored["lsn_commit"].as_u64().unwrap_or(position.lsn);
+        let has_ended =
+            stored["last_snapshot_record"] == true || stored["snapshot_completed"] == true;
+        if stored.get("snapshot").is_some_and(|it| it != false) && !has_ended {
+            position.lsn = 0;
+        }
+        let tables = context.offset(&tables_key(prefix)).filter(|_| position.lsn != 0);
+        Ok(Self {
+            tables: BTreeMap::deserialize(tables.unwrap_or(&none)).map_err(unreadable)?,
+            tables_changed: false,
+            saved: position.clone(),
+            prefix: prefix.to_owned(),
+            checkpoints: VecDeque::new(),
+            committed_lsn: position.lsn,
+            position,
+        })
+    }
+
+    /// Starts again at `position`, with nothing covered.
+    pub(super) fn reset(&mut self, position: Position) {
+        self.tables.clear();
+        (self.position, self.committed_lsn, self.tables_changed) = (position, 0, true);
+    }
+
+    pub(super) fn coverage(&self, table: u32) -> Option<Coverage> {
+        self.tables.get(&table).copied()
+    }
+
+    pub(super) fn cover(&mut self, table: u32, coverage: Coverage) {
+        self.tables_changed |= self.tables.insert(table, coverage) != Some(coverage);
+    }
+
+    pub(super) fn tables(&self) -> impl Iterator<Item = u32> {
+        self.tables.keys().copied()
+    }
+
+    pub(super) fn forget(&mut self, table: u32) {
+        self.tables_changed |= self.tables.remove(&table).is_some();
+    }
+
+    /// Gives up resuming a table's snapshot. Its rows are all sent again.
+    pub(super) fn abandon_cursor(&mut self) {
+        if let Some(cursor) = self.position.cursor.take() {
+            tracing::warn!(table = cursor.table, "the snapshot of a table cannot resume");
+            self.cover(cursor.table, Coverage::Stale);
+        }
+    }
+
+    /// Lets the runtime commit all that was sent, with these offsets.
+    pub(super) async fn checkpoint(&mut self, context: &mut SourceContext) -> Result<u64> {
+        if std::mem::take(&mut self.tables_changed) {
+            context.set_offset(&tables_key(&self.prefix), json!(self.tables));
+        }
+        if self.saved != self.position {
+            self.saved.clone_from(&self.position);
+            context.set_offset(&position_key(&self.prefix), json!(self.position));
+        }
+        let number = context.checkpoint().await?;
+        if self.checkpoints.back().is_none_or(|(_, lsn)| *lsn != self.position.lsn) {
+            self.checkpoints.push_back((number, self.position.lsn));
+        }
+        Ok(number)
+    }
+
+    pub(super) async fn commit(&mut self, context: &mut SourceContext) -> Result<()> {
+        let number = self.checkpoint(context).await?;
+        context.commits().reached(number).await;
+        Ok(())
+    }
+
+    /// The LSN in the committed offsets. The slot never gets a higher one, so a slot that is ahead
+    /// of the offsets proves that changes are missing.
+    pub(super) fn committed_lsn(&mut self, context: &SourceContext) -> u64 {
+        let latest = context.commits().latest();
+        while let Some((_, lsn)) = self.checkpoints.pop_front_if(|(number, _)| *number <= latest) {
+            self.committed_lsn = lsn;
+        }
+        self.committed_lsn
+    }
+}

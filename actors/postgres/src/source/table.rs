@@ -1,0 +1,151 @@
+//! A captured table: its topic and schemas, and its rows as keys and values.
+
+use ottla_connect::{Data, Error, Result, Schema, Text, Type, Value};
+
+use super::catalog::{ColumnType, Relation};
+use super::column::{Cell, Column};
+use super::schemas::{self, Schemas};
+use super::settings::Settings;
+use crate::connection::Connection;
+
+pub(super) struct Table {
+    pub(super) topic: Text,
+    pub(super) schema: Text,
+    pub(super) name: Text,
+    pub(super) schemas: Schemas,
+    /// What the names of the schemas start with.
+    namespace: String,
+    key: Vec<Column>,
+    value: Vec<Column>,
+    types: Vec<ColumnType>,
+}
+
+fn build_schemas(namespace: &str, key: &[Column], value: &[Column]) -> Schemas {
+    let structure = |columns: &[Column], name| {
+        let fields = columns.iter().map(|it| it.field.clone()).collect();
+        Schema::new(Type::Struct(fields)).named(&format!("{namespace}.{name}"))
+    };
+    let row = structure(value, "Value").optional();
+    Schemas {
+        key: structure(key, "Key"),
+        value: schemas::envelope(&format!("{namespace}.Envelope"), &row),
+    }
+}
+
+/// The positions of the key's columns.
+async fn key_of(
+    db: &mut Connection,
+    relation: &Relation,
+    settings: &Settings,
+) -> Result<Vec<usize>> {
+    let path = format!("{}.{}", relation.schema, relation.name);
+    let all = || relation.attributes.iter().enumerate();
+    let mut key = Vec::new();
+    for pattern in
+        settings.keys.iter().filter(|it| it.table.matches(&path)).flat_map(|it| &it.columns)
+    {
+        for (position, _) in all().filter(|(_, it)| pattern.matches(&it.name)) {
+            key.extend((!key.contains(&position)).then_some(position));
+        }
+    }
+    if !key.is_empty() {
+        return Ok(key);
+    }
+    let index = relation.unique_indexes(db).await?.into_iter().next();
+    let current = index.map(|it| it.columns).unwrap_or_default();
+    // The log knows the primary key of its time, even if the table has been altered or dropped.
+    key.extend(
+        all().filter(|(_, it)| it.is_identity && relation.has_default_identity).map(|it| it.0),
+    );
+    key.sort_by_key(|position| current.iter().position(|it| it == position));
+    Ok(if key.is_empty() { current } else { key })
+}
+
+impl Table {
+    pub(super) async fn load(
+        db: &mut Connection,
+        relation: &Relation,
+        settings: &Settings,
+    ) -> Result<Self> {
+        let (types, positions) = (relation.types(db).await?, key_of(db, relation, settings).await?);
+        let path = format!("{}.{}", relation.schema, relation.name);
+        let (mut key, mut value) = (Vec::new(), Vec::new());
+        for (position, (attribute, kind)) in relation.attributes.iter().zip(&types).enumerate() {
+            let (name, is_key) = (&attribute.name, positions.contains(&position));
+            let column = || Column::new(position, name, kind, is_key, settings);
+            key.extend(is_key.then(column).flatten());
+            if !settings.columns.allows(&format!("{path}.{name}")) {
+                continue;
+            }
+            let Some(mut column) = column() else {
+                tracing::warn!(
+                    table = path,
+                    column = name,
+                    "a column is left out for its type: set include.unknown.datatypes=true"
+                );
+                continue;
+            };
+            column.customize(&path, name, kind, settings);
+            if is_key {
+                // An invented key would name another row.
+                column.unlogged = Value::Null;
+            }
+            value.push(column);
+        }
+        key.sort_by_key(|column| positions.iter().position(|it| *it == column.position));
+        let topic = settings.topic(&[settings.prefix(), &relation.schema, &relation.name]);
+        let namespace = settings.adjusted("schema", &topic);
+        let schemas = build_schemas(&namespace, &key, &value);
+        let (schema, name) = (relation.schema.as_str().into(), relation.name.as_str().into());
+        Ok(Self { topic: topic.into(), schema, name, schemas, namespace, key, value, types })
+    }
+
+    /// Whether records need the column at `position`.
+    pub(super) fn reads(&self, position: usize) -> bool {
+        self.key.iter().chain(&self.value).any(|it| it.position == position)
+    }
+
+    /// A value of an enum in `row` that its schema does not list. No message announces new ones.
+    pub(super) fn unlisted_label<'a>(&self, row: &'a [Cell]) -> Option<&'a str> {
+        self.types.iter().zip(row).find_map(|(kind, cell)| {
+            let labels = kind.labels.as_ref().filter(|_| kind.array_delimiter.is_none())?;
+            cell.text().filter(|text| !labels.iter().any(|it| it == text))
+        })
+    }
+
+    /// Whether `row` lacks a part of the key, because the replica identity does.
+    pub(super) fn lacks_key(&self, row: &[Cell]) -> bool {
+        self.key.iter().any(|it| matches!(row.get(it.position), Some(Cell::Unlogged)))
+    }
+
+    pub(super) fn key(&mut self, row: &[Cell]) -> Result<Data> {
+        if self.key.is_empty() || self.lacks_key(row) {
+            return Ok(Data::default());
+        }
+        let key = self.decode(row, true)?;
+        Ok(Data::new(self.schemas.key.clone(), key))
+    }
+
+    pub(super) fn value(&mut self, row: &[Cell]) -> Result<Value> {
+        self.decode(row, false)
+    }
+
+    fn decode(&mut self, row: &[Cell], is_key: bool) -> Result<Value> {
+        let columns = if is_key { &mut self.key } else { &mut self.value };
+        let mut values = Vec::with_capacity(columns.len());
+        for column in columns.iter() {
+            values.push(row.get(column.position).and_then(|it| column.value(it)).ok_or_else(
+                || {
+                    let path = format!("{}.{}.{}", self.schema, self.name, column.field.name);
+                    Error::bad_record(format!(
+                        "a value of {path} does not fit the mode of its type"
+                    ))
+                },
+            )?);
+        }
+        if columns.iter_mut().zip(&values).fold(false, |any, (column, it)| any | column.admit(it)) {
+            self.schemas = build_schemas(&self.namespace, &self.key, &self.value);
+        }
+        Ok(Value::Struct(values))
+    }
+}

@@ -1,0 +1,138 @@
+//! What the snapshot and the stream share, and the periodic review of the database's tables.
+
+use std::collections::BTreeSet;
+
+use ottla_connect::{Error, Result, SourceContext};
+
+use super::checks::{self, MAX_FINDINGS};
+use super::publication::{Listed, Publication};
+use super::settings::Settings;
+use super::slot::{Replication, Slot};
+use super::state::{Coverage, State};
+use crate::connection::Connection;
+
+const END_OF_LOG: &str = "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() \
+    ELSE pg_current_wal_insert_lsn() END - '0/0'";
+
+/// Tables that no longer exist. Their changes can arrive until the stream has reached `lsn`.
+struct Dropped {
+    lsn: u64,
+    tables: BTreeSet<u32>,
+}
+
+pub(super) struct Task<'a> {
+    pub(super) settings: &'a Settings,
+    pub(super) context: &'a mut SourceContext,
+    pub(super) db: Connection,
+    pub(super) publication: Publication,
+    pub(super) state: State,
+    dropped: Option<Dropped>,
+    warnings: Vec<String>,
+}
+
+impl<'a> Task<'a> {
+    pub(super) async fn open(
+        settings: &'a Settings,
+        context: &'a mut SourceContext,
+    ) -> Result<Self> {
+        let state = State::load(context, settings.prefix())?;
+        let mut db = settings.connect(&[]).await?;
+        let publication = Publication::find(&mut db, settings).await?;
+        Ok(Self { settings, context, db, publication, state, dropped: None, warnings: Vec::new() })
+    }
+
+    /// Fails unless the slot has every change after the position.
+    pub(super) async fn check_slot(&mut self, replication: &Replication) -> Result<()> {
+        let name = &self.settings.slot;
+        let slot = Slot::find(&mut self.db, name).await?;
+        let Some(reason) = replication.gap(slot.as_ref(), &self.state.position) else {
+            return Ok(());
+        };
+        let message = format!("the replication slot {name} {reason}, so changes may be missing");
+        Err(match self.settings.snapshot_mode() {
+            "when_needed" => Error::retriable(message),
+            _ => Error::fatal(format!(
+                "{message}: for a new snapshot, stop the connector and delete its offsets, or set \
+                 snapshot.mode=when_needed"
+            )),
+        })
+    }
+
+    pub(super) async fn tables(&mut self) -> Result<Vec<Listed>> {
+        Ok(self.publication.tables(&mut self.db, self.settings).await?)
+    }
+
+    pub(super) fn needs_snapshot(&self, table: &Listed) -> bool {
+        let is_due = match self.state.coverage(table.oid) {
+            Some(Coverage::Missing | Coverage::Stale) => true,
+            // A new entry means that the table's updates were not published for a while.
+            Some(Coverage::Complete(entry)) => table.entry != 0 && table.entry != entry,
+            Some(Coverage::New) | None => false,
+        };
+        is_due
+            && table.is_captured
+            && table.is_published
+            && table.wants_snapshot
+            && table.is_readable
+    }
+
+    /// Notes and publishes added tables, and says whether one needs a snapshot.
+    pub(super) async fn review(&mut self) -> Result<bool> {
+        let mut tables = self.tables().await?;
+        for table in &tables {
+            let coverage = match self.state.coverage(table.oid) {
+                _ if table.is_captured && !table.wants_snapshot => Coverage::Complete(table.entry),
+                None if !table.is_published || !self.publication.has_new_tables => {
+                    Coverage::Missing
+                }
+                None | Some(Coverage::New) => Coverage::Complete(table.entry),
+                Some(Coverage::Complete(_)) if !table.is_published => Coverage::Stale,
+                Some(coverage) => coverage,
+            };
+            self.state.cover(table.oid, coverage);
+        }
+        self.forget_dropped(&tables).await?;
+        let mut warnings = Vec::new();
+        let corrections: Vec<_> =
+            tables.iter().filter_map(|it| self.publication.correction(it)).collect();
+        if !corrections.is_empty() {
+            // After a crash, a published table that the offsets do not list would pass for new.
+            self.state.commit(self.context).await?;
+            for sql in corrections {
+                let failure = self.db.run(&sql).await.err();
+                warnings.extend(failure.map(|it| format!("cannot alter the publication: {it}")));
+            }
+            tables = self.tables().await?;
+        }
+        tables.retain(|it| it.is_captured);
+        warnings.extend(
+            tables.iter().filter_map(|it| checks::warning(it, &self.publication, self.settings)),
+        );
+        if tables.is_empty() {
+            warnings
+                .push("no table is captured: table.include.list matches SCHEMA.TABLE".to_owned());
+        }
+        self.report(warnings);
+        Ok(tables.iter().any(|table| self.needs_snapshot(table)))
+    }
+
+    fn report(&mut self, mut warnings: Vec<String>) {
+        warnings.truncate(MAX_FINDINGS);
+        if warnings != self.warnings {
+            self.context.warn((!warnings.is_empty()).then(|| warnings.join("\n")).as_deref());
+            self.warnings = warnings;
+        }
+    }
+
+    async fn forget_dropped(&mut self, listed: &[Listed]) -> Result<()> {
+        let existing: BTreeSet<_> = listed.iter().map(|it| it.oid).collect();
+        let tables: BTreeSet<_> = self.state.tables().filter(|it| !existing.contains(it)).collect();
+        if let Some(dropped) = self.dropped.take_if(|it| it.lsn <= self.state.position.lsn) {
+            dropped.tables.intersection(&tables).for_each(|it| self.state.forget(*it));
+        } else if self.dropped.is_none() && !tables.is_empty() {
+            let lsn = self.db.query_row(END_OF_LOG, &[]).await?.number(0);
+            self.dropped = Some(Dropped { lsn, tables });
+        }
+        Ok(())
+    }
+}

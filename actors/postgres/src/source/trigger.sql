@@ -1,0 +1,38 @@
+-- Installed by Ottla's PostgreSQL source. It publishes a table's updates and deletes only while the
+-- table has a replica identity, because PostgreSQL would otherwise refuse them.
+DECLARE
+    changes pg_publication;
+    touched oid[];
+    t record;
+BEGIN
+    SELECT array_agg(c.oid) INTO touched FROM pg_event_trigger_ddl_commands() d
+    JOIN pg_class c ON d.classid = 'pg_class'::regclass AND c.oid = d.objid
+    WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p';
+    IF touched IS NULL AND (tg_tag NOT LIKE 'DROP %' OR tg_tag = 'DROP TABLE') THEN
+        RETURN;
+    END IF;
+    SELECT * INTO changes FROM pg_publication
+    WHERE obj_description(oid, 'pg_publication') = '{mark}';
+    IF NOT FOUND THEN
+        RETURN;
+    END IF;
+    -- CREATE TABLE AS has written its rows by now, so its table needs a snapshot instead.
+    FOR t IN
+        SELECT c.oid::regclass AS name FROM pg_class c
+        WHERE {adds_tables} AND tg_tag = 'CREATE TABLE' AND c.oid = ANY (touched)
+            AND CASE WHEN changes.pubviaroot THEN NOT c.relispartition ELSE c.relkind = 'r' END
+    LOOP
+        EXECUTE format('ALTER PUBLICATION {inserts} ADD TABLE ONLY %s', t.name);
+    END LOOP;
+    FOR t IN
+        SELECT c.oid::regclass AS name, CASE WHEN r.oid IS NULL THEN 'ADD' ELSE 'DROP' END AS verb
+        FROM pg_publication p JOIN pg_publication_rel m ON m.prpubid = p.oid
+        JOIN pg_class c ON c.oid = m.prrelid
+        LEFT JOIN pg_publication_rel r ON r.prpubid = changes.oid AND r.prrelid = c.oid
+        WHERE p.pubname = '{inserts}' AND (r.oid IS NULL) = ({has_identity})
+    LOOP
+        EXECUTE format('ALTER PUBLICATION %I %s TABLE ONLY %s', changes.pubname, t.verb, t.name);
+    END LOOP;
+EXCEPTION WHEN OTHERS THEN
+    RAISE WARNING 'Ottla could not update its publications: %', SQLERRM;
+END
