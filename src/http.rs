@@ -15,6 +15,8 @@
 //!
 //! An engine with the setting `ottla.http.listener` also serves them on a port of its own.
 
+#[cfg(feature = "connect")]
+mod connect;
 mod node;
 
 use std::fmt;
@@ -72,6 +74,8 @@ fn api(engine: &Engine) -> Api {
     let api = Api::builder(node, node::options(engine)).routes(ottla_http::all_routes());
     let api = api.part(ottla_http::Recorder::new(engine.internal_client()));
     let api = api.part(engine.internal_registry());
+    #[cfg(feature = "connect")]
+    let api = connect::worker(engine).into_iter().fold(api, |api, worker| api.part(worker));
     api.build()
 }
 

@@ -24,6 +24,8 @@
 //! its data; [`Engine::ephemeral`] starts one for a test.
 
 pub mod client;
+#[cfg(feature = "connect")]
+pub mod connect;
 mod engine;
 #[cfg(feature = "http")]
 pub mod http;

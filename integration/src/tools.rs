@@ -230,6 +230,12 @@ pub fn kcat() -> Result<Command, Missing> {
     Ok(Command::new("kcat"))
 }
 
+/// nginx, from the system's packages. It is not on the path of ordinary users.
+pub fn nginx() -> Result<Command, Missing> {
+    require("/usr/sbin/nginx", "-v", "nginx-light")?;
+    Ok(Command::new("/usr/sbin/nginx"))
+}
+
 /// Prometheus's `promtool`, from the system's packages.
 pub fn promtool() -> Result<Command, Missing> {
     require("promtool", "--version", "prometheus")?;

@@ -4,12 +4,14 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-/// The prefix of the commands whose scripts do not start with `kafka-`.
-const ZOOKEEPER: &str = "zookeeper-";
+/// Whether the script of a command does not start with `kafka-`.
+fn is_unprefixed(command: &str) -> bool {
+    command.starts_with("zookeeper-") || command.starts_with("connect-")
+}
 
 /// The names of Kafka's script for a command, without and with `.sh`.
 pub(crate) fn script_names(command: &str) -> [String; 2] {
-    let prefix = if command.starts_with(ZOOKEEPER) { "" } else { "kafka-" };
+    let prefix = if is_unprefixed(command) { "" } else { "kafka-" };
     [format!("{prefix}{command}"), format!("{prefix}{command}.sh")]
 }
 
@@ -34,9 +36,7 @@ impl Invocation {
         let base = Path::new(&program).file_name().map(|name| name.to_string_lossy().into_owned());
         let base = base.unwrap_or_default();
         let plain = base.strip_suffix(".sh").unwrap_or(&base);
-        if let Some(name) =
-            plain.strip_prefix("kafka-").or(plain.starts_with(ZOOKEEPER).then_some(plain))
-        {
+        if let Some(name) = plain.strip_prefix("kafka-").or(is_unprefixed(plain).then_some(plain)) {
             let (name, program) = (name.to_owned(), base.clone());
             return Self { name, program, args: args.collect(), is_native: false };
         }

@@ -21,6 +21,8 @@ pub(super) enum Failure {
     Bench(BenchError),
     /// The local broker cannot be found or stopped, or its files cannot be read.
     LocalBroker(String),
+    /// A request about connectors failed.
+    Connector(String),
     /// The contexts file is unusable or lacks the requested context.
     Context(String),
     /// The broker hit a fatal error and should be restarted by its process manager.
@@ -46,6 +48,7 @@ impl Failure {
             | Self::Client(_)
             | Self::NoTerminal
             | Self::Terminal(_)
+            | Self::Connector(_)
             | Self::Context(_)
             | Self::LocalBroker(_)
             | Self::Reset(_)
@@ -68,7 +71,9 @@ impl fmt::Display for Failure {
                 hints.iter().try_for_each(|known| write!(f, " ({known})"))
             }
             Self::Bench(error) => error.fmt(f),
-            Self::Context(reason) | Self::LocalBroker(reason) => f.write_str(reason),
+            Self::Connector(reason) | Self::Context(reason) | Self::LocalBroker(reason) => {
+                f.write_str(reason)
+            }
             Self::Fatal { why } => write!(f, "{why}; see the errors above"),
             Self::Reset(reason) => write!(f, "cannot reset the settings: {reason}"),
             Self::Client(error) => error.fmt(f),

@@ -6,7 +6,7 @@ use clap::Command;
 
 /// The headings of `ottla --help` and the commands under each. Every command appears once, and
 /// within a heading the most used come first.
-const HEADINGS: [(&str, &[&str]); 7] = [
+const HEADINGS: [(&str, &[&str]); 8] = [
     (
         "Broker",
         &[
@@ -28,6 +28,7 @@ const HEADINGS: [(&str, &[&str]); 7] = [
         &["topics", "consume", "produce", "schemas", "trim", "configs", "get-offsets", "cat"],
     ),
     ("Groups", &["groups", "consumer-groups"]),
+    ("Connectors", &["connect", "connect-standalone", "connect-distributed"]),
     ("Security", &["users", "acls"]),
     ("Diagnostics", &["top", "doctor", "scrub", "transactions", "log-dirs", "dump-log"]),
     (

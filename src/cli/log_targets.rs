@@ -13,6 +13,7 @@ const LOGGERS: &[(&str, &[&str])] = &[
     ("ottla::broker", &["ottla_broker::broker", "ottla_broker::lifecycle"]),
     ("ottla::cleaner", &["ottla_broker::cleaner", "ottla_log::compaction"]),
     ("ottla::client", &["ottla_client"]),
+    ("ottla::connect", &["ottla_connect", "ottla_postgres"]),
     ("ottla::controller", &["ottla_broker::controller", "ottla_metadata", "ottla_cluster"]),
     ("ottla::coordinator", &["ottla_broker::coordinator", "ottla_coordinator::runtime"]),
     ("ottla::group", &["ottla_coordinator::group", "ottla_broker::group"]),

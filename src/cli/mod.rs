@@ -28,7 +28,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use ottla_tools::cat;
 
 use self::failure::Failure;
-use self::own::{bench, context, doctor, install_links, scrub, sim, top, version};
+use self::own::{bench, connect, context, doctor, install_links, scrub, sim, top, version};
 use self::server::{dry_run, logs, start, status, stop};
 
 /// A message engine that speaks Kafka's protocol.
@@ -76,6 +76,10 @@ enum Command {
     Cat(cat::Arguments),
     /// Print a shell completion script
     Completions(completions::CompletionArguments),
+    /// Create, list, pause and explain connectors
+    #[command(after_help = "Examples:\n  ottla connect postgres postgres://app@localhost/shop\n  \
+                            ottla connect create nginx.properties\n  ottla connect explain nginx")]
+    Connect(connect::Arguments),
     /// Manage named connections to clusters
     #[command(after_help = "Examples:\n  ottla context add prod a:9092,b:9092 --protected\n  \
                             ottla context use prod")]
@@ -119,6 +123,7 @@ pub(crate) fn run(begun: Instant) -> ExitCode {
         Command::Completions(arguments) => {
             completions::completions(&arguments, command_line()).map(done)
         }
+        Command::Connect(arguments) => connect::run(&arguments).map(done),
         Command::Context(arguments) => context::run(&arguments).map(done),
         Command::InstallLinks(arguments) => install_links::run(&arguments).map(|all| match all {
             true => ExitCode::SUCCESS,

@@ -13,7 +13,7 @@ use ottla_tools::secure::{init, users};
 use ottla_tools::short::{consume, groups, produce, trim};
 
 use super::called::Invocation;
-use crate::cli::server::{server_start, server_stop, zookeeper};
+use crate::cli::server::{connect_worker, server_start, server_stop, zookeeper};
 
 /// The commands that can be run as `ottla NAME`, and by the names of Kafka's scripts.
 pub(crate) const TOOLS: &[Tool] = &[
@@ -21,6 +21,8 @@ pub(crate) const TOOLS: &[Tool] = &[
     broker_api_versions::TOOL,
     cluster::TOOL,
     configs::TOOL,
+    connect_worker::DISTRIBUTED,
+    connect_worker::STANDALONE,
     console_consumer::TOOL,
     console_producer::TOOL,
     consumer_groups::TOOL,

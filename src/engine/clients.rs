@@ -68,6 +68,12 @@ impl Engine {
         self.shared.clients.open(None)
     }
 
+    /// Changes when the engine stops, which then waits until the receiver is dropped.
+    #[cfg(all(feature = "connect", feature = "http"))]
+    pub(crate) fn stopping(&self) -> watch::Receiver<bool> {
+        self.shared.clients.stopping()
+    }
+
     /// The transport and the settings of a client with full access.
     #[cfg(feature = "http")]
     pub(crate) fn client_parts(&self) -> (InProcess, ClientConfig) {

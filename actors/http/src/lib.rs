@@ -13,6 +13,8 @@ mod api;
 mod body;
 mod caller;
 mod cluster;
+#[cfg(feature = "connect")]
+pub mod connect;
 mod console;
 mod error;
 mod guard;
@@ -44,6 +46,8 @@ pub fn all_routes() -> Vec<Route> {
     let mut routes = session::routes();
     routes.extend(registry::routes());
     routes.extend(cluster::routes());
+    #[cfg(feature = "connect")]
+    routes.extend(connect::routes());
     routes.extend(console::routes());
     routes.extend(openapi::routes());
     routes

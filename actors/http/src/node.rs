@@ -49,15 +49,20 @@ pub trait Node: Send + Sync + 'static {
 
 /// A process beside any Kafka cluster. It has no logins: every caller has the client's rights.
 #[derive(Debug)]
-pub struct Standalone(pub ClientConfig);
+pub struct Standalone {
+    /// How the process connects.
+    pub client: ClientConfig,
+    /// The id of that cluster.
+    pub cluster_id: String,
+}
 
 impl Node for Standalone {
     fn cluster_id(&self) -> Option<&str> {
-        None
+        Some(&self.cluster_id)
     }
 
     fn client_config(&self, _: &Identity) -> ClientConfig {
-        self.0.clone()
+        self.client.clone()
     }
 
     fn requires_login(&self) -> bool {

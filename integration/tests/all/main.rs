@@ -27,6 +27,8 @@ mod compaction;
 mod conditional_append;
 mod connection_resets;
 #[cfg(test)]
+mod connectors;
+#[cfg(test)]
 mod console;
 mod container_images;
 mod corruption;

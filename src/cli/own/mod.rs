@@ -1,6 +1,7 @@
 //! Commands that have no counterpart among Kafka's tools.
 
 pub(super) mod bench;
+pub(super) mod connect;
 mod connection;
 pub(super) mod context;
 pub(super) mod doctor;

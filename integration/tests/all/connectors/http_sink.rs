@@ -1,0 +1,67 @@
+//! The HTTP sink against a server that is down, then busy, and rejects one record.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::time::{Duration, Instant};
+
+use ottla_integration::cluster::free_ports;
+use ottla_integration::wait_for;
+use serde_json::json;
+
+use super::rig::*;
+
+/// Accepts a request, and returns its connection, head and body.
+pub(super) fn receive(listener: &TcpListener) -> (TcpStream, String, String) {
+    listener.set_nonblocking(true).unwrap();
+    let (stream, _) = wait_for("a request", WAIT, || listener.accept().ok());
+    let (mut stream, mut head, mut body) = (BufReader::new(stream), String::new(), String::new());
+    while stream.read_line(&mut head).unwrap() > 2 {}
+    let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")).unwrap();
+    stream.by_ref().take(length.parse().unwrap()).read_to_string(&mut body).unwrap();
+    (stream.into_inner(), head, body)
+}
+
+pub(super) fn respond(mut stream: TcpStream, status: &str, body: &str) {
+    write!(stream, "HTTP/1.1 {status}\r\nConnection: close\r\n\r\n{body}").unwrap();
+}
+
+#[test]
+fn an_outage_is_retried_and_only_bad_records_become_dead_letters() {
+    if !has_kcat() {
+        return;
+    }
+    let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(1)[0]);
+    let broker = options(directory.path()).start();
+    let (rest, bootstrap) = (Rest(broker.http().url()), broker.bootstrap());
+    produce(&bootstrap, "events", "1\nno JSON\n2\n13\n4\n5\n6\n");
+    let config = json!({
+        "connector.class": "HttpSink", "topics.regex": "event.*", "batch.max.size": 5,
+        "http.api.url": format!("http://127.0.0.1:{port}/${{topic}}"),
+        "request.body.format": "json", "errors.retry.delay.max.ms": 100,
+        "errors.tolerance": "all", "errors.deadletterqueue.topic.name": "events.dead",
+        "errors.deadletterqueue.context.headers.enable": true,
+    });
+    rest.create("web", &config);
+    assert!(rest.wait_for("web", "RESTARTING")["trace"].to_string().contains("refused"));
+
+    let listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
+    let ((stream, head, _), asked) = (receive(&listener), Instant::now());
+    assert!(head.starts_with("POST /events "), "{head}");
+    respond(stream, "429 Too Many Requests\r\nRetry-After: 1", "");
+    let mut accepted = Vec::new();
+    while accepted.last() != Some(&6) {
+        let (stream, _, body) = receive(&listener);
+        assert!(asked.elapsed() >= Duration::from_secs(1), "Retry-After was ignored");
+        let batch: Vec<u8> = serde_json::from_str(&body).unwrap();
+        respond(stream, if batch.contains(&13) { "422 Bad" } else { "200 OK" }, "unlucky");
+        accepted.extend(batch.iter().copied().filter(|_| !batch.contains(&13)));
+    }
+    assert_eq!(accepted, [1, 2, 4, 5, 6]);
+    assert_eq!(rest.wait_for("web", "RUNNING")["skipped"], 2);
+    assert_eq!(consume(&bootstrap, "events.dead", "%s,"), "no JSON,13,");
+    let headers = consume(&bootstrap, "events.dead", "%h\n");
+    assert!(
+        headers.contains("__connect.errors.offset=3") && headers.contains("unlucky"),
+        "{headers}"
+    );
+}

@@ -1,0 +1,9 @@
+//! Tests of the connector runtime, in brokers, workers and applications. kcat reads the results.
+
+mod embedded;
+mod http_sink;
+mod nginx;
+mod rest;
+pub(crate) mod rig;
+mod security;
+mod workers;
