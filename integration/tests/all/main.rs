@@ -60,6 +60,8 @@ mod operations;
 mod own_words;
 mod packages;
 mod performance_limits;
+#[cfg(test)]
+mod postgres;
 // The attribute lets clippy treat the helpers in this module as test code.
 #[cfg(test)]
 mod quotas;

@@ -1,0 +1,137 @@
+//! A PostgreSQL server on loopback, in a temporary directory.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use ottla_integration::cluster::free_ports;
+use ottla_integration::tools::{Missing, or_skip};
+use ottla_integration::{ChildProcess, poll_until, wait_for};
+use rustix::process::{Signal, geteuid};
+use tempfile::TempDir;
+
+pub(super) const LIMIT: Duration = Duration::from_secs(180);
+
+pub(super) struct Database {
+    server: Option<ChildProcess>,
+    programs: PathBuf,
+    dir: TempDir,
+    pub(super) port: u16,
+}
+
+/// PostgreSQL refuses to run as root, which hands it to `nobody`.
+fn owner() -> Option<u32> {
+    geteuid().is_root().then_some(65_534)
+}
+
+impl Database {
+    pub(super) fn start() -> Option<Self> {
+        let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+        let programs =
+            versions.map(|it| it.path().join("bin")).filter(|it| it.join("initdb").exists());
+        let programs = or_skip(programs.max().ok_or(Missing::Program("postgres", "postgresql")))?;
+        // Root's own temporary directory may be closed to other users.
+        let dir = owner().map_or_else(TempDir::new, |_| TempDir::new_in("/tmp")).unwrap();
+        chown(dir.path(), owner(), owner()).unwrap();
+        let mut database = Self { server: None, programs, dir, port: free_ports(1)[0] };
+        let options = "-D data -U postgres -A trust -N -E UTF8 --locale C".split(' ');
+        let output = database.as_owner("initdb").args(options).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        // The formats of values are not the defaults, which the connectors must not rely on.
+        let settings = "wal_level=logical\nfsync=off\nshared_buffers=32MB\nautovacuum=off\n\
+                        timezone='Asia/Kolkata'\ndatestyle='SQL, DMY'\nbytea_output=escape\n";
+        database.write("postgresql.conf", settings);
+        database.restart();
+        Some(database)
+    }
+
+    fn as_owner(&self, program: &str) -> Command {
+        let mut command = Command::new(self.programs.join(program));
+        command.current_dir(self.dir()).env_clear();
+        if let Some(id) = owner() {
+            command.uid(id).gid(id);
+        }
+        command
+    }
+
+    pub(super) fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    /// Writes a file into the data directory.
+    pub(super) fn write(&self, name: &str, text: &str) -> PathBuf {
+        let path = self.dir().join("data").join(name);
+        fs::write(&path, text).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+        chown(&path, owner(), owner()).unwrap();
+        path
+    }
+
+    /// Ends all of the server's processes at once, without a checkpoint, as a crash does.
+    pub(super) fn kill(&mut self) {
+        if let Some(mut server) = self.server.take() {
+            server.signal(Signal::QUIT);
+            server.wait_for_exit(LIMIT);
+        }
+    }
+
+    pub(super) fn restart(&mut self) {
+        self.kill();
+        let mut command = self.as_owner("postgres");
+        command.args(["-D", "data", "-h", "127.0.0.1", "-k", "", "-p", &self.port.to_string()]);
+        let log = self.dir().join("log");
+        fs::write(&log, "").unwrap();
+        let server =
+            self.server.insert(ChildProcess::start("postgres", &mut command, &log).unwrap());
+        wait_for("PostgreSQL", LIMIT, || server.output().contains("ready to accept").then_some(()));
+    }
+
+    pub(super) fn client(&self, program: &str) -> Command {
+        let mut command = Command::new(self.programs.join(program));
+        command
+            .env_clear()
+            .env("PGDATABASE", "postgres")
+            .env("PGTZ", "UTC")
+            .env("PGDATESTYLE", "ISO");
+        command.args(["-h", "127.0.0.1", "-U", "postgres", "-p", &self.port.to_string()]);
+        command
+    }
+
+    fn try_sql(&self, sql: &str) -> Result<String, String> {
+        let output = self.client("psql").args(["-XqAt", "-c", sql]).output().unwrap();
+        let text = |bytes| String::from_utf8_lossy(bytes).trim().to_owned();
+        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+    }
+
+    /// Runs statements in one transaction.
+    #[track_caller]
+    pub(super) fn sql(&self, sql: &str) -> String {
+        self.try_sql(sql).unwrap()
+    }
+
+    #[track_caller]
+    pub(super) fn wait_for(&self, sql: &str, expected: &str) {
+        let mut last = Err(String::new());
+        eventually(|| {
+            last = self.try_sql(sql);
+            last.as_deref() == Ok(expected)
+        });
+        assert_eq!(last.as_deref(), Ok(expected), "{sql}");
+    }
+}
+
+/// Waits for a condition whose check starts a process, and so should not run in a tight loop.
+pub(super) fn eventually(mut check: impl FnMut() -> bool) {
+    poll_until(LIMIT, || {
+        check().then_some(()).or_else(|| poll_until(Duration::from_millis(250), || None))
+    });
+}
+
+impl Drop for Database {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}

@@ -1,0 +1,8 @@
+//! The PostgreSQL source and sink, against a real server. kcat and psql judge the results.
+
+mod database;
+mod kills;
+mod rig;
+mod security;
+mod sink;
+mod source;

@@ -1,0 +1,109 @@
+//! Validation, rights, SCRAM and TLS.
+
+use ottla_tls::{Authority, Subject};
+use serde_json::{Value, json};
+
+use super::rig::{Rig, sink, source, with};
+
+#[test]
+fn validation_names_the_key_and_a_cure_that_works() {
+    let Some(mut rig) = Rig::start() else { return };
+    for (key, value) in [
+        ("slot.name", "a\"b"),
+        ("plugin.name", "decoderbufs"),
+        ("table.include.list", "("),
+        ("converters", "isbn"),
+        ("column.mask.hash.MD2.with.salt.x", ".*"),
+        ("database.channelBinding", "require"),
+        ("database.sslmode", "require"),
+        ("database.dbname", "absent"),
+    ] {
+        rig.assert_refused(&source(&rig.db, &json!({ key: value })), &[key]);
+    }
+    rig.db.sql("CREATE ROLE app LOGIN; CREATE TABLE t (id int); INSERT INTO t VALUES (1)");
+    for (extra, words) in [
+        (json!({ "topics": "absent" }), ["table.name.format", "auto.create"]),
+        (json!({ "topics": "t", "insert.mode": "upsert" }), ["pk.mode", "record_key"]),
+        (json!({ "topics": "t", "connection.url": "jdbc:h2:x" }), ["connection.url", "other data"]),
+    ] {
+        rig.assert_refused(&sink(&rig.db, &extra), &words);
+    }
+    rig.db.sql("ALTER SYSTEM SET wal_level = replica");
+    rig.db.restart();
+    let login = json!({ "database.user": "app" });
+    for (key, cure) in [
+        ("database.hostname", "ALTER SYSTEM SET wal_level = logical"),
+        ("database.user", "ALTER ROLE app REPLICATION"),
+        ("database.user", "GRANT CREATE ON DATABASE postgres TO app"),
+        ("table.include.list", "ALTER TABLE public.t REPLICA IDENTITY FULL"),
+    ] {
+        rig.assert_refused(&source(&rig.db, &login), &[key, cure]);
+        rig.db.sql(cure);
+    }
+    rig.db.restart();
+    rig.assert_refused(&source(&rig.db, &login), &["only its owner may publish public.t"]);
+    let traces =
+        "SELECT pubname FROM pg_publication UNION SELECT slot_name FROM pg_replication_slots";
+    assert_eq!(rig.db.sql(traces), "");
+
+    rig.db.sql("ALTER TABLE t OWNER TO app");
+    let once = with(login, &json!({ "snapshot.mode": "initial_only" }));
+    rig.rest.create("source", &source(&rig.db, &once));
+    rig.assert_events("t", "r1");
+    rig.db.wait_for(traces, "");
+}
+
+#[test]
+fn both_connectors_use_tls_and_scram() {
+    let Some(mut rig) = Rig::start() else { return };
+    let (hosts, now) = (["127.0.0.1".to_owned()], ottla_runtime::now().wall_ms / 1000);
+    let subject = |name| Subject { name, hosts: &hosts, now, days: 2 };
+    let (authority, root) = Authority::create(&subject("ca")).unwrap();
+    let stranger = Authority::create(&subject("stranger")).unwrap().1.certificate;
+    let (root, stranger) =
+        (rig.db.write("ca", &root.certificate), rig.db.write("other", &stranger));
+    let issued = authority.issue(&subject("server")).unwrap();
+    let certificate = rig.db.write("server.crt", &issued.certificate);
+    let key = rig.db.write("server.key", &issued.key);
+    rig.db.write("postgresql.auto.conf", "ssl=on\nssl_ca_file=ca\n");
+    let rules = "host all postgres 127.0.0.1/32 trust\n\
+                 hostssl all reader 127.0.0.1/32 scram-sha-256 clientcert=verify-ca\n\
+                 hostssl all writer 127.0.0.1/32 scram-sha-256\n";
+    rig.db.write("pg_hba.conf", rules);
+    rig.db.restart();
+    rig.db.sql(
+        "SET password_encryption = 'scram-sha-256';
+         CREATE ROLE reader LOGIN REPLICATION PASSWORD 'sésame';
+         CREATE ROLE writer LOGIN PASSWORD 'sésame'; CREATE SCHEMA AUTHORIZATION writer;
+         CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1);
+         CREATE PUBLICATION dbz_publication FOR TABLE t",
+    );
+    let login = json!({
+        "database.user": "reader", "database.password": "sésame", "database.sslmode": "verify-full",
+        "database.sslrootcert": root, "database.sslcert": certificate, "database.sslkey": key,
+    });
+    for (wrong, words) in [
+        (json!({ "database.password": "guess" }), "database.password"),
+        (json!({ "database.sslrootcert": stranger }), "TLS failed"),
+        (json!({ "database.hostname": "localhost" }), "TLS failed"),
+        (json!({ "database.sslmode": "disable" }), "pg_hba.conf"),
+        (json!({}), "GRANT SELECT ON public.t TO reader"),
+    ] {
+        rig.assert_refused(&with(source(&rig.db, &login), &wrong), &[words]);
+    }
+    rig.db.sql("GRANT SELECT ON t TO reader");
+    rig.capture(&login);
+    rig.db.sql("INSERT INTO t VALUES (2)");
+
+    let url =
+        format!("postgres://writer:sésame@127.0.0.1:{}/postgres?sslmode=require", rig.db.port);
+    let copy = json!({ "topics": "db.public.t", "table.name.format": "copy", "auto.create": true });
+    let config = |url: &str| with(sink(&rig.db, &copy), &json!({ "connection.url": url }));
+    let outside = tempfile::NamedTempFile::new().unwrap();
+    let outside = format!("{url}&sslrootcert={}", outside.path().display());
+    rig.assert_refused(&config(&outside), &["ottla.connect.allowed.paths"]);
+    rig.rest.create("sink", &config(&url));
+    rig.db.wait_for("SELECT id FROM writer.copy", "1\n2");
+    let shown = rig.rest.call("GET", "/connectors?expand=info&expand=status", &Value::Null).1;
+    assert!(!format!("{shown}{}", rig.broker.log()).contains("sésame"));
+}

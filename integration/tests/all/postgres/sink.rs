@@ -1,0 +1,94 @@
+//! The sink with plain JSON, and with change events in JSON and Avro.
+
+use serde_json::{Value, json};
+
+use super::rig::{Rig, replica, sink, with};
+use super::source::create_types;
+
+#[test]
+fn a_bad_row_is_a_dead_letter_and_an_outage_is_not() {
+    let Some(mut rig) = Rig::start() else { return };
+    rig.db.sql("CREATE TABLE t (id int PRIMARY KEY, code varchar(3) UNIQUE, at timestamptz)");
+    let hostile = r#"x\"); DROP TABLE t; --'"#;
+    let lines = [
+        r#"1|{"code":"a","at":1709212455123}"#,
+        r#"2|{"code":"too long"}"#,
+        r#"3|{"code":"a"}"#,
+        r#"4|{"code":"\u0000"}"#,
+        "5|[]",
+        &format!(r#"6|{{"{}":1}}"#, "n".repeat(64)),
+        &format!(r#"7|{{"{hostile}":"{hostile}","price":10}}"#),
+        r#"7|{"price":0.12345678901234567890}"#,
+        r#"8|{"code":"b"}"#,
+        "8|",
+        r#"9|{"code":"b"}"#,
+    ];
+    rig.produce("t", &(lines.join("\n") + "\n"));
+    let config = json!({
+        "topics": "t", "insert.mode": "upsert", "pk.mode": "record_key", "pk.fields": "id",
+        "delete.enabled": true, "auto.evolve": true, "errors.tolerance": "all",
+        "errors.deadletterqueue.topic.name": "dead",
+        "errors.deadletterqueue.topic.replication.factor": 1,
+    });
+    rig.rest.create("sink", &sink(&rig.db, &config));
+    let rows = "1|a|2024-02-29 13:14:15.123+00||\n\
+                7|||x\"); DROP TABLE t; --'|0.12345678901234567890\n9|b|||";
+    rig.db.wait_for("SELECT * FROM t ORDER BY id", rows);
+
+    rig.db.kill();
+    // So many rows are first tried as COPY, which the existing keys reject.
+    rig.produce("t", &(1..=2000).map(|id| format!("{id}|{{\"price\":1}}\n")).collect::<String>());
+    rig.rest.wait_for("sink", "RESTARTING");
+    rig.db.restart();
+    rig.db.wait_for("SELECT sum(price), count(code) FROM t", "2000|2");
+    let bad: Vec<Value> = lines[1..6].iter().map(|it| it[2..].parse().unwrap()).collect();
+    assert_eq!(rig.values("dead", bad.len()), bad);
+}
+
+fn change_events_keep_a_copy_equal(converters: impl Fn(&Rig) -> Value) {
+    let Some(rig) = Rig::start() else { return };
+    create_types(&rig);
+    rig.db.sql(
+        "CREATE TABLE docs (id int PRIMARY KEY, n int, body text NOT NULL);
+         ALTER TABLE docs ALTER body SET STORAGE EXTERNAL;
+         INSERT INTO docs SELECT n, 0, repeat(n::text, 3000) FROM generate_series(1, 3) n;
+         CREATE TABLE twins (n int, doc json); ALTER TABLE twins REPLICA IDENTITY FULL;
+         INSERT INTO twins VALUES (0); CREATE SCHEMA copy;
+         CREATE TABLE copy.docs (LIKE docs INCLUDING ALL);
+         CREATE TABLE copy.types AS SELECT id, c0, c1, c2, c3, c4, c5, c6 FROM types LIMIT 0;
+         ALTER TABLE copy.types ADD PRIMARY KEY (id)",
+    );
+    rig.capture(&with(converters(&rig), &json!({ "skipped.operations": "none" })));
+    rig.db.sql(
+        "UPDATE docs SET n = 1; UPDATE docs SET id = 4 WHERE id = 2; DELETE FROM docs WHERE id = 3;
+         ALTER TABLE docs ADD state text DEFAULT 'it''s new';
+         INSERT INTO docs VALUES (5, 0, '', NULL); INSERT INTO types VALUES (2);
+         TRUNCATE twins; INSERT INTO twins VALUES (1, '{}'), (1, '{}'), (1, '{}'), (2, NULL);
+         UPDATE twins SET n = 3 WHERE ctid = '(0,1)'; DELETE FROM twins WHERE n = 2",
+    );
+    let tables = ["types", "docs", "twins"];
+    rig.rest.create("sink", &with(replica(&rig.db, "copy", &tables), &converters(&rig)));
+    for table in tables {
+        let rows = |schema| format!("SELECT t::text FROM {schema}.{table} t ORDER BY 1");
+        rig.db.wait_for(&rows("copy"), &rig.db.sql(&rows("public")));
+    }
+}
+
+#[test]
+fn change_events_in_json_keep_a_copy_equal() {
+    change_events_keep_a_copy_equal(
+        |_| json!({ "key.converter.schemas.enable": true, "value.converter.schemas.enable": true }),
+    );
+}
+
+#[test]
+fn change_events_in_avro_keep_a_copy_equal() {
+    change_events_keep_a_copy_equal(|rig| {
+        let (avro, url) =
+            ("io.confluent.connect.avro.AvroConverter", format!("http://{}", rig.rest.0));
+        json!({
+            "key.converter": avro, "key.converter.schema.registry.url": url,
+            "value.converter": avro, "value.converter.schema.registry.url": url,
+        })
+    });
+}
