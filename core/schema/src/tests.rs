@@ -265,3 +265,22 @@ fn nesting_and_expansion_are_limited() {
     assert!(endless.decode(&in_header(&[]), JsonStyle::Plain).is_err());
     assert!(endless.check_defaults().is_err());
 }
+
+#[test]
+fn chains_of_references_neither_overflow_the_stack_nor_expand() {
+    let chain = |length: usize, last: &str, link: fn(Value) -> Value| {
+        let next = |at: usize| json!({"$ref": format!("#/definitions/{at}")});
+        let mut schema = next(0);
+        (0..length).for_each(|at| schema["definitions"][at.to_string()] = link(next(at + 1)));
+        schema["definitions"][length.to_string()] = json!({"type": last});
+        parse_with(Json, schema, &[])
+    };
+    let nested = |length, last| chain(length, last, |next| json!({"items": next}));
+    assert_problem(&nested(1500, "number").unwrap(), &nested(1500, "integer").unwrap(), "");
+    assert!(nested(2000, "null").is_err());
+    assert!(chain(40, "null", |next| json!({"anyOf": [next, next]})).is_err());
+    let branch = |max| json!({"type": "array", "maxItems": max, "items": {"$ref": "#"}});
+    let deep = "[".repeat(60) + "1" + &"]".repeat(60);
+    let tree = parse(Json, json!({"anyOf": [branch(1), branch(2)]}));
+    assert!(tree.validate(&in_header(deep.as_bytes())).is_err());
+}

@@ -71,11 +71,21 @@ impl Place {
 }
 
 fn canonical_form(document: &Document, pointer: &str) -> Option<CanonicalSchema> {
-    let options =
-        canonical::options().with_draft(document.draft).should_ignore_unknown_formats(true);
-    let prepared = options.with_retriever(document.imports.clone()).prepare(&document.json).ok()?;
-    if pointer.is_empty() { prepared.canonicalize() } else { prepared.canonicalize_at(pointer) }
-        .ok()
+    let options = || {
+        let options = canonical::options().with_retriever(document.imports.clone());
+        options.with_draft(document.draft).should_ignore_unknown_formats(true)
+    };
+    let prepared = options().prepare(&document.json).ok()?;
+    let form = if pointer.is_empty() {
+        prepared.canonicalize()
+    } else {
+        prepared.canonicalize_at(pointer)
+    };
+    if document.imports.0.is_empty() {
+        return form.ok();
+    }
+    // The library compares two versions of an import only as local definitions.
+    options().canonicalize(&form.ok()?.to_json_schema()).ok()
 }
 
 fn covers(reader: &Document, writer: &Document, at: &Place) -> Option<bool> {

@@ -19,7 +19,7 @@ pub(super) struct Document {
 
 /// The referenced documents by name.
 #[derive(Clone, PartialEq)]
-pub(super) struct Imports(Arc<[(String, Value)]>);
+pub(super) struct Imports(pub(super) Arc<[(String, Value)]>);
 
 impl Document {
     pub(super) fn parse(text: &str, imports: &[Import]) -> Result<Self> {
@@ -43,7 +43,7 @@ fn read(text: &str) -> Result<(Value, Draft)> {
     Ok((json, draft))
 }
 
-fn depth(json: &Value) -> usize {
+pub(super) fn depth(json: &Value) -> usize {
     match json {
         Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
         Value::Object(entries) => 1 + entries.values().map(depth).max().unwrap_or(0),

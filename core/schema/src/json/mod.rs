@@ -2,6 +2,7 @@
 
 mod compatibility;
 mod document;
+mod references;
 
 use document::Document;
 use jsonschema::Validator;
@@ -12,18 +13,26 @@ use crate::definition::compact_json;
 use crate::error::{Result, fail};
 use crate::{Import, SchemaError};
 
+/// A comparison recurses along every chain of `$ref`. Only the pages that it touches take memory.
+const COMPARISON_STACK_BYTES: usize = 1 << 30;
+/// How often the explanation of an invalid value may visit one part of it.
+const MAX_VISITS: usize = 100_000;
+
 pub(crate) struct JsonSchema {
     document: Document,
     validator: Validator,
+    /// See [`references::check`].
+    fan_out: usize,
 }
 
 impl JsonSchema {
     pub(crate) fn parse(text: &str, imports: &[Import]) -> Result<Self> {
         let document = Document::parse(text, imports)?;
+        let fan_out = references::check(&document)?;
         let options = jsonschema::options().with_draft(document.draft);
         let validator = options.with_retriever(document.imports.clone()).build(&document.json);
         let validator = validator.map_err(|error| at(error.instance_path().as_str(), &error))?;
-        Ok(Self { document, validator })
+        Ok(Self { document, validator, fan_out })
     }
 
     pub(crate) fn title(&self) -> Result<&str> {
@@ -31,13 +40,23 @@ impl JsonSchema {
     }
 
     pub(crate) fn validate(&self, value: &Value) -> Result<()> {
+        if self.validator.is_valid(value) {
+            return Ok(());
+        }
+        if self.fan_out.saturating_pow(document::depth(value) as u32) > MAX_VISITS {
+            return fail("it does not match the schema");
+        }
         // Errors reach logs, so they leave out the record's contents.
         let result = self.validator.validate(value);
         result.map_err(|error| at(error.instance_path().as_str(), error.masked()))
     }
 
     pub(crate) fn problems_reading(&self, writer: &Self, is_new: bool) -> Vec<String> {
-        compatibility::problems(&self.document, &writer.document, is_new)
+        let compare = || compatibility::problems(&self.document, &writer.document, is_new);
+        let thread = std::thread::Builder::new().stack_size(COMPARISON_STACK_BYTES);
+        let problems =
+            std::thread::scope(|scope| thread.spawn_scoped(scope, compare).ok()?.join().ok());
+        problems.unwrap_or_else(|| vec!["the schemas could not be compared".to_owned()])
     }
 }
 
