@@ -50,6 +50,11 @@ impl ParsedArgs {
         let mut properties = self.context.clone();
         properties.extend(self.file_properties()?);
         properties.extend(self.inline_properties());
+        // One file serves all commands, so those without a registry do not warn of its settings.
+        let prefixes = ["schema.registry.", "basic.auth.", "bearer.auth."];
+        let own =
+            properties.iter().filter(|(key, _)| prefixes.iter().any(|it| key.starts_with(it)));
+        own.for_each(|(key, _)| _ = properties.get(key));
         Ok(properties)
     }
 
