@@ -87,6 +87,11 @@ export function ProduceDialog({ topic, original }: { topic: string; original?: K
   );
 }
 
+/** Copies go oldest first. A start offset selects other records in that order, so it keeps the page's. */
+function sameRecords(params: Params): Params {
+  return params.offset ? { order: "newest", ...params } : params;
+}
+
 interface Resent {
   written: number;
   skipped: number;
@@ -106,7 +111,11 @@ export function ResendDialog({ topic, params, chosen, example }: ResendProps) {
   const isDeadLetter = example?.headers.some((it) => /(errors?|original)[.-]topic$/.test(it.name));
   const [target, setTarget] = useState(isDeadLetter ? "origin" : "topic");
   const send = (body: object, cursor = "") =>
-    request<Resent>("POST", url`api/topics/${topic}/resend` + query({ ...params, cursor }), body);
+    request<Resent>(
+      "POST",
+      url`api/topics/${topic}/resend` + query({ ...sameRecords(params), cursor }),
+      body,
+    );
   const plan = async (values: Values) => {
     const records = chosen.length
       ? chosen.map(({ partition, offset }) => ({ partition, offset }))
@@ -136,6 +145,7 @@ export function ResendDialog({ topic, params, chosen, example }: ResendProps) {
         </p>
       ))}
       {skipped > 0 && <p>{count(skipped)} cannot be resent and will be skipped.</p>}
+      {sameRecords(params).order === "newest" && <p>They are sent newest first, as listed.</p>}
       <p>The originals stay, so resending twice makes two copies.</p>
     </Notice>
   );
@@ -195,7 +205,7 @@ export function ExportDialog({ topic, params }: { topic: string; params: Params 
   const run = async (values: Values) => {
     const href =
       url`api/topics/${topic}/export` +
-      query({ ...params, format: values("format"), limit: values("limit") });
+      query({ ...sameRecords(params), format: values("format"), limit: values("limit") });
     Object.assign(document.createElement("a"), { href, download: "" }).click();
     return "Started the download";
   };
