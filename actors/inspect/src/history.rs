@@ -11,7 +11,7 @@ use ottla_wire::base::TopicName;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::sample::Sample;
+use crate::sample::{MAX_GROUPS, Sample};
 
 /// The shortest time between two samples.
 pub const INTERVAL: Duration = Duration::from_secs(5);
@@ -19,7 +19,7 @@ const WINDOW_MS: i64 = 3_600_000;
 const MAX_POINTS: usize = 720;
 /// The maximum number of series, which then take 12 MB.
 const MAX_SERIES: usize = 4_096;
-/// The number of latest points that a current rate is averaged over. Offsets are committed in steps.
+/// The number of points that a current rate is averaged over. Offsets are committed in steps.
 const RECENT_POINTS: usize = 12;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -111,7 +111,8 @@ impl History {
             produced: zeros.clone(),
             consumed: zeros.clone(),
             lag: zeros,
-            truncated: self.overflow_ms.is_some(),
+            truncated: self.overflow_ms.is_some()
+                || self.previous.as_ref().is_some_and(|it| it.groups.len() >= MAX_GROUPS),
             ..Timeline::default()
         };
         for (key, series) in self.series.iter().filter(|(key, _)| topic(&key.topic)) {

@@ -19,7 +19,7 @@ use crate::transactions::HeldBack;
 
 /// The maximum number of consumer groups whose offsets one sample fetches. More would take longer
 /// than the interval between samples.
-const MAX_GROUPS: usize = 500;
+pub(crate) const MAX_GROUPS: usize = 500;
 
 /// A snapshot of a cluster's offsets and health.
 #[derive(Clone, Debug)]

@@ -45,7 +45,7 @@ pub struct Viewer {
     pub admin: Admin,
     /// Its transport.
     pub transport: Arc<dyn Transport>,
-    /// Avoids optional requests that the brokers would deny and log. It is not the guard.
+    /// Avoids optional requests that the brokers would deny and log.
     pub may: Rights,
 }
 

@@ -1,6 +1,7 @@
 //! Transactional ids, and the transactions that hold consumers back.
 
-use ottla_client::admin::TransactionFilter;
+use kafka_protocol::error::ResponseError;
+use ottla_client::admin::{Refusal, TransactionFilter};
 use ottla_metadata::acl::{Operation, Resource};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -13,7 +14,7 @@ use crate::{Error, now_ms};
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Transactions {
     ids: Vec<TransactionalId>,
-    /// One entry for each partition of an open transaction. Null without Describe on the cluster.
+    /// One entry for each partition of an open transaction. Null without Describe on all ids.
     open: Option<Vec<OpenTransaction>>,
     /// The number of partitions that could not be searched.
     unsearched: usize,
@@ -45,6 +46,11 @@ struct OpenTransaction {
 }
 
 impl Viewer {
+    /// A running transaction seems to hang if its id is hidden, and a marker would then tear it.
+    fn sees_all_ids(&self) -> bool {
+        (self.may)(Operation::Describe, Resource::transactional_id("*"))
+    }
+
     /// Lists the transactional ids and the open transactions.
     pub async fn transactions(&self) -> Result<Transactions, Error> {
         self.require_all_brokers().await?;
@@ -56,8 +62,7 @@ impl Viewer {
             coordinator: it.coordinator.0,
         });
         let ids = ids.collect();
-        // To an ordinary user, the transactions of others would all seem to hang.
-        if !(self.may)(Operation::Describe, Resource::CLUSTER) {
+        if !self.sees_all_ids() {
             return Ok(Transactions { ids, open: None, unsearched: 0 });
         }
         let (survey, now_ms) = (Survey::take(&self.admin, &Scope::default()).await?, now_ms());
@@ -76,9 +81,14 @@ impl Viewer {
         Ok(Transactions { ids, open: Some(open.collect()), unsearched: survey.unavailable.len() })
     }
 
-    /// Aborts the transaction that begins at `first_offset` of a partition. Naming it so, and not by
-    /// its producer, spares a later transaction of that producer.
+    /// Aborts the transaction that begins at `first_offset` of a partition. Naming it so, and not
+    /// by its producer, spares a later transaction of that producer.
     pub async fn abort_transaction(&self, scope: &Scope, first_offset: Int64) -> Result<(), Error> {
+        if !self.sees_all_ids() {
+            let error = ResponseError::TransactionalIdAuthorizationFailed;
+            let message = Some("an abort needs Describe on all transactional ids".to_owned());
+            return Err(Refusal { error, message }.into());
+        }
         let mut open = Survey::take(&self.admin, scope).await?.open;
         open.retain(|it| it.first_offset.0 == first_offset.0);
         let mut aborts = abort_all(&self.admin, open).await?;
