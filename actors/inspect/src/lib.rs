@@ -7,6 +7,7 @@ pub mod acls;
 pub mod doctor;
 mod error;
 pub mod history;
+pub mod internal;
 pub mod lag;
 pub mod probe;
 pub mod sample;

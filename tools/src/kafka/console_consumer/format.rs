@@ -5,12 +5,12 @@ use std::fmt::{self, Display};
 use std::io::Write;
 
 use ottla_client::ConsumerRecord;
+use ottla_inspect::internal::decoder::format_transaction;
 use ottla_wire::record::TimestampType;
 use serde_json::{Value, json};
 
 use super::coordinator::Coordinator;
 use super::deserialize::Deserializer;
-use crate::kafka::dump_log::format_transaction;
 
 /// The Java packages of Kafka's formatters, in current and older releases.
 const PACKAGES: [&str; 4] = [

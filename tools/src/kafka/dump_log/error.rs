@@ -3,9 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
+use ottla_inspect::internal::decoder::DecodeError;
 use ottla_wire::record::RecordError;
-
-use super::decoder::DecodeError;
 
 /// An error that ends a dump.
 #[derive(Debug)]

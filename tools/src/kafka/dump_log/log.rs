@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 
-use ottla_wire::record::{BatchHeader, Record, TimestampType, verify_crc};
-
-use super::decoder::Decoder;
-use super::error::DumpError;
-use super::printer::{Field, Printer};
-use super::schema::{Schema, to_json};
-use super::schemas::{
+use ottla_inspect::internal::decoder::Decoder;
+use ottla_inspect::internal::schema::{Schema, to_json};
+use ottla_inspect::internal::schemas::{
     KRAFT_VERSION, KRAFT_VOTERS, LEADER_CHANGE, SNAPSHOT_FOOTER, SNAPSHOT_HEADER,
 };
+use ottla_wire::record::{BatchHeader, Record, TimestampType, verify_crc};
+
+use super::error::DumpError;
+use super::printer::{Field, Printer};
 use super::segment::{Segment, SegmentBatch};
 use super::{Options, absolute, base_offset, is_quarantined};
 use crate::kit::Progress;

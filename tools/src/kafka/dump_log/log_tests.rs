@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use ottla_inspect::internal::decoder::{Class, Decoder};
 use ottla_wire::base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use ottla_wire::record::{BatchBuilder, Compression};
 
-use super::super::decoder::{Class, Decoder};
 use super::super::{Decoding, Options, dump};
 
 pub(in super::super) fn options() -> Options {

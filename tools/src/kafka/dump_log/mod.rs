@@ -3,23 +3,18 @@
 //! It only reads files, so no broker is needed. A file that is being written is dumped up to its
 //! current end.
 
-mod decoder;
 mod error;
 mod index;
-mod json;
 mod log;
 mod printer;
-mod schema;
-mod schemas;
 mod segment;
 mod state;
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-pub(super) use decoder::format_transaction;
-use decoder::{Class, Decoder};
 use error::DumpError;
+use ottla_inspect::internal::decoder::{Class, Decoder};
 use printer::Printer;
 
 use crate::kit::{self, Kind, Out, Output, ParsedArgs, Spec, Stop, Tool};

@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use super::decoder::{Class, Decoder};
+use ottla_inspect::internal::decoder::{Class, Decoder};
+
 use super::log::tests::{dumped, options};
 use super::{DumpError, Options, TOOL};
 

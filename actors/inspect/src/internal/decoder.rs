@@ -10,7 +10,7 @@ use super::schemas::{CONSUMERS_VALUE, GROUP_METADATA, OFFSETS, RecordKind, TRANS
 
 /// A decoder class from `org.apache.kafka.tools.api`, usable for keys and values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Class {
+pub enum Class {
     /// `StringDecoder`: UTF-8.
     Text,
     /// `IntegerDecoder`: four bytes, big-endian.
@@ -23,7 +23,7 @@ pub(super) enum Class {
 
 impl Class {
     /// Returns the decoder with this class name.
-    pub(super) fn named(name: &str) -> Option<Self> {
+    pub fn named(name: &str) -> Option<Self> {
         match name.strip_prefix("org.apache.kafka.tools.api.")? {
             "StringDecoder" => Some(Self::Text),
             "IntegerDecoder" => Some(Self::Integer),
@@ -52,9 +52,14 @@ impl Class {
 
 /// The decoder for whole records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Decoder {
+pub enum Decoder {
     /// One decoder class each for keys and values.
-    Classes { key: Class, value: Class },
+    Classes {
+        /// For keys.
+        key: Class,
+        /// For values.
+        value: Class,
+    },
     /// The format of `__consumer_offsets`.
     Offsets,
     /// The format of `__transaction_state`.
@@ -63,11 +68,17 @@ pub(super) enum Decoder {
 
 /// The reason a record cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum DecodeError {
+pub enum DecodeError {
     /// The field has too few bytes for its number type.
-    TooShort { needed: usize },
+    TooShort {
+        /// The size of the type.
+        needed: usize,
+    },
     /// A record of an internal topic without a key.
-    NoKey { offset: i64 },
+    NoKey {
+        /// The record's offset.
+        offset: i64,
+    },
 }
 
 impl fmt::Display for DecodeError {
@@ -85,11 +96,11 @@ impl fmt::Display for DecodeError {
 }
 
 /// A record's decoded key and payload, where present.
-pub(super) type Parsed = (Option<String>, Option<String>);
+pub type Parsed = (Option<String>, Option<String>);
 
 impl Decoder {
     /// Decodes the record at `offset`.
-    pub(super) fn parse(self, offset: i64, record: &Record) -> Result<Parsed, DecodeError> {
+    pub fn parse(self, offset: i64, record: &Record) -> Result<Parsed, DecodeError> {
         match self {
             Self::Classes { key, value } => {
                 let read = |class: Class, bytes: Option<&bytes::Bytes>| {
@@ -120,7 +131,7 @@ fn coordinator(kinds: &[RecordKind], offset: i64, record: &Record) -> Result<Par
 
 /// Formats a record of `__transaction_state` as the console consumer prints it. Returns an empty
 /// text for an unknown record type, and `None` if the record is malformed.
-pub(in crate::kafka) fn format_transaction(mut key: &[u8], value: Option<&[u8]>) -> Option<String> {
+pub fn format_transaction(mut key: &[u8], value: Option<&[u8]>) -> Option<String> {
     let id = take_version(&mut key).ok()?;
     let Some(kind) = TRANSACTIONS.iter().find(|kind| kind.id == id) else {
         return Some(String::new());
@@ -168,7 +179,7 @@ fn read(kinds: &[RecordKind], mut key: &[u8], value: Option<&[u8]>) -> Result<Pa
 
 /// Selects the schema for a `__consumer_offsets` or `__transaction_state` value. Group metadata
 /// with protocol type `consumer` gets its own schema, which shows the members in more detail.
-fn schema_of<'a>(kind: &'a RecordKind, version: i16, value: &[u8]) -> &'a Schema {
+pub(super) fn schema_of<'a>(kind: &'a RecordKind, version: i16, value: &[u8]) -> &'a Schema {
     let protocol: &[u8] =
         if version < kind.value.flexible { b"\0\x08consumer" } else { b"\x09consumer" };
     if kind.id == GROUP_METADATA && value.starts_with(protocol) {

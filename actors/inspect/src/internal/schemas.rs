@@ -209,7 +209,7 @@ pub(super) const TRANSACTIONS: &[RecordKind] = &[kind(
 )];
 
 /// The control record for a leader change in the metadata log.
-pub(super) const LEADER_CHANGE: Schema = flexible(
+pub const LEADER_CHANGE: Schema = flexible(
     1,
     0,
     &[
@@ -224,18 +224,18 @@ const VOTER: super::schema::Kind =
     Struct(&[field("voterId", I32), field("voterDirectoryId", Uuid).since(1)]);
 
 /// The control record that starts a snapshot.
-pub(super) const SNAPSHOT_HEADER: Schema =
+pub const SNAPSHOT_HEADER: Schema =
     flexible(0, 0, &[field("version", I16), field("lastContainedLogTimestamp", I64)]);
 
 /// The control record that ends a snapshot.
-pub(super) const SNAPSHOT_FOOTER: Schema = flexible(0, 0, &[field("version", I16)]);
+pub const SNAPSHOT_FOOTER: Schema = flexible(0, 0, &[field("version", I16)]);
 
 /// The control record for the KRaft version in use.
-pub(super) const KRAFT_VERSION: Schema =
+pub const KRAFT_VERSION: Schema =
     flexible(0, 0, &[field("version", I16), field("kRaftVersion", I16)]);
 
 /// The control record for the voter set.
-pub(super) const KRAFT_VOTERS: Schema = flexible(
+pub const KRAFT_VOTERS: Schema = flexible(
     0,
     0,
     &[

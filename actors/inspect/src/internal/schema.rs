@@ -69,9 +69,9 @@ impl Field {
 
 /// The layout of a record.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Schema {
+pub struct Schema {
     /// The latest version.
-    pub(super) newest: i16,
+    pub newest: i16,
     /// The first version with compact lengths and tagged fields.
     pub(super) flexible: i16,
     /// The fields.
@@ -80,7 +80,7 @@ pub(super) struct Schema {
 
 /// The bytes do not match the schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Malformed;
+pub struct Malformed;
 
 impl From<FieldError> for Malformed {
     fn from(_: FieldError) -> Self {
@@ -89,11 +89,7 @@ impl From<FieldError> for Malformed {
 }
 
 /// Consumes one record of the given version from `bytes` and returns it as JSON.
-pub(super) fn to_json(
-    schema: &Schema,
-    version: i16,
-    bytes: &mut &[u8],
-) -> Result<String, Malformed> {
+pub fn to_json(schema: &Schema, version: i16, bytes: &mut &[u8]) -> Result<String, Malformed> {
     let mut fields = fields::Reader::classic(bytes);
     fields.set_flexible(version >= schema.flexible);
     let mut out = String::new();
