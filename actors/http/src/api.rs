@@ -10,6 +10,7 @@ use actix_web::{HttpRequest, HttpResponse, Resource, Scope, web};
 use serde_json::json;
 
 use crate::guard::guard;
+use crate::proxy::Instances;
 use crate::state::State;
 use crate::{Access, ApiError, Node, Options, Route};
 
@@ -44,7 +45,7 @@ impl ApiBuilder {
 impl Api {
     /// Returns a builder without routes.
     pub fn builder(node: impl Node, options: Options) -> ApiBuilder {
-        ApiBuilder(State::new(Arc::new(node), options))
+        ApiBuilder(State::new(Arc::new(node), options)).part(Instances::default())
     }
 
     /// The service for all paths below `prefix`, which may be empty.

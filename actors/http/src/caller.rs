@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use actix_web::dev::Payload;
-use actix_web::{FromRequest, HttpMessage, HttpRequest};
+use actix_web::{FromRequest, HttpMessage, HttpRequest, web};
 use ottla_client::{Admin, Client};
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::Principal;
@@ -75,6 +75,22 @@ impl Caller {
     pub fn part<T: 'static>(&self) -> ApiResult<&T> {
         let found = self.state.parts.iter().find_map(|part| part.downcast_ref());
         found.ok_or_else(|| ApiError::not_found("this server does not offer that feature"))
+    }
+
+    /// Runs `work` on one of a bounded number of workers.
+    ///
+    /// # Errors
+    /// The work has panicked.
+    pub async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> ApiResult<T> {
+        let turn = Arc::clone(&self.state.workers).acquire_owned().await;
+        let result = web::block(move || {
+            let _turn = turn;
+            work()
+        });
+        Ok(result.await?)
     }
 
     /// The settings of the API.

@@ -22,6 +22,8 @@ mod login;
 mod node;
 mod openapi;
 mod origin;
+mod proxy;
+mod records;
 mod registry;
 mod route;
 mod server;
@@ -48,6 +50,8 @@ pub fn all_routes() -> Vec<Route> {
     routes.extend(cluster::routes());
     #[cfg(feature = "connect")]
     routes.extend(connect::routes());
+    routes.extend(records::routes());
+    routes.extend(proxy::routes());
     routes.extend(console::routes());
     routes.extend(openapi::routes());
     routes

@@ -19,6 +19,11 @@ fn authority(request: &HttpRequest) -> &str {
     header(request, HOST).or_else(in_uri).unwrap_or_default()
 }
 
+/// The request's URL without its query, as the client has written it.
+pub(crate) fn own_url(request: &HttpRequest) -> String {
+    format!("{}://{}{}", request.connection_info().scheme(), authority(request), request.path())
+}
+
 fn without_port(authority: &str) -> &str {
     let split = authority.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
     split.map_or(authority, |(host, _)| host).trim_matches(['[', ']'])

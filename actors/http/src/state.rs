@@ -15,6 +15,8 @@ use crate::login::Logins;
 use crate::node::{Identity, Node};
 use crate::route::Route;
 
+const MAX_SEARCHES: usize = 32;
+const MAX_TAILS: usize = 64;
 /// The most clients that are kept for further requests of the same user and address.
 const MAX_CLIENTS: usize = 256;
 const CLIENT_IDLE: Duration = Duration::from_secs(300);
@@ -68,6 +70,10 @@ pub(crate) struct State {
     pub(crate) parts: Vec<Box<dyn Any + Send + Sync>>,
     pub(crate) logins: Logins,
     pub(crate) body_bytes: Limit,
+    pub(crate) searches: Limit,
+    pub(crate) tails: Limit,
+    /// The turns of work that runs beside the HTTP thread.
+    pub(crate) workers: Arc<Semaphore>,
     /// Each client, and when it was last used.
     clients: Mutex<HashMap<Identity, (Client, Instant)>>,
 }
@@ -77,7 +83,11 @@ impl State {
         let budget = options.max_body_bytes.saturating_mul(2).max(128 << 20);
         let body_bytes = Limit::new(budget, "bytes in request bodies");
         let (routes, parts, logins, clients) = Default::default();
-        Self { node, options, routes, parts, logins, body_bytes, clients }
+        let (searches, tails) =
+            (Limit::new(MAX_SEARCHES, "searches"), Limit::new(MAX_TAILS, "tails"));
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let workers = Arc::new(Semaphore::new((cores / 2).max(2)));
+        Self { node, options, routes, parts, logins, body_bytes, searches, tails, workers, clients }
     }
 
     /// The client of `who`. Its actors run on the HTTP thread that first asked for it.

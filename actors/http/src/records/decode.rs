@@ -1,0 +1,309 @@
+//! Turns keys, values and headers into text, so that no JSON parser on the way rounds a number.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use ottla_client::ConsumerRecord;
+use ottla_inspect::internal;
+use ottla_registry::{Format, Framed, JsonStyle, Part, Registry, Schema, SchemaId};
+use ottla_wire::base::HashMap;
+use parking_lot::Mutex;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
+use tokio::runtime::Handle;
+use utoipa::{IntoParams, ToSchema};
+
+use crate::{ApiError, ApiResult, Caller};
+
+/// Where the text of a key or a value is cut off in a list of records.
+pub(super) const PREVIEW_BYTES: usize = 64 << 10;
+/// Each unknown schema id costs a round trip, and binary data can look like any number of them.
+const MAX_UNKNOWN_IDS: usize = 256;
+
+/// How bytes correspond to text. Numbers are big-endian, as in Kafka's serializers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum DataFormat {
+    #[default]
+    Auto,
+    Text,
+    Json,
+    Registry,
+    Avro,
+    Protobuf,
+    JsonSchema,
+    Internal,
+    Hex,
+    Base64,
+    Int32,
+    Int64,
+    Float,
+    Double,
+    Uuid,
+}
+
+impl DataFormat {
+    pub(crate) fn has_schema(self) -> bool {
+        matches!(self, Self::Registry | Self::Avro | Self::Protobuf | Self::JsonSchema)
+    }
+}
+
+#[derive(Clone, Copy, Default, Deserialize, IntoParams)]
+#[serde(default)]
+pub(crate) struct Formats {
+    /// How keys are decoded.
+    pub(crate) key_format: DataFormat,
+    /// How values are decoded.
+    pub(crate) value_format: DataFormat,
+    /// Adds the bytes of each key and value in base64.
+    pub(crate) raw: bool,
+}
+
+/// A decoded key, value or header value.
+#[derive(Serialize, ToSchema)]
+#[schema(as = RecordData)]
+pub(crate) struct Data {
+    pub(super) format: DataFormat,
+    /// The content; JSON text if the format is structured.
+    pub(super) text: String,
+    /// The number of stored bytes.
+    size: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) schema_id: Option<i32>,
+    /// Why the requested format could not be used.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    truncated: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    base64: Option<String>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct RecordHeader {
+    name: String,
+    value: Option<Data>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(crate) struct Record {
+    pub(super) partition: i32,
+    /// A decimal number.
+    pub(super) offset: String,
+    /// Milliseconds since the Unix epoch.
+    pub(super) timestamp: i64,
+    pub(super) key: Option<Data>,
+    pub(super) value: Option<Data>,
+    pub(super) headers: Vec<RecordHeader>,
+}
+
+/// How much of a record is shown.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Detail {
+    Preview,
+    /// The whole text, and the bytes too unless the text determines them.
+    Exact,
+}
+
+pub(super) struct Decoded<'a> {
+    pub(super) format: DataFormat,
+    pub(super) text: Cow<'a, str>,
+    error: Option<String>,
+}
+
+impl<'a> Decoded<'a> {
+    fn new(format: DataFormat, text: impl Into<Cow<'a, str>>) -> Self {
+        Self { format, text: text.into(), error: None }
+    }
+
+    /// Text if the bytes are printable, and otherwise hexadecimal.
+    pub(super) fn guess(bytes: &'a [u8]) -> Self {
+        let is_control = |byte: u8| (byte < b' ') & !matches!(byte, b'\t' | b'\n' | b'\r' | 0x1b);
+        // Without an early exit, the compiler vectorizes this.
+        let is_binary = bytes.iter().fold(false, |found, byte| found | is_control(*byte));
+        match str::from_utf8(bytes) {
+            Ok(text) if !is_binary => Self::new(DataFormat::Auto, text),
+            _ => Self::new(DataFormat::Hex, hex(bytes)),
+        }
+    }
+
+    /// Whether the text is to be read as JSON, provided that it is valid.
+    pub(super) fn is_structured(&self) -> bool {
+        match self.format {
+            DataFormat::Auto => self.text.trim_start().starts_with(['{', '[']),
+            DataFormat::Text | DataFormat::Hex | DataFormat::Base64 | DataFormat::Uuid => false,
+            _ => true,
+        }
+    }
+}
+
+/// The decoder of one request. Its methods may wait for the registry, so they run on workers.
+pub(crate) struct Decoder {
+    formats: Formats,
+    registry: Registry,
+    runtime: Handle,
+    schemas: Mutex<HashMap<SchemaId, ApiResult<Arc<Schema>>>>,
+}
+
+impl Decoder {
+    pub(crate) fn new(caller: &Caller, formats: Formats) -> ApiResult<Self> {
+        let (registry, runtime) = (caller.registry()?, Handle::current());
+        Ok(Self { formats, registry, runtime, schemas: Mutex::default() })
+    }
+
+    pub(super) fn record(&self, record: &ConsumerRecord, detail: Detail) -> Record {
+        let data = |part| {
+            let mut data = self.data(field(record, part)?, self.decode(record, part)?, detail);
+            if let Some(SchemaId::Id(id)) = framed(record, part).map(|it| it.id) {
+                data.schema_id = data.format.has_schema().then_some(id);
+            }
+            Some(data)
+        };
+        let headers = record.headers.iter().map(|header| RecordHeader {
+            name: String::from_utf8_lossy(&header.key).into_owned(),
+            value: header.value.as_ref().map(|it| self.data(it, Decoded::guess(it), detail)),
+        });
+        Record {
+            partition: record.partition,
+            offset: record.offset.0.to_string(),
+            timestamp: record.timestamp,
+            key: data(Part::Key),
+            value: data(Part::Value),
+            headers: headers.collect(),
+        }
+    }
+
+    fn data(&self, bytes: &[u8], decoded: Decoded<'_>, detail: Detail) -> Data {
+        let is_json = || serde_json::from_str::<IgnoredAny>(&decoded.text).is_ok();
+        let format = match decoded.format {
+            DataFormat::Auto if decoded.is_structured() && is_json() => DataFormat::Json,
+            DataFormat::Auto => DataFormat::Text,
+            format => format,
+        };
+        let Decoded { text, error, .. } = decoded;
+        let is_lossy = format != DataFormat::Hex && text.as_bytes() != bytes;
+        let has_bytes = self.formats.raw || detail == Detail::Exact && is_lossy;
+        let most = if detail == Detail::Preview { PREVIEW_BYTES } else { usize::MAX };
+        Data {
+            format,
+            truncated: text.len() > most,
+            text: text[..text.floor_char_boundary(most)].to_owned(),
+            size: bytes.len(),
+            schema_id: None,
+            error,
+            base64: has_bytes.then(|| BASE64_STANDARD.encode(bytes)),
+        }
+    }
+
+    /// The format to try first. `Auto` remains for bytes that are shown as they are.
+    pub(super) fn format(&self, record: &ConsumerRecord, part: Part) -> DataFormat {
+        let Formats { key_format, value_format, .. } = self.formats;
+        match if matches!(part, Part::Key) { key_format } else { value_format } {
+            DataFormat::Auto if internal::is_known(&record.topic) => DataFormat::Internal,
+            // A small 64-bit number begins like a record of schema 0.
+            DataFormat::Auto if framed(record, part).is_some_and(|it| it.id != 0.into()) => {
+                DataFormat::Registry
+            }
+            format => format,
+        }
+    }
+
+    /// Decodes a key or a value, unless it is null. A failure falls back to text or hexadecimal.
+    pub(super) fn decode<'a>(&self, record: &'a ConsumerRecord, part: Part) -> Option<Decoded<'a>> {
+        let bytes = field(record, part)?;
+        let decoded = match self.format(record, part) {
+            DataFormat::Internal => decode_internal(record, part),
+            format if format.has_schema() => self
+                .with_schema(record, part, JsonStyle::Plain)
+                .map(|(format, text)| Decoded::new(format, text))
+                .map_err(|error| error.message),
+            format => decode_plain(bytes, format),
+        };
+        Some(decoded.unwrap_or_else(|it| Decoded { error: Some(it), ..Decoded::guess(bytes) }))
+    }
+
+    /// Decodes a key or a value with the schema that it names, to JSON text.
+    pub(crate) fn with_schema(
+        &self,
+        record: &ConsumerRecord,
+        part: Part,
+        style: JsonStyle,
+    ) -> ApiResult<(DataFormat, String)> {
+        let framed = framed(record, part).ok_or_else(|| ApiError::new(422, "no schema id"))?;
+        let schema = self.schema(framed.id)?;
+        let format = match schema.format() {
+            Format::Avro => DataFormat::Avro,
+            Format::Protobuf => DataFormat::Protobuf,
+            _ => DataFormat::JsonSchema,
+        };
+        Ok((format, schema.decode(&framed, style).map_err(|error| ApiError::new(422, error))?))
+    }
+
+    fn schema(&self, id: SchemaId) -> ApiResult<Arc<Schema>> {
+        let mut schemas = self.schemas.lock();
+        if let Some(known) = schemas.get(&id) {
+            return known.clone();
+        }
+        if schemas.values().filter(|it| it.is_err()).count() >= MAX_UNKNOWN_IDS {
+            return Err(ApiError::new(422, "too many records have unknown schema ids"));
+        }
+        let found = self.runtime.block_on(self.registry.schema(id)).map_err(ApiError::from);
+        schemas.entry(id).or_insert(found).clone()
+    }
+
+    /// Lets later records ask again for the schemas that could not be read.
+    pub(super) fn forget_failures(&self) {
+        self.schemas.lock().retain(|_, schema| schema.is_ok());
+    }
+}
+
+pub(crate) fn field(record: &ConsumerRecord, part: Part) -> Option<&Bytes> {
+    if matches!(part, Part::Key) { record.key.as_ref() } else { record.value.as_ref() }
+}
+
+/// The value of the last header with this name.
+pub(super) fn header<'a>(record: &'a ConsumerRecord, name: &str) -> Option<&'a [u8]> {
+    record.headers.iter().rfind(|it| it.key == name)?.value.as_deref()
+}
+
+fn framed(record: &ConsumerRecord, part: Part) -> Option<Framed<'_>> {
+    Framed::parse(field(record, part)?, header(record, part.header()))
+}
+
+fn decode_internal(record: &ConsumerRecord, part: Part) -> Result<Decoded<'static>, String> {
+    let value = record.value.as_deref().filter(|_| matches!(part, Part::Value));
+    let text = record.key.as_ref().and_then(|key| internal::to_json(&record.topic, key, value));
+    Ok(Decoded::new(DataFormat::Internal, text.ok_or("not a known record of an internal topic")?))
+}
+
+pub(super) fn decode_plain(bytes: &[u8], format: DataFormat) -> Result<Decoded<'_>, String> {
+    fn fixed<const N: usize>(bytes: &[u8]) -> Result<[u8; N], String> {
+        bytes.try_into().map_err(|_| format!("expected {N} bytes, found {}", bytes.len()))
+    }
+    let text = match format {
+        DataFormat::Text | DataFormat::Json => {
+            let text = str::from_utf8(bytes).map_err(|error| error.to_string())?;
+            if format == DataFormat::Json {
+                serde_json::from_str::<IgnoredAny>(text).map_err(|it| format!("not JSON: {it}"))?;
+            }
+            return Ok(Decoded::new(format, text));
+        }
+        DataFormat::Hex => hex(bytes),
+        DataFormat::Base64 => BASE64_STANDARD.encode(bytes),
+        DataFormat::Int32 => i32::from_be_bytes(fixed(bytes)?).to_string(),
+        DataFormat::Int64 => i64::from_be_bytes(fixed(bytes)?).to_string(),
+        DataFormat::Float => format!("{:?}", f32::from_be_bytes(fixed(bytes)?)),
+        DataFormat::Double => format!("{:?}", f64::from_be_bytes(fixed(bytes)?)),
+        DataFormat::Uuid => uuid::Uuid::from_bytes(fixed(bytes)?).to_string(),
+        _ => return Ok(Decoded::guess(bytes)),
+    };
+    Ok(Decoded::new(format, text))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
+}

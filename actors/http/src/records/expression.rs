@@ -1,0 +1,255 @@
+//! Filters in the Common Expression Language, restricted so that their cost is bounded.
+//!
+//! The interpreter has no limits of its own. So a loop may only test the items of a record's own
+//! lists, which keeps values from growing, and every step of a loop checks a deadline.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, LazyLock};
+
+use cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, LiteralValue, operators};
+use cel::objects::Map;
+use cel::{Context, Env, IdedExpr, Value};
+use regex::{Regex, RegexBuilder};
+use serde_json::value::RawValue;
+use tokio::time::Instant;
+
+use crate::{ApiError, ApiResult};
+
+const MAX_BYTES: usize = 2048;
+const MAX_NESTING: u16 = 12;
+const MAX_DEPTH: usize = 24;
+const MAX_PATTERN_BYTES: usize = 1 << 20;
+const VARIABLES: [&str; 6] = ["key", "value", "headers", "partition", "offset", "timestamp"];
+const TYPES: [&str; 9] =
+    ["bool", "bytes", "double", "int", "list", "map", "null_type", "string", "uint"];
+const HAS_TIME: &str = "@has_time";
+const MATCHES: &str = "@matches";
+
+static LIBRARY: LazyLock<Arc<Env>> = LazyLock::new(|| Arc::new(Env::stdlib()));
+
+/// The fields that a filter reads of a variable; `None` if it uses the variable as a whole.
+pub(super) type Fields = Option<BTreeSet<String>>;
+
+#[derive(Default)]
+pub(super) struct Expression {
+    tree: IdedExpr,
+    variables: BTreeMap<&'static str, Fields>,
+    loop_variables: Vec<String>,
+    /// The interpreter would compile these again for each record.
+    patterns: Vec<Regex>,
+}
+
+impl Expression {
+    pub(super) fn parse(text: &str) -> ApiResult<Self> {
+        let invalid = |why: String| ApiError::bad_request(why).at("invalid filter");
+        if text.len() > MAX_BYTES {
+            return Err(invalid(format!("it is longer than {MAX_BYTES} bytes")));
+        }
+        let tree = LIBRARY.parser().max_recursion_depth(MAX_NESTING).parse(text);
+        let (mut tree, mut parsed) = (tree.map_err(|it| invalid(it.to_string()))?, Self::default());
+        parsed.prepare(&mut tree, 0).map_err(invalid)?;
+        Ok(Self { tree, ..parsed })
+    }
+
+    /// Checks and rewrites a node, and notes what it reads.
+    fn prepare(&mut self, node: &mut IdedExpr, depth: usize) -> Result<(), String> {
+        if depth > MAX_DEPTH {
+            return Err(format!("it has more than {MAX_DEPTH} levels"));
+        }
+        let children: Vec<&mut IdedExpr> = match &mut node.expr {
+            Expr::Ident(name) => return self.note_use(name, None),
+            Expr::Select(select) => match &select.operand.expr {
+                Expr::Ident(name) => return self.note_use(name, Some(&select.field)),
+                _ => vec![&mut select.operand],
+            },
+            Expr::Call(call) => {
+                if call.func_name == "matches" {
+                    self.compile_pattern(call)?;
+                }
+                call.target.as_deref_mut().into_iter().chain(&mut call.args).collect()
+            }
+            Expr::Comprehension(it) => {
+                bound_loop(it)?;
+                self.loop_variables.extend([it.iter_var.clone(), it.accu_var.clone()]);
+                vec![&mut it.iter_range, &mut it.loop_step]
+            }
+            Expr::List(list) => list.elements.iter_mut().collect(),
+            Expr::Map(map) => map
+                .entries
+                .iter_mut()
+                .flat_map(|entry| match &mut entry.expr {
+                    EntryExpr::MapEntry(entry) => vec![&mut entry.key, &mut entry.value],
+                    EntryExpr::StructField(field) => vec![&mut field.value],
+                })
+                .collect(),
+            Expr::Literal(_) => Vec::new(),
+            _ => return Err("messages cannot be constructed".to_owned()),
+        };
+        children.into_iter().try_for_each(|child| self.prepare(child, depth + 1))
+    }
+
+    fn note_use(&mut self, name: &str, field: Option<&String>) -> Result<(), String> {
+        if let Some(variable) = VARIABLES.into_iter().find(|it| *it == name) {
+            match (self.variables.entry(variable).or_insert(Some(BTreeSet::new())), field) {
+                (Some(fields), Some(field)) => _ = fields.insert(field.clone()),
+                (fields, _) => *fields = None,
+            }
+        } else if !TYPES.contains(&name) && self.loop_variables.iter().all(|it| it != name) {
+            return Err(format!("unknown name {name}: use {}", VARIABLES.join(", ")));
+        }
+        Ok(())
+    }
+
+    fn compile_pattern(&mut self, call: &mut CallExpr) -> Result<(), String> {
+        let Some(Expr::Literal(LiteralValue::String(text))) = call.args.pop().map(|it| it.expr)
+        else {
+            return Err("the pattern of matches() must be a quoted string".to_owned());
+        };
+        let index = Expr::Literal(LiteralValue::UInt((self.patterns.len() as u64).into()));
+        let pattern = RegexBuilder::new(text.inner()).size_limit(MAX_PATTERN_BYTES).build();
+        self.patterns.push(pattern.map_err(|error| error.to_string())?);
+        call.args.extend(call.target.take().map(|it| *it));
+        call.args.push(IdedExpr { id: 0, expr: index });
+        MATCHES.clone_into(&mut call.func_name);
+        Ok(())
+    }
+
+    /// The functions for [`Self::test`]. A result counts only if it came before `deadline`.
+    pub(super) fn context(&self, deadline: Instant) -> Context<'static, 'static> {
+        let (mut context, patterns) =
+            (Context::with_env(Arc::clone(&LIBRARY)), self.patterns.clone());
+        // Neither name can conflict with a function of the library.
+        _ = context.add_function(HAS_TIME, move || Instant::now() < deadline);
+        _ = context.add_function(MATCHES, move |text: Arc<String>, index: u64| {
+            patterns.get(index as usize).is_some_and(|it| it.is_match(&text))
+        });
+        context
+    }
+
+    pub(super) fn test(
+        &self,
+        context: &Context<'_, '_>,
+        variable: impl Fn(&str, &Fields) -> Value,
+    ) -> Result<bool, cel::ExecutionError> {
+        let mut scope = context.new_inner_scope();
+        for (name, fields) in &self.variables {
+            scope.add_variable_from_value(*name, variable(name, fields));
+        }
+        match scope.resolve(&self.tree)? {
+            Value::Bool(matches) => Ok(matches),
+            _ => Err(cel::ExecutionError::function_error("filter", "the result is not a boolean")),
+        }
+    }
+}
+
+fn bound_loop(comprehension: &mut ComprehensionExpr) -> Result<(), String> {
+    if !matches!(comprehension.accu_init.expr, Expr::Literal(_)) {
+        return Err("map() and filter() are not supported: use exists() or all()".to_owned());
+    }
+    if !is_stored(&comprehension.iter_range) {
+        return Err("a loop must go over a field of the record, or over constants".to_owned());
+    }
+    let call = |name: &str, args| IdedExpr {
+        id: 0,
+        expr: Expr::Call(CallExpr { func_name: name.to_owned(), target: None, args }),
+    };
+    let both = vec![call(HAS_TIME, Vec::new()), std::mem::take(&mut comprehension.loop_cond)];
+    comprehension.loop_cond = call(operators::LOGICAL_AND, both);
+    Ok(())
+}
+
+/// Whether the node only names a part of the record or lists constants.
+fn is_stored(node: &IdedExpr) -> bool {
+    match &node.expr {
+        Expr::Ident(_) => true,
+        Expr::Select(select) => is_stored(&select.operand),
+        Expr::Call(it) => {
+            it.func_name == operators::INDEX && it.args.first().is_some_and(is_stored)
+        }
+        Expr::List(list) => list.elements.iter().all(|it| matches!(it.expr, Expr::Literal(_))),
+        _ => false,
+    }
+}
+
+/// Converts JSON text. Of an object, only `fields` are built, which saves most of a search's time.
+pub(super) fn from_json(text: &str, fields: &Fields) -> Option<Value> {
+    if let Some(fields) = fields
+        && let Ok(object) = serde_json::from_str::<BTreeMap<&str, &RawValue>>(text)
+    {
+        let field =
+            |name: &String| Some((name.clone(), from_json(object.get(&**name)?.get(), &None)?));
+        return Some(map(fields.iter().filter_map(field)));
+    }
+    serde_json::from_str(text).ok().map(convert)
+}
+
+fn convert(json: serde_json::Value) -> Value {
+    use serde_json::Value as Json;
+    match json {
+        Json::Null => Value::Null,
+        Json::Bool(it) => Value::Bool(it),
+        Json::Number(it) => {
+            let integer = it.as_i64().map(Value::Int).or(it.as_u64().map(Value::UInt));
+            integer.unwrap_or_else(|| Value::Float(it.as_f64().unwrap_or(f64::NAN)))
+        }
+        Json::String(it) => it.into(),
+        Json::Array(items) => Value::List(Arc::new(items.into_iter().map(convert).collect())),
+        Json::Object(fields) => map(fields.into_iter().map(|(name, it)| (name, convert(it)))),
+    }
+}
+
+pub(super) fn map(entries: impl Iterator<Item = (String, Value)>) -> Value {
+    Value::Map(Map { map: Arc::new(entries.map(|(name, it)| (name.into(), it)).collect()) })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    fn test(filter: &str, json: &str, time: Duration) -> Option<bool> {
+        let expression = Expression::parse(filter).unwrap();
+        let context = expression.context(Instant::now() + time);
+        expression.test(&context, |_, fields| from_json(json, fields).unwrap()).ok()
+    }
+
+    #[test]
+    fn filters_see_exact_numbers_lists_and_patterns() {
+        let json = r#"{"id":9007199254740993,"price":2.5,"items":[{"name":"tea"}]}"#;
+        for (filter, expected) in [
+            ("value.id == 9007199254740993 && value.price > 2", Some(true)),
+            ("value.id == 9007199254740992", Some(false)),
+            ("value.items.exists(it, it.name.matches('(?i)^TE'))", Some(true)),
+            ("value.items.all(it, matches(it.name, 'x'))", Some(false)),
+            ("has(value.id) && !has(value.other)", Some(true)),
+            ("value.id > 0 && size(value) == 3", Some(true)),
+            ("((((((((value.price > 1))))))))", Some(true)),
+            ("value.other == 1", None),
+            ("value.id", None),
+        ] {
+            assert_eq!(test(filter, json, Duration::from_secs(600)), expected, "{filter}");
+        }
+    }
+
+    #[test]
+    fn nested_loops_end_at_the_deadline() {
+        let filter = "value.all(a, value.all(b, value.all(c, value.all(d, a == d))))";
+        assert!(test(filter, &format!("{:?}", [0; 1000]), Duration::from_millis(20)).is_some());
+    }
+
+    #[test]
+    fn filters_without_a_bound_are_rejected() {
+        let chains = ["(", "[", "1+", "key.", "true?1:", "f(", "{1:", "-(", "key[0]["];
+        let chains = chains.map(|it| it.repeat(2000 / it.len()) + "key");
+        let others = [
+            "value.map(a, a + a) == []",
+            "[key + key].all(a, true)",
+            "key.matches(value)",
+            "price > 1",
+        ];
+        for filter in chains.iter().map(String::as_str).chain(others) {
+            assert!(Expression::parse(filter).is_err(), "{filter}");
+        }
+    }
+}

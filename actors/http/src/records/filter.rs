@@ -1,0 +1,145 @@
+//! Decides which records match a request.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use actix_web::dev::Payload;
+use actix_web::{FromRequest, HttpRequest, web};
+use cel::{Context, Value};
+use futures_util::future::LocalBoxFuture;
+use memchr::memmem::Finder;
+use ottla_client::ConsumerRecord;
+use ottla_registry::Part;
+use serde::Deserialize;
+use tokio::time::Instant;
+use utoipa::IntoParams;
+
+use super::decode::{DataFormat, Decoded, Decoder, Formats, field};
+use super::expression::{self, Expression, Fields};
+use crate::{ApiError, ApiResult, Caller};
+
+/// How long an expression may take for the records of one fetch.
+const TIME_LIMIT: Duration = Duration::from_secs(5);
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(default)]
+pub(crate) struct Criteria {
+    /// Partitions, separated by commas; by default, all.
+    pub(crate) partition: String,
+    /// Text that the decoded key, the decoded value or a header's value must contain.
+    pub(crate) contains: String,
+    /// The whole decoded key.
+    pub(crate) key: String,
+    /// A CEL expression over `key`, `value`, `headers`, `partition`, `offset` and `timestamp`.
+    pub(crate) filter: String,
+}
+
+/// The criteria and the decoder of a request.
+pub(crate) struct Filter {
+    pub(crate) decoder: Decoder,
+    /// Empty for all partitions.
+    pub(super) partitions: Vec<i32>,
+    key: String,
+    text: Option<Finder<'static>>,
+    expression: Option<Expression>,
+    /// The first error of the expression. Its record does not match.
+    pub(super) warning: OnceLock<String>,
+}
+
+impl Filter {
+    pub(crate) fn new(criteria: Criteria, decoder: Decoder) -> ApiResult<Self> {
+        let Criteria { partition, contains, key, filter } = criteria;
+        let partitions = partition.split_terminator(',').map(|it| it.trim().parse::<i32>());
+        let partitions: Result<_, _> = partitions.collect();
+        Ok(Self {
+            decoder,
+            partitions: partitions.map_err(|error| ApiError::bad_request(error).at("partition"))?,
+            key,
+            text: (!contains.is_empty()).then(|| Finder::new(&contains).into_owned()),
+            expression: (!filter.trim().is_empty())
+                .then(|| Expression::parse(&filter))
+                .transpose()?,
+            warning: OnceLock::new(),
+        })
+    }
+
+    pub(super) fn has_key(&self, record: &ConsumerRecord) -> bool {
+        self.key.is_empty()
+            || self.decoder.decode(record, Part::Key).is_some_and(|it| it.text == self.key)
+    }
+
+    /// Returns the test of text and expression, for the records of one fetch. It runs on a worker.
+    pub(super) fn matcher(self: &Arc<Self>) -> impl Fn(&ConsumerRecord) -> ApiResult<bool> + use<> {
+        let (filter, deadline) = (Arc::clone(self), Instant::now() + TIME_LIMIT);
+        let context = self.expression.as_ref().map(|it| it.context(deadline));
+        move |record| {
+            let has_text = filter.text.as_ref().is_none_or(|it| filter.contains(record, it));
+            let Some(context) = context.as_ref().filter(|_| has_text) else { return Ok(has_text) };
+            let matches = filter.satisfies(record, context);
+            match Instant::now() < deadline {
+                true => Ok(matches),
+                false => Err(ApiError::new(422, "the filter takes too long: use fewer loops")),
+            }
+        }
+    }
+
+    fn contains(&self, record: &ConsumerRecord, text: &Finder<'_>) -> bool {
+        let is_in = |bytes: &[u8]| text.find(bytes).is_some();
+        let is_in_part = |part| match self.decoder.format(record, part) {
+            DataFormat::Auto | DataFormat::Text | DataFormat::Json => {
+                field(record, part).is_some_and(|it| is_in(it))
+            }
+            _ => self.decoder.decode(record, part).is_some_and(|it| is_in(it.text.as_bytes())),
+        };
+        is_in_part(Part::Value)
+            || is_in_part(Part::Key)
+            || record.headers.iter().any(|header| header.value.as_deref().is_some_and(is_in))
+    }
+
+    fn satisfies(&self, record: &ConsumerRecord, context: &Context<'_, '_>) -> bool {
+        let Some(expression) = &self.expression else { return true };
+        let result = expression.test(context, |name, fields| self.variable(record, name, fields));
+        result.unwrap_or_else(|error| {
+            let ConsumerRecord { partition, offset, .. } = record;
+            self.warning.get_or_init(|| {
+                let error = error.to_string();
+                format!("the filter failed at partition {partition}, offset {offset}: {error:.200}")
+            });
+            false
+        })
+    }
+
+    fn variable(&self, record: &ConsumerRecord, name: &str, fields: &Fields) -> Value {
+        let data = |part| {
+            let decoded = self.decoder.decode(record, part)?;
+            let json =
+                decoded.is_structured().then(|| expression::from_json(&decoded.text, fields));
+            Some(json.flatten().unwrap_or_else(|| decoded.text.into_owned().into()))
+        };
+        match name {
+            "key" => data(Part::Key).into(),
+            "value" => data(Part::Value).into(),
+            "partition" => Value::Int(record.partition.into()),
+            "offset" => Value::Int(record.offset.0),
+            "timestamp" => Value::Int(record.timestamp),
+            _ => expression::map(record.headers.iter().map(|header| {
+                let value = header.value.as_ref().map(|it| Decoded::guess(it).text.into_owned());
+                (String::from_utf8_lossy(&header.key).into_owned(), value.into())
+            })),
+        }
+    }
+}
+
+impl FromRequest for Filter {
+    type Error = actix_web::Error;
+    type Future = LocalBoxFuture<'static, actix_web::Result<Self>>;
+
+    fn from_request(request: &HttpRequest, _: &mut Payload) -> Self::Future {
+        let parts = <(Caller, web::Query<Criteria>, web::Query<Formats>)>::extract(request);
+        Box::pin(async move {
+            let (caller, criteria, formats) = parts.await?;
+            let decoder = Decoder::new(&caller, formats.0)?;
+            Ok(caller.compute(move || Self::new(criteria.0, decoder)).await??)
+        })
+    }
+}

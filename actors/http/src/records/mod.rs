@@ -1,0 +1,57 @@
+//! The routes under `/api` that read and write records. None keeps state between requests, so any
+//! node answers for the cluster.
+//!
+//! | file | provides |
+//! |---|---|
+//! | `decode`, `encode` | keys and values as text, in each format |
+//! | `expression`, `filter` | which records match |
+//! | `lane`, `scan` | a bounded search through one partition, and through a topic |
+//! | `search`, `tail` | pages of records, and new ones as server-sent events |
+//! | `write`, `resend`, `files` | produce, copies, export and import |
+
+pub(crate) mod decode;
+pub(crate) mod encode;
+mod expression;
+mod files;
+pub(crate) mod filter;
+mod lane;
+mod resend;
+pub(crate) mod scan;
+mod search;
+mod tail;
+pub(crate) mod write;
+
+use self::decode::{Formats, Record};
+use self::filter::Criteria;
+use self::scan::Selection;
+use crate::{Access, Operation, Route};
+
+pub(crate) fn routes() -> Vec<Route> {
+    let (read, write) = (Access::Topic(Operation::Read), Access::Topic(Operation::Write));
+    let searching = |it: Route| it.query::<Selection>().query::<Criteria>().query::<Formats>();
+    let records = "/api/topics/{topic}/records";
+    let one = "/api/topics/{topic}/partitions/{partition}/records/{offset}";
+    let copies = "Copies records or returns dead letters; needs Write on their destinations too";
+    vec![
+        searching(Route::get(records, read, "Reads or searches records", search::page))
+            .returns::<search::RecordPage>(),
+        Route::post(records, write, "Writes records", write::produce)
+            .body::<write::NewRecords>()
+            .example(r#"{"records":[{"key":"table 4","value":"one espresso"}]}"#)
+            .returns::<write::WrittenRecords>()
+            .unaudited(),
+        Route::get(one, read, "Reads one whole record", search::one)
+            .query::<Formats>()
+            .returns::<Record>(),
+        Route::get("/api/topics/{topic}/tail", read, "Streams new records as events", tail::tail)
+            .query::<Criteria>()
+            .query::<Formats>(),
+        searching(Route::post("/api/topics/{topic}/resend", read, copies, resend::resend))
+            .body::<resend::Resend>()
+            .returns::<resend::Resent>(),
+        searching(Route::get("/api/topics/{topic}/export", read, "Exports records", files::export))
+            .query::<files::ExportOptions>(),
+        Route::post("/api/topics/{topic}/import", write, "Writes a file's records", files::import)
+            .query::<files::ImportOptions>(),
+    ]
+}

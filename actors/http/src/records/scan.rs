@@ -1,0 +1,427 @@
+//! A search through a topic: it merges the lanes of the partitions by timestamp, and can stop at
+//! any point with a cursor. It ends at the offsets that the partitions had when it began.
+
+use std::collections::{BTreeMap, BinaryHeap};
+use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::error::ResponseError;
+use ottla_client::admin::{OffsetSpec, TopicDescription};
+use ottla_client::machine::fetcher::FetchedRecords;
+use ottla_client::{Admin, ClientError, ConsumerRecord, IsolationLevel, Offset, TopicPartition};
+use ottla_wire::base::HashMap;
+use serde::Deserialize;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, sleep};
+use utoipa::{IntoParams, ToSchema};
+
+use super::filter::Filter;
+pub(crate) use super::lane::size_of_record;
+use super::lane::{Lane, Window};
+use crate::{ApiError, ApiResult, Caller};
+
+/// The memory for the matches that wait in all lanes, for one page, and for the keys of `latest`.
+const MATCH_BYTES: usize = 16 << 20;
+const PAGE_BYTES: usize = 8 << 20;
+const KEY_BYTES: usize = 128 << 20;
+const FETCH_BYTES: RangeInclusive<u64> = 16 << 10..=1 << 20;
+const SLOW_WINDOW: Duration = Duration::from_millis(200);
+/// The longest timeout of a request, and the longest time for one window.
+const MAX_TIME: Duration = Duration::from_secs(30);
+const EMPTY_FETCH_BACKOFF: Duration = Duration::from_millis(50);
+
+#[derive(Clone, Copy, PartialEq, Eq, Deserialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Order {
+    Newest,
+    Oldest,
+}
+
+#[derive(Default, Deserialize, IntoParams)]
+#[serde(default)]
+pub(crate) struct Selection {
+    /// Which records come first.
+    #[param(inline)]
+    pub(crate) order: Option<Order>,
+    /// The most records.
+    pub(crate) limit: Option<usize>,
+    /// The offset to begin with, in each partition.
+    pub(crate) offset: Option<i64>,
+    /// The earliest timestamp, in milliseconds.
+    pub(crate) since: Option<i64>,
+    /// The latest timestamp. A partition ends at its first later record.
+    pub(crate) until: Option<i64>,
+    /// Considers only the last record of each key in its partition.
+    pub(crate) latest: bool,
+    /// `read_committed`, the default, or `read_uncommitted`.
+    pub(crate) isolation: Option<String>,
+    /// Continues after the response that had this cursor.
+    pub(crate) cursor: String,
+    /// When to stop with a cursor: 5,000 by default, and at most 30,000.
+    pub(crate) timeout_ms: Option<u64>,
+}
+
+impl Selection {
+    pub(crate) fn deadline(&self) -> ApiResult<Instant> {
+        let timeout = Duration::from_millis(self.timeout_ms.unwrap_or(5000));
+        let deadline = (timeout <= MAX_TIME).then(|| Instant::now() + timeout);
+        deadline.ok_or_else(|| ApiError::bad_request("timeout_ms must be at most 30000"))
+    }
+}
+
+pub(crate) async fn describe(caller: &Caller, topic: &str) -> ApiResult<TopicDescription> {
+    let found = caller.admin().await?.describe_topics(&[topic.to_owned()], i32::MAX).await?.pop();
+    found.ok_or(ClientError::NotKnown)?.map_err(|refusal| match refusal.error {
+        ResponseError::UnknownTopicOrPartition => unknown_topic(topic),
+        _ => refusal.into(),
+    })
+}
+
+pub(crate) fn unknown_topic(topic: &str) -> ApiError {
+    ApiError::new(40401, format!("topic {topic} does not exist"))
+}
+
+pub(crate) fn unknown_partition(topic: &str, partition: i32) -> ApiError {
+    ApiError::new(40402, format!("topic {topic} has no partition {partition}"))
+}
+
+/// Some partitions of a topic, as one caller reads them.
+pub(crate) struct Source {
+    admin: Admin,
+    topic: String,
+    isolation: IsolationLevel,
+    pub(super) online: Vec<i32>,
+    pub(super) offline: Vec<i32>,
+}
+
+impl Source {
+    /// Opens the partitions in `wanted`, or all if that is empty.
+    pub(super) async fn open(
+        caller: &Caller,
+        topic: &str,
+        wanted: &[i32],
+        isolation: Option<&str>,
+    ) -> ApiResult<Self> {
+        let isolation = IsolationLevel::from_name(isolation.unwrap_or("read_committed"));
+        let why = "isolation must be read_committed or read_uncommitted";
+        let isolation = isolation.ok_or_else(|| ApiError::bad_request(why))?;
+        let mut all = describe(caller, topic).await?.partitions;
+        if let Some(missing) = wanted.iter().find(|it| all.get(**it as usize).is_none()) {
+            return Err(unknown_partition(topic, *missing));
+        }
+        all.retain(|it| wanted.is_empty() || wanted.contains(&it.partition));
+        let [online, offline] = [true, false].map(|is_led| {
+            all.iter().filter(|it| it.leader.is_some() == is_led).map(|it| it.partition).collect()
+        });
+        Ok(Self { admin: caller.admin().await?, topic: topic.into(), isolation, online, offline })
+    }
+
+    pub(crate) fn require_online(&self) -> ApiResult<()> {
+        match &self.offline[..] {
+            [] => Ok(()),
+            offline => Err(ApiError::unavailable(format!("partitions {offline:?} have no leader"))),
+        }
+    }
+
+    fn name(&self, partition: i32) -> TopicPartition {
+        TopicPartition::new(&*self.topic, partition)
+    }
+
+    /// An offset of each partition that is online and has one.
+    pub(super) async fn offsets(&self, spec: OffsetSpec) -> ApiResult<BTreeMap<i32, i64>> {
+        let wanted = self.online.iter().map(|it| (self.name(*it), spec)).collect();
+        let mut offsets = BTreeMap::new();
+        for (name, listed) in self.admin.offsets_with(&wanted, self.isolation).await? {
+            offsets.extend(listed?.map(|it| (name.partition, it.offset.0)));
+        }
+        Ok(offsets)
+    }
+
+    /// Fetches from `from`, or from the log's start if retention has passed that.
+    async fn fetch(&self, partition: i32, from: i64, bytes: u64) -> ApiResult<FetchedRecords> {
+        let bytes = bytes.clamp(*FETCH_BYTES.start(), *FETCH_BYTES.end()) as i32;
+        let (name, mut from) = (self.name(partition), Offset(from));
+        loop {
+            let fetched = self.admin.fetch(&name, from, bytes, self.isolation).await;
+            if matches!(fetched, Err(ClientError::Refused(ResponseError::OffsetOutOfRange)))
+                && let Some((start, _)) = self.admin.offset(&name, OffsetSpec::Earliest).await?
+                && start > from
+            {
+                from = start;
+                continue;
+            }
+            return fetched.map_err(|error| ApiError::from(error).at(&name));
+        }
+    }
+
+    /// The offsets of each partition that `selection` covers, whatever its `offset` and `cursor`.
+    async fn ranges(&self, selection: &Selection) -> ApiResult<BTreeMap<i32, Range<i64>>> {
+        let at = |ms: i64| OffsetSpec::At(ms.max(0));
+        let starts = self.offsets(selection.since.map_or(OffsetSpec::Earliest, at)).await?;
+        let mut ends = self.offsets(OffsetSpec::Latest).await?;
+        if let Some(until) = selection.until {
+            ends.extend(self.offsets(at(until.saturating_add(1))).await?);
+        }
+        Ok(ends.iter().filter_map(|(it, end)| Some((*it, *starts.get(it)?..*end))).collect())
+    }
+}
+
+/// The part of a search that moves to a worker with each fetch.
+struct Work {
+    filter: Arc<Filter>,
+    since: i64,
+    lanes: Vec<Lane>,
+    /// For `latest`: the highest offset of each key, by lane.
+    latest: Vec<HashMap<Box<[u8]>, i64>>,
+    key_bytes: usize,
+    scanned: Scanned,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Scanned {
+    pub(super) records: u64,
+    pub(super) bytes: u64,
+}
+
+/// What a range of a lane is read for.
+enum Pass {
+    Search(Window),
+    /// To learn which keys have later records.
+    Keys(Range<i64>),
+}
+
+impl Pass {
+    fn rest(&mut self) -> &mut Range<i64> {
+        match self {
+            Self::Search(window) => &mut window.rest,
+            Self::Keys(range) => range,
+        }
+    }
+}
+
+impl Work {
+    /// Examines one fetch, and returns whether the pass goes on.
+    fn on_fetch(
+        &mut self,
+        lane: usize,
+        pass: &mut Pass,
+        mut fetched: FetchedRecords,
+    ) -> ApiResult<bool> {
+        let (matches, end) = (self.filter.matcher(), pass.rest().end);
+        for record in fetched.by_ref() {
+            let record = record.map_err(ApiError::internal)?;
+            if record.offset.0 >= end {
+                break;
+            }
+            self.scanned.records += 1;
+            self.scanned.bytes +=
+                record.key.iter().chain(&record.value).map(|it| it.len() as u64).sum::<u64>();
+            let is_candidate = self.filter.has_key(&record) && self.note_key(lane, &record)?;
+            if let Pass::Search(window) = pass {
+                let is_match = is_candidate && record.timestamp >= self.since && matches(&record)?;
+                if !self.lanes[lane].on_record(window, record, is_match) {
+                    return Ok(false);
+                }
+            }
+        }
+        pass.rest().start = fetched.next_offset().0;
+        Ok(pass.rest().start < end)
+    }
+
+    /// Returns false if `latest` rules the record out.
+    fn note_key(&mut self, lane: usize, record: &ConsumerRecord) -> ApiResult<bool> {
+        let Some(latest) = self.latest.get_mut(lane) else { return Ok(true) };
+        let Some(key) = record.key.as_deref() else { return Ok(false) };
+        if let Some(highest) = latest.get_mut(key) {
+            *highest = record.offset.0.max(*highest);
+            return Ok(*highest == record.offset.0);
+        }
+        self.key_bytes += key.len() + 48;
+        if self.key_bytes > KEY_BYTES {
+            return Err(ApiError::new(
+                422,
+                "too many keys for latest: select a partition or a key",
+            ));
+        }
+        latest.insert(key.into(), record.offset.0);
+        Ok(true)
+    }
+}
+
+pub(crate) struct Scan {
+    caller: Caller,
+    pub(crate) source: Source,
+    pub(crate) filter: Arc<Filter>,
+    /// Locked by one thread at a time, because a scan waits for its worker.
+    work: Arc<parking_lot::Mutex<Work>>,
+    /// For `latest`: what each lane must read for its keys before it searches.
+    later: BTreeMap<usize, Range<i64>>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Scan {
+    /// Begins a search, in `order` unless the selection has one.
+    pub(crate) async fn start(
+        caller: &Caller,
+        topic: &str,
+        selection: &Selection,
+        filter: Filter,
+        order: Order,
+    ) -> ApiResult<Self> {
+        let permit = caller.state.searches.take(1)?;
+        let is_backward = selection.order.unwrap_or(order) == Order::Newest;
+        let cursor = parse_cursor(&selection.cursor)?;
+        let isolation = selection.isolation.as_deref();
+        let source = Source::open(caller, topic, &filter.partitions, isolation).await?;
+        let ranges = source.ranges(selection).await?;
+        let capacity = (MATCH_BYTES / ranges.len().max(1)).min(PAGE_BYTES / 2);
+        let (mut lanes, mut later) = (Vec::new(), BTreeMap::new());
+        for (partition, whole) in ranges {
+            let wanted = match selection.offset {
+                _ if !cursor.is_empty() => cursor.get(&partition).cloned().unwrap_or(0..0),
+                Some(offset) if is_backward => 0..offset.saturating_add(1),
+                offset => offset.unwrap_or(0)..i64::MAX,
+            };
+            let range = whole.start.max(wanted.start)..whole.end.min(wanted.end);
+            let rest = if is_backward { range.end } else { range.start }..whole.end;
+            if selection.latest && !rest.is_empty() {
+                later.insert(lanes.len(), rest);
+            }
+            lanes.push(Lane::new(partition, range, is_backward, capacity));
+        }
+        let filter = Arc::new(filter);
+        let work = Work {
+            filter: Arc::clone(&filter),
+            since: selection.since.unwrap_or(i64::MIN),
+            latest: vec![HashMap::default(); if selection.latest { lanes.len() } else { 0 }],
+            lanes,
+            key_bytes: 0,
+            scanned: Scanned::default(),
+        };
+        let (caller, work) = (caller.clone(), Arc::new(work.into()));
+        Ok(Self { caller, source, filter, work, later, _permit: permit })
+    }
+
+    /// Returns up to `limit` further matches. After `deadline`, it reads no more and returns what
+    /// it has found, although a partition that it has not reached may have earlier matches.
+    pub(crate) async fn next_page(
+        &mut self,
+        limit: usize,
+        deadline: Instant,
+    ) -> ApiResult<Vec<ConsumerRecord>> {
+        let entry = |lanes: &[Lane], index: usize| {
+            (!lanes[index].remaining().is_empty()).then(|| (lanes[index].priority(), index))
+        };
+        let mut queue: BinaryHeap<_> = {
+            let lanes = &self.work.lock().lanes;
+            (0..lanes.len()).filter_map(|index| entry(lanes, index)).collect()
+        };
+        // Every call makes progress, however short its time.
+        let (mut page, mut bytes, mut has_advanced) = (Vec::new(), 0, false);
+        while page.len() < limit
+            && bytes < PAGE_BYTES
+            && let Some((_, index)) = queue.pop()
+        {
+            let next = self.work.lock().lanes[index].pop();
+            match next {
+                Some(record) => {
+                    bytes += size_of_record(&record);
+                    page.push(record);
+                }
+                None if has_advanced && Instant::now() >= deadline => continue,
+                None => has_advanced |= self.fill(index).await?,
+            }
+            queue.extend(entry(&self.work.lock().lanes, index));
+        }
+        Ok(page)
+    }
+
+    /// Reads a lane's next window, and returns whether it was read to its end.
+    async fn fill(&mut self, index: usize) -> ApiResult<bool> {
+        if let Some(range) = self.later.remove(&index) {
+            self.read(index, Pass::Keys(range)).await?;
+        }
+        let (window, began) = (self.work.lock().lanes[index].open_window(), Instant::now());
+        let mut pass = self.read(index, Pass::Search(window)).await?;
+        if let Pass::Search(window) = &pass {
+            let Work { lanes, latest, .. } = &mut *self.work.lock();
+            lanes[index].close_window(window, began.elapsed() > SLOW_WINDOW, |record| {
+                let highest = || latest.get(index)?.get(record.key.as_deref()?);
+                highest().is_none_or(|it| *it == record.offset.0)
+            });
+        }
+        Ok(Range::is_empty(pass.rest()))
+    }
+
+    async fn read(&self, index: usize, mut pass: Pass) -> ApiResult<Pass> {
+        let (partition, began) = (self.work.lock().lanes[index].partition, Instant::now());
+        while began.elapsed() < MAX_TIME {
+            let (Range { start, end }, scanned) = (pass.rest().clone(), self.scanned());
+            let record_bytes = 64 + scanned.bytes / scanned.records.max(1);
+            let bytes = end.abs_diff(start).saturating_mul(record_bytes);
+            let fetched = self.source.fetch(partition, start, bytes).await?;
+            let work = Arc::clone(&self.work);
+            let examine = move || (work.lock().on_fetch(index, &mut pass, fetched), pass);
+            let goes_on;
+            (goes_on, pass) = self.caller.compute(examine).await?;
+            if !goes_on? {
+                return Ok(pass);
+            }
+            if pass.rest().start == start {
+                sleep(EMPTY_FETCH_BACKOFF).await;
+            }
+        }
+        Err(ApiError::unavailable(format!(
+            "partition {partition} takes too long to read: narrow the search, or check the quotas"
+        )))
+    }
+
+    pub(super) fn scanned(&self) -> Scanned {
+        self.work.lock().scanned
+    }
+
+    /// Where a later request continues; `None` at the end.
+    pub(super) fn cursor(&self) -> Option<String> {
+        let work = self.work.lock();
+        let cursor = format_cursor(work.lanes.iter().map(|it| (it.partition, it.remaining())));
+        Some(cursor).filter(|it| !it.is_empty())
+    }
+}
+
+fn format_cursor(ranges: impl Iterator<Item = (i32, Range<i64>)>) -> String {
+    let ranges = ranges.filter(|(_, range)| !range.is_empty());
+    let items = ranges.map(|(partition, it)| format!("{partition}.{}.{}", it.start, it.end));
+    items.collect::<Vec<_>>().join("_")
+}
+
+fn parse_cursor(text: &str) -> ApiResult<BTreeMap<i32, Range<i64>>> {
+    let ranges = text.split_terminator('_').map(|item| {
+        let (partition, range) = item.split_once('.')?;
+        let (start, end) = range.split_once('.')?;
+        Some((partition.parse().ok()?, start.parse().ok()?..end.parse().ok()?))
+    });
+    ranges.collect::<Option<_>>().ok_or_else(|| ApiError::bad_request("invalid cursor"))
+}
+
+/// Reads the record at an offset, also if its transaction is open or aborted.
+pub(super) async fn read_one(
+    caller: &Caller,
+    topic: &str,
+    partition: i32,
+    offset: i64,
+) -> ApiResult<ConsumerRecord> {
+    let source = Source::open(caller, topic, &[partition], Some("read_uncommitted")).await?;
+    source.require_online()?;
+    let missing = ApiError::not_found(format!("partition {partition} has no record at {offset}"));
+    if !source.ranges(&Selection::default()).await?.values().any(|it| it.contains(&offset)) {
+        return Err(missing);
+    }
+    let mut fetched = source.fetch(partition, offset, 0).await?;
+    match caller.compute(move || (fetched.next(), fetched.next_offset())).await? {
+        (Some(Ok(record)), _) if record.offset.0 == offset => Ok(super::lane::detach(record)),
+        (Some(Err(error)), _) => Err(ApiError::internal(error)),
+        (None, next) if next.0 == offset => Err(ApiError::new(429, "a quota is exceeded")),
+        _ => Err(missing),
+    }
+}

@@ -1,0 +1,76 @@
+//! Pages of records, and single records.
+
+use std::sync::Arc;
+
+use actix_web::web;
+use serde::Serialize;
+use tokio::time::Instant;
+use utoipa::ToSchema;
+
+use super::decode::{Decoder, Detail, Formats, Record};
+use super::filter::Filter;
+use super::scan::{Order, Scan, Selection, read_one};
+use crate::{ApiError, ApiResult, Caller};
+
+const DEFAULT_LIMIT: usize = 50;
+const MAX_LIMIT: usize = 1000;
+
+#[derive(Serialize, ToSchema)]
+pub(super) struct RecordPage {
+    records: Vec<Record>,
+    /// Continues the search when sent with the same query; null at the end.
+    cursor: Option<String>,
+    /// `end`, `limit` or `timeout`.
+    stopped: &'static str,
+    /// The number of records that were examined.
+    scanned: u64,
+    scanned_bytes: u64,
+    elapsed_ms: u64,
+    /// Why matches may be missing.
+    warnings: Vec<String>,
+}
+
+pub(super) async fn page(
+    caller: Caller,
+    topic: web::Path<String>,
+    selection: web::Query<Selection>,
+    filter: Filter,
+) -> ApiResult<web::Json<RecordPage>> {
+    let (began, deadline) = (Instant::now(), selection.deadline()?);
+    let limit = selection.limit.unwrap_or(DEFAULT_LIMIT);
+    if !(1..=MAX_LIMIT).contains(&limit) {
+        return Err(ApiError::bad_request(format!("limit must be from 1 to {MAX_LIMIT}")));
+    }
+    let mut scan = Scan::start(&caller, &topic, &selection, filter, Order::Newest).await?;
+    let (found, filter) = (scan.next_page(limit, deadline).await?, Arc::clone(&scan.filter));
+    let (cursor, scanned) = (scan.cursor(), scan.scanned());
+    let stopped = match cursor {
+        None => "end",
+        Some(_) if found.len() < limit && Instant::now() >= deadline => "timeout",
+        Some(_) => "limit",
+    };
+    let offline = scan.source.require_online().err().map(|error| error.message);
+    let warnings = offline.into_iter().chain(filter.warning.get().cloned()).collect();
+    let decode =
+        move || found.iter().map(|it| filter.decoder.record(it, Detail::Preview)).collect();
+    Ok(web::Json(RecordPage {
+        records: caller.compute(decode).await?,
+        cursor,
+        stopped,
+        scanned: scanned.records,
+        scanned_bytes: scanned.bytes,
+        elapsed_ms: began.elapsed().as_millis() as u64,
+        warnings,
+    }))
+}
+
+pub(super) async fn one(
+    caller: Caller,
+    path: web::Path<(String, i32, i64)>,
+    formats: web::Query<Formats>,
+) -> ApiResult<web::Json<Record>> {
+    let (_permit, (topic, partition, offset)) = (caller.state.searches.take(1)?, path.into_inner());
+    let record = read_one(&caller, &topic, partition, offset).await?;
+    let decoder = Decoder::new(&caller, Formats { raw: true, ..*formats })?;
+    caller.compute(move || web::Json(decoder.record(&record, Detail::Exact))).await
+}

@@ -1,0 +1,134 @@
+//! Writes records. All of a request are encoded and checked before the first one is sent.
+
+use std::collections::BTreeMap;
+
+use actix_web::http::StatusCode;
+use actix_web::{HttpResponse, web};
+use kafka_protocol::error::ResponseError;
+use ottla_client::{Error, NewRecord, ProduceError, RecordMetadata};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::encode::{Encoder, RecordInput, bounded, invalid};
+use super::scan::{unknown_partition, unknown_topic};
+use crate::{ApiError, ApiResult, Body, Caller, Operation, Resource};
+
+pub(crate) type Outcome = ApiResult<RecordMetadata>;
+
+#[derive(Deserialize, ToSchema)]
+pub(super) struct NewRecords {
+    #[serde(deserialize_with = "bounded")]
+    records: Vec<RecordInput>,
+}
+
+/// The status is 207 if only some of the records were written.
+#[derive(Serialize, ToSchema)]
+pub(super) struct WrittenRecords {
+    written: usize,
+    records: Vec<WrittenRecord>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+enum WrittenRecord {
+    Written { partition: i32, offset: String },
+    Failed { error: String },
+}
+
+pub(super) async fn produce(
+    caller: Caller,
+    topic: web::Path<String>,
+    Body(body): Body<NewRecords>,
+) -> ApiResult<HttpResponse> {
+    let mut encoder = Encoder::new(&caller, &topic)?;
+    let encode = move || encode_each(body.records, |input| encoder.record(input));
+    let outcomes = send(&caller, caller.compute(encode).await??).await?;
+    let written = outcomes.iter().flatten().count();
+    if let Some(Err(error)) = outcomes.first().filter(|_| written == 0) {
+        return Err(error.clone());
+    }
+    let status = if written < outcomes.len() { StatusCode::MULTI_STATUS } else { StatusCode::OK };
+    let records = outcomes.into_iter().map(|outcome| match outcome {
+        Ok(it) => WrittenRecord::Written {
+            partition: it.partition.partition,
+            offset: it.offset.0.to_string(),
+        },
+        Err(error) => WrittenRecord::Failed { error: error.to_string() },
+    });
+    Ok(HttpResponse::build(status).json(WrittenRecords { written, records: records.collect() }))
+}
+
+/// Encodes all inputs; an error names its record.
+pub(crate) fn encode_each<T>(
+    inputs: Vec<T>,
+    mut encode: impl FnMut(T) -> ApiResult<NewRecord>,
+) -> ApiResult<Vec<NewRecord>> {
+    let numbered = inputs.into_iter().zip(1..);
+    numbered.map(|(it, n)| encode(it).map_err(|error| error.at(format!("record {n}")))).collect()
+}
+
+/// Checks the caller's rights, and that the topics and partitions exist. The producer would wait
+/// for them.
+pub(super) async fn check(caller: &Caller, records: &[NewRecord]) -> ApiResult<()> {
+    let mut counts = BTreeMap::new();
+    for NewRecord { topic, partition, timestamp, .. } in records {
+        if !counts.contains_key(topic) {
+            caller.require(Operation::Write, Resource::topic(topic))?;
+            match caller.client().partition_count(topic).await {
+                Err(Error::UnknownTopic(_)) => return Err(unknown_topic(topic)),
+                count => counts.insert(topic, count?),
+            };
+        }
+        if let Some(partition) = partition.filter(|it| !(0..counts[topic]).contains(it)) {
+            return Err(unknown_partition(topic, partition));
+        }
+        if timestamp.is_some_and(|it| it < 0) {
+            return Err(invalid("a timestamp cannot be negative"));
+        }
+    }
+    Ok(())
+}
+
+/// Writes the records in order, with `acks=all`, and returns what became of each.
+pub(crate) async fn send(caller: &Caller, records: Vec<NewRecord>) -> ApiResult<Vec<Outcome>> {
+    check(caller, &records).await?;
+    let client = caller.client();
+    let (producer, mut deliveries) = (client.producer().await?, Vec::new());
+    let topics: Vec<_> = records.iter().map(|record| record.topic.clone()).collect();
+    for record in records {
+        deliveries.push(match deliveries.last() {
+            // Each further record would wait as long again.
+            Some(Err(ProduceError::BufferFull)) => Err(ProduceError::BufferFull),
+            _ => producer.send(record).await,
+        });
+    }
+    let mut outcomes = Vec::with_capacity(deliveries.len());
+    for (delivery, topic) in deliveries.into_iter().zip(topics) {
+        outcomes.push(async { delivery?.await }.await.map_err(|error| {
+            let is_invalid = error == ProduceError::Refused(ResponseError::InvalidRecord);
+            let reason = producer.rejections().last(&topic).filter(|_| is_invalid);
+            reason.map_or_else(|| error.into(), invalid)
+        }));
+    }
+    Ok(outcomes)
+}
+
+/// Writes the records and adds them to `written`. Fails unless all were written.
+pub(super) async fn send_all(
+    caller: &Caller,
+    records: Vec<NewRecord>,
+    written: &mut usize,
+) -> ApiResult<()> {
+    let outcomes = send(caller, records).await?;
+    *written += outcomes.iter().flatten().count();
+    outcomes.into_iter().try_for_each(|outcome| outcome.map(drop))
+}
+
+/// Tells the client what a failed request has changed.
+pub(super) fn after(written: usize, error: ApiError) -> ApiError {
+    if written == 0 {
+        error
+    } else {
+        error.at(format!("{written} records were written, others not"))
+    }
+}
