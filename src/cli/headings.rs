@@ -11,6 +11,7 @@ const HEADINGS: [(&str, &[&str]); 8] = [
         "Broker",
         &[
             "start",
+            "demo",
             "status",
             "stop",
             "logs",

@@ -10,6 +10,7 @@
 mod called;
 mod completions;
 mod config;
+mod demo;
 mod failure;
 mod headings;
 mod log_targets;
@@ -45,6 +46,9 @@ enum Command {
     #[command(after_help = "Examples:\n  ottla start --port 19092 --data /var/lib/ottla\n  \
                             ottla start server.properties")]
     Start(start::Arguments),
+    /// Run a temporary broker with a small shop, to explore in the console
+    #[command(after_help = "Examples:\n  ottla demo --http-port 8080")]
+    Demo(demo::Arguments),
     /// Show whether a local broker is running; exit code 3 if not
     #[command(after_help = "Examples:\n  ottla status --data /var/lib/ottla --output json")]
     Status(status::Arguments),
@@ -111,6 +115,7 @@ pub(crate) fn run(begun: Instant) -> ExitCode {
     let outcome = match cli.command {
         Command::Start(arguments) if arguments.dry_run => dry_run::run(&arguments),
         Command::Start(arguments) => start::run(&arguments, begun).map(done),
+        Command::Demo(arguments) => demo::run(&arguments).map(done),
         Command::Status(arguments) => status::run(&arguments),
         Command::Stop(arguments) => stop::run(&arguments),
         Command::Scrub(arguments) => scrub::run(&arguments),

@@ -286,7 +286,7 @@ const INTERRUPT: &str = "SIGINT";
 /// Handles SIGTERM, SIGINT and SIGHUP (sent when a terminal closes). The first signal starts a
 /// clean shutdown. A further SIGTERM is ignored, as in Kafka, because service managers may send it
 /// twice. A further SIGINT exits immediately.
-pub(super) struct Signals {
+pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
     /// `None` if SIGHUP is ignored so that the broker outlives its terminal, as under `nohup`.
@@ -294,7 +294,7 @@ pub(super) struct Signals {
 }
 
 impl Signals {
-    pub(super) fn new() -> Result<Self, Failure> {
+    pub(crate) fn new() -> Result<Self, Failure> {
         let on = |kind| {
             signal(kind).map_err(|source| Failure::Write { what: "signal handlers".into(), source })
         };
@@ -324,7 +324,7 @@ impl Signals {
         });
     }
 
-    pub(super) async fn next(&mut self) -> &'static str {
+    pub(crate) async fn next(&mut self) -> &'static str {
         let hangup = async {
             match &mut self.hangup {
                 Some(signal) => signal.recv().await,
