@@ -44,6 +44,11 @@ struct Manual;
 #[doc = include_str!("../docs/applications.md")]
 struct ApplicationManual;
 
+/// Compiles the code of the manual's HTTP page.
+#[cfg(all(doctest, feature = "http"))]
+#[doc = include_str!("../docs/http.md")]
+struct HttpManual;
+
 /// Compiles the code of the README.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

@@ -42,6 +42,8 @@ mod faults;
 mod features;
 mod group_probe;
 mod group_protocol;
+#[cfg(test)]
+mod http;
 mod journey;
 mod kafka_tools;
 mod kcat;

@@ -2,6 +2,8 @@
 
 mod clients;
 mod cluster;
+#[cfg(test)]
+mod http;
 mod oauth;
 mod protocol;
 mod provider;

@@ -1,6 +1,7 @@
 //! TLS on the listeners of real brokers, with real clients.
 
 mod cluster;
+mod http;
 mod init;
 mod listeners;
 mod renewal;
