@@ -14,6 +14,7 @@ use percent_encoding::percent_decode_str;
 use crate::origin::{check_host, check_origin};
 use crate::route::Rules;
 use crate::state::State;
+use crate::unsent::Unsent;
 use crate::{Access, ApiError, ApiResult, Caller, Resource};
 
 const POLICY: &str = "default-src 'self'; style-src 'self' 'unsafe-inline'; \
@@ -25,6 +26,9 @@ pub(crate) async fn guard(
     request: ServiceRequest,
     next: Next<BoxBody>,
 ) -> actix_web::Result<ServiceResponse> {
+    // The console's files take no memory, and strangers must not use up the limit.
+    let unsent =
+        if rules.access == Access::Public { Unsent::default() } else { state.unsent.clone() };
     let mut response = match admit(state, rules, request.request()).await {
         Ok(()) => next.call(request).await?,
         Err(error) => request.into_response(error.error_response()),
@@ -33,7 +37,7 @@ pub(crate) async fn guard(
         audit(response.request());
     }
     add_headers(&mut response, rules);
-    Ok(response)
+    Ok(response.map_body(|_, body| unsent.count(body)))
 }
 
 async fn admit(state: Arc<State>, rules: Rules, request: &HttpRequest) -> ApiResult<()> {
@@ -47,6 +51,7 @@ async fn admit(state: Arc<State>, rules: Rules, request: &HttpRequest) -> ApiRes
     if state.options.read_only && !rules.is_safe {
         return Err(ApiError::forbidden("this server is read-only (ottla.http.read.only)"));
     }
+    state.unsent.check()?;
     let caller = Caller { state, identity };
     // This decodes as `web::Path` does, so the handler gets the name that was checked.
     let named = |name| {

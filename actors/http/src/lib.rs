@@ -29,6 +29,7 @@ mod route;
 mod server;
 mod session;
 mod state;
+mod unsent;
 
 pub use api::{Api, ApiBuilder};
 pub use body::Body;

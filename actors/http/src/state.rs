@@ -14,6 +14,7 @@ use crate::error::{ApiError, ApiResult};
 use crate::login::Logins;
 use crate::node::{Identity, Node};
 use crate::route::Route;
+use crate::unsent::Unsent;
 
 const MAX_SEARCHES: usize = 32;
 const MAX_TAILS: usize = 64;
@@ -70,6 +71,7 @@ pub(crate) struct State {
     pub(crate) parts: Vec<Box<dyn Any + Send + Sync>>,
     pub(crate) logins: Logins,
     pub(crate) body_bytes: Limit,
+    pub(crate) unsent: Unsent,
     pub(crate) searches: Limit,
     pub(crate) tails: Limit,
     /// The turns of work that runs beside the HTTP thread.
@@ -82,12 +84,24 @@ impl State {
     pub(crate) fn new(node: Arc<dyn Node>, options: Options) -> Self {
         let budget = options.max_body_bytes.saturating_mul(2).max(128 << 20);
         let body_bytes = Limit::new(budget, "bytes in request bodies");
-        let (routes, parts, logins, clients) = Default::default();
+        let (routes, parts, logins, unsent, clients) = Default::default();
         let (searches, tails) =
             (Limit::new(MAX_SEARCHES, "searches"), Limit::new(MAX_TAILS, "tails"));
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let workers = Arc::new(Semaphore::new((cores / 2).max(2)));
-        Self { node, options, routes, parts, logins, body_bytes, searches, tails, workers, clients }
+        Self {
+            node,
+            options,
+            routes,
+            parts,
+            logins,
+            body_bytes,
+            unsent,
+            searches,
+            tails,
+            workers,
+            clients,
+        }
     }
 
     /// The client of `who`. Its actors run on the HTTP thread that first asked for it.
