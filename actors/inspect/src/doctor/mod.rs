@@ -2,6 +2,7 @@
 
 mod brokers;
 mod cleaner;
+mod connectors;
 mod damage;
 mod groups;
 mod min_isr;

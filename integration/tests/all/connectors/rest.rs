@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use ottla_integration::binary;
+use ottla_integration::{binary, wait_for};
 use serde_json::{Value, json};
 
 use super::rig::*;
@@ -22,6 +22,8 @@ fn a_connector_is_paused_rewound_and_deleted_and_its_offsets_remain() {
     rest.create("out", &with(file_sink(&output, "lines"), json!({"value.converter": null})));
     let trace = rest.wait_for("out", "FAILED")["trace"].to_string();
     assert!(trace.contains("offset 0: value.converter: not JSON"), "{trace}");
+    let diagnosis = || command_output("doctor", &broker.bootstrap());
+    wait_for("the doctor's finding", WAIT, || diagnosis().contains("not JSON").then_some(()));
     rest.call("PATCH", "/connectors/out/config", &json!({"value.converter": "StringConverter"}));
     expect("one\ntwo\n", || content(&output));
     assert_eq!(call("GET", "/in/topics").1, json!({"in": {"topics": ["lines"]}}));
