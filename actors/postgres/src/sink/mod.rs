@@ -28,7 +28,7 @@ use self::writer::Writer;
 use crate::connection::Connection;
 use crate::error::{DbResult, LOGIN_FAILURE};
 
-/// The most tables whose columns are cached between batches.
+/// The most tables whose writers are kept between batches.
 const MAX_TABLES: usize = 2000;
 
 /// A stalled task must not block its successor for ever. A commit must be durable, because the
@@ -165,9 +165,9 @@ impl Sink for PostgresSink {
 
     async fn put(&mut self, records: &[SinkRecord], offsets: &Offsets) -> Result<()> {
         self.writers.drain(..self.writers.len().saturating_sub(MAX_TABLES));
+        self.writers.iter_mut().for_each(Writer::reset);
         let result = self.write(records, offsets).await;
         if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::BadRecord) {
-            self.writers.iter_mut().for_each(Writer::reset);
             self.db.run("ROLLBACK").await?;
         }
         result

@@ -11,6 +11,8 @@ use crate::error::DbError;
 
 /// PostgreSQL silently cuts longer names, which could merge two of them.
 const MAX_NAME_BYTES: usize = 63;
+/// DDL cannot follow rows with deferred constraints. Halving the batch separates them.
+const PENDING_TRIGGERS: &str = "55006";
 
 /// The catalogs have OIDs below 16384, and are never a target.
 const TABLE: &str = "SELECT oid, relkind IN ('r', 'p') AND NOT relrowsecurity AND NOT relhasrules \
@@ -61,7 +63,7 @@ fn quote(name: &str) -> Result<String> {
 /// The error of a statement that holds a record's names or values.
 pub(super) fn blame(table: &str, error: DbError) -> Error {
     // Bad data, constraints, check options, exceptions of triggers, limits, and bad input syntax.
-    if error.is(&["21", "22", "23", "44", "P0", "54", "42601", "42701"]) {
+    if error.is(&["21", "22", "23", "44", "P0", "54", "42601", "42701", PENDING_TRIGGERS]) {
         Error::bad_record(format!("{table}: {error}"))
     } else if error.is(&["42P10"]) {
         Error::fatal(format!("an upsert into {table} needs a unique index on the key's columns"))
@@ -184,9 +186,11 @@ impl Table {
 
     async fn alter(&mut self, db: &mut Connection, sql: String) -> Result<()> {
         // A race with another task's DDL is no fault of the record.
-        db.query(&sql, &[]).await.map_err(|error| match error.is_transient() {
-            true => error.into(),
-            false => blame(&self.quoted, error),
+        db.query(&sql, &[]).await.map_err(|error| {
+            match error.is_transient() && !error.is(&[PENDING_TRIGGERS]) {
+                true => error.into(),
+                false => blame(&self.quoted, error),
+            }
         })?;
         tracing::info!(statement = ?sql, "changing a table to fit a record");
         self.load(db).await

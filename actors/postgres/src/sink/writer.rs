@@ -56,7 +56,8 @@ impl Writer {
         Self { table, ..Self::default() }
     }
 
-    /// Forgets the rows and the columns of a transaction that was rolled back.
+    /// Starts a transaction. The columns are read again, because a cast to an outdated type would
+    /// round or reject a good value.
     pub(super) fn reset(&mut self) {
         (self.batch, self.table.oid) = (Batch::default(), 0);
     }

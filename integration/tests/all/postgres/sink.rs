@@ -41,6 +41,9 @@ fn a_bad_row_is_a_dead_letter_and_an_outage_is_not() {
     rig.rest.wait_for("sink", "RESTARTING");
     rig.db.restart();
     rig.db.wait_for("SELECT sum(price), count(code) FROM t", "2000|2");
+    rig.db.sql("ALTER TABLE t ALTER id TYPE bigint");
+    rig.produce("t", "5000000000|{}\n");
+    rig.db.wait_for("SELECT max(id) FROM t", "5000000000");
     let bad: Vec<Value> = lines[1..6].iter().map(|it| it[2..].parse().unwrap()).collect();
     assert_eq!(rig.values("dead", bad.len()), bad);
 }
