@@ -85,12 +85,10 @@ impl Column {
             Codec::Timestamp(Unit::Iso(_)) => Some("1970-01-01T00:00:00Z".into()),
             _ => decode(codec.zero()),
         };
-        // Kafka's JSON converter writes the default for any null. Here only unlogged values get it.
-        let keeps_null =
-            settings.config.get("value.converter.replace.null.with.default") == Some("false");
+
         let unlogged = match kind.is_required {
             true => default.clone().or(zero),
-            false => default.clone().filter(|_| !keeps_null),
+            false => default.clone().filter(|_| settings.fills_defaults()),
         };
         let unlogged = unlogged.unwrap_or_default();
         if let Some(default) = default {

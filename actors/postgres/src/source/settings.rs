@@ -187,6 +187,12 @@ impl Settings {
         Ok(connection)
     }
 
+    /// Whether a field without a value gets its default. Kafka's JSON converter does that for
+    /// Debezium, and for a column's real null as well, which Ottla's keeps.
+    pub(super) fn fills_defaults(&self) -> bool {
+        self.config.get("value.converter.replace.null.with.default") != Some("false")
+    }
+
     pub(super) fn prefix(&self) -> &str {
         self.config.string("topic.prefix")
     }
