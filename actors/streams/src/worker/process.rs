@@ -7,7 +7,10 @@ use super::slots::{InputSlot, Slot};
 use super::{CHUNK_BYTES, TICK_MS, Worker};
 use crate::StreamsError;
 use crate::error::Failure;
-use crate::task::ProcessBatches;
+use crate::task::{ProcessBatches, Progress};
+
+/// The most chunks that a task takes in a row. Its state stays in the CPU's cache meanwhile.
+const CHUNKS_PER_TURN: usize = 8;
 
 impl Worker {
     pub(super) async fn process(&mut self, is_stopping: bool) -> Result<(), Failure> {
@@ -15,12 +18,9 @@ impl Worker {
         // A task without stores may feed those of another.
         let is_stateful = self.instance.plan.stores.iter().any(|store| !store.is_global);
         for slot in self.slots.values_mut().filter(|slot| slot.is_processing()) {
-            let (caught_up_ms, drains) = (slot.take_probe(), is_stopping || slot.is_commit_due);
-            let fetched = slot.fetch(&self.consumer, is_stateful)?;
             let before = slot.progress.counters.processed;
-            let batches = ProcessBatches { fetched, drains, allowance, caught_up_ms };
-            slot.progress = ask(&slot.actor, batches).await?;
-            slot.progress.fault.take().map_or(Ok(()), Err)?;
+            let drains = is_stopping || slot.is_commit_due;
+            slot.take_turn(&self.consumer, allowance, drains, is_stateful).await?;
             if slot.progress.is_busy || slot.progress.counters.processed != before {
                 self.waker.wake_by_ref();
             }
@@ -64,6 +64,30 @@ impl InputSlot {
 }
 
 impl Slot {
+    /// Processes until the task has to wait, has used up a time slice, or has grown by `allowance`.
+    async fn take_turn(
+        &mut self,
+        consumer: &Consumer,
+        allowance: usize,
+        drains: bool,
+        is_stateful: bool,
+    ) -> Result<(), Failure> {
+        let used = |it: &Progress| it.memory + it.uncommitted_bytes;
+        let limit = used(&self.progress) + allowance;
+        for _ in 0..CHUNKS_PER_TURN {
+            let (caught_up_ms, allowance) = (self.take_probe(), limit - used(&self.progress));
+            let fetched = self.fetch(consumer, is_stateful)?;
+            let has_more = fetched.iter().any(|it| !it.batches.is_empty() && it.lag != Some(0));
+            let batches = ProcessBatches { fetched, drains, allowance, caught_up_ms };
+            self.progress = ask(&self.actor, batches).await?;
+            self.progress.fault.take().map_or(Ok(()), Err)?;
+            if !has_more || self.progress.is_busy || used(&self.progress) >= limit {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Takes batches for the inputs that have run empty, and the lag of all.
     ///
     /// The consumer stops fetching while its buffers are full. So an input that is not being
