@@ -22,13 +22,13 @@ const TABLE: &str = "SELECT oid, relkind IN ('r', 'p') AND NOT relrowsecurity AN
 /// whereas the assignment rejects it.
 const COLUMNS: &str = "
     WITH RECURSIVE a AS (
-        SELECT attnum, attname, attgenerated, atttypid AS id, atttypmod AS modifier
+        SELECT attnum, attname, attgenerated, attnotnull, atttypid AS id, atttypmod AS modifier
         FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped
         UNION ALL
-        SELECT attnum, attname, attgenerated, typbasetype, greatest(modifier, typtypmod)
+        SELECT attnum, attname, attgenerated, attnotnull, typbasetype, greatest(modifier, typtypmod)
         FROM a JOIN pg_type t ON t.oid = id AND typtype = 'd')
     SELECT attname, format_type(id, -1), coalesce(e.typname, t.typname), e.oid IS NOT NULL,
-        modifier, attgenerated <> ''
+        modifier, attgenerated <> '', attnotnull
     FROM a JOIN pg_type t ON t.oid = id AND t.typtype <> 'd'
     LEFT JOIN pg_type e ON e.typarray = t.oid ORDER BY attnum";
 
@@ -38,6 +38,7 @@ pub(super) struct Column {
     pub(super) cast: String,
     pub(super) target: Target,
     pub(super) is_generated: bool,
+    pub(super) is_required: bool,
 }
 
 #[derive(Default)]
@@ -123,6 +124,7 @@ impl Table {
                 modifier: row.number(4),
             },
             is_generated: row.flag(5),
+            is_required: row.flag(6),
         });
         self.columns = columns.collect();
         Ok(())

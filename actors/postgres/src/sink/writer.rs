@@ -178,6 +178,9 @@ impl Writer {
                 let text = moved_value(moved, old_key, &column.name)?;
                 is_null = text.is_none();
                 line.extend(text);
+            } else if is_null && verb == Verb::DeleteOne && column.is_required {
+                let cure = "give the captured table REPLICA IDENTITY DEFAULT or FULL";
+                return Err(Error::bad_record(format!("the event identifies no row: {cure}")));
             } else if !is_null {
                 let rendered = column.target.render(cell.view, change.source.is_some(), line);
                 rendered.map_err(|it| {

@@ -16,6 +16,7 @@ fn a_bad_row_is_a_dead_letter_and_an_outage_is_not() {
         r#"3|{"code":"a"}"#,
         r#"4|{"code":"\u0000"}"#,
         "5|[]",
+        r#"|{"op":"d","source":{},"before":{"id":null,"code":"a"}}"#,
         &format!(r#"6|{{"{}":1}}"#, "n".repeat(64)),
         &format!(r#"7|{{"{hostile}":"{hostile}","price":10}}"#),
         r#"7|{"price":0.12345678901234567890}"#,
@@ -44,7 +45,8 @@ fn a_bad_row_is_a_dead_letter_and_an_outage_is_not() {
     rig.db.sql("ALTER TABLE t ALTER id TYPE bigint");
     rig.produce("t", "5000000000|{}\n");
     rig.db.wait_for("SELECT max(id) FROM t", "5000000000");
-    let bad: Vec<Value> = lines[1..6].iter().map(|it| it[2..].parse().unwrap()).collect();
+    let bad: Vec<Value> =
+        lines[1..7].iter().map(|it| it.split_once('|').unwrap().1.parse().unwrap()).collect();
     assert_eq!(rig.values("dead", bad.len()), bad);
 }
 
