@@ -9,7 +9,7 @@ use crate::packages::cargo;
 use crate::tidy::{fail_on, rust_sources};
 
 /// The workspace's crates in dependency order: each may depend only on those before it.
-const CRATES: [&str; 22] = [
+const CRATES: [&str; 28] = [
     "ottla-config",
     "ottla-wire",
     "ottla-codec",
@@ -18,11 +18,17 @@ const CRATES: [&str; 22] = [
     "ottla-cluster",
     "ottla-log",
     "ottla-coordinator",
+    "ottla-schema",
     "ottla-streams-core",
     "ottla-runtime",
     "ottla-tls",
     "ottla-client",
+    "ottla-registry",
+    "ottla-connect",
+    "ottla-postgres",
     "ottla-streams",
+    "ottla-inspect",
+    "ottla-http",
     "ottla-quorum",
     "ottla-zookeeper",
     "ottla-bridge",
