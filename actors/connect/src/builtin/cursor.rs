@@ -14,7 +14,7 @@ use crate::allowed::real_path;
 use crate::{Config, Error, Result};
 
 /// How many bytes a checksum covers.
-const WINDOW: u64 = 1024;
+pub(super) const WINDOW: u64 = 1024;
 const READ_BYTES: u64 = 128 << 10;
 pub(super) const MAX_LINE_BYTES: u64 = 16 << 20;
 
@@ -50,7 +50,7 @@ pub(super) struct Mark {
     pub(super) position: u64,
     pub(super) inode: Option<u64>,
     /// The checksum of the first line.
-    head: Option<u32>,
+    pub(super) head: Option<u32>,
     /// The checksum of the bytes before the position.
     tail: Option<u32>,
     /// Whether the position is inside a line that is too long.
@@ -73,6 +73,15 @@ impl Mark {
         let before = read(file, position.saturating_sub(WINDOW), position)?;
         let mark = Self { position, head, tail: Some(crc32c(&before)), ..Self::default() };
         Ok((before.len() as u64 == position.min(WINDOW)).then_some(mark))
+    }
+
+    /// The mark of an unread archive, which only its first line identifies.
+    pub(super) fn before(content: &[u8]) -> Self {
+        Self { head: Some(first_line(content)), ..Self::default() }
+    }
+
+    pub(super) fn is_unread_archive(&self) -> bool {
+        self.head.is_some() && self.tail.is_none()
     }
 
     pub(super) fn at_end(file: &File) -> io::Result<Self> {

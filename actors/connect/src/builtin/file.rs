@@ -61,9 +61,7 @@ fn warning(config: &Config, tail: &Tail<'_>) -> Option<String> {
         return Some(format!("no file matches {} on this worker", config.string("file")));
     }
     let path = tail.lost.as_ref()?.display();
-    Some(format!(
-        "{path} was replaced, and no uncompressed copy is left: its last lines may be missing"
-    ))
+    Some(format!("{path} was replaced, and no copy is recognised: its last lines may be missing"))
 }
 
 async fn send_backlog(

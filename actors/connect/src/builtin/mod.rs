@@ -1,5 +1,6 @@
 //! The connectors for files and HTTP.
 
+mod archive;
 mod cursor;
 mod file;
 mod http;

@@ -14,6 +14,7 @@ use glob::{MatchOptions, Pattern};
 use serde_json::{Value as Json, json};
 use tokio::time::Instant;
 
+use super::archive::Archive;
 use super::cursor::{Mark, Next, open};
 use crate::{Config, Error, Problem, Result};
 
@@ -226,6 +227,7 @@ impl<'a> Tail<'a> {
             Ok(Some(Mark::at_end(&it.file)?).filter(|end| is_rotated && mark.follows(end)))
         };
         let mut orphans = std::mem::take(&mut self.orphans);
+        let unread = Vec::from_iter(orphans.extract_if(.., |it| it.mark.is_unread_archive()));
         orphans.retain(|orphan| orphan.mark.position > 0);
         for test in [same_file, copy, shorter_copy] {
             for orphan in std::mem::take(&mut orphans) {
@@ -240,25 +242,71 @@ impl<'a> Tail<'a> {
                 }
             }
         }
-        orphans.into_iter().try_for_each(|orphan| self.search_directory(orphan))
+        // The live files go last, because they claim every later archive that is not followed.
+        orphans.sort_by_key(|orphan| orphan.was_live);
+        for orphan in unread.into_iter().chain(orphans) {
+            let of_archive =
+                |it: Error| it.within(format!("an archive of {}", orphan.path.display()));
+            let is_found = orphan.mark.position > 0 && self.search_directory(&orphan)?
+                || self.search_archives(&orphan, new).map_err(of_archive)?;
+            if !is_found && orphan.was_live {
+                self.lost = Some(orphan.path);
+            }
+        }
+        Ok(())
     }
 
     /// Looks for a file that was rotated to an unusual name.
-    fn search_directory(&mut self, Orphan { path, mark, was_live }: Orphan) -> Result<()> {
+    fn search_directory(&mut self, orphan: &Orphan) -> Result<bool> {
+        let Orphan { ref path, mark, was_live } = *orphan;
         for entry in path.with_file_name(".").read_dir().into_iter().flatten().flatten() {
             if let Some(id) = id_of(&entry.path()).filter(|id| !self.files.contains_key(id))
                 && (was_live || mark.inode == Some(id.1))
                 && let Ok(Some(found)) = self.open(id, &entry.path())
                 && mark.fits(&found.file)?
             {
-                self.files.insert(id, Followed { path, mark, ..found });
-                return Ok(());
+                self.files.insert(id, Followed { path: path.clone(), mark, ..found });
+                return Ok(true);
             }
         }
-        if was_live {
-            self.lost = Some(path);
+        Ok(false)
+    }
+
+    /// Continues in a compressed file. If that was the live one, the later ones are unread.
+    fn search_archives(
+        &mut self,
+        orphan: &Orphan,
+        new: &BTreeMap<FileId, Followed>,
+    ) -> Result<bool> {
+        let Orphan { ref path, mark, was_live } = *orphan;
+        let names = Vec::from_iter(originals(path).filter(|_| !was_live).chain([path.clone()]));
+        let archives =
+            Archive::list(self.config, path, |it| originals(it).any(|it| names.contains(&it)))?;
+        let mut archives = archives.iter().skip_while(|it| it.start.head != mark.head);
+        let Some(file) = archives.next().map(Archive::unpack).transpose()? else {
+            return Ok(false);
+        };
+        let is_ambiguous = archives.clone().any(|it| it.start.head == mark.head);
+        let mut found = Vec::new();
+        if mark.fits(&file)? {
+            found.push((mark, file));
+        } else if is_ambiguous || !mark.follows(&Mark::at_end(&file)?) {
+            return Ok(false);
         }
-        Ok(())
+        let open =
+            self.files.values().chain(new.values()).map(|it| Ok(Mark::at_end(&it.file)?.head));
+        let open = open.collect::<Result<BTreeSet<_>>>()?;
+        for later in
+            archives.filter(|it| was_live && !is_ambiguous && !open.contains(&it.start.head))
+        {
+            found.push((later.start, later.unpack()?));
+        }
+        for (mark, file) in found {
+            let (id, active_at) = (file.metadata().map(|it| (it.dev(), it.ino()))?, Instant::now());
+            self.files
+                .insert(id, Followed { path: path.clone(), mark, file, is_live: false, active_at });
+        }
+        Ok(!is_ambiguous)
     }
 
     fn rename(&mut self, listing: &Listing) {

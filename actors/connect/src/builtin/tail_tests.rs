@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
+use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value as Json, json};
 
@@ -140,4 +141,28 @@ fn lines_that_were_read_between_a_copy_and_its_truncation_do_not_repeat_the_copy
     fs::write(&live, "3\n4\n5\n").unwrap();
     committed.read(&mut tail);
     assert_eq!(committed.text, "1\n2\n3\n4\n5\n");
+}
+
+#[test]
+fn files_that_were_compressed_during_an_outage_are_read() {
+    let directory = tempfile::tempdir().unwrap();
+    let live = directory.path().join("a.log");
+    let (config, mut committed) = (config(&live), Committed::default());
+    fs::write(&live, "1\n").unwrap();
+    committed.read(&mut committed.start(&config));
+    for (age, text) in [(3, "history\n"), (2, "1\n2\n"), (1, "3\n")] {
+        let file = append(&directory.path().join(format!("a.log.{age}.gz")));
+        let mut archive = flate2::write::GzEncoder::new(file, flate2::Compression::fast());
+        archive.write_all(text.as_bytes()).unwrap();
+        archive.finish().unwrap().set_modified(UNIX_EPOCH + Duration::from_secs(9 - age)).unwrap();
+    }
+    fs::write(&live, "4\n").unwrap();
+    // The first run commits its offsets and dies before it has read anything.
+    let mut tail = committed.start(&config);
+    assert!(tail.scan().unwrap());
+    tail.save(|partition, offset| _ = committed.offsets.insert(partition.to_string(), offset));
+    for _ in 0..2 {
+        committed.read(&mut committed.start(&config));
+        assert_eq!(committed.text, "1\n2\n3\n4\n");
+    }
 }
