@@ -22,11 +22,20 @@ async function main(host, broker) {
       },
     }),
   );
+  const proto = `syntax = "proto3"; package shop; import "geo/place.proto";
+    message Order { int32 id = 1; geo.Place at = 2; }`;
+  const references = [{ name: "geo/place.proto", subject: "geo/place.proto", version: 1 }];
+  // This text must get the id of the descriptor that Python has registered.
+  await registry.register(
+    { type: SchemaType.PROTOBUF, schema: proto, references },
+    { subject: "js-value" },
+  );
   for (const [topic, first] of [...values]) {
     const { id, at } = await registry.decode(first);
     const schemaId = await registry.getLatestSchemaId(`${topic}-value`);
     const value = await registry.encode(schemaId, { id: id + 1, at });
-    await producer.send({ topic, messages: [{ value }] });
+    // This client writes no message indexes, without which Confluent's cannot read Protobuf.
+    await producer.send({ topic: topic === "protobuf" ? "js" : topic, messages: [{ value }] });
   }
   /** @type {(type: string) => Promise<{id: number}>} */
   const register = (type) => {

@@ -63,6 +63,10 @@ impl Protobuf {
         });
         match message {
             Some(message) => Ok((message, framed.header_rest.map_or(rest, |_| framed.body))),
+            // KafkaJS writes no indexes. A field's tag reads as four or more, or as negative.
+            None if framed.header_rest.is_none() && !matches!(framed.body, [0..8, ..]) => {
+                Ok((self.message(None)?, framed.body))
+            }
             None => fail("the message indexes name no message of the schema"),
         }
     }
