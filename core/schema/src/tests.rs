@@ -276,7 +276,8 @@ fn chains_of_references_neither_overflow_the_stack_nor_expand() {
         parse_with(Json, schema, &[])
     };
     let nested = |length, last| chain(length, last, |next| json!({"items": next}));
-    assert_problem(&nested(1500, "number").unwrap(), &nested(1500, "integer").unwrap(), "");
+    let [new, old] = ["number", "integer"].map(|last| nested(600, last).unwrap());
+    assert!(new.problems_reading(&old, true).iter().all(|it| it.contains("too complex")));
     assert!(nested(2000, "null").is_err());
     assert!(chain(40, "null", |next| json!({"anyOf": [next, next]})).is_err());
     let branch = |max| json!({"type": "array", "maxItems": max, "items": {"$ref": "#"}});

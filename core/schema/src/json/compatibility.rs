@@ -8,8 +8,9 @@ use serde_json::Value;
 
 use super::document::Document;
 
-/// How many differing subschemas an explanation compares.
+/// How many differing subschemas an explanation compares, and how many bytes of schemas in all.
 const MAX_COMPARISONS: usize = 64;
+const MAX_COMPARED_BYTES: usize = 512 << 10;
 const ANNOTATIONS: [&str; 6] = ["title", "description", "$comment", "$id", "default", "examples"];
 
 pub(super) fn problems(reader: &Document, writer: &Document, is_new: bool) -> Vec<String> {
@@ -17,13 +18,17 @@ pub(super) fn problems(reader: &Document, writer: &Document, is_new: bool) -> Ve
     if reader == writer || covers(reader, writer, &root) == Some(true) {
         return Vec::new();
     }
-    let mut reader = reader.clone();
-    excuse_defaults(&mut reader.json);
+    let (mut reader, mut writer) = (reader.clone(), writer.clone());
+    each_object(&mut reader.json, excuse_defaults);
+    each_object(&mut reader.json, drop_redundant_properties);
+    each_object(&mut writer.json, drop_redundant_properties);
+    let writer = &writer;
     let verdict = covers(&reader, writer, &root);
     if verdict == Some(true) {
         return Vec::new();
     }
-    let mut walk = Walk { reader: &reader, writer, is_new, seen: BTreeSet::new() };
+    let limit = (MAX_COMPARED_BYTES / reader.json.to_string().len()).clamp(2, MAX_COMPARISONS);
+    let mut walk = Walk { reader: &reader, writer, is_new, limit, seen: BTreeSet::new() };
     let mut problems = walk.explain(root);
     problems.extend(verdict.is_none().then(|| {
         "compatibility could not be proved: if the change is safe, register it under the level NONE"
@@ -42,11 +47,26 @@ fn excuse_defaults(schema: &mut Value) {
             _ => schema["required"] = required.into(),
         }
     }
+}
+
+/// Removes the properties that only repeat `additionalProperties`, which the library cannot decide.
+fn drop_redundant_properties(schema: &mut Value) {
+    let others = schema["additionalProperties"].clone();
+    if schema["patternProperties"].is_null()
+        && let Some(properties) = schema.get_mut("properties").and_then(Value::as_object_mut)
+    {
+        properties.retain(|_, it| *it != others);
+    }
+}
+
+/// Changes a schema and the schemas of its properties, items and definitions.
+fn each_object(schema: &mut Value, change: fn(&mut Value)) {
+    change(schema);
     for keyword in ["properties", "definitions", "$defs"] {
         let children = schema.get_mut(keyword).and_then(Value::as_object_mut);
-        children.into_iter().flat_map(|it| it.values_mut()).for_each(excuse_defaults);
+        children.into_iter().flat_map(|it| it.values_mut()).for_each(|it| each_object(it, change));
     }
-    schema.get_mut("items").into_iter().for_each(excuse_defaults);
+    schema.get_mut("items").into_iter().for_each(|it| each_object(it, change));
 }
 
 /// Corresponding subschemas: their JSON pointers, and the path of the field that they describe.
@@ -117,6 +137,7 @@ struct Walk<'a> {
     reader: &'a Document,
     writer: &'a Document,
     is_new: bool,
+    limit: usize,
     seen: BTreeSet<String>,
 }
 
@@ -134,7 +155,7 @@ impl Walk<'_> {
                 .pointer(&child.reader)
                 .zip(self.writer.json.pointer(&child.writer));
             if pair.is_some_and(|(one, other)| one != other || one.to_string().contains("$ref"))
-                && self.seen.len() < MAX_COMPARISONS
+                && self.seen.len() < self.limit
                 && self.seen.insert(child.reader.clone())
                 && covers(self.reader, self.writer, &child) != Some(true)
             {

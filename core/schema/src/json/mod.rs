@@ -1,6 +1,7 @@
 //! JSON Schema, by the `jsonschema` crate.
 
 mod compatibility;
+mod deadline;
 mod document;
 mod references;
 
@@ -13,8 +14,6 @@ use crate::definition::compact_json;
 use crate::error::{Result, fail};
 use crate::{Import, SchemaError};
 
-/// A comparison recurses along every chain of `$ref`. Only the pages that it touches take memory.
-const COMPARISON_STACK_BYTES: usize = 1 << 30;
 /// How often the explanation of an invalid value may visit one part of it.
 const MAX_VISITS: usize = 100_000;
 
@@ -52,11 +51,11 @@ impl JsonSchema {
     }
 
     pub(crate) fn problems_reading(&self, writer: &Self, is_new: bool) -> Vec<String> {
-        let compare = || compatibility::problems(&self.document, &writer.document, is_new);
-        let thread = std::thread::Builder::new().stack_size(COMPARISON_STACK_BYTES);
-        let problems =
-            std::thread::scope(|scope| thread.spawn_scoped(scope, compare).ok()?.join().ok());
-        problems.unwrap_or_else(|| vec!["the schemas could not be compared".to_owned()])
+        let (reader, writer) = (self.document.clone(), writer.document.clone());
+        let problems = deadline::run(move || compatibility::problems(&reader, &writer, is_new));
+        problems.unwrap_or_else(|why| {
+            vec![format!("cannot compare the schemas, because {why}: use the level NONE")]
+        })
     }
 }
 

@@ -46,7 +46,11 @@ pub(super) fn compile(text: &str, imports: &[Import]) -> Result<(FileDescriptor,
 }
 
 fn explain<T>(error: Error) -> Result<T> {
-    let cure = if error.is_file_not_found() { ": add a reference with that name" } else { "" };
+    let cure = match error.is_file_not_found() {
+        true => ": add a reference with that name",
+        false if error.to_string().contains("'edition'") => ": use proto2 or proto3 instead",
+        false => "",
+    };
     // Only the debug format has the line and column.
     let text = format!("{error:?}{cure}");
     fail(text.strip_prefix("default:").unwrap_or(&text).trim_start())

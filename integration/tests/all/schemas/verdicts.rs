@@ -129,7 +129,7 @@ fn apicurios_verdicts_differ_only_where_it_compares_structure() {
             }
         }
     }
-    println!("{differing:#?}");
-    // Eight by the accepted values, and one that the library cannot decide.
-    assert_eq!(differing.len(), 9);
+    let known = ["Const", "Complex: anyOf 1", "Complex: oneOf", "Conditional: if"];
+    let is_known = |it: &String| known.iter().any(|name| it.contains(name));
+    assert!(differing.len() == 8 && differing.iter().all(is_known), "{differing:#?}");
 }
