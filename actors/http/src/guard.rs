@@ -17,6 +17,8 @@ use crate::state::State;
 use crate::unsent::Unsent;
 use crate::{Access, ApiError, ApiResult, Caller, Resource};
 
+/// A name that no Kafka request can hold would be retried until the timeout.
+const MAX_PATH_BYTES: usize = 8192;
 const POLICY: &str = "default-src 'self'; style-src 'self' 'unsafe-inline'; \
     img-src 'self' data:; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
@@ -41,6 +43,9 @@ pub(crate) async fn guard(
 }
 
 async fn admit(state: Arc<State>, rules: Rules, request: &HttpRequest) -> ApiResult<()> {
+    if request.path().len() > MAX_PATH_BYTES {
+        return Err(ApiError::new(414, format!("the path exceeds {MAX_PATH_BYTES} bytes")));
+    }
     check_host(request, &state.options.allowed_hosts)?;
     if rules.access == Access::Public {
         // A link on another site may open the console.

@@ -18,6 +18,9 @@ use crate::{ApiError, ApiResult};
 const MAX_BYTES: usize = 2048;
 const MAX_NESTING: u16 = 12;
 const MAX_DEPTH: usize = 24;
+/// The generated parser recurses with large frames, and overflows the usual 2 MiB within the limits
+/// above. Only the pages that it touches take memory.
+const PARSER_STACK_BYTES: usize = 64 << 20;
 const MAX_PATTERN_BYTES: usize = 1 << 20;
 const VARIABLES: [&str; 6] = ["key", "value", "headers", "partition", "offset", "timestamp"];
 const TYPES: [&str; 9] =
@@ -45,9 +48,24 @@ impl Expression {
         if text.len() > MAX_BYTES {
             return Err(invalid(format!("it is longer than {MAX_BYTES} bytes")));
         }
+        std::thread::scope(|scope| {
+            let thread = std::thread::Builder::new().stack_size(PARSER_STACK_BYTES);
+            let thread = thread.spawn_scoped(scope, || Self::compile(text));
+            let parsed = thread.map_err(ApiError::unavailable)?.join();
+            parsed.unwrap_or_else(|_| Err("it cannot be parsed".to_owned())).map_err(invalid)
+        })
+    }
+
+    fn compile(text: &str) -> Result<Self, String> {
         let tree = LIBRARY.parser().max_recursion_depth(MAX_NESTING).parse(text);
-        let (mut tree, mut parsed) = (tree.map_err(|it| invalid(it.to_string()))?, Self::default());
-        parsed.prepare(&mut tree, 0).map_err(invalid)?;
+        let mut tree = tree.map_err(|errors| match errors.errors.first() {
+            Some(it) if !it.msg.contains("Recursion limit") => {
+                format!("column {}: {}", it.pos.1, it.msg)
+            }
+            _ => format!("it nests more than {MAX_NESTING} brackets or operators"),
+        })?;
+        let mut parsed = Self::default();
+        parsed.prepare(&mut tree, 0)?;
         Ok(Self { tree, ..parsed })
     }
 
@@ -229,6 +247,16 @@ mod tests {
             ("value.id", None),
         ] {
             assert_eq!(test(filter, json, Duration::from_secs(600)), expected, "{filter}");
+        }
+    }
+
+    #[test]
+    fn the_deepest_filters_run_on_an_ordinary_stack() {
+        for (open, close) in [("!(true && ", ")"), ("value.all(a, ", ")"), ("[true && ", "][0]")] {
+            let nested = |depth| format!("{}true{}", open.repeat(depth), close.repeat(depth));
+            let mut filters = (1..=MAX_NESTING.into()).rev().map(nested);
+            let deepest = filters.find(|it| Expression::parse(it).is_ok()).unwrap();
+            assert!(test(&deepest, "[1]", Duration::from_secs(600)).is_some(), "{deepest}");
         }
     }
 
