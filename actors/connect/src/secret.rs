@@ -30,7 +30,7 @@ static SECRET_NAME: LazyLock<Regex> = LazyLock::new(|| {
 static IN_URL: LazyLock<Regex> = LazyLock::new(|| {
     let pattern = concat!(
         r"(?i)://[^:/]*:((?:[^/].*?)??[^/?]*)@|",
-        r"(?:^|[?&; ])[\w-]*(?:password|secret|token|api[_-]?key|sig|signature) *= *([^&]+)"
+        r"(?:^|[?&; ])[\w-]*(?:password|secret|token|key|code|sig|signature) *= *([^&]+)"
     );
     Regex::new(pattern).expect("a valid pattern")
 });
@@ -83,9 +83,16 @@ pub(crate) fn unmask(
     shown: &Properties,
     stored: &Properties,
 ) -> Result<(), Problem> {
+    // Otherwise whoever may change a connector could have its password sent to their own server.
+    let names_server = |key: &&String| {
+        key.ends_with(".port") || ["host", "url", "ssl"].iter().any(|it| key.contains(it))
+    };
+    let mut keys = properties.keys().chain(shown.keys()).filter(names_server);
+    let is_same_server = keys.all(|key| properties.get(key) == shown.get(key));
     for (key, value) in properties.iter_mut().filter(|(_, value)| value.contains(MASK)) {
-        let original = stored.get(key).filter(|_| shown.get(key) == Some(value));
-        let problem = || Problem::new(key, format!("give the secret itself in place of {MASK}"));
+        let original = stored.get(key).filter(|_| is_same_server && shown.get(key) == Some(value));
+        let problem =
+            || Problem::new(key, "give the secret itself: the server or the value is new");
         value.clone_from(original.ok_or_else(problem)?);
     }
     Ok(())

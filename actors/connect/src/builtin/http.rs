@@ -82,30 +82,31 @@ impl Sink for HttpSink {
         }
     }
 
+    /// One put is one request, so that a retry repeats nothing that the server has accepted.
+    fn batch_len(&self, records: &[SinkRecord]) -> usize {
+        let request =
+            |it: &SinkRecord| (self.target_of(&it.record), it.record.value.value.is_null());
+        let first = records.first().map(request);
+        records.iter().take_while(|it| Some(request(it)) == first).count()
+    }
+
     async fn put(&mut self, records: &[SinkRecord], _: &Offsets) -> Result<()> {
-        let mut routed = Vec::new();
-        for SinkRecord { record, offset, .. } in records {
-            match (record.value.value.is_null(), self.config.string("behavior.on.null.values")) {
-                (true, "ignore") => {}
-                (true, "log") => {
-                    tracing::info!(topic = &*record.topic, offset, "skipping a tombstone")
-                }
-                (true, "fail") => return Err(Error::bad_record("the value is null")),
-                (is_delete, _) => routed.push(((self.target_of(record)?, is_delete), record)),
+        let Some(SinkRecord { record, offset, .. }) = records.first() else { return Ok(()) };
+        let (method, body) = match self.config.string("behavior.on.null.values") {
+            _ if !record.value.value.is_null() => {
+                let all = Vec::from_iter(records.iter().map(|it| &it.record));
+                (self.config.string("request.method"), self.body(&all))
             }
-        }
-        for run in routed.chunk_by(|a, b| a.0 == b.0) {
-            let (target, is_delete) = &run[0].0;
-            let request = Request::builder().uri(target);
-            let request = if *is_delete {
-                request.method("DELETE").body(Vec::new())
-            } else {
-                let body = self.body(&Vec::from_iter(run.iter().map(|(_, record)| *record)));
-                request.method(self.config.string("request.method")).body(body)
-            };
-            self.send(request.map_err(Error::bad_record)?).await?;
-        }
-        Ok(())
+            "delete" => ("DELETE", Vec::new()),
+            "fail" => return Err(Error::bad_record("the value is null")),
+            "log" => {
+                tracing::info!(topic = &*record.topic, offset, "skipping tombstones");
+                return Ok(());
+            }
+            _ => return Ok(()),
+        };
+        let request = Request::builder().method(method).uri(self.target_of(record)?).body(body);
+        self.send(request.map_err(Error::bad_record)?).await
     }
 }
 
@@ -194,6 +195,8 @@ impl HttpSink {
     async fn send(&mut self, mut request: Request<Vec<u8>>) -> Result<()> {
         let Self { config, client, headers, .. } = self;
         request.headers_mut().clone_from(headers);
+        // A deletion that is repeated finds nothing.
+        let gone: &[u16] = if request.method() == "DELETE" { &[404, 410] } else { &[] };
         let millis = |key| Duration::from_millis(config.int(key).unsigned_abs());
         let limit = Some(millis("http.request.timeout.ms")).filter(|it| !it.is_zero());
         let error =
@@ -201,6 +204,7 @@ impl HttpSink {
                 .await
             {
                 Ok(Ok(response)) if response.status().is_success() => return Ok(()),
+                Ok(Ok(response)) if gone.contains(&response.status().as_u16()) => return Ok(()),
                 Ok(Ok(response)) => refusal(&response, config),
                 Ok(Err(error)) => Error::retriable(error),
                 Err(_) => Error::retriable("no response in time"),
@@ -286,6 +290,7 @@ mod tests {
         let record = |text| Record::new("t", text).with_key(text);
         assert_eq!(sink.target_of(&record("../a?b\r\n")).unwrap(), "/t/..%2Fa%3Fb%0D%0A");
         assert!(sink.target_of(&record("..")).is_err());
+        assert_eq!(sink.batch_len(&["a", "a", "b"].map(|it| SinkRecord::new(record(it), 0, 0))), 2);
         assert_eq!(sink.body(&[&record("{}"), &record("{},{}")]), br#"[{},"{},{}"]"#);
     }
 

@@ -185,6 +185,7 @@ impl<'a> Tail<'a> {
         if self.list()? != listing || self.release_truncated()? {
             return Ok(false);
         }
+        self.release_replaced(&new);
         self.place_orphans(&mut new)?;
         for (id, mut followed) in new.into_iter().filter(|(id, _)| !copies.contains(id)) {
             if self.is_first_scan && !self.matches(&followed.path) {
@@ -195,6 +196,22 @@ impl<'a> Tail<'a> {
         self.is_first_scan = false;
         self.rename(&listing);
         Ok(true)
+    }
+
+    /// Turns the mark of a file into an orphan if a longer copy has replaced it, as with rsync.
+    fn release_replaced(&mut self, new: &BTreeMap<FileId, Followed>) {
+        let replaced = self.files.extract_if(.., |_, old| {
+            let continues =
+                |it: &Followed| it.path == old.path && old.mark.fits(&it.file).unwrap_or(false);
+            old.mark.position > 0
+                && new.values().any(continues)
+                && old.file.metadata().is_ok_and(|it| it.nlink() == 0)
+        });
+        self.orphans.extend(replaced.map(|(_, it)| Orphan {
+            path: it.path,
+            mark: it.mark,
+            was_live: it.is_live,
+        }));
     }
 
     /// The new files that repeat the beginning of their originals, which are not truncated yet.

@@ -130,7 +130,7 @@ fn a_first_start_skips_history_and_accepts_an_offset_of_kafkas_connector() {
 }
 
 #[test]
-fn lines_that_were_read_between_a_copy_and_its_truncation_do_not_repeat_the_copy() {
+fn a_shorter_or_longer_copy_repeats_no_line() {
     let directory = tempfile::tempdir().unwrap();
     let live = directory.path().join("a.log");
     let (config, mut committed) = (config(&live), Committed::default());
@@ -141,6 +141,11 @@ fn lines_that_were_read_between_a_copy_and_its_truncation_do_not_repeat_the_copy
     fs::write(&live, "3\n4\n5\n").unwrap();
     committed.read(&mut tail);
     assert_eq!(committed.text, "1\n2\n3\n4\n5\n");
+
+    fs::write(directory.path().join("longer"), "3\n4\n5\n6\n").unwrap();
+    fs::rename(directory.path().join("longer"), &live).unwrap();
+    committed.read(&mut tail);
+    assert_eq!(committed.text, "1\n2\n3\n4\n5\n6\n");
 }
 
 #[test]

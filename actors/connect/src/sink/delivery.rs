@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ottla_client::task::dead_letter;
 use ottla_client::{ConsumerRecord, Header, NewRecord, Offset, Producer, TopicPartition};
 
-use super::{AnySink, Offsets, SinkRecord};
+use super::{AnySink, Offsets, SinkRecord, TopicIds};
 use crate::task::{CONTEXT_HEADERS, Stages, Task, ensure_topic};
 use crate::{Data, Error, ErrorKind, Record, Result, Text, Value};
 
@@ -21,6 +21,7 @@ const DEAD_LETTER_BYTES: usize = 2 << 20;
 pub(super) struct Delivery<'a> {
     task: &'a Task,
     pub(super) sink: Box<dyn AnySink>,
+    pub(super) ids: TopicIds,
     stages: Stages,
     dead_letters: Option<(String, Producer)>,
     /// The last topic, whose name the next record usually shares.
@@ -38,7 +39,14 @@ impl<'a> Delivery<'a> {
             ensure_topic(&task.client, topic.clone()).await?;
             dead_letters = Some((topic.name, Producer::start(config).map_err(Error::of_client)?));
         }
-        Ok(Self { task, sink, stages: task.stages()?, dead_letters, topic: Text::default() })
+        Ok(Self {
+            task,
+            sink,
+            ids: TopicIds::default(),
+            stages: task.stages()?,
+            dead_letters,
+            topic: Text::default(),
+        })
     }
 
     /// Delivers `polled` in order. `done` receives the offsets to commit, also after an error.
@@ -68,9 +76,14 @@ impl<'a> Delivery<'a> {
         // The ends of the parts that remain, the nearest last.
         let (mut ends, mut start, mut covered) = (vec![records.len()], 0, 0);
         while let Some(&end) = ends.last().filter(|end| origins[**end] > covered) {
+            let limit = self.sink.batch_len(&records[start..end]).max(1);
+            if limit < end - start {
+                ends.push(start + limit);
+                continue;
+            }
             let (part, offsets) =
                 (&records[start..end], offsets_after(&polled[covered..origins[end]]));
-            match self.sink.put(part, &offsets).await {
+            match self.sink.put(part, &self.ids.qualify(&offsets)).await {
                 Ok(()) => {
                     self.task.monitor.update(|it| it.records += part.len() as u64);
                     offsets.keys().for_each(|(topic, _)| self.task.monitor.uses(topic));

@@ -3,11 +3,13 @@
 
 mod delivery;
 mod session;
+mod topic_ids;
 
 use std::collections::BTreeMap;
 
 use futures_util::future::LocalBoxFuture;
 pub(crate) use session::Session;
+pub(crate) use topic_ids::TopicIds;
 
 use crate::task::{DEAD_LETTERS, Task};
 use crate::{Config, Problem, Record, Result, Setting, Text};
@@ -17,7 +19,8 @@ pub(crate) const SETTINGS: &[Setting] = &[
     Setting::string("topics.regex", "A pattern for the whole names of the topics to read."),
 ];
 
-/// The next offset to read, by topic and partition.
+/// The next offset to read, by topic and partition. A sink sees each topic as `NAME@ID`, so that
+/// what it has stored never applies to a later topic of the same name.
 pub type Offsets = BTreeMap<(String, i32), i64>;
 
 /// A record with the place that it was read from.
@@ -79,6 +82,11 @@ pub trait Sink: Sized + 'static {
         10_000
     }
 
+    /// How many of the first `records` one [`Self::put`] can write together.
+    fn batch_len(&self, records: &[SinkRecord]) -> usize {
+        records.len()
+    }
+
     /// Changes the stored offsets of a stopped connector. `None` deletes all, and -1 deletes one.
     async fn alter_offsets(config: &Config, offsets: Option<&Offsets>) -> Result<()> {
         _ = (config, offsets);
@@ -94,6 +102,7 @@ pub(crate) trait AnySink {
     fn open<'a>(&'a mut self, partitions: &'a [(String, i32)]) -> Call<'a, Offsets>;
     fn put<'a>(&'a mut self, records: &'a [SinkRecord], offsets: &'a Offsets) -> Call<'a, ()>;
     fn max_batch(&self) -> usize;
+    fn batch_len(&self, records: &[SinkRecord]) -> usize;
 }
 
 impl<S: Sink> AnySink for S {
@@ -107,6 +116,10 @@ impl<S: Sink> AnySink for S {
 
     fn max_batch(&self) -> usize {
         Sink::max_batch(self)
+    }
+
+    fn batch_len(&self, records: &[SinkRecord]) -> usize {
+        Sink::batch_len(self, records)
     }
 }
 

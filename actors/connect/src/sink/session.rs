@@ -11,7 +11,7 @@ use ottla_client::{Consumer, ConsumerError, ConsumerRecord, Offset, Partitions, 
 use tokio::time::timeout;
 
 use super::delivery::{Delivery, Skipped};
-use super::{Offsets, Start};
+use super::{Offsets, Start, TopicIds};
 use crate::task::{DEAD_LETTERS, STOP_GRACE, Task};
 use crate::{Error, Result, State};
 
@@ -60,16 +60,20 @@ impl Session {
         let consumer = &*self.consumer.insert(consumer);
         self.reassigned.0.store(true, Ordering::SeqCst);
         task.monitor.started();
-        let mut idle_polls = 0_u32;
+        let (mut idle_polls, mut delivered) = (0_u32, Offsets::new());
         loop {
-            let mut records = tokio::select! {
+            let records = tokio::select! {
                 biased;
                 () = task.stop.requested() => return Ok(()),
                 records = consumer.poll(IDLE_INTERVAL) => records.map_err(of_group)?,
             };
             if self.reassigned.0.swap(false, Ordering::SeqCst) {
-                open(consumer, &mut delivery, &mut records).await?;
-                idle_polls = 0;
+                open(task, consumer, &mut delivery).await?;
+                (idle_polls, delivered) = (0, Offsets::new());
+                continue;
+            }
+            if has_jumped_back(&records, &delivered) {
+                return Err(Error::retriable("a topic was created again, or truncated"));
             }
             if records.is_empty() {
                 idle_polls = idle_polls.wrapping_add(1);
@@ -90,6 +94,7 @@ impl Session {
                     done.iter().map(|(it, at)| (partition(it), OffsetAndMetadata::at(Offset(*at))));
                 unless_transient(consumer.commit_offsets(done.collect()).await)?;
             }
+            delivered.extend(done);
             self.is_resumable = result.is_err();
             result?;
             task.monitor.enter(State::Running);
@@ -121,23 +126,29 @@ impl Session {
     }
 }
 
-/// Moves the partitions to the offsets that the sink has stored, and drops their polled `records`.
-async fn open(
-    consumer: &Consumer,
-    delivery: &mut Delivery<'_>,
-    records: &mut Vec<ConsumerRecord>,
-) -> Result<()> {
-    let mut owned = consumer.assignment();
-    owned.extend(records.iter().map(ConsumerRecord::topic_partition));
+/// Whether a topic may have been created again, and so has a new id.
+fn has_jumped_back(records: &[ConsumerRecord], delivered: &Offsets) -> bool {
+    let mut runs = records.chunk_by(|a, b| a.partition == b.partition && a.topic == b.topic);
+    runs.any(|run| {
+        delivered.get(&(run[0].topic.to_string(), run[0].partition)) > Some(&run[0].offset.0)
+    })
+}
+
+/// Moves the partitions to the offsets that the sink has stored, or else to the group's.
+async fn open(task: &Task, consumer: &Consumer, delivery: &mut Delivery<'_>) -> Result<()> {
+    let owned = consumer.assignment();
     if owned.is_empty() {
         return Ok(());
     }
-    let names = Vec::from_iter(owned.iter().map(|it| (it.topic.to_string(), it.partition)));
-    let mut stored = delivery.sink.open(&names).await?;
-    stored.retain(|name, _| owned.contains(&partition(name)));
-    for (name, offset) in &stored {
-        consumer.seek(&partition(name), Offset(*offset)).map_err(Error::retriable)?;
+    let topics = owned.iter().map(|it| it.topic.to_string()).collect();
+    delivery.ids = TopicIds::look_up(&task.client, topics).await?;
+    let keys = Vec::from_iter(owned.iter().map(|it| delivery.ids.key(&it.topic, it.partition)));
+    let stored = delivery.sink.open(&keys).await?;
+    consumer.seek_to_committed().map_err(Error::retriable)?;
+    for (partition, key) in owned.iter().zip(&keys) {
+        if let Some(offset) = stored.get(key) {
+            consumer.seek(partition, Offset(*offset)).map_err(Error::retriable)?;
+        }
     }
-    records.retain(|it| !stored.contains_key(&(it.topic.to_string(), it.partition)));
     Ok(())
 }

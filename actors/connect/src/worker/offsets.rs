@@ -14,6 +14,7 @@ use super::Worker;
 use super::handle::Reply;
 use super::shared::Shared;
 use crate::plugin::Code;
+use crate::sink::TopicIds;
 use crate::source::offsets;
 use crate::status::Monitor;
 use crate::task::Task;
@@ -85,6 +86,9 @@ impl Worker {
                 changes.map(parse).map_or(Ok(None), |it: Result<_>| it.map(Some))?;
             // The group goes first, because it refuses the change while a task is still a member.
             alter_group(&task, changes.as_ref()).await?;
+            let topics = changes.iter().flatten().map(|((topic, _), _)| topic.clone()).collect();
+            let ids = TopicIds::look_up(&task.client, topics).await?;
+            let changes = changes.map(|it| ids.qualify(&it));
             let altered = alter_offsets(&task.config, changes.as_ref()).await;
             altered.map_err(|error| Error::retriable(task.config.scrub(&error)))
         };

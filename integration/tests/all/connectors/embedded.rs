@@ -91,11 +91,26 @@ async fn each_row_arrives_once() {
     worker.put("in", [("connector.class", "Rows")]).await.unwrap();
     let sink = [("connector.class", "Table"), ("topics", "rows"), ("errors.tolerance", "all")];
     worker.put("out", sink).await.unwrap();
+    let expected = Vec::from_iter((0..ROWS).filter(|id| id % 13 != 0));
+    until(&worker, |it| it.tasks[0].skipped == 4).await;
+    assert_eq!(TABLE.lock().0, expected);
+
+    // The stored offset says nothing about a new topic of the same name.
+    worker.set_state("out", State::Stopped).await.unwrap();
+    until(&worker, |it| it.state == State::Stopped).await;
+    engine.admin().delete_topic("rows").await.unwrap();
+    TABLE.lock().1.values_mut().for_each(|offset| *offset = 5);
+    worker.put("again", [("connector.class", "Rows")]).await.unwrap();
+    worker.set_state("out", State::Running).await.unwrap();
+    until(&worker, |it| it.tasks[0].skipped == 4).await;
+    assert_eq!(TABLE.lock().0, expected.repeat(2));
+    engine.stop().await;
+}
+
+async fn until(worker: &Worker, holds: fn(&ConnectorStatus) -> bool) {
     let started = std::time::Instant::now();
-    while worker.status("out").await.unwrap().tasks[0].skipped < 4 {
+    while !holds(&worker.status("out").await.unwrap()) {
         assert!(started.elapsed() < WAIT, "{:?}", worker.connectors().await);
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    assert_eq!(TABLE.lock().0, Vec::from_iter((0..ROWS).filter(|id| id % 13 != 0)));
-    engine.stop().await;
 }

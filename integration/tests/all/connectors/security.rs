@@ -29,6 +29,8 @@ fn a_password_reaches_only_its_server() {
     rest.create("web", &created["config"]);
     let copy = with(created["config"].clone(), json!({"name": "copy"}));
     assert_eq!(rest.call("PUT", "/connectors/copy/config", &copy).0, 400);
+    let elsewhere = json!({"http.url": "http://127.0.0.1:1"});
+    assert_eq!(rest.call("PATCH", "/connectors/web/config", &elsewhere).0, 400);
     let cluster = "configs --entity-type brokers --entity-default";
     command_output(&format!("{cluster} --alter --add-config ottla.connect.secret=x"), &bootstrap);
     let first_log = broker.log();

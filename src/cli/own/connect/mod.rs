@@ -203,6 +203,7 @@ fn postgres(url: &str, tables: &[String], name: Option<&str>) -> Result<Properti
         ("slot.name", &slot),
         ("publication.name", &slot),
         ("publication.autocreate.mode", "filtered"),
+        ("skipped.operations", "none"),
         ("decimal.handling.mode", "string"),
         ("time.precision.mode", "isostring"),
         ("interval.handling.mode", "string"),

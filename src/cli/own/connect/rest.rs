@@ -17,13 +17,13 @@ const TIMEOUT: Duration = Duration::from_secs(130);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Options {
-    /// A broker's ottla.http.listener, or a worker [default: OTTLA_HTTP_URL, else local port 8081]
+    /// A broker's ottla.http.listener, or a worker [default: CONNECT_URL, else local port 8081]
     #[arg(long, global = true)]
     url: Option<String>,
-    /// The login; OTTLA_HTTP_PASSWORD may hold the password, or OTTLA_HTTP_TOKEN an OAuth token
+    /// The login; CONNECT_PASSWORD may hold the password, or CONNECT_TOKEN an OAuth token
     #[arg(long, global = true, value_name = "NAME[:PASSWORD]")]
     user: Option<String>,
-    /// A properties file with the ssl.* settings for https
+    /// A properties file with the ssl.* settings and the login for https
     #[arg(long, global = true, value_name = "FILE")]
     command_config: Option<String>,
 }
@@ -52,10 +52,23 @@ fn default_url() -> Result<String, String> {
     }
 }
 
+/// `NAME:PASSWORD` from a client's properties, in Java's form or librdkafka's.
+fn sasl_login(file: &ottla_client::Properties) -> Option<String> {
+    let option = |name: &str| -> Option<String> {
+        let Some(jaas) = file.get("sasl.jaas.config") else {
+            return file.get(&format!("sasl.{name}")).map(str::to_owned);
+        };
+        let pattern =
+            regex_lite::Regex::new(&format!(r#"\s{name}\s*=\s*("(?:[^"\\]|\\.)*")"#)).ok()?;
+        serde_json::from_str(pattern.captures(jaas)?.get(1)?.as_str()).ok()
+    };
+    Some(format!("{}:{}", option("username")?, option("password")?))
+}
+
 impl Rest {
     pub(super) fn new(options: &Options) -> Result<Self, String> {
         let url =
-            options.url.clone().or(env::var("OTTLA_HTTP_URL").ok()).map_or_else(default_url, Ok)?;
+            options.url.clone().or(env::var("CONNECT_URL").ok()).map_or_else(default_url, Ok)?;
         let url = if url.contains("://") { url } else { format!("http://{url}") };
         let file =
             options.command_config.as_deref().map(ottla_client::Properties::file).transpose();
@@ -65,14 +78,16 @@ impl Rest {
             Some((key.to_owned(), ottla_sasl::Secret::new(file.get(key)?)))
         }));
         let endpoint = HttpEndpoint::new("--url", &url, &tls).map_err(|error| error.to_string())?;
-        let basic = options.user.clone().map(|mut login| {
+        let login =
+            options.user.clone().or(sasl_login(&file).filter(|_| url.starts_with("https:")));
+        let basic = login.map(|mut login| {
             if !login.contains(':') {
-                login = format!("{login}:{}", env::var("OTTLA_HTTP_PASSWORD").unwrap_or_default());
+                login = format!("{login}:{}", env::var("CONNECT_PASSWORD").unwrap_or_default());
             }
             format!("Basic {}", BASE64_STANDARD.encode(login))
         });
         let authorization =
-            basic.or(env::var("OTTLA_HTTP_TOKEN").ok().map(|it| format!("Bearer {it}")));
+            basic.or(env::var("CONNECT_TOKEN").ok().map(|it| format!("Bearer {it}")));
         Ok(Self { url, endpoint: endpoint.with_timeout(TIMEOUT), authorization })
     }
 

@@ -96,8 +96,7 @@ async fn summary(rest: &Rest, name: &str, mut status: Value) -> Outcome {
         let TaskStatus { id, worker_id, records, skipped, .. } = &task;
         let place = if worker_id.is_empty() { "no worker" } else { worker_id };
         let state = text(&json!(task.state));
-        lines +=
-            &format!("  Task {id} on {place}: {state}, {records} records, {skipped} skipped\n");
+        lines += &format!("  Task {id} on {place}: {state}, {records} copied, {skipped} skipped\n");
         lines.extend(note(&task).map(|note| format!("    {note}\n")));
     }
     status["topics"] = rest.get(&path_of(name, "/topics")).await?[name]["topics"].clone();
