@@ -99,7 +99,7 @@ async fn session(
 /// Creates one of the worker's topics, or checks that it loses nothing to retention.
 async fn create_topic(shared: &Shared, kind: &str, name: &str) -> Result<()> {
     let admin = shared.client.admin().await?;
-    let brokers = admin.describe_cluster().await.map_err(Error::of_client)?.brokers.len();
+    let brokers = admin.describe_cluster_with(true).await.map_err(Error::of_client)?.brokers.len();
     let mut topic =
         NewTopic { replication_factor: brokers.clamp(1, 3) as i16, ..NewTopic::new(name, 1) };
     // Every start reads these topics whole, so they are compacted early.
