@@ -81,9 +81,10 @@ impl Api {
     fn resource(&self, routes: &[&Route]) -> Resource {
         let mut resource = web::resource(routes.first().map_or("", |route| route.path));
         for route in routes {
-            let (state, rules) = (Arc::clone(&self.0), route.rules);
-            let guard =
-                from_fn(move |request, next| guard(Arc::clone(&state), rules, request, next));
+            let (state, rules) = (Arc::clone(&self.0), route.rules.clone());
+            let guard = from_fn(move |request, next| {
+                guard(Arc::clone(&state), rules.clone(), request, next)
+            });
             resource = resource.route((route.handler)().method(route.method.clone()).wrap(guard));
         }
         let methods = routes.iter().map(|it| it.method.as_str()).collect::<Vec<_>>().join(", ");

@@ -31,18 +31,18 @@ pub(crate) async fn guard(
     // The console's files take no memory, and strangers must not use up the limit.
     let unsent =
         if rules.access == Access::Public { Unsent::default() } else { state.unsent.clone() };
-    let mut response = match admit(state, rules, request.request()).await {
+    let mut response = match admit(state, &rules, request.request()).await {
         Ok(()) => next.call(request).await?,
         Err(error) => request.into_response(error.error_response()),
     };
     if rules.is_audited && response.status().is_success() {
         audit(response.request());
     }
-    add_headers(&mut response, rules);
+    add_headers(&mut response, &rules);
     Ok(response.map_body(|_, body| unsent.count(body)))
 }
 
-async fn admit(state: Arc<State>, rules: Rules, request: &HttpRequest) -> ApiResult<()> {
+async fn admit(state: Arc<State>, rules: &Rules, request: &HttpRequest) -> ApiResult<()> {
     if request.path().len() > MAX_PATH_BYTES {
         return Err(ApiError::new(414, format!("the path exceeds {MAX_PATH_BYTES} bytes")));
     }
@@ -71,7 +71,16 @@ async fn admit(state: Arc<State>, rules: Rules, request: &HttpRequest) -> ApiRes
         Access::Public | Access::Checked(_) | Access::Filtered(_) => {}
     }
     request.extensions_mut().insert(caller);
-    Ok(())
+    rules.parameters.as_ref().map_or(Ok(()), |known| check_query(request, known))
+}
+
+fn check_query(request: &HttpRequest, known: &[String]) -> ApiResult<()> {
+    let mut names = request.query_string().split('&').filter_map(|pair| pair.split('=').next());
+    let unknown = names.find(|name| !name.is_empty() && known.iter().all(|it| it != name));
+    unknown.map_or(Ok(()), |name| {
+        let known = known.join(", ");
+        Err(ApiError::bad_request(format!("unknown query parameter {name}; known: [{known}]")))
+    })
 }
 
 /// Logs who has made a request.
@@ -82,7 +91,7 @@ pub(crate) fn audit(request: &HttpRequest) {
     }
 }
 
-fn add_headers(response: &mut ServiceResponse, rules: Rules) {
+fn add_headers(response: &mut ServiceResponse, rules: &Rules) {
     // A challenge would make a browser show its own login dialog over the console's.
     let sent = response.request().headers();
     let is_script = sent.contains_key("x-requested-with")

@@ -56,8 +56,10 @@ pub(crate) fn describe<T: ToSchema>(components: &mut Components) -> RefOr<Schema
 }
 
 /// What the guard applies to a route's requests.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(crate) struct Rules {
+    /// The only query parameters that are accepted, if the route is strict.
+    pub(crate) parameters: Option<Arc<[String]>>,
     pub(crate) access: Access,
     /// Whether the route works in read-only mode.
     pub(crate) is_safe: bool,
@@ -106,7 +108,8 @@ impl Route {
         handler: Arc<dyn Fn() -> actix_web::Route + Send + Sync>,
     ) -> Self {
         let is_safe = method == Method::GET;
-        let rules = Rules { access, is_safe, is_audited: !is_safe, media_type: None };
+        let rules =
+            Rules { parameters: None, access, is_safe, is_audited: !is_safe, media_type: None };
         let (queries, body, returns, example) = Default::default();
         Self { method, path, summary, rules, handler, queries, body, returns, example }
     }
@@ -114,6 +117,13 @@ impl Route {
     /// Adds query parameters to the description.
     pub fn query<Q: IntoParams>(mut self) -> Self {
         self.queries.push(|| Q::into_params(|| Some(ParameterIn::Query)));
+        self
+    }
+
+    /// Rejects query parameters other than those described so far.
+    pub(crate) fn strict(mut self) -> Self {
+        let described = self.queries.iter().flat_map(|query| query());
+        self.rules.parameters = Some(described.map(|parameter| parameter.name).collect());
         self
     }
 

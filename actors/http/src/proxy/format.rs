@@ -89,8 +89,11 @@ impl Embedded {
         let max_bytes = max_bytes.and_then(|it| it.try_into().ok()).unwrap_or(usize::MAX);
         let (mut decoded, mut bytes) = (Vec::new(), 0);
         for record in records {
-            bytes += record.key.iter().chain(&record.value).map(|it| it.len()).sum::<usize>();
-            match self.decode(decoder, record) {
+            let next = self.decode(decoder, record);
+            // Decoded sizes count, because a few bytes of Avro can stand for megabytes of JSON.
+            let parts = next.iter().flat_map(|it| it.key.iter().chain(&it.value));
+            bytes += parts.map(|json| json.get().len()).sum::<usize>();
+            match next {
                 first if decoded.is_empty() => decoded.push(first?),
                 Ok(next) if bytes <= max_bytes.min(MAX_RESPONSE_BYTES) => decoded.push(next),
                 _ => break,

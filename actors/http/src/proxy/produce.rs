@@ -140,9 +140,9 @@ impl ProxyProduce {
                 topic: encoder.topic.clone(),
                 partition: partition.or(input.partition),
                 timestamp: None,
-                key: keys.encode(input.key)?,
-                value: values.encode(input.value)?,
-                headers: encode_headers(input.headers)?,
+                key: keys.encode(input.key, encoder)?,
+                value: values.encode(input.value, encoder)?,
+                headers: encode_headers(input.headers, encoder)?,
             })
         })?;
         Ok((records, [keys, values].map(|codec| codec.schema.map(|(id, _)| id))))
@@ -157,13 +157,17 @@ pub(super) struct Codec {
 }
 
 impl Codec {
-    pub(super) fn encode(&self, json: Option<Json>) -> ApiResult<Option<Bytes>> {
+    pub(super) fn encode(
+        &self,
+        json: Option<Json>,
+        encoder: &mut Encoder,
+    ) -> ApiResult<Option<Bytes>> {
         let (Some(json), part) = (json, self.part) else { return Ok(None) };
         let encoded = match (&self.schema, self.format) {
-            (Some((id, schema)), _) => schema
-                .encode(*id, &parse(json.get())?, JsonStyle::Avro, None)
-                .map(Bytes::from)
-                .map_err(invalid),
+            (Some((id, schema)), _) => {
+                let value = parse(json.get())?;
+                encoder.within_limit(|| schema.encode(*id, &value, JsonStyle::Avro, None))
+            }
             (None, Embedded::Json) => Ok(compact(json.get()).into()),
             (None, Embedded::Text) => parse::<String>(json.get()).map(Bytes::from),
             (None, Embedded::Binary) => parse(json.get())
@@ -189,10 +193,14 @@ fn compact(json: &str) -> Vec<u8> {
     json.bytes().filter(is_kept).collect()
 }
 
-pub(super) fn encode_headers(headers: Option<Vec<HeaderInput>>) -> ApiResult<Vec<Header>> {
+pub(super) fn encode_headers(
+    headers: Option<Vec<HeaderInput>>,
+    encoder: &mut Encoder,
+) -> ApiResult<Vec<Header>> {
     let codec = Codec { part: Part::Value, format: Embedded::Binary, schema: None };
     let encode = |HeaderInput { name, value }| {
-        let value = codec.encode(value).map_err(|error| error.at(format!("header {name}")))?;
+        let value =
+            codec.encode(value, encoder).map_err(|error| error.at(format!("header {name}")))?;
         Ok(Header { key: name.into(), value })
     };
     headers.into_iter().flatten().map(encode).collect()

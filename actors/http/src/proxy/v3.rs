@@ -104,7 +104,7 @@ impl StreamedData {
             choice.filter(|_| self.data.is_some()).map(|it| encoder.schema(it)).transpose()?;
         let format = schema.as_ref().map(|(_, it)| Embedded::Schema(it.format())).or(format);
         let codec = Codec { part, format: format.unwrap_or(Embedded::Binary), schema };
-        let bytes = codec.encode(self.data)?;
+        let bytes = codec.encode(self.data, encoder)?;
         let size = bytes.as_ref().map_or(0, Bytes::len);
         let described = &mut result[part.to_string()];
         *described = json!({"type": codec.format.name().to_ascii_uppercase(), "size": size});
@@ -130,7 +130,7 @@ fn encode(json: &str, encoder: &mut Encoder, partitions: i32) -> ApiResult<(NewR
         data.map_or(Ok(None), |it| it.encode(part, encoder, &mut result))
     };
     let (key, value) = (data(input.key, Part::Key)?, data(input.value, Part::Value)?);
-    let headers = encode_headers(input.headers)?;
+    let headers = encode_headers(input.headers, encoder)?;
     Ok((NewRecord { topic, partition, timestamp, key, value, headers }, result))
 }
 

@@ -1,6 +1,7 @@
 //! Turns keys, values and headers into text, so that no JSON parser on the way rounds a number.
 
 use std::borrow::Cow;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use base64::Engine;
@@ -19,7 +20,11 @@ use utoipa::{IntoParams, ToSchema};
 use crate::{ApiError, ApiResult, Caller};
 
 /// Where the text of a key or a value is cut off in a list of records.
-pub(super) const PREVIEW_BYTES: usize = 64 << 10;
+const PREVIEW_BYTES: usize = 64 << 10;
+/// The same once the texts of a list have reached [`TEXT_BYTES`].
+const SHORT_PREVIEW_BYTES: usize = 1 << 10;
+/// How much text is decoded at a time. A few stored bytes can stand for megabytes of JSON.
+const TEXT_BYTES: usize = 8 << 20;
 /// Each unknown schema id costs a round trip, and binary data can look like any number of them.
 const MAX_UNKNOWN_IDS: usize = 256;
 
@@ -100,10 +105,17 @@ pub(crate) struct Record {
     pub(super) headers: Vec<RecordHeader>,
 }
 
+impl Record {
+    fn text_bytes(&self) -> usize {
+        self.key.iter().chain(&self.value).map(|data| data.text.len()).sum()
+    }
+}
+
 /// How much of a record is shown.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Detail {
-    Preview,
+    /// At most this many bytes of each text.
+    Preview(usize),
     /// The whole text, and the bytes too unless the text determines them.
     Exact,
 }
@@ -154,6 +166,31 @@ impl Decoder {
         Ok(Self { formats, registry, runtime, schemas: Mutex::default() })
     }
 
+    /// Decodes all records, with their texts cut off.
+    pub(super) fn previews(&self, records: &[ConsumerRecord]) -> Vec<Record> {
+        let mut bytes = 0;
+        let previews = records.iter().map(|record| {
+            let most = if bytes < TEXT_BYTES { PREVIEW_BYTES } else { SHORT_PREVIEW_BYTES };
+            let preview = self.record(record, Detail::Preview(most));
+            bytes += preview.text_bytes();
+            preview
+        });
+        previews.collect()
+    }
+
+    /// Removes as many of the first records as fit in memory, and decodes them whole.
+    pub(super) fn take_exact(&self, records: &mut VecDeque<ConsumerRecord>) -> Vec<Record> {
+        let (mut decoded, mut bytes) = (Vec::new(), 0);
+        while bytes < TEXT_BYTES
+            && let Some(record) = records.pop_front()
+        {
+            let record = self.record(&record, Detail::Exact);
+            bytes += record.text_bytes();
+            decoded.push(record);
+        }
+        decoded
+    }
+
     pub(super) fn record(&self, record: &ConsumerRecord, detail: Detail) -> Record {
         let data = |part| {
             let mut data = self.data(field(record, part)?, self.decode(record, part)?, detail);
@@ -186,7 +223,7 @@ impl Decoder {
         let Decoded { text, error, .. } = decoded;
         let is_lossy = format != DataFormat::Hex && text.as_bytes() != bytes;
         let has_bytes = self.formats.raw || detail == Detail::Exact && is_lossy;
-        let most = if detail == Detail::Preview { PREVIEW_BYTES } else { usize::MAX };
+        let most = if let Detail::Preview(most) = detail { most } else { usize::MAX };
         Data {
             format,
             truncated: text.len() > most,

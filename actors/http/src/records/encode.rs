@@ -8,15 +8,17 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use ottla_client::{Header, NewRecord};
-use ottla_registry::{Definition, JsonStyle, Part, Registry, Schema};
+use ottla_registry::{Definition, JsonStyle, Part, Registry, Schema, SchemaError};
 use ottla_wire::base::HashMap;
 use serde::de::{self, IgnoredAny};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use tokio::runtime::Handle;
+use tokio::sync::OwnedSemaphorePermit;
 use utoipa::ToSchema;
 
 use super::decode::DataFormat;
+use crate::body::check_size;
 use crate::{ApiError, ApiResult, Caller};
 
 /// The most records in one request. An empty one takes a hundred times its size in memory.
@@ -79,15 +81,37 @@ pub(crate) enum SchemaChoice {
 /// The encoder of one request. Its methods may wait for the registry, so they run on workers.
 pub(crate) struct Encoder {
     pub(crate) topic: String,
+    caller: Caller,
+    /// The bytes that schemas have produced so far.
+    encoded_bytes: usize,
     registry: Registry,
     runtime: Handle,
     schemas: HashMap<SchemaChoice, (i32, Arc<Schema>)>,
 }
 
+/// Bytes that count against the budget of all bodies until they are dropped.
+struct Counted {
+    bytes: Vec<u8>,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
 impl Encoder {
     pub(crate) fn new(caller: &Caller, topic: &str) -> ApiResult<Self> {
         let (registry, runtime) = (caller.registry()?, Handle::current());
-        Ok(Self { topic: topic.to_owned(), registry, runtime, schemas: HashMap::default() })
+        Ok(Self {
+            topic: topic.to_owned(),
+            caller: caller.clone(),
+            encoded_bytes: 0,
+            registry,
+            runtime,
+            schemas: HashMap::default(),
+        })
     }
 
     pub(super) fn record(&mut self, input: RecordInput) -> ApiResult<NewRecord> {
@@ -131,8 +155,22 @@ impl Encoder {
         let subject = data.subject.unwrap_or_else(|| part.subject(&self.topic));
         let choice = data.schema_id.map_or(SchemaChoice::Version(subject, None), SchemaChoice::Id);
         let ((id, schema), message) = (self.schema(choice)?, data.message.as_deref());
-        let encoded = schema.encode(id, &parse(&data.text)?, JsonStyle::Plain, message);
-        encoded.map(Bytes::from).map_err(invalid)
+        let value = parse(&data.text)?;
+        self.within_limit(|| schema.encode(id, &value, JsonStyle::Plain, message))
+    }
+
+    /// Counts what `encode` returns like a body, because a schema's defaults can make it far larger
+    /// than its JSON.
+    pub(crate) fn within_limit(
+        &mut self,
+        encode: impl FnOnce() -> Result<Vec<u8>, SchemaError>,
+    ) -> ApiResult<Bytes> {
+        let limit = self.caller.options().max_body_bytes;
+        check_size(self.encoded_bytes, limit).map_err(|error| error.at("once encoded"))?;
+        let bytes = encode().map_err(invalid)?;
+        self.encoded_bytes += bytes.len();
+        let permit = self.caller.state.body_bytes.take(bytes.len())?;
+        Ok(Bytes::from_owner(Counted { bytes, _permit: permit }))
     }
 
     /// A schema and its id.

@@ -1,19 +1,20 @@
 //! Export and import of records: JSON Lines keeps every byte, and CSV is for spreadsheets.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use actix_web::http::header::ContentDisposition;
 use actix_web::{HttpRequest, HttpResponse, web};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use ottla_client::NewRecord;
+use ottla_client::{ConsumerRecord, NewRecord};
 use ottla_wire::record::EXPECTED_OFFSET_HEADER;
 use serde::Deserialize;
 use serde_json::value::to_raw_value;
 use serde_json::{Value, json};
 use utoipa::{IntoParams, ToSchema};
 
-use super::decode::{Data, Detail, Record};
+use super::decode::{Data, Record};
 use super::encode::{Encoder, Json, RecordInput, invalid, parse, push_bounded};
 use super::filter::Filter;
 use super::scan::{Order, Scan, Selection};
@@ -69,19 +70,8 @@ pub(super) async fn export(
     scan.source.require_online()?;
     audit(&request);
     let (format, limit) = (options.format, selection.limit.unwrap_or(usize::MAX));
-    let pages =
-        stream::try_unfold((caller, scan, limit), move |(caller, mut scan, left)| async move {
-            if left == 0 || scan.cursor().is_none() {
-                return ApiResult::Ok(None);
-            }
-            let page = scan.next_page(left.min(2000), Selection::default().deadline()?).await?;
-            let (filter, left) = (Arc::clone(&scan.filter), left - page.len());
-            let write = move || {
-                format.write(page.iter().map(|it| filter.decoder.record(it, Detail::Exact)))
-            };
-            let bytes = caller.compute(write).await?.map_err(ApiError::internal)?;
-            Ok(Some((Bytes::from(bytes), (caller, scan, left))))
-        });
+    let export = Export { caller, scan, format, left: limit, page: VecDeque::new() };
+    let pages = stream::try_unfold(export, Export::next_chunk);
     // An error closes the connection without the last chunk, so the download fails visibly.
     let pages = pages.inspect_err(|error| tracing::warn!(%error, "export failed"));
     let (head, extension, media_type) = match format {
@@ -92,6 +82,34 @@ pub(super) async fn export(
         .content_type(media_type)
         .insert_header(ContentDisposition::attachment(format!("{topic}.{extension}")))
         .streaming(stream::iter([Ok(Bytes::from(head))]).chain(pages)))
+}
+
+struct Export {
+    caller: Caller,
+    scan: Scan,
+    format: FileFormat,
+    /// How many more records may be read.
+    left: usize,
+    /// The records that are read and not yet sent.
+    page: VecDeque<ConsumerRecord>,
+}
+
+impl Export {
+    async fn next_chunk(mut self) -> ApiResult<Option<(Bytes, Self)>> {
+        if self.page.is_empty() {
+            if self.left == 0 || self.scan.cursor().is_none() {
+                return Ok(None);
+            }
+            let deadline = Selection::default().deadline()?;
+            self.page = self.scan.next_page(self.left.min(2000), deadline).await?.into();
+            self.left -= self.page.len();
+        }
+        let (filter, format) = (Arc::clone(&self.scan.filter), self.format);
+        let mut page = std::mem::take(&mut self.page);
+        let write = move || (format.write(filter.decoder.take_exact(&mut page)), page);
+        let (bytes, page) = self.caller.compute(write).await?;
+        Ok(Some((bytes.map_err(ApiError::internal)?.into(), Self { page, ..self })))
+    }
 }
 
 pub(super) async fn import(
@@ -107,7 +125,7 @@ pub(super) async fn import(
 }
 
 impl FileFormat {
-    fn write(self, records: impl Iterator<Item = Record>) -> std::io::Result<Vec<u8>> {
+    fn write(self, records: Vec<Record>) -> std::io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         match self {
             Self::Jsonl => {

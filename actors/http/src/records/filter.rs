@@ -32,6 +32,8 @@ pub(crate) struct Criteria {
     pub(crate) key: String,
     /// A CEL expression over `key`, `value`, `headers`, `partition`, `offset` and `timestamp`.
     pub(crate) filter: String,
+    /// `read_committed`, the default, or `read_uncommitted`.
+    pub(crate) isolation: Option<String>,
 }
 
 /// The criteria and the decoder of a request.
@@ -39,6 +41,7 @@ pub(crate) struct Filter {
     pub(crate) decoder: Decoder,
     /// Empty for all partitions.
     pub(super) partitions: Vec<i32>,
+    pub(super) isolation: Option<String>,
     key: String,
     text: Option<Finder<'static>>,
     expression: Option<Expression>,
@@ -48,12 +51,13 @@ pub(crate) struct Filter {
 
 impl Filter {
     pub(crate) fn new(criteria: Criteria, decoder: Decoder) -> ApiResult<Self> {
-        let Criteria { partition, contains, key, filter } = criteria;
+        let Criteria { partition, contains, key, filter, isolation } = criteria;
         let partitions = partition.split_terminator(',').map(|it| it.trim().parse::<i32>());
         let partitions: Result<_, _> = partitions.collect();
         Ok(Self {
             decoder,
             partitions: partitions.map_err(|error| ApiError::bad_request(error).at("partition"))?,
+            isolation,
             key,
             text: (!contains.is_empty()).then(|| Finder::new(&contains).into_owned()),
             expression: (!filter.trim().is_empty())

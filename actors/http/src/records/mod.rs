@@ -32,7 +32,7 @@ pub(crate) fn routes() -> Vec<Route> {
     let records = "/api/topics/{topic}/records";
     let one = "/api/topics/{topic}/partitions/{partition}/records/{offset}";
     let copies = "Copies records or returns dead letters; needs Write on their destinations too";
-    vec![
+    let routes = [
         searching(Route::get(records, read, "Reads or searches records", search::page))
             .returns::<search::RecordPage>(),
         Route::post(records, write, "Writes records", write::produce)
@@ -53,5 +53,7 @@ pub(crate) fn routes() -> Vec<Route> {
             .query::<files::ExportOptions>(),
         Route::post("/api/topics/{topic}/import", write, "Writes a file's records", files::import)
             .query::<files::ImportOptions>(),
-    ]
+    ];
+    // An ignored typo in a criterion would select, and perhaps copy, a whole topic.
+    routes.map(Route::strict).into()
 }

@@ -54,8 +54,6 @@ pub(crate) struct Selection {
     pub(crate) until: Option<i64>,
     /// Considers only the last record of each key in its partition.
     pub(crate) latest: bool,
-    /// `read_committed`, the default, or `read_uncommitted`.
-    pub(crate) isolation: Option<String>,
     /// Continues after the response that had this cursor.
     pub(crate) cursor: String,
     /// When to stop with a cursor: 5,000 by default, and at most 30,000.
@@ -90,7 +88,7 @@ pub(crate) fn unknown_partition(topic: &str, partition: i32) -> ApiError {
 pub(crate) struct Source {
     admin: Admin,
     topic: String,
-    isolation: IsolationLevel,
+    pub(super) isolation: IsolationLevel,
     pub(super) online: Vec<i32>,
     pub(super) offline: Vec<i32>,
 }
@@ -272,7 +270,7 @@ impl Scan {
         let permit = caller.state.searches.take(1)?;
         let is_backward = selection.order.unwrap_or(order) == Order::Newest;
         let cursor = parse_cursor(&selection.cursor)?;
-        let isolation = selection.isolation.as_deref();
+        let isolation = filter.isolation.as_deref();
         let source = Source::open(caller, topic, &filter.partitions, isolation).await?;
         let ranges = source.ranges(selection).await?;
         let capacity = (MATCH_BYTES / ranges.len().max(1)).min(PAGE_BYTES / 2);

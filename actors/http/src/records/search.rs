@@ -51,8 +51,7 @@ pub(super) async fn page(
     };
     let offline = scan.source.require_online().err().map(|error| error.message);
     let warnings = offline.into_iter().chain(filter.warning.get().cloned()).collect();
-    let decode =
-        move || found.iter().map(|it| filter.decoder.record(it, Detail::Preview)).collect();
+    let decode = move || filter.decoder.previews(&found);
     Ok(web::Json(RecordPage {
         records: caller.compute(decode).await?,
         cursor,

@@ -13,7 +13,6 @@ use serde_json::json;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
-use super::decode::Detail;
 use super::filter::Filter;
 use super::scan::Source;
 use crate::origin::header;
@@ -66,9 +65,11 @@ impl Tail {
         resumed: &BTreeMap<i32, i64>,
     ) -> ApiResult<Self> {
         let permit = caller.state.tails.take(1)?;
-        let source = Source::open(&caller, topic, &filter.partitions, None).await?;
+        let source =
+            Source::open(&caller, topic, &filter.partitions, filter.isolation.as_deref()).await?;
         let mut positions = source.offsets(OffsetSpec::Latest).await?;
         let mut config = caller.client().consumer_config(None);
+        config.fetching.isolation = source.isolation;
         config.fetching.max_bytes = BUFFER_BYTES;
         config.fetching.buffer_bytes = BUFFER_BYTES as usize;
         let consumer = Consumer::start(config)?;
@@ -87,7 +88,7 @@ impl Tail {
     }
 
     async fn next_events(&mut self) -> ApiResult<String> {
-        let (began, mut events) = (Instant::now(), Vec::new());
+        let (began, mut events) = (Instant::now(), Vec::<String>::new());
         self.filter.decoder.forget_failures();
         while events.is_empty()
             && let Some(left) = HEARTBEAT.checked_sub(began.elapsed())
@@ -95,14 +96,14 @@ impl Tail {
             let (records, filter) = (self.consumer.poll(left).await?, Arc::clone(&self.filter));
             self.positions.extend(records.iter().map(|it| (it.partition, it.offset.0 + 1)));
             let examine = move || {
-                let matches = filter.matcher();
-                for record in records.iter().filter(|it| filter.has_key(it)) {
-                    if matches(record)? {
-                        let record = filter.decoder.record(record, Detail::Preview);
-                        events.push(format!("data: {}\n", json!(record)));
+                let (matches, mut found) = (filter.matcher(), Vec::new());
+                for record in records {
+                    if filter.has_key(&record) && matches(&record)? {
+                        found.push(record);
                     }
                 }
-                ApiResult::Ok(events)
+                let previews = filter.decoder.previews(&found);
+                ApiResult::Ok(previews.iter().map(|it| format!("data: {}\n", json!(it))).collect())
             };
             events = self.caller.compute(examine).await??;
         }

@@ -119,6 +119,10 @@ fn dead_letters_return_to_their_topic_and_a_tail_sees_them() {
         assert_eq!(data.next(), Some(json!({})));
         data
     };
+    for query in ["dry_run=true", "contain=a"] {
+        let mistaken = http.post(&format!("/api/topics/t/resend?{query}"), &json!({}));
+        assert_refused(mistaken, 400, "unknown query parameter");
+    }
     let live = tail(&http);
     for dry_run in [true, false] {
         let done =
@@ -151,4 +155,28 @@ fn tails_are_limited_and_end_with_their_connections() {
     assert_refused(http.get("/api/topics/t/tail"), 429, "64 tails");
     drop(tails);
     wait_for("a free place", LIMIT, open);
+}
+
+#[test]
+fn limits_count_what_a_schema_makes_of_small_records() {
+    let broker = options().set("ottla.http.max.body.bytes", 200_000).start();
+    let media_type = "application/vnd.kafka.avro.v2+json";
+    let http = broker.http().header("Content-Type", media_type).header("Accept", media_type);
+    let produce = |topic: &str, field: Value| {
+        let schema = json!({"type": "record", "name": "A", "fields": [field]}).to_string();
+        let records = vec![json!({"value": {}}); 300];
+        http.post(&format!("/topics/{topic}"), &json!({"value_schema": schema, "records": records}))
+    };
+    let long = "a".repeat(30_000);
+    let with_default = json!({"name": "a", "type": "string", "default": long});
+    assert_refused(produce("s", with_default), 413, "once encoded");
+
+    produce("t", json!({"name": long, "type": "int", "default": 0})).ok();
+    assert_eq!(
+        http.get("/topics/t/partitions/0/records?max_bytes=50000").ok().as_array().unwrap().len(),
+        1
+    );
+    assert_eq!(search(&http, "t", "limit=300&timeout_ms=30000")[299]["value"]["truncated"], true);
+    let export = http.get("/api/topics/t/export").body;
+    assert_eq!(export.lines().filter(|line| line.len() > long.len()).count(), 300);
 }
