@@ -76,7 +76,8 @@ impl Registry {
     }
 
     /// Like [`remote`](Self::remote), from the properties `schema.registry.url`,
-    /// `schema.registry.ssl.*`, `basic.auth.user.info` and `bearer.auth.token`. Others are ignored.
+    /// `schema.registry.ssl.*`, `basic.auth.user.info` and `bearer.auth.token`.
+    /// Without TLS properties of its own, it uses `ssl.truststore.*`. Others are ignored.
     ///
     /// # Errors
     /// The URL is missing or invalid, or a key store cannot be read.

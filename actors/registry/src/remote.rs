@@ -49,7 +49,12 @@ impl Remote {
                 Secret::new(*value),
             ))
         });
-        let tls: Vec<_> = tls.collect();
+        let mut tls: Vec<_> = tls.collect();
+        if tls.is_empty() {
+            // A broker's own registry has the certificate that its Kafka clients trust.
+            let shared = properties.iter().filter(|(key, _)| key.starts_with("ssl.truststore."));
+            tls.extend(shared.map(|(key, value)| ((*key).to_owned(), Secret::new(*value))));
+        }
         let servers = properties.get(URL).unwrap_or(&"").split(',').map(|url| {
             let Some((scheme @ ("http" | "https"), rest)) = url.trim().split_once("://") else {
                 return fail(BAD_REQUEST, format!("{URL} must start with http:// or https://"));

@@ -285,3 +285,25 @@ fn chains_of_references_neither_overflow_the_stack_nor_expand() {
     let tree = parse(Json, json!({"anyOf": [branch(1), branch(2)]}));
     assert!(tree.validate(&in_header(deep.as_bytes())).is_err());
 }
+
+#[test]
+fn small_inputs_cannot_multiply_the_work() {
+    let wrapped = |count, wrap: fn(Value) -> Value| {
+        let core = json!({"type": "object", "properties": {"a": {"$ref": "#"}}});
+        let mut schema = (0..count).fold(core, |inner, _| wrap(inner));
+        schema["$schema"] = "https://json-schema.org/draft/2020-12/schema".into();
+        parse_with(Json, schema, &[])
+    };
+    let nullable = |it| json!({"oneOf": [it, {"type": "null"}]});
+    let closed = |it| json!({"allOf": [it], "unevaluatedProperties": false});
+    assert!(wrapped(28, closed).is_err());
+    for schema in [wrapped(27, nullable).unwrap(), wrapped(5, closed).unwrap()] {
+        for (depth, core) in [(4, "1"), (4, "{}"), (30, "1"), (30, "{}"), (120, "1")] {
+            let value = r#"{"a":"#.repeat(depth) + core + &"}".repeat(depth);
+            assert_eq!(schema.validate(&in_header(value.as_bytes())).is_ok(), core == "{}");
+        }
+    }
+    let item = record(json!([{"name": "n".repeat(20_000), "type": "null"}]));
+    let long_names = parse(Avro, json!({"type": "array", "items": item}));
+    assert!(long_names.decode(&in_header(&[100, 0]), JsonStyle::Plain).is_err());
+}

@@ -25,9 +25,9 @@ pub(super) async fn id(client: &Client) -> Result<Option<Uuid>, Error> {
     let topic = response.topics.first().ok_or(ClientError::NotKnown)?;
     match (ResponseError::try_from_code(topic.error_code), topic.partitions.len()) {
         (Some(ResponseError::UnknownTopicOrPartition), _) => Ok(None),
-        (Some(ResponseError::TopicAuthorizationFailed), _) => {
-            Err(Error::Config(format!("no right on the topic {NAME}: use the registry's URL")))
-        }
+        (Some(ResponseError::TopicAuthorizationFailed), _) => Err(Error::Config(format!(
+            "no right on the topic {NAME}: use --schema-registry or schema.registry.url"
+        ))),
         (Some(error), _) => Err(ClientError::Refused(error).into()),
         (None, count @ 2..) => Err(Error::Config(format!(
             "{NAME} has {count} partitions, so its records have no order: recreate it with one"

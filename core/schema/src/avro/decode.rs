@@ -19,6 +19,7 @@ struct Reader<'a, const PRINTS: bool> {
     rest: &'a [u8],
     /// Nulls and empty records take no bytes, so the input's length alone does not limit the work.
     values_left: usize,
+    max_output: usize,
     out: Vec<u8>,
 }
 
@@ -30,7 +31,8 @@ pub(super) fn read<const PRINTS: bool>(
 ) -> Result<Vec<u8>> {
     let out = Vec::with_capacity(if PRINTS { bytes.len() * 2 + 64 } else { 0 });
     let values_left = bytes.len() * 16 + 1024;
-    let mut reader = Reader::<PRINTS> { model, style, rest: bytes, values_left, out };
+    let max_output = MAX_JSON_BYTES.min(values_left * 32);
+    let mut reader = Reader::<PRINTS> { model, style, rest: bytes, values_left, max_output, out };
     match &model.root {
         // Confluent's serializers write a value of the schema "bytes" without its length.
         Type::Bytes(None) => reader.bytes(bytes.len(), None)?,
@@ -44,7 +46,7 @@ pub(super) fn read<const PRINTS: bool>(
 
 impl<'a, const PRINTS: bool> Reader<'a, PRINTS> {
     fn value(&mut self, kind: &Type, depth: usize) -> Result<()> {
-        if depth > MAX_VALUE_DEPTH || self.values_left == 0 || self.out.len() > MAX_JSON_BYTES {
+        if depth > MAX_VALUE_DEPTH || self.values_left == 0 || self.out.len() > self.max_output {
             return fail("the value nests too deeply or expands too much");
         }
         self.values_left -= 1;

@@ -16,22 +16,24 @@ use crate::{Import, SchemaError};
 
 /// How often the explanation of an invalid value may visit one part of it.
 const MAX_VISITS: usize = 100_000;
+/// How deeply validation may recurse, and the explanation, whose stack frames are larger.
+const MAX_RECURSION: usize = 1024;
+const MAX_EXPLAINED_RECURSION: usize = 128;
 
 pub(crate) struct JsonSchema {
     document: Document,
     validator: Validator,
-    /// See [`references::check`].
-    fan_out: usize,
+    growth: references::Growth,
 }
 
 impl JsonSchema {
     pub(crate) fn parse(text: &str, imports: &[Import]) -> Result<Self> {
         let document = Document::parse(text, imports)?;
-        let fan_out = references::check(&document)?;
+        let growth = references::check(&document)?;
         let options = jsonschema::options().with_draft(document.draft);
         let validator = options.with_retriever(document.imports.clone()).build(&document.json);
         let validator = validator.map_err(|error| at(error.instance_path().as_str(), &error))?;
-        Ok(Self { document, validator, fan_out })
+        Ok(Self { document, validator, growth })
     }
 
     pub(crate) fn title(&self) -> Result<&str> {
@@ -39,10 +41,17 @@ impl JsonSchema {
     }
 
     pub(crate) fn validate(&self, value: &Value) -> Result<()> {
+        let depth = document::depth(value);
+        let recursion = depth * self.growth.depth;
+        if recursion > MAX_RECURSION {
+            return fail("the value nests too deeply for this schema");
+        }
         if self.validator.is_valid(value) {
             return Ok(());
         }
-        if self.fan_out.saturating_pow(document::depth(value) as u32) > MAX_VISITS {
+        if recursion > MAX_EXPLAINED_RECURSION
+            || self.growth.fan_out.saturating_pow(depth as u32) > MAX_VISITS
+        {
             return fail("it does not match the schema");
         }
         // Errors reach logs, so they leave out the record's contents.
