@@ -85,6 +85,7 @@ const MODULES: [Layers; 5] = [
             "access",
             "client_quotas",
             "request_time",
+            "validation",
             "storage",
             "partition",
             "tls",
