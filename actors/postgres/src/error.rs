@@ -36,7 +36,11 @@ impl DbError {
             let found = body.split(|byte| *byte == 0).find_map(|it| it.strip_prefix(&[tag]));
             found.map(String::from_utf8_lossy)
         };
-        let code = field(b'C').unwrap_or_default();
+        let mut code = field(b'C').unwrap_or_default();
+        // Before version 16, bad hstore text counts as an internal error.
+        if code == "XX000" && field(b'F').is_some_and(|file| file == "hstore_io.c") {
+            code = "22P02".into();
+        }
         // The detail of a violated constraint repeats the whole row, which belongs in no log.
         let detail = field(b'D').filter(|_| code.starts_with('5'));
         let parts: Vec<_> = [field(b'M'), detail, field(b'H')].into_iter().flatten().collect();

@@ -170,6 +170,16 @@ impl Sink for PostgresSink {
         if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::BadRecord) {
             self.db.run("ROLLBACK").await?;
         }
+        // The event's row was valid in its database, so it must not become a dead letter.
+        if let (Err(error), [record]) = (&result, records)
+            && error.to_string().ends_with("(SQLSTATE 23503)")
+            && Change::of(record, &self.settings)?.is_some_and(|it| it.source.is_some())
+        {
+            return Err(Error::fatal(format!(
+                "{error}: topics have no common order, so drop the foreign key, or add \
+                 options=-csession_replication_role=replica to the parameters of {URL}"
+            )));
+        }
         result
     }
 

@@ -1,8 +1,6 @@
 //! The SQL for a group of rows. Values are never part of it: they travel as `COPY` data, or as one
 //! array parameter for each column.
 
-use std::ops::Range;
-
 use super::batch::{Shape, Verb};
 use super::table::{Column, Table};
 
@@ -18,11 +16,13 @@ fn value(index: usize, column: &Column) -> String {
 impl Statement<'_> {
     fn join(
         &self,
-        range: Range<usize>,
+        range: impl IntoIterator<Item = usize>,
         separator: &str,
         part: fn(usize, &Column) -> String,
     ) -> String {
-        let parts = range.map(|index| part(index, &self.table.columns[self.shape.columns[index]]));
+        let parts = range
+            .into_iter()
+            .map(|index| part(index, &self.table.columns[self.shape.columns[index]]));
         parts.collect::<Vec<_>>().join(separator)
     }
 
@@ -55,7 +55,9 @@ impl Statement<'_> {
 
     pub(super) fn write(&self) -> String {
         let (table, rows, same_key) = (&self.table.quoted, self.rows(), self.same_key());
-        let others = self.shape.keys..self.shape.columns.len();
+        let is_updatable = |at: &usize| !self.table.columns[self.shape.columns[*at]].is_identity;
+        let others: Vec<_> =
+            (self.shape.keys..self.shape.columns.len()).filter(is_updatable).collect();
         let (names, values) = (self.all(|_, it| it.quoted.clone()), self.all(value));
         let insert = format!(
             "INSERT INTO {table} ({names}) OVERRIDING SYSTEM VALUE SELECT {values} FROM {rows}"
@@ -82,13 +84,14 @@ impl Statement<'_> {
             Verb::Delete => format!("DELETE FROM {table} t USING {rows} WHERE {same_key}"),
             Verb::DeleteOne => {
                 // Some types, such as json and point, have no equality of their own.
-                let equal = self.join(others, " AND ", |at, it| {
+                let equal = self.join(0..self.shape.columns.len(), " AND ", |at, it| {
                     let (stored, given) = (&it.quoted, value(at, it));
                     format!("to_jsonb(t.{stored}) IS NOT DISTINCT FROM to_jsonb({given})")
                 });
                 format!(
                     "DELETE FROM {table} WHERE (tableoid, ctid) = \
-                     (SELECT t.tableoid, t.ctid FROM {table} t, {rows} WHERE {equal} LIMIT 1)"
+                     (SELECT t.tableoid, t.ctid FROM {table} t, {rows} WHERE {equal} LIMIT 1) \
+                     RETURNING 1"
                 )
             }
             Verb::Truncate => format!("TRUNCATE {table}"),

@@ -22,13 +22,15 @@ const TABLE: &str = "SELECT oid, relkind IN ('r', 'p') AND NOT relrowsecurity AN
 /// whereas the assignment rejects it.
 const COLUMNS: &str = "
     WITH RECURSIVE a AS (
-        SELECT attnum, attname, attgenerated, attnotnull, atttypid AS id, atttypmod AS modifier
+        SELECT attnum, attname, attgenerated, attidentity,
+            atttypid AS id, atttypmod AS modifier
         FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped
         UNION ALL
-        SELECT attnum, attname, attgenerated, attnotnull, typbasetype, greatest(modifier, typtypmod)
+        SELECT attnum, attname, attgenerated, attidentity,
+            typbasetype, greatest(modifier, typtypmod)
         FROM a JOIN pg_type t ON t.oid = id AND typtype = 'd')
     SELECT attname, format_type(id, -1), coalesce(e.typname, t.typname), e.oid IS NOT NULL,
-        modifier, attgenerated <> '', attnotnull
+        modifier, attgenerated <> '', attidentity = 'a'
     FROM a JOIN pg_type t ON t.oid = id AND t.typtype <> 'd'
     LEFT JOIN pg_type e ON e.typarray = t.oid ORDER BY attnum";
 
@@ -38,7 +40,8 @@ pub(super) struct Column {
     pub(super) cast: String,
     pub(super) target: Target,
     pub(super) is_generated: bool,
-    pub(super) is_required: bool,
+    /// `GENERATED ALWAYS AS IDENTITY`, which an insert can override but an update cannot.
+    pub(super) is_identity: bool,
 }
 
 #[derive(Default)]
@@ -124,7 +127,7 @@ impl Table {
                 modifier: row.number(4),
             },
             is_generated: row.flag(5),
-            is_required: row.flag(6),
+            is_identity: row.flag(6),
         });
         self.columns = columns.collect();
         Ok(())

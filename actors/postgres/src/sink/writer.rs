@@ -10,7 +10,7 @@ use super::settings::{InsertMode, KeyMode, Settings};
 use super::statement::Statement;
 use super::table::{Table, blame};
 use crate::connection::{Connection, Row};
-use crate::error::DbResult;
+use crate::error::{DbError, DbResult};
 use crate::placeholder::{NEW_KEY, OLD_KEY};
 
 /// From this many rows on, an upsert is first tried as `COPY`, which is several times as fast.
@@ -178,9 +178,6 @@ impl Writer {
                 let text = moved_value(moved, old_key, &column.name)?;
                 is_null = text.is_none();
                 line.extend(text);
-            } else if is_null && verb == Verb::DeleteOne && column.is_required {
-                let cure = "give the captured table REPLICA IDENTITY DEFAULT or FULL";
-                return Err(Error::bad_record(format!("the event identifies no row: {cure}")));
             } else if !is_null {
                 let rendered = column.target.render(cell.view, change.source.is_some(), line);
                 rendered.map_err(|it| {
@@ -248,7 +245,14 @@ impl Writer {
                 };
             }
         }
-        execute(db, &statement.write(), group).await.map(drop)
+        let rows = execute(db, &statement.write(), group).await?;
+        if group.shape.verb == Verb::DeleteOne && rows.is_empty() {
+            return Err(DbError::new(
+                "P0002",
+                "the event has no key, and no row equals its `before`",
+            ));
+        }
+        Ok(())
     }
 }
 

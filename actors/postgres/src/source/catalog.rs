@@ -33,12 +33,14 @@ const COLUMNS: &str = "
     LEFT JOIN pg_attribute ON attrelid = $1 AND attname = given.name
     ORDER BY ordinality, depth DESC";
 
+/// A deferrable key is not unique between changes, and a generated one is not in them.
 const UNIQUE_INDEXES: &str = "
     SELECT indisprimary, indisreplident, (
         SELECT json_agg(attname ORDER BY n) FROM unnest(indkey) WITH ORDINALITY AS k(number, n)
         JOIN pg_attribute ON (attrelid, attnum) = (indrelid, number) WHERE n <= indnkeyatts)
     FROM pg_index WHERE indrelid = $1 AND indisunique AND indisvalid AND indpred IS NULL
-        AND indexprs IS NULL
+        AND indexprs IS NULL AND indimmediate AND NOT EXISTS (SELECT FROM pg_attribute
+            WHERE attrelid = indrelid AND attnum = ANY (indkey) AND attgenerated <> '')
     ORDER BY indisprimary DESC, indisreplident DESC, indexrelid::regclass::text";
 
 /// A table as it was when its rows were logged or read.

@@ -77,6 +77,10 @@ async fn problems(db: &mut Connection, settings: &Settings) -> DbResult<Vec<Prob
         _ => {}
     }
     let publication = Publication::find(db, settings).await?;
+    if let Some(prefix) = &publication.other_owner {
+        let cure = format!("choose another name, or drop the publication {}", publication.name);
+        report("slot.name", &format!("this slot belongs to the topic.prefix {prefix}: {cure}"));
+    }
     if !publication.exists && settings.config.string("publication.autocreate.mode") == "disabled" {
         report(
             "publication.name",
@@ -95,8 +99,9 @@ async fn problems(db: &mut Connection, settings: &Settings) -> DbResult<Vec<Prob
 fn identity_cure(table: &Listed) -> String {
     format!(
         "{0} has no replica identity, so its updates and deletes cannot be captured: add a \
-         primary key, run ALTER TABLE {0} REPLICA IDENTITY FULL (or NOTHING, to capture only \
-         inserts), or exclude it",
+         primary key that is neither deferrable nor generated, run \
+         ALTER TABLE {0} REPLICA IDENTITY FULL (or NOTHING, to capture only \
+         inserts), or name it in table.exclude.list",
         table.quoted
     )
 }

@@ -136,9 +136,10 @@ impl<'a> Decoder<'a> {
         let has_identity = relation.attributes.iter().any(|it| it.is_identity);
         let coverage = match task.state.coverage(oid) {
             _ if table.is_none() => Coverage::Missing,
+            Some(Coverage::Stale) => Coverage::Stale,
             _ if !settings.snapshots(&relation.schema, &relation.name) => Coverage::New,
             None if !task.publication.has_new_tables => Coverage::Missing,
-            Some(due @ (Coverage::Missing | Coverage::Stale)) => due,
+            Some(Coverage::Missing) => Coverage::Missing,
             // Updates of these rows were not published, so gaining an identity takes a snapshot.
             _ if !has_identity && task.publication.is_managed => Coverage::Complete(0),
             known => known.unwrap_or(Coverage::New),

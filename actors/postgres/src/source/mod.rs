@@ -31,6 +31,7 @@ mod table;
 mod task;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use ottla_connect::{Config, Error, Problem, Progress, Result, Setting, Source, SourceContext};
 
@@ -42,6 +43,7 @@ use self::task::Task;
 use crate::endpoint::Endpoint;
 
 const CLASS: &str = "io.debezium.connector.postgresql.PostgresConnector";
+const READER_GRACE_SECONDS: u32 = 5;
 const WAITING: &str = "waiting for the database's open transactions";
 
 /// Captures every change of PostgreSQL's tables, in Debezium's format.
@@ -100,15 +102,31 @@ async fn capture(task: &mut Task<'_>, is_once: bool) -> Result<()> {
     }
 }
 
+/// The slot, if it exists. A connector without offsets has never streamed, so a lasting reader is
+/// another connector. A retry would take that one's slot at its next pause.
+async fn idle_slot(task: &mut Task<'_>) -> Result<Option<Slot>> {
+    let name = &task.settings.slot;
+    let message = format!("the slot {name} is in use: each connector needs its own slot.name");
+    for _ in 0..READER_GRACE_SECONDS {
+        match Slot::find(&mut task.db, name).await? {
+            Some(slot) if slot.is_active => {
+                // A slot without a position is still being created, perhaps by a predecessor.
+                if task.state.position.lsn != 0 || slot.confirmed_lsn == 0 {
+                    return Err(Error::retriable(message));
+                }
+            }
+            slot => return Ok(slot),
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    Err(Error::fatal(message))
+}
+
 /// Makes sure that the slot continues where the offsets end, or starts from the beginning.
 async fn start(task: &mut Task<'_>) -> Result<()> {
     let (name, mode) = (&task.settings.slot, task.settings.snapshot_mode());
     let replication = Replication::open(task.settings).await?;
-    let slot = Slot::find(&mut task.db, name).await?;
-    if let Some(pid) = slot.as_ref().and_then(|it| it.reader.as_ref()) {
-        let cure = "each connector needs its own slot.name";
-        return Err(Error::retriable(format!("process {pid} reads the slot {name}: {cure}")));
-    }
+    let slot = idle_slot(task).await?;
     let position = &mut task.state.position;
     if position.lsn == 0 {
         return begin(task, replication, slot).await;
@@ -135,10 +153,10 @@ async fn start(task: &mut Task<'_>) -> Result<()> {
     let tables = task.tables().await?;
     let repeats = mode == "always" && !tables.iter().any(|it| task.needs_snapshot(it));
     for table in tables.iter().filter(|it| it.is_captured && it.is_published) {
-        if repeats {
+        if repeats && table.wants_snapshot {
             task.state.cover(table.oid, Coverage::Stale);
         } else if is_adopted && task.state.coverage(table.oid).is_none() {
-            task.state.cover(table.oid, Coverage::Complete(table.entry));
+            task.state.cover(table.oid, Coverage::Complete(table.generation));
         }
     }
     Ok(())

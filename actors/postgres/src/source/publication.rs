@@ -15,13 +15,15 @@ use crate::error::DbResult;
 /// Starts the comment on a publication that a connector manages. Its slot's name follows.
 const MARK: &str = "Managed by Ottla for the slot ";
 
-/// Whether the table `c`, or each of its partitions, has a replica identity.
+/// Whether the table `c` and each of its partitions have a replica identity that `pgoutput` sends.
 const HAS_IDENTITY: &str = "NOT EXISTS (
     SELECT FROM pg_class leaf WHERE leaf.oid = ANY (CASE c.relkind WHEN 'p'
         THEN ARRAY(SELECT relid::oid FROM pg_partition_tree(c.oid)) ELSE ARRAY[c.oid] END)
-    AND leaf.relkind = 'r' AND leaf.relreplident <> 'f' AND NOT EXISTS (
+    AND (leaf.relkind = 'r' OR leaf.oid = c.oid) AND leaf.relreplident <> 'f' AND NOT EXISTS (
         SELECT FROM pg_index WHERE indrelid = leaf.oid AND indisvalid AND indimmediate AND
-        CASE leaf.relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END))";
+        CASE leaf.relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END
+        AND NOT EXISTS (SELECT FROM pg_attribute
+            WHERE attrelid = indrelid AND attnum = ANY (indkey) AND attgenerated <> '')))";
 
 const TABLES: &str = "
     SELECT c.oid, nspname, relname, format('%I.%I', nspname, relname), relkind = 'p',
@@ -35,7 +37,12 @@ const TABLES: &str = "
         (nspname, relname) IN (
             SELECT schemaname, tablename FROM pg_publication_tables WHERE pubname = $2),
         (SELECT r.oid FROM pg_publication_rel r JOIN pg_publication p ON p.oid = prpubid
-         WHERE prrelid = c.oid AND pubname = $1)
+         WHERE prrelid = c.oid AND pubname = $1),
+        CASE relkind WHEN 'p' THEN (
+            SELECT max(i.xmin::text::bigint) FROM pg_partition_tree(c.oid)
+            JOIN pg_inherits i ON inhrelid = relid
+            JOIN pg_attribute created ON attrelid = relid AND attname = 'ctid'
+            WHERE NOT created.xmin = i.xmin) END
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE c.oid >= 16384 AND relpersistence <> 't' AND nspname <> 'information_schema'
         AND CASE WHEN NOT $3 THEN relkind = 'r' ELSE relkind IN ('r', 'p') AND (NOT relispartition
@@ -60,7 +67,10 @@ pub(super) struct Listed {
     pub(super) estimated_rows: u64,
     pub(super) is_published: bool,
     /// The OID of its entry in the publication of all changes; 0 if it has none.
-    pub(super) entry: u32,
+    entry: u32,
+    /// Changes when rows may have bypassed the stream: with a new entry, and when an existing
+    /// table is attached as a partition. 0 if there is nothing to tell.
+    pub(super) generation: u32,
     pub(super) is_captured: bool,
     pub(super) wants_snapshot: bool,
 }
@@ -75,6 +85,8 @@ pub(super) struct Publication {
     /// Whether a table that appears in it by itself has been there since its creation.
     pub(super) has_new_tables: bool,
     pub(super) via_root: bool,
+    /// The `topic.prefix` of the connector that the slot was made for, if that is another one.
+    pub(super) other_owner: Option<String>,
     /// Names the trigger and its schema, and needs no quoting.
     stem: String,
 }
@@ -98,10 +110,14 @@ impl Publication {
             own.is_some() || (found.is_none() && ["all_tables", "filtered"].contains(&mode));
         // Connectors often share the default name, but each must know what it has published itself.
         let free_name = if named.is_some() { &stem } else { name };
+        let inserts =
+            rows.iter().find(|row| own.is_some() && row.text(0) == format!("{stem}_inserts"));
+        let other_owner = inserts.and_then(|row| row.get(1)).filter(|it| *it != settings.prefix());
         let has_all = found.is_some_and(|row| row.flag(2));
         Ok(Self {
             name: found.map_or(free_name, |row| row.text(0)).to_owned(),
             exists: found.is_some(),
+            other_owner: other_owner.map(str::to_owned),
             is_managed,
             adds_tables: is_managed || (mode == "filtered" && !has_all),
             has_new_tables: is_managed || has_all,
@@ -127,8 +143,10 @@ impl Publication {
         if self.is_managed {
             sql += &format!(
                 "{} COMMENT ON PUBLICATION {name} IS '{mark}';
-                 CREATE PUBLICATION {inserts} WITH ({options}, publish = 'insert, truncate');",
-                self.drop_helpers()
+                 CREATE PUBLICATION {inserts} WITH ({options}, publish = 'insert, truncate');
+                 COMMENT ON PUBLICATION {inserts} IS {};",
+                self.drop_helpers(),
+                escape_literal(settings.prefix())
             );
         }
         if self.is_managed && db.query_row("SHOW is_superuser", &[]).await?.text(0) == "on" {
@@ -191,6 +209,7 @@ impl Publication {
             estimated_rows: row.number(11),
             is_published: row.flag(12),
             entry: row.number(13),
+            generation: if row.flag(6) { row.number::<u32>(13) ^ row.number::<u32>(14) } else { 0 },
             is_captured: settings.captures(row.text(1), row.text(2)),
             wants_snapshot: settings.snapshots(row.text(1), row.text(2)),
         };
@@ -207,13 +226,18 @@ impl Publication {
             )
         };
         let is_wanted = self.adds_tables && table.is_captured && table.is_logged;
+        // The trigger publishes excluded tables too. A snapshot makes up for it if one is renamed.
+        let is_unwanted = self.is_managed && !table.is_captured && table.wants_snapshot;
         let mut sql = String::new();
+        if is_unwanted && table.is_published {
+            sql += &alter(&self.inserts(), "DROP");
+        }
         if is_wanted && !table.is_published && (self.is_managed || table.has_identity) {
             sql += &alter(&self.inserts(), "ADD");
         }
         if self.is_managed && is_wanted && table.has_identity && table.entry == 0 {
             sql += &alter(&self.name, "ADD");
-        } else if self.is_managed && !table.has_identity && table.entry != 0 {
+        } else if self.is_managed && (is_unwanted || !table.has_identity) && table.entry != 0 {
             sql += &alter(&self.name, "DROP");
         }
         // The wait is longer than `deadlock_timeout`, after which autovacuum yields its lock.

@@ -77,7 +77,9 @@ impl Scan {
         let key = indexes.rfind(|it| it.is_identity || it.is_primary).map(|it| it.columns);
         // Logged changes lack generated columns.
         let is_logged = |position: &usize| rows.get(*position).is_some_and(|row| row.flag(4));
-        let key = key.filter(|it| it.iter().all(is_logged));
+        if (0..rows.len()).any(|it| table.reads(it) && !is_logged(&it)) {
+            tracing::warn!("only the snapshot has the generated columns of {quoted}: exclude them");
+        }
         let is_hashed = key.is_none();
         let key = key.unwrap_or_else(|| (0..rows.len()).filter(|it| table.reads(*it)).collect());
         let sorted = key.into_iter().filter(is_logged).filter_map(|it| rows.get(it));

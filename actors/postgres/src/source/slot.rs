@@ -25,20 +25,19 @@ fn parse_lsn(text: &str) -> DbResult<u64> {
 pub(super) struct Slot {
     /// Whether it decodes this database with `pgoutput`.
     pub(super) is_suitable: bool,
-    /// The process that reads it.
-    pub(super) reader: Option<String>,
+    pub(super) is_active: bool,
     pub(super) is_invalid: bool,
     pub(super) confirmed_lsn: u64,
 }
 
 impl Slot {
     pub(super) async fn find(db: &mut Connection, name: &str) -> DbResult<Option<Self>> {
-        let sql = "SELECT plugin = 'pgoutput' AND database = current_database(), active_pid, \
+        let sql = "SELECT plugin = 'pgoutput' AND database = current_database(), active, \
                    wal_status = 'lost', confirmed_flush_lsn - '0/0' \
                    FROM pg_replication_slots WHERE slot_name = $1";
         Ok(db.query(sql, &[name]).await?.pop().map(|row| Self {
             is_suitable: row.flag(0),
-            reader: row.get(1).map(str::to_owned),
+            is_active: row.flag(1),
             is_invalid: row.flag(2),
             confirmed_lsn: row.number(3),
         }))

@@ -63,7 +63,7 @@ impl Snapshot {
             tracing::info!(table = table.quoted, "reading a table's snapshot");
             self.read(task, table, last == Some(table.oid)).await?;
             task.state.position.cursor = None;
-            task.state.cover(table.oid, Coverage::Complete(table.entry));
+            task.state.cover(table.oid, Coverage::Complete(table.generation));
             task.state.checkpoint(task.context).await?;
             self.db.run("ROLLBACK TO unlocked").await?;
         }

@@ -47,11 +47,11 @@ pub(super) struct Cursor {
 pub(super) enum Coverage {
     /// Changes are dropped, because a snapshot will contain them.
     Missing,
-    /// Changes are sent, and another snapshot is due.
+    /// Changes are sent, and a snapshot is due in any `snapshot.mode`.
     Stale,
     /// The table has been published since its creation.
     New,
-    /// Complete while the table keeps this entry in the publication, or has none.
+    /// Complete while the table keeps this generation, or has none.
     #[serde(untagged)]
     Complete(u32),
 }

@@ -64,28 +64,31 @@ impl<'a> Task<'a> {
 
     pub(super) fn needs_snapshot(&self, table: &Listed) -> bool {
         let is_due = match self.state.coverage(table.oid) {
-            Some(Coverage::Missing | Coverage::Stale) => true,
-            // A new entry means that the table's updates were not published for a while.
-            Some(Coverage::Complete(entry)) => table.entry != 0 && table.entry != entry,
+            Some(Coverage::Stale) => true,
+            _ if !table.wants_snapshot => false,
+            Some(Coverage::Missing) => true,
+            Some(Coverage::Complete(known)) => table.generation != 0 && table.generation != known,
             Some(Coverage::New) | None => false,
         };
-        is_due
-            && table.is_captured
-            && table.is_published
-            && table.wants_snapshot
-            && table.is_readable
+        is_due && table.is_captured && table.is_published && table.is_readable
     }
 
     /// Notes and publishes added tables, and says whether one needs a snapshot.
     pub(super) async fn review(&mut self) -> Result<bool> {
         let mut tables = self.tables().await?;
         for table in &tables {
+            let is_stream_only = table.is_captured && !table.wants_snapshot;
             let coverage = match self.state.coverage(table.oid) {
-                _ if table.is_captured && !table.wants_snapshot => Coverage::Complete(table.entry),
+                Some(Coverage::Stale) => Coverage::Stale,
+                // A new table's rows are changes, which were written before it is published.
+                None if is_stream_only && !table.is_published && self.publication.adds_tables => {
+                    Coverage::Stale
+                }
+                _ if is_stream_only => Coverage::Complete(table.generation),
                 None if !table.is_published || !self.publication.has_new_tables => {
                     Coverage::Missing
                 }
-                None | Some(Coverage::New) => Coverage::Complete(table.entry),
+                None | Some(Coverage::New) => Coverage::Complete(table.generation),
                 Some(Coverage::Complete(_)) if !table.is_published => Coverage::Stale,
                 Some(coverage) => coverage,
             };

@@ -45,6 +45,9 @@ fn a_bad_row_is_a_dead_letter_and_an_outage_is_not() {
     rig.db.sql("ALTER TABLE t ALTER id TYPE bigint");
     rig.produce("t", "5000000000|{}\n");
     rig.db.wait_for("SELECT max(id) FROM t", "5000000000");
+    rig.db.sql("ALTER TABLE t ADD parent bigint REFERENCES t");
+    rig.produce("t", "0|{\"op\":\"c\",\"source\":{},\"after\":{\"parent\":-1}}\n");
+    assert!(rig.rest.wait_for("sink", "FAILED").to_string().contains("drop the foreign key"));
     let bad: Vec<Value> =
         lines[1..7].iter().map(|it| it.split_once('|').unwrap().1.parse().unwrap()).collect();
     assert_eq!(rig.values("dead", bad.len()), bad);
@@ -60,6 +63,8 @@ fn change_events_keep_a_copy_equal(converters: impl Fn(&Rig) -> Value) {
          CREATE TABLE twins (n int, doc json); ALTER TABLE twins REPLICA IDENTITY FULL;
          INSERT INTO twins VALUES (0); CREATE SCHEMA copy;
          CREATE TABLE copy.docs (LIKE docs INCLUDING ALL);
+         CREATE TABLE ranks (id int PRIMARY KEY DEFERRABLE); INSERT INTO ranks VALUES (1), (2);
+         ALTER TABLE ranks REPLICA IDENTITY FULL;
          CREATE TABLE copy.types AS SELECT id, c0, c1, c2, c3, c4, c5, c6 FROM types LIMIT 0;
          ALTER TABLE copy.types ADD PRIMARY KEY (id)",
     );
@@ -68,10 +73,11 @@ fn change_events_keep_a_copy_equal(converters: impl Fn(&Rig) -> Value) {
         "UPDATE docs SET n = 1; UPDATE docs SET id = 4 WHERE id = 2; DELETE FROM docs WHERE id = 3;
          ALTER TABLE docs ADD state text DEFAULT 'it''s new';
          INSERT INTO docs VALUES (5, 0, '', NULL); INSERT INTO types VALUES (2);
+         UPDATE ranks SET id = id + 1;
          TRUNCATE twins; INSERT INTO twins VALUES (1, '{}'), (1, '{}'), (1, '{}'), (2, NULL);
          UPDATE twins SET n = 3 WHERE ctid = '(0,1)'; DELETE FROM twins WHERE n = 2",
     );
-    let tables = ["types", "docs", "twins"];
+    let tables = ["types", "docs", "ranks", "twins"];
     rig.rest.create("sink", &with(replica(&rig.db, "copy", &tables), &converters(&rig)));
     for table in tables {
         let rows = |schema| format!("SELECT t::text FROM {schema}.{table} t ORDER BY 1");

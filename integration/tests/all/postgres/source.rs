@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::database::eventually;
-use super::rig::Rig;
+use super::rig::{Rig, source};
 
 /// A column's type, a value, and the JSON that Debezium writes for it by default.
 pub(super) const TYPES: [(&str, &str, &str); 22] = [
@@ -66,6 +66,8 @@ fn values_are_debeziums_and_outlive_later_ddl() {
     let after = json!({ "id": 1, "n": 7, "m": null, "card": "***" });
     assert_eq!(rig.values("db.public.late", 1)[0]["after"], after);
     rig.assert_events("gone", "c1");
+    let other = source(&rig.db, &json!({ "topic.prefix": "other" }));
+    rig.assert_refused(&other, &["slot.name", "belongs to the topic.prefix db"]);
 }
 
 #[test]
@@ -120,6 +122,10 @@ fn an_idle_slot_advances_and_a_lost_one_stops_the_connector() {
         "t",
     );
 
+    rig.rest.create("second", &source(&rig.db, &json!({})));
+    assert!(rig.rest.wait_for("second", "FAILED").to_string().contains("its own slot.name"));
+    rig.rest.call("DELETE", "/connectors/second", &Value::Null);
+
     let fails_with = |words: &str| {
         rig.control("source", "resume");
         eventually(|| rig.rest.task("source").to_string().contains(words));
@@ -133,4 +139,26 @@ fn an_idle_slot_advances_and_a_lost_one_stops_the_connector() {
     fails_with("was created again");
     rig.rest.call("PATCH", "/connectors/source/config", &json!({ "snapshot.mode": "when_needed" }));
     rig.assert_events("t", "r1 r1 r2");
+}
+
+#[test]
+fn rows_that_bypass_the_stream_get_a_snapshot() {
+    let Some(rig) = Rig::start() else { return };
+    rig.db.sql(
+        "CREATE TABLE parts (id int PRIMARY KEY) PARTITION BY LIST (id);
+         CREATE TABLE part (LIKE parts); INSERT INTO part VALUES (1);
+         CREATE TABLE derived (n int, id int GENERATED ALWAYS AS (n) STORED PRIMARY KEY)",
+    );
+    rig.assert_refused(&source(&rig.db, &json!({})), &["public.derived has no replica identity"]);
+    rig.capture(&json!({
+        "table.include.list": "public.parts,public.late", "publish.via.partition.root": true,
+        "snapshot.include.collection.list": "public.parts,public.excluded",
+    }));
+    rig.db.sql(
+        "ALTER TABLE parts ATTACH PARTITION part DEFAULT; CREATE TABLE late AS SELECT 1 AS id;
+         CREATE TABLE excluded (id int PRIMARY KEY)",
+    );
+    rig.assert_events("parts", "r1");
+    rig.assert_events("late", "r1");
+    rig.db.sql("ALTER TABLE excluded SET UNLOGGED");
 }
