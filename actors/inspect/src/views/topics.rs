@@ -20,6 +20,10 @@ use super::{Int64, Viewer, name_of, optional};
 use crate::Error;
 use crate::lag::offsets;
 
+/// A longer list has no cleanup policies. For each topic, a broker resolves all settings and
+/// reserves memory for them, however few are requested.
+const MAX_POLICIES: usize = 500;
+
 /// A row of the topic list.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TopicSummary {
@@ -35,6 +39,7 @@ pub struct TopicSummary {
     records: Option<i64>,
     /// The size of the leaders' logs.
     bytes: Option<i64>,
+    /// Null in a list of more than 500 topics.
     cleanup_policy: Option<String>,
 }
 
@@ -120,11 +125,13 @@ impl Viewer {
         Ok(measured.collect())
     }
 
-    /// Asks for this one key: all settings of thousands of topics would take megabytes.
     async fn cleanup_policies(
         &self,
         topics: &[MetadataResponseTopic],
     ) -> Result<BTreeMap<String, String>, ClientError> {
+        if topics.len() > MAX_POLICIES {
+            return Ok(BTreeMap::new());
+        }
         let names = topics.iter().filter_map(|topic| topic.name.clone());
         let names = names.filter(|it| (self.may)(Operation::DescribeConfigs, Resource::topic(it)));
         let resources = names.map(|name| {
