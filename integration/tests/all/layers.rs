@@ -110,7 +110,17 @@ const MODULES: [Layers; 5] = [
     Layers {
         folder: "tools/src/",
         path: "crate::",
-        modules: &["kit", "clients", "reassignment", "kafka", "secure", "cluster", "short", "cat"],
+        modules: &[
+            "kit",
+            "clients",
+            "reassignment",
+            "schemas",
+            "kafka",
+            "secure",
+            "cluster",
+            "short",
+            "cat",
+        ],
     },
     Layers {
         folder: "src/cli/",
@@ -126,6 +136,7 @@ const MODULES: [Layers; 5] = [
             "server",
             "tools",
             "own",
+            "demo",
             "headings",
             "slip",
             "completions",
