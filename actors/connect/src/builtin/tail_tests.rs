@@ -121,6 +121,7 @@ fn a_first_start_skips_history_and_accepts_an_offset_of_kafkas_connector() {
     committed.read(&mut committed.start(&config));
     assert_eq!(committed.text, "2\n3\ntoo long\n4\nfive\n");
 
+    fs::remove_file(at("a.log.1")).unwrap();
     fs::rename(at("a.log"), at("a.log.2.gz")).unwrap();
     let mut tail = committed.start(&config);
     assert!(!tail.scan().unwrap(), "a worker without the files would forget their offsets");
