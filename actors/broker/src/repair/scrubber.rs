@@ -22,6 +22,8 @@ const MAX_IDLE_MS: u64 = 60_000;
 const MAX_THROTTLE_MS: u64 = 1_000;
 /// What opening a small segment costs, in bytes.
 const MIN_CHARGE: u64 = 64 << 10;
+/// What checking a small batch costs, in bytes. This bounds the CPU time at a given rate.
+const MIN_BATCH_CHARGE: u64 = 192;
 /// How often a segment is tried whose check is interrupted.
 const ATTEMPTS: u32 = 3;
 
@@ -147,12 +149,12 @@ impl Pass<'_> {
 
     async fn scrub_segment(&mut self, mut job: ScrubJob) -> ScrubStep {
         loop {
-            let before = job.checked_bytes();
+            let (bytes, batches) = (job.checked_bytes(), job.checked_batches());
             let Ok((step, rest)) = blocking(move || (job.step(), job)).await else {
                 return ScrubStep::Interrupted;
             };
             job = rest;
-            self.charge(job.checked_bytes() - before).await;
+            self.charge(job.checked_bytes() - bytes, job.checked_batches() - batches).await;
             if !matches!(step, ScrubStep::Continue) {
                 return step;
             }
@@ -160,11 +162,12 @@ impl Pass<'_> {
     }
 
     /// Counts `bytes`, and waits until the rate allows more.
-    async fn charge(&mut self, bytes: u64) {
+    async fn charge(&mut self, bytes: u64, batches: u64) {
         self.bytes += bytes;
         self.handles.status.counts.lock().scrubbed_bytes += bytes;
         let rate = || self.handles.settings.load().ottla_scrub_bytes_per_second as f64;
-        let mut wait_ms = self.throttle.on_io(now(), bytes.max(MIN_CHARGE), rate());
+        let cost = bytes.max(MIN_CHARGE).max(batches * MIN_BATCH_CHARGE);
+        let mut wait_ms = self.throttle.on_io(now(), cost, rate());
         while wait_ms > 0 {
             sleep(Duration::from_millis(wait_ms.min(MAX_THROTTLE_MS))).await;
             wait_ms = self.throttle.on_io(now(), 0, rate());

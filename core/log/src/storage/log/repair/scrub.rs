@@ -34,6 +34,7 @@ pub struct ScrubJob {
     wrong_epoch: Option<Range<Offset>>,
     aborted: AbortedCheck,
     checked: u64,
+    batches: u64,
 }
 
 /// The result of one step of a [`ScrubJob`].
@@ -85,6 +86,12 @@ impl ScrubJob {
         self.checked
     }
 
+    /// The batches checked so far.
+    #[must_use]
+    pub fn checked_batches(&self) -> u64 {
+        self.batches
+    }
+
     /// Checks about a megabyte.
     pub fn step(&mut self) -> ScrubStep {
         let step = match self.check() {
@@ -132,6 +139,7 @@ impl ScrubJob {
                 Some(Part::Batch(batch)) => {
                     let header = &batch.header;
                     self.aborted.visit(header);
+                    self.batches += 1;
                     self.checked += header.size_in_bytes() as u64;
                     if has_wrong_epoch(header, &self.epochs) {
                         self.wrong_epoch.get_or_insert(header.base_offset..header.next_offset());
@@ -186,6 +194,7 @@ impl Log {
             wrong_epoch: None,
             aborted: AbortedCheck::default(),
             checked: 0,
+            batches: 0,
         })
     }
 
