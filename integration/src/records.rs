@@ -84,7 +84,7 @@ pub fn produce(
 /// If the broker rejects a fetch or its response does not parse.
 #[track_caller]
 pub fn read_all(client: &mut BareClient, topic: &str, partition: i32) -> Vec<(i64, Bytes)> {
-    let mut all = Vec::new();
+    let mut all: Vec<(i64, Bytes)> = Vec::new();
     loop {
         let from = all.last().map_or(0, |(offset, _)| offset + 1);
         let records = fetch(client, topic, partition, from);
