@@ -72,11 +72,14 @@ async fn serve(mut request: Request, body: ListTransactionsRequest, pattern: Opt
     let skips_moved = requested.is_none();
     // `None` once memory is short: the rest is then only measured.
     let mut kept = Some(Vec::new());
+    let mut has_hidden = false;
     for index in requested.unwrap_or_else(|| node.transactions.indexes()) {
         let keep = |mut page: Vec<Listing>| {
+            let found = page.len();
             page.retain(|it| {
                 request.is_authorized(Resource::transactional_id(&it.transactional_id))
             });
+            has_hidden |= page.len() < found;
             page.retain(|it| pattern.as_ref().is_none_or(|p| p.is_match(&it.transactional_id)));
             // The list may have twice the capacity that it needs, and is encoded too.
             let bytes =
@@ -93,6 +96,15 @@ async fn serve(mut request: Request, body: ListTransactionsRequest, pattern: Opt
             Err(error) => return reject(request, error),
             Ok(()) => {}
         }
+    }
+    // A tool that looks up a producer would take its hidden transaction for a hanging one too, and
+    // tear it with an abort marker.
+    let writes_markers = [Operation::Alter, Operation::ClusterAction];
+    if has_hidden
+        && filter.producer_ids.is_some()
+        && writes_markers.into_iter().any(|it| request.may(it, Resource::CLUSTER))
+    {
+        return reject(request, ResponseError::TransactionalIdAuthorizationFailed);
     }
     let Some(kept) = kept else { return request.restart_with_memory() };
     let mut unknown = body.state_filters;

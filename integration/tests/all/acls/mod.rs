@@ -291,3 +291,17 @@ fn the_logged_remedy_lets_a_producer_start() {
         (client.call(1, &init).unwrap().error_code == 0).then_some(())
     });
 }
+
+#[test]
+fn a_hidden_transaction_does_not_seem_to_hang_to_one_who_could_abort_it() {
+    let (broker, mut admin) = start();
+    populate(&broker, &mut admin);
+    let listed = admin.call(0, &ListTransactionsRequest::default()).unwrap().transaction_states;
+    let lookup =
+        ListTransactionsRequest::default().with_producer_id_filters(vec![listed[0].producer_id]);
+    let mut stranger = RawClient::connect_from(STRANGER, broker.port()).unwrap();
+    assert_eq!(stranger.call(0, &lookup).unwrap(), ListTransactionsResponse::default());
+    create(&mut admin, vec![creation("Alter Cluster kafka-cluster", &STRANGER.to_string())]);
+    assert_eq!(stranger.call(0, &lookup).unwrap().error_code, 53);
+    assert_eq!(admin.call(0, &lookup).unwrap().transaction_states, listed);
+}
