@@ -117,7 +117,8 @@ fn command_of(text: &str) -> Option<Vec<String>> {
     let words: Vec<String> = text.split_whitespace().map(plain).collect();
     let program = |word: &str| word.rsplit('/').next().unwrap_or_default().to_owned();
     let ours = |word: &String| program(word) == "ottla" || program(word).starts_with("kafka-");
-    let at = words.iter().position(ours)?;
+    // `OTTLA_BIN=target/quick/ottla` sets a variable and runs nothing.
+    let at = words.iter().position(|word| !word.contains('=') && ours(word))?;
     // Only variable assignments, a prompt or `exec` may precede the program.
     let (before, rest) = words.split_at(at);
     let leads = |word: &String| word.contains('=') || word == "$" || word == "exec";
