@@ -4,4 +4,5 @@
 
 pub mod group;
 pub mod runtime;
+pub mod share_state;
 pub mod transaction;
