@@ -135,6 +135,7 @@ impl<'a> Decoder<'a> {
         };
         let has_identity = relation.attributes.iter().any(|it| it.is_identity);
         let coverage = match task.state.coverage(oid) {
+            Some(Coverage::Partition) => Coverage::Partition,
             _ if table.is_none() => Coverage::Missing,
             Some(Coverage::Stale) => Coverage::Stale,
             _ if !settings.snapshots(&relation.schema, &relation.name) => Coverage::New,

@@ -156,7 +156,7 @@ async fn start(task: &mut Task<'_>) -> Result<()> {
         if repeats && table.wants_snapshot {
             task.state.cover(table.oid, Coverage::Stale);
         } else if is_adopted && task.state.coverage(table.oid).is_none() {
-            task.state.cover(table.oid, Coverage::Complete(table.generation));
+            task.state.complete(table);
         }
     }
     Ok(())

@@ -42,7 +42,15 @@ const TABLES: &str = "
             SELECT max(i.xmin::text::bigint) FROM pg_partition_tree(c.oid)
             JOIN pg_inherits i ON inhrelid = relid
             JOIN pg_attribute created ON attrelid = relid AND attname = 'ctid'
-            WHERE NOT created.xmin = i.xmin) END
+            WHERE NOT created.xmin = i.xmin) END,
+        CASE relkind WHEN 'p' THEN (
+            SELECT json_agg(relid::oid::text) FROM pg_partition_tree(c.oid)
+            JOIN pg_inherits i ON inhrelid = relid
+            JOIN pg_attribute created ON attrelid = relid AND attname = 'ctid'
+            -- Unlike PARTITION OF, ATTACH updates the columns in the command that links the table.
+            WHERE created.xmin = i.xmin AND EXISTS (SELECT FROM pg_attribute a
+                WHERE a.attrelid = relid AND a.xmin = i.xmin
+                AND a.cmin::text::bigint >= i.cmin::text::bigint)) END
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE c.oid >= 16384 AND relpersistence <> 't' AND nspname <> 'information_schema'
         AND CASE WHEN NOT $3 THEN relkind = 'r' ELSE relkind IN ('r', 'p') AND (NOT relispartition
@@ -71,8 +79,24 @@ pub(super) struct Listed {
     /// Changes when rows may have bypassed the stream: with a new entry, and when an existing
     /// table is attached as a partition. 0 if there is nothing to tell.
     pub(super) generation: u32,
+    /// The partitions that one transaction has both created and attached. Most were empty then, so
+    /// they leave the generation alone.
+    pub(super) attached_when_new: Vec<u32>,
     pub(super) is_captured: bool,
     pub(super) wants_snapshot: bool,
+}
+
+/// Whether the transaction that attached `partition` has also written rows to it. If the role may
+/// read it only through its parent, any stored row counts.
+pub(super) async fn was_attached_with_rows(db: &mut Connection, partition: u32) -> DbResult<bool> {
+    let sql = "SELECT inhrelid::regclass, xmin,
+            has_table_privilege(inhrelid, 'SELECT') AND NOT row_security_active(inhrelid),
+            EXISTS (SELECT FROM pg_partition_tree(inhrelid) WHERE pg_relation_size(relid) > 0)
+        FROM pg_inherits WHERE inhrelid = $1";
+    let found = db.query(sql, &[&partition.to_string()]).await?.pop();
+    let Some(row) = found.filter(|row| row.flag(3)) else { return Ok(false) };
+    let sql = format!("SELECT FROM {} WHERE xmin = $1::xid LIMIT 1", row.text(0));
+    Ok(!row.flag(2) || !db.query(&sql, &[row.text(1)]).await?.is_empty())
 }
 
 pub(super) struct Publication {
@@ -210,6 +234,7 @@ impl Publication {
             is_published: row.flag(12),
             entry: row.number(13),
             generation: if row.flag(6) { row.number::<u32>(13) ^ row.number::<u32>(14) } else { 0 },
+            attached_when_new: row.list(15).iter().filter_map(|it| it.parse().ok()).collect(),
             is_captured: settings.captures(row.text(1), row.text(2)),
             wants_snapshot: settings.snapshots(row.text(1), row.text(2)),
         };

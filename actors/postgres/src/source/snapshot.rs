@@ -12,7 +12,7 @@ use super::events::{Events, Moment};
 use super::publication::Listed;
 use super::scan::Scan;
 use super::slot::{Exported, Replication};
-use super::state::{Coverage, Cursor};
+use super::state::Cursor;
 use super::stream::{self, CatchUp};
 use super::task::Task;
 use crate::connection::{Connection, Row};
@@ -63,7 +63,7 @@ impl Snapshot {
             tracing::info!(table = table.quoted, "reading a table's snapshot");
             self.read(task, table, last == Some(table.oid)).await?;
             task.state.position.cursor = None;
-            task.state.cover(table.oid, Coverage::Complete(table.generation));
+            task.state.complete(table);
             task.state.checkpoint(task.context).await?;
             self.db.run("ROLLBACK TO unlocked").await?;
         }

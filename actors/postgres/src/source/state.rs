@@ -7,6 +7,8 @@ use ottla_connect::{Error, Result, SourceContext};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::publication::Listed;
+
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Position {
@@ -51,6 +53,8 @@ pub(super) enum Coverage {
     Stale,
     /// The table has been published since its creation.
     New,
+    /// A partition whose rows the coverage of its root accounts for.
+    Partition,
     /// Complete while the table keeps this generation, or has none.
     #[serde(untagged)]
     Complete(u32),
@@ -114,6 +118,12 @@ impl State {
 
     pub(super) fn cover(&mut self, table: u32, coverage: Coverage) {
         self.tables_changed |= self.tables.insert(table, coverage) != Some(coverage);
+    }
+
+    /// Notes that the topics have all rows of `table`.
+    pub(super) fn complete(&mut self, table: &Listed) {
+        self.cover(table.oid, Coverage::Complete(table.generation));
+        table.attached_when_new.iter().for_each(|it| self.cover(*it, Coverage::Partition));
     }
 
     pub(super) fn tables(&self) -> impl Iterator<Item = u32> {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ottla_connect::{Error, Result, SourceContext};
 
 use super::checks::{self, MAX_FINDINGS};
-use super::publication::{Listed, Publication};
+use super::publication::{Listed, Publication, was_attached_with_rows};
 use super::settings::Settings;
 use super::slot::{Replication, Slot};
 use super::state::{Coverage, State};
@@ -68,7 +68,7 @@ impl<'a> Task<'a> {
             _ if !table.wants_snapshot => false,
             Some(Coverage::Missing) => true,
             Some(Coverage::Complete(known)) => table.generation != 0 && table.generation != known,
-            Some(Coverage::New) | None => false,
+            Some(Coverage::New | Coverage::Partition) | None => false,
         };
         is_due && table.is_captured && table.is_published && table.is_readable
     }
@@ -90,9 +90,14 @@ impl<'a> Task<'a> {
                 }
                 None | Some(Coverage::New) => Coverage::Complete(table.generation),
                 Some(Coverage::Complete(_)) if !table.is_published => Coverage::Stale,
+                // A listed table is no partition, so it was detached.
+                Some(Coverage::Partition) => Coverage::Missing,
                 Some(coverage) => coverage,
             };
             self.state.cover(table.oid, coverage);
+            if table.is_captured && table.wants_snapshot && !self.needs_snapshot(table) {
+                self.review_partitions(table).await?;
+            }
         }
         self.forget_dropped(&tables).await?;
         let mut warnings = Vec::new();
@@ -119,6 +124,19 @@ impl<'a> Task<'a> {
         Ok(tables.iter().any(|table| self.needs_snapshot(table)))
     }
 
+    /// Examines each new partition once for rows that were written before it was attached.
+    async fn review_partitions(&mut self, table: &Listed) -> Result<()> {
+        for &partition in &table.attached_when_new {
+            if self.state.coverage(partition) != Some(Coverage::Partition) {
+                if was_attached_with_rows(&mut self.db, partition).await? {
+                    self.state.cover(table.oid, Coverage::Stale);
+                }
+                self.state.cover(partition, Coverage::Partition);
+            }
+        }
+        Ok(())
+    }
+
     fn report(&mut self, mut warnings: Vec<String>) {
         warnings.truncate(MAX_FINDINGS);
         if warnings != self.warnings {
@@ -128,7 +146,8 @@ impl<'a> Task<'a> {
     }
 
     async fn forget_dropped(&mut self, listed: &[Listed]) -> Result<()> {
-        let existing: BTreeSet<_> = listed.iter().map(|it| it.oid).collect();
+        let partitions = listed.iter().flat_map(|it| &it.attached_when_new).copied();
+        let existing: BTreeSet<_> = listed.iter().map(|it| it.oid).chain(partitions).collect();
         let tables: BTreeSet<_> = self.state.tables().filter(|it| !existing.contains(it)).collect();
         if let Some(dropped) = self.dropped.take_if(|it| it.lsn <= self.state.position.lsn) {
             dropped.tables.intersection(&tables).for_each(|it| self.state.forget(*it));

@@ -161,4 +161,9 @@ fn rows_that_bypass_the_stream_get_a_snapshot() {
     rig.assert_events("parts", "r1");
     rig.assert_events("late", "r1");
     rig.db.sql("ALTER TABLE excluded SET UNLOGGED");
+    rig.db.sql(
+        "BEGIN; CREATE TABLE filled (LIKE parts); INSERT INTO filled VALUES (2);
+         ALTER TABLE parts ATTACH PARTITION filled FOR VALUES IN (2); COMMIT",
+    );
+    rig.assert_events("parts", "r1 r2 r1");
 }
