@@ -95,6 +95,8 @@ pub(crate) struct Connection {
     stream: Box<dyn Stream>,
     input: BytesMut,
     output: BytesMut,
+    /// Whether the result of a `COPY` is still to be read.
+    is_copying: bool,
 }
 
 impl Connection {
@@ -102,7 +104,8 @@ impl Connection {
     pub(crate) async fn open(endpoint: &Endpoint, parameters: &[(&str, &str)]) -> DbResult<Self> {
         let attempt = async {
             let stream = connect(endpoint).await?;
-            let mut connection = Self { stream, input: BytesMut::new(), output: BytesMut::new() };
+            let mut connection =
+                Self { stream, input: BytesMut::new(), output: BytesMut::new(), is_copying: false };
             connection.log_in(endpoint, parameters).await?;
             connection.run(SESSION).await?;
             Ok(connection)
@@ -216,12 +219,26 @@ impl Connection {
 
     /// Runs `COPY … FROM STDIN`.
     pub(crate) async fn copy_in(&mut self, sql: &str, data: &str) -> DbResult<()> {
+        self.send_copy(sql, data).await?;
+        self.finish_copy().await
+    }
+
+    /// Sends a `COPY` without waiting for its result. [`Self::finish_copy`] must come before any
+    /// other kind of statement.
+    pub(crate) async fn send_copy(&mut self, sql: &str, data: &str) -> DbResult<()> {
+        self.finish_copy().await?;
         self.start_copy(sql, tag::COPY_IN).await?;
         for chunk in data.as_bytes().chunks(64 << 10) {
             self.send_copy_data(chunk).await?;
         }
         frontend::copy_done(&mut self.output);
-        self.rows().await.map(drop)
+        self.is_copying = true;
+        self.flush().await
+    }
+
+    /// Waits for the `COPY` that was sent last, if it is still running.
+    pub(crate) async fn finish_copy(&mut self) -> DbResult<()> {
+        if std::mem::take(&mut self.is_copying) { self.rows().await.map(drop) } else { Ok(()) }
     }
 
     /// Ends the session, and waits until the server has released its slots.

@@ -24,7 +24,7 @@ use self::change::Change;
 use self::offsets::OffsetStore;
 use self::settings::{InsertMode, OFFSETS_TABLE, Settings, URL};
 use self::table::{Table, blame};
-use self::writer::Writer;
+use self::writer::{Writer, finish_part};
 use crate::connection::Connection;
 use crate::error::{DbResult, LOGIN_FAILURE};
 
@@ -131,6 +131,7 @@ impl PostgresSink {
         });
         let table = &mut self.writers[index].table;
         if table.oid == 0 {
+            finish_part(&mut self.db).await?;
             table.load(&mut self.db).await?;
         }
         if table.oid == self.offsets.table.oid {
@@ -168,6 +169,8 @@ impl Sink for PostgresSink {
         self.writers.iter_mut().for_each(Writer::reset);
         let result = self.write(records, offsets).await;
         if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::BadRecord) {
+            // The retry finds a further bad record again.
+            _ = self.db.finish_copy().await;
             self.db.run("ROLLBACK").await?;
         }
         // The event's row was valid in its database, so it must not become a dead letter.

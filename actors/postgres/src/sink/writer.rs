@@ -15,6 +15,8 @@ use crate::placeholder::{NEW_KEY, OLD_KEY};
 
 /// From this many rows on, an upsert is first tried as `COPY`, which is several times as fast.
 const COPY_ROWS: usize = 500;
+/// Inserts leave in parts of this many rows, so that the server works while the rest is rendered.
+const PART_ROWS: usize = 1500;
 /// The limit for the remembered rows of key changes, beyond the last one.
 const MOVED_BYTES: usize = 4 << 20;
 
@@ -109,7 +111,17 @@ impl Writer {
             self.flush(db).await?;
         }
         self.push(settings, change, verb, &cells, keys)?;
-        if moves { self.remember(db, &record.record.key).await } else { Ok(()) }
+        if moves { self.remember(db, &record.record.key).await } else { self.send_part(db).await }
+    }
+
+    async fn send_part(&mut self, db: &mut Connection) -> Result<()> {
+        let [group] = &self.batch.groups[..] else { return Ok(()) };
+        if group.len() >= PART_ROWS && group.shape.verb == Verb::Insert && self.table.accepts_copy {
+            let sql = Statement { table: &self.table, shape: &group.shape }.copy();
+            db.send_copy(&sql, &group.text()).await.map_err(|it| blame(&self.table.quoted, it))?;
+            self.batch = Batch::default();
+        }
+        Ok(())
     }
 
     /// Makes sure that the table exists and has a column for each cell.
@@ -216,6 +228,7 @@ impl Writer {
     }
 
     pub(super) async fn flush(&mut self, db: &mut Connection) -> Result<()> {
+        finish_part(db).await?;
         for group in std::mem::take(&mut self.batch).groups {
             self.write(db, &group).await.map_err(|error| blame(&self.table.quoted, error))?;
         }
@@ -254,6 +267,11 @@ impl Writer {
         }
         Ok(())
     }
+}
+
+/// Waits for the part that a writer has sent ahead.
+pub(super) async fn finish_part(db: &mut Connection) -> Result<()> {
+    db.finish_copy().await.map_err(|error| blame("COPY", error))
 }
 
 /// The key's cells in the table's order, because JSON's fields may come in any.

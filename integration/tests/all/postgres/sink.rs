@@ -53,6 +53,17 @@ fn a_bad_row_is_a_dead_letter_and_an_outage_is_not() {
     assert_eq!(rig.values("dead", bad.len()), bad);
 }
 
+#[test]
+fn bad_rows_in_a_large_insert_cost_no_other_row() {
+    let Some(rig) = Rig::start() else { return };
+    rig.db.sql("CREATE TABLE t (id int CHECK (id <> 7))");
+    // The server rejects one row while the sink, further on, rejects another.
+    let line = |id| if id == 2000 { "|[]\n".to_owned() } else { format!("|{{\"id\":{id}}}\n") };
+    rig.produce("t", &(1..=5000).map(line).collect::<String>());
+    rig.rest.create("sink", &sink(&rig.db, &json!({"topics": "t", "errors.tolerance": "all"})));
+    rig.db.wait_for("SELECT count(*), count(DISTINCT id), max(id) FROM t", "4998|4998|5000");
+}
+
 fn change_events_keep_a_copy_equal(converters: impl Fn(&Rig) -> Value) {
     let Some(rig) = Rig::start() else { return };
     create_types(&rig);
