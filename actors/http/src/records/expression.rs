@@ -4,13 +4,14 @@
 //! lists, which keeps values from growing, and every step of a loop checks a deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::sync::{Arc, LazyLock};
 
 use cel::common::ast::{CallExpr, ComprehensionExpr, EntryExpr, Expr, LiteralValue, operators};
 use cel::objects::Map;
 use cel::{Context, Env, IdedExpr, Value};
 use regex::{Regex, RegexBuilder};
-use serde_json::value::RawValue;
+use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
 use tokio::time::Instant;
 
 use crate::{ApiError, ApiResult};
@@ -191,14 +192,35 @@ fn is_stored(node: &IdedExpr) -> bool {
 
 /// Converts JSON text. Of an object, only `fields` are built, which saves most of a search's time.
 pub(super) fn from_json(text: &str, fields: &Fields) -> Option<Value> {
+    let mut json = serde_json::Deserializer::from_str(text);
     if let Some(fields) = fields
-        && let Ok(object) = serde_json::from_str::<BTreeMap<&str, &RawValue>>(text)
+        && let Ok(object) = json.deserialize_map(Selection(fields))
     {
-        let field =
-            |name: &String| Some((name.clone(), from_json(object.get(&**name)?.get(), &None)?));
-        return Some(map(fields.iter().filter_map(field)));
+        return json.end().ok().map(|()| object);
     }
     serde_json::from_str(text).ok().map(convert)
+}
+
+/// Reads these fields of an object, and skips the others.
+struct Selection<'a>(&'a BTreeSet<String>);
+
+impl<'de> Visitor<'de> for Selection<'_> {
+    type Value = Value;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<Value, A::Error> {
+        let mut found = Vec::new();
+        while let Some(name) = object.next_key::<&str>()? {
+            match self.0.contains(name) {
+                true => found.push((name.to_owned(), convert(object.next_value()?))),
+                false => _ = object.next_value::<IgnoredAny>()?,
+            }
+        }
+        Ok(map(found.into_iter()))
+    }
 }
 
 fn convert(json: serde_json::Value) -> Value {
