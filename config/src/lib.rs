@@ -7,10 +7,12 @@
 mod definition;
 mod error;
 mod files;
+mod group;
 mod layers;
 mod listener;
 mod load;
 mod log_level;
+mod offset_reset;
 mod placeholder;
 #[cfg(test)]
 mod provider_tests;
@@ -26,6 +28,11 @@ pub use definition::{
 };
 pub use error::SettingError;
 pub use files::{line_of, read_client_properties, read_properties, read_text};
+#[doc(hidden)]
+pub use group::{
+    DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, ShareConfig, accepts_dead_letters, delays_delivery,
+    group_number, is_queue_extension, validate_group,
+};
 pub use listener::{Listener, ProtocolMap, SecurityProtocol};
 pub use load::providers::resolve_client_property;
 pub use load::{
@@ -33,6 +40,8 @@ pub use load::{
     system_properties,
 };
 pub use log_level::{log_filter, log_level};
+#[doc(hidden)]
+pub use offset_reset::{ShareOffsetReset, iso_duration_ms};
 #[doc(hidden)]
 pub use schema_rules::{SchemaRule, SchemaRules, SubjectStrategy};
 pub use settings::{

@@ -5,6 +5,7 @@ use std::fmt;
 
 use crate::definition::{Kind, MayBeEmpty, Rule};
 use crate::error::SettingError;
+use crate::offset_reset::ShareOffsetReset;
 
 /// A value of one of Kafka's types.
 #[derive(Clone, Debug, PartialEq)]
@@ -132,9 +133,7 @@ pub(crate) fn check(rule: Rule, key: &str, text: &str, value: &Value) -> Result<
             words.iter().any(|known| known.eq_ignore_ascii_case(word))
         }
         (Rule::NonEmptyText, Value::Text(word)) => !word.is_empty(),
-        (Rule::ShareOffsetReset, Value::Text(word)) => {
-            matches!(word.as_str(), "earliest" | "latest") || word.starts_with("by_duration:P")
-        }
+        (Rule::ShareOffsetReset, Value::Text(word)) => ShareOffsetReset::parse(word).is_some(),
         (Rule::ThrottledReplicas, Value::List(list)) => throttled(list),
         _ => true,
     };

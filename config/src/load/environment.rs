@@ -99,8 +99,13 @@ impl Environment {
     /// that validation can reject it.
     fn take(&mut self, variable: &str, key: String, value: &str) {
         let definition = definition_of(&key).map(|(_, definition)| definition);
+        // Earlier releases did not act on these keys, and started whatever their variables held.
+        let was_ignored =
+            ["group.consumer.", "group.coordinator.", "group.share.", "group.streams.", "share."]
+                .iter()
+                .any(|prefix| key.starts_with(prefix));
         let foreign = definition.is_some_and(|definition| {
-            definition.standing != Standing::Honoured
+            (definition.standing != Standing::Honoured || was_ignored)
                 && !definition.is_unsupported_protection()
                 && definition.parse_as(&key, value).is_err()
         });

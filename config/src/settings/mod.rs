@@ -82,11 +82,20 @@ settings! {
         controller_quota_window_size_seconds: i32 = "controller.quota.window.size.seconds",
         default_replication_factor: i32 = "default.replication.factor",
         delete_topic_enable: bool = "delete.topic.enable",
+        errors_deadletterqueue_auto_create_topics_enable: bool =
+            "errors.deadletterqueue.auto.create.topics.enable",
+        errors_deadletterqueue_topic_name_prefix: String =
+            "errors.deadletterqueue.topic.name.prefix",
         fetch_max_bytes: i32 = "fetch.max.bytes",
+        group_consumer_assignors: Vec<String> = "group.consumer.assignors",
+        group_consumer_migration_policy: String = "group.consumer.migration.policy",
+        group_coordinator_rebalance_protocols: Vec<String> =
+            "group.coordinator.rebalance.protocols",
         group_initial_rebalance_delay_ms: i32 = "group.initial.rebalance.delay.ms",
         group_max_session_timeout_ms: i32 = "group.max.session.timeout.ms",
         group_max_size: i32 = "group.max.size",
         group_min_session_timeout_ms: i32 = "group.min.session.timeout.ms",
+        group_share_max_share_sessions: i32 = "group.share.max.share.sessions",
         leader_imbalance_check_interval_seconds: i64 = "leader.imbalance.check.interval.seconds",
         log_cleaner_backoff_ms: i64 = "log.cleaner.backoff.ms",
         log_cleaner_dedupe_buffer_size: i64 = "log.cleaner.dedupe.buffer.size",
@@ -156,6 +165,8 @@ settings! {
         ottla_request_memory_bytes: i64 = "ottla.request.memory.bytes",
         ottla_scrub_bytes_per_second: i64 = "ottla.scrub.bytes.per.second",
         ottla_scrub_interval_ms: i64 = "ottla.scrub.interval.ms",
+        ottla_share_partition_max_delayed_records: i32 =
+            "ottla.share.partition.max.delayed.records",
         ottla_transactional_id_memory_bytes: i64 = "ottla.transactional.id.memory.bytes",
         ottla_unknown_logs: String = "ottla.unknown.logs",
         producer_id_expiration_check_interval_ms: i32 =
@@ -171,6 +182,17 @@ settings! {
             "replica.high.watermark.checkpoint.interval.ms",
         replica_lag_time_max_ms: i64 = "replica.lag.time.max.ms",
         request_timeout_ms: i32 = "request.timeout.ms",
+        share_coordinator_load_buffer_size: i32 = "share.coordinator.load.buffer.size",
+        share_coordinator_state_topic_compression_codec: i32 =
+            "share.coordinator.state.topic.compression.codec",
+        share_coordinator_state_topic_min_isr: i16 = "share.coordinator.state.topic.min.isr",
+        share_coordinator_state_topic_num_partitions: i32 =
+            "share.coordinator.state.topic.num.partitions",
+        share_coordinator_state_topic_replication_factor: i16 =
+            "share.coordinator.state.topic.replication.factor",
+        share_coordinator_state_topic_segment_bytes: i32 =
+            "share.coordinator.state.topic.segment.bytes",
+        share_coordinator_write_timeout_ms: i32 = "share.coordinator.write.timeout.ms",
         socket_listen_backlog_size: i32 = "socket.listen.backlog.size",
         socket_receive_buffer_bytes: i32 = "socket.receive.buffer.bytes",
         socket_request_max_bytes: i32 = "socket.request.max.bytes",
@@ -333,6 +355,12 @@ impl Settings {
         } else {
             None
         }
+    }
+
+    /// Whether `group.coordinator.rebalance.protocols` lists `protocol`.
+    #[must_use]
+    pub fn enables_group_protocol(&self, protocol: &str) -> bool {
+        self.group_coordinator_rebalance_protocols.iter().any(|it| it == protocol)
     }
 
     /// The configured values and their sources.

@@ -1,6 +1,6 @@
 //! Keys about consumer groups and committed offsets.
 
-use super::notes::{CLASSIC_GROUPS, ONE_THREAD_A_CORE};
+use super::notes::ONE_THREAD_A_CORE;
 use crate::definition::{Definition, Kind, MayBeEmpty, Rule, key};
 
 pub(super) static KEYS: &[&[Definition]] = &[
@@ -22,10 +22,13 @@ pub(super) static KEYS: &[&[Definition]] = &[
         .at_least(524288)
         .cluster_wide()
         .noted("no effect; write buffers are not kept."),
-        key("group.coordinator.rebalance.protocols", Kind::List, "The enabled group protocols.")
-            .default("classic,consumer,streams")
-            .rule(Rule::Members(&["consumer", "classic", "share", "streams"], MayBeEmpty::No))
-            .noted("no effect; only the classic protocol is supported."),
+        key(
+            "group.coordinator.rebalance.protocols",
+            Kind::List,
+            "Whether consumer and streams groups are enabled. The other types always are.",
+        )
+        .default("classic,consumer,streams")
+        .rule(Rule::Members(&["consumer", "classic", "share", "streams"], MayBeEmpty::No)),
         key(
             "group.initial.rebalance.delay.ms",
             Kind::Int,
@@ -114,13 +117,10 @@ pub(super) static KEYS: &[&[Definition]] = &[
         .default("104857600")
         .at_least(1)
         .high(),
-    ],
-    noted!(
-        CLASSIC_GROUPS,
         key(
             "group.consumer.assignment.interval.ms",
             Kind::Int,
-            "Minimum delay between two assignments of a consumer group.",
+            "Minimum delay between two assignments of a consumer group, if set.",
         )
         .default("1000")
         .at_least(0)
@@ -135,7 +135,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         key(
             "group.consumer.heartbeat.interval.ms",
             Kind::Int,
-            "Heartbeat interval of consumer group members.",
+            "Heartbeat interval of consumer group members. If not set, the broker adapts it.",
         )
         .default("5000")
         .at_least(1),
@@ -198,7 +198,8 @@ pub(super) static KEYS: &[&[Definition]] = &[
         )
         .default("600000")
         .at_least(10000)
-        .internal(),
+        .internal()
+        .noted("no effect; patterns are matched again when the metadata changes."),
         key(
             "group.consumer.session.timeout.ms",
             Kind::Int,
@@ -206,7 +207,7 @@ pub(super) static KEYS: &[&[Definition]] = &[
         )
         .default("45000")
         .at_least(1),
-    ),
+    ],
     noted!(
         ONE_THREAD_A_CORE,
         key(

@@ -1,21 +1,39 @@
 //! Keys about share groups (KIP-932) and streams groups (KIP-1071).
 
-use super::notes::NO_SHARE_GROUPS;
+use super::notes::{NO_JAVA, NOTHING_TO_SWEEP, ONE_THREAD_A_CORE};
 use crate::definition::{Definition, Kind, MayBeEmpty, Rule, key};
 
-pub(super) static KEYS: &[&[Definition]] = &[noted!(
-    NO_SHARE_GROUPS,
+/// The longest record lock: 12 hours, where Kafka allows one.
+const MAX_LOCK_MS: i64 = 43_200_000;
+const COMPACTED: &str = "no effect; the share state topic is compacted.";
+
+pub(super) static KEYS: &[&[Definition]] = &[&[
+    key(
+        "errors.deadletterqueue.auto.create.topics.enable",
+        Kind::Boolean,
+        "Whether a share group's missing dead-letter topic is created.",
+    )
+    .default("false")
+    .cluster_wide(),
+    key(
+        "errors.deadletterqueue.topic.name.prefix",
+        Kind::String,
+        "What the name of a dead-letter topic must start with; may be empty.",
+    )
+    .default("dlq.")
+    .cluster_wide(),
     key(
         "group.share.assignment.interval.ms",
         Kind::Int,
-        "Minimum delay between two assignments of a share group.",
+        "Minimum delay between two assignments of a share group, if set.",
     )
     .default("1000")
     .at_least(0)
     .cluster_wide(),
     key("group.share.assignors", Kind::List, "The assignors a share group can use.")
         .default("simple")
-        .rule(Rule::Members(&[], MayBeEmpty::No)),
+        .rule(Rule::Members(&[], MayBeEmpty::No))
+        .noted("no effect; share groups have one assignor."),
     key(
         "group.share.delivery.count.limit",
         Kind::Int,
@@ -26,7 +44,7 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "group.share.heartbeat.interval.ms",
         Kind::Int,
-        "Heartbeat interval of share group members.",
+        "Heartbeat interval of share group members. If not set, the broker adapts it.",
     )
     .default("5000")
     .at_least(1),
@@ -38,7 +56,8 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     .default("30000")
     .at_least(1)
     .low()
-    .internal(),
+    .internal()
+    .noted("no effect; a failed initialization is retried sooner."),
     key(
         "group.share.max.assignment.interval.ms",
         Kind::Int,
@@ -72,8 +91,8 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
         Kind::Int,
         "The longest record lock duration a share group may set.",
     )
-    .default("60000")
-    .between(30000, 3600000),
+    .default("43200000")
+    .between(30000, MAX_LOCK_MS),
     key(
         "group.share.max.session.timeout.ms",
         Kind::Int,
@@ -139,17 +158,18 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "group.share.persister.class.name",
         Kind::String,
-        "The Java class that persists share state."
+        "The Java class that persists share state.",
     )
     .default("org.apache.kafka.server.share.persister.DefaultStatePersister")
-    .internal(),
+    .internal()
+    .noted(NO_JAVA),
     key(
         "group.share.record.lock.duration.ms",
         Kind::Int,
         "How long a delivered record stays locked.",
     )
     .default("30000")
-    .between(1000, 3600000),
+    .between(1000, MAX_LOCK_MS),
     key(
         "group.share.session.timeout.ms",
         Kind::Int,
@@ -160,7 +180,7 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "group.streams.assignment.interval.ms",
         Kind::Int,
-        "Minimum delay between two assignments of a streams group.",
+        "Minimum delay between two assignments of a streams group, if set.",
     )
     .default("1000")
     .at_least(0)
@@ -168,7 +188,7 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     key(
         "group.streams.heartbeat.interval.ms",
         Kind::Int,
-        "Heartbeat interval of streams group members.",
+        "Heartbeat interval of streams group members. If not set, the broker adapts it.",
     )
     .default("5000")
     .at_least(1),
@@ -251,7 +271,8 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
         "How long the share coordinator batches records before writing them.",
     )
     .default("-1")
-    .at_least(-1),
+    .at_least(-1)
+    .noted("no effect; records are written as soon as the previous write completes."),
     key(
         "share.coordinator.cached.buffer.max.bytes",
         Kind::Int,
@@ -259,7 +280,8 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     )
     .default("1048588")
     .at_least(524288)
-    .cluster_wide(),
+    .cluster_wide()
+    .noted("no effect; write buffers are not kept."),
     key(
         "share.coordinator.cold.partition.snapshot.interval.ms",
         Kind::Int,
@@ -268,7 +290,8 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     .default("300000")
     .at_least(1)
     .low()
-    .internal(),
+    .internal()
+    .noted(COMPACTED),
     key(
         "share.coordinator.load.buffer.size",
         Kind::Int,
@@ -283,7 +306,8 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
         "Share state updates between two snapshots.",
     )
     .default("500")
-    .between(0, 500),
+    .between(0, 500)
+    .noted("no effect; Ottla snapshots share state on its own schedule."),
     key(
         "share.coordinator.state.topic.compression.codec",
         Kind::Int,
@@ -315,11 +339,12 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     .default("300000")
     .at_least(1)
     .low()
-    .internal(),
+    .internal()
+    .noted(COMPACTED),
     key(
         "share.coordinator.state.topic.replication.factor",
         Kind::Short,
-        "Replication factor of the share state topic.",
+        "Replication factor of the share state topic, capped at the broker count.",
     )
     .default("3")
     .at_least(1)
@@ -334,8 +359,9 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
     .high(),
     key("share.coordinator.threads", Kind::Int, "Threads of the share coordinator.")
         .default("1")
-        .at_least(1),
-    key("share.coordinator.write.timeout.ms", Kind::Int, "Timeout for a share coordinator write.",)
+        .at_least(1)
+        .noted(ONE_THREAD_A_CORE),
+    key("share.coordinator.write.timeout.ms", Kind::Int, "Timeout for a share coordinator write.")
         .default("5000")
         .at_least(1)
         .high(),
@@ -344,5 +370,6 @@ pub(super) static KEYS: &[&[Definition]] = &[noted!(
         Kind::Int,
         "Completed share fetches between two purgatory purges.",
     )
-    .default("1000"),
-)];
+    .default("1000")
+    .noted(NOTHING_TO_SWEEP),
+]];

@@ -1,8 +1,6 @@
 //! Shared notices that explain why a Kafka key has no effect in Ottla. The word "yet" marks a
 //! missing feature: `Notice::not_needed` tests for it.
 
-pub(super) const NO_SHARE_GROUPS: &str =
-    "no effect yet; share groups and streams groups are not supported.";
 pub(super) const NO_KERBEROS: &str = "no effect yet; Kerberos (GSSAPI) is not supported.";
 pub(super) const NO_ASSERTIONS: &str =
     "no effect yet; tokens are requested with a client secret, not with an assertion.";
@@ -12,8 +10,6 @@ pub(super) const OWN_TOKEN_TIMING: &str =
 pub(super) const NO_TIERED_STORAGE: &str =
     "no effect yet; tiered storage is not supported, segments stay in log.dirs.";
 pub(super) const ONE_BROKER: &str = "no effect yet; Ottla's brokers do not use it in a cluster.";
-pub(super) const CLASSIC_GROUPS: &str =
-    "no effect yet; groups use the classic protocol (KIP-848 is not supported).";
 pub(super) const ONE_VOTER: &str =
     "no effect; controllers need only their addresses and a listener.";
 pub(super) const NO_REPORTERS: &str = "no effect yet; metrics reporters are not supported.";

@@ -175,13 +175,13 @@ pub(super) static KEYS: &[Definition] = &[
         "group.share.enable",
         Kind::Boolean,
         "Whether share groups could be used.",
-        "no effect; share groups are not supported yet.",
+        "no effect; share groups are always enabled.",
     ),
     old(
         "group.share.max.groups",
         Kind::Short,
         "Maximum number of share groups.",
-        "no effect; share groups are not supported yet.",
+        "no effect; share groups are not counted.",
     ),
     old(
         "eligible.leader.replicas.enable",

@@ -222,6 +222,14 @@ pub(super) static KEYS: &[Definition] = &[
          cluster has never had any.",
     ),
     key(
+        "ottla.share.partition.max.delayed.records",
+        Kind::Int,
+        "How many delayed records a share group tracks per partition before it stops reading.",
+    )
+    .default("2000000")
+    .at_least(1)
+    .cluster_wide(),
+    key(
         "ottla.transactional.id.memory.bytes",
         Kind::Long,
         "Memory budget in bytes for the transactional ids of the cluster, divided evenly among \

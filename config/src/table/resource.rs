@@ -1,6 +1,6 @@
 //! Keys of groups, clients, addresses, metrics subscriptions, and replication quotas.
 
-use super::notes::{CLASSIC_GROUPS, NO_REPORTERS, NO_SHARE_GROUPS};
+use super::notes::NO_REPORTERS;
 use crate::definition::{Definition, Kind, MayBeEmpty, Rule, Scope, key, same};
 
 pub(super) static KEYS: &[Definition] = &[
@@ -60,22 +60,24 @@ pub(super) static KEYS: &[Definition] = &[
     .at_least(0)
     .cluster_wide()
     .scope(Scope::DynamicBroker),
-    key("consumer.assignment.interval.ms", Kind::Int, "Minimum delay between two assignments.")
-        .default("1000")
-        .at_least(0)
-        .scope(Scope::Group)
-        .synonyms(&[same("group.consumer.assignment.interval.ms")])
-        .noted(CLASSIC_GROUPS),
+    key(
+        "consumer.assignment.interval.ms",
+        Kind::Int,
+        "Minimum delay between two assignments, if set.",
+    )
+    .default("1000")
+    .at_least(0)
+    .scope(Scope::Group)
+    .synonyms(&[same("group.consumer.assignment.interval.ms")]),
     key(
         "consumer.heartbeat.interval.ms",
         Kind::Int,
-        "Heartbeat interval of the consumer group's members.",
+        "Heartbeat interval of the consumer group's members. If not set, the broker adapts it.",
     )
     .default("5000")
     .at_least(1)
     .scope(Scope::Group)
-    .synonyms(&[same("group.consumer.heartbeat.interval.ms")])
-    .noted(CLASSIC_GROUPS),
+    .synonyms(&[same("group.consumer.heartbeat.interval.ms")]),
     key(
         "consumer.session.timeout.ms",
         Kind::Int,
@@ -84,23 +86,53 @@ pub(super) static KEYS: &[Definition] = &[
     .default("45000")
     .at_least(1)
     .scope(Scope::Group)
-    .synonyms(&[same("group.consumer.session.timeout.ms")])
-    .noted(CLASSIC_GROUPS),
+    .synonyms(&[same("group.consumer.session.timeout.ms")]),
+    key(
+        "errors.deadletterqueue.copy.record.enable",
+        Kind::Boolean,
+        "Whether a dead letter has the key and value of its record.",
+    )
+    .default("false")
+    .scope(Scope::Group),
+    key(
+        "errors.deadletterqueue.topic.name",
+        Kind::String,
+        "The topic for records that are rejected or reach the delivery limit.",
+    )
+    .default("")
+    .scope(Scope::Group),
+    key("ottla.share.backoff.max.ms", Kind::Int, "The backoff stops doubling at this length.")
+        .default("900000")
+        .at_least(0)
+        .scope(Scope::Group),
+    key(
+        "ottla.share.backoff.ms",
+        Kind::Int,
+        "The wait before a record's second delivery. It doubles with each further one.",
+    )
+    .default("0")
+    .at_least(0)
+    .scope(Scope::Group),
+    key(
+        "ottla.share.key.order.enable",
+        Kind::Boolean,
+        "Whether a record waits until the earlier ones with its key are finished.",
+    )
+    .default("false")
+    .scope(Scope::Group),
     key(
         "share.assignment.interval.ms",
         Kind::Int,
-        "Minimum delay between two assignments of the share group.",
+        "Minimum delay between two assignments of the share group, if set.",
     )
     .default("1000")
     .at_least(0)
     .scope(Scope::Group)
-    .synonyms(&[same("group.share.assignment.interval.ms")])
-    .noted(NO_SHARE_GROUPS),
+    .synonyms(&[same("group.share.assignment.interval.ms")]),
     key("share.auto.offset.reset", Kind::String, "Start position of a share group without state.")
         .default("latest")
         .rule(Rule::ShareOffsetReset)
-        .scope(Scope::Group)
-        .noted(NO_SHARE_GROUPS),
+        .scope(Scope::Group),
     key(
         "share.delivery.count.limit",
         Kind::Int,
@@ -109,18 +141,16 @@ pub(super) static KEYS: &[Definition] = &[
     .default("5")
     .at_least(2)
     .scope(Scope::Group)
-    .synonyms(&[same("group.share.delivery.count.limit")])
-    .noted(NO_SHARE_GROUPS),
+    .synonyms(&[same("group.share.delivery.count.limit")]),
     key(
         "share.heartbeat.interval.ms",
         Kind::Int,
-        "Heartbeat interval of the share group's members.",
+        "Heartbeat interval of the share group's members. If not set, the broker adapts it.",
     )
     .default("5000")
     .at_least(1)
     .scope(Scope::Group)
-    .synonyms(&[same("group.share.heartbeat.interval.ms")])
-    .noted(NO_SHARE_GROUPS),
+    .synonyms(&[same("group.share.heartbeat.interval.ms")]),
     key(
         "share.isolation.level",
         Kind::String,
@@ -128,8 +158,7 @@ pub(super) static KEYS: &[Definition] = &[
     )
     .default("read_uncommitted")
     .rule(Rule::OneOf(&["read_committed", "read_uncommitted"]))
-    .scope(Scope::Group)
-    .noted(NO_SHARE_GROUPS),
+    .scope(Scope::Group),
     key(
         "share.partition.max.record.locks",
         Kind::Int,
@@ -138,18 +167,15 @@ pub(super) static KEYS: &[Definition] = &[
     .default("2000")
     .at_least(100)
     .scope(Scope::Group)
-    .synonyms(&[same("group.share.partition.max.record.locks")])
-    .noted(NO_SHARE_GROUPS),
+    .synonyms(&[same("group.share.partition.max.record.locks")]),
     key("share.record.lock.duration.ms", Kind::Int, "How long a delivered record stays locked.")
         .default("30000")
         .at_least(1000)
         .scope(Scope::Group)
-        .synonyms(&[same("group.share.record.lock.duration.ms")])
-        .noted(NO_SHARE_GROUPS),
+        .synonyms(&[same("group.share.record.lock.duration.ms")]),
     key("share.renew.acknowledge.enable", Kind::Boolean, "Whether a record lock can be renewed.")
         .default("true")
-        .scope(Scope::Group)
-        .noted(NO_SHARE_GROUPS),
+        .scope(Scope::Group),
     key(
         "share.session.timeout.ms",
         Kind::Int,
@@ -158,28 +184,25 @@ pub(super) static KEYS: &[Definition] = &[
     .default("45000")
     .at_least(1)
     .scope(Scope::Group)
-    .synonyms(&[same("group.share.session.timeout.ms")])
-    .noted(NO_SHARE_GROUPS),
+    .synonyms(&[same("group.share.session.timeout.ms")]),
     key(
         "streams.assignment.interval.ms",
         Kind::Int,
-        "Minimum delay between two assignments of the streams group.",
+        "Minimum delay between two assignments of the streams group, if set.",
     )
     .default("1000")
     .at_least(0)
     .scope(Scope::Group)
-    .synonyms(&[same("group.streams.assignment.interval.ms")])
-    .noted(NO_SHARE_GROUPS),
+    .synonyms(&[same("group.streams.assignment.interval.ms")]),
     key(
         "streams.heartbeat.interval.ms",
         Kind::Int,
-        "Heartbeat interval of the streams group's members.",
+        "Heartbeat interval of the streams group's members. If not set, the broker adapts it.",
     )
     .default("5000")
     .at_least(1)
     .scope(Scope::Group)
-    .synonyms(&[same("group.streams.heartbeat.interval.ms")])
-    .noted(NO_SHARE_GROUPS),
+    .synonyms(&[same("group.streams.heartbeat.interval.ms")]),
     key(
         "streams.initial.rebalance.delay.ms",
         Kind::Int,
@@ -188,14 +211,12 @@ pub(super) static KEYS: &[Definition] = &[
     .default("3000")
     .at_least(0)
     .scope(Scope::Group)
-    .synonyms(&[same("group.streams.initial.rebalance.delay.ms")])
-    .noted(NO_SHARE_GROUPS),
+    .synonyms(&[same("group.streams.initial.rebalance.delay.ms")]),
     key("streams.num.standby.replicas", Kind::Int, "How many standby replicas each task has.")
         .default("0")
         .at_least(0)
         .scope(Scope::Group)
-        .synonyms(&[same("group.streams.num.standby.replicas")])
-        .noted(NO_SHARE_GROUPS),
+        .synonyms(&[same("group.streams.num.standby.replicas")]),
     key(
         "streams.session.timeout.ms",
         Kind::Int,
@@ -204,8 +225,7 @@ pub(super) static KEYS: &[Definition] = &[
     .default("45000")
     .at_least(1)
     .scope(Scope::Group)
-    .synonyms(&[same("group.streams.session.timeout.ms")])
-    .noted(NO_SHARE_GROUPS),
+    .synonyms(&[same("group.streams.session.timeout.ms")]),
     key("interval.ms", Kind::Int, "How often clients push their metrics.")
         .default("300000")
         .scope(Scope::ClientMetrics)

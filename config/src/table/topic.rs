@@ -230,6 +230,20 @@ pub(super) static KEYS: &[Definition] = &[
     .default("false")
     .scope(Scope::Topic),
     key(
+        "errors.deadletterqueue.group.enable",
+        Kind::Boolean,
+        "Whether share groups may write their dead letters to this topic.",
+    )
+    .default("false")
+    .scope(Scope::Topic),
+    key(
+        "ottla.delayed.delivery.enable",
+        Kind::Boolean,
+        "Whether share groups hold a record back until the time in its ottla.deliver.at header.",
+    )
+    .default("false")
+    .scope(Scope::Topic),
+    key(
         "preallocate",
         Kind::Boolean,
         "Whether new segment files are preallocated to their full size.",

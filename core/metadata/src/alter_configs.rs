@@ -120,8 +120,8 @@ fn alter_one(
         };
     }
     context.rules.validate(&resource, &after, &existing)?;
-    if kind == ResourceType::Topic {
-        context.rules.check_supported(context.image, &resource.name, &after)?;
+    if matches!(kind, ResourceType::Topic | ResourceType::Group) {
+        context.rules.check_supported(context.image, &resource, &after)?;
     }
     check_min_isr(&resource, &after, &existing)?;
     if existing.get(CONNECT_SECRET).zip(after.get(CONNECT_SECRET)).is_some_and(|(a, b)| a != b) {

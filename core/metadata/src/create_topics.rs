@@ -125,7 +125,7 @@ fn settings(
     check_values(settings.values().map(String::as_str))?;
     let resource = ConfigResource::topic(&topic.name);
     context.rules.validate(&resource, &settings, &BTreeMap::new())?;
-    context.rules.check_supported(context.image, &resource.name, &settings)?;
+    context.rules.check_supported(context.image, &resource, &settings)?;
     Ok(settings)
 }
 

@@ -307,6 +307,13 @@ impl MetadataImage {
         self.config(&ConfigResource::topic(name)).cloned().unwrap_or_default()
     }
 
+    /// The dynamic settings of the group `id`; empty if it has none.
+    #[must_use]
+    pub fn group_config(&self, id: &str) -> Arc<BTreeMap<String, String>> {
+        let resource = ConfigResource { kind: ResourceType::Group, name: id.to_owned() };
+        self.config(&resource).cloned().unwrap_or_default()
+    }
+
     /// Every resource with dynamic settings, sorted.
     pub fn configs(
         &self,

@@ -36,6 +36,8 @@ impl MetadataLevel {
     pub const SECURITY: Self = Self(4);
     /// Adds the topic settings of schema validation, which an older leader would ignore.
     pub const SCHEMAS: Self = Self(5);
+    /// Adds consumer, share and streams groups, whose records an older coordinator would skip.
+    pub const GROUP_PROTOCOLS: Self = Self(5);
     /// The highest level that this build reads and writes.
     pub const LATEST: Self = Self::SCHEMAS;
 
@@ -63,6 +65,17 @@ impl MetadataImage {
     #[must_use]
     pub fn supports_transactions(&self) -> bool {
         self.metadata_level() >= MetadataLevel::TRANSACTIONS
+    }
+
+    /// Whether consumer (KIP-848), share and streams groups are enabled.
+    #[must_use]
+    pub fn supports_group_protocols(&self) -> bool {
+        self.metadata_level() >= MetadataLevel::GROUP_PROTOCOLS
+    }
+
+    /// Fails unless every node can serve consumer, share and streams groups.
+    pub fn require_group_protocols(&self) -> Result<(), ApiError> {
+        self.require_level(MetadataLevel::GROUP_PROTOCOLS, "consumer, share and streams groups")
     }
 
     /// Fails unless every node reads and enforces `what`, which level 4 has added.

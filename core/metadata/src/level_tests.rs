@@ -49,7 +49,7 @@ fn the_level_rises_when_every_node_and_voter_supports_it() {
 
 #[test]
 fn transactions_start_when_the_last_node_supports_them() {
-    let version = |image: &MetadataImage| image.versioned_features().map(|it| it.finalized)[2];
+    let version = |image: &MetadataImage| image.versioned_features().map(|it| it.finalized)[5];
     let features = vec![(METADATA_LEVEL_FEATURE.to_owned(), 1, 2)];
     let behind = MetadataRecord::RegisterBroker(RegisterBrokerRecord { features, ..upgraded(3) });
     for (records, expected) in [(vec![behind], 0), (Vec::new(), 2)] {
@@ -97,6 +97,7 @@ fn unsafe_updates_are_rejected_with_the_reason() {
         (&raised, level(2, Unknown), "unknown upgrade type"),
         (&raised, request("metadata.version", 29, Downgrade), "supports levels 30 to 30"),
         (&raised, request("transaction.version", 2, Upgrade), "is at least 3"),
+        (&raised, request("share.version", 1, Upgrade), "is at least 5"),
         (&image_with(&[]), partly_valid, "the known features are"),
     ] {
         let decision = update_features(image, &[], &request);

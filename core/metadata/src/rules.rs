@@ -16,11 +16,11 @@ pub trait ConfigRules {
         existing: &BTreeMap<String, String>,
     ) -> Result<(), ApiError>;
 
-    /// Fails if a node of the cluster would not enforce the valid settings of a topic.
+    /// Fails if a node of the cluster would not enforce the valid settings of a topic or group.
     fn check_supported(
         &self,
         _image: &crate::MetadataImage,
-        _topic: &str,
+        _resource: &ConfigResource,
         _settings: &BTreeMap<String, String>,
     ) -> Result<(), ApiError> {
         Ok(())

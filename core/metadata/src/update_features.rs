@@ -15,9 +15,20 @@ use super::record::MetadataRecord;
 const KAFKA_METADATA_VERSION: Feature =
     Feature { name: "metadata.version", min: 30, max: 30, finalized: 30 };
 
-/// Kafka's feature for the transaction protocol (KIP-890). It is not stored: it is 2 from
-/// [`MetadataLevel::TRANSACTIONS`] on, and clients of older protocols are served at that level too.
-const TRANSACTION_VERSION: &str = "transaction.version";
+/// A feature of Kafka that is not stored: it is 0 below the metadata level `since`, and `level`
+/// from then on. Clients of older protocols are served at that level too.
+struct Implied {
+    name: &'static str,
+    level: i16,
+    since: MetadataLevel,
+}
+
+const IMPLIED: [Implied; 4] = [
+    Implied { name: "group.version", level: 1, since: MetadataLevel::GROUP_PROTOCOLS },
+    Implied { name: "share.version", level: 1, since: MetadataLevel::GROUP_PROTOCOLS },
+    Implied { name: "streams.version", level: 1, since: MetadataLevel::GROUP_PROTOCOLS },
+    Implied { name: "transaction.version", level: 2, since: MetadataLevel::TRANSACTIONS },
+];
 
 /// A feature, with the levels that this build supports and the level in effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,16 +46,19 @@ pub struct Feature {
 impl MetadataImage {
     /// The features that clients can describe, sorted by name.
     #[must_use]
-    pub fn versioned_features(&self) -> [Feature; 3] {
+    pub fn versioned_features(&self) -> [Feature; 6] {
         let level = Feature {
             name: METADATA_LEVEL_FEATURE,
             min: MetadataLevel::INITIAL.0,
             max: MetadataLevel::LATEST.0,
             finalized: self.metadata_level().0,
         };
-        let finalized = if self.supports_transactions() { 2 } else { 0 };
-        let transactions = Feature { name: TRANSACTION_VERSION, min: 0, max: 2, finalized };
-        [KAFKA_METADATA_VERSION, level, transactions]
+        let [group, share, streams, transactions] =
+            IMPLIED.map(|Implied { name, level, since }| {
+                let finalized = if self.metadata_level() >= since { level } else { 0 };
+                Feature { name, min: 0, max: level, finalized }
+            });
+        [group, KAFKA_METADATA_VERSION, level, share, streams, transactions]
     }
 }
 
@@ -126,11 +140,10 @@ fn check(
     if level == finalized {
         return Ok(None);
     }
-    if name == TRANSACTION_VERSION {
+    if let Some(Implied { since, .. }) = IMPLIED.iter().find(|it| it.name == name) {
         return Err(format!(
-            "it cannot be set, and is {max} once {METADATA_LEVEL_FEATURE} is at least {}; clients \
-             of all transaction versions then work",
-            MetadataLevel::TRANSACTIONS
+            "it cannot be set, and is {max} once {METADATA_LEVEL_FEATURE} is at least {since}; \
+             all that the feature covers is then enabled"
         ));
     }
     if level == 0 {

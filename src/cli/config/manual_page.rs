@@ -4,7 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use ottla_config::{Definition, Kind, Standing, definitions, topic_definitions};
+use ottla_config::{
+    Definition, Kind, Scope, Standing, definitions, resource_definitions, topic_definitions,
+};
 
 const HEAD: &str = "\
 # All settings
@@ -21,6 +23,10 @@ const TOPICS: &str = "\
 For one topic: `ottla configs --alter --topic NAME --add-config KEY=VALUE`. Without a value of its \
 own, a topic follows the broker.
 ";
+const GROUPS: &str = "\
+For one group: `ottla configs --alter --group NAME --add-config KEY=VALUE`. Without a value of its \
+own, a group follows the broker's `group.KEY`. The broker's `min` and `max` settings bound it.
+";
 const OTHERS: &str = "\
 Ottla reads and checks them, so that a file written for Kafka can be used as it is. \
 `ottla config --all` says for each why it does nothing.
@@ -33,6 +39,8 @@ These turn on a protection that Ottla lacks. Any value but the default stops the
 pub(crate) fn page() -> String {
     let broker = sorted(definitions().collect());
     let topic = sorted(topic_definitions().iter().collect());
+    let group =
+        sorted(resource_definitions().iter().filter(|one| one.scope == Scope::Group).collect());
     let all = || broker.iter().chain(&topic).copied();
     [
         HEAD,
@@ -42,6 +50,10 @@ pub(crate) fn page() -> String {
         TOPICS,
         "\n",
         &table(&topic, |_| false),
+        "\n## Groups\n\n",
+        GROUPS,
+        "\n",
+        &table(&group, |_| false),
         "\n## Not supported\n\n",
         UNSUPPORTED,
         "\n",

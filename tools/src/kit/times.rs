@@ -24,7 +24,7 @@ pub(crate) fn date_time(text: &str) -> Result<i64, String> {
 /// # Errors
 /// Fails if the text is not such a time.
 pub(crate) fn moment(text: &str, now_ms: i64) -> Result<i64, String> {
-    if let Some(ago) = age_ms(text).or_else(|| read_duration(text)) {
+    if let Some(ago) = age_ms(text).or_else(|| ottla_config::iso_duration_ms(text)) {
         return Ok(now_ms.saturating_sub(ago));
     }
     // Omitted parts of the time are zero.
@@ -79,65 +79,9 @@ fn zone_minutes(zone: &str) -> Option<i64> {
 /// # Errors
 /// Fails if the text is not such a duration.
 pub(crate) fn duration(text: &str) -> Result<i64, String> {
-    read_duration(text).ok_or_else(|| {
+    ottla_config::iso_duration_ms(text).ok_or_else(|| {
         format!("'{text}' is not a duration: write PT2H for two hours, P1D for a day")
     })
-}
-
-fn read_duration(text: &str) -> Option<i64> {
-    let upper = text.to_ascii_uppercase();
-    let (sign, rest) = match upper.strip_prefix('-') {
-        Some(rest) => (-1_i64, rest),
-        None => (1, upper.strip_prefix('+').unwrap_or(&upper)),
-    };
-    let rest = rest.strip_prefix('P')?;
-    let (days, times) = match rest.split_once('T') {
-        Some((days, times)) => (days, Some(times)),
-        None => (rest, None),
-    };
-    let mut total = 0_i64;
-    let mut parts = 0;
-    let mut add = |amount: &str, unit: i64| -> Option<()> {
-        parts += 1;
-        total = total.checked_add(scaled(amount, unit)?)?;
-        Some(())
-    };
-    if !days.is_empty() {
-        let days = days.strip_suffix('D').filter(|days| !days.contains(['.', ',']))?;
-        add(days, 86_400_000)?;
-    }
-    if let Some(times) = times {
-        let mut left = times;
-        for (letter, unit) in [('H', 3_600_000), ('M', 60_000), ('S', 1_000)] {
-            if let Some((amount, after)) = left.split_once(letter) {
-                if letter != 'S' && amount.contains(['.', ',']) {
-                    return None;
-                }
-                add(amount, unit)?;
-                left = after;
-            }
-        }
-        if !left.is_empty() || times.is_empty() {
-            return None;
-        }
-    }
-    if parts == 0 { None } else { total.checked_mul(sign) }
-}
-
-/// Parses a signed number with an optional fraction and multiplies it by `unit`.
-fn scaled(amount: &str, unit: i64) -> Option<i64> {
-    let amount = amount.replace(',', ".");
-    let (whole, fraction) = amount.split_once('.').unwrap_or((&amount, ""));
-    let negative = whole.starts_with('-');
-    let unsigned = whole.strip_prefix(['-', '+']).unwrap_or(whole);
-    let whole = digits(unsigned).filter(|_| !unsigned.is_empty())?.checked_mul(unit)?;
-    if fraction.len() > 9 || (!fraction.is_empty() && digits(fraction).is_none()) {
-        return None;
-    }
-    let millis = digits(&format!("{fraction:0<3}").chars().take(3).collect::<String>())?;
-    let fraction = if amount.contains('.') { millis } else { 0 };
-    let total = whole.checked_add(fraction)?;
-    Some(if negative { -total } else { total })
 }
 
 /// Formats a time in UTC, using the date and time letters of Java's `SimpleDateFormat`.

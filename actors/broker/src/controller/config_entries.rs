@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use ottla_config::{Definition, Kind, Layer, SchemaRules, Scope, Settings, Standing};
+use ottla_config::{
+    Definition, Kind, Layer, SchemaRules, Scope, Settings, Standing, is_queue_extension,
+};
 use ottla_runtime::{LOGGERS, ROOT_LOGGER, log_levels};
 
 /// Kafka's codes for the source of a value (`ConfigEntry.ConfigSource`).
@@ -91,14 +93,18 @@ fn broker_layers(settings: &Settings, name: &str, sensitive: bool) -> Vec<Synony
         .collect()
 }
 
+/// Keys that Kafka 4.3 rejects are listed only if set, because tools copy described settings to it.
+fn is_listed(key: &str, overrides: &BTreeMap<String, String>) -> bool {
+    !(SchemaRules::has_key(key) || is_queue_extension(key)) || overrides.contains_key(key)
+}
+
 /// All settings of a topic with these overrides.
 pub(crate) fn topic_entries(
     settings: &Settings,
     overrides: &BTreeMap<String, String>,
 ) -> Vec<Entry> {
     let keys = ottla_config::topic_definitions().iter().filter(|it| !it.internal);
-    // Tools copy the described settings to Kafka, which rejects those of schema validation.
-    let keys = keys.filter(|it| !SchemaRules::has_key(it.name) || overrides.contains_key(it.name));
+    let keys = keys.filter(|it| is_listed(it.name, overrides));
     keys.map(|definition| {
         let own = overrides.get(definition.name);
         let server = definition.synonyms.first();
@@ -210,6 +216,9 @@ pub(crate) fn broker_entries(settings: &Settings) -> Vec<Entry> {
         // In Kafka these belong to the authorizer, not to the broker.
         let is_foreign =
             ["super.users", "allow.everyone.if.no.acl.found"].contains(&definition.name);
+        if is_queue_extension(definition.name) {
+            return settings.values().given(definition.name).is_some();
+        }
         current && !definition.internal && !is_foreign && !definition.name.starts_with("ottla.")
     });
     let mut names: BTreeMap<&str, ()> = known.map(|definition| (definition.name, ())).collect();
@@ -249,6 +258,7 @@ pub(crate) fn resource_entries(
         _ => source::DYNAMIC_CLIENT_METRICS,
     };
     let keys = ottla_config::resource_definitions().iter().filter(|it| it.scope == scope);
+    let keys = keys.filter(|it| is_listed(it.name, overrides));
     keys.map(|definition| {
         let own = overrides.get(definition.name);
         let own_layer = own.map(|value| Synonym {

@@ -93,9 +93,12 @@ impl ConfigRules for SettingsRules {
     fn check_supported(
         &self,
         image: &MetadataImage,
-        topic: &str,
+        resource: &ConfigResource,
         settings: &BTreeMap<String, String>,
     ) -> Result<(), ApiError> {
+        if settings.keys().any(|key| ottla_config::is_queue_extension(key)) {
+            image.require_group_protocols()?;
+        }
         if settings.keys().any(|key| SchemaRules::has_key(key)) {
             image.require_level(MetadataLevel::SCHEMAS, "the settings of schema validation")?;
         }
@@ -103,7 +106,7 @@ impl ConfigRules for SettingsRules {
             Some(_) if self.validation.as_ref().is_some_and(|it| it.is_unsupported()) => {
                 UNSUPPORTED
             }
-            Some(_) if topic == "_schemas" => "the registry's own records have no schema",
+            Some(_) if resource.name == "_schemas" => "the registry's own records have no schema",
             _ => return Ok(()),
         };
         Err(ApiError::new(ResponseError::InvalidConfig, reason))
@@ -298,34 +301,12 @@ fn validate_broker(
 }
 
 fn validate_group(settings: &Settings, wanted: &BTreeMap<String, String>) -> Result<(), ApiError> {
-    for (key, value) in wanted {
-        let Some(definition) = lookup(Scope::Group, key) else {
-            let text = format!("Unknown group config name: {key}");
-            return Err(ApiError::new(ResponseError::InvalidConfig, text));
-        };
-        definition.parse(value).map_err(|error| invalid_config(&error))?;
-    }
-    for (key, value) in wanted {
-        let (Some((kind, rest)), Ok(value)) = (key.split_once('.'), value.trim().parse::<i64>())
-        else {
-            continue;
-        };
-        let limit = |word: &str| {
-            let name = format!("group.{kind}.{word}.{rest}");
-            let number = settings.get(&name)?.trim().parse::<i64>().ok()?;
-            Some((name, number))
-        };
-        let refused = |how: &str, name: String| {
-            let text = format!("{key} is {how} the broker's {name} allows");
-            Err(ApiError::new(ResponseError::InvalidConfig, text))
-        };
-        match (limit("min"), limit("max")) {
-            (Some((name, min)), _) if value < min => return refused("less than", name),
-            (_, Some((name, max))) if value > max => return refused("more than", name),
-            _ => {}
-        }
-    }
-    Ok(())
+    ottla_config::validate_group(settings, wanted).map_err(|error| invalid_config(&error))?;
+    let topic = wanted.get(ottla_config::DEAD_LETTER_TOPIC).map(|name| name.trim());
+    topic
+        .filter(|name| !name.is_empty())
+        .map_or(Ok(()), ottla_metadata::validate_topic_name)
+        .map_err(|error| ApiError::new(ResponseError::InvalidConfig, error.to_string()))
 }
 
 /// The client attributes that a metrics subscription can match (`ClientMetricsConfigs`).

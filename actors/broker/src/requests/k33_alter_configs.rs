@@ -4,8 +4,11 @@
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
-use ottla_metadata::acl::{Resource, ResourceKind};
-use ottla_metadata::{ApiError, ResourceAlteration, read_replace};
+use ottla_config::DEAD_LETTER_TOPIC;
+use ottla_metadata::acl::{Operation, Resource, ResourceKind};
+use ottla_metadata::{
+    ApiError, ConfigAlteration, ConfigOperation, ResourceAlteration, read_replace,
+};
 
 use super::tls_changes::alter_configs;
 use super::{Request, denied};
@@ -57,9 +60,18 @@ pub(super) fn authorize(request: &Request, kind: i8, name: &str) -> Result<(), A
 /// Returns the result for each resource. The controller is not asked if all are denied.
 pub(super) async fn alter(
     request: &Request,
-    resources: Vec<ResourceAlteration>,
+    mut resources: Vec<ResourceAlteration>,
     validate_only: bool,
 ) -> Vec<Result<(), ApiError>> {
+    // The broker writes dead letters with its own rights, on behalf of whoever named their topic.
+    for resource in &mut resources {
+        if let Some(topic) = dead_letter_topic(resource)
+            && let Err(code) = request.check(Operation::Write, Resource::topic(topic))
+        {
+            let text = format!("setting {DEAD_LETTER_TOPIC} needs the right to write to {topic}");
+            resource.alteration = Err(ApiError::new(code, text));
+        }
+    }
     let known: Vec<_> = resources.iter().map(|it| it.alteration.as_ref().err().cloned()).collect();
     let is_denied =
         |error: &ApiError| ResourceKind::VALUES.iter().any(|it| it.denied() == error.code);
@@ -70,4 +82,16 @@ pub(super) async fn alter(
     outcome.unwrap_or_else(|error| {
         vec![Err(ApiError::new(error.code(), error.to_string())); known.len()]
     })
+}
+
+/// The dead-letter topic that the change sets, if any.
+fn dead_letter_topic(resource: &ResourceAlteration) -> Option<&str> {
+    let name = match resource.alteration.as_ref().ok()? {
+        ConfigAlteration::Replace(settings) => settings.get(DEAD_LETTER_TOPIC),
+        ConfigAlteration::Incremental(changes) => changes.iter().find_map(|change| match change {
+            (key, ConfigOperation::Set(name)) if key == DEAD_LETTER_TOPIC => Some(name),
+            _ => None,
+        }),
+    };
+    Some(name?.trim()).filter(|name| !name.is_empty())
 }

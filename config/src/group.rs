@@ -1,0 +1,197 @@
+//! A group's effective settings: its overrides, then the broker's `group.<name>`, then the
+//! defaults. Also the topic settings that concern share groups.
+
+use std::collections::BTreeMap;
+
+use crate::definition::Scope;
+use crate::error::SettingError;
+use crate::offset_reset::ShareOffsetReset;
+use crate::settings::Settings;
+use crate::table::lookup;
+
+type Overrides = BTreeMap<String, String>;
+
+/// The group key that names the dead-letter topic.
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+/// The topic key that lets groups write dead letters to the topic.
+pub const DEAD_LETTER_ENABLE: &str = "errors.deadletterqueue.group.enable";
+const DELAYED_DELIVERY: &str = "ottla.delayed.delivery.enable";
+
+/// The effective delivery settings of one share group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShareConfig {
+    /// `share.auto.offset.reset`
+    pub offset_reset: ShareOffsetReset,
+    /// Whether `share.isolation.level` is `read_committed`.
+    pub read_committed: bool,
+    /// `share.renew.acknowledge.enable`
+    pub renew_enable: bool,
+    /// `share.record.lock.duration.ms`
+    pub lock_duration_ms: i32,
+    /// `share.delivery.count.limit`
+    pub delivery_count_limit: i32,
+    /// `share.partition.max.record.locks`
+    pub max_record_locks: i32,
+    /// `ottla.share.backoff.ms`; 0 redelivers at once.
+    pub backoff_ms: i32,
+    /// `ottla.share.backoff.max.ms`, but at least `backoff_ms`.
+    pub backoff_max_ms: i32,
+    /// `ottla.share.key.order.enable`
+    pub order_by_key: bool,
+    /// The broker's `ottla.share.partition.max.delayed.records`.
+    pub max_delayed_records: i32,
+    /// `errors.deadletterqueue.topic.name`, unless it is empty.
+    pub dead_letter_topic: Option<String>,
+    /// `errors.deadletterqueue.copy.record.enable`
+    pub dead_letter_copy: bool,
+}
+
+impl ShareConfig {
+    /// Resolves the settings of a group with these overrides. An invalid override is ignored.
+    #[must_use]
+    pub fn of(settings: &Settings, overrides: &Overrides) -> Self {
+        let text = |key| own(overrides, key).unwrap_or_else(|| default(key));
+        let flag = |key| text(key).eq_ignore_ascii_case("true");
+        let number = |key| i32::try_from(effective(settings, overrides, key)).unwrap_or(i32::MAX);
+        let backoff_ms = number("ottla.share.backoff.ms");
+        Self {
+            offset_reset: ShareOffsetReset::parse(text("share.auto.offset.reset"))
+                .unwrap_or(ShareOffsetReset::Latest),
+            read_committed: text("share.isolation.level") == "read_committed",
+            renew_enable: flag("share.renew.acknowledge.enable"),
+            lock_duration_ms: number("share.record.lock.duration.ms"),
+            delivery_count_limit: number("share.delivery.count.limit"),
+            max_record_locks: number("share.partition.max.record.locks"),
+            backoff_ms,
+            backoff_max_ms: number("ottla.share.backoff.max.ms").max(backoff_ms),
+            order_by_key: flag("ottla.share.key.order.enable"),
+            max_delayed_records: settings.ottla_share_partition_max_delayed_records,
+            dead_letter_topic: Some(text(DEAD_LETTER_TOPIC).to_owned()).filter(|it| !it.is_empty()),
+            dead_letter_copy: flag("errors.deadletterqueue.copy.record.enable"),
+        }
+    }
+}
+
+impl Default for ShareConfig {
+    fn default() -> Self {
+        Self::of(&Settings::defaults(), &Overrides::new())
+    }
+}
+
+/// The value that was set explicitly for a numeric key such as `share.session.timeout.ms`: by the
+/// group, or else by the broker. The group's is clamped, because the bounds may have changed.
+#[must_use]
+pub fn group_number(settings: &Settings, overrides: &Overrides, key: &str) -> Option<i64> {
+    let Some(number) = own(overrides, key).and_then(|text| text.parse::<i64>().ok()) else {
+        return settings.values().given(&format!("group.{key}"))?.0.trim().parse().ok();
+    };
+    let number = bound(settings, key, "min").map_or(number, |min| number.max(min.value));
+    Some(bound(settings, key, "max").map_or(number, |max| number.min(max.value)))
+}
+
+fn effective(settings: &Settings, overrides: &Overrides, key: &str) -> i64 {
+    group_number(settings, overrides, key).or_else(|| default(key).parse().ok()).unwrap_or(0)
+}
+
+/// The group's own value, if it is valid.
+fn own<'a>(overrides: &'a Overrides, key: &str) -> Option<&'a str> {
+    let text = overrides.get(key)?;
+    lookup(Scope::Group, key)?.parse(text).is_ok().then(|| text.trim())
+}
+
+fn default(key: &str) -> &'static str {
+    lookup(Scope::Group, key).and_then(|it| it.default).unwrap_or_default()
+}
+
+/// A broker setting that limits a group key.
+struct Bound {
+    key: String,
+    value: i64,
+}
+
+/// The limit of `key` on one `side`, `min` or `max`.
+fn bound(settings: &Settings, key: &str, side: &str) -> Option<Bound> {
+    let (kind, rest) = key.split_once('.')?;
+    let key = format!("group.{kind}.{side}.{}", rest.trim_start_matches("num."));
+    Some(Bound { value: settings.get(&key)?.trim().parse().ok()?, key })
+}
+
+/// Validates a group's proposed overrides, like Kafka's `GroupConfig.validate`.
+///
+/// # Errors
+/// [`SettingError`] for an unknown key, or a value that is invalid or that the broker rules out.
+pub fn validate_group(settings: &Settings, overrides: &Overrides) -> Result<(), SettingError> {
+    for (key, text) in overrides {
+        let unknown = || SettingError::Unknown { scope: "group", key: key.clone() };
+        lookup(Scope::Group, key).ok_or_else(unknown)?.parse(text)?;
+    }
+    for (key, text) in overrides {
+        let reason = if key == DEAD_LETTER_TOPIC {
+            dead_letter_conflict(settings, text.trim())
+        } else {
+            bound_conflict(settings, key, text)
+                .or_else(|| timing_conflict(settings, overrides, key))
+        };
+        if let Some(reason) = reason {
+            return Err(SettingError::conflict(key, text, reason));
+        }
+    }
+    Ok(())
+}
+
+fn bound_conflict(settings: &Settings, key: &str, text: &str) -> Option<String> {
+    let number: i64 = text.trim().parse().ok()?;
+    let (how, limit) = match (bound(settings, key, "min"), bound(settings, key, "max")) {
+        (Some(min), _) if number < min.value => ("less", min),
+        (_, Some(max)) if number > max.value => ("more", max),
+        _ => return None,
+    };
+    Some(format!("{key} is {how} than the broker's {} allows ({})", limit.key, limit.value))
+}
+
+/// Only an explicit heartbeat interval can conflict: otherwise the coordinator chooses one.
+fn timing_conflict(settings: &Settings, overrides: &Overrides, key: &str) -> Option<String> {
+    let names = [".heartbeat.interval.ms", ".session.timeout.ms"];
+    let kind = names.iter().find_map(|name| key.strip_suffix(name))?;
+    let [heartbeat, session] = names.map(|name| format!("{kind}{name}"));
+    (group_number(settings, overrides, &heartbeat)? >= effective(settings, overrides, &session))
+        .then(|| format!("{heartbeat} must be shorter than {session}"))
+}
+
+fn dead_letter_conflict(settings: &Settings, topic: &str) -> Option<String> {
+    let prefix = &settings.errors_deadletterqueue_topic_name_prefix;
+    if topic.starts_with("__") {
+        return Some(format!("{DEAD_LETTER_TOPIC} cannot start with __, like internal topics"));
+    }
+    (!topic.is_empty() && !topic.starts_with(prefix)).then(|| {
+        format!("{DEAD_LETTER_TOPIC} must start with '{prefix}' ({DEAD_LETTER_TOPIC}.prefix)")
+    })
+}
+
+/// Whether share groups hold back a topic's records until the time in their header.
+#[must_use]
+pub fn delays_delivery(topic: &Overrides) -> bool {
+    is_on(topic, DELAYED_DELIVERY)
+}
+
+/// Whether share groups may write dead letters to a topic with these overrides.
+#[must_use]
+pub fn accepts_dead_letters(topic: &Overrides) -> bool {
+    is_on(topic, DEAD_LETTER_ENABLE)
+}
+
+fn is_on(overrides: &Overrides, key: &str) -> bool {
+    overrides.get(key).is_some_and(|text| text.trim().eq_ignore_ascii_case("true"))
+}
+
+/// Whether `key` is a setting of queues that neither Kafka 4.3 nor earlier releases of Ottla know.
+#[must_use]
+pub fn is_queue_extension(key: &str) -> bool {
+    key == DELAYED_DELIVERY
+        || key.starts_with("ottla.share.")
+        || key.starts_with("errors.deadletterqueue.")
+}
+
+#[cfg(test)]
+#[path = "group_tests.rs"]
+mod tests;

@@ -1,0 +1,59 @@
+//! Tests of the resolution and validation of group settings.
+
+use super::*;
+
+fn overrides(text: &str) -> Overrides {
+    let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
+    pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+}
+
+#[test]
+fn only_explicit_numbers_are_reported() {
+    let key = "consumer.heartbeat.interval.ms";
+    assert_eq!(group_number(&Settings::defaults(), &overrides(""), key), None);
+    let broker = Settings::with([("group.consumer.heartbeat.interval.ms", "200")]).unwrap();
+    for (own, expected) in [("6000", 6000), ("1", 5000), ("99999", 15000), ("soon", 200)] {
+        let group = overrides(&format!("{key}={own}"));
+        assert_eq!(group_number(&broker, &group, key), Some(expected), "{own}");
+    }
+}
+
+#[test]
+fn a_share_group_inherits_what_it_does_not_set() {
+    let broker = Settings::with([("group.share.delivery.count.limit", "3")]).unwrap();
+    let group = overrides(
+        "share.auto.offset.reset=by_duration:PT1M share.record.lock.duration.ms=43200000 \
+         ottla.share.backoff.ms=1000000 errors.deadletterqueue.topic.name=dlq.jobs",
+    );
+    validate_group(&broker, &group).unwrap();
+    let expected = ShareConfig {
+        offset_reset: ShareOffsetReset::ByDuration(60_000),
+        lock_duration_ms: 43_200_000,
+        delivery_count_limit: 3,
+        max_record_locks: 2000,
+        renew_enable: true,
+        backoff_ms: 1_000_000,
+        backoff_max_ms: 1_000_000,
+        dead_letter_topic: Some("dlq.jobs".to_owned()),
+        ..ShareConfig::default()
+    };
+    assert_eq!(ShareConfig::of(&broker, &group), expected);
+}
+
+#[test]
+fn invalid_overrides_name_their_cause() {
+    let broker = Settings::with([("group.share.session.timeout.ms", "6000")]).unwrap();
+    for (group, cause) in [
+        ("nothing=1", "nothing"),
+        ("share.auto.offset.reset=by_duration:Pizza", "PnDT"),
+        ("share.auto.offset.reset=by_duration:PT-1S", "PnDT"),
+        ("share.record.lock.duration.ms=2000", "group.share.min.record.lock.duration.ms"),
+        ("streams.num.standby.replicas=3", "group.streams.max.standby.replicas"),
+        ("share.heartbeat.interval.ms=6000", "shorter than share.session.timeout.ms"),
+        ("errors.deadletterqueue.topic.name=jobs", "'dlq.'"),
+        ("errors.deadletterqueue.topic.name=__consumer_offsets", "internal"),
+    ] {
+        let error = validate_group(&broker, &overrides(group)).unwrap_err().to_string();
+        assert!(error.contains(cause), "{group}: {error}");
+    }
+}
