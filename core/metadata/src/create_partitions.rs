@@ -12,7 +12,7 @@ use ottla_wire::base::BrokerId;
 use super::ApiError;
 use super::assignment::{new_partition, target_replicas, validate_manual};
 use super::decision::{Decision, DecisionContext, MAX_PARTITIONS_PER_REQUEST};
-use super::names::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use super::names::InternalTopic;
 use super::placement::Placer;
 use super::record::MetadataRecord;
 
@@ -76,12 +76,7 @@ fn add(
             format!("cannot reduce the partition count of {name} from {existing} to {count}");
         return Err(ApiError::new(ResponseError::InvalidPartitions, text));
     }
-    let loss = match &*topic.name {
-        CONSUMER_OFFSETS => Some("groups would lose their committed offsets"),
-        TRANSACTION_STATE => Some("producers would lose their transactions"),
-        _ => None,
-    };
-    if let Some(loss) = loss {
+    if let Some(InternalTopic { loss, .. }) = InternalTopic::find(&topic.name) {
         let text = format!(
             "cannot add partitions to {}: the coordinator of an id follows from their count, so \
              {loss}; to spread the load, reassign the existing partitions",

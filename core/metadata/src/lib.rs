@@ -82,8 +82,9 @@ pub use level::{METADATA_LEVEL_FEATURE, MetadataLevel, upgrade_level};
 pub use log_extent::{EpochStart, LogExtent};
 pub use loss::{LogCondition, LossReport, register_with_losses};
 pub use names::{
-    CLUSTER_METADATA, CONNECT_CONFIGS, CONSUMER_OFFSETS, InvalidTopicName, TRANSACTION_STATE,
-    is_internal_topic, validate_topic_name,
+    CLUSTER_METADATA, CONNECT_CONFIGS, CONSUMER_OFFSETS, INTERNAL_TOPICS, InternalTopic,
+    InvalidTopicName, SERVICE_TOPICS, SHARE_GROUP_STATE, TRANSACTION_STATE, is_internal_topic,
+    validate_topic_name,
 };
 pub use nodes::{NodeDirectory, mark_controller_only_nodes};
 pub use pipeline::{Pipeline, PipelineOutput};

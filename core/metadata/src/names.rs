@@ -14,16 +14,91 @@ pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 /// The topic that holds the state of transactions.
 pub const TRANSACTION_STATE: &str = "__transaction_state";
 /// The topic that holds the state of share groups.
-pub(crate) const SHARE_GROUP_STATE: &str = "__share_group_state";
+pub const SHARE_GROUP_STATE: &str = "__share_group_state";
 /// The topic that holds the connectors of the brokers, and whose rights each has.
 pub const CONNECT_CONFIGS: &str = "__connect-configs";
 /// The name of the metadata log; never a topic.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 
+/// The topics that the registry and the connectors of the brokers create and use as clients.
+pub const SERVICE_TOPICS: [&str; 4] =
+    ["_schemas", CONNECT_CONFIGS, "__connect-offsets", "__connect-status"];
+
+/// A topic that holds the state of a coordinator.
+#[derive(Clone, Copy, Debug)]
+pub struct InternalTopic {
+    /// Its name.
+    pub name: &'static str,
+    /// What messages call it.
+    pub label: &'static str,
+    /// The start of the names of its broker settings.
+    prefix: &'static str,
+    /// What happens if the coordinators no longer find their records.
+    pub loss: &'static str,
+    /// Whether compaction removes its obsolete records. Otherwise its coordinator does.
+    pub is_compacted: bool,
+    /// Whether it has a `min.isr` setting, and forbids unclean elections.
+    pub has_min_isr: bool,
+    /// The topic settings that it is created with, besides those from broker settings.
+    pub configs: &'static [(&'static str, &'static str)],
+}
+
+/// The topics of all coordinators.
+pub const INTERNAL_TOPICS: [InternalTopic; 3] = [
+    InternalTopic {
+        name: CONSUMER_OFFSETS,
+        label: "offsets topic",
+        prefix: "offsets.topic",
+        loss: "groups would lose their committed offsets",
+        is_compacted: true,
+        has_min_isr: false,
+        configs: &[("compression.type", "producer"), ("cleanup.policy", "compact")],
+    },
+    InternalTopic {
+        name: TRANSACTION_STATE,
+        label: "transaction log",
+        prefix: "transaction.state.log",
+        loss: "producers would lose their transactions",
+        is_compacted: true,
+        has_min_isr: true,
+        configs: &[("compression.type", "uncompressed"), ("cleanup.policy", "compact")],
+    },
+    InternalTopic {
+        name: SHARE_GROUP_STATE,
+        label: "share state topic",
+        prefix: "share.coordinator.state.topic",
+        loss: "share groups would lose their acknowledgements",
+        // All deltas of a share partition have the same key.
+        is_compacted: false,
+        has_min_isr: true,
+        configs: &[
+            ("compression.type", "producer"),
+            ("cleanup.policy", "delete"),
+            ("retention.ms", "-1"),
+            // A lower limit of the broker would reject the coordinator's batches.
+            ("max.message.bytes", "1048588"),
+        ],
+    },
+];
+
+impl InternalTopic {
+    /// The internal topic with this name.
+    #[must_use]
+    pub fn find(name: &str) -> Option<&'static Self> {
+        INTERNAL_TOPICS.iter().find(|topic| topic.name == name)
+    }
+
+    /// The full name of one of its broker settings, such as `replication.factor`.
+    #[must_use]
+    pub fn setting(&self, suffix: &str) -> String {
+        format!("{}.{suffix}", self.prefix)
+    }
+}
+
 /// Whether `name` is an internal topic.
 #[must_use]
 pub fn is_internal_topic(name: &str) -> bool {
-    matches!(name, CONSUMER_OFFSETS | TRANSACTION_STATE | SHARE_GROUP_STATE)
+    InternalTopic::find(name).is_some()
 }
 
 /// Why a topic name is invalid; the cases are those of Kafka's `Topic.validate`.

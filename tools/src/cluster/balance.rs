@@ -9,7 +9,7 @@ use ottla_client::Admin;
 use ottla_client::admin::ResourceKind;
 use ottla_inspect::spread::{self, Placement, Planner};
 use ottla_inspect::state::{ClusterState, Partition};
-use ottla_metadata::{TRANSACTION_STATE, is_internal_topic};
+use ottla_metadata::InternalTopic;
 use ottla_wire::base::TopicPartition;
 
 use super::load::{Amounts, Load, megabytes};
@@ -217,19 +217,15 @@ async fn replication_factors(
     let settings = admin.describe_configs(ResourceKind::Broker, &names, false).await?;
     let settings = settings.into_iter().flatten().flatten().collect::<Vec<_>>();
     let of = |name: &str| settings.iter().find(|it| it.name == name)?.value.as_deref();
-    let offsets = of("offsets.topic.replication.factor").and_then(|text| text.parse().ok());
-    let transactions =
-        of("transaction.state.log.replication.factor").and_then(|text| text.parse().ok());
     let others = given.number::<usize>("replication-factor")?;
     let brokers = planner.brokers.len();
     if let Some(count) = others.filter(|count| *count > brokers) {
         let there = counted(brokers, "broker");
         return Err(Stop::error(format!("--replication-factor {count}: the cluster has {there}")));
     }
-    let wanted = |at: &TopicPartition| match is_internal_topic(&at.topic) {
-        true if &*at.topic == TRANSACTION_STATE => transactions.max(others),
-        true => offsets.max(others),
-        false => others,
+    let wanted = |at: &TopicPartition| {
+        let key = InternalTopic::find(&at.topic).map(|it| it.setting("replication.factor"));
+        key.and_then(|key| of(&key)?.parse::<usize>().ok()).max(others)
     };
     Ok(state.partitions.keys().filter_map(|at| Some((at.clone(), wanted(at)?))).collect())
 }

@@ -7,17 +7,20 @@ use std::time::Duration;
 
 use actix::Context;
 use ottla_metadata::{
-    MetadataImage, MetadataRecord, bootstrap_scram, grow_internal_topic,
-    mark_controller_only_nodes, upgrade_level,
+    INTERNAL_TOPICS, MetadataImage, MetadataRecord, SERVICE_TOPICS, bootstrap_scram,
+    grow_internal_topic, mark_controller_only_nodes, upgrade_level,
 };
 use ottla_runtime::run_interval;
 use ottla_wire::base::BrokerId;
 
+use super::ControllerActor;
 use super::outputs::Waiter;
-use super::{ControllerActor, InternalTopic};
 
 /// How often the active controller checks whether a change is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The replicas that the registry and the connectors ask for when there are enough brokers.
+const SERVICE_REPLICAS: usize = 3;
 
 /// What the active controller saw at its previous check, so that it logs each change once.
 #[derive(Default)]
@@ -70,8 +73,11 @@ impl ControllerActor {
         // Submitting the records reports a conflict with the image.
         let Ok((image, _)) = self.pipeline.tip().apply(&*records) else { return };
         if let Some(broker) = registered {
-            for topic in self.context.rules.internal_topics() {
-                records.extend(grow_internal_topic(&image, topic.name, topic.replicas, broker));
+            let rules = &self.context.rules;
+            let internal = INTERNAL_TOPICS.iter().map(|it| (it.name, rules.internal_replicas(it)));
+            for (topic, replicas) in internal.chain(SERVICE_TOPICS.map(|it| (it, SERVICE_REPLICAS)))
+            {
+                records.extend(grow_internal_topic(&image, topic, replicas, broker));
             }
         }
         let upgrade = self.level_upgrade(&image);
@@ -103,8 +109,9 @@ impl ControllerActor {
     }
 
     fn warn_of_missing_replicas(&self, reported: &mut Reported) {
-        for topic in self.context.rules.internal_topics() {
-            let InternalTopic { name, setting, replicas: configured } = topic;
+        for topic in &INTERNAL_TOPICS {
+            let (name, setting) = (topic.name, topic.setting("replication.factor"));
+            let configured = self.context.rules.internal_replicas(topic);
             let replicas = self.pipeline.tip().target_replication_factor(name);
             let replicas = replicas.filter(|replicas| *replicas < configured);
             if reported.replicas.insert(name, replicas).flatten() != replicas

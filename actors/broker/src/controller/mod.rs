@@ -37,7 +37,8 @@ pub use messages::AutoCreated;
 pub(crate) use messages::Command;
 pub(crate) use messages::{ApplyImage, ImageApplied};
 use ottla_metadata::{
-    ConfigRules, MetadataImage, MetadataRecord, Pipeline, RandomSource, TopicDefaults,
+    ConfigRules, InternalTopic, MetadataImage, MetadataRecord, Pipeline, RandomSource,
+    TopicDefaults,
 };
 use ottla_quorum::{Consensus, ConsensusError, RaftConsensus, RaftSettings};
 use ottla_runtime::{ExitNotice, ExitReason, new_id, now, random};
@@ -66,17 +67,6 @@ pub(crate) struct AutoTopic {
     pub configs: Vec<(String, String)>,
 }
 
-/// A coordinator's topic, which gets replicas as brokers join until it has the configured number.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct InternalTopic {
-    /// Its name.
-    pub name: &'static str,
-    /// The setting that holds its replication factor.
-    pub setting: &'static str,
-    /// The value of that setting.
-    pub replicas: usize,
-}
-
 /// What the controller looks up outside the metadata: settings and their definitions.
 pub(crate) trait ControllerRules: ConfigRules + Send + Sync {
     /// The defaults for what a request leaves unspecified.
@@ -87,8 +77,8 @@ pub(crate) trait ControllerRules: ConfigRules + Send + Sync {
     fn min_insync_replicas(&self) -> i32;
     /// `ottla.metadata.level.auto.upgrade`.
     fn auto_upgrades_level(&self) -> bool;
-    /// The topics of the coordinators, with their configured replication factors.
-    fn internal_topics(&self) -> [InternalTopic; 2];
+    /// The configured replication factor of a coordinator's topic.
+    fn internal_replicas(&self, topic: &InternalTopic) -> usize;
     /// The name of the controller listener; `None` on a standalone node.
     fn controller_listener(&self) -> Option<&str>;
     /// `unclean.leader.election.enable` of a new cluster.

@@ -9,13 +9,13 @@ use ottla_config::{
     Kind, SchemaRules, Scope, SettingError, Settings, Update, definition_of, lookup,
 };
 use ottla_metadata::{
-    ApiError, CONSUMER_OFFSETS, ConfigResource, ConfigRules, EffectiveConfig, MetadataImage,
-    MetadataLevel, ResourceType, TRANSACTION_STATE, TopicDefaults,
+    ApiError, ConfigResource, ConfigRules, EffectiveConfig, InternalTopic, MetadataImage,
+    MetadataLevel, ResourceType, TopicDefaults,
 };
 use ottla_wire::base::{BrokerId, TopicName};
 
 use super::config_entries::topic_entries;
-use super::{AutoTopic, ControllerRules, InternalTopic};
+use super::{AutoTopic, ControllerRules};
 use crate::partition::MAX_INTERNAL_SEGMENT_BYTES;
 use crate::validation::{UNSUPPORTED, Validation};
 
@@ -137,6 +137,11 @@ impl ConfigRules for SettingsRules {
     }
 }
 
+fn internal_setting(settings: &Settings, topic: &InternalTopic, suffix: &str) -> i32 {
+    let value = settings.get(&topic.setting(suffix)).and_then(|text| text.trim().parse().ok());
+    value.expect("the settings of internal topics are validated numbers with defaults")
+}
+
 impl ControllerRules for SettingsRules {
     fn topic_defaults(&self, _image: &MetadataImage) -> TopicDefaults {
         let settings = self.dynamic.load_full();
@@ -149,41 +154,29 @@ impl ControllerRules for SettingsRules {
 
     fn auto_topic(&self, image: &MetadataImage, name: &TopicName) -> AutoTopic {
         let settings = self.dynamic.load_full();
-        let setting = |key: &str, value: &dyn ToString| (key.to_owned(), value.to_string());
-        let capped = |bytes: i32| bytes.min(MAX_INTERNAL_SEGMENT_BYTES.cast_signed());
-        let mut topic = match &**name {
-            CONSUMER_OFFSETS => AutoTopic {
-                partitions: settings.offsets_topic_num_partitions,
-                replication_factor: settings.offsets_topic_replication_factor,
-                configs: vec![
-                    setting("compression.type", &"producer"),
-                    setting("cleanup.policy", &"compact"),
-                    setting("segment.bytes", &capped(settings.offsets_topic_segment_bytes)),
-                ],
-            },
-            TRANSACTION_STATE => AutoTopic {
-                partitions: settings.transaction_state_log_num_partitions,
-                replication_factor: settings.transaction_state_log_replication_factor,
-                configs: vec![
-                    setting("compression.type", &"uncompressed"),
-                    setting("cleanup.policy", &"compact"),
-                    setting("segment.bytes", &capped(settings.transaction_state_log_segment_bytes)),
-                    // A partition caps this at its replica count, so it takes effect as it grows.
-                    setting("min.insync.replicas", &settings.transaction_state_log_min_isr),
-                    setting("unclean.leader.election.enable", &false),
-                ],
-            },
-            _ => return AutoTopic { partitions: -1, replication_factor: -1, configs: Vec::new() },
+        let Some(topic) = InternalTopic::find(name) else {
+            return AutoTopic { partitions: -1, replication_factor: -1, configs: Vec::new() };
         };
+        let number = |suffix| internal_setting(&settings, topic, suffix);
+        let setting = |key: &str, value: &dyn ToString| (key.to_owned(), value.to_string());
+        let mut configs: Vec<_> =
+            topic.configs.iter().map(|(key, value)| setting(key, value)).collect();
+        let segment_bytes = number("segment.bytes").min(MAX_INTERNAL_SEGMENT_BYTES.cast_signed());
+        configs.push(setting("segment.bytes", &segment_bytes));
+        if topic.has_min_isr {
+            // A partition caps this at its replica count, so it takes effect as it grows.
+            configs.push(setting("min.insync.replicas", &number("min.isr")));
+            configs.push(setting("unclean.leader.election.enable", &false));
+        }
         // Fenced brokers count: they catch up when they return. Brokers that register later are
         // added then.
         let brokers = image
             .brokers()
             .filter(|node| node.has_broker_role() && !image.is_cordoned(node.id))
             .count();
-        topic.replication_factor =
-            Settings::internal_replication_factor(topic.replication_factor, brokers);
-        topic
+        let configured = i16::try_from(number("replication.factor")).unwrap_or(i16::MAX);
+        let replication_factor = Settings::internal_replication_factor(configured, brokers);
+        AutoTopic { partitions: number("num.partitions"), replication_factor, configs }
     }
 
     fn min_insync_replicas(&self) -> i32 {
@@ -194,20 +187,8 @@ impl ControllerRules for SettingsRules {
         self.dynamic.load().ottla_metadata_level_auto_upgrade
     }
 
-    fn internal_topics(&self) -> [InternalTopic; 2] {
-        let count = |factor: i16| usize::try_from(factor).unwrap_or(1);
-        [
-            InternalTopic {
-                name: CONSUMER_OFFSETS,
-                setting: "offsets.topic.replication.factor",
-                replicas: count(self.settings.offsets_topic_replication_factor),
-            },
-            InternalTopic {
-                name: TRANSACTION_STATE,
-                setting: "transaction.state.log.replication.factor",
-                replicas: count(self.settings.transaction_state_log_replication_factor),
-            },
-        ]
+    fn internal_replicas(&self, topic: &InternalTopic) -> usize {
+        usize::try_from(internal_setting(&self.settings, topic, "replication.factor")).unwrap_or(1)
     }
 
     fn controller_listener(&self) -> Option<&str> {

@@ -9,7 +9,7 @@ use ottla_config::{CompressionType, SchemaRules, Settings, TopicConfig};
 use ottla_log::partition::{Leadership, PartitionRules};
 use ottla_log::storage::relocation::FutureLogSpec;
 use ottla_log::storage::{LogConfig, PartitionLogRules};
-use ottla_metadata::is_internal_topic;
+use ottla_metadata::InternalTopic;
 use ottla_wire::base::{TopicId, TopicPartition};
 use ottla_wire::record::{Compression, TargetCompression, TimestampType, ValidationRules};
 
@@ -64,16 +64,17 @@ impl TopicSpec {
         schemas: Option<SchemaRules>,
         settings: &Settings,
     ) -> Self {
+        let internal = InternalTopic::find(name);
         let rules = PartitionRules {
             min_insync_replicas: usize::try_from(topic.min_insync_replicas).unwrap_or(1),
             deletes: topic.cleanup_policy.delete,
-            internal: is_internal_topic(name),
+            internal: internal.is_some(),
             unclean_election: topic.unclean_leader_election_enable,
         };
         let mut log = log_config(topic);
-        if rules.internal {
+        if let Some(internal) = internal {
             // Retention would delete a coordinator's live state, whatever settings the topic has.
-            (log.compact, log.delete) = (true, false);
+            (log.compact, log.delete) = (internal.is_compacted, false);
             log.segment_bytes = log.segment_bytes.min(MAX_INTERNAL_SEGMENT_BYTES);
         }
         let records = PartitionLogRules {

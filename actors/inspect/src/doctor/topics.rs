@@ -9,7 +9,7 @@ use kafka_protocol::messages::metadata_response::{
 use ottla_client::admin::{ConfigEntry, ConfigSource, Reassignment, ResourceKind};
 use ottla_client::{Admin, ClientError};
 use ottla_log::storage::check::Severity;
-use ottla_metadata::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use ottla_metadata::{INTERNAL_TOPICS, InternalTopic};
 
 use super::min_isr::Replication;
 use super::offline::{self, start_or_decommission};
@@ -130,9 +130,9 @@ fn min_isr(
         let adding = adding(moving, name, partition.partition_index).len();
         Replication { replicas: partition.replica_nodes.len().saturating_sub(adding), min_isr }
     };
-    // The broker itself gives the transaction log a minimum that a small cluster cannot reach.
+    // The broker itself gives some internal topics a minimum that a small cluster cannot reach.
     if let Some(lowest) = topic.partitions.iter().map(replication).min_by_key(|it| it.replicas)
-        && name != TRANSACTION_STATE
+        && !InternalTopic::find(name).is_some_and(|it| it.has_min_isr)
     {
         lowest.note_if_capped(name, section);
     }
@@ -168,38 +168,16 @@ fn new_topics(settings: &[ConfigEntry], brokers: usize, section: &mut Section) {
     }
 }
 
-/// A topic that the brokers create for a coordinator.
-#[derive(Clone, Copy)]
-struct InternalTopic {
-    name: &'static str,
-    /// What findings call it.
-    label: &'static str,
-    /// The setting for its replication factor.
-    key: &'static str,
-}
-
-const INTERNAL_TOPICS: [InternalTopic; 2] = [
-    InternalTopic {
-        name: CONSUMER_OFFSETS,
-        label: "offsets topic",
-        key: "offsets.topic.replication.factor",
-    },
-    InternalTopic {
-        name: TRANSACTION_STATE,
-        label: "transaction log",
-        key: "transaction.state.log.replication.factor",
-    },
-];
-
 /// Reports if an internal topic has fewer replicas than configured, as after a single broker has
 /// grown into a cluster.
 fn internal_topic(
-    InternalTopic { name, label, key }: InternalTopic,
+    topic: InternalTopic,
     topics: &[MetadataResponseTopic],
     settings: &[ConfigEntry],
     brokers: usize,
     section: &mut Section,
 ) {
+    let (name, label, key) = (topic.name, topic.label, topic.setting("replication.factor"));
     let Some(entry) = settings.iter().find(|entry| entry.name == key) else { return };
     let configured = entry.value.as_ref().and_then(|text| text.parse().ok()).unwrap_or(1);
     // The default asks for three replicas, which is no fault of a cluster with fewer brokers.
