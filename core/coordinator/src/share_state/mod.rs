@@ -1,5 +1,28 @@
-//! The share coordinator: stores which records each share group has finished.
+//! The share coordinator: stores which records each share group has finished (KIP-932).
+//!
+//! A [`ShareCoordinator`] is the state machine for one partition of `__share_group_state`.
+//!
+//! | File | Job |
+//! |---|---|
+//! | `types.rs` | The state as leaders see it, and the calls |
+//! | `ranges.rs` | The ranges of one share partition, and how a delta merges into them |
+//! | `records.rs` | Kafka's `ShareSnapshot` and `ShareUpdate` |
+//! | `coordinator.rs` | The calls, and fencing by state epoch and leader epoch |
+//! | `checkpoint.rs` | Rewrites the state in small steps, so that the older log can be deleted |
+//! | `protocol.rs` | The calls as the requests of API keys 83–87 |
 
+mod checkpoint;
+mod coordinator;
+pub mod protocol;
+mod ranges;
+mod records;
+#[cfg(test)]
+mod tests;
 mod types;
 
-pub use types::{DeliveryState, ShareKey, ShareState, StateRange, StateSummary, StateWrite};
+pub use checkpoint::Prune;
+pub use coordinator::{PartitionCounts, ShareCoordinator, TopicsDeleted};
+pub use types::{
+    Call, DeliveryState, IF_ABSENT, Operation, PAGE_RANGES, Response, ShareKey, ShareState,
+    StateRange, StateSummary, StateWrite, Stored,
+};

@@ -3,6 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
+use base64::display::Base64Display;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{LeaderEpoch, Offset, TopicId};
 
 /// A topic partition as one share group consumes it.
@@ -19,7 +22,8 @@ pub struct ShareKey {
 /// Kafka's coordinator key, `group:topicId:partition`, with the id in URL-safe Base64.
 impl fmt::Display for ShareKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}:{}", self.group, self.topic_id, self.partition)
+        let topic = Base64Display::new(self.topic_id.as_bytes(), &BASE64_URL_SAFE_NO_PAD);
+        write!(f, "{}:{topic}:{}", self.group, self.partition)
     }
 }
 
@@ -103,3 +107,67 @@ pub struct StateSummary {
     /// The number of finished offsets after the start offset.
     pub finished: i64,
 }
+
+impl Default for StateSummary {
+    fn default() -> Self {
+        Self {
+            state_epoch: 0,
+            leader_epoch: LeaderEpoch(0),
+            start_offset: Offset::NONE,
+            finished: 0,
+        }
+    }
+}
+
+/// The number of ranges in a full page of a read.
+pub const PAGE_RANGES: usize = 8_192;
+
+/// The state epoch of an initialisation that must not replace an existing state.
+pub const IF_ABSENT: i32 = 0;
+
+/// What a call does to a share partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Operation {
+    /// Creates the state, or replaces one of a lower epoch.
+    Initialize {
+        /// The new epoch; -1 means the next one.
+        state_epoch: i32,
+        /// The new start offset.
+        start_offset: Offset,
+    },
+    /// Reads the state, and fences earlier leaders.
+    Read {
+        /// The reader's leader epoch of the topic partition.
+        leader_epoch: LeaderEpoch,
+        /// Limits the response to one page that starts at this offset.
+        from: Option<Offset>,
+    },
+    /// Merges a delta.
+    Write(Arc<StateWrite>),
+    /// Deletes the state, if there is any.
+    Delete,
+    /// Reads the summary.
+    Summary,
+}
+
+/// A request to a share coordinator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Call {
+    /// The share partition.
+    pub key: ShareKey,
+    /// What to do.
+    pub operation: Operation,
+}
+
+/// What a call has read; the default for calls that only write.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Stored {
+    /// The summary.
+    pub summary: StateSummary,
+    /// The ranges of a [`Operation::Read`].
+    pub ranges: Vec<StateRange>,
+}
+
+/// The response to a [`Call`]. As in Kafka, reading or writing a share partition that is not
+/// initialised is an `InvalidRequest`.
+pub type Response = Result<Stored, ResponseError>;
