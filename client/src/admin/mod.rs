@@ -151,7 +151,8 @@ impl Admin {
 
     /// Like [`ask`](Self::ask), in a version up to `max`; `build` creates the request for that
     /// version. `code` extracts the top-level error code, and retriable errors are retried.
-    async fn request_with<R>(
+    #[doc(hidden)]
+    pub async fn request_with<R>(
         &self,
         route: Route,
         max: i16,

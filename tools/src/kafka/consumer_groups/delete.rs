@@ -14,7 +14,7 @@ use crate::kit::java::{hash_order, string_hash};
 use crate::kit::{Out, ParsedArgs, exception};
 
 /// Deletes groups and reports those that could not be deleted.
-pub(super) async fn groups(
+pub(crate) async fn groups(
     given: &ParsedArgs,
     admin: &Admin,
     out: &mut Out,
@@ -57,7 +57,7 @@ pub(super) async fn groups(
 }
 
 /// Deletes a group's committed offsets for some topics.
-pub(super) async fn offsets(
+pub(crate) async fn offsets(
     given: &ParsedArgs,
     admin: &Admin,
     out: &mut Out,

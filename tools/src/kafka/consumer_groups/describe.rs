@@ -13,7 +13,7 @@ use super::{ActionError, error, selected_groups, topics};
 use crate::kit::{Out, ParsedArgs, exception, warn_if_held_back};
 
 /// Prints the view selected by `--offsets` (the default), `--members` or `--state`.
-pub(super) async fn describe(
+pub(crate) async fn describe(
     given: &ParsedArgs,
     admin: &Admin,
     out: &mut Out,
@@ -75,7 +75,7 @@ pub(super) async fn describe(
 }
 
 /// Describes the groups, sorted by id. Each must exist and be a consumer group.
-pub(super) async fn described(
+pub(crate) async fn described(
     admin: &Admin,
     groups: &[String],
 ) -> Result<Vec<GroupDescription>, ActionError> {

@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits until these groups are empty. Returns a message about the remaining members of each group.
 /// Does not wait when invoked by a Kafka script name.
-pub(super) async fn wait(
+pub(crate) async fn wait(
     given: &ParsedArgs,
     admin: &Admin,
     groups: &[String],

@@ -24,7 +24,7 @@ const STATES: [&str; 7] = [
 const TYPES: [&str; 2] = ["Consumer", "Classic"];
 
 /// Prints the groups, as a table if `--state` or `--type` is given.
-pub(super) async fn list(
+pub(crate) async fn list(
     given: &ParsedArgs,
     admin: &Admin,
     out: &mut Out,
@@ -78,7 +78,7 @@ fn shown(text: &str) -> &str {
 }
 
 /// Returns the ids of all consumer groups.
-pub(super) async fn names(admin: &Admin) -> Result<Vec<String>, ActionError> {
+pub(crate) async fn names(admin: &Admin) -> Result<Vec<String>, ActionError> {
     let found = groups(admin, &GroupFilter::default()).await;
     let groups = found.map_err(|error| ActionError::of(&error))?;
     Ok(groups.iter().map(|group| group.group_id.as_str().to_owned()).collect())
@@ -100,7 +100,11 @@ async fn groups(
 }
 
 /// Parses a list such as `stable,empty` into Kafka's spelling. An empty list means all.
-fn named(text: Option<&str>, known: &[&str], what: &str) -> Result<Vec<String>, ActionError> {
+pub(crate) fn named(
+    text: Option<&str>,
+    known: &[&str],
+    what: &str,
+) -> Result<Vec<String>, ActionError> {
     let text = text.unwrap_or_default();
     if text.is_empty() {
         return Ok(Vec::new());

@@ -5,17 +5,17 @@
 //! The exit code is 1 for a usage error or an unreachable broker, and for any failure when invoked
 //! as `ottla consumer-groups`.
 
-mod delete;
-mod describe;
-mod leaving;
-mod listing;
-mod options;
-mod plan_file;
-mod print;
-mod reset;
+pub(crate) mod delete;
+pub(crate) mod describe;
+pub(crate) mod leaving;
+pub(crate) mod listing;
+pub(crate) mod options;
+pub(crate) mod plan_file;
+pub(crate) mod print;
+pub(crate) mod reset;
 pub mod streams_reset;
 mod summary;
-mod topics;
+pub(crate) mod topics;
 mod zookeeper;
 
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub const TOOL: Tool = Tool {
 
 /// The reason an action failed.
 #[derive(Debug, PartialEq, Eq)]
-enum ActionError {
+pub(crate) enum ActionError {
     /// A usage error: prints the message and the usage, and exits with 1.
     Usage(String),
     /// A failure that Kafka's tool prints while still exiting with 0.
@@ -46,7 +46,7 @@ enum ActionError {
 
 impl ActionError {
     /// Classifies a client error.
-    fn of(error: &ClientError) -> Self {
+    pub(crate) fn of(error: &ClientError) -> Self {
         match error {
             ClientError::Connect { .. } | ClientError::NoAddress | ClientError::Wire(_) => {
                 Self::Stop(Stop::from(error.clone()))
@@ -76,7 +76,7 @@ pub(crate) fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
 }
 
 /// Reports an action's outcome as Kafka's tool does.
-fn report_outcome(
+pub(crate) fn report_outcome(
     done: Result<(), ActionError>,
     given: &ParsedArgs,
     out: &mut Out,
@@ -101,7 +101,7 @@ pub(crate) fn summarise(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     report_outcome(done, given, out)
 }
 
-fn admin(given: &ParsedArgs, numbers: &options::Numbers) -> Result<Admin, Stop> {
+pub(crate) fn admin(given: &ParsedArgs, numbers: &options::Numbers) -> Result<Admin, Stop> {
     let mut config = given.client()?;
     config.api_timeout = Duration::from_millis(numbers.timeout_ms);
     Ok(Admin::start(config)?)
@@ -127,7 +127,10 @@ async fn act(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
 }
 
 /// Returns the groups that the action applies to.
-async fn selected_groups(given: &ParsedArgs, admin: &Admin) -> Result<Vec<String>, ActionError> {
+pub(crate) async fn selected_groups(
+    given: &ParsedArgs,
+    admin: &Admin,
+) -> Result<Vec<String>, ActionError> {
     if given.has("all-groups") {
         return listing::names(admin).await;
     }
@@ -138,6 +141,6 @@ async fn selected_groups(given: &ParsedArgs, admin: &Admin) -> Result<Vec<String
 }
 
 /// Prints an error in the format of Kafka's tool.
-fn error(out: &mut Out, message: &str) -> Result<(), Stop> {
+pub(crate) fn error(out: &mut Out, message: &str) -> Result<(), Stop> {
     out.error(&format!("\nError: {message}"))
 }

@@ -10,7 +10,7 @@ const ACTIONS: [&str; 6] =
     ["list", "describe", "delete", "reset-offsets", "delete-offsets", "validate-regex"];
 
 /// The options that select the target of an offset reset.
-pub(super) const SCENARIOS: [&str; 8] = [
+pub(crate) const SCENARIOS: [&str; 8] = [
     "by-duration",
     "to-datetime",
     "from-file",
@@ -57,7 +57,7 @@ pub(crate) fn has_action(given: &ParsedArgs) -> bool {
     ACTIONS.iter().any(|action| given.has(action))
 }
 
-pub(super) fn spec() -> Spec {
+pub(crate) fn spec() -> Spec {
     let spec = Spec::joptsimple()
         .example("--describe --group billing --bootstrap-server localhost:9092")
         .examples(&[
@@ -122,7 +122,7 @@ pub(super) fn spec() -> Spec {
 }
 
 /// The options that select the target of a reset.
-pub(super) fn target_options(spec: Spec) -> Spec {
+pub(crate) fn target_options(spec: Spec) -> Spec {
     spec.flag("to-earliest", "Reset to the earliest offset.")
         .flag("to-latest", "Reset to the latest offset, so that only new records are consumed.")
         .flag("to-current", "Reset to the committed offset, or to the latest if there is none.")
@@ -157,7 +157,7 @@ fn reset_options(spec: Spec) -> Spec {
 }
 
 /// Rejects invalid combinations of options, in the same order as Kafka's tool.
-pub(super) fn check(given: &ParsedArgs) -> Result<(), Stop> {
+pub(crate) fn check(given: &ParsedArgs) -> Result<(), Stop> {
     available(given)?;
     if !given.has("validate-regex") {
         given.require(&["bootstrap-server"])?;
@@ -234,16 +234,16 @@ fn check_reset(given: &ParsedArgs) -> Result<(), Stop> {
 
 /// The numeric options.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Numbers {
-    pub(super) to_offset: Option<i64>,
-    pub(super) shift_by: Option<i64>,
-    pub(super) timeout_ms: u64,
+pub(crate) struct Numbers {
+    pub(crate) to_offset: Option<i64>,
+    pub(crate) shift_by: Option<i64>,
+    pub(crate) timeout_ms: u64,
 }
 
 impl Numbers {
     /// Parses the numeric options. Kafka's tool does this late, so errors are reported as action
     /// failures rather than usage errors.
-    pub(super) fn read(given: &ParsedArgs) -> Result<Self, ActionError> {
+    pub(crate) fn read(given: &ParsedArgs) -> Result<Self, ActionError> {
         let failed = |stop: Stop| match stop.reason() {
             Some(message) => ActionError::Failed(message.to_owned()),
             None => ActionError::Stop(stop),
@@ -259,7 +259,7 @@ impl Numbers {
 }
 
 /// Returns the result line of `--validate-regex`.
-pub(super) fn validate_regex(regex: &str) -> String {
+pub(crate) fn validate_regex(regex: &str) -> String {
     let parsed = regex_syntax::ast::parse::Parser::new().parse(regex);
     match parsed.map_err(|error| regex_error_text(error.kind())) {
         Ok(_) => format!("The regular expression `{regex}` is valid."),

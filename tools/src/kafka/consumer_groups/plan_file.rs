@@ -15,7 +15,7 @@ const ALWAYS_QUOTED: usize = 24;
 const FORM: &str = "write topic,partition,offset";
 
 /// The offsets of each group, in file order.
-pub(super) type Plan = Vec<(String, Vec<NewOffset>)>;
+pub(crate) type Plan = Vec<(String, Vec<NewOffset>)>;
 
 /// Parses a `--from-file` CSV into the offsets of each group. `only` is the group if the command
 /// line names exactly one; the file may then omit the group column. Also returns the numbers of the
@@ -23,7 +23,7 @@ pub(super) type Plan = Vec<(String, Vec<NewOffset>)>;
 ///
 /// # Errors
 /// Returns the line number and the reason if a line is malformed.
-pub(super) fn read(text: &str, only: Option<&str>) -> Result<(Plan, Vec<usize>), (usize, String)> {
+pub(crate) fn read(text: &str, only: Option<&str>) -> Result<(Plan, Vec<usize>), (usize, String)> {
     let text = text.trim_end_matches(['\n', '\r']);
     let first = text.split('\n').next().unwrap_or_default();
     // The first line decides whether the file has a group column.
@@ -39,7 +39,7 @@ pub(super) fn read(text: &str, only: Option<&str>) -> Result<(Plan, Vec<usize>),
 }
 
 /// Returns the number of the first line that names the partition.
-pub(super) fn line_of(text: &str, partition: &TopicPartition) -> Option<usize> {
+pub(crate) fn line_of(text: &str, partition: &TopicPartition) -> Option<usize> {
     let named = |line| Some(without_group(cells(line).ok()?.last_chunk::<3>()?).ok()?.0);
     text.split('\n').position(|line| named(line).as_ref() == Some(partition)).map(|at| at + 1)
 }
@@ -158,7 +158,7 @@ fn quoted_cell(mut rest: &str) -> Result<(String, &str), String> {
 }
 
 /// Formats the lines that `--export` prints, each with a newline.
-pub(super) fn write(groups: &[(String, Vec<NewOffset>)], with_group: bool) -> String {
+pub(crate) fn write(groups: &[(String, Vec<NewOffset>)], with_group: bool) -> String {
     let mut text = String::new();
     for (group, offsets) in groups {
         for (at, offset) in offsets {

@@ -6,17 +6,17 @@ use ottla_wire::base::TopicPartition;
 use crate::kit::{Out, Stop, left, widest};
 
 /// The placeholder for a missing value.
-pub(super) const NOTHING: &str = "-";
+pub(crate) const NOTHING: &str = "-";
 
 /// A row of `--list`. Columns that are `None` are not printed.
-pub(super) struct GroupRow<'a> {
-    pub(super) group: &'a str,
-    pub(super) kind: Option<&'a str>,
-    pub(super) state: Option<&'a str>,
+pub(crate) struct GroupRow<'a> {
+    pub(crate) group: &'a str,
+    pub(crate) kind: Option<&'a str>,
+    pub(crate) state: Option<&'a str>,
 }
 
 /// Prints the table of `--list --state --type`.
-pub(super) fn groups(
+pub(crate) fn groups(
     rows: &[GroupRow<'_>],
     kinds: bool,
     states: bool,
@@ -40,18 +40,18 @@ pub(super) fn groups(
 
 /// A row of `--describe`: one partition of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct OffsetRow {
-    pub(super) partition: TopicPartition,
-    pub(super) leader_epoch: Option<i32>,
-    pub(super) offset: Option<i64>,
-    pub(super) end: Option<i64>,
-    pub(super) lag: Option<i64>,
+pub(crate) struct OffsetRow {
+    pub(crate) partition: TopicPartition,
+    pub(crate) leader_epoch: Option<i32>,
+    pub(crate) offset: Option<i64>,
+    pub(crate) end: Option<i64>,
+    pub(crate) lag: Option<i64>,
     /// The assigned member: its id, host and client id.
-    pub(super) member: Option<(String, String, String)>,
+    pub(crate) member: Option<(String, String, String)>,
 }
 
 /// Returns the lag as Kafka's tool defines it.
-pub(super) fn lag_between(committed: Option<i64>, end: Option<i64>) -> Option<i64> {
+pub(crate) fn lag_between(committed: Option<i64>, end: Option<i64>) -> Option<i64> {
     end.zip(committed.filter(|offset| *offset != -1)).map(|(end, offset)| end - offset)
 }
 
@@ -75,12 +75,12 @@ impl OffsetRow {
     }
 }
 
-fn or_nothing<T: ToString>(value: Option<T>) -> String {
+pub(crate) fn or_nothing<T: ToString>(value: Option<T>) -> String {
     value.map_or(NOTHING.to_owned(), |value| value.to_string())
 }
 
 /// Prints `--describe --offsets` for one group.
-pub(super) fn offsets(
+pub(crate) fn offsets(
     group: &str,
     rows: &[OffsetRow],
     verbose: bool,
@@ -117,14 +117,14 @@ pub(super) fn offsets(
 }
 
 /// Prints a newline followed by `line`, leaving the line unterminated.
-fn start_line(line: &str, out: &mut Out) -> Result<(), Stop> {
+pub(crate) fn start_line(line: &str, out: &mut Out) -> Result<(), Stop> {
     use std::io::Write;
     write!(out, "\n{line}")?;
     Ok(())
 }
 
 /// Prints `--describe --members` for one group.
-pub(super) fn members(group: &GroupDescription, verbose: bool, out: &mut Out) -> Result<(), Stop> {
+pub(crate) fn members(group: &GroupDescription, verbose: bool, out: &mut Out) -> Result<(), Stop> {
     let all = &group.members;
     let is_static =
         all.iter().any(|member| member.instance_id.as_deref().is_some_and(|i| !i.is_empty()));
@@ -201,7 +201,7 @@ fn member_cells(
 }
 
 /// Formats partitions as `a:0,1;b:2`.
-fn assignment(partitions: &[TopicPartition]) -> String {
+pub(crate) fn assignment(partitions: &[TopicPartition]) -> String {
     if partitions.is_empty() {
         return NOTHING.to_owned();
     }
@@ -220,7 +220,7 @@ fn assignment(partitions: &[TopicPartition]) -> String {
 }
 
 /// Prints `--describe --state` for one group.
-pub(super) fn state(group: &GroupDescription, verbose: bool, out: &mut Out) -> Result<(), Stop> {
+pub(crate) fn state(group: &GroupDescription, verbose: bool, out: &mut Out) -> Result<(), Stop> {
     let node = &group.coordinator;
     let coordinator = format!("{}:{}  ({})", node.host, node.port, node.id);
     let assignor = if group.assignor.is_empty() { NOTHING } else { &group.assignor };
@@ -257,10 +257,10 @@ pub(super) fn state(group: &GroupDescription, verbose: bool, out: &mut Out) -> R
 }
 
 /// A partition with the offset that it is reset to.
-pub(super) type NewOffset = (TopicPartition, i64);
+pub(crate) type NewOffset = (TopicPartition, i64);
 
 /// Prints the new offsets of `--reset-offsets`.
-pub(super) fn new_offsets(groups: &[(String, Vec<NewOffset>)], out: &mut Out) -> Result<(), Stop> {
+pub(crate) fn new_offsets(groups: &[(String, Vec<NewOffset>)], out: &mut Out) -> Result<(), Stop> {
     let group_width = widest(groups.iter().map(|(group, _)| group.as_str()), 15);
     let topics = groups.iter().flat_map(|(_, offsets)| offsets);
     let topic_width = widest(topics.map(|(partition, _)| &*partition.topic), 15);
@@ -281,7 +281,7 @@ pub(super) fn new_offsets(groups: &[(String, Vec<NewOffset>)], out: &mut Out) ->
 }
 
 /// Prints the per-partition results of `--delete-offsets`.
-pub(super) fn deleted(rows: &[(String, String, String)], out: &mut Out) -> Result<(), Stop> {
+pub(crate) fn deleted(rows: &[(String, String, String)], out: &mut Out) -> Result<(), Stop> {
     let width = widest(rows.iter().map(|(topic, ..)| topic.as_str()), 15);
     let line = |topic: &str, partition: &str, status: &str| {
         format!("{} {partition:<10} {status:<15}", left(topic, width))

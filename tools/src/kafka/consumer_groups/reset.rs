@@ -20,7 +20,7 @@ use crate::kit::java::{hash_order, partition_hash, string_hash};
 use crate::kit::{Out, ParsedArgs, Stop, dashed, exception, times};
 
 /// Shows the new offsets of each inactive group, and with `--execute` commits them.
-pub(super) async fn reset(
+pub(crate) async fn reset(
     given: &ParsedArgs,
     numbers: &Numbers,
     admin: &Admin,
@@ -95,14 +95,14 @@ pub(super) async fn reset(
 }
 
 /// The file of `--from-file`.
-pub(super) struct PlanFile<'a> {
+pub(crate) struct PlanFile<'a> {
     path: &'a str,
     text: String,
     plan: Plan,
 }
 
 /// Reads the offsets for each group from a file.
-pub(super) fn read_plan<'a>(path: &'a str, groups: &[&str]) -> Result<PlanFile<'a>, ActionError> {
+pub(crate) fn read_plan<'a>(path: &'a str, groups: &[&str]) -> Result<PlanFile<'a>, ActionError> {
     let text = read_text(Path::new(path))
         .map_err(|error| ActionError::Failed(format!("cannot read {path}: {error}")))?;
     let only = match *groups {
@@ -117,7 +117,7 @@ pub(super) fn read_plan<'a>(path: &'a str, groups: &[&str]) -> Result<PlanFile<'
     Ok(PlanFile { path, text, plan })
 }
 
-pub(super) async fn commit(
+pub(crate) async fn commit(
     admin: &Admin,
     group: &str,
     offsets: &[NewOffset],
@@ -135,12 +135,12 @@ pub(super) async fn commit(
 }
 
 /// The offset reset of one group.
-pub(super) struct GroupReset<'a> {
-    pub(super) given: &'a ParsedArgs,
-    pub(super) numbers: &'a Numbers,
-    pub(super) admin: &'a Admin,
-    pub(super) group: &'a str,
-    pub(super) file: Option<&'a PlanFile<'a>>,
+pub(crate) struct GroupReset<'a> {
+    pub(crate) given: &'a ParsedArgs,
+    pub(crate) numbers: &'a Numbers,
+    pub(crate) admin: &'a Admin,
+    pub(crate) group: &'a str,
+    pub(crate) file: Option<&'a PlanFile<'a>>,
 }
 
 /// The requested offsets, before they are clamped to the log's range.
@@ -217,7 +217,7 @@ impl GroupReset<'_> {
 
     /// Computes each partition's new offset from the reset option on the command line, such as
     /// `--to-earliest` or `--shift-by`.
-    pub(super) async fn offsets(
+    pub(crate) async fn offsets(
         &self,
         partitions: Vec<TopicPartition>,
         out: &mut Out,
@@ -315,7 +315,7 @@ impl GroupReset<'_> {
     }
 
     /// Looks up the same `OffsetSpec` in every partition.
-    pub(super) async fn all_at(
+    pub(crate) async fn all_at(
         &self,
         partitions: &[TopicPartition],
         spec: OffsetSpec,

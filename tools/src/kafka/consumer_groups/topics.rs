@@ -12,10 +12,10 @@ use ottla_wire::base::TopicPartition;
 use super::ActionError;
 
 /// For each topic, its partitions with whether they have a leader, or the error.
-pub(super) type Described = BTreeMap<String, Result<Vec<(i32, bool)>, ResponseError>>;
+pub(crate) type Described = BTreeMap<String, Result<Vec<(i32, bool)>, ResponseError>>;
 
 /// Fetches the partitions of these topics.
-pub(super) async fn describe(
+pub(crate) async fn describe(
     admin: &Admin,
     topics: impl IntoIterator<Item = &str>,
 ) -> Result<Described, ClientError> {
@@ -49,13 +49,13 @@ pub(super) async fn describe(
 
 /// The value of `--topic`: a topic, or some of its partitions (`t:0,1,2`).
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Scope {
+pub(crate) enum Scope {
     Topic(String),
     Partitions(Vec<TopicPartition>),
 }
 
 /// Parses one `--topic` value.
-pub(super) fn scope(text: &str) -> Result<Scope, ActionError> {
+pub(crate) fn scope(text: &str) -> Result<Scope, ActionError> {
     if !text.contains(':') {
         return Ok(Scope::Topic(text.to_owned()));
     }
