@@ -6,7 +6,9 @@ use ottla_wire::record::Record;
 
 use super::json;
 use super::schema::{Malformed, Schema, take_version, to_json};
-use super::schemas::{CONSUMERS_VALUE, GROUP_METADATA, OFFSETS, RecordKind, TRANSACTIONS};
+use super::schemas::{
+    CONSUMERS_VALUE, GROUP_METADATA, OFFSETS, RecordKind, SHARE_STATE, TRANSACTIONS,
+};
 
 /// A decoder class from `org.apache.kafka.tools.api`, usable for keys and values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +66,8 @@ pub enum Decoder {
     Offsets,
     /// The format of `__transaction_state`.
     Transactions,
+    /// The format of `__share_group_state`.
+    ShareState,
 }
 
 /// The reason a record cannot be decoded.
@@ -109,6 +113,7 @@ impl Decoder {
                 Ok((read(key, record.key.as_ref())?, read(value, record.value.as_ref())?))
             }
             Self::Offsets => coordinator(OFFSETS, offset, record),
+            Self::ShareState => coordinator(SHARE_STATE, offset, record),
             Self::Transactions => coordinator(TRANSACTIONS, offset, record),
         }
     }
@@ -129,11 +134,28 @@ fn coordinator(kinds: &[RecordKind], offset: i64, record: &Record) -> Result<Par
     }))
 }
 
-/// Formats a record of `__transaction_state` as the console consumer prints it. Returns an empty
-/// text for an unknown record type, and `None` if the record is malformed.
-pub fn format_transaction(mut key: &[u8], value: Option<&[u8]>) -> Option<String> {
+/// The records that one of the console consumer's formatters prints.
+#[derive(Clone, Copy, Debug)]
+pub enum Family {
+    /// Those of `__transaction_state`.
+    Transactions,
+    /// Those of share groups in `__consumer_offsets`.
+    ShareGroups,
+    /// Those of `__share_group_state`.
+    ShareState,
+}
+
+/// Formats a record as the console consumer prints it. Returns an empty text for a record type
+/// outside the family, and `None` if the record is malformed.
+pub fn format_record(family: Family, mut key: &[u8], value: Option<&[u8]>) -> Option<String> {
     let id = take_version(&mut key).ok()?;
-    let Some(kind) = TRANSACTIONS.iter().find(|kind| kind.id == id) else {
+    let kinds = match family {
+        Family::Transactions => TRANSACTIONS,
+        Family::ShareGroups if (10..=15).contains(&id) => OFFSETS,
+        Family::ShareGroups => &[],
+        Family::ShareState => SHARE_STATE,
+    };
+    let Some(kind) = kinds.iter().find(|kind| kind.id == id) else {
         return Some(String::new());
     };
     let numbered = |name: &'static str, number: i16, data: String| {

@@ -7,12 +7,13 @@ pub mod schema;
 pub mod schemas;
 
 use self::schema::take_version;
-use self::schemas::{OFFSETS, RecordKind, TRANSACTIONS};
+use self::schemas::{OFFSETS, RecordKind, SHARE_STATE, TRANSACTIONS};
 
 fn kinds(topic: &str) -> Option<&'static [RecordKind]> {
     match topic {
         "__consumer_offsets" => Some(OFFSETS),
         "__transaction_state" => Some(TRANSACTIONS),
+        "__share_group_state" => Some(SHARE_STATE),
         _ => None,
     }
 }

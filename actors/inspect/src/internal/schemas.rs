@@ -131,7 +131,106 @@ const CONSUMER_MEMBER: &[Field] = &[
     .tagged(0),
 ];
 
-/// The `__consumer_offsets` record types for classic and consumer groups.
+const TARGET_EPOCH: Schema =
+    flexible(0, 0, &[field("assignmentEpoch", I32), field("assignmentTimestamp", I64).tagged(0)]);
+const TARGET: Schema = flexible(0, 0, &[field("topicPartitions", BY_TOPIC_ID)]);
+
+/// The epoch of a share group or, with the tagged fields, of a streams group.
+const GROUP_EPOCH: &[Field] = &[
+    field("epoch", I32),
+    field("metadataHash", I64),
+    field("validatedTopologyEpoch", I32).tagged(0),
+    field("lastAssignmentConfigs", PAIRS).nullable().tagged(1),
+];
+
+const SHARE_MEMBER: &[Field] = &[
+    field("rackId", Text).nullable(),
+    field("clientId", Text),
+    field("clientHost", Text),
+    field("subscribedTopicNames", List(&Text)),
+];
+
+const SHARE_CURRENT: &[Field] = &[
+    field("memberEpoch", I32),
+    field("previousMemberEpoch", I32),
+    field("state", I8),
+    field("assignedPartitions", BY_TOPIC_ID),
+];
+
+const BY_NAMED_TOPIC: super::schema::Kind = List(&Struct(&[
+    field("topicId", Uuid),
+    field("topicName", Text),
+    field("partitions", List(&I32)),
+]));
+
+const SHARE_PARTITIONS: &[Field] = &[
+    field("initializingTopics", BY_NAMED_TOPIC),
+    field("initializedTopics", BY_NAMED_TOPIC),
+    field("deletingTopics", List(&Struct(&[field("topicId", Uuid), field("topicName", Text)]))),
+];
+
+const PAIRS: super::schema::Kind = List(&Struct(&[field("key", Text), field("value", Text)]));
+
+const STREAMS_MEMBER: &[Field] = &[
+    field("instanceId", Text).nullable(),
+    field("rackId", Text).nullable(),
+    field("clientId", Text),
+    field("clientHost", Text),
+    field("rebalanceTimeoutMs", I32),
+    field("topologyEpoch", I32),
+    field("processId", Text),
+    field("userEndpoint", Struct(&[field("host", Text), field("port", U16)])).nullable(),
+    field("clientTags", PAIRS),
+];
+
+const TASKS: super::schema::Kind = List(&Struct(&[
+    field("subtopologyId", Text),
+    field("partitions", List(&I32)),
+    field("assignmentEpochs", List(&I32)).nullable().tagged(0),
+]));
+
+const STREAMS_TARGET: &[Field] =
+    &[field("activeTasks", TASKS), field("standbyTasks", TASKS), field("warmupTasks", TASKS)];
+
+const STREAMS_CURRENT: &[Field] = &[
+    field("memberEpoch", I32),
+    field("previousMemberEpoch", I32),
+    field("state", I8),
+    field("activeTasks", TASKS),
+    field("standbyTasks", TASKS),
+    field("warmupTasks", TASKS),
+    field("activeTasksPendingRevocation", TASKS),
+    field("standbyTasksPendingRevocation", TASKS),
+    field("warmupTasksPendingRevocation", TASKS),
+];
+
+const INTERNAL_TOPICS: super::schema::Kind = List(&Struct(&[
+    field("name", Text),
+    field("partitions", I32),
+    field("replicationFactor", I16),
+    field("topicConfigs", PAIRS),
+]));
+
+const SUBTOPOLOGIES: super::schema::Kind = List(&Struct(&[
+    field("subtopologyId", Text),
+    field("sourceTopics", List(&Text)),
+    field("sourceTopicRegex", List(&Text)),
+    field("stateChangelogTopics", INTERNAL_TOPICS),
+    field("repartitionSinkTopics", List(&Text)),
+    field("repartitionSourceTopics", INTERNAL_TOPICS),
+    field(
+        "copartitionGroups",
+        List(&Struct(&[
+            field("sourceTopics", List(&I16)),
+            field("sourceTopicRegex", List(&I16)),
+            field("repartitionSourceTopics", List(&I16)),
+        ])),
+    ),
+]));
+
+const TOPOLOGY: &[Field] = &[field("epoch", I32), field("subtopologies", SUBTOPOLOGIES)];
+
+/// The record types of `__consumer_offsets`.
 pub(super) const OFFSETS: &[RecordKind] = &[
     kind(0, OFFSET_KEY, OFFSET_VALUE),
     kind(1, OFFSET_KEY, OFFSET_VALUE),
@@ -142,16 +241,8 @@ pub(super) const OFFSETS: &[RecordKind] = &[
         flexible(0, 0, &[field("epoch", I32), field("metadataHash", I64).tagged(0)]),
     ),
     kind(5, plain(MEMBER_ID), flexible(0, 0, CONSUMER_MEMBER)),
-    kind(
-        6,
-        plain(GROUP_ID),
-        flexible(
-            0,
-            0,
-            &[field("assignmentEpoch", I32), field("assignmentTimestamp", I64).tagged(0)],
-        ),
-    ),
-    kind(7, plain(MEMBER_ID), flexible(0, 0, &[field("topicPartitions", BY_TOPIC_ID)])),
+    kind(6, plain(GROUP_ID), TARGET_EPOCH),
+    kind(7, plain(MEMBER_ID), TARGET),
     kind(
         8,
         plain(MEMBER_ID),
@@ -167,6 +258,12 @@ pub(super) const OFFSETS: &[RecordKind] = &[
             ],
         ),
     ),
+    kind(10, plain(MEMBER_ID), flexible(0, 0, SHARE_MEMBER)),
+    kind(11, plain(GROUP_ID), flexible(0, 0, GROUP_EPOCH)),
+    kind(12, plain(GROUP_ID), TARGET_EPOCH),
+    kind(13, plain(MEMBER_ID), TARGET),
+    kind(14, plain(MEMBER_ID), flexible(0, 0, SHARE_CURRENT)),
+    kind(15, plain(GROUP_ID), flexible(0, 0, SHARE_PARTITIONS)),
     kind(
         16,
         plain(&[field("groupId", Text), field("regularExpression", Text)]),
@@ -176,6 +273,47 @@ pub(super) const OFFSETS: &[RecordKind] = &[
             &[field("topics", List(&Text)), field("version", I64), field("timestamp", I64)],
         ),
     ),
+    kind(17, plain(GROUP_ID), flexible(0, 0, GROUP_EPOCH)),
+    kind(19, plain(MEMBER_ID), flexible(0, 0, STREAMS_MEMBER)),
+    kind(20, plain(GROUP_ID), TARGET_EPOCH),
+    kind(21, plain(MEMBER_ID), flexible(0, 0, STREAMS_TARGET)),
+    kind(22, plain(MEMBER_ID), flexible(0, 0, STREAMS_CURRENT)),
+    kind(23, plain(GROUP_ID), flexible(0, 0, TOPOLOGY)),
+];
+
+const SHARE_KEY: Schema =
+    plain(&[field("groupId", Text), field("topicId", Uuid), field("partition", I32)]);
+
+const STATE_BATCHES: super::schema::Kind = List(&Struct(&[
+    field("firstOffset", I64),
+    field("lastOffset", I64),
+    field("deliveryState", I8),
+    field("deliveryCount", I16),
+]));
+
+const SHARE_SNAPSHOT: &[Field] = &[
+    field("snapshotEpoch", I32),
+    field("stateEpoch", I32),
+    field("leaderEpoch", I32),
+    field("startOffset", I64),
+    field("deliveryCompleteCount", I32).tagged(0),
+    field("createTimestamp", I64),
+    field("writeTimestamp", I64),
+    field("stateBatches", STATE_BATCHES),
+];
+
+const SHARE_UPDATE: &[Field] = &[
+    field("snapshotEpoch", I32),
+    field("leaderEpoch", I32),
+    field("startOffset", I64),
+    field("deliveryCompleteCount", I32).tagged(0),
+    field("stateBatches", STATE_BATCHES),
+];
+
+/// The record types of `__share_group_state`.
+pub(super) const SHARE_STATE: &[RecordKind] = &[
+    kind(0, SHARE_KEY, flexible(0, 0, SHARE_SNAPSHOT)),
+    kind(1, SHARE_KEY, flexible(0, 0, SHARE_UPDATE)),
 ];
 
 /// The record type id of a classic group's metadata.

@@ -5,7 +5,7 @@ use std::fmt::{self, Display};
 use std::io::Write;
 
 use ottla_client::ConsumerRecord;
-use ottla_inspect::internal::decoder::format_transaction;
+use ottla_inspect::internal::decoder::{Family, format_record};
 use ottla_wire::record::TimestampType;
 use serde_json::{Value, json};
 
@@ -44,8 +44,8 @@ pub(super) enum Formatter {
     Nothing,
     /// `OffsetsMessageFormatter` and `GroupMetadataMessageFormatter`.
     Coordinator(Coordinator),
-    /// `TransactionLogMessageFormatter`.
-    Transactions,
+    /// The formatters for transactions, share groups and share state.
+    Internal(Family),
     /// Ottla's own format: one JSON object per line.
     Json,
 }
@@ -60,7 +60,11 @@ impl Formatter {
             "NoOpMessageFormatter" => Some(Self::Nothing),
             "OffsetsMessageFormatter" => Some(Self::Coordinator(Coordinator::Offsets)),
             "GroupMetadataMessageFormatter" => Some(Self::Coordinator(Coordinator::Groups)),
-            "TransactionLogMessageFormatter" => Some(Self::Transactions),
+            "TransactionLogMessageFormatter" => Some(Self::Internal(Family::Transactions)),
+            "ShareGroupMessageFormatter" => Some(Self::Internal(Family::ShareGroups)),
+            "group.share.ShareGroupStateMessageFormatter" => {
+                Some(Self::Internal(Family::ShareState))
+            }
             _ => None,
         }
     }
@@ -84,11 +88,12 @@ impl Formatter {
             }
             Self::Nothing => Ok(()),
             Self::Coordinator(coordinator) => coordinator.write(record, out),
-            Self::Transactions => {
+            Self::Internal(family) => {
                 let Some(key) = &record.key else { return Ok(()) };
-                let text = format_transaction(key, record.value.as_deref()).ok_or_else(|| {
-                    FormatError(format!("record at offset {}: malformed", record.offset))
-                })?;
+                let text =
+                    format_record(*family, key, record.value.as_deref()).ok_or_else(|| {
+                        FormatError(format!("record at offset {}: malformed", record.offset))
+                    })?;
                 put(out, text);
                 Ok(())
             }

@@ -40,6 +40,7 @@ fn spec() -> Spec {
         .flag("deep-iteration", "Print each record, not only each batch.")
         .flag("skip-record-metadata", "Print keys and values only.")
         .flag("offsets-decoder", "Decode records as those of __consumer_offsets.")
+        .flag("share-group-state-decoder", "Decode records as those of __share_group_state.")
         .flag("transaction-log-decoder", "Decode records as those of __transaction_state.");
     let decoder = |spec: Spec, name, what| {
         spec.value(name, Kind::Text, "class", format!("The decoder for {what}."))
@@ -71,6 +72,8 @@ impl Options {
         let class = |name| Ok::<_, Stop>(given.value(name)?.unwrap_or(TEXT).to_owned());
         let decoder = if given.has("offsets-decoder") {
             Decoding::By(Decoder::Offsets)
+        } else if given.has("share-group-state-decoder") {
+            Decoding::By(Decoder::ShareState)
         } else if given.has("transaction-log-decoder") {
             Decoding::By(Decoder::Transactions)
         } else {
@@ -80,6 +83,7 @@ impl Options {
         let prints = [
             "print-data-log",
             "offsets-decoder",
+            "share-group-state-decoder",
             "transaction-log-decoder",
             "value-decoder-class",
             "key-decoder-class",
