@@ -63,10 +63,13 @@ pub(crate) const SHORT: &[Tool] = &[
     users::TOOL,
 ];
 
+/// Kafka's scripts whose name after `ottla` belongs to a shorthand.
+pub(crate) const SCRIPTS_ONLY: &[Tool] = &[ottla_tools::kafka::groups::TOOL];
+
 /// Returns the command that this invocation names.
 pub(crate) fn find(call: &Invocation) -> Option<&'static Tool> {
-    let short = if call.is_native { SHORT } else { &[] };
-    TOOLS.iter().chain(short).find(|tool| tool.name == call.name)
+    let more = if call.is_native { SHORT } else { SCRIPTS_ONLY };
+    TOOLS.iter().chain(more).find(|tool| tool.name == call.name)
 }
 
 #[cfg(test)]
@@ -76,7 +79,7 @@ mod tests {
     #[test]
     fn names_are_sorted_and_every_spec_is_complete() {
         assert!(TOOLS.is_sorted_by_key(|tool| tool.name));
-        for tool in TOOLS.iter().chain(SHORT) {
+        for tool in TOOLS.iter().chain(SHORT).chain(SCRIPTS_ONLY) {
             let spec = tool.full_spec();
             let unknown = spec.short_help.iter().find(|name| spec.option(name).is_none());
             assert_eq!(unknown, None, "{} shows an option that it does not declare", tool.name);

@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::cli::called::script_names;
 use crate::cli::failure::Failure;
 use crate::cli::output::Output;
-use crate::cli::tools::TOOLS;
+use crate::cli::tools::{SCRIPTS_ONLY, TOOLS};
 
 #[derive(Debug, clap::Args)]
 #[group(skip)]
@@ -45,7 +45,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<bool, Failure> {
     fs::create_dir_all(dir).map_err(|source| cannot(dir, source))?;
     let (mut text, mut rows) = (String::new(), Vec::new());
     let mut taken = false;
-    for tool in TOOLS {
+    for tool in TOOLS.iter().chain(SCRIPTS_ONLY) {
         for name in script_names(tool.name) {
             let path = dir.join(&name);
             let done = link(&program, &path, arguments.force);

@@ -12,6 +12,7 @@ pub mod dump_log;
 pub mod e2e_latency;
 pub mod features;
 pub mod get_offsets;
+pub mod groups;
 pub mod leader_election;
 pub mod log_dirs;
 pub mod metadata_quorum;
