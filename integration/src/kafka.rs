@@ -110,6 +110,7 @@ fn server_properties(dir: &Path, port: u16, controller: u16, more: &[(&str, &str
          log.dirs={}\n\
          offsets.topic.replication.factor=1\n\
          share.coordinator.state.topic.replication.factor=1\n\
+         share.coordinator.state.topic.min.isr=1\n\
          transaction.state.log.replication.factor=1\n",
         dir.join("data").display()
     );

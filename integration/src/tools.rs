@@ -144,6 +144,20 @@ impl Go {
     }
 }
 
+/// A command that runs the Go tests in `integration/clients/go/groups`, which also drive Java and
+/// librdkafka.
+pub fn group_scenarios() -> Result<Command, Missing> {
+    let mut command = Command::new(go_program("go-groups", "go/groups", &["test", "-c"])?);
+    let java = Java::fetch()?.program("Members");
+    let librdkafka = Python::fetch()?.program("members.py");
+    for (flag, server) in [("-java", java), ("-librdkafka", librdkafka)] {
+        let words = std::iter::once(server.get_program()).chain(server.get_args());
+        let words: serde_json::Value = words.map(|word| word.to_string_lossy()).collect();
+        command.arg(flag).arg(words.to_string());
+    }
+    Ok(command)
+}
+
 /// A command that runs `class` of `integration/clients/old` with the jars of an old Kafka release.
 pub fn old_java(release: &str, class: &str) -> Result<Command, Missing> {
     require("javac", "-version", "openjdk-17-jdk-headless")?;
@@ -328,17 +342,27 @@ fn npm_kit(name: &str, all: &[PathBuf], options: &[&str]) -> Result<PathBuf, Mis
 }
 
 fn go() -> Result<Go, Missing> {
+    Ok(Go { program: go_program("go", "go", &["build"])? })
+}
+
+/// Compiles a package into the kit `name` with a subcommand of `go`, and returns the program.
+fn go_program(name: &str, package: &str, subcommand: &[&str]) -> Result<PathBuf, Missing> {
     require("go", "version", "golang")?;
-    let from = sources().join("go");
-    let all = files(&from);
+    let from = sources().join(package);
+    let mut all = files(&from);
+    all.push(sources().join("go/go.mod"));
     let inputs: Vec<&Path> = all.iter().map(PathBuf::as_path).collect();
-    let dir = kit("go", &inputs, |dir| {
+    let dir = kit(name, &inputs, |dir| {
         let mut build = Command::new("go");
         // Use the installed toolchain, whatever version the modules request.
-        build.env("GOTOOLCHAIN", "local").args(["build", "-mod=readonly", "-trimpath", "-o"]);
+        build.env("GOTOOLCHAIN", "local").args(subcommand).args([
+            "-mod=readonly",
+            "-trimpath",
+            "-o",
+        ]);
         run(build.arg(dir.join("clients")).arg(".").current_dir(&from))
     })?;
-    Ok(Go { program: dir.join("clients") })
+    Ok(dir.join("clients"))
 }
 
 /// Returns the directory of the client installation `name`. Calls `fill` to rebuild the directory

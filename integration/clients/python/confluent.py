@@ -202,17 +202,6 @@ def values(command):
     return {"values": found}
 
 
-def new_protocol(_: dict[str, object]) -> dict[str, str]:
-    """What a consumer is told that asks for the group protocol of KIP-848."""
-    client = Consumer({**BASE, "group.id": "new", "group.protocol": "consumer"})
-    client.subscribe(["orders"])
-    try:
-        message = client.poll(60)
-        return {"refused": str(message.error()) if message else ""}
-    except KafkaException as error:
-        return {"refused": str(error)}
-
-
 serve({
     "create": create,
     "produce": produce,
@@ -220,5 +209,4 @@ serve({
     "member": member,
     "transaction": transaction,
     "values": values,
-    "new_protocol": new_protocol,
 })

@@ -1,24 +1,73 @@
-//! A consumer that asks for the group protocol of KIP-848 gets an immediate error.
+//! Consumer groups of KIP-848 and share groups, with Java, librdkafka and franz-go.
+//!
+//! The scenarios are Go tests in `integration/clients/go/groups`, so that no request in them is
+//! encoded by Ottla's code. This file runs their brokers. `OTTLA_TEST_BROKER=kafka` checks the
+//! scenarios themselves, and `OTTLA_TEST_KILLS` sets the number of brokers to kill.
 
-use std::time::Duration;
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Command, Stdio};
 
-use ottla_integration::tools::{Python, or_skip};
-use ottla_integration::{ClientProgram, OttlaProcess};
-use serde_json::json;
+use ottla_integration::tools::{group_scenarios, or_skip};
+use ottla_integration::{Broker, OttlaCluster};
+use rustix::process::Signal;
+use serde_json::Value;
 
-/// A timeout well below the minute that clients spend on retriable errors. It includes client
-/// startup.
-const AT_ONCE: Duration = Duration::from_secs(30);
+use crate::cluster::{replicated, stall_tolerant};
+
+const SETTINGS: &[(&str, &str)] = &[
+    ("group.initial.rebalance.delay.ms", "0"),
+    ("group.share.min.record.lock.duration.ms", "1000"),
+    ("log.cleaner.backoff.ms", "500"),
+    ("offsets.topic.num.partitions", "3"),
+    ("share.coordinator.state.topic.num.partitions", "3"),
+    ("transaction.state.log.num.partitions", "3"),
+];
 
 #[test]
-fn librdkafka_and_the_log_tell_that_the_new_group_protocol_is_refused() {
-    let Some(python) = or_skip(Python::fetch()) else { return };
-    let broker = OttlaProcess::with_defaults();
-    let dir = tempfile::tempdir().expect("a temporary directory");
-    let program = python.program("confluent.py");
-    let mut client = ClientProgram::start("confluent", program, &broker.bootstrap(), dir.path());
-    let answer = client.call_within(&json!({"do": "new_protocol"}), AT_ONCE);
-    let refused = answer.last().and_then(|event| event["refused"].as_str()).unwrap_or_default();
-    assert!(refused.contains("ConsumerGroupHeartbeat"), "{refused:?}");
-    assert!(broker.log().contains("does not support group.protocol=consumer"), "{}", broker.log());
+fn three_clients_pass_every_scenario() {
+    let Some(mut scenarios) = or_skip(group_scenarios()) else { return };
+    let broker = Broker::start(SETTINGS);
+    let skipped = match broker {
+        Broker::Ottla(_) => "TestCluster",
+        Broker::Kafka(_) => "TestCluster|TestOttla",
+    };
+    scenarios.args(["-test.parallel=12", "-test.timeout=15m", "-test.skip", skipped]);
+    run(scenarios.arg(broker.bootstrap()), |action, _| panic!("unexpected: {action}"));
+}
+
+#[test]
+fn groups_and_queues_survive_slow_commits_and_kills() {
+    let Some(mut scenarios) = or_skip(group_scenarios()) else { return };
+    let kills = std::env::var("OTTLA_TEST_KILLS").map_or(3, |it| it.parse().expect("a number"));
+    let options = stall_tolerant(replicated());
+    let options = SETTINGS.iter().fold(options, |all, (key, value)| all.set(key, value));
+    let mut cluster = OttlaCluster::start(3, &options);
+    scenarios.args(["-test.v", "-test.run=TestCluster"]);
+    scenarios.args([format!("-kills={kills}"), format!("-test.timeout={}m", 10 + kills)]);
+    run(scenarios.arg(cluster.bootstrap()), |action, ids| match action {
+        "pause" => ids.iter().for_each(|&id| cluster.node(id).signal(Signal::STOP)),
+        "resume" => ids.iter().for_each(|&id| cluster.node(id).signal(Signal::CONT)),
+        "kill" => ids.iter().for_each(|&id| cluster.node(id).kill()),
+        "start" => cluster.start_again(ids),
+        _ => panic!("unexpected: {action}"),
+    });
+}
+
+/// Runs scenarios, and calls `act` for what they want done to brokers. If that panics, their input
+/// ends, and so do they.
+fn run(scenarios: &mut Command, mut act: impl FnMut(&str, &[u64])) {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    scenarios.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(log.reopen().unwrap());
+    let mut child = scenarios.spawn().unwrap();
+    for line in BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok) {
+        println!("{line}");
+        if let Ok(Value::Object(wish)) = serde_json::from_str(&line) {
+            let ids: Vec<u64> = serde_json::from_value(wish["nodes"].clone()).unwrap();
+            act(wish["action"].as_str().unwrap(), &ids);
+            writeln!(child.stdin.as_ref().unwrap(), "done").unwrap();
+        }
+    }
+    let status = child.wait().unwrap();
+    let errors = std::fs::read_to_string(log).unwrap();
+    assert!(status.success() && !errors.contains("no tests to run"), "{errors}");
 }

@@ -41,6 +41,7 @@ mod fail_closed;
 mod faults;
 mod features;
 mod group_probe;
+#[cfg(test)]
 mod group_protocol;
 #[cfg(test)]
 mod http;
