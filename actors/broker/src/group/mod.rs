@@ -4,6 +4,7 @@
 //! [`GroupsHandle`] finds the coordinator of a group. The decisions are those of
 //! `ottla_coordinator::group`, and the actor is that of [`coordinator`](crate::coordinator).
 
+mod cluster;
 mod service;
 #[cfg(test)]
 mod tests;

@@ -1,17 +1,17 @@
 //! Builds group coordinators from the broker's settings.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use ottla_config::{Layer, Settings};
 use ottla_coordinator::group::{
-    GroupCoordinator, GroupSettings, MemberMemory, OFFSETS_TOPIC, TopicChange,
+    Assignor, Effect, GroupCoordinator, GroupSettings, MemberMemory, OFFSETS_TOPIC, TopicChange,
 };
 use ottla_coordinator::runtime::RuntimeSettings;
 use ottla_log::storage::start::UnknownLogsPolicy;
 use ottla_wire::base::LeaderEpoch;
 use ottla_wire::record::Compression;
 
+use super::cluster::LiveCluster;
 use crate::coordinator::{CoordinatorHost, Instance, LogSettings, Service};
 
 /// What the group coordinators of a broker share.
@@ -38,11 +38,13 @@ impl Service for GroupService {
     }
 
     fn machine(&self, host: &CoordinatorHost, _: i32, _: LeaderEpoch) -> GroupCoordinator {
+        let (image, settings) = (Arc::clone(&host.image), Arc::clone(&host.settings));
         GroupCoordinator::new(group_settings(&host.settings))
+            .with_cluster(Arc::new(LiveCluster { image, broker: host.broker_id, settings }))
             .with_member_memory(self.member_memory.clone())
     }
 
-    fn execute(&self, effect: Infallible, _: &Instance<Self>) {
+    fn execute(&self, effect: Effect, _: &Instance<Self>) {
         match effect {}
     }
 
@@ -70,9 +72,30 @@ fn initial_delay_ms(settings: &Settings) -> i32 {
     }
 }
 
+/// The built-in assignors that `group.consumer.assignors` names, by name or by Kafka's class.
+fn assignors(settings: &Settings) -> &'static [Assignor] {
+    use Assignor::{Range, Uniform};
+    let position = |assignor: Assignor| {
+        settings.group_consumer_assignors.iter().position(|name| {
+            let name = name.trim_start_matches("org.apache.kafka.coordinator.group.assignor.");
+            name.trim_end_matches("Assignor").eq_ignore_ascii_case(assignor.name())
+        })
+    };
+    match (position(Uniform), position(Range)) {
+        (Some(_), None) => &[Uniform],
+        (None, Some(_)) => &[Range],
+        (uniform, range) if range < uniform => &[Range, Uniform],
+        _ => &[Uniform, Range],
+    }
+}
+
 fn group_settings(settings: &Settings) -> GroupSettings {
     let size = |value: i32| usize::try_from(value).unwrap_or(0);
+    let policy = settings.group_consumer_migration_policy.to_ascii_lowercase();
     GroupSettings {
+        assignors: assignors(settings),
+        may_upgrade: matches!(&*policy, "bidirectional" | "upgrade"),
+        may_downgrade: matches!(&*policy, "bidirectional" | "downgrade"),
         min_session_timeout_ms: settings.group_min_session_timeout_ms,
         max_session_timeout_ms: settings.group_max_session_timeout_ms,
         max_size: size(settings.group_max_size),

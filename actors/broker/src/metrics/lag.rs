@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ottla_coordinator::group::{Aborted, GroupId, GroupView, Lag, LagOffsets, Scan};
+use ottla_coordinator::group::{Aborted, GroupId, GroupType, GroupView, Lag, LagOffsets, Scan};
 use ottla_log::partition::{Isolation, ReadRequest};
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{ReplyPort, now};
@@ -52,12 +52,13 @@ impl GroupLag {
 }
 
 /// Returns an entry, without its lag yet, for each partition of the topics in which `group` has
-/// committed an offset.
+/// committed an offset or is expected to.
 fn partitions_of(group: &GroupView, image: &MetadataImage) -> Vec<GroupLag> {
     let offsets = group.offsets.iter().filter(|(.., offset)| offset.0 >= 0);
     let committed: BTreeMap<_, _> =
         offsets.map(|(topic, index, offset)| ((topic, *index), *offset)).collect();
-    let topics: BTreeSet<_> = committed.keys().map(|(topic, _)| *topic).collect();
+    let subscribed = group.topics.iter().filter(|_| group.group_type == GroupType::Consumer);
+    let topics: BTreeSet<_> = committed.keys().map(|(topic, _)| *topic).chain(subscribed).collect();
     let mut lags = Vec::new();
     for topic in topics {
         let count = image.topic(topic).map_or(0, |topic| topic.partitions.len());

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_coordinator::group::{GroupState, GroupView, Lag};
+use ottla_coordinator::group::{GroupState, GroupType, GroupView, Lag};
 use ottla_wire::base::{BrokerId, Offset, TopicName};
 
 use super::*;
@@ -41,7 +41,9 @@ fn large() -> MetricsSnapshot {
     let groups = names.iter().map(|name| GroupView {
         id: Arc::clone(name),
         state: GroupState::Stable,
+        group_type: GroupType::Classic,
         members: 10,
+        topics: Vec::new(),
         offsets: Vec::new(),
     });
     let lags = names.iter().flat_map(|name| {

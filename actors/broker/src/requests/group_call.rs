@@ -4,7 +4,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::{DescribeGroupsResponse, ListGroupsResponse, OffsetFetchResponse};
+use kafka_protocol::messages::{
+    ConsumerGroupDescribeResponse, DescribeGroupsResponse, ListGroupsResponse, OffsetFetchResponse,
+};
 use kafka_protocol::protocol::{Encodable, Message};
 use ottla_coordinator::group::{self, Caller, Response};
 use ottla_metadata::acl::Resource;
@@ -38,6 +40,14 @@ fn java_host(peer: SocketAddr) -> String {
             format!("/{}", parts.join(":"))
         }
     }
+}
+
+/// Why the group protocol of this name is not served, if it is not.
+pub(super) fn why_disabled(node: &Node, protocol: &str) -> Option<String> {
+    if !node.settings.enables_group_protocol(protocol) {
+        return Some(format!("group.coordinator.rebalance.protocols does not list {protocol}"));
+    }
+    node.image.load().require_group_protocols().err().map(|error| error.message.unwrap_or_default())
 }
 
 /// Sends a call to the coordinator of `group_id`, if the client has the right to. `convert` turns
@@ -105,6 +115,9 @@ pub(super) fn response_memory(response: &Option<Response>) -> usize {
     let parts = match response {
         Some(Response::Describe(group)) => {
             size_of_val(&*group.members) + data::<DescribeGroupsResponse>(group)
+        }
+        Some(Response::ConsumerDescribe(group)) => {
+            size_of_val(&*group.members) + data::<ConsumerGroupDescribeResponse>(group)
         }
         Some(Response::Fetch(group)) => {
             let partitions = group.topics.iter().map(|topic| size_of_val(&*topic.partitions));

@@ -40,7 +40,7 @@ pub(crate) fn handle(mut request: Request) {
         drop(request.session.software.set(software));
     }
     let served = served_at(&request.node, &request.listener);
-    let keys = advertised(served, &request.session).map(row).collect();
+    let keys = advertised(served).map(row).collect();
     let image = request.node.image.load_full();
     let mut response = with_features(&image, request.header.version).with_api_keys(keys);
     if let Some(token) = body.unknown_tagged_fields.get(&NodeToken::TAG)

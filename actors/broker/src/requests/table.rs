@@ -28,8 +28,8 @@ use super::{
     k47_offset_delete, k48_describe_client_quotas, k49_alter_client_quotas, k55_describe_quorum,
     k57_update_features, k58_envelope, k60_describe_cluster, k61_describe_producers,
     k64_unregister_broker, k65_describe_transactions, k66_list_transactions,
-    k68_consumer_group_heartbeat, k74_list_config_resources, k75_describe_topic_partitions,
-    k80_add_raft_voter, k81_remove_raft_voter,
+    k68_consumer_group_heartbeat, k69_consumer_group_describe, k74_list_config_resources,
+    k75_describe_topic_partitions, k80_add_raft_voter, k81_remove_raft_voter,
 };
 use super::{
     k17_sasl_handshake, k36_sasl_authenticate, k50_describe_user_scram_credentials,
@@ -327,9 +327,15 @@ static TABLE: &[Entry] = &[
     ),
     row(
         ApiKey::ConsumerGroupHeartbeat,
-        Rights::None,
+        Each(&[group(Read), topic(Describe)]),
         Cost::Flat,
         k68_consumer_group_heartbeat::handle,
+    ),
+    row(
+        ApiKey::ConsumerGroupDescribe,
+        Each(&[group(Describe), topic(Describe)]),
+        Cost::per_field::<wire::ConsumerGroupDescribeRequest>(256),
+        k69_consumer_group_describe::handle,
     ),
     row(
         ApiKey::ListConfigResources,
@@ -373,20 +379,9 @@ pub(crate) fn served_at(node: &Node, listener: &Listener) -> &'static [Entry] {
     }
 }
 
-/// The APIs in `served` that are advertised to this client, with their versions.
-pub(crate) fn advertised(
-    served: &'static [Entry],
-    client: &ConnectionInfo,
-) -> impl Iterator<Item = &'static Api> {
-    let find = if client.is_librdkafka() { handled_versions } else { Api::find };
-    served.iter().filter_map(move |row| find(row.key))
-}
-
-/// The versions of an API that get a response. Unlike `Api::find`, this includes
-/// ConsumerGroupHeartbeat, whose response is always an error.
-fn handled_versions(key: ApiKey) -> Option<&'static Api> {
-    let refused = &k68_consumer_group_heartbeat::API;
-    if key == refused.key { Some(refused) } else { Api::find(key) }
+/// The APIs in `served`, with their versions.
+pub(crate) fn advertised(served: &'static [Entry]) -> impl Iterator<Item = &'static Api> {
+    served.iter().filter_map(|row| Api::find(row.key))
 }
 
 /// The dispatchers for the connections of `node`.
@@ -420,7 +415,7 @@ impl Dispatcher for TableDispatcher {
         let found = self.served.iter().position(|row| row.key == key);
         let handler = found.ok_or(RequestError::NotServed(key))?;
         // APIs that only controllers use have a single version.
-        let serves = handled_versions(key).map_or(version == 0, |api| api.serves(version));
+        let serves = Api::find(key).map_or(version == 0, |api| api.serves(version));
         if !serves && key != ApiKey::ApiVersions {
             return Err(RequestError::UnsupportedVersion(key, version));
         }
@@ -460,6 +455,6 @@ mod tests {
     #[test]
     fn the_table_is_in_order_and_every_row_has_its_versions() {
         assert!(TABLE.windows(2).all(|two| (two[0].key as i16) < two[1].key as i16));
-        assert!(TABLE.iter().all(|row| handled_versions(row.key).is_some()));
+        assert!(TABLE.iter().all(|row| Api::find(row.key).is_some()));
     }
 }

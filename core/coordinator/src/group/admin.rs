@@ -9,17 +9,16 @@ use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::protocol::StrBytes;
 
 use super::coordinator::wire_string;
+use super::modern::Slot;
 use super::state::{Group, Member};
 use super::writes::Completion;
 use super::{
-    Caller, GroupCoordinator, GroupId, GroupRecord, GroupState, Outputs, Request, Response, Waiter,
+    Caller, GroupCoordinator, GroupId, GroupRecord, GroupState, GroupType, Outputs, Request,
+    Response, Waiter,
 };
 
 /// The first version that returns GROUP_ID_NOT_FOUND for an unknown group (KIP-1043).
 const KNOWS_GROUP_ID_NOT_FOUND: i16 = 6;
-
-/// Kafka's name for the only group type supported here.
-const CLASSIC: &str = "classic";
 
 impl Request {
     /// Creates a ListGroups request from a client's filters. They are reduced to the names that can
@@ -27,7 +26,7 @@ impl Request {
     #[must_use]
     pub fn list(states: &[StrBytes], types: &[StrBytes]) -> Self {
         let states = reduce_filter(states, &GroupState::ALL.map(GroupState::name));
-        Self::List { states, types: reduce_filter(types, &[CLASSIC]) }
+        Self::List { states, types: reduce_filter(types, &GroupType::ALL.map(GroupType::name)) }
     }
 }
 
@@ -57,7 +56,7 @@ impl GroupCoordinator {
                 match caller.version >= KNOWS_GROUP_ID_NOT_FOUND {
                     true => response
                         .with_error_code(ResponseError::GroupIdNotFound.code())
-                        .with_error_message(Some(wire_string(&format!("Group {id} not found.")))),
+                        .with_error_message(self.not_found(id, GroupType::Classic).text()),
                     false => response,
                 }
             }
@@ -73,23 +72,39 @@ impl GroupCoordinator {
         waiter: Waiter,
         out: &mut Outputs,
     ) {
-        let classic = types.is_empty() || types.iter().any(|t| t.eq_ignore_ascii_case(CLASSIC));
-        let wanted = |group: &&Group| {
-            let name = group.state.name();
-            classic && (states.is_empty() || states.iter().any(|s| s.eq_ignore_ascii_case(name)))
+        let passes = |filter: &[String], name: &str| {
+            filter.is_empty() || filter.iter().any(|it| it.eq_ignore_ascii_case(name))
         };
-        let listed = self.groups.values().filter(wanted).map(|group| {
+        let classic = self.groups.iter().map(|(id, group)| {
+            (
+                id,
+                GroupType::Classic,
+                group.state,
+                group.protocol_type.as_deref().unwrap_or_default(),
+            )
+        });
+        let modern = self.modern.iter().map(|(id, Slot { group, .. })| {
+            (id, group.group_type(), group.group_state(), group.group_type().name())
+        });
+        let wanted = classic.chain(modern).filter(|(_, group_type, state, _)| {
+            passes(types, group_type.name()) && passes(states, state.name())
+        });
+        let listed = wanted.map(|(id, group_type, state, protocol_type)| {
             ListedGroup::default()
-                .with_group_id(wire_string(&group.id).into())
-                .with_protocol_type(wire_string(group.protocol_type.as_deref().unwrap_or_default()))
-                .with_group_state(wire_string(group.state.name()))
-                .with_group_type(wire_string(CLASSIC))
+                .with_group_id(wire_string(id).into())
+                .with_protocol_type(wire_string(protocol_type))
+                .with_group_state(wire_string(state.name()))
+                .with_group_type(wire_string(group_type.name()))
         });
         out.reply(waiter, Response::List(Ok(listed.collect())));
     }
 
     /// Handles DeleteGroups for one group, including its offsets in open transactions.
     pub(super) fn delete(&mut self, id: &GroupId, waiter: Waiter, out: &mut Outputs) {
+        if let Some(slot) = self.modern.get(id) {
+            let result = slot.group.check_delete().map(|()| self.delete_modern(id, out));
+            return self.reply_for(id, waiter, Response::Delete(result), out);
+        }
         let refusal = match self.groups.get(id).map(|group| group.state) {
             None | Some(GroupState::Dead) => Some(ResponseError::GroupIdNotFound),
             Some(GroupState::Empty) => None,

@@ -8,15 +8,16 @@ use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use kafka_protocol::messages::{
-    HeartbeatRequest, HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
-    LeaveGroupResponse, OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest,
-    OffsetDeleteResponse, SyncGroupRequest, SyncGroupResponse,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, HeartbeatRequest,
+    HeartbeatResponse, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
+    SyncGroupRequest, SyncGroupResponse, consumer_group_describe_response,
 };
 use ottla_wire::base::{TopicId, TopicName};
 use ottla_wire::record::Marker;
 use uuid::Uuid;
 
-use super::{EngineRun, GroupId};
+use super::{EngineRun, GroupId, TopicFilter};
 use crate::runtime::Transaction;
 
 /// The client that sent a request.
@@ -46,6 +47,10 @@ pub enum Request {
     /// LeaveGroup. The leaving members are always in `members`, even for request versions that have
     /// no such list.
     Leave(LeaveGroupRequest),
+    /// ConsumerGroupHeartbeat. Without a filter, a pattern may match every topic.
+    ConsumerHeartbeat(Box<ConsumerGroupHeartbeatRequest>, Option<TopicFilter>),
+    /// ConsumerGroupDescribe of one group.
+    ConsumerDescribe(GroupId),
     /// OffsetCommit, for existing partitions only.
     Commit(OffsetCommitRequest),
     /// TxnOffsetCommit, in the form of an OffsetCommit for existing partitions only. The response
@@ -104,7 +109,9 @@ impl Request {
             Self::Commit(request) | Self::TxnCommit { request, .. } => Some(&request.group_id.0),
             Self::Fetch { group, .. } => Some(&group.group_id.0),
             Self::DeleteOffsets(request) => Some(&request.group_id.0),
+            Self::ConsumerHeartbeat(request, _) => Some(&request.group_id.0),
             Self::Describe(group)
+            | Self::ConsumerDescribe(group)
             | Self::Delete(group)
             | Self::PurgeTopics(group, _)
             | Self::PurgeTopicIds(group, _) => Some(group),
@@ -120,15 +127,15 @@ impl Request {
             | Self::DeleteOffsets(_)
             | Self::PurgeTopics(..)
             | Self::PurgeTopicIds(..) => true,
-            Self::Join(_)
-            | Self::Sync(_)
-            | Self::Heartbeat(_)
-            | Self::Leave(_)
-            | Self::Commit(_)
-            | Self::TxnCommit { .. }
-            | Self::Marker { .. }
-            | Self::Describe(_)
-            | Self::List { .. } => false,
+            _ => false,
+        }
+    }
+
+    /// Whether the request may create a group that is not a classic one.
+    pub(super) fn creates_group(&self) -> bool {
+        match self {
+            Self::ConsumerHeartbeat(request, _) => request.member_epoch == 0,
+            _ => false,
         }
     }
 
@@ -145,6 +152,14 @@ impl Request {
                 Response::Heartbeat(HeartbeatResponse::default().with_error_code(code))
             }
             Self::Leave(_) => Response::Leave(LeaveGroupResponse::default().with_error_code(code)),
+            Self::ConsumerHeartbeat(..) => Response::ConsumerHeartbeat(
+                ConsumerGroupHeartbeatResponse::default().with_error_code(code),
+            ),
+            Self::ConsumerDescribe(group) => Response::ConsumerDescribe(
+                consumer_group_describe_response::DescribedGroup::default()
+                    .with_group_id(super::coordinator::wire_string(group).into())
+                    .with_error_code(code),
+            ),
             Self::Marker { .. } => Response::Marker(Err(error)),
             Self::Commit(request) | Self::TxnCommit { request, .. } => {
                 Response::Commit(super::offsets::commit_error(request, error))
@@ -189,6 +204,10 @@ pub enum Response {
     Heartbeat(HeartbeatResponse),
     /// The LeaveGroup response.
     Leave(LeaveGroupResponse),
+    /// The ConsumerGroupHeartbeat response.
+    ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
+    /// The ConsumerGroupDescribe response for one group.
+    ConsumerDescribe(consumer_group_describe_response::DescribedGroup),
     /// The OffsetCommit response.
     Commit(OffsetCommitResponse),
     /// Nothing was written: confirm the transaction with its coordinator, then repeat the request
@@ -209,6 +228,14 @@ pub enum Response {
     /// The response to an internal request, which has no waiter.
     Done,
 }
+
+/// An action outside the coordinator.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Effect {}
+
+/// The result of an [`Effect`].
+#[derive(Clone, Debug)]
+pub enum Event {}
 
 /// News of the topics, whose offsets are removed when they are deleted.
 #[derive(Clone)]

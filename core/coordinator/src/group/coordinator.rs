@@ -1,7 +1,6 @@
 //! The group coordinator's state, and its inputs from the runtime.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,7 +9,10 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_wire::base::{Tick, TimerWheel};
 use ottla_wire::record::Marker;
 
+use super::cluster::EmptyCluster;
+use super::consumer::Consumer;
 use super::foreign::ForeignRecords;
+use super::modern::Slot;
 use super::offsets::Offsets;
 use super::pending_members::PendingMembers;
 use super::pending_offsets::PendingOffsets;
@@ -18,10 +20,10 @@ use super::state::Group;
 use super::transactions::Guards;
 use super::writes::Writes;
 use super::{
-    Call, CommittedOffset, GroupId, GroupRecord, MemberId, MemberMemory, OffsetKey, Outputs,
-    PendingWrite, RecordError, Request, Response, TopicChange,
+    Assignor, Call, Cluster, CommittedOffset, Effect, Event, GroupId, GroupRecord, MemberId,
+    MemberMemory, OffsetKey, Outputs, PendingWrite, RecordError, Request, Response, TopicChange,
 };
-use crate::runtime::{Coordinator, EncodedRecord, Origin, PartialWrite, Waiter};
+use crate::runtime::{Coordinator, EncodedRecord, Origin, PartialWrite, Sequence, Waiter};
 
 /// The coordinator's settings, named after Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +42,12 @@ pub struct GroupSettings {
     pub offsets_retention_ms: i64,
     /// `offsets.retention.check.interval.ms`
     pub retention_check_interval_ms: u64,
+    /// `group.consumer.assignors`; the first is the default
+    pub assignors: &'static [Assignor],
+    /// Whether `group.consumer.migration.policy` lets a classic group with members be converted
+    pub may_upgrade: bool,
+    /// Whether that policy lets a consumer group with members be converted
+    pub may_downgrade: bool,
 }
 
 impl Default for GroupSettings {
@@ -53,6 +61,9 @@ impl Default for GroupSettings {
             offset_metadata_max_bytes: 4_096,
             offsets_retention_ms: 10_080 * 60_000,
             retention_check_interval_ms: 600_000,
+            assignors: &[Assignor::Uniform, Assignor::Range],
+            may_upgrade: true,
+            may_downgrade: true,
         }
     }
 }
@@ -69,6 +80,8 @@ pub(super) enum Timer {
     InitialJoin { group: GroupId, delay_ms: u64, remaining_ms: u64 },
     /// The time for the members of a generation to send SyncGroup expired.
     Sync(GroupId, i32),
+    /// A deadline of a consumer, share or streams group may have passed.
+    Modern(GroupId),
     /// Look for expired offsets.
     Expiry,
 }
@@ -77,7 +90,13 @@ pub(super) enum Timer {
 #[derive(Debug)]
 pub struct GroupCoordinator {
     pub(super) settings: GroupSettings,
+    pub(super) cluster: Arc<dyn Cluster>,
+    /// The classic groups.
     pub(super) groups: BTreeMap<GroupId, Group>,
+    /// The groups of the other types. No id is in both maps.
+    pub(super) modern: BTreeMap<GroupId, Slot>,
+    /// The records that last removed one of those groups.
+    pub(super) last_removal: Sequence,
     pub(super) offsets: Offsets,
     pub(super) timers: TimerWheel<Timer>,
     pub(super) pending_offsets: PendingOffsets,
@@ -98,7 +117,10 @@ impl GroupCoordinator {
     pub fn new(settings: GroupSettings) -> Self {
         Self {
             settings,
+            cluster: Arc::new(EmptyCluster),
             groups: BTreeMap::new(),
+            modern: BTreeMap::new(),
+            last_removal: Sequence::default(),
             offsets: Offsets::default(),
             timers: TimerWheel::new(),
             pending_offsets: PendingOffsets::default(),
@@ -118,7 +140,14 @@ impl GroupCoordinator {
         self
     }
 
-    fn start_sessions(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
+    /// Makes the coordinator read topics and group settings from `cluster`.
+    #[must_use]
+    pub fn with_cluster(mut self, cluster: Arc<dyn Cluster>) -> Self {
+        self.cluster = cluster;
+        self
+    }
+
+    pub(super) fn start_sessions(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
         let Some(group) = self.groups.get(id) else { return };
         let members: Vec<MemberId> = group.members.keys().cloned().collect();
         for member in &members {
@@ -132,12 +161,19 @@ impl GroupCoordinator {
     }
 
     pub(super) fn run(&mut self, now: Tick, call: Call, waiter: Waiter, out: &mut Outputs) {
+        if self.serve_classic_member(now, &call, waiter, out) {
+            return;
+        }
         let Call { caller, request } = call;
         match request {
             Request::Join(request) => self.join(now, &caller, request, waiter, out),
             Request::Sync(request) => self.sync(now, &caller, request, waiter, out),
             Request::Heartbeat(request) => self.heartbeat(now, &request, waiter, out),
             Request::Leave(request) => self.leave(now, &request, waiter, out),
+            Request::ConsumerHeartbeat(request, filter) => {
+                self.consumer_heartbeat(now, &caller, &request, filter.as_ref(), waiter, out);
+            }
+            Request::ConsumerDescribe(group) => self.describe_consumer(&group, waiter, out),
             Request::Commit(request) => self.commit(now, &caller, &request, None, waiter, out),
             Request::TxnCommit { request, transaction, guard } => {
                 match self.guards.admit(transaction, guard, caller.fresh_id) {
@@ -161,7 +197,24 @@ impl GroupCoordinator {
         }
     }
 
-    fn cancel_timers(&mut self, group: &Group) {
+    /// Loads a record that is neither an offset nor a classic group.
+    fn replay_other(&mut self, record: EncodedRecord) {
+        let is_loaded = self.replay_as::<Consumer>(&record);
+        if !is_loaded {
+            self.foreign.put(record);
+        }
+    }
+
+    /// Keeps an empty classic group for offsets that have no group, so that they expire.
+    pub(super) fn keep_for_offsets(&mut self, id: &GroupId) {
+        if self.type_of(id).is_none()
+            && (self.offsets.of_group(id).is_some() || self.has_pending_offsets(id))
+        {
+            self.groups.insert(Arc::clone(id), Group::new(Arc::clone(id)));
+        }
+    }
+
+    pub(super) fn cancel_timers(&mut self, group: &Group) {
         let members = group.members.values().filter_map(|member| member.timer);
         let pending = group.pending_join.values().flatten().copied();
         for timer in members.chain(pending).chain(group.join_timer).chain(group.sync_timer) {
@@ -176,8 +229,8 @@ impl Coordinator for GroupCoordinator {
     type Record = GroupRecord;
     type RecordError = RecordError;
     type Completion = PendingWrite;
-    type Effect = Infallible;
-    type Event = Infallible;
+    type Effect = Effect;
+    type Event = Event;
     type Image = TopicChange;
 
     fn error_response(call: &Call, error: ResponseError) -> Response {
@@ -202,7 +255,7 @@ impl Coordinator for GroupCoordinator {
             GroupRecord::Offset(key, Some(offset)) => {
                 let group = &key.group;
                 // Offsets without a group belong to a simple consumer, modelled as an empty group.
-                if !self.groups.contains_key(group) {
+                if self.type_of(group).is_none() {
                     self.groups.insert(Arc::clone(group), Group::new(Arc::clone(group)));
                 }
                 match origin.transaction {
@@ -222,6 +275,7 @@ impl Coordinator for GroupCoordinator {
             GroupRecord::Group(id, Some(metadata)) => match self.groups.get_mut(&id) {
                 Some(group) => group.store(metadata),
                 None => {
+                    self.modern.remove(&id);
                     let group = Group::load(Arc::clone(&id), Some(metadata));
                     self.groups.insert(id, group);
                 }
@@ -231,12 +285,10 @@ impl Coordinator for GroupCoordinator {
                     self.cancel_timers(&group);
                 }
                 // Compaction during a load can remove the tombstone of an offset that was already
-                // read (KAFKA-19862). Keep an empty group for such offsets, so that they expire.
-                if self.offsets.of_group(&id).is_some() || self.has_pending_offsets(&id) {
-                    self.groups.insert(Arc::clone(&id), Group::new(id));
-                }
+                // read (KAFKA-19862).
+                self.keep_for_offsets(&id);
             }
-            GroupRecord::Unknown(record) => self.foreign.put(record),
+            GroupRecord::Unknown(record) => self.replay_other(record),
         }
     }
 
@@ -254,6 +306,9 @@ impl Coordinator for GroupCoordinator {
                 *group = Group::load(Arc::clone(id), group.stored().cloned());
             }
             self.start_sessions(now, id, out);
+        }
+        for id in self.modern.keys().cloned().collect::<Vec<_>>() {
+            self.visit(now, &id, out, &|group, cx| group.on_loaded(cx));
         }
         let next = now.monotonic_ms.saturating_add(self.settings.retention_check_interval_ms);
         self.timers.insert(next, Timer::Expiry);
@@ -297,6 +352,12 @@ impl Coordinator for GroupCoordinator {
                     self.initial_delay_expired(now, &group, delay_ms, remaining_ms, out);
                 }
                 Timer::Sync(group, generation) => self.sync_expired(now, &group, generation, out),
+                Timer::Modern(id) => {
+                    if let Some(slot) = self.modern.get_mut(&id) {
+                        slot.timer = None;
+                    }
+                    self.visit(now, &id, out, &|group, cx| group.on_time(cx));
+                }
                 Timer::Expiry => self.expire_offsets(now, out),
             }
         }

@@ -50,7 +50,11 @@ impl GroupCoordinator {
     pub(super) fn remove_superseded(&mut self, now: Tick, call: &Call, out: &mut Outputs) {
         let is_heartbeat = matches!(call.request, Request::Heartbeat(_));
         let Some(run) = call.caller.engine.filter(|_| !is_heartbeat) else { return };
-        let Some(group) = call.request.group().and_then(|id| self.groups.get(id)) else { return };
+        let Some(id) = call.request.group() else { return };
+        if self.modern.get_mut(id).is_some_and(|slot| slot.checked_run.replace(run) != Some(run)) {
+            self.visit(now, id, out, &|group, cx| group.remove_superseded(cx, run));
+        }
+        let Some(group) = self.groups.get(id) else { return };
         let members = group.members.keys().chain(group.pending_join.keys());
         let dead: Vec<MemberId> = members.filter(|id| run.supersedes(id)).cloned().collect();
         if dead.is_empty() {

@@ -10,8 +10,8 @@ use super::offsets::tombstone;
 use super::state::Group;
 use super::writes::Completion;
 use super::{
-    Call, CommittedOffset, GroupCoordinator, GroupId, GroupRecord, GroupState, OffsetKey, Outputs,
-    Request, Waiter,
+    Call, CommittedOffset, GroupCoordinator, GroupId, GroupRecord, GroupState, GroupType,
+    OffsetKey, Outputs, Request, Waiter,
 };
 
 impl GroupCoordinator {
@@ -28,11 +28,32 @@ impl GroupCoordinator {
                 self.expire_group(now, &id, out);
             }
         }
+        // A share group's progress is not in offsets, and does not expire.
+        for id in [GroupType::Consumer, GroupType::Streams].map(|it| self.ids_of(it)).concat() {
+            if !self.writes.is_busy(&id) {
+                self.expire_modern(now, &id, out);
+            }
+        }
+    }
+
+    fn expire_modern(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
+        let Some(slot) = self.modern.get(id) else { return };
+        let rule = slot.group.emptied_at().map_or(ExpiryRule::Committed, ExpiryRule::Unused);
+        let (records, all) = self.expired(now, id, Some(rule));
+        let delete = all && slot.group.check_delete().is_ok() && !self.has_pending_offsets(id);
+        if !delete && records.is_empty() {
+            return;
+        }
+        tracing::info!(group = %id, offsets = records.len(), delete, "removing expired offsets");
+        match delete {
+            true => self.delete_modern(id, out),
+            false => self.append(id, records, Completion::Nothing, out),
+        }
     }
 
     pub(super) fn expire_group(&mut self, now: Tick, id: &GroupId, out: &mut Outputs) {
         let Some(group) = self.groups.get(id) else { return };
-        let (mut records, all) = self.expired(now, group);
+        let (mut records, all) = self.expired(now, id, ExpiryRule::of(group));
         let unused = group.is(GroupState::Empty) && group.pending_join.is_empty();
         // A group of an unsupported type may have members that are unknown here.
         let delete = all && unused && !self.foreign.has(id) && !self.has_pending_offsets(id);
@@ -51,21 +72,26 @@ impl GroupCoordinator {
     }
 
     /// Returns tombstones for the expired offsets, and whether all offsets expired.
-    fn expired(&self, now: Tick, group: &Group) -> (Vec<GroupRecord>, bool) {
-        let Some(topics) = self.offsets.of_group(&group.id) else { return (Vec::new(), true) };
-        let Some(rule) = ExpiryRule::of(group) else { return (Vec::new(), false) };
+    fn expired(
+        &self,
+        now: Tick,
+        id: &GroupId,
+        rule: Option<ExpiryRule>,
+    ) -> (Vec<GroupRecord>, bool) {
+        let Some(topics) = self.offsets.of_group(id) else { return (Vec::new(), true) };
+        let Some(rule) = rule else { return (Vec::new(), false) };
         let retention = self.settings.offsets_retention_ms;
         let mut records = Vec::new();
         let mut all = true;
         for (topic, partitions) in topics {
-            let subscribed = group.is_subscribed_to(topic);
+            let subscribed = self.is_subscribed(id, topic);
             for (partition, offset) in partitions {
                 // A tombstone would also remove the offset of an open transaction.
                 if !subscribed
                     && rule.is_expired(offset, now.wall_ms, retention)
-                    && !self.pending_offsets.contains(&group.id, topic, *partition)
+                    && !self.pending_offsets.contains(id, topic, *partition)
                 {
-                    records.push(tombstone(&group.id, topic, *partition));
+                    records.push(tombstone(id, topic, *partition));
                 } else {
                     all = false;
                 }
@@ -176,6 +202,8 @@ enum ExpiryRule {
     Emptied(Option<i64>),
     /// At the commit: for simple consumers, and for topics an active group no longer subscribes to.
     Committed,
+    /// When the group became empty or at the commit, whichever is later.
+    Unused(i64),
 }
 
 impl ExpiryRule {
@@ -197,6 +225,7 @@ impl ExpiryRule {
         }
         let since = match self {
             Self::Emptied(Some(since)) => *since,
+            Self::Unused(since) => offset.commit_timestamp.max(*since),
             Self::Emptied(None) | Self::Committed => offset.commit_timestamp,
         };
         now_ms.saturating_sub(since) >= retention_ms

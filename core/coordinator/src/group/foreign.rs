@@ -1,6 +1,6 @@
-//! Records of group types that this coordinator does not support: KIP-848 consumer groups, share
-//! and streams groups, and future types. A directory written by Kafka may contain them and Kafka
-//! may need them again, so they stay in the log until a classic group takes their group id.
+//! Records of a type or version that this coordinator cannot read. A directory written by a newer
+//! Kafka may contain them and Kafka may need them again, so they stay in the log until a classic
+//! group takes their group id.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

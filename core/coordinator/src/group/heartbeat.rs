@@ -25,7 +25,7 @@ impl GroupCoordinator {
             Err(error) => error.code(),
         };
         let response = HeartbeatResponse::default().with_error_code(code);
-        out.reply(waiter, Response::Heartbeat(response));
+        self.reply_for(&request.group_id, waiter, Response::Heartbeat(response), out);
     }
 
     fn try_heartbeat(
@@ -44,7 +44,6 @@ impl GroupCoordinator {
         }
         let (id, state) = (Arc::clone(&group.id), group.state);
         match state {
-            GroupState::Empty | GroupState::Dead => Err(ResponseError::UnknownMemberId),
             GroupState::PreparingRebalance => {
                 self.restart_session(now, &id, &request.member_id);
                 Err(ResponseError::RebalanceInProgress)
@@ -55,6 +54,7 @@ impl GroupCoordinator {
                 self.restart_session(now, &id, &request.member_id);
                 Ok(())
             }
+            _ => Err(ResponseError::UnknownMemberId),
         }
     }
 
@@ -108,7 +108,7 @@ impl GroupCoordinator {
             GroupState::PreparingRebalance if group.has_all_joined() => {
                 self.complete_join(now, id, out);
             }
-            GroupState::PreparingRebalance | GroupState::Empty | GroupState::Dead => {}
+            _ => {}
         }
     }
 

@@ -57,7 +57,7 @@ impl GroupCoordinator {
                 self.rebalance_or_complete(now, id, out);
             }
             Some(GroupState::PreparingRebalance) => self.maybe_complete_join(now, id, out),
-            Some(GroupState::Empty | GroupState::Dead) | None => {}
+            _ => {}
         }
     }
 

@@ -22,6 +22,8 @@ pub(super) const LARGE_MEMBER_BYTES: usize = 16 << 10;
 #[derive(Clone, Debug, Default)]
 pub struct MemberMemory {
     held: Arc<AtomicUsize>,
+    /// The number of members whose heartbeat interval the broker chooses.
+    members: Arc<AtomicU64>,
     /// The minute of the monotonic clock in which a warning about the memory limit was last logged.
     last_warned: Arc<AtomicU64>,
 }
@@ -46,7 +48,20 @@ impl MemberMemory {
     /// Accounts for `bytes` until the returned reservation is dropped.
     pub(super) fn reserve(&self, bytes: usize) -> Reservation {
         self.held.fetch_add(bytes, Ordering::Relaxed);
-        Reservation { of: Some(self.clone()), bytes }
+        Reservation { of: Some(self.clone()), bytes, members: 0 }
+    }
+
+    /// Like [`Self::reserve`], and counts towards [`Self::members`].
+    pub(super) fn reserve_member(&self, bytes: usize) -> Reservation {
+        let mut reservation = self.reserve(bytes);
+        reservation.members = 1;
+        self.members.fetch_add(1, Ordering::Relaxed);
+        reservation
+    }
+
+    /// The number of members in all but the classic groups.
+    pub(super) fn members(&self) -> u64 {
+        self.members.load(Ordering::Relaxed)
     }
 }
 
@@ -55,6 +70,7 @@ impl MemberMemory {
 pub(super) struct Reservation {
     of: Option<MemberMemory>,
     bytes: usize,
+    members: u64,
 }
 
 impl Reservation {
@@ -73,6 +89,7 @@ impl Clone for Reservation {
 impl Drop for Reservation {
     fn drop(&mut self) {
         if let Some(of) = &self.of {
+            of.members.fetch_sub(self.members, Ordering::Relaxed);
             of.held.fetch_sub(self.bytes, Ordering::Relaxed);
         }
     }

@@ -15,7 +15,7 @@ use super::state::{Group, Member, Protocol, Timeouts};
 use super::writes::Completion;
 use super::{
     AppendFailure, Caller, GroupCoordinator, GroupId, GroupMetadata, GroupRecord, GroupState,
-    MemberId, MemberMemory, Outputs, Response, Waiter,
+    GroupType, MemberId, MemberMemory, Outputs, Response, Waiter,
 };
 use crate::runtime::MAX_RECORD_BYTES;
 
@@ -32,20 +32,20 @@ const MAX_STRING_BYTES: usize = 32_000;
 const MAX_ID_PREFIX_CHARS: usize = 255;
 
 /// The first version in which a dynamic member must join with an assigned id (KIP-394).
-const NEEDS_MEMBER_ID: i16 = 4;
+pub(super) const NEEDS_MEMBER_ID: i16 = 4;
 
 /// The first version in which the leader can be told to skip the assignment (KIP-814).
 const CAN_SKIP_ASSIGNMENT: i16 = 9;
 
 /// A parsed JoinGroup request.
 pub(super) struct Joining {
-    caller: Caller,
+    pub(super) caller: Caller,
     group: GroupId,
-    member: MemberId,
-    instance: Option<Arc<str>>,
-    protocol_type: Arc<str>,
-    protocols: Vec<Protocol>,
-    timeouts: Timeouts,
+    pub(super) member: MemberId,
+    pub(super) instance: Option<Arc<str>>,
+    pub(super) protocol_type: Arc<str>,
+    pub(super) protocols: Vec<Protocol>,
+    pub(super) timeouts: Timeouts,
     waiter: Waiter,
 }
 
@@ -74,7 +74,10 @@ impl GroupCoordinator {
         if let Err(error) = self.check_join(&request) {
             return reject_join(out, waiter, &request.member_id, error);
         }
-        let joining = Joining::new(caller, request, waiter);
+        let joining = Joining::new(caller, &request, waiter);
+        if let Err(error) = self.take_over_id(&joining, out) {
+            return reject_join(out, waiter, &joining.member, error);
+        }
         let group = Arc::clone(&joining.group);
         let unknown = joining.member.is_empty();
         let is_new = !self.groups.contains_key(&group);
@@ -109,7 +112,21 @@ impl GroupCoordinator {
         }
     }
 
-    fn check_join(&self, request: &JoinGroupRequest) -> Result<(), ResponseError> {
+    /// Removes an empty consumer or streams group that has the id. Its offsets stay.
+    fn take_over_id(&mut self, joining: &Joining, out: &mut Outputs) -> Result<(), ResponseError> {
+        let Some(slot) = self.modern.get(&joining.group) else { return Ok(()) };
+        let is_free = slot.group.size() == 0 && slot.group.group_type() != GroupType::Share;
+        if !is_free || joining.protocols.is_empty() || joining.protocol_type.is_empty() {
+            return Err(ResponseError::InconsistentGroupProtocol);
+        }
+        if !joining.member.is_empty() {
+            return Err(ResponseError::UnknownMemberId);
+        }
+        self.remove_modern(&joining.group, None, out);
+        Ok(())
+    }
+
+    pub(super) fn check_join(&self, request: &JoinGroupRequest) -> Result<(), ResponseError> {
         let session = request.session_timeout_ms;
         let allowed = self.settings.min_session_timeout_ms..=self.settings.max_session_timeout_ms;
         let texts = request.protocols.iter().map(|p| &p.name).chain(&request.group_instance_id);
@@ -183,7 +200,7 @@ impl GroupCoordinator {
             GroupState::CompletingRebalance | GroupState::Stable => {
                 self.update_member(now, joining, out);
             }
-            GroupState::Empty | GroupState::Dead => {
+            _ => {
                 reject_join(out, joining.waiter, &joining.member, ResponseError::UnknownMemberId);
             }
         }
@@ -262,7 +279,7 @@ impl GroupCoordinator {
             GroupState::Stable => self.rebalance_or_complete(now, &id, out),
             // The leader may already have used the old id in its assignment.
             GroupState::CompletingRebalance => self.prepare_rebalance(now, &id, out),
-            GroupState::PreparingRebalance | GroupState::Empty | GroupState::Dead => {
+            _ => {
                 self.maybe_complete_join(now, &id, out);
             }
         }
@@ -326,7 +343,7 @@ impl GroupCoordinator {
 }
 
 impl Joining {
-    fn new(caller: &Caller, request: JoinGroupRequest, waiter: Waiter) -> Self {
+    pub(super) fn new(caller: &Caller, request: &JoinGroupRequest, waiter: Waiter) -> Self {
         let session = request.session_timeout_ms;
         // Version 0 has no rebalance timeout and uses the session timeout for both.
         let rebalance = match request.rebalance_timeout_ms {
@@ -354,7 +371,7 @@ impl Joining {
         }
     }
 
-    fn new_member_id(&self) -> MemberId {
+    pub(super) fn new_member_id(&self) -> MemberId {
         let name = self.instance.as_ref().unwrap_or(&self.caller.client_id);
         let end = name.char_indices().nth(MAX_ID_PREFIX_CHARS).map_or(name.len(), |(at, _)| at);
         let name = name.get(..end).unwrap_or_default();
@@ -499,9 +516,7 @@ fn accepts(group: &Group, member: &str, max_size: usize) -> bool {
         GroupState::PreparingRebalance => {
             known.is_some_and(|member| member.awaiting_join.is_some()) || group.joined < max_size
         }
-        GroupState::CompletingRebalance | GroupState::Stable => {
-            known.is_some() || group.members.len() < max_size
-        }
+        _ => known.is_some() || group.members.len() < max_size,
     }
 }
 

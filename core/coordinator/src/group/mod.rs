@@ -1,4 +1,4 @@
-//! Consumer groups: membership, rebalance, offsets and expiry.
+//! Groups: membership, rebalance, offsets and expiry.
 //!
 //! A [`GroupCoordinator`] is the state machine for one partition of `__consumer_offsets` (Kafka's
 //! `GroupCoordinatorShard`), run by a [`Runtime`](crate::runtime::Runtime).
@@ -10,9 +10,13 @@
 //!
 //! *Volatile state* (joining members, waiters, heartbeats) changes immediately, as in Kafka: a new
 //! coordinator starts from the last stored generation and its members.
+//!
+//! That describes offsets and classic groups. The other group types are built on `modern`.
 
 mod admin;
 mod calls;
+mod cluster;
+mod consumer;
 mod coordinator;
 mod engine_run;
 mod expiry;
@@ -22,6 +26,7 @@ mod lag;
 mod leave;
 mod member_memory;
 mod membership;
+mod modern;
 mod offsets;
 mod pending_members;
 mod pending_offsets;
@@ -40,7 +45,9 @@ mod writes;
 
 use std::sync::Arc;
 
-pub use calls::{Call, Caller, Request, Response, TopicChange};
+pub use calls::{Call, Caller, Effect, Event, Request, Response, TopicChange};
+pub use cluster::{Cluster, Topic};
+pub use consumer::{Assignor, TopicFilter};
 pub use coordinator::{GroupCoordinator, GroupSettings};
 pub use engine_run::EngineRun;
 pub use lag::{Aborted, Lag, LagOffsets, Scan};
@@ -49,7 +56,7 @@ pub use records::{
     CommittedOffset, GroupMetadata, GroupRecord, MemberMetadata, OffsetKey, RecordError,
 };
 pub use scan::GroupView;
-pub use state::GroupState;
+pub use state::{GroupState, GroupType};
 pub use writes::PendingWrite;
 
 use crate::runtime::{AppendFailure, Outbox, Waiter};

@@ -21,11 +21,10 @@ use kafka_protocol::messages::{
 use ottla_wire::base::{Bug, HashSet, Tick, TopicId, TopicName};
 
 use super::coordinator::wire_string;
-use super::state::Group;
 use super::writes::Completion;
 use super::{
-    Caller, CommittedOffset, GroupCoordinator, GroupId, GroupRecord, GroupState, OffsetKey,
-    Outputs, Response, Waiter,
+    Caller, CommittedOffset, GroupCoordinator, GroupId, GroupRecord, GroupState, GroupType,
+    OffsetKey, Outputs, Response, Waiter,
 };
 use crate::runtime::Transaction;
 
@@ -184,6 +183,9 @@ impl GroupCoordinator {
         if request.group_id.len() > 32_000 || in_transaction && request.group_id.is_empty() {
             return Err(ResponseError::InvalidGroupId);
         }
+        if let Some(slot) = self.modern.get(request.group_id.as_str()) {
+            return slot.group.check_commit(request, caller.version, in_transaction);
+        }
         let Some(group) = self.groups.get(request.group_id.as_str()) else {
             let knows_code = !in_transaction && caller.version >= KNOWS_GROUP_ID_NOT_FOUND;
             return match (generation < 0, knows_code) {
@@ -222,7 +224,13 @@ impl GroupCoordinator {
         waiter: Waiter,
         out: &mut Outputs,
     ) {
-        let offsets = self.offsets.of_group(&request.group_id);
+        let id = request.group_id.as_str();
+        let response = OffsetFetchResponseGroup::default().with_group_id(request.group_id.clone());
+        if let Some(Err(error)) = self.modern.get(id).map(|slot| slot.group.check_fetch(request)) {
+            let response = response.with_error_code(error.code());
+            return self.reply_for(id, waiter, Response::Fetch(response), out);
+        }
+        let offsets = self.offsets.of_group(id);
         let entry = |topic: &str, index: i32, offset: Option<&CommittedOffset>| match stable
             && self.pending_offsets.contains(&request.group_id, topic, index)
         {
@@ -261,10 +269,7 @@ impl GroupCoordinator {
                 })
                 .collect(),
         };
-        let response = OffsetFetchResponseGroup::default()
-            .with_group_id(request.group_id.clone())
-            .with_topics(topics);
-        out.reply(waiter, Response::Fetch(response));
+        self.reply_for(id, waiter, Response::Fetch(response.with_topics(topics)), out);
     }
 
     /// Handles OffsetDelete.
@@ -274,21 +279,18 @@ impl GroupCoordinator {
         waiter: Waiter,
         out: &mut Outputs,
     ) {
-        let group = match self.check_delete_offsets(request) {
-            Ok(group) => group,
-            Err(error) => {
-                let response = OffsetDeleteResponse::default().with_error_code(error.code());
-                return out.reply(waiter, Response::DeleteOffsets(response));
-            }
-        };
-        let id = Arc::clone(&group.id);
+        let id = GroupId::from(request.group_id.as_str());
+        if let Err(error) = self.check_delete_offsets(&id) {
+            let response = OffsetDeleteResponse::default().with_error_code(error.code());
+            return out.reply(waiter, Response::DeleteOffsets(response));
+        }
         let mut records = Vec::new();
         // Write one tombstone per offset, however often the request names it: each tombstone
         // repeats the group id, so duplicates would turn a small request into a large write.
         let mut deleted = HashSet::default();
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
-            let subscribed = group.is_subscribed_to(&topic.name);
+            let subscribed = self.is_subscribed(&id, &topic.name);
             let code = if subscribed { ResponseError::GroupSubscribedToTopic.code() } else { 0 };
             let name = TopicName::from(topic.name.as_str());
             let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -343,14 +345,25 @@ impl GroupCoordinator {
         self.offsets.get(key).is_some() || self.pending_offsets.has(key)
     }
 
-    fn check_delete_offsets(&self, request: &OffsetDeleteRequest) -> Result<&Group, ResponseError> {
-        if request.group_id.is_empty() {
+    /// Whether a member of the group may be subscribed to `topic`.
+    pub(super) fn is_subscribed(&self, id: &str, topic: &str) -> bool {
+        self.groups.get(id).is_some_and(|group| group.is_subscribed_to(topic))
+            || self.modern.get(id).is_some_and(|slot| slot.group.is_subscribed_to(topic))
+    }
+
+    fn check_delete_offsets(&self, id: &str) -> Result<(), ResponseError> {
+        if id.is_empty() {
             return Err(ResponseError::InvalidGroupId);
         }
-        let group = self.groups.get(request.group_id.as_str());
-        let group = group.ok_or(ResponseError::GroupIdNotFound)?;
-        match group.is(GroupState::Empty) || group.is_consumer_group() {
-            true => Ok(group),
+        if matches!(self.type_of(id), None | Some(GroupType::Share)) {
+            return Err(ResponseError::GroupIdNotFound);
+        }
+        match self
+            .groups
+            .get(id)
+            .is_none_or(|it| it.is(GroupState::Empty) || it.is_consumer_group())
+        {
+            true => Ok(()),
             false => Err(ResponseError::NonEmptyGroup),
         }
     }

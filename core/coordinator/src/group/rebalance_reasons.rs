@@ -15,7 +15,7 @@ pub(super) struct RebalanceReasons {
 }
 
 impl RebalanceReasons {
-    fn add(&mut self, member: &str, what: &str) {
+    pub(super) fn add(&mut self, member: &str, what: &str) {
         let short = |text: &str| text.chars().take(MAX_CHARS).collect::<String>();
         match self.first {
             Some(_) => self.others += 1,

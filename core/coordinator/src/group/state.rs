@@ -14,6 +14,36 @@ use super::{GroupId, GroupMetadata, MemberId, MemberMetadata, Waiter, subscripti
 /// The protocol type of consumers; only these have subscriptions the broker can read.
 pub(super) const CONSUMER_PROTOCOL: &str = "consumer";
 
+/// The protocol by which a group is coordinated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum GroupType {
+    /// The members join together, and their leader assigns.
+    #[default]
+    Classic,
+    /// The coordinator assigns each partition to one member (KIP-848).
+    Consumer,
+    /// The members share partitions and acknowledge single records (KIP-932).
+    Share,
+    /// The coordinator assigns the tasks of a Kafka Streams topology (KIP-1071).
+    Streams,
+}
+
+impl GroupType {
+    /// Every type.
+    pub const ALL: [Self; 4] = [Self::Classic, Self::Consumer, Self::Share, Self::Streams];
+
+    /// The type's name in Kafka's protocol and settings.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Classic => "classic",
+            Self::Consumer => "consumer",
+            Self::Share => "share",
+            Self::Streams => "streams",
+        }
+    }
+}
+
 /// The state of a group in the rebalance cycle.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum GroupState {
@@ -28,16 +58,25 @@ pub enum GroupState {
     Stable,
     /// The group does not exist.
     Dead,
+    /// The target assignment is older than the group epoch.
+    Assigning,
+    /// Some members have not reached the target assignment.
+    Reconciling,
+    /// Topics that a streams group needs are missing or do not fit its topology.
+    NotReady,
 }
 
 impl GroupState {
     /// Every state.
-    pub(super) const ALL: [Self; 5] = [
+    pub(super) const ALL: [Self; 8] = [
         Self::Empty,
         Self::PreparingRebalance,
         Self::CompletingRebalance,
         Self::Stable,
         Self::Dead,
+        Self::Assigning,
+        Self::Reconciling,
+        Self::NotReady,
     ];
 
     /// Whether the rebalance cycle leads from this state to `next`. No group enters `Dead`: a
@@ -49,19 +88,22 @@ impl GroupState {
             }
             Self::Empty | Self::CompletingRebalance => self == Self::PreparingRebalance,
             Self::Stable => self == Self::CompletingRebalance,
-            Self::Dead => false,
+            Self::Dead | Self::Assigning | Self::Reconciling | Self::NotReady => false,
         }
     }
 
     /// The state's name as Kafka prints it.
     #[must_use]
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
             Self::PreparingRebalance => "PreparingRebalance",
             Self::CompletingRebalance => "CompletingRebalance",
             Self::Stable => "Stable",
             Self::Dead => "Dead",
+            Self::Assigning => "Assigning",
+            Self::Reconciling => "Reconciling",
+            Self::NotReady => "NotReady",
         }
     }
 }
@@ -310,7 +352,7 @@ impl Group {
             GroupState::CompletingRebalance | GroupState::Stable => {
                 assert!(self.leader.is_some(), "a generation has no leader");
             }
-            GroupState::PreparingRebalance => {}
+            _ => {}
         }
     }
 

@@ -8,6 +8,7 @@ use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 use ottla_wire::base::{HashMap, Tick};
 
 use super::coordinator::{Timer, wire_string};
+use super::membership::reject_join;
 use super::rebalance::millis;
 use super::state::Group;
 use super::writes::Completion;
@@ -55,7 +56,7 @@ impl GroupCoordinator {
             GroupState::PreparingRebalance => {
                 reject_sync(out, waiter, ResponseError::RebalanceInProgress);
             }
-            GroupState::Empty | GroupState::Dead => {
+            _ => {
                 reject_sync(out, waiter, ResponseError::UnknownMemberId);
             }
         }
@@ -254,6 +255,14 @@ impl GroupCoordinator {
 }
 
 impl Group {
+    /// Fails the JoinGroup and SyncGroup requests that wait for a group that is being replaced.
+    pub(super) fn reject_waiters(self, error: ResponseError, out: &mut Outputs) {
+        for member in self.members.into_values() {
+            reject_join(out, member.awaiting_join.unwrap_or(Waiter::NONE), &member.id, error);
+            reject_sync(out, member.awaiting_sync.unwrap_or(Waiter::NONE), error);
+        }
+    }
+
     fn assignment_of(&self, member: &str) -> SyncGroupResponse {
         let assignment = self.members.get(member).map(|member| member.assignment.clone());
         SyncGroupResponse::default()

@@ -19,10 +19,15 @@ impl GroupCoordinator {
             self.validate_timers(group);
             visited += 1 + group.members.len() + group.pending_join.len() + group.supporters.len();
         }
+        for (id, slot) in &self.modern {
+            assert!(!self.groups.contains_key(id), "{id} has two types");
+            let armed = slot.timer.filter(|(timer, _)| self.timers.get(*timer).is_some());
+            visited += slot.group.validate(armed.map(|(_, deadline)| deadline));
+        }
         // Offsets expire only through their group.
         let pending = self.pending_offsets.keys().map(|key| &key.group);
         for id in self.offsets.by_group.keys().chain(pending) {
-            assert!(self.groups.contains_key(id), "the offsets of {id} have no group");
+            assert!(self.type_of(id).is_some(), "the offsets of {id} have no group");
         }
         visited
     }

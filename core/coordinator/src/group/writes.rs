@@ -10,7 +10,7 @@ use super::sync::PendingAssignment;
 use super::{
     Call, GroupCoordinator, GroupId, GroupRecord, OffsetKey, Outputs, Response, membership,
 };
-use crate::runtime::{MAX_WAITING, PartialWrite, Transaction, Waiter, Write};
+use crate::runtime::{MAX_WAITING, PartialWrite, Sequence, Transaction, Waiter, Write};
 
 /// The action to run once a write has been committed, or has failed.
 #[derive(Clone, Debug)]
@@ -54,11 +54,11 @@ pub(super) struct Writes {
 
 impl Writes {
     /// Returns the call's group if the call must wait for that group's writes.
-    fn blocking<'a>(&self, call: &'a Call) -> Option<&'a str> {
+    fn blocking<'a>(&self, call: &'a Call, is_creating: bool) -> Option<&'a str> {
         call.request.group().filter(|group| {
             self.parked.contains_key(*group)
                 || self.deleting.contains(*group)
-                || call.request.waits_for_pending_writes() && self.is_busy(group)
+                || (is_creating || call.request.waits_for_pending_writes()) && self.is_busy(group)
         })
     }
 
@@ -100,7 +100,9 @@ impl Writes {
 impl GroupCoordinator {
     /// Runs a call, or parks it until its group's pending records are written.
     pub(super) fn admit(&mut self, now: Tick, call: Call, waiter: Waiter, out: &mut Outputs) {
-        let Some(group) = self.writes.blocking(&call).map(GroupId::from) else {
+        let is_creating = call.request.creates_group()
+            && call.request.group().is_some_and(|id| !self.modern.contains_key(id));
+        let Some(group) = self.writes.blocking(&call, is_creating).map(GroupId::from) else {
             return self.run(now, call, waiter, out);
         };
         // Calls that the coordinator makes itself have no waiter and bypass the limit: they are
@@ -123,7 +125,7 @@ impl GroupCoordinator {
     ) {
         if records.iter().any(|record| matches!(record, GroupRecord::Group(..))) {
             // A group has a single type, so before writing a classic group's record, delete the
-            // records that an unsupported group type (such as KIP-848) left under the same id.
+            // records that an unsupported group type left under the same id.
             let foreign = self.foreign.tombstones(group);
             records.splice(0..0, foreign);
         }
@@ -164,7 +166,8 @@ impl GroupCoordinator {
                     Ok(()) => response,
                     Err(partial) => self.with_write_errors(&group, response, partial),
                 };
-                out.reply(waiter, response);
+                // Whatever the response depends on precedes its records in the log.
+                out.reply_after(Sequence::default(), waiter, response);
             }
             Completion::Assign(assigned) => {
                 self.assignment_stored(now, &group, assigned, result, out);

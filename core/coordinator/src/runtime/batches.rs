@@ -92,8 +92,8 @@ pub struct PartialWrite {
 
 /// An entry of the write queue.
 pub(super) enum Queued<C: Coordinator> {
-    /// A record that the coordinator has already applied.
-    Applied(Sequence, EncodedRecord),
+    /// Records that the coordinator has already applied, which share a batch.
+    Applied(Sequence, Vec<EncodedRecord>),
     /// Records, or a marker, to be applied once committed.
     Operation(Operation<C>),
 }
@@ -251,14 +251,15 @@ impl<'a, C: Coordinator> Round<'a, C> {
         let is_first = std::mem::replace(&mut self.is_empty, false);
         match self.queue.pop_front() {
             None => {}
-            Some(Queued::Applied(sequence, record)) => {
-                if is_first || record.size() <= self.capacity {
-                    self.capacity = self.capacity.saturating_sub(record.size());
+            Some(Queued::Applied(sequence, applied)) => {
+                let size: usize = applied.iter().map(EncodedRecord::size).sum();
+                if is_first || size <= self.capacity {
+                    self.capacity = self.capacity.saturating_sub(size);
                     batch.applied = Some(sequence);
-                    records.push(record);
+                    records.extend(applied);
                     return true;
                 }
-                self.queue.push_front(Queued::Applied(sequence, record));
+                self.queue.push_front(Queued::Applied(sequence, applied));
             }
             Some(Queued::Operation(mut operation)) => {
                 let size = operation.fill(self.capacity, records);

@@ -4,13 +4,16 @@
 use std::collections::VecDeque;
 
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::{Bug, Offset};
+use ottla_wire::base::{Bug, Offset, Tick};
 use ottla_wire::record::Marker;
 
 use super::batches::{Content, Operation, Queued};
 use super::{
     Coordinator, EncodedRecord, MAX_RECORD_BYTES, MAX_WAITING, Origin, Output, Transaction, Waiter,
 };
+
+/// The time in which the memory of a slow commit fades by half.
+const LATENCY_HALF_LIFE_MS: u64 = 5_000;
 
 /// Names a record that was given to [`Outbox::apply`]. The default is committed from the start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,6 +42,8 @@ pub struct Outbox<C: Coordinator> {
     held: VecDeque<(Sequence, Output<C>)>,
     applied: Sequence,
     committed: Sequence,
+    /// The duration of the slowest recent commit, and when it ended.
+    slowest: (u64, u64),
 }
 
 impl<C: Coordinator> Outbox<C> {
@@ -49,6 +54,7 @@ impl<C: Coordinator> Outbox<C> {
             held: VecDeque::new(),
             applied: Sequence::default(),
             committed: Sequence::default(),
+            slowest: (0, 0),
         }
     }
 
@@ -59,9 +65,38 @@ impl<C: Coordinator> Outbox<C> {
     pub fn apply(&mut self, machine: &mut C, record: C::Record) -> Result<Sequence, ResponseError> {
         let encoded = encode::<C>(&record)?;
         machine.replay(Origin { offset: Offset::NONE, transaction: None }, record);
-        self.applied.0 += 1;
-        self.queue.push_back(Queued::Applied(self.applied, encoded));
-        Ok(self.applied)
+        Ok(self.log_applied(vec![encoded]))
+    }
+
+    /// Queues the records of a change that the coordinator has made itself. They share a batch, so
+    /// that all or none are committed, unless that batch would be too large to load.
+    pub(crate) fn log_applied(&mut self, mut records: Vec<EncodedRecord>) -> Sequence {
+        while !records.is_empty() {
+            let mut size = 0;
+            let excess = records.iter().position(|record| {
+                size += record.size();
+                size > MAX_RECORD_BYTES
+            });
+            assert_ne!(excess, Some(0), "an applied record is too large to store");
+            let rest = records.split_off(excess.unwrap_or(records.len()));
+            self.applied.0 += 1;
+            self.queue.push_back(Queued::Applied(self.applied, records));
+            records = rest;
+        }
+        self.applied
+    }
+
+    /// How long slow commits have taken recently.
+    pub(crate) fn commit_latency_ms(&self, now: Tick) -> u64 {
+        let (latency, at) = self.slowest;
+        latency >> (now.monotonic_ms.saturating_sub(at) / LATENCY_HALF_LIFE_MS).min(63)
+    }
+
+    pub(super) fn record_latency(&mut self, now: Tick, started_ms: u64) {
+        let latency = now.monotonic_ms.saturating_sub(started_ms);
+        if latency >= self.commit_latency_ms(now) {
+            self.slowest = (latency, now.monotonic_ms);
+        }
     }
 
     /// Queues records that change the state only when they are committed.

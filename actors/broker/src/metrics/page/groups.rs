@@ -31,6 +31,17 @@ impl Page<'_> {
             "Members of the group.",
             broker.groups.iter().map(|group| ([("consumergroup", &*group.id)], group.members)),
         )?;
+        let mut counts: BTreeMap<_, usize> = BTreeMap::new();
+        for group in &broker.groups {
+            *counts
+                .entry([("type", group.group_type.name()), ("state", group.state.name())])
+                .or_default() += 1;
+        }
+        self.gauges(
+            "ottla_groups",
+            "Groups that this broker coordinates.",
+            counts.iter().map(|(labels, count)| (*labels, *count)),
+        )?;
         let (mut sums, mut ages) = (BTreeMap::new(), BTreeMap::new());
         for lag in &broker.lags {
             let sum: &mut Sum = sums.entry((&*lag.group, &*lag.partition.topic)).or_default();

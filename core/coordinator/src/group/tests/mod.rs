@@ -1,6 +1,7 @@
 //! Tests of the group protocol, in virtual time.
 
 mod admin;
+pub(super) mod cluster;
 mod compaction;
 mod expiry;
 mod failures;
@@ -37,6 +38,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
+use self::cluster::FakeCluster;
 use super::*;
 use crate::runtime::RuntimeSettings;
 use crate::runtime::testing::Driver;
@@ -47,6 +49,7 @@ pub(super) const GROUP: &str = "g";
 pub(super) struct Harness {
     driver: Driver<GroupCoordinator>,
     pub(super) version: i16,
+    pub(super) cluster: Arc<FakeCluster>,
 }
 
 impl Deref for Harness {
@@ -86,18 +89,24 @@ impl Harness {
     }
 
     pub(super) fn with(settings: GroupSettings) -> Self {
-        Self { driver: Driver::new(move || GroupCoordinator::new(settings)), version: 9 }
+        Self::start(settings, RuntimeSettings::default())
     }
 
     pub(super) fn with_batches_of(append_max_bytes: usize) -> Self {
         let settings = RuntimeSettings { append_max_bytes, ..RuntimeSettings::default() };
-        let driver = Driver::with(settings, || GroupCoordinator::new(GroupSettings::default()));
-        Self { driver, version: 9 }
+        Self::start(GroupSettings::default(), settings)
+    }
+
+    fn start(settings: GroupSettings, runtime: RuntimeSettings) -> Self {
+        let cluster = Arc::new(FakeCluster::default());
+        let shared: Arc<dyn Cluster> = cluster.clone();
+        let machine = move || GroupCoordinator::new(settings).with_cluster(Arc::clone(&shared));
+        Self { driver: Driver::with(runtime, machine), version: 9, cluster }
     }
 
     /// Creates a new coordinator that has loaded this one's log.
     pub(super) fn reloaded(&self) -> Self {
-        Self { driver: self.driver.reloaded(), version: 9 }
+        Self { driver: self.driver.reloaded(), version: 9, cluster: Arc::clone(&self.cluster) }
     }
 
     /// Replaces the coordinator with one that cannot load until [`Self::read_log`].
@@ -258,7 +267,9 @@ impl Harness {
     }
 
     pub(super) fn state(&self) -> GroupState {
-        self.machine().groups.get(GROUP).map_or(GroupState::Dead, |group| group.state)
+        let classic = self.machine().groups.get(GROUP).map(|group| group.state);
+        let modern = self.machine().modern.get(GROUP).map(|slot| slot.group.group_state());
+        classic.or(modern).unwrap_or(GroupState::Dead)
     }
 }
 

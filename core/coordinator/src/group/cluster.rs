@@ -1,0 +1,65 @@
+//! What the group coordinator reads of the cluster metadata.
+
+use std::fmt;
+
+use ottla_wire::base::{TopicId, TopicName};
+
+/// An existing topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Topic {
+    /// The topic id.
+    pub id: TopicId,
+    /// The topic name.
+    pub name: TopicName,
+    /// The number of partitions.
+    pub partitions: i32,
+}
+
+/// The newest metadata, which may change between two calls.
+pub trait Cluster: Send + Sync {
+    /// A number that changes whenever topics, settings or ACLs do.
+    fn version(&self) -> i64;
+
+    /// The topic with this name.
+    fn topic(&self, name: &str) -> Option<Topic>;
+
+    /// The topic with this id.
+    fn topic_by_id(&self, id: TopicId) -> Option<Topic>;
+
+    /// The names of all topics.
+    fn topic_names(&self) -> Vec<TopicName>;
+
+    /// The group's setting `name`, or else the broker's `group.<name>` if that is set explicitly.
+    fn setting(&self, group: &str, name: &str) -> Option<i64>;
+}
+
+impl fmt::Debug for dyn Cluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Cluster({})", self.version())
+    }
+}
+
+/// A cluster without topics or settings.
+pub(super) struct EmptyCluster;
+
+impl Cluster for EmptyCluster {
+    fn version(&self) -> i64 {
+        0
+    }
+
+    fn topic(&self, _: &str) -> Option<Topic> {
+        None
+    }
+
+    fn topic_by_id(&self, _: TopicId) -> Option<Topic> {
+        None
+    }
+
+    fn topic_names(&self) -> Vec<TopicName> {
+        Vec::new()
+    }
+
+    fn setting(&self, _: &str, _: &str) -> Option<i64> {
+        None
+    }
+}

@@ -1,0 +1,78 @@
+//! A group's timeouts, and the intervals that adapt to the load unless they are set.
+//!
+//! A member learns of a rebalance only from a heartbeat response, so the interval at rest bounds
+//! every handover. The response cannot be held back until there is news, because librdkafka uses
+//! the interval as the request's timeout.
+
+use super::Context;
+use crate::group::{Cluster, GroupType};
+
+const DEFAULT_SESSION_MS: u64 = 45_000;
+
+/// The heartbeat interval at rest on a lightly loaded broker.
+const RESTING_MS: u64 = 500;
+
+/// The longest adaptive heartbeat interval, which is Kafka's default.
+const LONGEST_MS: u64 = 5_000;
+
+/// The interval per member of the broker's groups, which makes 500 heartbeats a second in all.
+const MS_PER_MEMBER: u64 = 2;
+
+/// How many times as often a member sends heartbeats while its assignment is changing.
+const SETTLING_FACTOR: u64 = 5;
+
+/// The size up to which a group is reassigned at every change.
+const SMALL_GROUP: usize = 32;
+
+/// The settings of a group, in milliseconds; `None` where they are not set.
+#[derive(Debug)]
+pub(super) struct Timing {
+    pub(super) session_ms: u64,
+    heartbeat_ms: Option<u64>,
+    min_heartbeat_ms: Option<u64>,
+    max_heartbeat_ms: Option<u64>,
+    assignment_ms: Option<u64>,
+}
+
+impl Default for Timing {
+    fn default() -> Self {
+        Self::from_settings(&|_| None)
+    }
+}
+
+impl Timing {
+    pub(super) fn read(cluster: &dyn Cluster, group: &str, group_type: GroupType) -> Self {
+        Self::from_settings(&|name| {
+            cluster.setting(group, &format!("{}.{name}", group_type.name()))?.try_into().ok()
+        })
+    }
+
+    fn from_settings(get: &dyn Fn(&str) -> Option<u64>) -> Self {
+        Self {
+            session_ms: get("session.timeout.ms").unwrap_or(DEFAULT_SESSION_MS),
+            heartbeat_ms: get("heartbeat.interval.ms"),
+            min_heartbeat_ms: get("min.heartbeat.interval.ms"),
+            max_heartbeat_ms: get("max.heartbeat.interval.ms"),
+            assignment_ms: get("assignment.interval.ms"),
+        }
+    }
+
+    pub(super) fn heartbeat_interval_ms(&self, cx: &Context<'_>, is_settling: bool) -> i32 {
+        let interval = self.heartbeat_ms.unwrap_or_else(|| {
+            let resting = (MS_PER_MEMBER * cx.memory.members()).clamp(RESTING_MS, LONGEST_MS);
+            let wanted = if is_settling { resting / SETTLING_FACTOR } else { resting };
+            let longest = LONGEST_MS.min(self.session_ms / 3);
+            // A heartbeat may wait for a commit ahead of it on its connection, then for its own.
+            let interval = wanted.max(cx.commit_latency_ms.saturating_mul(2)).min(longest);
+            let interval = interval.min(self.max_heartbeat_ms.unwrap_or(u64::MAX));
+            interval.max(self.min_heartbeat_ms.unwrap_or(1))
+        });
+        interval.try_into().unwrap_or(i32::MAX)
+    }
+
+    /// The pause between two target assignments. Each costs a record per member, so a large group
+    /// collects changes for up to a second.
+    pub(super) fn assignment_interval_ms(&self, members: usize) -> u64 {
+        self.assignment_ms.unwrap_or((members.saturating_sub(SMALL_GROUP) as u64 * 5).min(1_000))
+    }
+}

@@ -1,0 +1,66 @@
+//! Cluster metadata that a test can change.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+
+use ottla_wire::base::{TopicId, TopicName};
+
+use crate::group::{Cluster, Topic};
+
+#[derive(Default)]
+pub(crate) struct FakeCluster(Mutex<Metadata>);
+
+#[derive(Default)]
+struct Metadata {
+    version: u32,
+    topics: BTreeMap<TopicName, Topic>,
+    settings: BTreeMap<String, i64>,
+}
+
+impl FakeCluster {
+    fn change(&self) -> MutexGuard<'_, Metadata> {
+        let mut metadata = self.0.lock().unwrap();
+        metadata.version += 1;
+        metadata
+    }
+
+    /// Creates or resizes a topic.
+    pub(crate) fn set_topic(&self, name: &str, partitions: i32) -> TopicId {
+        let mut metadata = self.change();
+        let fresh = TopicId::from_u128(metadata.version.into());
+        let id = metadata.topics.get(name).map_or(fresh, |topic| topic.id);
+        metadata.topics.insert(name.into(), Topic { id, name: name.into(), partitions });
+        id
+    }
+
+    pub(crate) fn remove_topic(&self, name: &str) {
+        self.change().topics.remove(name);
+    }
+
+    /// Changes a setting of all groups.
+    pub(crate) fn set(&self, name: &str, value: i64) {
+        self.change().settings.insert(name.to_owned(), value);
+    }
+}
+
+impl Cluster for FakeCluster {
+    fn version(&self) -> i64 {
+        self.0.lock().unwrap().version.into()
+    }
+
+    fn topic(&self, name: &str) -> Option<Topic> {
+        self.0.lock().unwrap().topics.get(name).cloned()
+    }
+
+    fn topic_by_id(&self, id: TopicId) -> Option<Topic> {
+        self.0.lock().unwrap().topics.values().find(|topic| topic.id == id).cloned()
+    }
+
+    fn topic_names(&self) -> Vec<TopicName> {
+        self.0.lock().unwrap().topics.keys().cloned().collect()
+    }
+
+    fn setting(&self, _: &str, name: &str) -> Option<i64> {
+        self.0.lock().unwrap().settings.get(name).copied()
+    }
+}
