@@ -149,8 +149,8 @@ async fn write_frame(writer: &mut (impl AsyncWrite + Unpin), frame: &[u8]) -> Op
 mod tests {
     use std::time::Duration;
 
-    use kafka_protocol::messages::{ApiKey, SaslAuthenticateResponse, SaslHandshakeResponse};
-    use ottla_wire::codec::{decode_header, encode_response};
+    use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeResponse};
+    use ottla_wire::codec::{ApiKey, decode_header, encode_response};
 
     use super::*;
     use crate::{Security, Tcp};

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, HeaderVersion};
 use libfuzzer_sys::fuzz_target;
-use ottla_wire::codec::{decode, decode_header};
+use ottla_wire::codec::{ApiKey, decode, decode_header};
 
 fn body<T: Decodable + HeaderVersion + 'static>(mut bytes: Bytes, version: i16) {
     let _ = decode::<T>(&mut bytes, version);

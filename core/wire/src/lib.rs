@@ -6,6 +6,7 @@
 
 pub mod base;
 pub mod codec;
+pub mod messages;
 pub mod record;
 pub mod tasks;
 pub mod zookeeper;

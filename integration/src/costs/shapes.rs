@@ -4,9 +4,10 @@ use std::{fmt, io};
 
 use bytes::BytesMut;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
-use kafka_protocol::messages::{ApiKey, RequestHeader, TopicName};
+use kafka_protocol::messages::{RequestHeader, TopicName};
 use kafka_protocol::protocol::{Encodable, Request, StrBytes};
 use ottla_wire::base::TopicId;
+use ottla_wire::codec::ApiKey;
 
 use super::{groups, topics, transactions};
 use crate::raw::RawClient;

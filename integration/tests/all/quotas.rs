@@ -6,13 +6,14 @@ use bytes::Bytes;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{ApiKey, CreateTopicsRequest, MetadataRequest, ProduceRequest};
+use kafka_protocol::messages::{CreateTopicsRequest, MetadataRequest, ProduceRequest};
 use kafka_protocol::protocol::StrBytes;
 use ottla_integration::cluster::OttlaCluster;
 use ottla_integration::metrics::{Page, sum};
 use ottla_integration::ottla::{OttlaOptions, OttlaProcess};
 use ottla_integration::raw::{RawClient, batch};
 use ottla_integration::wait::wait_for;
+use ottla_wire::codec::ApiKey;
 
 use crate::cluster_faults::command_output;
 use crate::old::wire::{body, call, one_partition};

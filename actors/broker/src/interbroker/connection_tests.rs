@@ -1,7 +1,8 @@
 //! Tests of the progress timeout, against a scripted broker and in paused time.
 
 use kafka_protocol::messages::api_versions_response::ApiVersion;
-use kafka_protocol::messages::{ApiKey, ApiVersionsResponse, FetchRequest, FetchResponse};
+use kafka_protocol::messages::{ApiVersionsResponse, FetchRequest, FetchResponse};
+use ottla_wire::codec::ApiKey;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 
 use super::*;

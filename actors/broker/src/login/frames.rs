@@ -10,8 +10,7 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{
-    ApiKey, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
-    SaslHandshakeResponse,
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, StrBytes};
 use ottla_metadata::MetadataImage;
@@ -22,7 +21,7 @@ use ottla_sasl::{
 };
 use ottla_wire::base::Principal;
 use ottla_wire::codec::api::Api;
-use ottla_wire::codec::{RequestHeader, decode, decode_header, encode_response};
+use ottla_wire::codec::{ApiKey, RequestHeader, decode, decode_header, encode_response};
 
 use super::{ListenerLogin, from_stored, has_other_nodes};
 

@@ -85,7 +85,7 @@ pub(super) struct Broker {
     pub(super) repair: DamageReport,
     pub(super) is_cleaner_paused: bool,
     pub(super) dirs: Vec<DirView>,
-    pub(super) requests: Vec<(kafka_protocol::messages::ApiKey, HistogramTotals)>,
+    pub(super) requests: Vec<(ottla_wire::codec::ApiKey, HistogramTotals)>,
     pub(super) errors: Vec<((i16, i16), u64)>,
     pub(super) closings: Vec<(&'static str, u64)>,
     pub(super) denials: DenialCounts,

@@ -10,8 +10,8 @@ use std::{fmt, io};
 use actix::WeakAddr;
 use actix::prelude::*;
 use bytes::Bytes;
-use kafka_protocol::messages::ApiKey;
 use ottla_runtime::{BASE_ALLOWANCE, Cores, MemoryPermit, RequestTicket, sleep, tell};
+use ottla_wire::codec::ApiKey;
 
 use super::frames::FrameError;
 use super::intake::Intake;

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use dashmap::DashMap;
-use kafka_protocol::messages::ApiKey;
 use ottla_runtime::{Cores, Histogram, HistogramTotals};
 use ottla_wire::base::SeededState;
+use ottla_wire::codec::ApiKey;
 
 use super::CloseReason;
 

@@ -5,8 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kafka_protocol::messages::ApiKey;
-use ottla_wire::codec::{RequestHeader, WireError};
+use ottla_wire::codec::{ApiKey, RequestHeader, WireError};
 
 use super::{ConnectionInfo, Listener, ReplySlot};
 

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
-use kafka_protocol::messages::ApiKey;
 use ottla_log::storage::LogSlice;
 use ottla_runtime::{Cores, MemoryPermit, RequestTicket, monotonic_ms};
 use ottla_wire::base::TransferProgress;
+use ottla_wire::codec::ApiKey;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

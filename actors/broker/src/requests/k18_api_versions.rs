@@ -10,10 +10,11 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::api_versions_response::{
     ApiVersion, FinalizedFeatureKey, SupportedFeatureKey,
 };
-use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_client::{CONDITIONAL_APPEND_TAG, IDENTITY_TAG, LOGIN_TAG};
 use ottla_metadata::MetadataImage;
+use ottla_wire::codec::ApiKey;
 use ottla_wire::codec::api::Api;
 
 use super::table::{advertised, served_at};
@@ -96,7 +97,10 @@ fn reject_version(request: Request) {
 }
 
 fn row(api: &Api) -> ApiVersion {
-    ApiVersion::default().with_api_key(api.key as i16).with_min_version(0).with_max_version(api.max)
+    ApiVersion::default()
+        .with_api_key(api.key as i16)
+        .with_min_version(api.oldest())
+        .with_max_version(api.max)
 }
 
 /// Kafka's rule for names and versions of client software: letters and digits, with `-` and `.`

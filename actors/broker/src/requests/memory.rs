@@ -17,11 +17,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Decodable, HeaderVersion};
 use ottla_metadata::acl::{Operation, Resource, Subject};
 use ottla_runtime::{Cores, MemoryBudget, MemoryPermit, Purpose};
-use ottla_wire::codec::{self, RequestSize, WireError};
+use ottla_wire::codec::{self, ApiKey, RequestSize, WireError};
 
 use super::Request;
 use crate::access::{AccessControl, Attempt};

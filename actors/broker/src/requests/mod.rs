@@ -93,13 +93,12 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use codes::Codes;
-use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion};
 use memory::{Cost, ResponseMemory};
 use ottla_runtime::sleep;
 pub(crate) use ottla_wire::codec::RequestHeader;
-use ottla_wire::codec::legacy::OldVersion;
-use ottla_wire::codec::{self, WireError};
+use ottla_wire::codec::legacy::Conversion;
+use ottla_wire::codec::{self, ApiKey, WireError};
 use table::Entry;
 pub(crate) use table::dispatchers;
 
@@ -173,13 +172,13 @@ impl Request {
     /// The version in which `kafka-protocol` decodes the request and encodes its response.
     fn codec_version(&self) -> i16 {
         let RequestHeader { api_key, version, .. } = self.header;
-        OldVersion::of(api_key, version).map_or(version, OldVersion::base)
+        Conversion::of(api_key, version).map_or(version, Conversion::base)
     }
 
     /// The body in the version that [`Self::codec_version`] returns.
     fn decodable_body(&self) -> Result<Bytes, WireError> {
-        match OldVersion::of(self.header.api_key, self.header.version) {
-            Some(old) => old.upgrade(&self.body),
+        match Conversion::of(self.header.api_key, self.header.version) {
+            Some(conversion) => conversion.to_base(&self.body),
             None => Ok(self.body.clone()),
         }
     }
@@ -263,8 +262,8 @@ pub(crate) fn encode<T: Encodable>(
     correlation_id: i32,
     response: &T,
 ) -> Result<Bytes, WireError> {
-    if let Some(old) = OldVersion::of(api_key, version) {
-        return old.encode_response(correlation_id, response);
+    if let Some(conversion) = Conversion::of(api_key, version) {
+        return conversion.encode_response(correlation_id, response);
     }
     let header_version = api_key.response_header_version(version);
     codec::encode_response(header_version, correlation_id, response, version).map(BytesMut::freeze)

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kafka_protocol::messages::{self as wire, ApiKey};
+use kafka_protocol::messages::{self as wire};
 use ottla_metadata::acl::Operation::{
     Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite,
     Read, Write,
 };
-use ottla_wire::codec::HeaderDecoder;
 use ottla_wire::codec::api::Api;
+use ottla_wire::codec::{ApiKey, HeaderDecoder};
 
 use super::memory::{Cost, ResponseMemory, select_budget};
 use super::rights::Rights::{self, Each};

@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::ApiKey;
 use ottla_metadata::QuotaEntity;
 use ottla_metadata::quota::{QuotaKind, QuotaValues};
+use ottla_wire::codec::ApiKey;
 use tokio::time::Instant;
 
 use super::Request;
@@ -237,6 +237,7 @@ impl Mutations {
 #[cfg(test)]
 mod tests {
     use kafka_protocol::messages::*;
+    use ottla_wire::codec::ApiKey;
     use ottla_wire::codec::api::Api;
 
     use super::*;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::ApiKey;
 use ottla_wire::base::fields::Writer;
 use ottla_wire::base::{LeaderEpoch, Offset, TopicId};
+use ottla_wire::codec::ApiKey;
 
 pub use super::records::FormatError;
 use super::records::{Reader, read_own_field, read_range, write_own_field, write_range};

@@ -77,11 +77,19 @@ pub enum Bug {
     BridgeRepeatsCommand,
     /// A follower resumes below tombstones and markers that its leader has removed.
     ResumesBelowExpired,
+    /// A consumer group assigns a partition that its previous owner has not revoked yet.
+    AssignedBeforeRevoked,
+    /// A share partition confirms an acknowledgement without storing it.
+    ShareAckNotStored,
+    /// A share partition delivers a delayed record at once.
+    DelayIgnored,
+    /// A dead letter counts as written although the write failed.
+    DeadLetterNotWritten,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 35] = [
+    pub const ALL: [Self; 39] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -117,6 +125,10 @@ impl Bug {
         Self::TombstoneDroppedEarly,
         Self::BridgeRepeatsCommand,
         Self::ResumesBelowExpired,
+        Self::AssignedBeforeRevoked,
+        Self::ShareAckNotStored,
+        Self::DelayIgnored,
+        Self::DeadLetterNotWritten,
     ];
 
     /// Whether this bug is enabled on the current thread.

@@ -1,11 +1,9 @@
-//! Checks the API table against `kafka-protocol` and Kafka 4.3's ApiVersions response.
+//! Checks the API table against Kafka 4.3's ApiVersions response.
 
-use kafka_protocol::messages::ApiKey;
-
-use super::{Api, TABLE};
+use super::{ApiKey, LibraryKey, TABLE};
 
 /// Kafka 4.3's ApiVersions response: key, min version, max version.
-const KAFKA_4_3: [(i16, i16, i16); 55] = [
+const KAFKA_4_3: [(i16, i16, i16); 71] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 11),
@@ -57,34 +55,45 @@ const KAFKA_4_3: [(i16, i16, i16); 55] = [
     (64, 0, 0),
     (65, 0, 0),
     (66, 0, 2),
+    (68, 0, 1),
+    (69, 0, 1),
     (74, 0, 1),
     (75, 0, 0),
+    (76, 1, 1),
+    (77, 1, 1),
+    (78, 1, 2),
+    (79, 1, 2),
     (80, 0, 1),
     (81, 0, 0),
+    (83, 0, 0),
+    (84, 0, 0),
+    (85, 0, 1),
+    (86, 0, 0),
+    (87, 0, 1),
+    (88, 0, 0),
+    (89, 0, 0),
+    (90, 0, 1),
+    (91, 0, 0),
+    (92, 0, 0),
 ];
 
-/// Version 10 of these APIs identifies topics only by id, so support may stop before it.
-const BY_NAME: [ApiKey; 2] = [ApiKey::OffsetCommit, ApiKey::OffsetFetch];
-
 #[test]
-fn the_table_holds_the_common_versions() {
+fn the_table_holds_every_version_of_kafka() {
     assert_eq!(TABLE.len(), KAFKA_4_3.len());
     for (api, (key, min, max)) in TABLE.iter().zip(KAFKA_4_3) {
-        assert_eq!(api.key as i16, key);
-        let library = api.key.valid_versions();
-        assert!(api.serves(0) && !api.serves(-1), "{}", api.name);
-        assert_eq!(api.min, library.min.max(min), "{}", api.name);
-        let shared = library.max.min(max);
-        assert!(api.max <= shared, "{}", api.name);
-        assert!(api.max == shared || BY_NAME.contains(&api.key), "{}", api.name);
-        assert_eq!(api.name, format!("{:?}", api.key));
+        assert_eq!((api.key as i16, api.max), (key, max));
+        assert!(api.serves(min) && !api.serves(-1), "{}", api.name);
+        assert_eq!(api.serves(0), !(76..=79).contains(&key), "{}", api.name);
+        if let Ok(library) = LibraryKey::try_from(key) {
+            assert_eq!(api.min, library.valid_versions().min.max(min), "{}", api.name);
+            assert_eq!(api.name, format!("{library:?}"));
+        }
     }
 }
 
 #[test]
 fn api_versions_answers_without_a_flexible_header() {
-    let api = Api::find(ApiKey::ApiVersions).unwrap();
+    let api = ApiKey::ApiVersions;
     assert_eq!((api.request_header_version(3), api.response_header_version(3)), (2, 0));
     assert_eq!((api.request_header_version(99), api.response_header_version(99)), (2, 0));
-    assert!(Api::find(ApiKey::ShareFetch).is_none());
 }

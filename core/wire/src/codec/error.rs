@@ -5,7 +5,7 @@ use std::fmt;
 /// Why a request cannot be decoded or a response cannot be encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WireError {
-    /// An API key that Kafka does not have.
+    /// An API key that is not supported.
     UnknownApi(i16),
     /// The request header is malformed.
     Header,
@@ -34,7 +34,10 @@ pub enum WireError {
 impl fmt::Display for WireError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::UnknownApi(key) => write!(f, "unknown api key {key}"),
+            Self::UnknownApi(key) => match kafka_protocol::messages::ApiKey::try_from(*key) {
+                Ok(name) => write!(f, "api {name:?} is not supported"),
+                Err(()) => write!(f, "unknown api key {key}"),
+            },
             Self::Header => f.write_str("malformed request header"),
             Self::Body { version } => write!(f, "malformed request body for version {version}"),
             Self::Count { announced, remaining } => {

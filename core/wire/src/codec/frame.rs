@@ -1,11 +1,11 @@
 //! Request headers and response framing.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use kafka_protocol::messages::{ApiKey, ResponseHeader};
+use kafka_protocol::messages::ResponseHeader;
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
-use super::legacy::OldVersion;
-use super::{WireError, strings};
+use super::legacy::Conversion;
+use super::{ApiKey, WireError, strings};
 use crate::base::fields::{FieldError, Reader};
 
 /// The header of a request.
@@ -72,7 +72,9 @@ fn decode(
             Some(id)
         }
     };
-    if api_key.request_header_version(version) >= 2 && OldVersion::of(api_key, version).is_none() {
+    if api_key.request_header_version(version) >= 2
+        && Conversion::of(api_key, version).is_none_or(Conversion::is_newer)
+    {
         skip_tags(frame)?;
     }
     Ok(RequestHeader { api_key, version, correlation_id, client_id })

@@ -21,7 +21,7 @@ proptest! {
     ) {
         let Some(api) = TABLE.get(nth) else { return Ok(()) };
         for version in api.min..=api.max {
-            let header_version = api.request_header_version(version);
+            let header_version = api.key.request_header_version(version);
             let mut header = LibraryHeader::default()
                 .with_request_api_key(api.key as i16)
                 .with_request_api_version(version)

@@ -14,6 +14,7 @@ pub mod produce;
 mod reason;
 mod strings;
 
+pub use api::ApiKey;
 pub use error::WireError;
 pub use frame::{HeaderDecoder, RequestHeader, decode_header, encode_response};
 pub use guard::{MAX_COUNT, RequestSize, decode, decode_classic, decode_response, measure};

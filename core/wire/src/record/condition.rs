@@ -30,8 +30,9 @@ pub(super) fn collect(
     headers: RawHeaders<'_>,
 ) -> Result<(), InvalidRecord> {
     for (_, value) in headers.filter(|(key, _)| is_condition(key)) {
-        let offset = value.and_then(parse).ok_or(InvalidRecord::MalformedCondition { index })?;
-        let log_end = offset.plus(-i64::from(index));
+        let offset =
+            value.and_then(parse_digits).ok_or(InvalidRecord::MalformedCondition { index })?;
+        let log_end = Offset(offset).plus(-i64::from(index));
         if condition.get_or_insert(Condition { index, log_end }).log_end != log_end {
             return Err(InvalidRecord::ConflictingCondition { index });
         }
@@ -39,9 +40,9 @@ pub(super) fn collect(
     Ok(())
 }
 
-fn parse(value: &[u8]) -> Option<Offset> {
+pub(super) fn parse_digits(value: &[u8]) -> Option<i64> {
     let digits = value.iter().all(u8::is_ascii_digit).then_some(value)?;
-    std::str::from_utf8(digits).ok()?.parse().ok().map(Offset)
+    std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::fmt;
 
 use kafka_protocol::error::ResponseError;
 
-use super::{EXPECTED_OFFSET_HEADER, RecordError};
+use super::{DELIVER_AT_HEADER, EXPECTED_OFFSET_HEADER, RecordError};
 use crate::base::{Offset, TopicPartition};
 
 /// An error in one record of a batch, returned in `record_errors` from Produce version 8 (KIP-467).
@@ -52,6 +52,20 @@ pub enum InvalidRecord {
         /// The record's index in the batch, from 0.
         index: i32,
     },
+    /// The value of the delay header is not a time in milliseconds.
+    MalformedDelay {
+        /// The record's index in the batch, from 0.
+        index: i32,
+    },
+    /// Retention may delete the record before it is due.
+    DelayTooLong {
+        /// The record's index in the batch, from 0.
+        index: i32,
+        /// The requested time of delivery.
+        due: i64,
+        /// The latest allowed time of delivery.
+        latest: i64,
+    },
 }
 
 impl InvalidRecord {
@@ -62,6 +76,8 @@ impl InvalidRecord {
             Self::NoKey { index }
             | Self::Timestamp { index, .. }
             | Self::TimestampType { index, .. }
+            | Self::MalformedDelay { index }
+            | Self::DelayTooLong { index, .. }
             | Self::MalformedCondition { index }
             | Self::ConflictingCondition { index } => *index,
         }
@@ -80,6 +96,13 @@ impl InvalidRecord {
             Self::TimestampType { .. } => {
                 "only the broker may use the timestamp type LogAppendTime".to_owned()
             }
+            Self::MalformedDelay { .. } => format!(
+                "the header {DELIVER_AT_HEADER} must be milliseconds since 1970 in decimal digits"
+            ),
+            Self::DelayTooLong { due, latest, .. } => format!(
+                "the header {DELIVER_AT_HEADER} is {due}, but the retention.ms of {partition} \
+                 keeps the record only until {latest}"
+            ),
             Self::MalformedCondition { .. } => {
                 format!("the header {EXPECTED_OFFSET_HEADER} must be an offset in decimal digits")
             }

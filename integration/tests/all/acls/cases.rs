@@ -4,6 +4,7 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Request, StrBytes};
 use ottla_integration::raw::{RawClient, batch};
+use ottla_wire::codec::ApiKey;
 use ottla_wire::codec::api::Api;
 
 use crate::old::wire::{body, call, one_partition};

@@ -17,6 +17,7 @@ use ottla_integration::ottla::{OttlaOptions, OttlaProcess};
 use ottla_integration::raw::{RawClient, batch};
 use ottla_integration::wait::wait_for;
 use ottla_metadata::acl::{Operation, ResourceKind};
+use ottla_wire::codec::ApiKey;
 
 use self::cases::{Case, text};
 use crate::cluster_faults::{command_output, wait_for_line};

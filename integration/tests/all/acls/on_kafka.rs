@@ -2,12 +2,13 @@
 
 use std::net::Ipv4Addr;
 
-use kafka_protocol::messages::{ApiKey, MetadataRequest};
+use kafka_protocol::messages::MetadataRequest;
 use ottla_config::AuthorizerSettings;
 use ottla_integration::raw::RawClient;
 use ottla_integration::tools::{Java, or_skip};
 use ottla_integration::wait::wait_for;
 use ottla_integration::{KafkaProcess, poll_until};
+use ottla_wire::codec::ApiKey;
 use ottla_wire::codec::api::Api;
 
 use super::cases::{self, text};

@@ -6,12 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use flate2::write::GzEncoder;
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::{ApiKey, MetadataRequest};
+use kafka_protocol::messages::MetadataRequest;
 use ottla_integration::cluster::OttlaCluster;
 use ottla_integration::ottla::{OttlaOptions, OttlaProcess};
 use ottla_integration::raw::{RawClient, now_ms};
 use ottla_integration::wait::wait_for;
 use ottla_wire::base::{LeaderEpoch, Offset};
+use ottla_wire::codec::ApiKey;
 use ottla_wire::record::{BatchBuilder, Compression};
 
 use super::wire::{body, call, current_values, fetch, one_partition, produce, values};

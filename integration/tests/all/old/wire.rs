@@ -1,11 +1,12 @@
 //! Requests in the versions that `kafka-protocol` cannot encode.
 
 use bytes::Bytes;
+use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::{ApiKey, FetchRequest};
 use kafka_protocol::protocol::StrBytes;
 use ottla_integration::raw::RawClient;
 use ottla_wire::base::fields::{FieldError, Reader, Writer};
+use ottla_wire::codec::ApiKey;
 use ottla_wire::record::{BatchIter, RecordIter, verify_crc};
 
 /// Encodes fields in the classic encoding: `body![i32(1), string("t")]`.

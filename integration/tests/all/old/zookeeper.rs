@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::ApiKey;
 use ottla_integration::raw::{RawClient, batch};
 use ottla_integration::tools::or_skip;
 use ottla_integration::{ChildProcess, OldKafka, OttlaOptions, ZooKeeperProcess, wait_for};
+use ottla_wire::codec::ApiKey;
 
 use super::wire::{body, call, one_partition};
 use crate::cli::ottla;

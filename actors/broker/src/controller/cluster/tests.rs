@@ -4,11 +4,12 @@ use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
-use kafka_protocol::messages::{ApiKey, ApiVersionsResponse};
+use kafka_protocol::messages::ApiVersionsResponse;
 use ottla_client::{ByteStream, Tcp};
 use ottla_cluster::bootstrap::Location;
 use ottla_config::Settings;
 use ottla_log::storage::ScratchDisk;
+use ottla_wire::codec::ApiKey;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::{Instant, sleep};
 

@@ -5,9 +5,10 @@ use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::{
-    AddOffsetsToTxnRequest, ApiKey, EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest,
+    AddOffsetsToTxnRequest, EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest,
     OffsetFetchRequest, TxnOffsetCommitRequest,
 };
+use ottla_wire::codec::ApiKey;
 
 use super::versions::{Client, ready, versions, with_broker};
 use super::*;

@@ -3,8 +3,8 @@
 use std::fmt;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::ApiKey;
 use ottla_runtime::ExitReason;
+use ottla_wire::codec::ApiKey;
 
 use super::{NONE, Page};
 use crate::metrics::gather::{Broker, MetricsSnapshot};

@@ -4,11 +4,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::ApiKey;
 use ottla_log::partition::{FetchContext, FetchedState, Isolation, PartitionError};
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{monotonic_ms, sleep};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset};
+use ottla_wire::codec::ApiKey;
 
 use super::super::targets::Target;
 use super::super::{advertise, targets};

@@ -1,6 +1,7 @@
-//! The request versions that Kafka 4.0 removed (KIP-896), which `kafka-protocol` lacks.
+//! The request versions that `kafka-protocol` lacks: those that Kafka 4.0 removed (KIP-896), and
+//! six that are newer than the library.
 //!
-//! They differ from the oldest version of the library by a few fields. So a request is rewritten
+//! They differ from the nearest version of the library by a few fields. So a request is rewritten
 //! in that version before it is decoded, and its response is encoded in that version and then
 //! rewritten. Handlers see the client's version in the header, for what differs in meaning.
 
@@ -9,27 +10,27 @@ mod list_offsets;
 mod rewrite;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::Encodable;
 pub use list_offsets::{OffsetList, encode_offset_lists, max_offset_counts};
 use rewrite::{Encoding, Rewriter};
 
 use super::WireError;
 use super::guard::MAX_FIELDS;
+use crate::codec::ApiKey;
 
-/// An old version of an API.
+/// A version of an API that is rewritten.
 #[derive(Clone, Copy, Debug)]
-pub struct OldVersion {
+pub struct Conversion {
     version: i16,
     layout: &'static layouts::Layout,
 }
 
-impl OldVersion {
+impl Conversion {
     /// `None` for a version that `kafka-protocol` has.
     #[inline]
     #[must_use]
     pub fn of(key: ApiKey, version: i16) -> Option<Self> {
-        layouts::of(key).filter(|it| version < it.base).map(|layout| Self { version, layout })
+        layouts::of(key, version).map(|layout| Self { version, layout })
     }
 
     /// The version that requests are rewritten in.
@@ -38,10 +39,17 @@ impl OldVersion {
         self.layout.base
     }
 
+    /// Whether the version is above the base version. All such versions are flexible.
+    #[must_use]
+    pub fn is_newer(self) -> bool {
+        self.version > self.layout.base
+    }
+
     /// Rewrites a request body in the base version.
-    pub fn upgrade(self, body: &[u8]) -> Result<Bytes, WireError> {
+    pub fn to_base(self, body: &[u8]) -> Result<Bytes, WireError> {
         let mut out = Vec::with_capacity(body.len() + 16);
-        let rewriter = Rewriter::new(body, self.old_encoding(), self.base_encoding(), MAX_FIELDS);
+        let rewriter =
+            Rewriter::new(body, self.client_encoding(), self.base_encoding(), MAX_FIELDS);
         let rewritten = rewriter.run(self.layout.request, &mut out);
         rewritten.map_err(|_| WireError::Body { version: self.version })?;
         Ok(out.into())
@@ -54,16 +62,24 @@ impl OldVersion {
         body: &T,
     ) -> Result<Bytes, WireError> {
         let failed = WireError::Response { version: self.version };
+        let Some(fields) = self.layout.response else {
+            return super::encode_response(1, correlation_id, body, self.version).map(Bytes::from);
+        };
         let mut base = BytesMut::new();
         body.encode(&mut base, self.base()).map_err(|_| failed)?;
         let mut out = start_frame(correlation_id, base.len());
-        let rewriter = Rewriter::new(&base, self.base_encoding(), self.old_encoding(), usize::MAX);
-        rewriter.run(self.layout.response.ok_or(failed)?, &mut out).map_err(|_| failed)?;
+        if self.is_newer() {
+            // The header's tagged fields.
+            out.put_u8(0);
+        }
+        let rewriter =
+            Rewriter::new(&base, self.base_encoding(), self.client_encoding(), usize::MAX);
+        rewriter.run(fields, &mut out).map_err(|_| failed)?;
         finish_frame(out).ok_or(failed)
     }
 
-    fn old_encoding(self) -> Encoding {
-        Encoding { version: self.version, is_flexible: false }
+    fn client_encoding(self) -> Encoding {
+        Encoding { version: self.version, is_flexible: self.is_newer() }
     }
 
     fn base_encoding(self) -> Encoding {

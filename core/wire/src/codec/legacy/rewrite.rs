@@ -17,12 +17,14 @@ pub(super) enum Field {
     Values(&'static Field),
     /// An array of structures, which may be null.
     Structs(&'static [Field]),
-    /// A field that this version added, and its encoded value in an upgraded request.
+    /// A field that this version added, and its encoded value for a message that lacks it.
     Since(i16, &'static Field, &'static [u8]),
     /// Bytes that only this version of a request has.
     Only(i16, usize),
     /// The source of a setting, which version 0 of DescribeConfigs reduces to "is the default".
     ConfigSource,
+    /// A topic id, which takes the place of the base version's topic name as hexadecimal text.
+    TopicId,
 }
 
 /// The source of a setting that has its default value.
@@ -89,6 +91,12 @@ impl<'a> Rewriter<'a> {
                 self.input.take(size)?;
             }
             Field::Only(..) => {}
+            Field::TopicId => {
+                let mut text = [0; uuid::fmt::Simple::LENGTH];
+                self.input.uuid()?.simple().encode_lower(&mut text);
+                put_varint(out, text.len() as u32 + 1);
+                out.put_slice(&text);
+            }
             Field::ConfigSource => out.put_u8(u8::from(self.input.i8()? == DEFAULT_CONFIG)),
         }
         Ok(())

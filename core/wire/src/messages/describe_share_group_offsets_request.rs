@@ -1,0 +1,19 @@
+//! The request of DescribeShareGroupOffsets (key 90).
+
+use kafka_protocol::messages::{GroupId, TopicName};
+
+crate::flexible_structs! {
+    pub struct DescribeShareGroupOffsetsRequest {
+        groups: Vec<DescribeShareGroupOffsetsRequestGroup>;
+    }
+
+    pub struct DescribeShareGroupOffsetsRequestGroup {
+        group_id: GroupId;
+        topics: Option<Vec<DescribeShareGroupOffsetsRequestTopic>> = Some(Vec::default());
+    }
+
+    pub struct DescribeShareGroupOffsetsRequestTopic {
+        topic_name: TopicName;
+        partitions: Vec<i32>;
+    }
+}

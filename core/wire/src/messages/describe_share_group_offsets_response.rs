@@ -1,0 +1,34 @@
+//! The response of DescribeShareGroupOffsets (key 90).
+
+use kafka_protocol::messages::{GroupId, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use uuid::Uuid;
+
+crate::flexible_structs! {
+    pub struct DescribeShareGroupOffsetsResponse {
+        throttle_time_ms: i32;
+        groups: Vec<DescribeShareGroupOffsetsResponseGroup>;
+    }
+
+    pub struct DescribeShareGroupOffsetsResponseGroup {
+        group_id: GroupId;
+        topics: Vec<DescribeShareGroupOffsetsResponseTopic>;
+        error_code: i16;
+        error_message: Option<StrBytes>;
+    }
+
+    pub struct DescribeShareGroupOffsetsResponseTopic {
+        topic_name: TopicName;
+        topic_id: Uuid;
+        partitions: Vec<DescribeShareGroupOffsetsResponsePartition>;
+    }
+
+    pub struct DescribeShareGroupOffsetsResponsePartition {
+        partition_index: i32;
+        start_offset: i64;
+        leader_epoch: i32;
+        lag: i64 = -1, since 1;
+        error_code: i16;
+        error_message: Option<StrBytes>;
+    }
+}
