@@ -6,11 +6,13 @@
 pub mod acls;
 pub mod doctor;
 mod error;
+pub mod groups;
 pub mod history;
 pub mod internal;
 pub mod lag;
 pub mod probe;
 pub mod sample;
+pub mod share_offsets;
 pub mod spread;
 pub mod state;
 pub mod status;
