@@ -1,11 +1,12 @@
 //! A partition's leadership and settings (`PartitionSpec`), kept outside its actor so that they
 //! survive actor restarts.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32};
 
 use arc_swap::ArcSwap;
-use ottla_config::{CompressionType, SchemaRules, Settings, TopicConfig};
+use ottla_config::{CompressionType, SchemaRules, Settings, TopicConfig, delays_delivery};
 use ottla_log::partition::{Leadership, PartitionRules};
 use ottla_log::storage::relocation::FutureLogSpec;
 use ottla_log::storage::{LogConfig, PartitionLogRules};
@@ -61,9 +62,10 @@ impl TopicSpec {
         name: &str,
         topic_id: TopicId,
         topic: &TopicConfig,
-        schemas: Option<SchemaRules>,
+        overrides: &BTreeMap<String, String>,
         settings: &Settings,
     ) -> Self {
+        let schemas = SchemaRules::of(overrides);
         let internal = InternalTopic::find(name);
         let rules = PartitionRules {
             min_insync_replicas: usize::try_from(topic.min_insync_replicas).unwrap_or(1),
@@ -78,7 +80,7 @@ impl TopicSpec {
             log.segment_bytes = log.segment_bytes.min(MAX_INTERNAL_SEGMENT_BYTES);
         }
         let records = PartitionLogRules {
-            validation: Arc::new(validation_rules(topic)),
+            validation: Arc::new(validation_rules(topic, delays_delivery(overrides))),
             producer_expiration_ms: i64::from(settings.producer_id_expiration_ms),
         };
         let replicated_log = Arc::new(LogConfig { replicated: true, ..log.clone() });
@@ -154,7 +156,7 @@ fn log_config(topic: &TopicConfig) -> LogConfig {
     }
 }
 
-fn validation_rules(topic: &TopicConfig) -> ValidationRules {
+fn validation_rules(topic: &TopicConfig, has_delays: bool) -> ValidationRules {
     let codec = |codec, level| TargetCompression::Codec(codec, level);
     let compression = match topic.compression_type {
         CompressionType::Producer => TargetCompression::Producer,
@@ -168,7 +170,9 @@ fn validation_rules(topic: &TopicConfig) -> ValidationRules {
         ottla_config::TimestampType::CreateTime => TimestampType::CreateTime,
         ottla_config::TimestampType::LogAppendTime => TimestampType::LogAppendTime,
     };
+    let expires = topic.cleanup_policy.delete && topic.retention_ms >= 0;
     ValidationRules {
+        max_delay_ms: has_delays.then_some(if expires { topic.retention_ms } else { i64::MAX }),
         max_message_bytes: usize::try_from(topic.max_message_bytes).unwrap_or(0),
         compacted: topic.cleanup_policy.compact,
         timestamp_type,

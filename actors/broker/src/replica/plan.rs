@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use ottla_config::{SchemaRules, Settings, topic_config};
+use ottla_config::{Settings, topic_config};
 use ottla_log::partition::Leadership;
 use ottla_metadata::{ImageDelta, MetadataImage, ResourceType, TopicImage};
 use ottla_wire::base::{BrokerId, TopicName, TopicPartition};
@@ -121,8 +121,7 @@ impl Planner<'_> {
     fn topic(&self, topic: &TopicImage, only: Option<&BTreeSet<i32>>, out: &mut Vec<Hosted>) {
         let overrides = self.image.topic_config(&topic.name);
         let config = topic_config(self.settings, &overrides);
-        let schemas = SchemaRules::of(&overrides);
-        let spec = TopicSpec::new(&topic.name, topic.id, &config, schemas, self.settings);
+        let spec = TopicSpec::new(&topic.name, topic.id, &config, &overrides, self.settings);
         for index in 0..i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX) {
             if only.is_none_or(|only| only.contains(&index)) {
                 out.extend(self.hosted(topic, index, &spec));

@@ -1,4 +1,4 @@
-//! ListOffsets (key 2), versions 0–10: offsets by timestamp, and the earliest and latest offsets.
+//! ListOffsets (key 2), versions 0–11: offsets by timestamp, and the earliest and latest offsets.
 //!
 //! | version | added |
 //! |---|---|
@@ -11,6 +11,7 @@
 //! | 8 | the earliest local offset, -4 (KIP-405) |
 //! | 9 | the latest tiered offset, -5 (KIP-1005) |
 //! | 10 | timeout |
+//! | 11 | the earliest offset that awaits tiering, -6 (KIP-1023) |
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};

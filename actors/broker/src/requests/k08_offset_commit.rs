@@ -1,4 +1,4 @@
-//! OffsetCommit (key 8), versions 0–9: responds once the offsets are in the log.
+//! OffsetCommit (key 8), versions 0–10: responds once the offsets are in the log.
 //!
 //! | version | added |
 //! |---|---|
@@ -10,6 +10,7 @@
 //! | 7 | static members (KIP-345) |
 //! | 8 | flexible |
 //! | 9 | GROUP_ID_NOT_FOUND; member epochs (KIP-848) |
+//! | 10 | topic ids instead of names |
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::offset_commit_response::{
@@ -22,6 +23,7 @@ use ottla_metadata::acl::Resource;
 use ottla_runtime::monotonic_ms;
 use uuid::Uuid;
 
+use super::topic_ids::TopicIds;
 use super::{Request, any_broker, group_call, unknown_partitions, zookeeper_offsets};
 use crate::changes::Requester;
 
@@ -48,14 +50,17 @@ pub(crate) fn handle(mut request: Request) {
 }
 
 fn commit(request: Request, mut body: OffsetCommitRequest) {
+    let ids = TopicIds::of(&request);
+    ids.resolve(body.topics.iter_mut().map(|topic| &mut topic.name));
     // Without the right to the group, every partition gets the group's error.
     let mut unknown = Vec::new();
     if request.is_authorized(Resource::group(&body.group_id)) {
-        let authorize = |topic: &str| request.authorize(Resource::topic(topic));
-        unknown = split_unknown(&mut body, &request.node.image.load(), authorize);
+        let authorize = |topic: &str| ids.check(&request, topic);
+        unknown = split_unknown(&mut body, &ids.image, authorize);
     }
     if body.topics.is_empty() {
-        return request.respond(&OffsetCommitResponse::default().with_topics(unknown));
+        return request
+            .respond(&with_ids(OffsetCommitResponse::default().with_topics(unknown), &ids));
     }
     let group_id = body.group_id.clone();
     let manual = manual_commit(&request, &body);
@@ -65,8 +70,15 @@ fn commit(request: Request, mut body: OffsetCommitRequest) {
         if let Some((asker, group, offsets)) = manual {
             asker.set_offsets(&group, &offsets, &response);
         }
-        Some(merge(response, unknown))
+        Some(with_ids(merge(response, unknown), &ids))
     });
+}
+
+fn with_ids(mut response: OffsetCommitResponse, ids: &TopicIds) -> OffsetCommitResponse {
+    for topic in response.topics.iter_mut().filter(|_| ids.is_by_id) {
+        topic.topic_id = ids.id_of(&topic.name).unwrap_or_default();
+    }
+    response
 }
 
 /// The requester, group id and offsets of an offset commit by a client that is not a member of the

@@ -1,4 +1,4 @@
-//! OffsetFetch (key 9), versions 0–9: committed offsets of one group or several.
+//! OffsetFetch (key 9), versions 0–10: committed offsets of one group or several.
 //!
 //! | version | added |
 //! |---|---|
@@ -10,6 +10,7 @@
 //! | 7 | require stable (KIP-447) |
 //! | 8 | several groups (KIP-709) |
 //! | 9 | member id and epoch (KIP-848), ignored for classic groups |
+//! | 10 | topic ids instead of names |
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::{
@@ -25,6 +26,7 @@ use ottla_metadata::MetadataImage;
 use ottla_metadata::acl::Resource;
 use ottla_wire::base::{HashMap, HashSet};
 
+use super::topic_ids::TopicIds;
 use super::{Request, any_broker, group_call, zookeeper_offsets};
 
 /// The first version whose request has several groups.
@@ -57,11 +59,19 @@ fn fetch(request: Request, body: OffsetFetchRequest) {
     let stable = body.require_stable;
     let groups = if request.header.version < BATCHED { vec![single(body)] } else { body.groups };
     let mut groups = dedup(groups);
-    add_ids(&mut groups, &request.node.image.load());
-    actix_rt::spawn(serve(request, groups, stable));
+    let ids = TopicIds::of(&request);
+    let topics = groups.iter_mut().filter_map(|group| group.topics.as_mut()).flatten();
+    ids.resolve(topics.map(|topic| &mut topic.name));
+    add_ids(&mut groups, &ids.image);
+    actix_rt::spawn(serve(request, groups, stable, ids));
 }
 
-async fn serve(request: Request, groups: Vec<OffsetFetchRequestGroup>, stable: bool) {
+async fn serve(
+    request: Request,
+    groups: Vec<OffsetFetchRequestGroup>,
+    stable: bool,
+    ids: TopicIds,
+) {
     let calls = groups.iter().map(|group| group::Request::Fetch { group: group.clone(), stable });
     let confirmed = request.node.confirm_coordinators(stable).await.map_err(|error| {
         // librdkafka never repeats the request after NOT_COORDINATOR, and leaves its partitions
@@ -85,8 +95,12 @@ async fn serve(request: Request, groups: Vec<OffsetFetchRequestGroup>, stable: b
         _ => None,
     });
     let mut fetched: Vec<_> = fetched.collect();
-    if request.node.access.is_some() {
-        hide_unauthorized(&request, &groups, &mut fetched);
+    if request.node.access.is_some() || ids.is_by_id {
+        hide_unauthorized(&request, &ids, &groups, &mut fetched);
+    }
+    for group in fetched.iter_mut().filter(|_| ids.is_by_id) {
+        // The offsets of a deleted topic have no id to be reported under.
+        group.topics.retain_mut(|it| ids.id_of(&it.name).inspect(|id| it.topic_id = *id).is_some());
     }
     let wanted = groups.first().and_then(|group| group.topics.as_deref()).unwrap_or_default();
     let response = response(fetched, wanted, request.header.version);
@@ -94,18 +108,21 @@ async fn serve(request: Request, groups: Vec<OffsetFetchRequestGroup>, stable: b
 }
 
 /// Removes the offsets of the topics that the client may not describe. Those that it has named get
-/// an error instead, built from the request alone.
+/// an error instead, built from the request alone, and so do unknown topic ids.
 fn hide_unauthorized(
     request: &Request,
+    ids: &TopicIds,
     requested: &[OffsetFetchRequestGroup],
     fetched: &mut [OffsetFetchResponseGroup],
 ) {
     let named = requested.iter().filter_map(|it| Some((&it.group_id, it.topics.as_ref()?)));
     let mut named: HashMap<_, _> = named.collect();
     for group in fetched.iter_mut().filter(|group| group.error_code == 0) {
-        group.topics.retain(|topic| request.is_authorized(Resource::topic(&topic.name)));
+        group.topics.retain(|topic| {
+            !ids.is_unknown(&topic.name) && request.is_authorized(Resource::topic(&topic.name))
+        });
         for topic in named.remove(&group.group_id).into_iter().flatten() {
-            let Err(denied) = request.authorize(Resource::topic(&topic.name)) else { continue };
+            let Err(denied) = ids.check(request, &topic.name) else { continue };
             let failed = OffsetFetchResponsePartitions::default()
                 .with_committed_offset(-1)
                 .with_error_code(denied.code());

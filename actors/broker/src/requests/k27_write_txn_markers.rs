@@ -1,4 +1,4 @@
-//! WriteTxnMarkers (key 27), versions 0–1: ends transactions in the partitions that this broker
+//! WriteTxnMarkers (key 27), versions 0–2: ends transactions in the partitions that this broker
 //! leads.
 //!
 //! Transaction coordinators send it, and so does an administrator who aborts a hanging transaction

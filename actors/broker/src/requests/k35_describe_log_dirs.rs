@@ -1,10 +1,11 @@
-//! DescribeLogDirs (key 35), versions 0–4: log directories and the sizes of their logs (KIP-113).
+//! DescribeLogDirs (key 35), versions 0–5: log directories and the sizes of their logs (KIP-113).
 //!
 //! | version | added |
 //! |---|---|
 //! | 2 | flexible |
 //! | 3 | top-level error code |
 //! | 4 | total and usable bytes (KIP-827) |
+//! | 5 | whether a directory is cordoned (KIP-1066) |
 //!
 //! On request, tagged fields of the response also carry a [`CleanerReport`] and a
 //! [`DamageReport`]. Another tagged field starts a scrub, which needs Alter on the cluster.
@@ -21,6 +22,7 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_metadata::reports::{CleanerReport, DamageReport};
 use ottla_wire::base::{HashMap, HashSet, TopicPartition};
+use ottla_wire::codec::legacy::ADDED_FIELD_TAG;
 
 use super::Request;
 use crate::partition::FutureReplicaView;
@@ -70,8 +72,11 @@ async fn serve(request: Request, body: DescribeLogDirsRequest) {
     let futures = reconcile(&mut listed, node.partitions.relocations().list());
     let steps = listed.iter().flat_map(|dir| &dir.logs).map(Vec::len).sum();
     request.offload_if_long(steps, move |request| {
-        let results = listed.into_iter().map(|dir| describe(dir, &futures, &wanted)).collect();
-        let mut response = DescribeLogDirsResponse::default().with_results(results);
+        let results = listed.into_iter().map(|dir| {
+            let flag = is_cordoned(&request, &dir.path).then(|| (ADDED_FIELD_TAG, vec![1].into()));
+            describe(dir, &futures, &wanted).with_unknown_tagged_fields(flag.into_iter().collect())
+        });
+        let mut response = DescribeLogDirsResponse::default().with_results(results.collect());
         if wants_report {
             let paused = request.node.cleaner_handles().pause_reason();
             let report = request.node.cleaner.view().report(paused);
@@ -107,6 +112,12 @@ fn reconcile(listed: &mut [DirListing], futures: Vec<FutureReplicaView>) -> Vec<
         }
     }
     left
+}
+
+fn is_cordoned(request: &Request, path: &Path) -> bool {
+    let settings = request.node.dynamic.load();
+    let mut cordoned = settings.cordoned_log_dirs.iter().flat_map(std::path::absolute);
+    request.header.version >= 5 && cordoned.any(|dir| dir == path)
 }
 
 fn is_in(future: &FutureReplicaView, path: &Path) -> bool {

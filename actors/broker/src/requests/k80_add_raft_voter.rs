@@ -1,4 +1,5 @@
-//! AddRaftVoter (key 80), version 0: promotes an observer of the metadata log to a voter (KIP-853).
+//! AddRaftVoter (key 80), versions 0–1: promotes an observer of the metadata log to a voter
+//! (KIP-853). The response always waits for the commit, although version 1 can waive that.
 
 use kafka_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ottla_quorum::QuorumRole;

@@ -81,6 +81,7 @@ mod table;
 mod targets;
 mod throttling;
 mod tls_changes;
+mod topic_ids;
 mod transaction_errors;
 mod unknown_partitions;
 mod voters;

@@ -29,7 +29,7 @@ use crate::partition::messages::{Append, AppendReply};
 /// The tagged field of a marker in a request that says that it has a bumped epoch. Version 2 of the
 /// request has a field for this (KIP-1228), but `kafka-protocol` lacks that version. The number
 /// is low because the request decoder takes one above 4,096 for an excessive array count.
-pub(crate) const TRANSACTION_VERSION_TAG: i32 = 1_000;
+pub(crate) const TRANSACTION_VERSION_TAG: i32 = ottla_wire::codec::legacy::ADDED_FIELD_TAG;
 
 /// The most requests in flight to one broker. Markers that arrive meanwhile share the next one.
 const REQUESTS_PER_BROKER: usize = 4;

@@ -38,3 +38,6 @@ api!(
 );
 api!(StreamsGroupHeartbeat, 0..=0, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse);
 api!(StreamsGroupDescribe, 0..=0, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse);
+
+#[cfg(test)]
+mod tests;

@@ -17,6 +17,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, Request as ApiRequest};
 use ottla_log::storage::RealDisk;
 use ottla_wire::codec::ApiKey;
 use ottla_wire::codec::api::Api;
+use ottla_wire::codec::legacy::Conversion;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -85,7 +86,7 @@ pub(super) fn with_broker(test: impl AsyncFnOnce(Client)) {
 
 pub(super) fn versions(key: ApiKey) -> std::ops::RangeInclusive<i16> {
     let api = Api::find(key).expect("served");
-    api.min..=api.max
+    api.min..=Conversion::of(key, api.max).map_or(api.max, Conversion::base)
 }
 
 /// Returns the supported version of the API `key` that is closest to `round`.

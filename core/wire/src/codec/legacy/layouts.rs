@@ -1,7 +1,7 @@
 //! The fields of each API in the versions that `kafka-protocol` lacks.
 
 use super::rewrite::Field::{
-    self, ConfigSource, Fixed, Only, Records, Since, Structs, Text, TopicId, Values,
+    self, ConfigSource, Fixed, Only, Records, Since, Structs, TaggedBefore, Text, TopicId, Values,
 };
 use crate::codec::ApiKey;
 
@@ -149,11 +149,11 @@ static OFFSET_FOR_LEADER_EPOCH: Layout = Layout {
     ]),
 };
 
-/// Version 2 added the transaction version, which is ignored.
+/// Version 2 added the transaction version.
 static WRITE_TXN_MARKERS: Layout = Layout {
     base: 1,
     is_base_flexible: true,
-    request: &[Structs(&[INT64, INT16, INT8, PARTITIONS, INT32, Since(2, &INT8, &[])])],
+    request: &[Structs(&[INT64, INT16, INT8, PARTITIONS, INT32, TaggedBefore(2)])],
     response: Some(&[Structs(&[INT64, PARTITION_ERRORS])]),
 };
 
@@ -240,7 +240,7 @@ static OFFSET_FETCH_10: Layout = Layout {
     response: None,
 };
 
-/// Version 5 tells whether a directory is cordoned, which Ottla's never are.
+/// Version 5 tells whether a directory is cordoned.
 static DESCRIBE_LOG_DIRS_5: Layout = Layout {
     base: 4,
     is_base_flexible: true,
@@ -254,7 +254,7 @@ static DESCRIBE_LOG_DIRS_5: Layout = Layout {
             Structs(&[Text, Structs(&[INT32, INT64, INT64, INT8])]),
             INT64,
             INT64,
-            Since(5, &INT8, &[0]),
+            TaggedBefore(5),
         ]),
     ]),
 };

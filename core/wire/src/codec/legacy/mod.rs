@@ -12,6 +12,7 @@ mod rewrite;
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::Encodable;
 pub use list_offsets::{OffsetList, encode_offset_lists, max_offset_counts};
+pub use rewrite::ADDED_FIELD_TAG;
 use rewrite::{Encoding, Rewriter};
 
 use super::WireError;
