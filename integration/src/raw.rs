@@ -85,6 +85,11 @@ impl RawClient {
         Self { client_id, ..self }
     }
 
+    /// The broker's port.
+    pub fn port(&self) -> io::Result<u16> {
+        Ok(self.stream.peer_addr()?.port())
+    }
+
     /// Returns the underlying socket, to keep it open or to misuse it.
     pub fn into_stream(self) -> TcpStream {
         self.stream

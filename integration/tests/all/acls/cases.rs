@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::*;
-use kafka_protocol::protocol::{Decodable, Request, StrBytes};
+use kafka_protocol::protocol::{Decodable, Message, Request, StrBytes};
 use ottla_integration::raw::{RawClient, batch};
 use ottla_wire::codec::ApiKey;
 use ottla_wire::codec::api::Api;
@@ -23,13 +23,13 @@ pub(super) struct Case {
 }
 
 impl Case {
-    fn only(mut self, versions: std::ops::RangeInclusive<i16>) -> Self {
+    pub(super) fn only(mut self, versions: std::ops::RangeInclusive<i16>) -> Self {
         self.versions = *versions.start()..=*versions.end().min(self.versions.end());
         self
     }
 }
 
-fn case<R: Request + 'static>(
+pub(super) fn case<R: Request + 'static>(
     rights: &[(&'static str, i16)],
     build: impl Fn(i16) -> R + 'static,
 ) -> Case
@@ -41,15 +41,74 @@ where
         if version < api.min {
             return send_old(client, api.key, version, build(api.min));
         }
-        let text = format!("{:?}", client.call(version, &build(version)).unwrap());
-        let codes = text.split("error_code: ").skip(1);
-        let codes = codes.map(|rest| rest.split([',', ' ']).next().unwrap().parse().unwrap());
-        (text.clone(), codes.collect())
+        if version > R::VERSIONS.max {
+            return send_new(client, api.key, version, build(version));
+        }
+        with_codes(&client.call(version, &build(version)).unwrap())
     };
-    Case { key: api.key, versions: 0..=api.max, rights: rights.to_vec(), send: Box::new(send) }
+    Case {
+        key: api.key,
+        versions: api.oldest()..=api.max,
+        rights: rights.to_vec(),
+        send: Box::new(send),
+    }
 }
 
-/// Sends a version that `kafka-protocol` lacks. `current` is the request in its oldest version.
+fn with_codes(response: &dyn std::fmt::Debug) -> (String, Vec<i16>) {
+    let text = format!("{response:?}");
+    let codes = text.split("error_code: ").skip(1);
+    let codes = codes.map(|rest| rest.split([',', ' ']).next().unwrap().parse().unwrap());
+    (text.clone(), codes.collect())
+}
+
+/// Sends the version after the newest that `kafka-protocol` can encode, by editing that one.
+fn send_new<R: Request>(
+    client: &mut RawClient,
+    key: ApiKey,
+    version: i16,
+    previous: R,
+) -> (String, Vec<i16>)
+where
+    R::Response: std::fmt::Debug,
+{
+    // The first byte ends a flexible header.
+    let mut request = BytesMut::zeroed(1);
+    previous.encode(&mut request, version - 1).unwrap();
+    let end = request.len();
+    let (replaced, field) = match key {
+        ApiKey::OffsetCommit | ApiKey::OffsetFetch => {
+            let name = request.windows(2).position(|it| it == b"\x02t").unwrap();
+            (name..name + 2, id_of_t(client.port().unwrap()))
+        }
+        ApiKey::WriteTxnMarkers => (end - 2..end - 2, vec![0]),
+        ApiKey::AddRaftVoter => (end - 1..end - 1, vec![1]),
+        ApiKey::WriteShareGroupState => (end - 4..end - 4, vec![0; 4]),
+        _ => (0..0, Vec::new()),
+    };
+    let request = [&request[..replaced.start], &field[..], &request[replaced.end..]].concat();
+    let mut response = Bytes::from(call(client, key, version, &request)).slice(1..);
+    // The position of the error code in the responses that have gained a field.
+    let position = match key {
+        ApiKey::DescribeLogDirs => 4,
+        ApiKey::ReadShareGroupStateSummary => 22,
+        _ => {
+            let known = version.min(<R::Response as Message>::VERSIONS.max);
+            return with_codes(&R::Response::decode(&mut response, known).unwrap());
+        }
+    };
+    let code = i16::from_be_bytes([response[position], response[position + 1]]);
+    (String::from_utf8_lossy(&response).into_owned(), vec![code])
+}
+
+/// Looks up the id of the topic `t` as the administrator.
+fn id_of_t(port: u16) -> Vec<u8> {
+    let topic = metadata_request::MetadataRequestTopic::default().with_name(Some(text("t")));
+    let request = MetadataRequest::default().with_topics(Some(vec![topic]));
+    let response = RawClient::connect(port).unwrap().call(12, &request).unwrap();
+    response.topics[0].topic_id.as_bytes().to_vec()
+}
+
+/// Sends an old version that `kafka-protocol` lacks. `current` is the request in its oldest one.
 fn send_old<R: Request>(
     client: &mut RawClient,
     key: ApiKey,
@@ -106,9 +165,9 @@ pub(super) fn text<T: From<StrBytes>>(text: &str) -> T {
     StrBytes::from_string(text.to_owned()).into()
 }
 
-const READ_T: (&str, i16) = ("Read Topic t", 29);
+pub(super) const READ_T: (&str, i16) = ("Read Topic t", 29);
 const WRITE_T: (&str, i16) = ("Write Topic t", 29);
-const DESCRIBE_T: (&str, i16) = ("Describe Topic t", 29);
+pub(super) const DESCRIBE_T: (&str, i16) = ("Describe Topic t", 29);
 const READ_G: (&str, i16) = ("Read Group g", 30);
 const DESCRIBE_G: (&str, i16) = ("Describe Group g", 30);
 const DELETE_G: (&str, i16) = ("Delete Group g", 30);
@@ -116,14 +175,14 @@ const WRITE_X: (&str, i16) = ("Write TransactionalId x", 53);
 const DESCRIBE_X: (&str, i16) = ("Describe TransactionalId x", 53);
 const DESCRIBE: (&str, i16) = ("Describe Cluster kafka-cluster", 31);
 const ALTER: (&str, i16) = ("Alter Cluster kafka-cluster", 31);
-const CLUSTER_ACTION: (&str, i16) = ("ClusterAction Cluster kafka-cluster", 31);
+pub(super) const CLUSTER_ACTION: (&str, i16) = ("ClusterAction Cluster kafka-cluster", 31);
 const DESCRIBE_CONFIGS: (&str, i16) = ("DescribeConfigs Cluster kafka-cluster", 31);
 const ALTER_CONFIGS: (&str, i16) = ("AlterConfigs Cluster kafka-cluster", 31);
 
 /// All cases. `t` describes the topic of that name.
 pub(super) fn all(t: &metadata_response::MetadataResponseTopic) -> Vec<Case> {
     let areas = [records(t), topics(t), groups(), transactions(), settings(), cluster(), access()];
-    areas.into_iter().flatten().collect()
+    super::group_cases::all(t).into_iter().chain(areas.into_iter().flatten()).collect()
 }
 
 fn records(t: &metadata_response::MetadataResponseTopic) -> Vec<Case> {
@@ -180,7 +239,7 @@ fn records(t: &metadata_response::MetadataResponseTopic) -> Vec<Case> {
 }
 
 /// A list of one default entry, which as a partition is partition 0.
-fn one<T: Default>() -> Vec<T> {
+pub(super) fn one<T: Default>() -> Vec<T> {
     vec![T::default()]
 }
 
@@ -230,7 +289,10 @@ fn topics(t: &metadata_response::MetadataResponseTopic) -> Vec<Case> {
     ]
 }
 
-fn find_coordinator(key_type: i8, key: &'static str) -> impl Fn(i16) -> FindCoordinatorRequest {
+pub(super) fn find_coordinator(
+    key_type: i8,
+    key: &'static str,
+) -> impl Fn(i16) -> FindCoordinatorRequest {
     move |version| match FindCoordinatorRequest::default().with_key_type(key_type) {
         request if version < 4 => request.with_key(text(key)),
         request => request.with_coordinator_keys(vec![text(key)]),

@@ -2,6 +2,7 @@
 //! addresses, so that these tests depend on no authentication mechanism.
 
 mod cases;
+mod group_cases;
 mod nodes;
 mod on_kafka;
 
@@ -50,6 +51,7 @@ fn with_authorizer() -> OttlaOptions {
     OttlaOptions::default()
         .set("authorizer.class.name", AuthorizerSettings::CLASS_NAME)
         .set("offsets.topic.num.partitions", 1)
+        .set("share.coordinator.state.topic.num.partitions", 1)
         .set("transaction.state.log.num.partitions", 1)
 }
 
@@ -140,6 +142,11 @@ fn every_request_needs_exactly_its_rights_in_every_version() {
     create(&mut admin, acls);
     let connect = |from| RawClient::connect_from(from, broker.port()).unwrap();
 
+    // A missing share group is reported before a denied topic.
+    let create_queue = cases.iter().find(|it| it.key == ApiKey::AlterShareGroupOffsets).unwrap();
+    wait_for("a share group", WAIT, || {
+        (create_queue.send)(&mut admin, 0).1.iter().all(|code| *code == 0).then_some(())
+    });
     let before = state(&broker);
     for (index, case) in cases.iter().enumerate() {
         let stranger = case.rights.first().map(|it| (Ipv4Addr::new(127, 2, 0, 1), it));
@@ -169,6 +176,35 @@ fn every_request_needs_exactly_its_rights_in_every_version() {
             assert!(sees_all || !response.contains(HIDDEN), "{what}");
         }
     }
+}
+
+#[test]
+fn a_group_reveals_no_topic_that_the_caller_may_not_describe() {
+    let (broker, mut admin) = start();
+    populate(&broker, &mut admin);
+    let rights = ["Read Group *", "Describe Topic d"];
+    create(&mut admin, rights.map(|it| creation(it, &STRANGER.to_string())).into());
+    let mut stranger = RawClient::connect_from(STRANGER, broker.port()).unwrap();
+    let all = admin.call(12, &MetadataRequest::default().with_topics(None)).unwrap().topics;
+    for pair in group_cases::membership().chunks(2) {
+        let [join, describe] = pair else { panic!("a join and a description") };
+        wait_for(&format!("a denial of {:?}", describe.key), WAIT, || {
+            (join.send)(&mut admin, *join.versions.end());
+            let (response, codes) = (describe.send)(&mut stranger, *describe.versions.end());
+            (codes == [29] && !response.contains("\"t\"")).then_some(())
+        });
+    }
+    let join = ConsumerGroupHeartbeatRequest::default()
+        .with_group_id(text("pattern"))
+        .with_member_id(text("m"))
+        .with_rebalance_timeout_ms(9_000)
+        .with_subscribed_topic_regex(Some(text(".*")))
+        .with_topic_partitions(Some(Vec::new()));
+    let assigned = wait_for("an assignment", WAIT, || {
+        let topics = stranger.call(1, &join).unwrap().assignment?.topic_partitions;
+        (!topics.is_empty()).then(|| Vec::from_iter(topics.iter().map(|it| it.topic_id)))
+    });
+    assert_eq!(assigned, [all.iter().find(|it| it.name == Some(text("d"))).unwrap().topic_id]);
 }
 
 #[test]
