@@ -36,7 +36,9 @@ type broker struct {
 	process *exec.Cmd
 	exited  chan struct{}
 	admin   *kadm.Client
-	topics  int
+	// requests is the client behind admin. It sends records only when it is flushed.
+	requests *kgo.Client
+	topics   int
 	// lastInput is the topic that holds the input of the latest turn of cleaning.
 	lastInput string
 }
@@ -85,11 +87,11 @@ func (b *broker) start(ctx context.Context) error {
 		_ = process.Wait() // The exit status of a killed broker says nothing.
 		close(b.exited)
 	}()
-	client, err := b.client()
+	client, err := b.client(kgo.ManualFlushing())
 	if err != nil {
 		return err
 	}
-	b.admin = kadm.NewClient(client)
+	b.requests, b.admin = client, kadm.NewClient(client)
 	err = waitFor(ctx, "its start", 2*time.Minute, func() bool {
 		return b.hasExited() || client.Ping(ctx) == nil
 	})

@@ -1,5 +1,5 @@
-// Command workloads measures transactions, log cleaning and TLS on Ottla and Apache Kafka, by
-// turns, with the franz-go client. benches/compare builds and runs it.
+// Command workloads measures transactions, log cleaning, TLS and groups on Ottla and Apache Kafka,
+// by turns, with the franz-go client. benches/compare builds and runs it.
 package main
 
 import (
@@ -21,6 +21,8 @@ type options struct {
 	duration  time.Duration
 	warmup    time.Duration
 	megabytes int
+	members   int
+	delayed   int
 	// java and kafkaTools, a class path, run Kafka's tools. They are empty without Kafka.
 	java, kafkaTools string
 }
@@ -40,15 +42,18 @@ func run(ctx context.Context) error {
 		"transactions": transactions,
 		"cleaning":     cleaning,
 		"tls":          overTLS,
+		"groups":       groups,
 	}
 	if len(os.Args) < 2 || workloads[os.Args[1]] == nil {
-		return errors.New("name a workload: transactions, cleaning or tls")
+		return errors.New("name a workload: transactions, cleaning, tls or groups")
 	}
 	flags := flag.NewFlagSet("compare "+os.Args[1], flag.ExitOnError)
 	rounds := flags.Int("rounds", 3, "measured turns of each broker")
 	seconds := flags.Float64("seconds", 5, "length of a turn")
-	warmup := flags.Float64("warmup", 20, "transactions, tls: seconds of unmeasured load")
+	warmup := flags.Float64("warmup", 20, "transactions, tls, groups: seconds of unmeasured load")
 	megabytes := flags.Int("megabytes", 128, "cleaning, tls: size of the input before compression")
+	members := flags.Int("members", 1000, "groups: idle members")
+	delayed := flags.Int("delayed", 1_000_000, "groups: delayed records; 0 skips them")
 	ottla := flags.String("ottla", "", "the ottla binary")
 	port := flags.Int("port", 29092, "Ottla's port; Kafka has the next")
 	kafkaData := flags.String("kafka-data", "", "the log directory of the Kafka command after --")
@@ -57,14 +62,16 @@ func run(ctx context.Context) error {
 	if err := flags.Parse(os.Args[2:]); err != nil {
 		return err
 	}
-	if *rounds < 1 || *seconds <= 0 || *warmup < 0 || *megabytes < 1 {
-		return errors.New("--rounds, --seconds and --megabytes must be positive")
+	if *rounds < 1 || *seconds <= 0 || *warmup < 0 || *megabytes < 1 || *members < 1 {
+		return errors.New("--rounds, --seconds, --megabytes and --members must be positive")
 	}
 	chosen := options{
 		rounds:     *rounds,
 		duration:   time.Duration(*seconds * float64(time.Second)),
 		warmup:     time.Duration(*warmup * float64(time.Second)),
 		megabytes:  *megabytes,
+		members:    *members,
+		delayed:    *delayed,
 		java:       flags.Arg(0),
 		kafkaTools: *kafkaTools,
 	}
