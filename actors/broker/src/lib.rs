@@ -25,6 +25,7 @@ pub mod repair;
 pub mod replica;
 pub mod request_time;
 mod requests;
+pub mod share_state;
 pub mod storage;
 mod throttle;
 pub mod tls;

@@ -33,6 +33,7 @@ use crate::repair::{RepairHandles, RepairStatus};
 use crate::replica::relocate::RelocationHandles;
 use crate::replica::{LostDirs, ReplicaHandles};
 use crate::request_time::RequestTime;
+use crate::share_state::Persister;
 use crate::storage::Storage;
 use crate::tls::Tls;
 use crate::transaction::TransactionsHandle;
@@ -79,6 +80,8 @@ pub struct Node {
     pub groups: GroupsHandle,
     /// The transaction coordinators, and producer ids.
     pub transactions: TransactionsHandle,
+    /// The share coordinators, and the state of share partitions.
+    pub persister: Persister,
     /// The handle to the controller.
     pub controller: ControllerHandle,
     /// The client for requests to other brokers.
@@ -202,6 +205,7 @@ impl Node {
             partitions: Arc::clone(&self.partitions),
             groups: self.groups.clone(),
             transactions: self.transactions.clone(),
+            persister: self.persister.clone(),
             fetchers: Arc::default(),
             storage: Arc::clone(&self.storage),
             lost_dirs: Arc::clone(&self.lost_dirs),

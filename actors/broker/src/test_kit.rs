@@ -15,6 +15,7 @@ use crate::group::GroupsHandle;
 use crate::interbroker::{BrokerClient, Connector};
 use crate::node::Node;
 use crate::partition::{FetchSessionCache, Partitions};
+use crate::share_state::{Persister, PersisterHost};
 use crate::storage::{Storage, StorageOptions};
 use crate::transaction::{TransactionHost, TransactionsHandle};
 
@@ -30,8 +31,16 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
     let connector = Connector::new(&settings, &image, &controller);
     let dynamic = Arc::new(ArcSwap::new(Arc::clone(&settings)));
     let partitions = Partitions::new(broker_id, supervisor.clone());
-    let (groups, brokers) =
-        (GroupsHandle::default(), BrokerClient::new(connector, supervisor.clone()));
+    let brokers = BrokerClient::new(connector, supervisor.clone());
+    let persister = Persister::new(PersisterHost {
+        broker_id,
+        image: Arc::clone(&image),
+        supervisor: supervisor.clone(),
+        controller: controller.clone(),
+        partitions: Arc::clone(&partitions),
+        brokers: brokers.clone(),
+    });
+    let groups = GroupsHandle::default();
     let transactions = TransactionsHandle::new(TransactionHost {
         broker_id,
         dynamic: Arc::clone(&dynamic),
@@ -69,6 +78,7 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
         lost_dirs: Arc::default(),
         groups,
         transactions,
+        persister,
         budget: MemoryBudget::new(memory),
         requests: None,
         tls: Arc::default(),

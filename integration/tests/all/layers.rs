@@ -94,6 +94,7 @@ const MODULES: [Layers; 5] = [
             "controller",
             "interbroker",
             "coordinator",
+            "share_state",
             "group",
             "transaction",
             "replica",

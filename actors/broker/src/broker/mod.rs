@@ -50,6 +50,7 @@ use crate::protocol::{
 };
 use crate::replica::relocate;
 use crate::requests;
+use crate::share_state::{Persister, PersisterHost};
 use crate::storage::{Storage, StorageOptions};
 use crate::tls::Tls;
 use crate::transaction::{TransactionHost, TransactionsHandle};
@@ -312,8 +313,16 @@ fn make_node(
     let connector = Connector::new(&settings, &image, &controller);
     let dynamic = Arc::new(ArcSwap::new(Arc::clone(&settings)));
     let partitions = Partitions::new(broker_id, supervisor.clone());
-    let (groups, brokers) =
-        (GroupsHandle::default(), BrokerClient::new(connector, supervisor.clone()));
+    let brokers = BrokerClient::new(connector, supervisor.clone());
+    let persister = Persister::new(PersisterHost {
+        broker_id,
+        image: Arc::clone(&image),
+        supervisor: supervisor.clone(),
+        controller: controller.clone(),
+        partitions: Arc::clone(&partitions),
+        brokers: brokers.clone(),
+    });
+    let groups = GroupsHandle::default();
     let transactions = TransactionsHandle::new(TransactionHost {
         broker_id,
         dynamic: Arc::clone(&dynamic),
@@ -352,6 +361,7 @@ fn make_node(
         lost_dirs: opened.lost_dirs,
         groups,
         transactions,
+        persister,
         budget: MemoryBudget::new(memory),
         requests,
         tls,

@@ -7,7 +7,7 @@ use kafka_protocol::error::ResponseError;
 use ottla_coordinator::runtime::{Coordinator, partition_for};
 use ottla_metadata::{ImageDelta, MetadataImage};
 use ottla_runtime::{Child, LastResort, OfferError, Registry, ReplyPort, offer, tell};
-use ottla_wire::base::{LeaderEpoch, TopicId, TopicName, TopicPartition};
+use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicName, TopicPartition};
 use parking_lot::Mutex;
 
 use super::log::CoordinatorLog;
@@ -169,6 +169,14 @@ impl<S: Service> Coordinators<S> {
         offer(&route.addr, Inspect::<S>(Box::new(inspect))).ok()?;
         response.await
     }
+}
+
+/// The running broker that leads the partition of the internal `topic` to which `key` belongs.
+pub(crate) fn coordinator_of(image: &MetadataImage, topic: &str, key: &str) -> Option<BrokerId> {
+    let count = i32::try_from(image.topic(topic)?.partitions.len()).ok()?;
+    let partition = image.partition(topic, partition_for(key, count))?;
+    let leader = image.broker(partition.leader).filter(|_| partition.has_leader())?;
+    leader.is_active().then_some(leader.id)
 }
 
 fn partition_count<S: Service>(image: &MetadataImage) -> i32 {

@@ -20,10 +20,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use actix::{Actor, Addr, AsyncContext, Context};
 use arc_swap::ArcSwap;
 pub use handle::Coordinators;
+pub(crate) use handle::coordinator_of;
 use log::CoordinatorLog;
 use messages::{Notify, ResponsePort};
 use ottla_config::Settings;
 use ottla_coordinator::runtime::{Coordinator, Output, Runtime, RuntimeSettings, Waiter};
+use ottla_log::storage::start::UnknownLogsPolicy;
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{DeadlineDriver, ExitNotice, Supervisor, tell};
 use ottla_wire::base::{BrokerId, HashMap, LeaderEpoch};
@@ -88,6 +90,13 @@ pub struct CoordinatorHost {
     pub partitions: Arc<Partitions>,
     /// The supervisor of the coordinators.
     pub supervisor: Supervisor,
+}
+
+impl CoordinatorHost {
+    /// False while topics may be missing from the metadata because they are yet to be imported.
+    pub(crate) fn knows_all_topics(&self) -> bool {
+        UnknownLogsPolicy::from_name(&self.settings.ottla_unknown_logs) != UnknownLogsPolicy::TakeIn
+    }
 }
 
 /// One loaded state machine, to which the results of its effects are reported.

@@ -10,8 +10,8 @@ use ottla_runtime::{ExitReason, ReplyPort, monotonic_ms, tell};
 use ottla_wire::base::{LeaderEpoch, Offset};
 
 use super::messages::{
-    DeleteRecords, DescribeProducers, EpochEnd, ListBoundaries, ListOffset, Read, RecordsDeleted,
-    SpecChanged, Stop, Unwatch, Watch, WhenOpen,
+    DeleteRecords, DescribeProducers, EpochEnd, ListBoundaries, ListOffset, PruneLog, Read,
+    RecordsDeleted, SpecChanged, Stop, Unwatch, Watch, WhenOpen,
 };
 use super::{ParkedAck, PartitionActor, Relocated};
 use crate::storage::events::{Attached, AttachedLog, LogLost, LogStartMoved, NotOpenYet};
@@ -152,17 +152,31 @@ impl Handler<DeleteRecords> for PartitionActor {
 
     fn handle(&mut self, msg: DeleteRecords, ctx: &mut Context<Self>) {
         let DeleteRecords { before, timeout_ms, reply } = msg;
-        let to = match self.machine.plan_delete(before).and_then(|to| self.log().map(|_| to)) {
-            Ok(to) => to,
-            Err(refusal) => return reply.send(Err(refusal)),
-        };
-        let (me, epoch) = (ctx.address(), self.machine.leader_epoch());
+        let (epoch, if_synced) = (self.machine.leader_epoch(), Offset::NONE);
+        match self.machine.plan_delete(before) {
+            Ok(before) => {
+                self.handle(PruneLog { epoch, before, if_synced, timeout_ms, reply }, ctx)
+            }
+            Err(refusal) => reply.send(Err(refusal)),
+        }
+    }
+}
+
+impl Handler<PruneLog> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, msg: PruneLog, ctx: &mut Context<Self>) {
+        let PruneLog { epoch, before: to, if_synced, timeout_ms, reply } = msg;
+        if let Err(refusal) = self.machine.check_leader(epoch).and_then(|()| self.log()) {
+            return reply.send(Err(refusal));
+        }
+        let me = ctx.address();
         let deadline_ms = monotonic_ms().saturating_add(u64::from(timeout_ms));
         let reply = ReplyPort::new(move |moved| match moved {
             Ok(log_start) => tell(&me, RecordsDeleted { epoch, log_start, deadline_ms, reply }),
             Err(refusal) => reply.send(Err(refusal)),
         });
-        self.tell_log(move |log| MoveLogStart { log, to, reply });
+        self.tell_log(move |log| MoveLogStart { log, to, if_synced, reply });
     }
 }
 

@@ -153,6 +153,19 @@ pub struct DeleteRecords {
     pub reply: ReplyPort<DeleteRecordsReply>,
 }
 
+/// Sent by a share coordinator to its partition actor: a [`DeleteRecords`] on an internal topic.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct PruneLog {
+    /// The coordinator's leader epoch.
+    pub epoch: LeaderEpoch,
+    pub before: Offset,
+    /// The reply is `Busy` unless the log is fsynced up to this offset.
+    pub if_synced: Offset,
+    pub timeout_ms: u32,
+    pub reply: ReplyPort<DeleteRecordsReply>,
+}
+
 /// Sent by the partition actor to itself: the leader of `epoch` has applied a [`DeleteRecords`].
 #[derive(Message)]
 #[rtype(result = "()")]

@@ -16,7 +16,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, SeededState, TopicName, To
 use super::following::LeaseExpired;
 use super::messages::{
     Append, DeleteRecords, DescribeProducers, EpochEnd, ListBoundaries, ListOffset, OpenReply,
-    Read, SpecChanged, Stop, Unwatch, Watch, WhenOpen,
+    PruneLog, Read, SpecChanged, Stop, Unwatch, Watch, WhenOpen,
 };
 use super::relocations::Relocations;
 use super::traffic::RemovedTotals;
@@ -89,6 +89,7 @@ refusable!(
     ListBoundaries,
     ListOffset,
     DeleteRecords,
+    PruneLog,
     EpochEnd,
     DescribeProducers
 );

@@ -24,6 +24,7 @@ use crate::coordinator::CoordinatorHost;
 use crate::group::GroupsHandle;
 use crate::partition::Partitions;
 use crate::request_time::RequestTime;
+use crate::share_state::Persister;
 use crate::storage::Storage;
 use crate::transaction::TransactionsHandle;
 
@@ -42,6 +43,7 @@ pub(crate) struct ReplicaHandles {
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) groups: GroupsHandle,
     pub(crate) transactions: TransactionsHandle,
+    pub(crate) persister: Persister,
     pub(crate) fetchers: Arc<Fetchers>,
     pub(crate) request_time: Arc<RequestTime>,
     pub(crate) storage: Arc<Storage>,
@@ -154,6 +156,7 @@ impl ReplicaManager {
             let host = handles.coordinator_host();
             handles.groups.on_image(&host, &image, delta.as_ref());
             handles.transactions.on_image(&host, &image, delta.as_ref());
+            handles.persister.on_image(&host, &image, delta.as_ref());
             done.send(Some(ImageApplied { directories }));
         };
         ctx.wait(applied.into_actor(self));

@@ -11,7 +11,7 @@ use ottla_metadata::CONSUMER_OFFSETS;
 use ottla_metadata::acl::Resource;
 
 use super::{Request, Response};
-use crate::transaction::coordinator_of;
+use crate::coordinator::coordinator_of;
 
 /// How long the coordinator may take: twice the default `offsets.commit.timeout.ms`.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,4 +1,4 @@
-//! FindCoordinator (key 10), versions 0–6: which broker coordinates a group or a transaction.
+//! FindCoordinator (key 10), versions 0–6: the coordinator of a group, transaction or share state.
 //!
 //! | version | added |
 //! |---|---|
@@ -19,11 +19,14 @@ use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
 use ottla_metadata::acl::Resource;
-use ottla_metadata::{ApiError, BrokerEndpoint, CONSUMER_OFFSETS, TRANSACTION_STATE};
+use ottla_metadata::{
+    ApiError, BrokerEndpoint, CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE,
+};
 use ottla_wire::codec::reason;
 
 use super::{Request, advertise};
-use crate::transaction::{LEVEL_TOO_LOW, coordinator_of};
+use crate::coordinator::coordinator_of;
+use crate::transaction::LEVEL_TOO_LOW;
 
 /// The first version whose request has several keys.
 const BATCHED: i16 = 4;
@@ -68,10 +71,15 @@ fn look_up(mut request: Request) {
         }
         TRANSACTION => ApiError::new(ResponseError::CoordinatorNotAvailable, LEVEL_TOO_LOW),
         SHARE_PARTITION if request.header.version >= SHARE => {
-            return respond(request, &body, NO_SHARE_GROUPS, |key| match is_share_key(key) {
-                true => Err(ResponseError::UnsupportedVersion),
-                false => Err(ResponseError::InvalidRequest),
-            });
+            match image.require_group_protocols() {
+                Ok(()) if keys.iter().any(|key| is_share_key(key)) => {
+                    return create_and_find(request, body, SHARE_GROUP_STATE);
+                }
+                Ok(()) => {
+                    ApiError::new(ResponseError::InvalidRequest, "expected group:topicId:partition")
+                }
+                Err(refusal) => refusal,
+            }
         }
         SHARE_PARTITION => ApiError::new(ResponseError::InvalidRequest, ""),
         _ => ApiError::new(ResponseError::InvalidRequest, INVALID_REQUEST),
@@ -106,6 +114,9 @@ fn find_and_respond(request: Request, body: &FindCoordinatorRequest, topic: &str
     let (node, peer) = (Arc::clone(&request.node), request.peer);
     let listener = Arc::clone(&request.listener);
     respond(request, body, "", |key| {
+        if topic == SHARE_GROUP_STATE && !is_share_key(key) {
+            return Err(ResponseError::InvalidRequest);
+        }
         let unavailable = ResponseError::CoordinatorNotAvailable;
         let leader = coordinator_of(&image, topic, key).ok_or(unavailable)?;
         let endpoint = image.broker(leader).and_then(|it| it.endpoint(&listener.name));
@@ -192,7 +203,5 @@ fn single(found: Coordinator, version: i16, message: &str) -> FindCoordinatorRes
         .with_host(found.host)
         .with_port(found.port)
 }
-
-const NO_SHARE_GROUPS: &str = "this broker does not support share groups";
 
 const INVALID_REQUEST: &str = "unknown coordinator key type";

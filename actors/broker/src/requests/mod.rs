@@ -73,6 +73,7 @@ mod k74_list_config_resources;
 mod k75_describe_topic_partitions;
 mod k80_add_raft_voter;
 mod k81_remove_raft_voter;
+mod k83_share_group_state;
 mod memory;
 mod message_sets;
 mod offload;

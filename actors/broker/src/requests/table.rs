@@ -62,6 +62,12 @@ const fn pipelined(key: ApiKey, rights: Rights, handler: Handler) -> Entry {
     Entry { key, rights, stage: Stage::AfterHandler, cost: Cost::InHandler, handler }
 }
 
+/// An API of the share coordinator.
+const fn share_state(key: ApiKey) -> Entry {
+    const RIGHTS: Rights = Each(&[cluster(ClusterAction)]);
+    row(key, RIGHTS, Cost::Flat, super::k83_share_group_state::handle)
+}
+
 /// The supported APIs, sorted by key. A key without a row is not advertised.
 static TABLE: &[Entry] = &[
     pipelined(ApiKey::Produce, Each(&[transaction(Write), topic(Write)]), k00_produce::handle),
@@ -361,6 +367,11 @@ static TABLE: &[Entry] = &[
         Cost::Flat,
         k81_remove_raft_voter::handle,
     ),
+    share_state(ApiKey::InitializeShareGroupState),
+    share_state(ApiKey::ReadShareGroupState),
+    share_state(ApiKey::WriteShareGroupState),
+    share_state(ApiKey::DeleteShareGroupState),
+    share_state(ApiKey::ReadShareGroupStateSummary),
 ];
 
 /// The APIs served on the controller listener.

@@ -144,6 +144,11 @@ fn throttle_time_position(key: ApiKey, version: i16) -> Option<usize> {
         | K::WriteTxnMarkers
         | K::SaslAuthenticate
         | K::DescribeQuorum
+        | K::InitializeShareGroupState
+        | K::ReadShareGroupState
+        | K::WriteShareGroupState
+        | K::DeleteShareGroupState
+        | K::ReadShareGroupStateSummary
         | K::Envelope => return None,
         K::Metadata | K::OffsetCommit | K::OffsetFetch => 3,
         K::ListOffsets | K::JoinGroup | K::CreateTopics | K::OffsetForLeaderEpoch => 2,

@@ -242,6 +242,9 @@ impl StorageActor {
     /// Advances the log start offset and notifies the partition.
     pub(super) fn move_log_start(&mut self, msg: MoveLogStart) {
         let Some(slot) = self.slots.get_mut(msg.log) else { return msg.reply.send(Err(NOT_OPEN)) };
+        if !slot.is_synced(msg.if_synced) {
+            return msg.reply.send(Err(PartitionError::Busy));
+        }
         match slot.log.advance_log_start(msg.to) {
             Ok(start) => {
                 slot.partition.notify(LogStartMoved(start));

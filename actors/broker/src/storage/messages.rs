@@ -178,6 +178,8 @@ pub(crate) struct MoveLogStart {
     pub log: LogId,
     /// The new log start offset.
     pub to: Offset,
+    /// The reply is `Busy` unless the log is fsynced up to this offset.
+    pub if_synced: Offset,
     /// The reply port.
     pub reply: ReplyPort<DeleteRecordsReply>,
 }

@@ -5,7 +5,6 @@ use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use ottla_coordinator::runtime::partition_for;
 use ottla_coordinator::transaction::{
     Call, EndTransaction, InitProducer, ListFilter, Listing, MaxBatchBytes, Producer, Request,
     Response,
@@ -18,7 +17,7 @@ use super::service::TransactionService;
 use super::writes::RemoteAdds;
 use super::{TransactionHost, markers, sweeper};
 use crate::controller::ProducerIds;
-use crate::coordinator::{CoordinatorHost, Coordinators};
+use crate::coordinator::{CoordinatorHost, Coordinators, coordinator_of};
 
 /// Why transactional requests are rejected during an upgrade.
 pub(crate) const LEVEL_TOO_LOW: &str = "transactions need ottla.metadata.level 3: upgrade every \
@@ -56,14 +55,6 @@ pub(super) struct Shared {
     has_logged_level: AtomicBool,
     /// The limit that the coordinators were last told of.
     max_batch_bytes: AtomicUsize,
-}
-
-/// The running broker that leads the partition of the internal `topic` to which `key` belongs.
-pub(crate) fn coordinator_of(image: &MetadataImage, topic: &str, key: &str) -> Option<BrokerId> {
-    let count = i32::try_from(image.topic(topic)?.partitions.len()).ok()?;
-    let partition = image.partition(topic, partition_for(key, count))?;
-    let leader = image.broker(partition.leader).filter(|_| partition.has_leader())?;
-    leader.is_active().then_some(leader.id)
 }
 
 impl TransactionsHandle {

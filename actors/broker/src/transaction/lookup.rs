@@ -18,7 +18,8 @@ use ottla_coordinator::transaction::{
 use ottla_metadata::TRANSACTION_STATE;
 use ottla_wire::base::{BrokerId, ProducerId, TopicPartition};
 
-use super::{TransactionsHandle, coordinator_of, wire_id};
+use super::{TransactionsHandle, wire_id};
+use crate::coordinator::coordinator_of;
 
 /// The tagged field of ListTransactions that names the partitions of the transaction topic to list,
 /// as 32-bit numbers. Without it, a coordinator that is moving between brokers is silently missed.

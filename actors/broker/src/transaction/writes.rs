@@ -18,7 +18,8 @@ use ottla_runtime::ReplyPort;
 use ottla_wire::base::BrokerId;
 use parking_lot::Mutex;
 
-use super::{TransactionsHandle, coordinator_of, error_of, wire_id, wire_topic};
+use super::{TransactionsHandle, error_of, wire_id, wire_topic};
+use crate::coordinator::coordinator_of;
 
 /// The most requests in flight to one broker. Questions that arrive meanwhile share the next one.
 const REQUESTS_PER_BROKER: usize = 4;

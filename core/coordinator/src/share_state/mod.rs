@@ -24,5 +24,5 @@ pub use checkpoint::Prune;
 pub use coordinator::{PartitionCounts, ShareCoordinator, TopicsDeleted};
 pub use types::{
     Call, DeliveryState, IF_ABSENT, Operation, PAGE_RANGES, Response, ShareKey, ShareState,
-    StateRange, StateSummary, StateWrite, Stored,
+    StateChange, StateRange, StateSummary, StateWrite, Stored,
 };

@@ -171,3 +171,14 @@ pub struct Stored {
 /// The response to a [`Call`]. As in Kafka, reading or writing a share partition that is not
 /// initialised is an `InvalidRequest`.
 pub type Response = Result<Stored, ResponseError>;
+
+/// What a group coordinator wants done to the state of a share partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StateChange {
+    /// Creates the state with this start offset, unless it exists.
+    Create(Offset),
+    /// Replaces the state by this start offset.
+    Reset(Offset),
+    /// Deletes the state.
+    Delete,
+}

@@ -11,6 +11,7 @@ mod frame;
 mod guard;
 pub mod legacy;
 pub mod produce;
+mod raw_body;
 mod reason;
 mod strings;
 
@@ -18,5 +19,6 @@ pub use api::ApiKey;
 pub use error::WireError;
 pub use frame::{HeaderDecoder, RequestHeader, decode_header, encode_response};
 pub use guard::{MAX_COUNT, RequestSize, decode, decode_classic, decode_response, measure};
+pub use raw_body::{RawBody, RawResponse};
 pub use reason::reason;
 pub use strings::LONGEST_TEXT;
