@@ -235,6 +235,14 @@ impl Requester {
         tracing::info!(%group, principal, client, %address, "group deleted with its offsets");
     }
 
+    /// Logs that offsets of a share group were set or deleted.
+    pub(crate) fn changed_share_offsets(&self, group: &str, verb: &str, changes: Vec<String>) {
+        let Self { principal, client, address } = self;
+        if let Some(of) = summarize(changes.into_iter()) {
+            tracing::info!(%group, of, principal, client, %address, "share group offsets {verb}");
+        }
+    }
+
     /// Logs the message `what` with the affected partitions, if there are any.
     pub(crate) fn partitions_changed(
         &self,

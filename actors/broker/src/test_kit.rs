@@ -40,7 +40,7 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
         partitions: Arc::clone(&partitions),
         brokers: brokers.clone(),
     });
-    let groups = GroupsHandle::default();
+    let groups = GroupsHandle::new(persister.clone());
     let transactions = TransactionsHandle::new(TransactionHost {
         broker_id,
         dynamic: Arc::clone(&dynamic),

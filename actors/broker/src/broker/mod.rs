@@ -322,7 +322,7 @@ fn make_node(
         partitions: Arc::clone(&partitions),
         brokers: brokers.clone(),
     });
-    let groups = GroupsHandle::default();
+    let groups = GroupsHandle::new(persister.clone());
     let transactions = TransactionsHandle::new(TransactionHost {
         broker_id,
         dynamic: Arc::clone(&dynamic),

@@ -22,6 +22,7 @@ use ottla_wire::record::Marker;
 use service::GroupService;
 
 use crate::coordinator::{CoordinatorHost, Coordinators, Service};
+use crate::share_state::Persister;
 
 /// The maximum number of groups and offsets that a scan visits at once.
 const SCAN_PAGE_SIZE: usize = 1_000;
@@ -33,6 +34,7 @@ pub type ListResult = Result<Vec<ListedGroup>, ResponseError>;
 #[derive(Clone)]
 pub struct GroupsHandle(Coordinators<GroupService>);
 
+#[cfg(test)]
 impl Default for GroupsHandle {
     fn default() -> Self {
         Self(Coordinators::new(GroupService::default()))
@@ -40,6 +42,10 @@ impl Default for GroupsHandle {
 }
 
 impl GroupsHandle {
+    pub(crate) fn new(persister: Persister) -> Self {
+        Self(Coordinators::new(GroupService { persister: Some(persister), ..Default::default() }))
+    }
+
     /// Applies a new metadata image, after this broker's partitions have been updated: coordinators
     /// follow the leadership of the offsets topic, and learn of deleted topics.
     pub(crate) fn on_image(

@@ -4,21 +4,24 @@ use std::sync::Arc;
 
 use ottla_config::{Layer, Settings};
 use ottla_coordinator::group::{
-    Assignor, Effect, GroupCoordinator, GroupSettings, MemberMemory, OFFSETS_TOPIC, TopicChange,
+    Assignor, Effect, Event, GroupCoordinator, GroupSettings, MemberMemory, OFFSETS_TOPIC,
+    TopicChange,
 };
 use ottla_coordinator::runtime::RuntimeSettings;
-use ottla_log::storage::start::UnknownLogsPolicy;
 use ottla_wire::base::LeaderEpoch;
 use ottla_wire::record::Compression;
 
 use super::cluster::LiveCluster;
 use crate::coordinator::{CoordinatorHost, Instance, LogSettings, Service};
+use crate::share_state::Persister;
 
 /// What the group coordinators of a broker share.
 #[derive(Clone, Default)]
 pub(super) struct GroupService {
     /// The memory used by the members of all groups.
-    member_memory: MemberMemory,
+    pub(super) member_memory: MemberMemory,
+    /// Absent only in tests without share groups.
+    pub(super) persister: Option<Persister>,
 }
 
 impl Service for GroupService {
@@ -44,15 +47,19 @@ impl Service for GroupService {
             .with_member_memory(self.member_memory.clone())
     }
 
-    fn execute(&self, effect: Effect, _: &Instance<Self>) {
-        match effect {}
+    fn execute(&self, effect: Effect, from: &Instance<Self>) {
+        match effect {
+            Effect::ChangeShareState(group, changes) => {
+                let persister = self.persister.as_ref().expect("a broker has a persister");
+                let (asker, receiver) = (from.clone(), from.clone());
+                let done = move |result| receiver.notify(Event::ShareStateChanged(group, result));
+                persister.change(changes, move || asker.is_current(), done);
+            }
+        }
     }
 
-    /// `None` while topics may be missing from the metadata because they are yet to be imported.
     fn image_after_load(&self, host: &CoordinatorHost) -> Option<TopicChange> {
-        if UnknownLogsPolicy::from_name(&host.settings.ottla_unknown_logs)
-            == UnknownLogsPolicy::TakeIn
-        {
+        if !host.knows_all_topics() {
             return None;
         }
         let image = Arc::clone(&host.image);

@@ -19,9 +19,14 @@ use kafka_protocol::messages::{
     UnregisterBrokerResponse, UpdateFeaturesResponse, WriteTxnMarkersResponse,
 };
 use kafka_protocol::messages::{
+    AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsResponse, ShareGroupDescribeResponse,
+    ShareGroupHeartbeatResponse,
+};
+use kafka_protocol::messages::{
     AlterUserScramCredentialsResponse, DescribeUserScramCredentialsResponse,
     SaslAuthenticateResponse, SaslHandshakeResponse,
 };
+use ottla_wire::messages::DescribeShareGroupOffsetsResponse;
 
 /// A response whose error codes can be enumerated.
 pub(crate) trait Codes {
@@ -70,6 +75,7 @@ codes! {
     AlterConfigsResponse: [responses error_code];
     AlterPartitionReassignmentsResponse: [error_code] [responses partitions error_code];
     AlterReplicaLogDirsResponse: [results partitions error_code];
+    AlterShareGroupOffsetsResponse: [error_code] [responses partitions error_code];
     AlterUserScramCredentialsResponse: [results error_code];
     ApiVersionsResponse: [error_code];
     ConsumerGroupHeartbeatResponse: [error_code];
@@ -80,6 +86,7 @@ codes! {
     DeleteAclsResponse: [filter_results error_code];
     DeleteGroupsResponse: [results error_code];
     DeleteRecordsResponse: [topics partitions error_code];
+    DeleteShareGroupOffsetsResponse: [error_code] [responses error_code];
     DeleteTopicsResponse: [responses error_code];
     DescribeAclsResponse: [error_code];
     DescribeClientQuotasResponse: [error_code];
@@ -89,6 +96,7 @@ codes! {
     DescribeLogDirsResponse: [error_code] [results error_code];
     DescribeProducersResponse: [topics partitions error_code];
     DescribeQuorumResponse: [error_code] [topics partitions error_code];
+    DescribeShareGroupOffsetsResponse: [groups error_code] [groups topics partitions error_code];
     DescribeTopicPartitionsResponse: [topics error_code] [topics partitions error_code];
     DescribeTransactionsResponse: [transaction_states error_code];
     DescribeUserScramCredentialsResponse: [error_code] [results error_code];
@@ -115,6 +123,8 @@ codes! {
     RemoveRaftVoterResponse: [error_code];
     SaslAuthenticateResponse: [error_code];
     SaslHandshakeResponse: [error_code];
+    ShareGroupDescribeResponse: [groups error_code];
+    ShareGroupHeartbeatResponse: [error_code];
     SyncGroupResponse: [error_code];
     TxnOffsetCommitResponse: [topics partitions error_code];
     UnregisterBrokerResponse: [error_code];

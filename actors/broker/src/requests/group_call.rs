@@ -6,6 +6,7 @@ use std::sync::Arc;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{
     ConsumerGroupDescribeResponse, DescribeGroupsResponse, ListGroupsResponse, OffsetFetchResponse,
+    ShareGroupDescribeResponse,
 };
 use kafka_protocol::protocol::{Encodable, Message};
 use ottla_coordinator::group::{self, Caller, Response};
@@ -123,6 +124,9 @@ pub(super) fn response_memory(response: &Option<Response>) -> usize {
             let partitions = group.topics.iter().map(|topic| size_of_val(&*topic.partitions));
             let structs = size_of_val(&*group.topics) + partitions.sum::<usize>();
             structs + data::<OffsetFetchResponse>(group)
+        }
+        Some(Response::Share(group::ShareResponse::Describe(group))) => {
+            size_of_val(&*group.members) + data::<ShareGroupDescribeResponse>(group)
         }
         Some(Response::List(Ok(groups))) => {
             size_of_val(&**groups) + groups.iter().map(data::<ListGroupsResponse>).sum::<usize>()

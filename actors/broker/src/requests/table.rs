@@ -35,6 +35,10 @@ use super::{
     k17_sasl_handshake, k36_sasl_authenticate, k50_describe_user_scram_credentials,
     k51_alter_user_scram_credentials,
 };
+use super::{
+    k76_share_group_heartbeat, k77_share_group_describe, k90_describe_share_group_offsets,
+    k91_alter_share_group_offsets, k92_delete_share_group_offsets,
+};
 use crate::node::Node;
 use crate::protocol::{
     ConnectionInfo, Dispatcher, Dispatchers, Listener, ReplySlot, RequestError, Routed, Stage,
@@ -356,6 +360,18 @@ static TABLE: &[Entry] = &[
         k75_describe_topic_partitions::handle,
     ),
     row(
+        ApiKey::ShareGroupHeartbeat,
+        Each(&[group(Read), topic(Describe)]),
+        Cost::Flat,
+        k76_share_group_heartbeat::handle,
+    ),
+    row(
+        ApiKey::ShareGroupDescribe,
+        Each(&[group(Describe), topic(Describe)]),
+        Cost::per_field::<wire::ShareGroupDescribeRequest>(256),
+        k77_share_group_describe::handle,
+    ),
+    row(
         ApiKey::AddRaftVoter,
         admin(Alter, denied::add_raft_voter),
         Cost::Flat,
@@ -372,6 +388,24 @@ static TABLE: &[Entry] = &[
     share_state(ApiKey::WriteShareGroupState),
     share_state(ApiKey::DeleteShareGroupState),
     share_state(ApiKey::ReadShareGroupStateSummary),
+    row(
+        ApiKey::DescribeShareGroupOffsets,
+        Each(&[group(Describe), topic(Describe)]),
+        Cost::per_field::<ottla_wire::messages::DescribeShareGroupOffsetsRequest>(256),
+        k90_describe_share_group_offsets::handle,
+    ),
+    row(
+        ApiKey::AlterShareGroupOffsets,
+        Each(&[group(Read), topic(Read)]),
+        Cost::per_field::<wire::AlterShareGroupOffsetsRequest>(256),
+        k91_alter_share_group_offsets::handle,
+    ),
+    row(
+        ApiKey::DeleteShareGroupOffsets,
+        Each(&[group(Delete), topic(Read)]),
+        Cost::per_field::<wire::DeleteShareGroupOffsetsRequest>(256),
+        k92_delete_share_group_offsets::handle,
+    ),
 ];
 
 /// The APIs served on the controller listener.

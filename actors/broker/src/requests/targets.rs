@@ -51,7 +51,7 @@ impl Request {
         }
     }
 
-    fn topic_by_name<'a>(
+    pub(super) fn topic_by_name<'a>(
         &self,
         image: &'a MetadataImage,
         topic: &str,

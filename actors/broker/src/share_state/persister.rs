@@ -31,8 +31,8 @@ type Outcome<T = ()> = Result<T, ResponseError>;
 
 /// The share coordinators of this broker, and the way to those of others.
 ///
-/// Each `done` is called once, on any thread. After `CoordinatorNotAvailable` the outcome of a write
-/// is unknown, and it may be sent again.
+/// Each `done` is called once, on any thread. After `CoordinatorNotAvailable` the outcome of a
+/// write is unknown, and it may be sent again.
 #[derive(Clone)]
 pub struct Persister {
     shared: Arc<Shared>,

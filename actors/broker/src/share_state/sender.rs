@@ -1,5 +1,5 @@
-//! The actor behind the persister, for all that has to wait: requests to other brokers, retries, and
-//! the creation of the topic.
+//! The actor behind the persister, for all that has to wait: requests to other brokers, retries,
+//! and the creation of the topic.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -66,8 +66,8 @@ struct Lane {
     in_flight: usize,
 }
 
-/// Runs on the last core, beside the broker client, owned by the supervisor; never blocks. A restart
-/// fails its calls with a retriable error.
+/// Runs on the last core, beside the broker client, owned by the supervisor; never blocks. A
+/// restart fails its calls with a retriable error.
 pub(super) struct StateSender {
     lanes: BTreeMap<Route, Lane>,
     retries: Vec<Attempt>,

@@ -17,8 +17,9 @@ use ottla_wire::base::{TopicId, TopicName};
 use ottla_wire::record::Marker;
 use uuid::Uuid;
 
-use super::{EngineRun, GroupId, TopicFilter};
+use super::{EngineRun, GroupId, ShareRequest, ShareResponse, TopicFilter};
 use crate::runtime::Transaction;
+use crate::share_state::{ShareKey, StateChange};
 
 /// The client that sent a request.
 #[derive(Clone, Debug)]
@@ -78,6 +79,8 @@ pub enum Request {
         /// replace (`require_stable`).
         stable: bool,
     },
+    /// A request about a share group.
+    Share(GroupId, ShareRequest),
     /// DescribeGroups of one group.
     Describe(GroupId),
     /// ListGroups.
@@ -113,6 +116,7 @@ impl Request {
             Self::Describe(group)
             | Self::ConsumerDescribe(group)
             | Self::Delete(group)
+            | Self::Share(group, _)
             | Self::PurgeTopics(group, _)
             | Self::PurgeTopicIds(group, _) => Some(group),
             Self::List { .. } | Self::Marker { .. } => None,
@@ -135,6 +139,7 @@ impl Request {
     pub(super) fn creates_group(&self) -> bool {
         match self {
             Self::ConsumerHeartbeat(request, _) => request.member_epoch == 0,
+            Self::Share(_, request) => request.creates_group(),
             _ => false,
         }
     }
@@ -174,6 +179,9 @@ impl Request {
                     .with_group_id(super::coordinator::wire_string(group).into())
                     .with_error_code(code),
             ),
+            Self::Share(group, request) => {
+                Response::Share(request.error_response(group, error, None))
+            }
             Self::List { .. } => Response::List(Err(error)),
             Self::Delete(_) => Response::Delete(Err(error)),
             Self::DeleteOffsets(_) => {
@@ -217,6 +225,8 @@ pub enum Response {
     Marker(Result<(), ResponseError>),
     /// The OffsetFetch response for one group.
     Fetch(OffsetFetchResponseGroup),
+    /// The response about a share group.
+    Share(ShareResponse),
     /// The DescribeGroups response for one group.
     Describe(DescribedGroup),
     /// The ListGroups response: the groups of this coordinator.
@@ -231,11 +241,17 @@ pub enum Response {
 
 /// An action outside the coordinator.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Effect {}
+pub enum Effect {
+    /// Have the share coordinators change the state of a group.
+    ChangeShareState(GroupId, Vec<(ShareKey, StateChange)>),
+}
 
 /// The result of an [`Effect`].
 #[derive(Clone, Debug)]
-pub enum Event {}
+pub enum Event {
+    /// Whether all changes were made.
+    ShareStateChanged(GroupId, Result<(), ResponseError>),
+}
 
 /// News of the topics, whose offsets are removed when they are deleted.
 #[derive(Clone)]

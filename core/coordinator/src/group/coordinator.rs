@@ -16,12 +16,14 @@ use super::modern::Slot;
 use super::offsets::Offsets;
 use super::pending_members::PendingMembers;
 use super::pending_offsets::PendingOffsets;
+use super::share::Share;
 use super::state::Group;
 use super::transactions::Guards;
 use super::writes::Writes;
 use super::{
-    Assignor, Call, Cluster, CommittedOffset, Effect, Event, GroupId, GroupRecord, MemberId,
-    MemberMemory, OffsetKey, Outputs, PendingWrite, RecordError, Request, Response, TopicChange,
+    Assignor, Call, Cluster, CommittedOffset, Effect, Event, GroupId, GroupRecord, GroupType,
+    MemberId, MemberMemory, OffsetKey, Outputs, PendingWrite, RecordError, Request, Response,
+    TopicChange,
 };
 use crate::runtime::{Coordinator, EncodedRecord, Origin, PartialWrite, Sequence, Waiter};
 
@@ -188,6 +190,12 @@ impl GroupCoordinator {
             Request::Fetch { group, stable } => self.fetch(&group, stable, waiter, out),
             Request::Describe(group) => self.describe(&caller, &group, waiter, out),
             Request::List { states, types } => self.list(&states, &types, waiter, out),
+            Request::Share(group, request) => {
+                self.serve_share(now, &caller, &group, &request, waiter, out);
+            }
+            Request::Delete(group) if self.type_of(&group) == Some(GroupType::Share) => {
+                self.delete_share(now, &group, waiter, out);
+            }
             Request::Delete(group) => self.delete(&group, waiter, out),
             Request::DeleteOffsets(request) => self.delete_offsets(&request, waiter, out),
             Request::PurgeTopics(group, topics) => self.purge_topics(&group, &topics, out),
@@ -199,7 +207,7 @@ impl GroupCoordinator {
 
     /// Loads a record that is neither an offset nor a classic group.
     fn replay_other(&mut self, record: EncodedRecord) {
-        let is_loaded = self.replay_as::<Consumer>(&record);
+        let is_loaded = self.replay_as::<Consumer>(&record) || self.replay_as::<Share>(&record);
         if !is_loaded {
             self.foreign.put(record);
         }
@@ -317,6 +325,14 @@ impl Coordinator for GroupCoordinator {
     fn on_request(&mut self, now: Tick, call: Call, waiter: Waiter, out: &mut Outputs) {
         self.remove_superseded(now, &call, out);
         self.admit(now, call, waiter, out);
+    }
+
+    fn on_event(&mut self, now: Tick, event: Event, out: &mut Outputs) {
+        match event {
+            Event::ShareStateChanged(group, result) => {
+                self.on_share_state_changed(now, &group, result, out);
+            }
+        }
     }
 
     fn on_image(&mut self, now: Tick, change: TopicChange, out: &mut Outputs) {

@@ -34,6 +34,7 @@ mod rebalance;
 mod rebalance_reasons;
 mod records;
 mod scan;
+mod share;
 mod state;
 mod subscription;
 mod sync;
@@ -56,6 +57,7 @@ pub use records::{
     CommittedOffset, GroupMetadata, GroupRecord, MemberMetadata, OffsetKey, RecordError,
 };
 pub use scan::GroupView;
+pub use share::{ShareRequest, ShareResponse};
 pub use state::{GroupState, GroupType};
 pub use writes::PendingWrite;
 

@@ -5,6 +5,8 @@ use kafka_protocol::messages::{GroupId, TopicName};
 crate::flexible_structs! {
     pub struct DescribeShareGroupOffsetsRequest {
         groups: Vec<DescribeShareGroupOffsetsRequestGroup>;
+        // Set by a broker that asks the leader of the partitions.
+        is_forwarded: bool, tag 1000;
     }
 
     pub struct DescribeShareGroupOffsetsRequestGroup {

@@ -1,5 +1,6 @@
 //! The response of DescribeShareGroupOffsets (key 90).
 
+use bytes::Bytes;
 use kafka_protocol::messages::{GroupId, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
@@ -30,5 +31,7 @@ crate::flexible_structs! {
         lag: i64 = -1, since 1;
         error_code: i16;
         error_message: Option<StrBytes>;
+        // The encoded queue statistics, if the leader has any.
+        statistics: Bytes, tag 1000;
     }
 }

@@ -14,6 +14,7 @@ mod pauses;
 mod records;
 mod recovery;
 mod responses;
+mod share;
 mod statics;
 mod syncing;
 mod transactions;

@@ -1,0 +1,62 @@
+//! AlterShareGroupOffsets (key 91), version 0: sets the start offsets of an empty share group, and
+//! discards its acknowledgements and delivery counts. A missing group is created.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::alter_share_group_offsets_response::{
+    AlterShareGroupOffsetsResponsePartition as PartitionResult,
+    AlterShareGroupOffsetsResponseTopic as TopicResult,
+};
+use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
+use ottla_coordinator::group::ShareRequest;
+use ottla_wire::base::{Offset, TopicId};
+
+use super::{Request, share_call, targets};
+
+/// Responds once the share coordinators have stored the offsets.
+pub(crate) fn handle(mut request: Request) {
+    let Ok(body) = request.decode::<AlterShareGroupOffsetsRequest>() else { return };
+    actix_rt::spawn(async move {
+        let response = match reset(&request, &body).await {
+            Ok(topics) => AlterShareGroupOffsetsResponse::default().with_responses(topics),
+            Err(error) => AlterShareGroupOffsetsResponse::default().with_error_code(error.code()),
+        };
+        request.respond(&response);
+    });
+}
+
+async fn reset(
+    request: &Request,
+    body: &AlterShareGroupOffsetsRequest,
+) -> Result<Vec<TopicResult>, ResponseError> {
+    share_call::admit(request, &body.group_id)?;
+    let image = request.node.image.load_full();
+    let (mut offsets, mut results, mut changes) = (BTreeMap::new(), Vec::new(), Vec::new());
+    for topic in &body.topics {
+        let found = request.topic_by_name(&image, &topic.topic_name);
+        let id = found.map_or(TopicId::nil(), |it| it.id);
+        let partitions = topic.partitions.iter().map(|partition| {
+            let (index, start) = (partition.partition_index, Offset(partition.start_offset));
+            let result = PartitionResult::default().with_partition_index(index);
+            match found.and_then(|it| targets::target(it, index)) {
+                Err(refusal) => result.with_error_code(refusal.code().code()),
+                Ok(_) if start < Offset::NONE => {
+                    result.with_error_code(ResponseError::InvalidRequest.code())
+                }
+                Ok(target) => {
+                    offsets.insert((id, index), start);
+                    changes.push(format!("{}={start}", target.partition));
+                    result
+                }
+            }
+        });
+        let result = TopicResult::default().with_topic_name(topic.topic_name.clone());
+        results.push(result.with_topic_id(id).with_partitions(partitions.collect()));
+    }
+    if !offsets.is_empty() {
+        share_call::ask(request, &body.group_id, ShareRequest::Reset(offsets)).await?;
+        request.requester().changed_share_offsets(&body.group_id, "set", changes);
+    }
+    Ok(results)
+}

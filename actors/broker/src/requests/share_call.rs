@@ -1,0 +1,34 @@
+//! The call to the group coordinator behind the three requests about a share group's offsets.
+
+use std::collections::BTreeSet;
+
+use kafka_protocol::error::ResponseError;
+use ottla_coordinator::group::{self, Response, ShareRequest, ShareResponse};
+use ottla_metadata::acl::Resource;
+use ottla_runtime::ReplyPort;
+use ottla_wire::base::TopicId;
+use uuid::Uuid;
+
+use super::{Request, group_call};
+
+/// Checks the client's right to the group, and the metadata level.
+pub(super) fn admit(request: &Request, group: &str) -> Result<(), ResponseError> {
+    request.authorize(Resource::group(group))?;
+    request.node.image.load().require_group_protocols().map_err(|error| error.code)
+}
+
+/// Returns the topics whose state was listed, reset or deleted.
+pub(super) async fn ask(
+    request: &Request,
+    group: &str,
+    what: ShareRequest,
+) -> Result<BTreeSet<TopicId>, ResponseError> {
+    let (reply, response) = ReplyPort::oneshot();
+    let (caller, what) =
+        (group_call::caller(request, Uuid::nil()), group::Request::Share(group.into(), what));
+    request.node.call_group(group, caller, what, |response| reply.send(Some(response)));
+    match response.await {
+        Some(Response::Share(ShareResponse::Topics(topics))) => topics,
+        _ => Err(ResponseError::NotCoordinator),
+    }
+}

@@ -1,0 +1,70 @@
+//! The requests that only share groups have.
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::share_group_describe_response::DescribedGroup;
+use kafka_protocol::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+use ottla_wire::base::{Offset, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::group::coordinator::wire_string;
+
+/// A request about one share group.
+#[derive(Clone, Debug)]
+pub enum ShareRequest {
+    /// ShareGroupHeartbeat.
+    Heartbeat(Box<ShareGroupHeartbeatRequest>),
+    /// ShareGroupDescribe.
+    Describe,
+    /// Lists the topics in which the group has state.
+    ListTopics,
+    /// AlterShareGroupOffsets, for existing partitions only.
+    Reset(BTreeMap<(TopicId, i32), Offset>),
+    /// DeleteShareGroupOffsets.
+    DeleteTopics(BTreeSet<TopicId>),
+}
+
+/// The response to a [`ShareRequest`].
+#[derive(Clone, Debug, PartialEq)]
+pub enum ShareResponse {
+    /// The ShareGroupHeartbeat response.
+    Heartbeat(ShareGroupHeartbeatResponse),
+    /// The ShareGroupDescribe response for one group.
+    Describe(DescribedGroup),
+    /// The topics whose state was listed, reset or deleted.
+    Topics(Result<BTreeSet<TopicId>, ResponseError>),
+}
+
+impl ShareRequest {
+    pub(crate) fn creates_group(&self) -> bool {
+        match self {
+            Self::Heartbeat(request) => request.member_epoch == 0,
+            Self::Reset(_) => true,
+            Self::Describe | Self::ListTopics | Self::DeleteTopics(_) => false,
+        }
+    }
+
+    pub(crate) fn error_response(
+        &self,
+        group: &str,
+        error: ResponseError,
+        message: Option<&str>,
+    ) -> ShareResponse {
+        let (code, message) = (error.code(), message.map(wire_string));
+        match self {
+            Self::Heartbeat(_) => ShareResponse::Heartbeat(
+                ShareGroupHeartbeatResponse::default()
+                    .with_error_code(code)
+                    .with_error_message(message),
+            ),
+            Self::Describe => ShareResponse::Describe(
+                DescribedGroup::default()
+                    .with_group_id(wire_string(group).into())
+                    .with_error_code(code)
+                    .with_error_message(message),
+            ),
+            Self::ListTopics | Self::Reset(_) | Self::DeleteTopics(_) => {
+                ShareResponse::Topics(Err(error))
+            }
+        }
+    }
+}

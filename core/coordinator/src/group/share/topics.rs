@@ -1,0 +1,237 @@
+//! The topics in which a share group has state, and the changes to that state.
+//!
+//! A topic is recorded before its state is created, and forgotten after that is deleted, so a
+//! failover leaves no state behind. Unlike in Kafka, creating a state never replaces one. So each
+//! new coordinator simply creates all of them again, and members are assigned without waiting.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use ottla_wire::base::fields::Writer;
+use ottla_wire::base::{Offset, TopicId, TopicName};
+
+use super::Share;
+use crate::group::modern::{Context, Group, Kind, Partition, Reader, read_text};
+use crate::group::{Effect, RecordError};
+use crate::runtime::Waiter;
+use crate::share_state::{ShareKey, StateChange};
+
+/// The key type of `ShareGroupStatePartitionMetadata`.
+pub(super) const TOPICS_KEY: i16 = 15;
+
+const RETRY_BACKOFF_MS: u64 = 1_000;
+
+/// Clients repeat a request after this error.
+pub(super) const BUSY: ResponseError = ResponseError::CoordinatorLoadInProgress;
+
+#[derive(Clone, Debug)]
+pub(super) struct TopicState {
+    pub(super) name: TopicName,
+    /// The number of partitions that the group knows. Further ones are younger than its
+    /// subscription, so they start at their first record, whatever the reset policy says.
+    known: i32,
+    /// The number of partitions whose state this coordinator has made sure of.
+    created: i32,
+    pub(super) is_deleting: bool,
+}
+
+impl TopicState {
+    fn new(name: TopicName, known: i32) -> Self {
+        Self { name, known, created: 0, is_deleting: false }
+    }
+}
+
+/// Who waits for a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Requester {
+    Nobody,
+    Offsets(Waiter),
+    GroupDeletion(Waiter),
+}
+
+/// Changes in flight. A group has one job at a time, which keeps them in order.
+#[derive(Debug)]
+pub(super) struct Job {
+    pub(super) changes: Vec<(Partition, StateChange)>,
+    pub(super) requester: Requester,
+}
+
+impl Group<Share> {
+    /// Records the subscribed topics, forgets deleted ones, and has missing state created.
+    pub(super) fn track_subscription(&mut self, cx: &mut Context<'_>) {
+        let subscribed = Share::subscribed_topics(self);
+        let earlier = std::mem::replace(&mut self.kind.subscribed, subscribed);
+        let count = self.kind.topics.len();
+        self.kind.topics.retain(|id, _| cx.cluster.topic_by_id(*id).is_some());
+        let mut has_changed = self.kind.topics.len() != count;
+        for (name, topic) in &self.topics {
+            self.kind.topics.entry(topic.id).or_insert_with(|| {
+                has_changed = true;
+                let known = if earlier.contains(name) { 0 } else { topic.partitions };
+                TopicState::new(Arc::clone(name), known)
+            });
+        }
+        if self.members.is_empty() {
+            self.kind.topics.values_mut().for_each(|topic| topic.created = 0);
+        }
+        if has_changed {
+            self.store_topics(cx);
+        }
+        self.start_due_changes(cx);
+    }
+
+    pub(super) fn start_due_changes(&mut self, cx: &mut Context<'_>) {
+        if cx.now.monotonic_ms < self.kind.retry_at {
+            return cx.wake_at(self.kind.retry_at);
+        }
+        if self.kind.job.is_some() {
+            return;
+        }
+        let mut changes = self.deletions(cx);
+        for topic in self.topics.values() {
+            let Some(state) = self.kind.topics.get(&topic.id).filter(|it| !it.is_deleting) else {
+                continue;
+            };
+            changes.extend((state.created..topic.partitions).map(|index| {
+                let start = if index < state.known { Offset::NONE } else { Offset::ZERO };
+                ((topic.id, index), StateChange::Create(start))
+            }));
+        }
+        if !changes.is_empty() {
+            self.start_job(cx, Job { changes, requester: Requester::Nobody });
+        }
+    }
+
+    fn deletions(&self, cx: &Context<'_>) -> Vec<(Partition, StateChange)> {
+        let deleting = self.kind.topics.iter().filter(|(_, topic)| topic.is_deleting);
+        let partitions = deleting.flat_map(|(id, topic)| {
+            let count = cx.cluster.topic_by_id(*id).map_or(topic.known.max(1), |it| it.partitions);
+            (0..count).map(move |index| ((*id, index), StateChange::Delete))
+        });
+        partitions.collect()
+    }
+
+    /// Whether a reset or a deletion is under way, of which a new member might see half.
+    pub(super) fn is_being_altered(&self) -> bool {
+        self.kind.job.as_ref().is_some_and(|job| job.requester != Requester::Nobody)
+            || self.kind.topics.values().any(|topic| topic.is_deleting)
+    }
+
+    fn check_idle(&self) -> Result<(), ResponseError> {
+        if !self.members.is_empty() {
+            Err(ResponseError::NonEmptyGroup)
+        } else if self.kind.job.is_some() {
+            Err(BUSY)
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(super) fn reset_state(
+        &mut self,
+        cx: &mut Context<'_>,
+        offsets: &BTreeMap<Partition, Offset>,
+        waiter: Waiter,
+    ) -> Result<(), ResponseError> {
+        self.check_idle()?;
+        if self.is_being_altered() {
+            return Err(BUSY);
+        }
+        for topic in offsets.keys().filter_map(|(id, _)| cx.cluster.topic_by_id(*id)) {
+            self.kind
+                .topics
+                .entry(topic.id)
+                .or_insert(TopicState::new(topic.name, topic.partitions));
+        }
+        self.store_topics(cx);
+        let changes = offsets.iter().map(|(at, start)| (*at, StateChange::Reset(*start))).collect();
+        self.start_job(cx, Job { changes, requester: Requester::Offsets(waiter) });
+        Ok(())
+    }
+
+    /// Deletes the state in the given topics, or in all.
+    pub(super) fn delete_state(
+        &mut self,
+        cx: &mut Context<'_>,
+        topics: Option<&BTreeSet<TopicId>>,
+        requester: Requester,
+    ) -> Result<(), ResponseError> {
+        self.check_idle()?;
+        for (id, topic) in &mut self.kind.topics {
+            topic.is_deleting |= topics.is_none_or(|topics| topics.contains(id));
+        }
+        self.store_topics(cx);
+        let changes = self.deletions(cx);
+        self.start_job(cx, Job { changes, requester });
+        Ok(())
+    }
+
+    fn start_job(&mut self, cx: &mut Context<'_>, job: Job) {
+        let changes = job.changes.iter().map(|&((topic_id, partition), change)| {
+            (ShareKey { group: Arc::clone(&self.id), topic_id, partition }, change)
+        });
+        cx.effects.push(Effect::ChangeShareState(Arc::clone(&self.id), changes.collect()));
+        assert!(self.kind.job.replace(job).is_none(), "{} has two jobs", self.id);
+    }
+
+    /// Ends the job in flight, and returns it.
+    pub(super) fn finish_job(&mut self, cx: &mut Context<'_>, has_succeeded: bool) -> Option<Job> {
+        let job = self.kind.job.take()?;
+        // The refresh starts the next job, without any topic that was deleted meanwhile.
+        self.invalidate();
+        if !has_succeeded {
+            self.kind.retry_at = cx.now.monotonic_ms.saturating_add(RETRY_BACKOFF_MS);
+            return Some(job);
+        }
+        let mut has_changed = false;
+        for ((id, index), change) in &job.changes {
+            match (change, self.kind.topics.get_mut(id)) {
+                (StateChange::Create(_), Some(topic)) => {
+                    topic.created = index + 1;
+                    has_changed |= topic.created > topic.known;
+                    topic.known = topic.known.max(topic.created);
+                }
+                (StateChange::Delete, _) => has_changed |= self.kind.topics.remove(id).is_some(),
+                _ => {}
+            }
+        }
+        if has_changed {
+            self.store_topics(cx);
+        }
+        Some(job)
+    }
+
+    fn store_topics(&mut self, cx: &mut Context<'_>) {
+        let (deleting, live): (Vec<_>, Vec<_>) =
+            self.kind.topics.clone().into_iter().partition(|(_, topic)| topic.is_deleting);
+        self.store(cx, TOPICS_KEY, None, |out: &mut Writer| {
+            // Kafka's lists: initialising, initialised, deleting.
+            for topics in [Vec::new(), live, deleting] {
+                out.list(&topics, |out, (id, topic)| {
+                    out.uuid(*id);
+                    out.string(&topic.name);
+                    if !topic.is_deleting {
+                        out.list(&Vec::from_iter(0..topic.known), |out, index| out.i32(*index));
+                    }
+                    out.no_tagged();
+                });
+            }
+            out.no_tagged();
+        });
+    }
+}
+
+pub(super) fn read(from: &mut Reader<'_>) -> Result<BTreeMap<TopicId, TopicState>, RecordError> {
+    let mut topics = BTreeMap::new();
+    for is_deleting in [false, false, true] {
+        for _ in 0..from.count()? {
+            let (id, name) = (from.uuid()?, read_text(from)?);
+            let indexes = if is_deleting { Vec::new() } else { from.list(Reader::i32)? };
+            from.no_tagged()?;
+            let known = indexes.into_iter().max().map_or(0, |last| last.saturating_add(1));
+            topics.insert(id, TopicState { is_deleting, ..TopicState::new(name, known) });
+        }
+    }
+    Ok(topics)
+}
