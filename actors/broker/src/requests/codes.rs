@@ -27,6 +27,7 @@ use kafka_protocol::messages::{
     SaslAuthenticateResponse, SaslHandshakeResponse,
 };
 use ottla_wire::messages::DescribeShareGroupOffsetsResponse;
+use ottla_wire::messages::{StreamsGroupDescribeResponse, StreamsGroupHeartbeatResponse};
 
 /// A response whose error codes can be enumerated.
 pub(crate) trait Codes {
@@ -124,6 +125,8 @@ codes! {
     SaslAuthenticateResponse: [error_code];
     SaslHandshakeResponse: [error_code];
     ShareGroupDescribeResponse: [groups error_code];
+    StreamsGroupDescribeResponse: [groups error_code];
+    StreamsGroupHeartbeatResponse: [error_code];
     ShareGroupHeartbeatResponse: [error_code];
     SyncGroupResponse: [error_code];
     TxnOffsetCommitResponse: [topics partitions error_code];

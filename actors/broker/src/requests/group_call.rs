@@ -12,6 +12,7 @@ use kafka_protocol::protocol::{Encodable, Message};
 use ottla_coordinator::group::{self, Caller, Response};
 use ottla_metadata::acl::Resource;
 use ottla_runtime::ReplyPort;
+use ottla_wire::messages::StreamsGroupDescribeResponse;
 use uuid::Uuid;
 
 use super::Request;
@@ -119,6 +120,9 @@ pub(super) fn response_memory(response: &Option<Response>) -> usize {
         }
         Some(Response::ConsumerDescribe(group)) => {
             size_of_val(&*group.members) + data::<ConsumerGroupDescribeResponse>(group)
+        }
+        Some(Response::StreamsDescribe(group)) => {
+            size_of_val(&*group.members) + data::<StreamsGroupDescribeResponse>(group)
         }
         Some(Response::Fetch(group)) => {
             let partitions = group.topics.iter().map(|topic| size_of_val(&*topic.partitions));

@@ -75,7 +75,7 @@ fn new_partitions(request: &Request, topic: &CreatableTopic) -> usize {
 
 /// Removes what the right to create a topic does not reveal: its settings, and another topic whose
 /// name it collides with.
-fn hide_unauthorized(request: &Request, result: &mut CreatableTopicResult) {
+pub(super) fn hide_unauthorized(request: &Request, result: &mut CreatableTopicResult) {
     let may_see_settings =
         || request.may(Operation::DescribeConfigs, Resource::topic(&result.name));
     if result.error_code == 0 && request.header.version >= SETTINGS && !may_see_settings() {

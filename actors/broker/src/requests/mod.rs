@@ -76,6 +76,8 @@ mod k77_share_group_describe;
 mod k80_add_raft_voter;
 mod k81_remove_raft_voter;
 mod k83_share_group_state;
+mod k88_streams_group_heartbeat;
+mod k89_streams_group_describe;
 mod k90_describe_share_group_offsets;
 mod k91_alter_share_group_offsets;
 mod k92_delete_share_group_offsets;

@@ -30,6 +30,7 @@ use super::{
     k64_unregister_broker, k65_describe_transactions, k66_list_transactions,
     k68_consumer_group_heartbeat, k69_consumer_group_describe, k74_list_config_resources,
     k75_describe_topic_partitions, k80_add_raft_voter, k81_remove_raft_voter,
+    k88_streams_group_heartbeat, k89_streams_group_describe,
 };
 use super::{
     k17_sasl_handshake, k36_sasl_authenticate, k50_describe_user_scram_credentials,
@@ -388,6 +389,18 @@ static TABLE: &[Entry] = &[
     share_state(ApiKey::WriteShareGroupState),
     share_state(ApiKey::DeleteShareGroupState),
     share_state(ApiKey::ReadShareGroupStateSummary),
+    row(
+        ApiKey::StreamsGroupHeartbeat,
+        Each(&[group(Read), topic(Describe)]),
+        Cost::Flat,
+        k88_streams_group_heartbeat::handle,
+    ),
+    row(
+        ApiKey::StreamsGroupDescribe,
+        Each(&[group(Describe), topic(Describe)]),
+        Cost::per_field::<ottla_wire::messages::StreamsGroupDescribeRequest>(256),
+        k89_streams_group_describe::handle,
+    ),
     row(
         ApiKey::DescribeShareGroupOffsets,
         Each(&[group(Describe), topic(Describe)]),

@@ -14,6 +14,10 @@ use kafka_protocol::messages::{
     SyncGroupRequest, SyncGroupResponse, consumer_group_describe_response,
 };
 use ottla_wire::base::{TopicId, TopicName};
+use ottla_wire::messages::streams_group_heartbeat_request::TopicInfo;
+use ottla_wire::messages::{
+    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, streams_group_describe_response,
+};
 use ottla_wire::record::Marker;
 use uuid::Uuid;
 
@@ -52,6 +56,10 @@ pub enum Request {
     ConsumerHeartbeat(Box<ConsumerGroupHeartbeatRequest>, Option<TopicFilter>),
     /// ConsumerGroupDescribe of one group.
     ConsumerDescribe(GroupId),
+    /// StreamsGroupHeartbeat.
+    StreamsHeartbeat(Box<StreamsGroupHeartbeatRequest>),
+    /// StreamsGroupDescribe of one group.
+    StreamsDescribe(GroupId),
     /// OffsetCommit, for existing partitions only.
     Commit(OffsetCommitRequest),
     /// TxnOffsetCommit, in the form of an OffsetCommit for existing partitions only. The response
@@ -113,7 +121,9 @@ impl Request {
             Self::Fetch { group, .. } => Some(&group.group_id.0),
             Self::DeleteOffsets(request) => Some(&request.group_id.0),
             Self::ConsumerHeartbeat(request, _) => Some(&request.group_id.0),
+            Self::StreamsHeartbeat(request) => Some(&request.group_id.0),
             Self::Describe(group)
+            | Self::StreamsDescribe(group)
             | Self::ConsumerDescribe(group)
             | Self::Delete(group)
             | Self::Share(group, _)
@@ -139,6 +149,7 @@ impl Request {
     pub(super) fn creates_group(&self) -> bool {
         match self {
             Self::ConsumerHeartbeat(request, _) => request.member_epoch == 0,
+            Self::StreamsHeartbeat(request) => request.member_epoch == 0,
             Self::Share(_, request) => request.creates_group(),
             _ => false,
         }
@@ -157,6 +168,15 @@ impl Request {
                 Response::Heartbeat(HeartbeatResponse::default().with_error_code(code))
             }
             Self::Leave(_) => Response::Leave(LeaveGroupResponse::default().with_error_code(code)),
+            Self::StreamsHeartbeat(_) => Response::StreamsHeartbeat(
+                Box::new(StreamsGroupHeartbeatResponse::default().with_error_code(code)),
+                Vec::new(),
+            ),
+            Self::StreamsDescribe(group) => Response::StreamsDescribe(
+                streams_group_describe_response::DescribedGroup::default()
+                    .with_group_id(super::coordinator::wire_string(group).into())
+                    .with_error_code(code),
+            ),
             Self::ConsumerHeartbeat(..) => Response::ConsumerHeartbeat(
                 ConsumerGroupHeartbeatResponse::default().with_error_code(code),
             ),
@@ -216,6 +236,11 @@ pub enum Response {
     ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
     /// The ConsumerGroupDescribe response for one group.
     ConsumerDescribe(consumer_group_describe_response::DescribedGroup),
+    /// The StreamsGroupHeartbeat response, and the internal topics that the broker should create.
+    /// If there are any, the response's last status is about them.
+    StreamsHeartbeat(Box<StreamsGroupHeartbeatResponse>, Vec<TopicInfo>),
+    /// The StreamsGroupDescribe response for one group.
+    StreamsDescribe(streams_group_describe_response::DescribedGroup),
     /// The OffsetCommit response.
     Commit(OffsetCommitResponse),
     /// Nothing was written: confirm the transaction with its coordinator, then repeat the request

@@ -18,6 +18,7 @@ use super::pending_members::PendingMembers;
 use super::pending_offsets::PendingOffsets;
 use super::share::Share;
 use super::state::Group;
+use super::streams::Streams;
 use super::transactions::Guards;
 use super::writes::Writes;
 use super::{
@@ -176,6 +177,10 @@ impl GroupCoordinator {
                 self.consumer_heartbeat(now, &caller, &request, filter.as_ref(), waiter, out);
             }
             Request::ConsumerDescribe(group) => self.describe_consumer(&group, waiter, out),
+            Request::StreamsHeartbeat(request) => {
+                self.streams_heartbeat(now, &caller, &request, waiter, out);
+            }
+            Request::StreamsDescribe(group) => self.describe_streams(&group, waiter, out),
             Request::Commit(request) => self.commit(now, &caller, &request, None, waiter, out),
             Request::TxnCommit { request, transaction, guard } => {
                 match self.guards.admit(transaction, guard, caller.fresh_id) {
@@ -207,7 +212,9 @@ impl GroupCoordinator {
 
     /// Loads a record that is neither an offset nor a classic group.
     fn replay_other(&mut self, record: EncodedRecord) {
-        let is_loaded = self.replay_as::<Consumer>(&record) || self.replay_as::<Share>(&record);
+        let is_loaded = self.replay_as::<Consumer>(&record)
+            || self.replay_as::<Streams>(&record)
+            || self.replay_as::<Share>(&record);
         if !is_loaded {
             self.foreign.put(record);
         }

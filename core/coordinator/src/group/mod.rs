@@ -36,6 +36,7 @@ mod records;
 mod scan;
 mod share;
 mod state;
+mod streams;
 mod subscription;
 mod sync;
 #[cfg(test)]
@@ -59,6 +60,7 @@ pub use records::{
 pub use scan::GroupView;
 pub use share::{ShareRequest, ShareResponse};
 pub use state::{GroupState, GroupType};
+pub use streams::topics_of_topology;
 pub use writes::PendingWrite;
 
 use crate::runtime::{AppendFailure, Outbox, Waiter};

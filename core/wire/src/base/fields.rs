@@ -268,7 +268,7 @@ impl Writer {
     }
 
     /// Writes bytes without a length prefix.
-    pub(crate) fn raw(&mut self, bytes: &[u8]) {
+    pub fn raw(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
