@@ -16,6 +16,7 @@ mod recovery;
 mod responses;
 mod share;
 mod statics;
+mod streams;
 mod syncing;
 mod transactions;
 

@@ -1,0 +1,303 @@
+//! Tests of streams groups.
+
+use std::collections::BTreeSet;
+
+use ottla_wire::messages::streams_group_describe_response::DescribedGroup;
+use ottla_wire::messages::streams_group_heartbeat_request::{
+    CopartitionGroup, Endpoint, Subtopology, TaskIds, TopicInfo, Topology,
+};
+use ottla_wire::messages::{StreamsGroupHeartbeatRequest as Beat, StreamsGroupHeartbeatResponse};
+use proptest::prelude::*;
+
+use super::*;
+
+/// `clicks` is repartitioned, and then joined with `users` in a store.
+fn topology() -> Topology {
+    let topic = |name| vec![TopicInfo::default().with_name(text(name).into())];
+    let reading = |id, source| {
+        Subtopology::default()
+            .with_subtopology_id(text(id))
+            .with_source_topics(vec![text(source).into()])
+    };
+    let joined = CopartitionGroup::default()
+        .with_source_topics(vec![0])
+        .with_repartition_source_topics(vec![0]);
+    Topology::default().with_subtopologies(vec![
+        reading("0", "clicks").with_repartition_sink_topics(vec![text("by-user").into()]),
+        reading("1", "users")
+            .with_repartition_source_topics(topic("by-user"))
+            .with_state_changelog_topics(topic("store"))
+            .with_copartition_groups(vec![joined]),
+    ])
+}
+
+fn ready_cluster() -> Harness {
+    let h = Harness::new();
+    h.cluster.set("streams.initial.rebalance.delay.ms", 0);
+    for (name, partitions) in [("clicks", 2), ("users", 4), ("by-user", 4), ("store", 4)] {
+        h.cluster.set_topic(name, partitions);
+    }
+    h
+}
+
+/// A stream thread that takes and gives up tasks as soon as it is told to.
+struct Thread {
+    next: Beat,
+    last: StreamsGroupHeartbeatResponse,
+    missing: Vec<TopicInfo>,
+}
+
+impl Thread {
+    fn new(id: &str, process: &str) -> Self {
+        let next = Beat {
+            group_id: text(GROUP).into(),
+            member_id: text(id),
+            rebalance_timeout_ms: 60_000,
+            topology: Some(topology()),
+            active_tasks: Some(Vec::new()),
+            standby_tasks: Some(Vec::new()),
+            warmup_tasks: Some(Vec::new()),
+            process_id: Some(text(process)),
+            user_endpoint: Some(Endpoint { host: text(process), port: 80 }),
+            ..Beat::default()
+        };
+        Self { next, last: Default::default(), missing: Vec::new() }
+    }
+
+    /// Sends a heartbeat, and returns the codes of its statuses.
+    fn beat(&mut self, h: &mut Harness) -> Result<Vec<i8>, ResponseError> {
+        let waiter = h.call("c", Request::StreamsHeartbeat(Box::new(self.next.clone())));
+        let Response::StreamsHeartbeat(last, missing) = h.responses[&waiter].clone() else {
+            panic!("not a heartbeat")
+        };
+        ResponseError::try_from_code(last.error_code).map_or(Ok(()), Err)?;
+        (self.next.member_epoch, self.next.topology) = (last.member_epoch, None);
+        self.next.endpoint_information_epoch = last.endpoint_information_epoch;
+        if last.active_tasks.is_some() {
+            self.next.active_tasks = last.active_tasks.clone();
+            self.next.standby_tasks = last.standby_tasks.clone();
+        }
+        (self.last, self.missing) = (*last, missing);
+        Ok(self.last.status.iter().flatten().map(|it| it.status_code).collect())
+    }
+
+    fn leave(mut self, h: &mut Harness) {
+        self.next.member_epoch = -1;
+        self.beat(h).unwrap();
+    }
+
+    fn active(&self) -> Vec<String> {
+        names(&self.next.active_tasks)
+    }
+
+    fn standby(&self) -> Vec<String> {
+        names(&self.next.standby_tasks)
+    }
+}
+
+fn names(tasks: &Option<Vec<TaskIds>>) -> Vec<String> {
+    let each = tasks.iter().flatten().flat_map(|ids| {
+        ids.partitions.iter().map(|partition| format!("{}_{partition}", ids.subtopology_id))
+    });
+    each.collect()
+}
+
+fn part(beat: &mut Beat, index: usize) -> &mut Subtopology {
+    &mut beat.topology.as_mut().unwrap().subtopologies[index]
+}
+
+fn describe(h: &mut Harness) -> DescribedGroup {
+    let waiter = h.call("c", Request::StreamsDescribe(GROUP.into()));
+    let Response::StreamsDescribe(group) = &h.responses[&waiter] else { panic!("not a group") };
+    group.clone()
+}
+
+fn settle(h: &mut Harness, threads: &mut [Thread]) {
+    for at in (0..threads.len()).cycle().take(5 * threads.len()) {
+        threads[at].beat(h).unwrap();
+        assert_exclusive(threads);
+    }
+    assert_eq!(describe(h).group_state.as_str(), "Stable");
+}
+
+fn assert_exclusive(threads: &[Thread]) {
+    let (mut active, mut directories) = (BTreeSet::new(), BTreeSet::new());
+    for thread in threads {
+        assert!(thread.active().into_iter().all(|task| active.insert(task)), "two owners");
+        for task in [thread.active(), thread.standby()].concat() {
+            assert!(directories.insert((&thread.next.process_id, task)), "a shared directory");
+        }
+    }
+}
+
+#[test]
+fn tasks_wait_for_the_initial_delay_and_for_every_topic() {
+    let (h, mut a) = (&mut Harness::new(), Thread::new("a", "p"));
+    assert_eq!(a.beat(h), Ok(vec![5, 1]));
+    assert_eq!(a.last.heartbeat_interval_ms, 5_000, "the client gives up after two intervals");
+    h.cluster.set_topic("clicks", 2);
+    h.cluster.set_topic("users", 4);
+    assert_eq!(a.beat(h), Ok(vec![5, 3]));
+    assert_eq!(describe(h).group_state.as_str(), "NotReady");
+    let missing: Vec<_> = a.missing.iter().map(|it| (it.name.as_str(), it.partitions)).collect();
+    assert_eq!(missing, [("by-user", 4), ("store", 4)]);
+    h.cluster.set_topic("by-user", 4);
+    h.cluster.set_topic("store", 4);
+    assert_eq!((a.beat(h), a.active()), (Ok(vec![5]), vec![]));
+    h.advance(3_000);
+    assert_eq!((a.beat(h), a.active().len()), (Ok(vec![]), 6));
+}
+
+#[test]
+fn only_joined_topics_and_changelogs_must_keep_their_size() {
+    for (topic, statuses, tasks) in
+        [("clicks", vec![], 9), ("users", vec![2], 0), ("store", vec![2], 0)]
+    {
+        let (h, mut a) = (&mut ready_cluster(), Thread::new("a", "p"));
+        a.beat(h).unwrap();
+        h.cluster.set_topic(topic, 5);
+        assert_eq!((a.beat(h), a.active().len()), (Ok(statuses), tasks), "{topic}");
+    }
+}
+
+#[test]
+fn a_bad_join_changes_nothing() {
+    let requests: &[fn(&mut Beat)] = &[
+        |it| it.member_id = text(""),
+        |it| it.member_epoch = -2,
+        |it| it.topology = None,
+        |it| it.standby_tasks = None,
+        |it| it.instance_id = Some(text("static")),
+        |it| it.task_offsets = Some(Vec::new()),
+        |it| it.process_id = Some(text(&"p".repeat(40_000))),
+        |it| part(it, 0).source_topic_regex.push(text(".*")),
+    ];
+    let topologies: &[fn(&mut Beat)] = &[
+        |it| part(it, 0).source_topics.clear(),
+        |it| part(it, 0).source_topics.push(text("users").into()),
+        |it| part(it, 0).repartition_sink_topics.clear(),
+        |it| part(it, 0).subtopology_id = text("1"),
+        |it| part(it, 1).state_changelog_topics[0].partitions = 4,
+        |it| part(it, 1).copartition_groups[0].source_topics.push(1),
+    ];
+    let h = &mut ready_cluster();
+    for (faults, error) in [
+        (requests, ResponseError::InvalidRequest),
+        (topologies, ResponseError::StreamsInvalidTopology),
+    ] {
+        for (index, fault) in faults.iter().enumerate() {
+            let mut a = Thread::new("a", "p");
+            fault(&mut a.next);
+            assert_eq!(a.beat(h), Err(error), "{index}");
+        }
+    }
+    assert!(h.records().is_empty());
+    h.stable_one();
+    assert_eq!(Thread::new("a", "p").beat(h), Err(ResponseError::GroupIdNotFound));
+}
+
+#[test]
+fn a_topology_changes_only_while_the_group_is_empty() {
+    let (h, mut old, mut new) =
+        (&mut ready_cluster(), Thread::new("a", "p"), Thread::new("b", "q"));
+    old.beat(h).unwrap();
+    new.next.topology.as_mut().unwrap().subtopologies.pop();
+    new.next.topology.as_mut().unwrap().epoch = 1;
+    assert_eq!(new.beat(h), Err(ResponseError::InvalidRequest));
+    let foreign = old.next.active_tasks.clone();
+    old.leave(h);
+    new.beat(h).unwrap();
+    assert_eq!(new.active(), ["0_0", "0_1"]);
+    new.next.active_tasks = foreign;
+    assert_eq!(new.beat(h), Err(ResponseError::InvalidRequest));
+    assert_eq!(Thread::new("a", "p").beat(h), Ok(vec![0]));
+}
+
+#[test]
+fn a_shutdown_request_lasts_until_all_members_have_left() {
+    let (h, mut all) = (&mut ready_cluster(), [Thread::new("a", "p"), Thread::new("b", "q")]);
+    settle(h, &mut all);
+    let [mut a, mut b] = all;
+    a.next.shutdown_application = true;
+    a.leave(h);
+    assert_eq!(b.beat(h), Ok(vec![4]));
+    b.leave(h);
+    assert_eq!(Thread::new("c", "p").beat(h), Ok(vec![]));
+}
+
+#[test]
+fn an_endpoint_has_the_partitions_of_all_its_threads() {
+    let h = &mut ready_cluster();
+    let mut all = [Thread::new("a", "p"), Thread::new("b", "p"), Thread::new("c", "q")];
+    settle(h, &mut all);
+    h.reload();
+    let [mut a, _, c] = all;
+    a.beat(h).unwrap();
+    assert_eq!(a.last.partitions_by_user_endpoint, None);
+    a.next.endpoint_information_epoch = 0;
+    a.beat(h).unwrap();
+    let table = a.last.partitions_by_user_endpoint.take().unwrap();
+    let partitions =
+        table.iter().flat_map(|it| &it.active_partitions).map(|it| it.partitions.len());
+    assert_eq!((table.len(), partitions.sum::<usize>()), (2, 10));
+    c.leave(h);
+    a.beat(h).unwrap();
+    assert_eq!(a.last.partitions_by_user_endpoint.unwrap().len(), 1);
+}
+
+#[test]
+fn an_older_epoch_commits_only_for_a_task_held_since_then() {
+    let (h, mut all) = (&mut ready_cluster(), [Thread::new("a", "p"), Thread::new("b", "q")]);
+    settle(h, &mut all[..1]);
+    let old = all[0].next.member_epoch;
+    settle(h, &mut all);
+    h.reload();
+    for (member, code) in [("a", 0), ("b", ResponseError::StaleMemberEpoch.code())] {
+        let waiter = h.commit(member, old, "by-user", 7);
+        assert_eq!(h.commit_code(waiter), Some(code));
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig {
+        cases: 24,
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    })]
+
+    #[test]
+    fn no_task_is_shared_through_joins_leaves_and_failovers(
+        steps in prop::collection::vec((0..10_u8, 0..60_usize), 40),
+    ) {
+        churn(&steps);
+    }
+}
+
+fn churn(steps: &[(u8, usize)]) {
+    let (h, mut all) = (&mut ready_cluster(), vec![Thread::new("first", "0")]);
+    settle(h, &mut all);
+    h.cluster.set("streams.num.standby.replicas", 1);
+    settle(h, &mut all);
+    for (number, (action, choice)) in steps.iter().enumerate() {
+        let at = choice % all.len();
+        match action {
+            0 | 1 => {
+                all.push(Thread::new(&number.to_string(), &(choice % 3).to_string()));
+                all.last_mut().unwrap().beat(h).unwrap();
+            }
+            2 if all.len() > 1 => all.remove(at).leave(h),
+            3 => {
+                let before = describe(h);
+                h.reload();
+                assert_eq!(describe(h), before);
+            }
+            _ => _ = all[at].beat(h).unwrap(),
+        }
+        assert_exclusive(&all);
+    }
+    settle(h, &mut all);
+    let processes: BTreeSet<_> = all.iter().map(|it| &it.next.process_id).collect();
+    assert_eq!(all.iter().flat_map(Thread::active).count(), 6);
+    assert!(all.iter().all(|it| it.active().len() <= 6_usize.div_ceil(all.len())));
+    assert_eq!(all.iter().flat_map(Thread::standby).count(), 4 * usize::from(processes.len() > 1));
+}
