@@ -13,6 +13,7 @@ pub mod cleaner;
 pub mod client_quotas;
 pub mod controller;
 pub mod coordinator;
+mod dead_letters;
 pub mod group;
 pub mod interbroker;
 mod lifecycle;

@@ -23,6 +23,7 @@ use crate::cleaner::{CleanerHandle, CleanerHandles};
 use crate::client_quotas::QuotaBuckets;
 use crate::controller::ControllerHandle;
 use crate::controller::cluster::NodeIdentity;
+use crate::dead_letters::DeadLetterWriter;
 use crate::group::GroupsHandle;
 use crate::interbroker::BrokerClient;
 use crate::login::Logins;
@@ -220,6 +221,17 @@ impl Node {
             image: Arc::clone(&self.image),
             storage: Arc::clone(&self.storage),
             shared: self.cleaner.clone(),
+        }
+    }
+
+    pub(crate) fn dead_letter_writer(&self) -> DeadLetterWriter {
+        DeadLetterWriter {
+            broker_id: self.broker_id,
+            settings: Arc::clone(&self.dynamic),
+            image: Arc::clone(&self.image),
+            partitions: Arc::clone(&self.partitions),
+            controller: self.controller.clone(),
+            brokers: self.brokers.clone(),
         }
     }
 

@@ -93,6 +93,7 @@ const MODULES: [Layers; 5] = [
             "protocol",
             "controller",
             "interbroker",
+            "dead_letters",
             "coordinator",
             "share_state",
             "group",
