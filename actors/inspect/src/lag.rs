@@ -9,6 +9,9 @@ use ottla_client::{Admin, ClientError, IsolationLevel};
 use ottla_coordinator::group::{Aborted, Lag, LagOffsets, Scan};
 use ottla_wire::base::{Offset, ProducerId, TopicName, TopicPartition};
 
+use crate::groups::{GroupType, type_of};
+use crate::share_offsets::{self, ShareOffset};
+
 /// A fetch size that suffices for a marker or an empty batch.
 const MARKER_BYTES: i32 = 128;
 /// The fetch size per partition while searching for a readable record.
@@ -25,11 +28,16 @@ type Offsets = BTreeMap<TopicPartition, Offset>;
 /// A group's position at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct GroupSample {
+    /// The group type.
+    pub kind: GroupType,
+    /// The positions of a share group.
+    pub shared: BTreeMap<TopicPartition, ShareOffset>,
     /// The group state, such as `Stable`.
     pub state: String,
     /// The number of members.
     pub members: usize,
-    /// The committed offsets.
+    /// The committed offsets. For a share group, the log end minus the lag: unlike the start
+    /// offset, that advances while one record is unfinished.
     pub committed: BTreeMap<TopicPartition, Offset>,
     /// The lag in all topics for which the group has a committed offset or an assignment.
     pub lag: Lag,
@@ -114,13 +122,25 @@ impl LagQuery<'_> {
         let mut groups = BTreeMap::new();
         for ((group, mut sample), covered) in self.groups.iter().zip(samples).zip(covered) {
             let is_unknown = covered.is_empty() || sample.error.is_some();
-            let lag = covered.iter().map(|position| logs.lag(position)).sum();
-            sample.lag = if is_unknown { Lag::UNKNOWN } else { lag };
             for position in covered {
                 let next = position.committed.max(logs.starts.get(&position.partition).copied());
-                let lag = logs.lag(&position);
+                let at = &position.partition;
+                let lag = match sample.shared.get(at) {
+                    Some(ShareOffset { error: Some(_), .. }) => {
+                        Lag { unavailable: 1, ..Lag::default() }
+                    }
+                    Some(&ShareOffset { lag: Some(records), .. }) => {
+                        let finished =
+                            ends.get(at).map(|end| (at.clone(), Offset(end.0 - records)));
+                        sample.committed.extend(finished);
+                        Lag { records, ..Lag::default() }
+                    }
+                    _ => logs.lag(&position),
+                };
                 sample.partitions.insert(position.partition, PartitionLag { lag, next });
             }
+            let lag = sample.partitions.values().map(|it| it.lag).sum();
+            sample.lag = if is_unknown { Lag::UNKNOWN } else { lag };
             groups.insert(group.id.clone(), sample);
         }
         Ok(LagSample { groups, ends, stable_ends: logs.stable_ends })
@@ -289,8 +309,15 @@ fn advance(scan: &mut Scan, read: &StableBatches) {
 
 async fn position(admin: &Admin, group: &GroupDescription) -> GroupSample {
     let (state, members) = (group.state.clone(), group.members.len());
-    let sample = GroupSample { state, members, ..GroupSample::default() };
-    match admin.group_offsets(&group.id).await {
+    let mut sample = GroupSample { kind: type_of(group), state, members, ..GroupSample::default() };
+    let committed = match sample.kind {
+        GroupType::Share => share_offsets::list(admin, &group.id).await.map(|shared| {
+            sample.shared = shared;
+            sample.shared.iter().filter_map(|(at, it)| Some((at.clone(), it.start?))).collect()
+        }),
+        _ => admin.group_offsets(&group.id).await,
+    };
+    match committed {
         Ok(committed) => GroupSample { committed, ..sample },
         Err(error) => GroupSample { error: Some(error), ..sample },
     }
@@ -299,7 +326,8 @@ async fn position(admin: &Admin, group: &GroupDescription) -> GroupSample {
 /// Returns the topics for which a group has a committed offset or an assignment.
 fn consumed(group: &GroupDescription, sample: &GroupSample) -> BTreeSet<TopicName> {
     let assigned = group.members.iter().flat_map(|member| &member.assignment);
-    assigned.chain(sample.committed.keys()).map(|at| TopicName::clone(&at.topic)).collect()
+    let known = assigned.chain(sample.committed.keys()).chain(sample.shared.keys());
+    known.map(|at| TopicName::clone(&at.topic)).collect()
 }
 
 /// Looks up an offset of each partition, and omits those whose leader does not report it.

@@ -11,6 +11,7 @@ pub mod history;
 pub mod internal;
 pub mod lag;
 pub mod probe;
+pub mod queues;
 pub mod sample;
 pub mod share_offsets;
 pub mod spread;

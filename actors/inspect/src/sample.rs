@@ -15,6 +15,7 @@ use ottla_wire::base::{Offset, TopicPartition};
 use crate::counted;
 use crate::lag::{GroupSample, LagQuery, LagSample};
 use crate::probe::{is_quorum_lost, reach_broker};
+use crate::queues::{self, Queue};
 use crate::transactions::HeldBack;
 
 /// The maximum number of consumer groups whose offsets one sample fetches. More would take longer
@@ -34,6 +35,8 @@ pub struct Sample {
     pub health: Health,
     /// The groups, by id.
     pub groups: BTreeMap<String, GroupSample>,
+    /// The share groups among them.
+    pub queues: BTreeMap<String, Queue>,
     /// False if an outage kept the groups from being listed.
     pub has_groups: bool,
 }
@@ -103,7 +106,8 @@ pub async fn take(admin: &Admin, transport: &dyn Transport) -> Result<Sample, Cl
     let query = LagQuery { groups: &groups, topics: &topics, down: &health.down, all_ends: true };
     let LagSample { groups, ends, stable_ends } = query.measure(admin).await?;
     health.held_back = HeldBack::find(admin, &ends, &stable_ends).await;
-    Ok(Sample { at, ends, stable_ends, health, groups, has_groups: can_list })
+    let queues = queues::measure(admin, &groups, &topics, &|_, _| true).await;
+    Ok(Sample { at, ends, stable_ends, health, groups, queues, has_groups: can_list })
 }
 
 fn health(
@@ -161,10 +165,9 @@ pub(crate) async fn brokers(
 
 /// Describes the groups, omitting those that were deleted since they were listed.
 async fn groups(admin: &Admin) -> Result<Vec<GroupDescription>, ClientError> {
-    let listed = admin.list_groups().await?;
-    let ids: Vec<_> = listed.iter().take(MAX_GROUPS).map(|it| it.group_id.to_string()).collect();
-    let described = admin.describe_consumer_groups(&ids).await?;
-    Ok(described.into_iter().filter_map(|(_, group)| group.ok()).collect())
+    let mut listed = admin.list_groups().await?;
+    listed.truncate(MAX_GROUPS);
+    crate::groups::describe_listed(admin, &listed).await
 }
 
 /// Builds a sample of topic `t` and group `g`, with offsets by partition, for tests.
@@ -189,6 +192,7 @@ pub fn example(at: Instant, ends: &[(i32, i64)], committed: &[(i32, i64)]) -> Sa
         ends,
         health: Health::default(),
         groups,
+        queues: BTreeMap::new(),
         has_groups: true,
     }
 }

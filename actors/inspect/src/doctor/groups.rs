@@ -33,6 +33,8 @@ pub(super) async fn check(
         let first = sample::take(admin, transport).await?;
         ahead_of_logs(&first, &mut section);
         unknown_lag(&first, &mut section);
+        super::queues::check(admin, &first, &mut section).await;
+        not_ready(&first, &mut section);
         falling_behind(admin, transport, first, &mut section).await?;
     }
     let before = rebalancing(admin).await?;
@@ -50,7 +52,8 @@ pub(super) async fn check(
 }
 
 async fn rebalancing(admin: &Admin) -> Result<BTreeSet<String>, ClientError> {
-    let states = vec!["PreparingRebalance".to_owned(), "CompletingRebalance".to_owned()];
+    let states =
+        ["PreparingRebalance", "CompletingRebalance", "Reconciling"].map(String::from).into();
     let filter = GroupFilter { states, ..GroupFilter::default() };
     let groups = admin.list_groups_with(&filter).await?;
     Ok(groups.iter().map(|group| group.group_id.as_str().to_owned()).collect())
@@ -103,6 +106,14 @@ fn ahead_of_logs(sample: &Sample, section: &mut Section) {
     }
 }
 
+/// Reports streams groups that get no tasks.
+fn not_ready(sample: &Sample, section: &mut Section) {
+    for (id, _) in sample.groups.iter().filter(|(_, group)| group.state == "NotReady") {
+        let advice = "a topic is missing or has the wrong partition count: see the members' logs";
+        section.add(Severity::Warning, id.as_str(), "its topology is not ready", advice);
+    }
+}
+
 /// Reports groups that consume partitions whose log end no leader reports.
 fn unknown_lag(sample: &Sample, section: &mut Section) {
     for (id, group) in sample.groups.iter().filter(|(_, group)| group.lag.unavailable > 0) {
@@ -118,8 +129,11 @@ fn falls_behind(id: &str, first: &Sample, last: &Sample) -> bool {
     lag(id, last).records > lag(id, first).records && !last.has_caught_up_with(id, first)
 }
 
+/// The lag without the records that a queue delays on purpose.
 fn lag(id: &str, sample: &Sample) -> Lag {
-    sample.groups.get(id).map_or(Lag::UNKNOWN, |group| group.lag)
+    let lag = sample.groups.get(id).map_or(Lag::UNKNOWN, |group| group.lag);
+    let delayed = sample.queues.get(id).and_then(|queue| queue.delayed).unwrap_or(0);
+    Lag { records: (lag.records - delayed).max(0), ..lag }
 }
 
 #[cfg(test)]

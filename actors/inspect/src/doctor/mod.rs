@@ -8,6 +8,7 @@ mod groups;
 mod min_isr;
 mod offline;
 mod overridden;
+mod queues;
 mod report;
 mod topics;
 mod transactions;

@@ -1,4 +1,4 @@
-//! Consumer groups, with their lag in records and in seconds.
+//! Groups of all types, with their lag in records and in seconds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +12,8 @@ use utoipa::ToSchema;
 
 use super::{Int64, Viewer};
 use crate::lag::{GroupSample, LagQuery};
-use crate::{Error, now_ms};
+use crate::queues::{self, Queue};
+use crate::{Error, groups, now_ms};
 
 /// How long one response may spend reading timestamps. Later groups get no lag in seconds.
 const AGE_BUDGET: Duration = Duration::from_secs(3);
@@ -21,6 +22,9 @@ const AGE_BUDGET: Duration = Duration::from_secs(3);
 #[derive(Debug, Serialize, ToSchema)]
 pub struct GroupSummary {
     id: String,
+    /// `classic`, `consumer`, `share` or `streams`.
+    #[serde(rename = "type")]
+    kind: String,
     state: String,
     member_count: usize,
     topics: BTreeSet<String>,
@@ -30,6 +34,8 @@ pub struct GroupSummary {
     lag_is_partial: bool,
     /// The age of the oldest unconsumed record. It needs the right to read the topics.
     lag_seconds: Option<f64>,
+    /// Only for a share group.
+    queue: Option<Queue>,
 }
 
 /// A group with its members and offsets.
@@ -48,18 +54,20 @@ struct GroupMember {
     id: String,
     client_id: String,
     host: String,
+    partition_count: usize,
 }
 
 #[derive(Debug, Serialize, ToSchema)]
 struct GroupPartition {
     topic: String,
     partition: i32,
+    /// For a share group, the start offset.
     committed: Option<Int64>,
     /// The last stable offset.
     end_offset: Option<Int64>,
     lag: Option<i64>,
     lag_seconds: Option<f64>,
-    /// The id of the member that it is assigned to.
+    /// The id of the member that it is assigned to; in a share group, of one of them.
     member: Option<String>,
 }
 
@@ -67,12 +75,10 @@ impl Viewer {
     /// Lists the groups, by id.
     pub async fn groups(&self) -> Result<Vec<GroupSummary>, Error> {
         self.require_all_brokers().await?;
-        let listed = self.admin.list_groups().await?;
-        let mut ids: Vec<_> = listed.iter().map(|it| it.group_id.to_string()).collect();
-        ids.retain(|id| (self.may)(Operation::Describe, Resource::group(id)));
-        ids.sort_unstable();
-        let described = self.admin.describe_consumer_groups(&ids).await?;
-        let groups = described.into_iter().filter_map(|(_, group)| group.ok()).collect();
+        let mut listed = self.admin.list_groups().await?;
+        listed.retain(|it| (self.may)(Operation::Describe, Resource::group(it.group_id.as_str())));
+        listed.sort_by(|a, b| a.group_id.cmp(&b.group_id));
+        let groups = groups::describe_listed(&self.admin, &listed).await?;
         Ok(self.measure_groups(groups).await?.into_iter().map(|it| it.summary).collect())
     }
 
@@ -83,7 +89,7 @@ impl Viewer {
     }
 
     pub(super) async fn describe_group(&self, id: &str) -> Result<GroupDescription, Error> {
-        let found = self.admin.describe_consumer_groups(&[id.to_owned()]).await?.pop();
+        let found = groups::describe(&self.admin, &[id.to_owned()]).await?.pop();
         let found = found.map(|(_, group)| group).transpose()?;
         found.filter(|group| group.state != "Dead").ok_or_else(|| missing(id))
     }
@@ -93,6 +99,7 @@ impl Viewer {
         let down = crate::sample::brokers(&self.admin, &*self.transport).await?.unreachable;
         let query = LagQuery { groups: &groups, topics: &topics, down: &down, all_ends: false };
         let lag = query.measure(&self.admin).await?;
+        let mut queues = queues::measure(&self.admin, &lag.groups, &topics, &*self.may).await;
         let deadline = Instant::now() + AGE_BUDGET;
         let mut measured = Vec::new();
         for group in groups {
@@ -103,7 +110,8 @@ impl Viewer {
                 written = search.await.unwrap_or_default();
             }
             let partitions = partitions(&group, sample, &lag.stable_ends, &written);
-            measured.push(summarise(group, sample, partitions));
+            let queue = queues.remove(&group.id);
+            measured.push(summarise(group, sample, partitions, queue));
         }
         Ok(measured)
     }
@@ -124,7 +132,11 @@ fn partitions(
     let each = sample.partitions.iter().map(|(at, it)| GroupPartition {
         topic: at.topic.to_string(),
         partition: at.partition,
-        committed: sample.committed.get(at).map(Int64::from),
+        committed: sample
+            .shared
+            .get(at)
+            .map_or(sample.committed.get(at), |it| it.start.as_ref())
+            .map(Int64::from),
         end_offset: ends.get(at).map(Int64::from),
         lag: it.lag.value(),
         lag_seconds: match it.lag.value() {
@@ -140,21 +152,28 @@ fn summarise(
     group: GroupDescription,
     sample: &GroupSample,
     partitions: Vec<GroupPartition>,
+    queue: Option<Queue>,
 ) -> Group {
     let mut known = partitions.iter().filter(|it| it.lag.is_some());
     let oldest = known.try_fold(0.0, |oldest, it| Some(it.lag_seconds?.max(oldest)));
     let summary = GroupSummary {
         id: group.id,
+        kind: sample.kind.name().to_owned(),
         state: group.state,
         member_count: group.members.len(),
         topics: partitions.iter().map(|it| it.topic.clone()).collect(),
         lag: sample.lag.value(),
         lag_is_partial: sample.lag.unknown_partitions() > 0,
         lag_seconds: sample.lag.value().and(oldest),
+        queue,
     };
     let members = group.members.into_iter();
-    let members =
-        members.map(|it| GroupMember { id: it.id, client_id: it.client_id, host: it.host });
+    let members = members.map(|it| GroupMember {
+        id: it.id,
+        client_id: it.client_id,
+        host: it.host,
+        partition_count: it.assignment.len(),
+    });
     Group {
         summary,
         coordinator: group.coordinator.id,

@@ -10,7 +10,8 @@ use utoipa::ToSchema;
 
 use super::topics::partitions_of;
 use super::{Int64, Viewer, all_accepted};
-use crate::Error;
+use crate::groups::{GroupType, type_of};
+use crate::{Error, share_offsets};
 
 /// Which offsets to move, and where.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -59,7 +60,13 @@ impl Viewer {
         group: &str,
         request: &ResetRequest,
     ) -> Result<NewOffsets, Error> {
-        let committed = self.admin.group_offsets(group).await?;
+        let committed = match self.describe_group(group).await.map(|it| type_of(&it)) {
+            Ok(GroupType::Share) => {
+                let all = share_offsets::list(&self.admin, group).await?.into_iter();
+                all.filter_map(|(at, it)| Some((at, it.start?))).collect()
+            }
+            _ => self.admin.group_offsets(group).await?,
+        };
         let partitions = self.reset_scope(request, &committed).await?;
         let starts = self.required_offsets(&partitions, OffsetSpec::Earliest).await?;
         let ends = self.required_offsets(&partitions, OffsetSpec::Latest).await?;
@@ -89,7 +96,8 @@ impl Viewer {
 
     /// Commits offsets for a group without members, which need not exist yet.
     pub async fn commit_offsets(&self, group: &str, new: &NewOffsets) -> Result<(), Error> {
-        if self.describe_group(group).await.is_ok_and(|it| !it.members.is_empty()) {
+        let found = self.describe_group(group).await;
+        if found.as_ref().is_ok_and(|it| !it.members.is_empty()) {
             let message = Some(format!("stop the members of {group} before a reset"));
             return Err(Refusal { error: ResponseError::NonEmptyGroup, message }.into());
         }
@@ -102,6 +110,9 @@ impl Viewer {
         let offsets: BTreeMap<_, _> = each.collect();
         // The commit would retry a partition that does not exist, and change the others.
         self.required_offsets(&Vec::from_iter(offsets.keys().cloned()), OffsetSpec::Latest).await?;
+        if found.is_ok_and(|it| type_of(&it) == GroupType::Share) {
+            return all_accepted(share_offsets::alter(&self.admin, group, &offsets).await??);
+        }
         all_accepted(self.admin.alter_group_offsets(group, &offsets).await?)
     }
 

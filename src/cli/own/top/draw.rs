@@ -43,15 +43,17 @@ impl Title<'_> {
     }
 }
 
-/// Draws the header and the topic, group and partition tables.
+/// Draws the header and the topic, group, queue and partition tables.
 pub(super) fn draw(frame: &mut Frame<'_>, title: &Title<'_>, view: &View) {
+    let queue_rows: Vec<_> = view.queues().collect();
     let parts = Layout::vertical([
         Constraint::Length(3),
         Constraint::Fill(1),
         Constraint::Fill(1),
+        if queue_rows.is_empty() { Constraint::Length(0) } else { Constraint::Fill(1) },
         Constraint::Fill(1),
     ]);
-    let [head, topics, groups, partitions] = parts.areas(frame.area());
+    let [head, topics, groups, queues, partitions] = parts.areas(frame.area());
     let [first, health, second] = title.lines(view);
     let first = Line::styled(first, Style::new().add_modifier(Modifier::BOLD));
     frame.render_widget(Paragraph::new(vec![first, Line::raw(health), Line::raw(second)]), head);
@@ -76,6 +78,8 @@ pub(super) fn draw(frame: &mut Frame<'_>, title: &Title<'_>, view: &View) {
     });
     let titles = ["group", "state", "lag", "out/s", "done in"];
     table(frame, groups, "groups · members: ottla groups GROUP --members", &titles, rows.collect());
+    let titles = ["share group", "depth", "oldest", "in flight", "delayed", "dead"];
+    table(frame, queues, "queues", &titles, queue_rows);
     let rows = view
         .partitions
         .iter()

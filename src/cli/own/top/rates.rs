@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use ottla_coordinator::group::Lag;
+use ottla_inspect::groups::GroupType;
+use ottla_inspect::queues::Queue;
 use ottla_inspect::sample::{Health, Sample};
 use ottla_metadata::is_internal_topic;
 use ottla_wire::base::{Offset, TopicPartition};
@@ -70,6 +72,8 @@ pub(super) struct TopicRow {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct GroupRow {
     pub(super) name: String,
+    pub(super) kind: GroupType,
+    pub(super) queue: Option<Queue>,
     pub(super) state: String,
     pub(super) lag: Lag,
     pub(super) has_committed: bool,
@@ -141,6 +145,8 @@ impl View {
         for (name, group) in &now.groups {
             let mut row = GroupRow {
                 name: name.clone(),
+                kind: group.kind,
+                queue: now.queues.get(name).cloned(),
                 state: group.state.clone(),
                 lag: group.lag,
                 has_committed: !group.committed.is_empty(),
@@ -224,7 +230,27 @@ impl View {
             let (name, produced, end) = (&row.name, format_rate(row.produced), row.end);
             text.push_str(&format!("{name:<40} {produced:>12} {end:>12}\n"));
         }
+        let mut queues: Vec<_> = self.queues().take(rows).collect();
+        if !queues.is_empty() {
+            text.push('\n');
+            queues.insert(
+                0,
+                ["QUEUE", "DEPTH"].into_iter().chain(Queue::TITLES).map(String::from).collect(),
+            );
+        }
+        for (name, figures) in queues.iter().filter_map(|cells| cells.split_first()) {
+            let figures: Vec<_> = figures.iter().map(|it| format!("{it:>12}")).collect();
+            text.push_str(&format!("{name:<40} {}\n", figures.join(" ")));
+        }
         text
+    }
+
+    /// The name, depth and further figures of each share group.
+    pub(super) fn queues(&self) -> impl Iterator<Item = Vec<String>> {
+        self.groups.iter().filter_map(|row| {
+            let figures = row.queue.as_ref()?.cells();
+            Some([row.name.clone(), row.lag.to_string()].into_iter().chain(figures).collect())
+        })
     }
 
     /// Formats the first `rows` rows of each table as JSON.
@@ -243,6 +269,8 @@ impl View {
                 "state": row.state,
                 "lag": row.lag.value(),
                 "lagIsExact": row.lag.unknown_partitions() == 0,
+                "type": row.kind.name(),
+                "queue": row.queue.as_ref().map(Queue::json),
                 "hasCommitted": row.has_committed,
                 "consumedPerSecond": row.consumed,
                 "secondsUntilDone": match row.outlook {

@@ -123,10 +123,12 @@ impl Call<'_> {
 
 /// Finds the groups that have an assignment or a committed offset in each partition.
 async fn consumers(admin: &Admin) -> Result<Consumers, ClientError> {
-    let listed = admin.list_groups().await?;
+    let mut listed = admin.list_groups().await?;
+    // Share groups commit no offsets.
+    listed.retain(|it| it.group_type.as_str() != "share");
     let ids: Vec<_> = listed.iter().map(|it| it.group_id.to_string()).collect();
     let mut consumers = Consumers::new();
-    for (id, group) in admin.describe_consumer_groups(&ids).await? {
+    for (id, group) in ottla_inspect::groups::describe(admin, &ids).await? {
         for at in group.iter().flat_map(|it| &it.members).flat_map(|it| &it.assignment) {
             consumers.entry(at.clone()).or_default().insert(id.clone(), None);
         }
