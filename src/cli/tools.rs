@@ -10,7 +10,7 @@ use ottla_tools::kafka::{
 };
 use ottla_tools::kit::Tool;
 use ottla_tools::secure::{init, users};
-use ottla_tools::short::{consume, groups, produce, trim};
+use ottla_tools::short::{consume, groups, produce, redrive, trim};
 
 use super::called::Invocation;
 use crate::cli::server::{connect_worker, server_start, server_stop, zookeeper};
@@ -41,6 +41,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     replica_verification::TOOL,
     server_start::TOOL,
     server_stop::TOOL,
+    consumer_groups::share::TOOL,
     storage::TOOL,
     consumer_groups::streams_reset::TOOL,
     topics::TOOL,
@@ -58,6 +59,7 @@ pub(crate) const SHORT: &[Tool] = &[
     groups::TOOL,
     init::TOOL,
     produce::TOOL,
+    redrive::TOOL,
     ottla_tools::schemas::TOOL,
     trim::TOOL,
     users::TOOL,

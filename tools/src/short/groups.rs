@@ -1,12 +1,16 @@
-//! `ottla groups`: summarises consumer groups and their lag. Given a group name or an action, it
+//! `ottla groups`: summarises all groups and their lag. Given a group name or an action, it
 //! behaves as `ottla consumer-groups`.
 
 use crate::kafka::consumer_groups;
 use crate::kit::{Added, Out, ParsedArgs, Spec, Stop, Tool, exception};
 
 /// The definition of `ottla groups`.
-pub const TOOL: Tool =
-    Tool { name: "groups", about: "Show consumer groups, their members and their lag", spec, run };
+pub const TOOL: Tool = Tool {
+    name: "groups",
+    about: "Show groups and queues, their members and their lag",
+    spec,
+    run,
+};
 
 fn spec() -> Spec {
     Spec {

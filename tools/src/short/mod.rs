@@ -3,4 +3,5 @@
 pub mod consume;
 pub mod groups;
 pub mod produce;
+pub mod redrive;
 pub mod trim;

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use kafka_protocol::error::ResponseError;
 use ottla_client::{Admin, ClientError};
+use ottla_inspect::groups::{GroupType, describe_as};
 use ottla_wire::base::TopicPartition;
 use ottla_wire::codec::reason;
 use serde_json::json;
@@ -19,13 +20,30 @@ pub(crate) async fn groups(
     admin: &Admin,
     out: &mut Out,
 ) -> Result<(), ActionError> {
+    groups_of(GroupType::Consumer, selected_groups(given, admin).await?, given, admin, out).await
+}
+
+/// Like [`groups`], for the tool of one group type.
+pub(crate) async fn groups_of(
+    kind: GroupType,
+    requested: Vec<String>,
+    given: &ParsedArgs,
+    admin: &Admin,
+    out: &mut Out,
+) -> Result<(), ActionError> {
     let (mut deleted, mut kept) = (Vec::new(), Vec::new());
-    let requested = selected_groups(given, admin).await?;
     given
         .confirm(admin, &format!("Delete groups {} with their offsets", requested.join(", ")))
         .await?;
     let remaining = leaving::wait(given, admin, &requested).await?;
     for group in hash_order(16, requested, |group| string_hash(group)) {
+        // DeleteGroups itself deletes a group of any type.
+        if kind != GroupType::Consumer
+            && let Err(refusal) = describe_as(admin, &group, kind).await?
+        {
+            kept.push((group, exception::refused(&refusal)));
+            continue;
+        }
         match admin.delete_group(&group).await {
             Ok(()) => deleted.push(group),
             Err(error) => match ActionError::of(&error) {
@@ -37,21 +55,22 @@ pub(crate) async fn groups(
             },
         }
     }
+    let kind = kind.name();
     let failed = kept.iter().map(|(group, why)| json!({"group": group, "error": why}));
     let result = json!({"deleted": deleted, "failed": failed.collect::<Vec<_>>()});
     let deleted = deleted.iter().map(|group| format!("'{group}'")).collect::<Vec<_>>().join(", ");
     if kept.is_empty() {
         let on = given.context_suffix();
-        let done = format!("Deletion of requested consumer groups ({deleted}) was successful{on}.");
+        let done = format!("Deletion of requested {kind} groups ({deleted}) was successful{on}.");
         return Ok(given.report(&result, &done, out)?);
     }
     given.output()?.print(&result, out)?;
-    error(out, "Deletion of some consumer groups failed:")?;
+    error(out, &format!("Deletion of some {kind} groups failed:"))?;
     for (group, why) in kept {
         out.line(format!("* Group '{group}' could not be deleted due to: {why}"))?;
     }
     if !deleted.is_empty() {
-        out.line(format!("\nThese consumer groups were deleted successfully: {deleted}"))?;
+        out.line(format!("\nThese {kind} groups were deleted successfully: {deleted}"))?;
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_client::admin::{CommittedOffset, GroupDescription, GroupMember, OffsetSpec};
+use ottla_client::admin::{CommittedOffset, GroupDescription, GroupMember, OffsetSpec, Refusal};
 use ottla_client::{Admin, ClientError};
 use ottla_inspect::lag::{GroupPosition, Logs, stable_offsets};
 use ottla_wire::base::{Offset, TopicPartition};
@@ -20,7 +20,7 @@ pub(crate) async fn describe(
 ) -> Result<(), ActionError> {
     let output = given.output()?;
     let verbose = given.has("verbose");
-    let groups = described(admin, &selected_groups(given, admin).await?).await?;
+    let groups = described(given, admin, &selected_groups(given, admin).await?).await?;
     if given.has("members") {
         if output != Default::default() {
             output.print(&groups.iter().map(members_json).collect(), out)?;
@@ -74,16 +74,29 @@ pub(crate) async fn describe(
     Ok(())
 }
 
-/// Describes the groups, sorted by id. Each must exist and be a consumer group.
-pub(crate) async fn described(
+/// Describes groups. Under the name of Kafka's script, only consumer groups are found.
+pub(super) async fn lookup(
+    given: &ParsedArgs,
+    admin: &Admin,
+    ids: &[String],
+) -> Result<Vec<(String, Result<GroupDescription, Refusal>)>, ClientError> {
+    match given.is_native() {
+        true => ottla_inspect::groups::describe(admin, ids).await,
+        false => admin.describe_consumer_groups(ids).await,
+    }
+}
+
+/// Describes the groups, sorted by id. Each must exist and commit offsets.
+async fn described(
+    given: &ParsedArgs,
     admin: &Admin,
     groups: &[String],
 ) -> Result<Vec<GroupDescription>, ActionError> {
-    let found = admin.describe_consumer_groups(groups).await;
+    let found = lookup(given, admin, groups).await;
     let mut described = Vec::new();
     for (id, group) in found.map_err(|error| ActionError::of(&error))? {
         let group = group.map_err(|refusal| ActionError::Failed(exception::refused(&refusal)))?;
-        if !matches!(group.protocol_type.as_str(), "" | "consumer") {
+        if !matches!(group.protocol_type.as_str(), "" | "consumer" | "streams") {
             let kind = &group.protocol_type;
             return Err(ActionError::Failed(format!(
                 "{id} is not a consumer group: its protocol type is {kind}"
@@ -104,6 +117,7 @@ fn should_print(group: &GroupDescription, rows: usize, out: &mut Out) -> Result<
         "PreparingRebalance" | "CompletingRebalance" | "Assigning" | "Reconciling" => {
             eprintln!("\nWarning: Consumer group '{id}' is rebalancing.");
         }
+        "NotReady" => eprintln!("\nWarning: Streams group '{id}' is waiting for its topics."),
         "Stable" => {}
         other => {
             return Err(ActionError::Failed(format!("{id} is in an unknown state: {other}")));
@@ -222,7 +236,7 @@ fn offsets_json(group: &GroupDescription, rows: &[OffsetRow]) -> Value {
     json!({"group": group.id, "state": group.state, "offsets": offsets.collect::<Vec<_>>()})
 }
 
-fn members_json(group: &GroupDescription) -> Value {
+pub(crate) fn members_json(group: &GroupDescription) -> Value {
     let named = |partitions: &[TopicPartition]| -> Vec<String> {
         partitions.iter().map(ToString::to_string).collect()
     };
@@ -240,7 +254,7 @@ fn members_json(group: &GroupDescription) -> Value {
     json!({"group": group.id, "state": group.state, "members": members.collect::<Vec<_>>()})
 }
 
-fn state_json(group: &GroupDescription) -> Value {
+pub(crate) fn state_json(group: &GroupDescription) -> Value {
     let node = &group.coordinator;
     json!({
         "group": group.id,

@@ -31,7 +31,7 @@ pub(crate) async fn wait(
     }
     let (mut told, until) = (false, Instant::now() + LEAVE_TIMEOUT);
     loop {
-        let found = admin.describe_consumer_groups(groups).await;
+        let found = ottla_inspect::groups::describe(admin, groups).await;
         let found = found.map_err(|error| ActionError::of(&error))?.into_iter();
         let found = found.filter_map(|(group, described)| Some((group, described.ok()?.members)));
         let remaining = found.filter(|(_, members)| !members.is_empty());

@@ -13,6 +13,7 @@ pub(crate) mod options;
 pub(crate) mod plan_file;
 pub(crate) mod print;
 pub(crate) mod reset;
+pub mod share;
 pub mod streams_reset;
 mod summary;
 pub(crate) mod topics;
@@ -21,7 +22,9 @@ mod zookeeper;
 use std::time::Duration;
 
 pub(crate) use options::{has_action, implicit_options};
+use ottla_client::admin::Refusal;
 use ottla_client::{Admin, ClientError};
+use ottla_inspect::groups::{self, GroupType};
 
 use crate::kit::{Out, ParsedArgs, Stop, Tool, block_on, exception, warn_if_stale};
 
@@ -53,6 +56,18 @@ impl ActionError {
             }
             _ => Self::Failed(exception::thrown(error)),
         }
+    }
+}
+
+impl From<ClientError> for ActionError {
+    fn from(error: ClientError) -> Self {
+        Self::of(&error)
+    }
+}
+
+impl From<Refusal> for ActionError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Failed(exception::refused(&refusal))
     }
 }
 
@@ -110,6 +125,12 @@ pub(crate) fn admin(given: &ParsedArgs, numbers: &options::Numbers) -> Result<Ad
 async fn act(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
     let numbers = options::Numbers::read(given)?;
     let admin = admin(given, &numbers)?;
+    if given.is_native()
+        && let [id] = given.values("group")[..]
+        && is_share_group(&admin, id).await?
+    {
+        return share::act(given, &numbers, &admin, out).await;
+    }
     if given.has("list") || given.has("describe") {
         warn_if_stale(&admin, out).await;
     }
@@ -123,6 +144,14 @@ async fn act(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
         reset::reset(given, &numbers, &admin, out).await
     } else {
         delete::offsets(given, &admin, out).await
+    }
+}
+
+/// Whether `id` names a share group. A denial is left for the action to report.
+async fn is_share_group(admin: &Admin, id: &str) -> Result<bool, ClientError> {
+    match groups::describe_as(admin, id, GroupType::Share).await {
+        Err(ClientError::Unsupported { .. } | ClientError::Refused(_)) => Ok(false),
+        found => Ok(found?.is_ok()),
     }
 }
 

@@ -33,7 +33,7 @@ pub(crate) async fn reset(
         true => leaving::wait(given, admin, &groups).await?,
         false => BTreeMap::new(),
     };
-    let found = admin.describe_consumer_groups(&groups).await;
+    let found = super::describe::lookup(given, admin, &groups).await;
     let found = found.map_err(|error| ActionError::of(&error))?;
     let file = given
         .value("from-file")?
@@ -149,7 +149,15 @@ type Requested = Vec<NewOffset>;
 impl GroupReset<'_> {
     /// Computes the new offsets, in the order that Kafka's tool prints them.
     async fn plan(&self, out: &mut Out) -> Result<Vec<NewOffset>, ActionError> {
-        let partitions = self.partitions().await?;
+        self.plan_for(self.partitions().await?, out).await
+    }
+
+    /// Like [`plan`](Self::plan), for these partitions.
+    pub(crate) async fn plan_for(
+        &self,
+        partitions: Vec<TopicPartition>,
+        out: &mut Out,
+    ) -> Result<Vec<NewOffset>, ActionError> {
         self.must_exist(&partitions).await?;
         let planned = self.offsets(partitions, out).await?;
         Ok(hash_order(16, planned, |(partition, _)| partition_hash(partition)))
@@ -161,6 +169,11 @@ impl GroupReset<'_> {
             let committed = self.committed().await?.into_keys().collect();
             return Ok(hash_order(16, committed, partition_hash));
         }
+        self.named_partitions().await
+    }
+
+    /// Returns the partitions selected by `--topic`.
+    pub(crate) async fn named_partitions(&self) -> Result<Vec<TopicPartition>, ActionError> {
         if !self.given.has("topic") {
             if self.given.has("from-file") {
                 return Ok(Vec::new());

@@ -1,20 +1,23 @@
-//! One summary line per group: its state, member count and lag.
+//! One summary line per group: its state, member count and lag, and more for a queue.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use ottla_client::Admin;
+use ottla_inspect::groups::{GroupType, describe_listed, type_named};
 use ottla_inspect::lag::{GroupSample, LagQuery};
+use ottla_inspect::queues::{self, Queue};
 use serde_json::{Value, json};
 
-use super::{ActionError, describe, listing};
+use super::ActionError;
 use crate::kit::{Out, Output, ParsedArgs, counted, left, warn_if_held_back, widest};
 
 /// The summary of one group.
 struct Row {
     id: String,
     group: GroupSample,
+    queue: Option<Queue>,
 }
 
 /// Prints all groups: those with an unknown lag first, then by descending lag.
@@ -24,7 +27,17 @@ pub(super) async fn print(
     out: &mut Out,
 ) -> Result<(), ActionError> {
     let output = given.output()?;
-    let groups = describe::described(admin, &listing::names(admin).await?).await?;
+    let mut listed = admin.list_groups().await?;
+    // Classic groups of other protocols, such as Connect's workers, consume nothing.
+    listed.retain(|it| {
+        matches!(it.protocol_type.as_str(), "" | "consumer")
+            || type_named(&it.group_type) != GroupType::Classic
+    });
+    let groups = describe_listed(admin, &listed).await?;
+    if groups.len() < listed.len() {
+        eprintln!("WARN {} could not be described", counted(listed.len() - groups.len(), "group"));
+        out.fail();
+    }
     let topics = admin.list_topics().await.map_err(|error| ActionError::of(&error))?;
     let down = &BTreeSet::new();
     let query = LagQuery { groups: &groups, topics: &topics, down, all_ends: false };
@@ -34,20 +47,27 @@ pub(super) async fn print(
     }
     warn_of_hidden_groups(&topics, out);
     warn_if_held_back(admin, &sample.ends, &sample.stable_ends).await;
-    let mut rows: Vec<_> = sample.groups.into_iter().map(|(id, group)| Row { id, group }).collect();
+    let mut queues = queues::measure(admin, &sample.groups, &topics, &|_, _| true).await;
+    let rows = sample.groups.into_iter();
+    let mut rows: Vec<_> =
+        rows.map(|(id, group)| Row { queue: queues.remove(&id), id, group }).collect();
     // Hide the empty groups that consumers with a generated group id leave behind for a while.
-    rows.retain(|row| row.group.members > 0 || !row.group.committed.is_empty());
+    rows.retain(|row| {
+        row.group.members > 0 || !row.group.committed.is_empty() || row.queue.is_some()
+    });
     rows.sort_by_key(|row| Reverse(row.group.lag.value().unwrap_or(i64::MAX)));
     if output == Output::Table {
         return Ok(table(&rows).iter().try_for_each(|line| out.line(line))?);
     }
-    let all = rows.iter().map(|Row { id, group }| {
+    let all = rows.iter().map(|Row { id, group, queue }| {
         json!({
             "group": id,
             "state": group.state,
             "members": group.members,
             "lag": group.lag.value(),
             "lagIsExact": group.lag.unknown_partitions() == 0,
+            "type": group.kind.name(),
+            "queue": queue.as_ref().map(Queue::json),
         })
     });
     output.print(&all.collect::<Value>(), out)?;
@@ -73,8 +93,20 @@ fn table(rows: &[Row]) -> Vec<String> {
         format!("{} {state:<19} {members:>7} {lag:>12}", left(group, width))
     };
     let mut lines = vec![line("GROUP", "STATE", "MEMBERS", "LAG")];
-    lines.extend(rows.iter().map(|Row { id, group }| {
+    lines.extend(rows.iter().map(|Row { id, group, .. }| {
         line(id, &group.state, &group.members.to_string(), &group.lag.to_string())
     }));
+    // Further columns appear only with the groups that need them, as scripts parse this table.
+    if rows.iter().any(|row| row.group.kind != GroupType::Classic) {
+        let kinds = ["TYPE"].into_iter().chain(rows.iter().map(|row| row.group.kind.name()));
+        lines.iter_mut().zip(kinds).for_each(|(line, kind)| *line += &format!(" {kind:>9}"));
+    }
+    if rows.iter().any(|row| row.queue.is_some()) {
+        let cells = rows.iter().map(|row| row.queue.clone().unwrap_or_default().cells());
+        let cells = [Queue::TITLES.map(str::to_owned)].into_iter().chain(cells);
+        for (line, [oldest, in_flight, delayed, dead]) in lines.iter_mut().zip(cells) {
+            *line += &format!(" {oldest:>7} {in_flight:>9} {delayed:>8} {dead:>12}");
+        }
+    }
     lines
 }

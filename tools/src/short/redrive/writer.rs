@@ -1,0 +1,87 @@
+//! Writes redriven records together with the position in the dead-letter topic.
+
+use std::time::Duration;
+
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use kafka_protocol::protocol::StrBytes;
+use ottla_client::consumer::OffsetAndMetadata;
+use ottla_client::{
+    Admin, GroupOffsets, NewRecord, ProducerConfig, Route, TransactionConfig, TransactionError,
+    TransactionalProducer,
+};
+use ottla_wire::base::{Offset, TopicPartition};
+
+use crate::kit::Stop;
+
+/// The last version of OffsetCommit in which an offset has a retention of its own.
+const WITH_RETENTION: i16 = 4;
+const CENTURY_MS: i64 = 100 * 365 * 86_400_000;
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) struct Writer {
+    producer: TransactionalProducer,
+    /// The transactional id, and the group that holds the position.
+    id: String,
+}
+
+impl Writer {
+    /// Fences any other redrive of the group, and waits for the end of its transaction.
+    pub(super) async fn start(config: ProducerConfig, id: String) -> Result<Self, Stop> {
+        let producer = TransactionalProducer::start(config, TransactionConfig::new(&id)).await;
+        Ok(Self { producer: producer.map_err(|error| Stop::error(format!("{id}: {error}")))?, id })
+    }
+
+    /// Writes the records and moves the position to `next`, or does neither.
+    pub(super) async fn write(
+        &mut self,
+        records: Vec<NewRecord>,
+        at: &TopicPartition,
+        next: Offset,
+    ) -> Result<(), TransactionError> {
+        self.producer.begin().await?;
+        // The offset goes first, so that a denial of the group leaves no aborted records.
+        let offsets = [(at.clone(), OffsetAndMetadata::at(next))].into();
+        self.producer.send_offsets(GroupOffsets::new(&self.id, offsets)).await?;
+        for record in records {
+            // The commit fails if a record did.
+            drop(self.producer.send(record).await?);
+        }
+        self.producer.commit().await
+    }
+
+    /// Commits the position again, exempt from `offsets.retention.minutes`. If it expired before
+    /// the dead letters did, the next redrive would repeat them.
+    pub(super) async fn retain(&self, admin: &Admin, at: &TopicPartition, next: Offset) {
+        let partition = OffsetCommitRequestPartition::default()
+            .with_partition_index(at.partition)
+            .with_committed_offset(next.0);
+        let topic = OffsetCommitRequestTopic::default()
+            .with_name(StrBytes::from_string(at.topic.to_string()).into())
+            .with_partitions(vec![partition]);
+        let request = OffsetCommitRequest::default()
+            .with_group_id(StrBytes::from_string(self.id.clone()).into())
+            .with_retention_time_ms(CENTURY_MS)
+            .with_topics(vec![topic]);
+        let code = |response: &OffsetCommitResponse| {
+            response
+                .topics
+                .iter()
+                .flat_map(|it| &it.partitions)
+                .next()
+                .map_or(0, |it| it.error_code)
+        };
+        let route = Route::Coordinator(self.id.clone());
+        let done = admin.request_with(route, WITH_RETENTION, move |_| request.clone(), code).await;
+        if !done.is_ok_and(|response| code(&response) == 0) {
+            eprintln!("WARN the position in {at} will expire after offsets.retention.minutes");
+        }
+    }
+
+    /// Aborts an unfinished transaction.
+    pub(super) async fn close(self) {
+        self.producer.close(CLOSE_TIMEOUT).await;
+    }
+}
