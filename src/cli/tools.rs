@@ -44,6 +44,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     consumer_groups::share::TOOL,
     storage::TOOL,
     consumer_groups::streams_reset::TOOL,
+    consumer_groups::streams::TOOL,
     topics::TOOL,
     transactions::TOOL,
     verifiable_consumer::TOOL,

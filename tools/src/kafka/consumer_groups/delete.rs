@@ -20,17 +20,19 @@ pub(crate) async fn groups(
     admin: &Admin,
     out: &mut Out,
 ) -> Result<(), ActionError> {
-    groups_of(GroupType::Consumer, selected_groups(given, admin).await?, given, admin, out).await
+    groups_of(GroupType::Consumer, selected_groups(given, admin).await?, given, admin, out)
+        .await
+        .map(drop)
 }
 
-/// Like [`groups`], for the tool of one group type.
+/// Like [`groups`], for the tool of one group type. Returns the deleted groups.
 pub(crate) async fn groups_of(
     kind: GroupType,
     requested: Vec<String>,
     given: &ParsedArgs,
     admin: &Admin,
     out: &mut Out,
-) -> Result<(), ActionError> {
+) -> Result<Vec<String>, ActionError> {
     let (mut deleted, mut kept) = (Vec::new(), Vec::new());
     given
         .confirm(admin, &format!("Delete groups {} with their offsets", requested.join(", ")))
@@ -58,11 +60,12 @@ pub(crate) async fn groups_of(
     let kind = kind.name();
     let failed = kept.iter().map(|(group, why)| json!({"group": group, "error": why}));
     let result = json!({"deleted": deleted, "failed": failed.collect::<Vec<_>>()});
-    let deleted = deleted.iter().map(|group| format!("'{group}'")).collect::<Vec<_>>().join(", ");
+    let names = deleted.iter().map(|group| format!("'{group}'")).collect::<Vec<_>>().join(", ");
     if kept.is_empty() {
         let on = given.context_suffix();
-        let done = format!("Deletion of requested {kind} groups ({deleted}) was successful{on}.");
-        return Ok(given.report(&result, &done, out)?);
+        let done = format!("Deletion of requested {kind} groups ({names}) was successful{on}.");
+        given.report(&result, &done, out)?;
+        return Ok(deleted);
     }
     given.output()?.print(&result, out)?;
     error(out, &format!("Deletion of some {kind} groups failed:"))?;
@@ -70,19 +73,19 @@ pub(crate) async fn groups_of(
         out.line(format!("* Group '{group}' could not be deleted due to: {why}"))?;
     }
     if !deleted.is_empty() {
-        out.line(format!("\nThese {kind} groups were deleted successfully: {deleted}"))?;
+        out.line(format!("\nThese {kind} groups were deleted successfully: {names}"))?;
     }
-    Ok(())
+    Ok(deleted)
 }
 
-/// Deletes a group's committed offsets for some topics.
+/// Deletes a group's committed offsets for `partitions` and for those that `--topic` names.
 pub(crate) async fn offsets(
+    mut partitions: BTreeSet<TopicPartition>,
     given: &ParsedArgs,
     admin: &Admin,
     out: &mut Out,
 ) -> Result<(), ActionError> {
     let group = given.value("group")?.unwrap_or_default();
-    let mut partitions = BTreeSet::new();
     let mut names = Vec::new();
     for text in given.values("topic") {
         match topics::scope(text)? {

@@ -127,7 +127,10 @@ fn should_print(group: &GroupDescription, rows: usize, out: &mut Out) -> Result<
 }
 
 /// Returns a row for every partition that is assigned to a member or has a committed offset.
-async fn rows(admin: &Admin, group: &GroupDescription) -> Result<Vec<OffsetRow>, ActionError> {
+pub(super) async fn rows(
+    admin: &Admin,
+    group: &GroupDescription,
+) -> Result<Vec<OffsetRow>, ActionError> {
     let committed = admin.committed_offsets(&group.id).await;
     let committed = committed.map_err(|error| ActionError::of(&error))?;
     let assigned = group.members.iter().flat_map(|member| member.assignment.iter());
@@ -138,7 +141,7 @@ async fn rows(admin: &Admin, group: &GroupDescription) -> Result<Vec<OffsetRow>,
 }
 
 /// Replaces each positive lag in `rows` with the lag to the last stable offset.
-async fn measure_lag(admin: &Admin, rows: &mut [OffsetRow]) -> Result<(), ClientError> {
+pub(super) async fn measure_lag(admin: &Admin, rows: &mut [OffsetRow]) -> Result<(), ClientError> {
     let ends = rows.iter().filter_map(|row| Some((row.partition.clone(), Offset(row.end?))));
     let ends: BTreeMap<_, _> = ends.collect();
     let position = |row: &OffsetRow| GroupPosition {
@@ -218,7 +221,7 @@ fn arranged(
     rows
 }
 
-fn offsets_json(group: &GroupDescription, rows: &[OffsetRow]) -> Value {
+pub(super) fn offsets_json(group: &GroupDescription, rows: &[OffsetRow]) -> Value {
     let offsets = rows.iter().map(|row| {
         let member = row.member.as_ref();
         json!({

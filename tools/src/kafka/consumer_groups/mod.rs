@@ -14,6 +14,7 @@ pub(crate) mod plan_file;
 pub(crate) mod print;
 pub(crate) mod reset;
 pub mod share;
+pub mod streams;
 pub mod streams_reset;
 mod summary;
 pub(crate) mod topics;
@@ -143,7 +144,7 @@ async fn act(given: &ParsedArgs, out: &mut Out) -> Result<(), ActionError> {
     } else if given.has("reset-offsets") {
         reset::reset(given, &numbers, &admin, out).await
     } else {
-        delete::offsets(given, &admin, out).await
+        delete::offsets(Default::default(), given, &admin, out).await
     }
 }
 

@@ -149,7 +149,7 @@ pub(crate) fn target_options(spec: Spec) -> Spec {
         )
 }
 
-fn reset_options(spec: Spec) -> Spec {
+pub(super) fn reset_options(spec: Spec) -> Spec {
     target_options(spec)
         .flag("execute", "With --reset-offsets: commit the new offsets.")
         .flag("dry-run", "With --reset-offsets: only show the new offsets (the default).")

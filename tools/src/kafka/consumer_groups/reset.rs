@@ -27,7 +27,6 @@ pub(crate) async fn reset(
     out: &mut Out,
 ) -> Result<(), ActionError> {
     let groups = selected_groups(given, admin).await?;
-    let single = given.values("group").len() == 1;
     let changes = given.has("execute") && !given.has("dry-run");
     let remaining = match changes {
         true => leaving::wait(given, admin, &groups).await?,
@@ -63,13 +62,24 @@ pub(crate) async fn reset(
         let offsets = one.plan(out).await?;
         plans.push((group, offsets));
     }
-    // Commit only now that the new offsets of all groups have been computed, so that an error in
-    // computing them changes nothing.
+    carry_out(given, admin, &plans, &refused, out).await
+}
+
+/// Prints the plans, and with `--execute` commits them. The plans of all groups are made first, so
+/// that an error in one changes nothing.
+pub(super) async fn carry_out(
+    given: &ParsedArgs,
+    admin: &Admin,
+    plans: &[(String, Vec<NewOffset>)],
+    refused: &[String],
+    out: &mut Out,
+) -> Result<(), ActionError> {
+    let (changes, single) = (given.has("execute"), given.values("group").len() == 1);
     let groups = plans.iter().map(|(group, _)| group).filter(|group| !refused.contains(group));
     let groups: Vec<&str> = groups.map(String::as_str).collect();
     if changes && !groups.is_empty() {
         given.confirm_change(admin, &format!("Reset the offsets of {}", groups.join(", "))).await?;
-        for (group, offsets) in &plans {
+        for (group, offsets) in plans {
             commit(admin, group, offsets).await?;
         }
         if !given.context_suffix().is_empty() {
@@ -88,10 +98,10 @@ pub(crate) async fn reset(
         return Ok(());
     }
     if given.has("export") {
-        out.line(plan_file::write(&plans, !single))?;
+        out.line(plan_file::write(plans, !single))?;
         return Ok(());
     }
-    Ok(print::new_offsets(&plans, out)?)
+    Ok(print::new_offsets(plans, out)?)
 }
 
 /// The file of `--from-file`.

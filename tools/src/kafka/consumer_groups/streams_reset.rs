@@ -154,7 +154,7 @@ async fn internal_topics<'a>(
 }
 
 async fn members(admin: &Admin, group: &str) -> Result<Vec<GroupMember>, Stop> {
-    match admin.describe_consumer_groups(&[group.to_owned()]).await?.pop() {
+    match ottla_inspect::groups::describe(admin, &[group.to_owned()]).await?.pop() {
         Some((_, Ok(described))) => Ok(described.members),
         Some((_, Err(refusal))) if refusal.error != ResponseError::GroupIdNotFound => {
             Err(Stop::error(exception::refused(&refusal)))
@@ -176,5 +176,15 @@ async fn remove(admin: &Admin, group: &str, members: Vec<GroupMember>) -> Result
         .with_group_id(StrBytes::from_string(group.to_owned()).into())
         .with_members(members.collect());
     let response = admin.ask(Route::Coordinator(group.to_owned()), request).await?;
-    Ok(ClientError::check(response.error_code)?)
+    // LeaveGroup does not reach the members of a streams group.
+    if response.error_code != 0 || !self::members(admin, group).await?.is_empty() {
+        let why = ClientError::check(response.error_code)
+            .err()
+            .map(|it| format!(" ({it})"))
+            .unwrap_or_default();
+        return Err(Stop::error(format!(
+            "cannot remove the members{why}: wait until they time out"
+        )));
+    }
+    Ok(())
 }

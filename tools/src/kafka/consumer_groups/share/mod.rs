@@ -22,7 +22,8 @@ pub const TOOL: Tool = Tool {
     run,
 };
 
-const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "delete-offsets"];
+pub(super) const ACTIONS: [&str; 5] =
+    ["list", "describe", "delete", "reset-offsets", "delete-offsets"];
 
 fn spec() -> Spec {
     Spec::joptsimple()
@@ -95,28 +96,43 @@ pub(super) async fn act(
     }
     warn_if_stale(admin, out).await;
     if given.has("list") {
-        return list(given, admin, out).await;
+        return list(GroupType::Share, &["Stable", "Dead", "Empty"], given, admin, out).await;
     }
-    let ids = match given.has("all-groups") {
-        true => listed(admin).await?.iter().map(|it| it.group_id.to_string()).collect(),
-        false => selected_groups(given, admin).await?,
-    };
+    let ids = selected(GroupType::Share, given, admin).await?;
     match given.has("describe") {
         true => describe::describe(given, admin, ids, out).await,
-        false => delete::groups_of(GroupType::Share, ids, given, admin, out).await,
+        false => delete::groups_of(GroupType::Share, ids, given, admin, out).await.map(drop),
     }
 }
 
-/// Lists the share groups in the order of Kafka's tool.
-async fn listed(admin: &Admin) -> Result<Vec<ListedGroup>, ActionError> {
+/// The groups of `--group` or `--all-groups`.
+pub(super) async fn selected(
+    kind: GroupType,
+    given: &ParsedArgs,
+    admin: &Admin,
+) -> Result<Vec<String>, ActionError> {
+    Ok(match given.has("all-groups") {
+        true => listed(kind, admin).await?.iter().map(|it| it.group_id.to_string()).collect(),
+        false => selected_groups(given, admin).await?,
+    })
+}
+
+/// Lists the groups of one type in the order of Kafka's tool.
+async fn listed(kind: GroupType, admin: &Admin) -> Result<Vec<ListedGroup>, ActionError> {
     let mut groups = admin.list_groups().await?;
-    groups.retain(|group| type_named(&group.group_type) == GroupType::Share);
+    groups.retain(|group| type_named(&group.group_type) == kind);
     Ok(hash_order(16, groups, |group| string_hash(&group.group_id)))
 }
 
-async fn list(given: &ParsedArgs, admin: &Admin, out: &mut Out) -> Result<(), ActionError> {
-    let states = listing::named(given.value("state")?, &["Stable", "Dead", "Empty"], "state")?;
-    let groups = listed(admin).await?;
+pub(super) async fn list(
+    kind: GroupType,
+    states: &[&str],
+    given: &ParsedArgs,
+    admin: &Admin,
+    out: &mut Out,
+) -> Result<(), ActionError> {
+    let states = listing::named(given.value("state")?, states, "state")?;
+    let groups = listed(kind, admin).await?;
     let mut rows: Vec<_> =
         groups.iter().map(|it| [it.group_id.as_str(), it.group_state.as_str()]).collect();
     rows.retain(|[_, state]| states.is_empty() || states.iter().any(|it| it == state));
@@ -132,23 +148,32 @@ async fn list(given: &ParsedArgs, admin: &Admin, out: &mut Out) -> Result<(), Ac
     Ok(rows.iter().try_for_each(|[id, state]| out.line(format!("{} {state}", left(id, width))))?)
 }
 
-/// Prints an empty line and a table. A column is a title with its minimum width. Only `--verbose`
-/// shows the epochs.
+/// Prints an empty line and a table. Only `--verbose` shows the epochs.
 fn table<const N: usize>(
     given: &ParsedArgs,
     columns: [(&str, usize); N],
-    mut rows: Vec<[String; N]>,
+    rows: Vec<[String; N]>,
     out: &mut Out,
 ) -> Result<(), Stop> {
+    out.line(format!("\n{}", table_text(given, columns, &["-EPOCH"], rows)))
+}
+
+/// A column is a title with its minimum width. Titles that end in one of `verbose` need that flag.
+pub(super) fn table_text<const N: usize>(
+    given: &ParsedArgs,
+    columns: [(&str, usize); N],
+    verbose: &[&str],
+    mut rows: Vec<[String; N]>,
+) -> String {
     rows.insert(0, columns.map(|(title, _)| title.to_owned()));
     let mut lines = vec![String::new(); rows.len()];
     for (index, (title, min)) in columns.into_iter().enumerate() {
-        if title.ends_with("-EPOCH") && !given.has("verbose") {
+        if verbose.iter().any(|end| title.ends_with(end)) && !given.has("verbose") {
             continue;
         }
         let cells = rows.iter().map(|row| row[index].as_str());
         let width = if index + 1 < N { widest(cells.clone(), min) + 1 } else { 0 };
         lines.iter_mut().zip(cells).for_each(|(line, cell)| line.push_str(&left(cell, width)));
     }
-    out.line(format!("\n{}", lines.join("\n")))
+    lines.join("\n")
 }
