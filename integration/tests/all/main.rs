@@ -87,6 +87,7 @@ mod start_errors;
 // The attribute lets clippy treat the helpers in this module as test code.
 #[cfg(test)]
 mod streams;
+mod streams_groups;
 mod takeover;
 mod tidy;
 #[cfg(test)]

@@ -24,13 +24,13 @@ use serde_json::json;
 use crate::cluster::replicated;
 
 /// The topics that the demo reads and writes.
-const INPUT: &str = "streams-plaintext-input";
-const OUTPUT: &str = "streams-wordcount-output";
+pub(crate) const INPUT: &str = "streams-plaintext-input";
+pub(crate) const OUTPUT: &str = "streams-wordcount-output";
 const WORDS_PER_LINE: usize = 3;
 /// The interval at which the file grows by a line.
 const PACE: Duration = Duration::from_millis(20);
 /// The time that the applications have to start or to catch up, on a busy machine.
-const PROGRESS_TIMEOUT: Duration = Duration::from_secs(240);
+pub(crate) const PROGRESS_TIMEOUT: Duration = Duration::from_secs(240);
 
 #[test]
 fn streams_and_connect_count_exactly_while_brokers_are_killed() {
@@ -50,7 +50,7 @@ fn streams_and_connect_count_exactly_while_brokers_are_killed() {
     }
     let dir = tempfile::tempdir().expect("a temporary directory");
     let mut file = File::create(dir.path().join("lines")).expect("a file");
-    let _streams = start_streams(java, &cluster, dir.path());
+    let _streams = start_streams(java, &cluster, "classic", dir.path());
     let _connect = start_connect(java, &cluster, dir.path());
 
     let lines = &AtomicUsize::new(0);
@@ -103,7 +103,7 @@ fn schedule(kills: u64) -> Vec<Vec<u64>> {
     rounds
 }
 
-fn line(number: usize) -> String {
+pub(crate) fn line(number: usize) -> String {
     format!("a{} b{} line{number}", number % 7, number % 31)
 }
 
@@ -117,9 +117,15 @@ fn start(java: &Java, class: &str, properties: &str, dir: &Path) -> ChildProcess
     ChildProcess::start(class, &mut command, &dir.join(format!("{class}.log"))).expect("java runs")
 }
 
-fn start_streams(java: &Java, cluster: &OttlaCluster, dir: &Path) -> ChildProcess {
+pub(crate) fn start_streams(
+    java: &Java,
+    cluster: &OttlaCluster,
+    protocol: &str,
+    dir: &Path,
+) -> ChildProcess {
     let properties = format!(
         "bootstrap.servers={}\n\
+         group.protocol={protocol}\n\
          processing.guarantee=exactly_once_v2\n\
          state.dir=state\n",
         cluster.bootstrap()
@@ -175,7 +181,7 @@ fn start_connect(java: &Java, cluster: &OttlaCluster, dir: &Path) -> ChildProces
 
 /// Waits for a condition that is expensive to check.
 #[track_caller]
-fn wait_slowly(what: &str, mut check: impl FnMut() -> Option<()>) {
+pub(crate) fn wait_slowly(what: &str, mut check: impl FnMut() -> Option<()>) {
     wait_for(what, PROGRESS_TIMEOUT, || {
         thread::park_timeout(Duration::from_millis(250));
         check()
@@ -184,7 +190,7 @@ fn wait_slowly(what: &str, mut check: impl FnMut() -> Option<()>) {
 
 /// Waits until the committed output has as many records as `lines` lines have words.
 #[track_caller]
-fn wait_until_counted(cluster: &OttlaCluster, lines: usize) {
+pub(crate) fn wait_until_counted(cluster: &OttlaCluster, lines: usize) {
     wait_slowly(&format!("the words of {lines} lines"), || {
         let counted = read(cluster, OUTPUT, "read_committed", &["-f", "\n"]).len();
         (counted >= lines * WORDS_PER_LINE).then_some(())
@@ -200,7 +206,7 @@ fn read(cluster: &OttlaCluster, topic: &str, isolation: &str, format: &[&str]) -
     String::from_utf8_lossy(&output.stdout).lines().map(str::to_owned).collect()
 }
 
-fn assert_exact(cluster: &OttlaCluster, lines: usize) {
+pub(crate) fn assert_exact(cluster: &OttlaCluster, lines: usize) {
     let mut written: Vec<String> = (0..lines).map(line).collect();
     let mut copied = read(cluster, INPUT, "read_committed", &[]);
     written.sort();

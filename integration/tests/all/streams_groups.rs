@@ -1,0 +1,116 @@
+//! Two instances of Kafka Streams' `WordCountDemo` in a streams group (KIP-1071), and the command
+//! that manages the group. The demo repartitions its input and keeps its counts in a store.
+
+use std::io::Write;
+use std::ops::Range;
+use std::process::Stdio;
+
+use ottla_integration::tools::{self, Java, or_skip};
+use ottla_integration::{OttlaCluster, OttlaOptions};
+use serde_json::Value;
+
+use crate::cluster_faults::command_output;
+use crate::transactions_exactly_once::{
+    INPUT, OUTPUT, PROGRESS_TIMEOUT, assert_exact, line, start_streams, wait_slowly,
+    wait_until_counted,
+};
+
+const GROUP: &str = "streams-wordcount";
+
+#[test]
+fn kafka_streams_counts_exactly_through_a_handover_and_a_broker_crash() {
+    let Some(java) = or_skip(Java::fetch()) else { return };
+    let options = OttlaOptions::default()
+        .set("num.partitions", 2)
+        .set("offsets.topic.num.partitions", 1)
+        .set("transaction.state.log.num.partitions", 1)
+        .set("auto.create.topics.enable", false);
+    let mut cluster = OttlaCluster::start(1, &options);
+    let bootstrap = &cluster.bootstrap();
+    for topic in [INPUT, OUTPUT] {
+        command_output(&format!("topics --create --topic {topic}"), bootstrap);
+    }
+    let standby = "--add-config streams.num.standby.replicas=1";
+    command_output(&format!("configs --alter --group {GROUP} {standby}"), bootstrap);
+    let dirs = [(); 2].map(|()| tempfile::tempdir().expect("a temporary directory"));
+    let [mut first, mut second] =
+        dirs.each_ref().map(|dir| start_streams(java, &cluster, "streams", dir.path()));
+    wait_for_tasks(bootstrap, &[[2, 1], [2, 1]]);
+    count(&cluster, 0..100);
+    compare_with_kafkas_tool(java, bootstrap);
+    let reset = format!("streams-application-reset --application-id {GROUP}");
+    assert!(command_output(&reset, bootstrap).contains("still has 2 members"));
+    let refused = command("--delete --delete-all-internal-topics", bootstrap);
+    assert!(refused.contains("could not be deleted"), "{refused}");
+
+    cluster.node(1).kill();
+    cluster.start_again(&[1]);
+    count(&cluster, 100..200);
+    first.stop(PROGRESS_TIMEOUT);
+    wait_for_tasks(bootstrap, &[[4, 0]]);
+    count(&cluster, 200..300);
+    assert_exact(&cluster, 300);
+
+    second.stop(PROGRESS_TIMEOUT);
+    wait_for_tasks(bootstrap, &[]);
+    reset_and_delete(bootstrap);
+}
+
+fn command(words: &str, bootstrap: &str) -> String {
+    command_output(&format!("streams-groups --group {GROUP} {words}"), bootstrap)
+}
+
+/// The list `field` of the group's description.
+fn described(field: &str, bootstrap: &str) -> Option<Vec<Value>> {
+    let text = command(&format!("--describe --{field} --output json"), bootstrap);
+    // Notices follow the data.
+    let groups = serde_json::Deserializer::from_str(&text).into_iter::<Value>().next()?.ok()?;
+    groups[0][field].as_array().cloned()
+}
+
+/// Waits until each member has these numbers of active and standby tasks.
+fn wait_for_tasks(bootstrap: &str, expected: &[[usize; 2]]) {
+    wait_slowly(&format!("members with {expected:?} tasks"), || {
+        let counts = described("members", bootstrap)?.into_iter().map(|member| {
+            ["activeTasks", "standbyTasks"].map(|role| member[role].as_array().map_or(0, Vec::len))
+        });
+        counts.eq(expected.iter().copied()).then_some(())
+    });
+}
+
+fn count(cluster: &OttlaCluster, lines: Range<usize>) {
+    let mut kcat = tools::kcat().expect("kcat is there");
+    kcat.args(["-b", &cluster.bootstrap(), "-P", "-t", INPUT, "-K:"]).stdin(Stdio::piped());
+    let mut kcat = kcat.spawn().expect("kcat runs");
+    let input = kcat.stdin.as_mut().expect("a pipe");
+    lines.clone().for_each(|at| writeln!(input, "{at}:{}", line(at)).expect("kcat reads"));
+    assert!(kcat.wait().expect("kcat ends").success());
+    wait_until_counted(cluster, lines.end);
+}
+
+fn compare_with_kafkas_tool(java: &Java, bootstrap: &str) {
+    let view = "--describe --members --verbose";
+    let mut tool = java.program("org.apache.kafka.tools.streams.StreamsGroupCommand");
+    tool.args(["--bootstrap-server", bootstrap, "--group", GROUP]).args(view.split(' '));
+    let output = tool.output().expect("java runs");
+    assert_eq!(command(view, bootstrap), String::from_utf8_lossy(&output.stdout));
+}
+
+fn reset_and_delete(bootstrap: &str) {
+    let input_lag = || -> i64 {
+        let rows = described("offsets", bootstrap).expect("the offsets");
+        rows.iter().filter(|row| row["topic"] == INPUT).filter_map(|row| row["lag"].as_i64()).sum()
+    };
+    let internal_topics = || command_output("topics --list", bootstrap).matches("KSTREAM").count();
+    let rewind = "--reset-offsets --all-input-topics --to-earliest --execute";
+    let refused = command(&format!("{rewind} --delete-internal-topic {OUTPUT}"), bootstrap);
+    assert!(refused.contains("is not an internal topic"), "{refused}");
+    assert_eq!(input_lag(), 0);
+    command(rewind, bootstrap);
+    assert_eq!(input_lag(), 300);
+    command("--delete-offsets --all-input-topics", bootstrap);
+    assert_eq!((input_lag(), internal_topics()), (0, 2));
+    command("--delete --delete-all-internal-topics", bootstrap);
+    assert_eq!((described("members", bootstrap), internal_topics()), (None, 0));
+    assert!(command_output("topics --list", bootstrap).contains(OUTPUT));
+}
