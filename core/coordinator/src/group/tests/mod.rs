@@ -3,6 +3,7 @@
 mod admin;
 pub(super) mod cluster;
 mod compaction;
+mod consumer;
 mod expiry;
 mod failures;
 mod joining;
