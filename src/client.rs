@@ -15,7 +15,7 @@
 //!
 //! # Producer, consumer and admin client
 //!
-//! [`Producer`], [`Consumer`] and [`Admin`] are the untyped handles underneath.
+//! [`Producer`], [`Consumer`], [`ShareConsumer`] and [`Admin`] are the untyped handles underneath.
 //! Start a handle inside an actix system or a tokio `LocalSet`. Its actor and connections live on
 //! that thread, and the handle may be used from any thread. Dropping a handle never blocks: a
 //! producer keeps sending its buffered records while that thread runs, but nothing waits for them,
@@ -53,18 +53,19 @@
 // This list is the client's public API. Everything else that `ottla-client` exports is only for the
 // broker's own use.
 pub use ottla_client::{
-    AccumulatorConfig, Acks, Admin, AppendAtError, Assignor, BoxError, BrokerId, ByteStream,
-    Client, ClientBuilder, ClientConfig, ClientError, Codec, CodecError, Compression, Consumer,
-    ConsumerBuilder, ConsumerConfig, ConsumerError, ConsumerHandle, ConsumerRecord, ConsumerStatus,
-    Delivery, Encode, Error, ErrorPolicy, FetchError, FetcherConfig, GroupOffsets, HandlerResult,
-    Header, Identity, IsolationLevel, Json, LeaderEpoch, Member, MemberAssignment,
-    MemberSubscription, MembershipConfig, NewRecord, Offset, Output, PartitionAssignor,
-    PartitionCounts, Partitions, Permanent, Position, ProduceError, Producer, ProducerConfig,
-    RecordError, RecordHandler, RecordMetadata, ResetPolicy, Route, Security, SecurityError,
-    SeekTo, Strategy, Table, TableBuilder, TaskState, Tcp, TimestampType, TopicName,
-    TopicPartition, TransactionCause, TransactionConfig, TransactionError, TransactionInput,
-    TransactionalProducer, Transport, UnknownReset, WeakClient, WireError, admin, consumer,
-    messages, producer,
+    AccumulatorConfig, AcknowledgeResults, AcknowledgeType, Acks, Admin, AppendAtError, Assignor,
+    BoxError, BrokerId, ByteStream, Client, ClientBuilder, ClientConfig, ClientError, Codec,
+    CodecError, Compression, Consumer, ConsumerBuilder, ConsumerConfig, ConsumerError,
+    ConsumerHandle, ConsumerRecord, ConsumerStatus, Delivery, Encode, Error, ErrorPolicy,
+    FetchError, FetcherConfig, GroupOffsets, GroupProtocol, HandlerResult, Header, Identity,
+    IsolationLevel, Json, LeaderEpoch, Member, MemberAssignment, MemberSubscription,
+    MembershipConfig, NewRecord, Offset, Output, PartitionAssignor, PartitionCounts, Partitions,
+    Permanent, Position, ProduceError, Producer, ProducerConfig, QueueSettings, RecordError,
+    RecordHandler, RecordMetadata, ResetPolicy, Route, Security, SecurityError, SeekTo,
+    ShareConsumer, ShareConsumerConfig, ShareRecord, Strategy, Table, TableBuilder, TaskState, Tcp,
+    TimestampType, TopicName, TopicPartition, TransactionCause, TransactionConfig,
+    TransactionError, TransactionInput, TransactionalProducer, Transport, UnknownReset, WeakClient,
+    WireError, admin, consumer, messages, producer,
 };
 // The crate's root has a `Record` and a `Topic`, and programs import both modules with `*`.
 pub use ottla_client::{Record as TypedRecord, Topic as TopicHandle};

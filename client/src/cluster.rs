@@ -168,7 +168,7 @@ impl Cluster {
         self.connection_on(Lane::Main, route).await
     }
 
-    async fn connection_on(
+    pub(crate) async fn connection_on(
         &self,
         lane: Lane,
         route: &Route,

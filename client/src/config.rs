@@ -4,6 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+
 use super::security::Security;
 use super::transport::{Tcp, Transport};
 use crate::machine::Endpoint;
@@ -59,6 +61,13 @@ impl ClientConfig {
     pub fn with_security(mut self, security: &Security) -> Self {
         self.transport = security.over(self.transport);
         self
+    }
+
+    /// An id for a member that chooses its own (KIP-1082). In an engine it names the engine's run,
+    /// so that the next run removes the member after a crash.
+    pub(crate) fn new_member_id(&self) -> String {
+        let suffix = self.transport.local_node().map(|node| node.id_suffix()).unwrap_or_default();
+        BASE64_URL_SAFE_NO_PAD.encode(ottla_runtime::new_id().as_bytes()) + suffix.as_str()
     }
 
     /// The bootstrap addresses that parse as `host:port`. An IPv6 host is written in brackets.

@@ -4,8 +4,8 @@
 //!
 //! Internal to Ottla: only what `ottla::client` re-exports is a stable API.
 //!
-//! [`Client`] is the application API on top of these three handles, and [`task`] runs its consumers
-//! and tables.
+//! [`Client`] is the application API on top of these three handles and [`ShareConsumer`], and
+//! [`task`] runs its consumers and tables.
 //!
 //! ```text
 //! Producer ─► inbox ─► ProducerActor ─► Accumulator (crate::machine) ─► Cluster ─► Connection
@@ -27,6 +27,7 @@ pub mod machine;
 pub mod producer;
 mod properties;
 mod security;
+mod share;
 pub mod task;
 mod throttle;
 mod transport;
@@ -39,8 +40,8 @@ mod mock_broker;
 pub use admin::Admin;
 pub use app::{
     BoxError, Client, ClientBuilder, ConsumerBuilder, ConsumerHandle, ConsumerStatus, Error,
-    HandlerResult, Output, Permanent, Record, RecordHandler, Table, TableBuilder, Topic,
-    WeakClient,
+    HandlerResult, Output, Permanent, QueueSettings, Record, RecordHandler, Table, TableBuilder,
+    Topic, WeakClient,
 };
 pub use cluster::Route;
 pub use config::ClientConfig;
@@ -63,6 +64,7 @@ pub use producer::{
 };
 pub use properties::{Properties, PropertyError};
 pub use security::{Security, SecurityError};
+pub use share::{ShareConsumer, ShareConsumerConfig};
 pub use task::{ErrorPolicy, TaskState};
 pub use transport::{ByteStream, LocalNode, Tcp, Transport};
 
@@ -75,7 +77,8 @@ pub use crate::machine::fetcher::{
     ConsumerRecord, FetchError, FetchedBatches, FetcherConfig, IsolationLevel, Position,
     ResetPolicy, SeekTo, UnknownReset,
 };
-pub use crate::machine::membership::{Identity, MembershipConfig, Partitions};
+pub use crate::machine::membership::{GroupProtocol, Identity, MembershipConfig, Partitions};
+pub use crate::machine::share::{AcknowledgeResults, AcknowledgeType, ShareRecord};
 pub use crate::machine::transactor::{
     GroupOffsets, TransactionCause, TransactionConfig, TransactionError,
 };

@@ -78,6 +78,10 @@ fn first_version(key: ApiKey) -> Option<i16> {
         | K::DescribeCluster
         | K::DescribeProducers
         | K::UnregisterBroker
+        | K::ConsumerGroupHeartbeat
+        | K::ShareGroupHeartbeat
+        | K::ShareFetch
+        | K::ShareAcknowledge
         | K::ConsumerGroupDescribe
         | K::ListConfigResources
         | K::DescribeTopicPartitions
@@ -122,6 +126,10 @@ mod tests {
             OffsetFetchRequest,
             ListOffsetsRequest,
             JoinGroupRequest,
+            ConsumerGroupHeartbeatRequest,
+            ShareGroupHeartbeatRequest,
+            ShareFetchRequest,
+            ShareAcknowledgeRequest,
             CreateTopicsRequest,
             FindCoordinatorRequest,
             HeartbeatRequest,

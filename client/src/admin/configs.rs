@@ -29,7 +29,7 @@ pub enum ResourceKind {
 }
 
 impl ResourceKind {
-    fn code(self) -> i8 {
+    pub(crate) fn code(self) -> i8 {
         match self {
             Self::Topic => 2,
             Self::Broker => 4,
@@ -42,7 +42,7 @@ impl ResourceKind {
 
 /// Where the value of a setting comes from (`ConfigEntry.ConfigSource`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ConfigSource(i8);
+pub struct ConfigSource(pub(crate) i8);
 
 impl ConfigSource {
     /// A topic-level override.

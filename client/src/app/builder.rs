@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::{
-    Client, ClientConfig, ConsumerConfig, Error, IsolationLevel, MembershipConfig, ProducerConfig,
-    Properties, PropertyError, ResetPolicy,
+    Client, ClientConfig, ConsumerConfig, Error, GroupProtocol, IsolationLevel, MembershipConfig,
+    ProducerConfig, Properties, PropertyError, ResetPolicy, ShareConsumerConfig,
 };
 
 /// The configurations from which a client starts its producers and consumers.
@@ -15,6 +15,7 @@ pub(super) struct Settings {
     pub(super) producer: ProducerConfig,
     /// Has a group, whose id each consumer replaces.
     pub(super) consumer: ConsumerConfig,
+    pub(super) protocol: GroupProtocol,
     pub(super) transaction_timeout: Duration,
 }
 
@@ -36,17 +37,39 @@ impl Settings {
             retry_backoff_ms,
             ..MembershipConfig::new("")
         });
-        Self { producer, consumer, transaction_timeout: Duration::from_secs(10) }
+        Self {
+            producer,
+            consumer,
+            protocol: GroupProtocol::Classic,
+            transaction_timeout: Duration::from_secs(10),
+        }
     }
 
     /// Applies the properties of producers and consumers.
     pub(super) fn apply(&mut self, properties: &Properties) -> Result<(), PropertyError> {
         properties.producer_only(&mut self.producer)?;
         properties.consumer(&mut self.consumer)?;
+        self.protocol = properties.group_protocol_or(self.protocol.clone())?;
         if let Some(ms) = properties.number("transaction.timeout.ms")? {
             self.transaction_timeout = Duration::from_millis(ms);
         }
         Ok(())
+    }
+
+    pub(super) fn share_consumer_of(&self, group: &str) -> ShareConsumerConfig {
+        let ConsumerConfig { client, fetching, group: member, .. } = &self.consumer;
+        let member = member.clone().unwrap_or_else(|| MembershipConfig::new(group));
+        ShareConsumerConfig {
+            client: client.clone(),
+            rack: member.rack,
+            max_poll_records: self.consumer.max_poll_records,
+            max_poll_interval: Duration::from_millis(member.max_poll_interval_ms),
+            min_bytes: fetching.min_bytes,
+            max_bytes: fetching.max_bytes,
+            max_wait: Duration::from_millis(fetching.max_wait_ms.try_into().unwrap_or(0)),
+            check_crcs: fetching.check_crcs,
+            ..ShareConsumerConfig::new("", group)
+        }
     }
 
     pub(super) fn consumer_of(&self, group: Option<&str>) -> ConsumerConfig {

@@ -1,6 +1,7 @@
 //! The client handle. It owns an event loop, a producer, an admin client and the tasks started
 //! from it.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -14,9 +15,9 @@ use super::builder::Settings;
 use crate::task::threads::{EventLoop, Job, run_on_new_thread};
 use crate::task::{Control, catch_panic};
 use crate::{
-    Admin, ClientBuilder, ClientConfig, Codec, Consumer, ConsumerConfig, Error, NewRecord,
-    ProduceError, Producer, ProducerConfig, RecordMetadata, Topic, TransactionConfig,
-    TransactionalProducer,
+    Admin, ClientBuilder, ClientConfig, Codec, Consumer, ConsumerConfig, Error, GroupProtocol,
+    NewRecord, ProduceError, Producer, ProducerConfig, RecordMetadata, ShareConsumer,
+    ShareConsumerConfig, Topic, TransactionConfig, TransactionalProducer,
 };
 
 /// An application's handle to an embedded engine or to any Kafka cluster.
@@ -32,6 +33,8 @@ pub struct WeakClient(Weak<Inner>);
 
 pub(super) struct Inner {
     pub(super) settings: Settings,
+    /// The topics that are known to delay deliveries.
+    pub(super) delayed_topics: Mutex<BTreeSet<String>>,
     has_threads: bool,
     parts: Mutex<Parts>,
     is_closed: watch::Sender<bool>,
@@ -105,6 +108,7 @@ impl Client {
     pub(super) fn new(settings: Settings, event_loop: Option<EventLoop>) -> Self {
         Self(Arc::new(Inner {
             settings,
+            delayed_topics: Mutex::default(),
             has_threads: event_loop.is_none(),
             parts: Mutex::new(Parts { event_loop, ..Parts::default() }),
             is_closed: watch::Sender::new(false),
@@ -209,7 +213,36 @@ impl Client {
     /// # Errors
     /// The client is closed.
     pub async fn consumer(&self, config: ConsumerConfig) -> Result<Consumer, Error> {
-        self.run(move || async move { Ok(Consumer::start(config)?) }).await
+        self.consumer_with_protocol(config, self.0.settings.protocol.clone()).await
+    }
+
+    /// Like [`consumer`](Self::consumer), with another protocol than the client's `group.protocol`.
+    ///
+    /// # Errors
+    /// The client is closed.
+    pub async fn consumer_with_protocol(
+        &self,
+        config: ConsumerConfig,
+        protocol: GroupProtocol,
+    ) -> Result<Consumer, Error> {
+        self.run(move || async move { Ok(Consumer::start_with_protocol(config, protocol)?) }).await
+    }
+
+    /// The settings for a [`share_consumer`](Self::share_consumer).
+    #[must_use]
+    pub fn share_consumer_config(&self, group: &str) -> ShareConsumerConfig {
+        self.0.settings.share_consumer_of(group)
+    }
+
+    /// Starts a share consumer that the caller polls and closes.
+    ///
+    /// # Errors
+    /// The client is closed.
+    pub async fn share_consumer(
+        &self,
+        config: ShareConsumerConfig,
+    ) -> Result<ShareConsumer, Error> {
+        self.run(move || async move { Ok(ShareConsumer::start(config)?) }).await
     }
 
     /// Starts a transactional producer that the caller closes.

@@ -92,6 +92,7 @@ impl Error {
             | Self::UnknownTopic(_)
             | Self::Encode(_)
             | Self::Record { .. }
+            | Self::Consume(ConsumerError::Group(ResponseError::GroupIdNotFound))
             | Self::Closed => false,
             Self::Panic(_) | Self::TableBehind { .. } | Self::Thread(_) => true,
             Self::Topic { cause, .. } => cause.error.is_retriable(),
@@ -137,6 +138,9 @@ fn is_transient(error: ResponseError) -> bool {
             E::UnknownServerError
                 | E::UnknownMemberId
                 | E::IllegalGeneration
+                | E::StaleMemberEpoch
+                | E::FencedMemberEpoch
+                | E::UnreleasedInstanceId
                 | E::RebalanceInProgress
                 | E::GroupIdNotFound
                 | E::ProducerFenced

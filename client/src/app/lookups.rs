@@ -7,9 +7,15 @@ use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::protocol::StrBytes;
 use ottla_wire::base::TopicId;
+use ottla_wire::messages::DescribeShareGroupOffsetsRequest;
+use ottla_wire::messages::describe_share_group_offsets_request::{
+    DescribeShareGroupOffsetsRequestGroup, DescribeShareGroupOffsetsRequestTopic,
+};
+use ottla_wire::messages::describe_share_group_offsets_response as share;
 use tokio::time::{Instant, sleep};
 
 use crate::admin::{NewTopic, OffsetSpec, Refusal};
+use crate::consumer::outputs::text;
 use crate::{Client, ClientError, Error, Offset, Producer, Route, TopicPartition};
 
 /// How often a topic is looked up before it counts as missing. Brokers learn of a new topic at
@@ -133,6 +139,33 @@ impl Client {
             }
             _ => self.await_topic(&name, false).await.map(drop),
         }
+    }
+
+    /// Looks up a share group's start offset and lag by partition; each is -1 if it is unknown.
+    pub(super) async fn share_offsets(
+        &self,
+        group: &str,
+        topic: &str,
+        partitions: &[TopicPartition],
+    ) -> Result<BTreeMap<i32, share::DescribeShareGroupOffsetsResponsePartition>, Error> {
+        let topic = DescribeShareGroupOffsetsRequestTopic::default()
+            .with_topic_name(text(topic).into())
+            .with_partitions(partitions.iter().map(|it| it.partition).collect());
+        let asked = DescribeShareGroupOffsetsRequestGroup::default()
+            .with_group_id(text(group).into())
+            .with_topics(Some(vec![topic]));
+        let request = DescribeShareGroupOffsetsRequest::default().with_groups(vec![asked]);
+        let (admin, route) = (self.admin().await?, Route::Coordinator(group.to_owned()));
+        let response = admin.request_with(
+            route,
+            1,
+            move |_| request.clone(),
+            |response| response.groups.first().map_or(0, |it| it.error_code),
+        );
+        let found = response.await?.groups.pop().ok_or(ClientError::NotKnown)?;
+        ClientError::check(found.error_code)?;
+        let found = found.topics.into_iter().flat_map(|topic| topic.partitions);
+        Ok(found.filter(|it| it.error_code == 0).map(|it| (it.partition_index, it)).collect())
     }
 
     /// Looks up the log start offset or the high watermark of each partition.

@@ -3,8 +3,10 @@
 mod builder;
 mod client;
 mod consume;
+mod delayed;
 mod error;
 mod lookups;
+mod queue_settings;
 mod send_all;
 mod table;
 mod topic;
@@ -16,5 +18,6 @@ pub use consume::{
     Record, RecordHandler,
 };
 pub use error::Error;
+pub use queue_settings::QueueSettings;
 pub use table::{Table, TableBuilder};
 pub use topic::Topic;

@@ -57,7 +57,7 @@ impl Consumer {
             && member.instance_id.is_some()
             && !member.member_id.is_empty()
         {
-            group::leave(&Cluster::new(self.client.clone()), id, &member).await;
+            group::leave(&Cluster::new(self.client.clone()), id, &member, self.is_classic).await;
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Commits and fetches offsets at the group coordinator.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::offset_commit_request::{
@@ -15,7 +17,9 @@ use kafka_protocol::messages::{
 use ottla_wire::base::{LeaderEpoch, Offset, TopicName, TopicPartition};
 
 use super::ConsumerError;
+use super::by_id::{self, CommitById, FetchById, TopicIds};
 use super::outputs::text;
+use super::shared::Shared;
 use crate::ClientError;
 use crate::cluster::{Cluster, Route};
 use crate::machine::fetcher::Position;
@@ -23,6 +27,8 @@ use crate::machine::membership::Identity;
 
 /// The last version of OffsetCommit and OffsetFetch that uses topic names rather than ids.
 const MAX_VERSION: i16 = 9;
+
+const UNKNOWN_TOPIC_ID: ClientError = ClientError::Refused(ResponseError::UnknownTopicId);
 
 /// An offset to commit for a partition, with its metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,48 +64,94 @@ impl From<OffsetAndMetadata> for Position {
 /// Offsets, by partition.
 pub type Offsets = BTreeMap<TopicPartition, OffsetAndMetadata>;
 
-/// Commits offsets in a single attempt.
-pub(super) async fn try_commit(
-    cluster: &Cluster,
-    group: &str,
-    identity: &Identity,
-    offsets: &Offsets,
-) -> Result<(), ClientError> {
-    if offsets.is_empty() {
-        return Ok(());
-    }
-    let route = Route::Coordinator(group.to_owned());
-    let timeout = cluster.config().request_timeout;
-    let build = |version| commit_request(version, group, identity, offsets);
-    let response = cluster.call(&route, MAX_VERSION, timeout, build).await;
-    let response = response.and_then(|response| first_error(&response).map_or(Ok(()), Err));
-    if let Err(error) = &response
-        && is_coordinator_error(error)
-    {
-        cluster.invalidate(&route);
-    }
-    response
+/// Commits for a member as it was when its offsets were read.
+pub(super) struct Committer {
+    pub(super) shared: Arc<Shared>,
+    pub(super) cluster: Rc<Cluster>,
+    pub(super) group: String,
+    pub(super) identity: Identity,
+    /// The topics that the offsets belong to. Others are committed by name.
+    pub(super) topic_ids: TopicIds,
 }
 
-/// Commits offsets, retrying retriable errors until `default.api.timeout.ms` expires.
-pub(super) async fn commit_with_retries(
-    cluster: &Cluster,
-    group: &str,
-    identity: &Identity,
-    offsets: &Offsets,
-) -> Result<(), ConsumerError> {
-    let attempts = async {
-        loop {
-            match try_commit(cluster, group, identity, offsets).await {
-                Err(error) if error.is_retriable() && !is_membership_error(&error) => {
-                    tokio::time::sleep(cluster.config().retry_backoff).await;
+impl Committer {
+    /// Commits offsets in a single attempt.
+    pub(super) async fn try_commit(&self, offsets: &Offsets) -> Result<(), ClientError> {
+        self.attempt(&self.identity, offsets).await
+    }
+
+    /// Commits offsets, retrying retriable errors until `default.api.timeout.ms` expires.
+    pub(super) async fn commit(&self, offsets: &Offsets) -> Result<(), ConsumerError> {
+        let config = self.cluster.config();
+        let attempts = async {
+            let mut identity = self.identity.clone();
+            while let Err(error) = self.attempt(&identity, offsets).await {
+                let is_stale = error == ClientError::Refused(ResponseError::StaleMemberEpoch);
+                if !is_stale && (!error.is_retriable() || is_membership_error(&error)) {
+                    return Err(error);
                 }
-                result => return result,
+                tokio::time::sleep(config.retry_backoff).await;
+                if is_stale {
+                    identity = self.current_identity(offsets).ok_or(error)?;
+                } else if error == UNKNOWN_TOPIC_ID && self.has_deleted_topic(offsets).await {
+                    return Err(error);
+                }
             }
+            Ok(())
+        };
+        let result = tokio::time::timeout(config.api_timeout, attempts).await;
+        Ok(result.unwrap_or(Err(ClientError::TimedOut))?)
+    }
+
+    /// The member's present identity, if it has owned these partitions all along. Otherwise a retry
+    /// in a newer epoch could overwrite the commit of another member.
+    fn current_identity(&self, offsets: &Offsets) -> Option<Identity> {
+        let state = self.shared.lock();
+        let mut since = offsets.keys().map(|partition| state.owned_since.get(partition));
+        let is_owner = since.all(|it| it.is_some_and(|epoch| *epoch <= self.identity.generation));
+        state.identity.clone().filter(|it| is_owner && it.generation >= 0 && !state.closed)
+    }
+
+    /// Tells a deleted topic from one that the coordinator has not heard of yet.
+    async fn has_deleted_topic(&self, offsets: &Offsets) -> bool {
+        let names = topic_names(offsets.keys());
+        _ = self.cluster.refresh(Some(&names), false).await;
+        let current = known_ids(&self.cluster, &names);
+        names.iter().any(|name| current.get(name) != self.topic_ids.get(name))
+    }
+
+    async fn attempt(&self, identity: &Identity, offsets: &Offsets) -> Result<(), ClientError> {
+        if offsets.is_empty() {
+            return Ok(());
         }
-    };
-    let result = tokio::time::timeout(cluster.config().api_timeout, attempts).await;
-    Ok(result.unwrap_or(Err(ClientError::TimedOut))?)
+        let route = Route::Coordinator(self.group.clone());
+        let timeout = self.cluster.config().request_timeout;
+        let call = async {
+            let connection = self.cluster.connection(&route).await?;
+            let version = connection.version::<OffsetCommitRequest>(MAX_VERSION)?;
+            let named = commit_request(version, &self.group, identity, offsets);
+            let by_id = connection.version::<CommitById>(by_id::VERSION).ok();
+            match by_id.and_then(|_| CommitById::of(&named, &self.topic_ids)) {
+                Some(request) => connection.call(by_id::VERSION, &request, timeout).await,
+                None => connection.call(version, &named, timeout).await,
+            }
+        };
+        let result = call.await.and_then(|response| first_error(&response).map_or(Ok(()), Err));
+        if result.as_ref().is_err_and(is_coordinator_error) {
+            self.cluster.invalidate(&route);
+        }
+        result
+    }
+}
+
+fn topic_names<'a>(partitions: impl Iterator<Item = &'a TopicPartition>) -> Vec<TopicName> {
+    Vec::from_iter(partitions.map(|it| it.topic.clone()).collect::<BTreeSet<_>>())
+}
+
+fn known_ids(cluster: &Cluster, names: &[TopicName]) -> TopicIds {
+    let metadata = cluster.metadata();
+    let ids = names.iter().filter_map(|name| Some((name.clone(), metadata.topic(name)?.id)));
+    ids.filter(|(_, id)| !id.is_nil()).collect()
 }
 
 /// Whether the error concerns the group membership rather than the commit itself.
@@ -173,12 +225,12 @@ pub(super) async fn committed(
     }
     let route = Route::Coordinator(group.to_owned());
     loop {
-        let timeout = cluster.config().request_timeout;
-        let build = |version| fetch_request(version, group, partitions);
-        let response = cluster.call(&route, MAX_VERSION, timeout, build).await;
-        match response.and_then(|response| parse_offsets(&response)) {
+        match fetch(cluster, group, partitions).await.and_then(|it| parse_offsets(&it)) {
             Ok(found) => return Ok(found),
             Err(error) if error.is_retriable() => {
+                if error == UNKNOWN_TOPIC_ID {
+                    _ = cluster.refresh(Some(&topic_names(partitions.iter())), false).await;
+                }
                 if is_coordinator_error(&error) {
                     cluster.invalidate(&route);
                 }
@@ -189,6 +241,34 @@ pub(super) async fn committed(
     }
 }
 
+/// Sends OffsetFetch, with topic ids if possible. The response has the topics' names.
+async fn fetch(
+    cluster: &Cluster,
+    group: &str,
+    partitions: &[TopicPartition],
+) -> Result<OffsetFetchResponse, ClientError> {
+    let timeout = cluster.config().request_timeout;
+    let connection = cluster.connection(&Route::Coordinator(group.to_owned())).await?;
+    let version = connection.version::<OffsetFetchRequest>(MAX_VERSION)?;
+    let (named, names) =
+        (fetch_request(version, group, partitions), topic_names(partitions.iter()));
+    let has_ids = connection.version::<FetchById>(by_id::VERSION).is_ok();
+    if has_ids && known_ids(cluster, &names).len() < names.len() {
+        cluster.refresh(Some(&names), false).await?;
+    }
+    let ids = known_ids(cluster, &names);
+    let Some(request) = FetchById::of(&named, &ids).filter(|_| has_ids) else {
+        return connection.call(version, &named, timeout).await;
+    };
+    let mut response = connection.call(by_id::VERSION, &request, timeout).await?;
+    let metadata = cluster.metadata();
+    for topic in response.groups.iter_mut().flat_map(|group| &mut group.topics) {
+        topic.name = text(metadata.name_of(topic.topic_id).ok_or(UNKNOWN_TOPIC_ID)?).into();
+    }
+    Ok(response)
+}
+
+/// The request names no member, so no change of the member epoch can make it stale.
 fn fetch_request(version: i16, group: &str, partitions: &[TopicPartition]) -> OffsetFetchRequest {
     let mut topics: BTreeMap<&TopicName, Vec<i32>> = BTreeMap::new();
     for partition in partitions {

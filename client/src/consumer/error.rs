@@ -37,6 +37,9 @@ impl fmt::Display for ConsumerError {
             Self::Fetch(error) => error.fmt(f),
             Self::Topic { topic, error } => write!(f, "topic {topic}: {}", reason(*error)),
             Self::NotAssigned(partition) => write!(f, "partition {partition} is not assigned"),
+            Self::Group(ResponseError::GroupIdNotFound) => {
+                f.write_str("group membership failed: the id belongs to a group of another type")
+            }
             Self::Group(error) => write!(f, "group membership failed: {}", reason(*error)),
             Self::NoGroup => f.write_str("consumer has no group.id"),
             Self::Client(error) => error.fmt(f),

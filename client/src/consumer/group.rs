@@ -7,16 +7,18 @@ use std::time::Duration;
 
 use actix::Context;
 use bytes::Bytes;
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::{
-    HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, SyncGroupRequest,
+    ConsumerGroupHeartbeatRequest, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
+    SyncGroupRequest,
 };
 use ottla_runtime::now;
 use ottla_wire::base::TopicName;
 
-use super::commit::{self, Offsets};
+use super::commit::{self, Committer, Offsets};
 use super::listener::{Rebalance, RebalanceListener};
 use super::messages::Completion;
 use super::outputs::text;
@@ -25,7 +27,8 @@ use crate::ClientError;
 use crate::cluster::{Cluster, Lane, Route};
 use crate::machine::assignor::protocol::PROTOCOL_TYPE;
 use crate::machine::membership::{
-    AutoCommit, Identity, Membership, MembershipConfig, Output, Outputs, Partitions,
+    AutoCommit, Identity, LEAVE_EPOCH, Membership, MembershipConfig, Output, Outputs, Partitions,
+    STATIC_LEAVE_EPOCH,
 };
 
 /// The time added to the rebalance timeout to get the timeout of a JoinGroup request.
@@ -38,6 +41,8 @@ pub(super) enum SubscribedTopics {
     Names(BTreeSet<TopicName>),
     /// All topics that match this predicate, as they are created and deleted.
     Pattern(Arc<dyn Fn(&str) -> bool + Send + Sync>),
+    /// The topics that the coordinator finds to match this regular expression.
+    Regex(String),
 }
 
 /// A consumer's group state.
@@ -96,6 +101,14 @@ impl ConsumerActor {
         match &wanted {
             SubscribedTopics::Names(names) => group.membership.subscribe(names.clone()),
             SubscribedTopics::Pattern(_) => self.metadata.all = true,
+            SubscribedTopics::Regex(_) => group.membership.subscribe(BTreeSet::new()),
+        }
+        if !group.membership.is_classic() {
+            let regex =
+                if let SubscribedTopics::Regex(regex) = &wanted { regex.as_str() } else { "" };
+            group.membership.subscribe_regex(regex);
+            // This creates missing topics, as the lookup by the leader of a classic group does.
+            self.metadata.topics.extend(group.membership.topics().iter().cloned());
         }
         group.wanted = wanted;
         self.match_topics(false);
@@ -121,6 +134,15 @@ impl ConsumerActor {
             }
         }
         group.membership.on_metadata(&metadata);
+    }
+
+    /// Asks for the names of the topics that the coordinator has assigned by id.
+    pub(super) fn look_up_assigned_topics(&mut self) {
+        let Some(group) = &mut self.group else { return };
+        if group.membership.lacks_topic_names() && !self.metadata.in_flight {
+            self.metadata.all |= !matches!(group.wanted, SubscribedTopics::Names(_));
+            self.metadata.topics.extend(group.membership.topics().iter().cloned());
+        }
     }
 
     pub(super) fn poll_group(&mut self, outputs: &mut Outputs) {
@@ -157,6 +179,9 @@ impl ConsumerActor {
                     self.sync(id, assignor, assignments, ctx);
                 }
                 Output::Heartbeat => self.heartbeat(ctx),
+                Output::ConsumerHeartbeat { id, request } => {
+                    self.consumer_heartbeat(id, *request, ctx)
+                }
                 Output::Leave(identity) => self.leave(identity),
                 Output::CoordinatorLost => {
                     if let Some(group) = &self.group {
@@ -171,7 +196,7 @@ impl ConsumerActor {
     }
 
     fn revoke_partitions(&mut self, partitions: Partitions, lost: bool, ctx: &mut Context<Self>) {
-        let Some(rebalance) = self.rebalance() else { return };
+        let Some(rebalance) = self.committer().map(Rebalance) else { return };
         let Some(group) = &mut self.group else { return };
         let offsets = {
             let mut state = self.hold.0.lock();
@@ -184,10 +209,8 @@ impl ConsumerActor {
         // Limit the commit before the revocation to `max.poll.interval.ms`, because a rebalancing
         // group waits no longer than that for this member.
         let limit = Duration::from_millis(group.membership.config().max_poll_interval_ms);
-        self.spawn_request(ctx, async move |cluster| {
-            let (id, identity) = (&rebalance.group, &rebalance.identity);
-            let commits = commit::commit_with_retries(&cluster, id, identity, &offsets);
-            let committed = tokio::time::timeout(limit, commits).await;
+        self.spawn_request(ctx, async move |_| {
+            let committed = tokio::time::timeout(limit, rebalance.commit(&offsets)).await;
             if let Ok(Err(error)) = committed {
                 tracing::warn!(%error, "offset commit before rebalance failed");
             }
@@ -208,16 +231,19 @@ impl ConsumerActor {
             let kept = kept.cloned().collect();
             state.fetcher.assign(&kept, true);
         }
+        state.owned_since.retain(|partition, _| !partitions.contains(partition));
         group.membership.on_revoked(outputs);
         state.changing_assignment = group.membership.is_changing_assignment();
     }
 
     fn assign_partitions(&mut self, all: &Partitions, added: Partitions, ctx: &mut Context<Self>) {
-        let Some(rebalance) = self.rebalance() else { return };
+        let Some(rebalance) = self.committer().map(Rebalance) else { return };
         let Some(group) = &mut self.group else { return };
         {
             let mut state = self.hold.0.lock();
             state.changing_assignment = true;
+            let generation = rebalance.identity().generation;
+            state.owned_since.extend(added.iter().map(|it| (it.clone(), generation)));
             if !state.manual {
                 state.fetcher.assign(all, true);
             }
@@ -237,10 +263,10 @@ impl ConsumerActor {
         self.hold.0.lock().changing_assignment = group.membership.is_changing_assignment();
     }
 
-    /// The context that is passed to the rebalance listener.
-    pub(super) fn rebalance(&self) -> Option<Rebalance> {
+    pub(super) fn committer(&self) -> Option<Committer> {
         let group = self.group.as_ref()?;
-        Some(Rebalance {
+        Some(Committer {
+            topic_ids: self.hold.0.lock().fetcher.topic_ids(),
             shared: Arc::clone(&self.hold.0),
             cluster: Rc::clone(&self.cluster),
             group: group.id(),
@@ -302,10 +328,40 @@ impl ConsumerActor {
         });
     }
 
+    fn consumer_heartbeat(
+        &mut self,
+        id: u64,
+        request: ConsumerGroupHeartbeatRequest,
+        ctx: &mut Context<Self>,
+    ) {
+        self.spawn_request(ctx, async move |cluster| {
+            let group = request.group_id.to_string();
+            let route = Route::Coordinator(group.clone());
+            let response = match cluster.call_within(&route, 1..=1, |_| request).await {
+                Ok(response) => match ResponseError::try_from_code(response.error_code) {
+                    None => Ok(response),
+                    Some(error) => {
+                        if let Some(reason) =
+                            response.error_message.filter(|_| !error.is_retriable())
+                        {
+                            tracing::warn!(group, %reason, "the coordinator refused a heartbeat");
+                        }
+                        Err(error)
+                    }
+                },
+                Err(ClientError::Refused(error)) => Err(error),
+                Err(error) if error.is_retriable() => Err(ResponseError::NetworkException),
+                Err(_) => Err(ResponseError::UnsupportedVersion),
+            };
+            Completion::ConsumerHeartbeat { id, response }
+        });
+    }
+
     fn leave(&mut self, identity: Identity) {
         let Some(group) = &self.group else { return };
+        let is_classic = group.membership.is_classic();
         let (cluster, group) = (Rc::clone(&self.cluster), group.id());
-        actix_rt::spawn(async move { leave(&cluster, &group, &identity).await });
+        actix_rt::spawn(async move { leave(&cluster, &group, &identity, is_classic).await });
     }
 
     /// Refreshes the topics' metadata, so that the group leader does not assign deleted partitions.
@@ -345,10 +401,9 @@ impl ConsumerActor {
             state.fetcher.processed()
         };
         let Some(due) = auto.due(now(), done) else { return };
-        let (id, offsets) = (group.id(), offsets(due));
-        self.spawn_request(ctx, async move |cluster| {
-            let result = commit::try_commit(&cluster, &id, &identity, &offsets).await;
-            Completion::AutoCommitted(result)
+        let Some(committer) = self.committer() else { return };
+        self.spawn_request(ctx, async move |_| {
+            Completion::AutoCommitted(committer.try_commit(&offsets(due)).await)
         });
     }
 
@@ -367,8 +422,8 @@ pub(super) fn offsets(
     positions.into_iter().map(|(partition, position)| (partition, position.into())).collect()
 }
 
-/// Sends LeaveGroup. If that fails, the member is removed when its session times out.
-pub(super) async fn leave(cluster: &Cluster, group: &str, identity: &Identity) {
+/// Leaves the group. If that fails, the member is removed when its session times out.
+pub(super) async fn leave(cluster: &Cluster, group: &str, identity: &Identity, is_classic: bool) {
     let route = Route::Coordinator(group.to_owned());
     let build = |version: i16| {
         let request = LeaveGroupRequest::default().with_group_id(text(group).into());
@@ -382,12 +437,23 @@ pub(super) async fn leave(cluster: &Cluster, group: &str, identity: &Identity) {
             .with_reason(reason);
         request.with_members(vec![member])
     };
+    let last_heartbeat = |_| {
+        let epoch = if identity.instance_id.is_some() { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH };
+        ConsumerGroupHeartbeatRequest::default()
+            .with_group_id(text(group).into())
+            .with_member_id(text(&identity.member_id))
+            .with_member_epoch(epoch)
+            .with_instance_id(identity.instance_id.as_deref().map(text))
+    };
     let timeout = cluster.config().request_timeout;
     // The second attempt is for a coordinator that has moved since the last heartbeat.
     for _ in 0..2 {
-        let response = cluster.call(&route, i16::MAX, timeout, build).await;
-        let Err(error) = response.and_then(|it| ClientError::check(it.error_code)) else { return };
-        tracing::debug!(%error, "LeaveGroup request failed");
+        let code = match is_classic {
+            true => cluster.call(&route, i16::MAX, timeout, build).await.map(|it| it.error_code),
+            false => cluster.call(&route, 1, timeout, last_heartbeat).await.map(|it| it.error_code),
+        };
+        let Err(error) = code.and_then(ClientError::check) else { return };
+        tracing::debug!(%error, "cannot leave the group");
         if !commit::is_coordinator_error(&error) {
             return;
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
 
+use kafka_protocol::error::ResponseError;
 use ottla_runtime::tell;
 use ottla_wire::base::{TopicName, TopicPartition};
 use tokio::sync::oneshot;
@@ -62,6 +63,27 @@ impl Consumer {
         self.subscribe_to(SubscribedTopics::Pattern(Arc::new(matches)), Some(Box::new(listener)))
     }
 
+    /// Subscribes to the topics whose whole name matches a regular expression in RE2 syntax. The
+    /// coordinator evaluates it, so a poll reports an invalid one.
+    ///
+    /// # Errors
+    /// The consumer has no group, or uses the classic protocol (`UNSUPPORTED_VERSION`).
+    pub fn subscribe_regex(&self, regex: &str) -> Result<(), ConsumerError> {
+        self.subscribe_to(SubscribedTopics::Regex(regex.to_owned()), None)
+    }
+
+    /// Like [`subscribe_regex`](Self::subscribe_regex), with a rebalance listener.
+    ///
+    /// # Errors
+    /// As [`subscribe_regex`](Self::subscribe_regex).
+    pub fn subscribe_regex_with(
+        &self,
+        regex: &str,
+        listener: impl RebalanceListener + 'static,
+    ) -> Result<(), ConsumerError> {
+        self.subscribe_to(SubscribedTopics::Regex(regex.to_owned()), Some(Box::new(listener)))
+    }
+
     fn subscribe_to(
         &self,
         wanted: SubscribedTopics,
@@ -70,13 +92,16 @@ impl Consumer {
         if self.group.is_none() {
             return Err(ConsumerError::NoGroup);
         }
+        if self.is_classic && matches!(wanted, SubscribedTopics::Regex(_)) {
+            return Err(ConsumerError::Group(ResponseError::UnsupportedVersion));
+        }
         self.change(|state| {
             if std::mem::take(&mut state.manual) {
                 state.fetcher.assign(&BTreeSet::new(), true);
             }
             state.subscription = match &wanted {
                 SubscribedTopics::Names(names) => names.clone(),
-                SubscribedTopics::Pattern(_) => BTreeSet::new(),
+                SubscribedTopics::Pattern(_) | SubscribedTopics::Regex(_) => BTreeSet::new(),
             };
             state.new_subscription = Some(wanted);
             state.listener = Some(listener);
@@ -99,13 +124,14 @@ impl Consumer {
         }
     }
 
-    /// The subscribed topics. With a pattern, these are the topics that currently match.
+    /// The subscribed topics. With a pattern, these are the topics that currently match; with a
+    /// regular expression there are none.
     #[must_use]
     pub fn subscription(&self) -> BTreeSet<TopicName> {
         self.shared.lock().subscription.clone()
     }
 
-    /// Triggers a rebalance of the group.
+    /// Triggers a rebalance of a classic group.
     pub fn enforce_rebalance(&self) {
         self.change(|state| state.rejoin = true);
     }

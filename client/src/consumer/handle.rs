@@ -20,7 +20,7 @@ use super::{ConsumerActor, ConsumerConfig, ConsumerError};
 use crate::cluster::Cluster;
 use crate::machine::Fetcher;
 use crate::machine::fetcher::{ConsumerRecord, FetchError, IsolationLevel, Position, SeekTo};
-use crate::{ClientConfig, ClientError, PartitionAssignor};
+use crate::{ClientConfig, ClientError, GroupProtocol, PartitionAssignor};
 
 /// The maximum number of offset and metadata lookups that a consumer has in flight for the
 /// application. Further callers wait.
@@ -39,6 +39,7 @@ pub struct Consumer {
     pub(super) max_poll_records: usize,
     isolation: IsolationLevel,
     pub(super) group: Option<String>,
+    pub(super) is_classic: bool,
     pub(super) client: ClientConfig,
 }
 
@@ -49,7 +50,18 @@ impl Consumer {
     /// # Errors
     /// No bootstrap address is valid.
     pub fn start(config: ConsumerConfig) -> Result<Self, ClientError> {
-        Self::start_with(config, None)
+        Self::start_with_protocol(config, GroupProtocol::Classic)
+    }
+
+    /// Like [`start`](Self::start), with a choice of the group protocol.
+    ///
+    /// # Errors
+    /// No bootstrap address is valid.
+    pub fn start_with_protocol(
+        config: ConsumerConfig,
+        protocol: GroupProtocol,
+    ) -> Result<Self, ClientError> {
+        Self::start_with(config, protocol, None)
     }
 
     /// Like [`start`](Self::start), with an assignor that replaces the configured ones.
@@ -60,11 +72,12 @@ impl Consumer {
         config: ConsumerConfig,
         assignor: Arc<dyn PartitionAssignor>,
     ) -> Result<Self, ClientError> {
-        Self::start_with(config, Some(assignor))
+        Self::start_with(config, GroupProtocol::Classic, Some(assignor))
     }
 
     pub(crate) fn start_with(
         config: ConsumerConfig,
+        protocol: GroupProtocol,
         assignor: Option<Arc<dyn PartitionAssignor>>,
     ) -> Result<Self, ClientError> {
         if config.client.endpoints().next().is_none() {
@@ -77,6 +90,10 @@ impl Consumer {
         if let (Some(group), Some(assignor)) = (&mut group, assignor) {
             group.membership.use_assignor(assignor);
         }
+        let is_classic = protocol == GroupProtocol::Classic;
+        if let Some(group) = group.as_mut().filter(|_| !is_classic) {
+            group.membership.use_protocol(protocol, config.client.new_member_id());
+        }
         let shared = Shared::new(Fetcher::new(config.fetching));
         let name = format!("consumer {}", config.client.client_id);
         let cluster = Cluster::new(config.client.clone());
@@ -88,6 +105,7 @@ impl Consumer {
             max_poll_records: config.max_poll_records.max(1),
             isolation,
             group: group_id,
+            is_classic,
             client: config.client,
         })
     }

@@ -10,7 +10,7 @@ use kafka_protocol::messages::FetchResponse;
 use ottla_runtime::{monotonic_ms, now};
 use ottla_wire::base::{BrokerId, LeaderEpoch, TopicName, TopicPartition};
 
-use super::commit::{self, Offsets};
+use super::commit::Offsets;
 use super::group::{self, Group};
 use super::listener::Rebalance;
 use super::messages::{Answered, Commit, Completion, End, RunLookup, StateChanged, Stop};
@@ -46,19 +46,18 @@ impl Handler<Commit> for ConsumerActor {
     type Result = ();
 
     fn handle(&mut self, commit: Commit, ctx: &mut Context<Self>) {
-        let Some(rebalance) = self.rebalance() else {
+        let Some(committer) = self.committer() else {
             return (commit.done)(Err(ConsumerError::NoGroup));
         };
         let offsets = commit.offsets.unwrap_or_else(|| {
             let state = self.hold.0.lock();
             group::offsets(state.fetcher.positions())
         });
-        self.spawn_request(ctx, async move |cluster| {
-            let (group, identity) = (&rebalance.group, &rebalance.identity);
+        self.spawn_request(ctx, async move |_| {
             let result = if commit.retry {
-                commit::commit_with_retries(&cluster, group, identity, &offsets).await
+                committer.commit(&offsets).await
             } else {
-                commit::try_commit(&cluster, group, identity, &offsets).await.map_err(Into::into)
+                committer.try_commit(&offsets).await.map_err(Into::into)
             };
             Completion::CommitDone { result, done: commit.done }
         });
@@ -77,7 +76,7 @@ impl Handler<End> for ConsumerActor {
     type Result = ();
 
     fn handle(&mut self, End(done): End, ctx: &mut Context<Self>) {
-        let (cluster, rebalance) = (Rc::clone(&self.cluster), self.rebalance());
+        let (cluster, rebalance) = (Rc::clone(&self.cluster), self.committer().map(Rebalance));
         let (group, shared) = (self.group.take(), Arc::clone(&self.hold.0));
         let offsets = match &*shared.lock() {
             state if state.is_transactional => Offsets::new(),
@@ -115,9 +114,9 @@ async fn commit_and_leave(
     rebalance: &Rebalance,
     offsets: Offsets,
 ) {
-    let (id, identity) = (&rebalance.group, &rebalance.identity);
+    let (id, identity) = (&rebalance.0.group, rebalance.identity());
     if group.auto_commit.is_some() {
-        let committed = commit::commit_with_retries(cluster, id, identity, &offsets).await;
+        let committed = rebalance.commit(&offsets).await;
         if let Err(error) = committed {
             tracing::warn!(%error, "offset commit on close failed");
         }
@@ -133,7 +132,7 @@ async fn commit_and_leave(
     group.membership.leave(&mut outputs);
     for output in outputs {
         if let membership::Output::Leave(identity) = output {
-            group::leave(cluster, id, &identity).await;
+            group::leave(cluster, id, &identity, group.membership.is_classic()).await;
         }
     }
 }
@@ -208,6 +207,10 @@ impl ConsumerActor {
             }
             Completion::Heartbeat { generation, response } => {
                 membership.on_heartbeat(tick, generation, response.ok(), outputs);
+            }
+            Completion::ConsumerHeartbeat { id, response } => {
+                membership.on_consumer_heartbeat(tick, id, response, outputs);
+                membership.on_metadata(&self.cluster.metadata());
             }
             Completion::GroupDescribed(failed) => {
                 membership.on_topics(&self.cluster.metadata(), outputs);

@@ -1,16 +1,12 @@
 //! The rebalance listener.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
-use std::sync::Arc;
 
 use futures_util::future::{LocalBoxFuture, ready};
 use ottla_wire::base::{Offset, TopicPartition};
 
 use super::ConsumerError;
-use super::commit::{self, OffsetAndMetadata};
-use super::shared::Shared;
-use crate::cluster::Cluster;
+use super::commit::{Committer, OffsetAndMetadata};
 use crate::machine::fetcher::{Position, SeekTo};
 use crate::machine::membership::{Identity, Partitions};
 
@@ -51,24 +47,19 @@ pub trait RebalanceListener: Send {
 }
 
 /// The operations available to a listener during a rebalance.
-pub struct Rebalance {
-    pub(super) shared: Arc<Shared>,
-    pub(super) cluster: Rc<Cluster>,
-    pub(super) group: String,
-    pub(super) identity: Identity,
-}
+pub struct Rebalance(pub(super) Committer);
 
 impl Rebalance {
     /// The member's identity in the generation of this rebalance.
     #[must_use]
     pub fn identity(&self) -> &Identity {
-        &self.identity
+        &self.0.identity
     }
 
     /// The offset of the next record that a poll would return, if known.
     #[must_use]
     pub fn position(&self, partition: &TopicPartition) -> Option<Offset> {
-        self.shared.lock().fetcher.position(partition).map(|position| position.offset)
+        self.0.shared.lock().fetcher.position(partition).map(|position| position.offset)
     }
 
     /// Sets the position of a partition to this offset.
@@ -76,7 +67,7 @@ impl Rebalance {
     /// # Errors
     /// The partition is not assigned.
     pub fn seek(&self, partition: &TopicPartition, to: Offset) -> Result<(), ConsumerError> {
-        let moved = self.shared.lock().fetcher.seek(partition, Position::at(to));
+        let moved = self.0.shared.lock().fetcher.seek(partition, Position::at(to));
         if moved { Ok(()) } else { Err(ConsumerError::NotAssigned(partition.clone())) }
     }
 
@@ -85,7 +76,7 @@ impl Rebalance {
     /// # Errors
     /// The partition is not assigned.
     pub fn seek_to(&self, partition: &TopicPartition, to: SeekTo) -> Result<(), ConsumerError> {
-        let moved = self.shared.lock().fetcher.seek_to(partition, to);
+        let moved = self.0.shared.lock().fetcher.seek_to(partition, to);
         if moved { Ok(()) } else { Err(ConsumerError::NotAssigned(partition.clone())) }
     }
 
@@ -94,7 +85,7 @@ impl Rebalance {
     /// # Errors
     /// The commit failed, or did not succeed within `default.api.timeout.ms`.
     pub async fn commit_positions(&self, partitions: &Partitions) -> Result<(), ConsumerError> {
-        let mut positions = self.shared.lock().fetcher.positions();
+        let mut positions = self.0.shared.lock().fetcher.positions();
         positions.retain(|partition, _| partitions.contains(partition));
         let offsets = positions.into_iter().map(|(partition, at)| (partition, at.into()));
         self.commit(&offsets.collect()).await
@@ -108,7 +99,7 @@ impl Rebalance {
         &self,
         offsets: &BTreeMap<TopicPartition, OffsetAndMetadata>,
     ) -> Result<(), ConsumerError> {
-        commit::commit_with_retries(&self.cluster, &self.group, &self.identity, offsets).await
+        self.0.commit(offsets).await
     }
 }
 
@@ -118,6 +109,8 @@ mod tests {
 
     use super::*;
     use crate::ClientError;
+    use crate::cluster::Cluster;
+    use crate::consumer::shared::Shared;
     use crate::machine::Fetcher;
     use crate::machine::fetcher::FetcherConfig;
     use crate::mock_broker::MockBroker;
@@ -127,12 +120,13 @@ mod tests {
         tokio::time::pause();
         let config = MockBroker::new().config();
         let limit = config.api_timeout;
-        let rebalance = Rebalance {
+        let rebalance = Rebalance(Committer {
+            topic_ids: BTreeMap::new(),
             shared: Shared::new(Fetcher::new(FetcherConfig::default())),
             cluster: Cluster::new(config),
             group: "billing".to_owned(),
             identity: Identity { generation: 1, member_id: "m".to_owned(), instance_id: None },
-        };
+        });
         let offsets = [(TopicPartition::new("t", 0), OffsetAndMetadata::at(Offset(1)))].into();
         let commit = rebalance.commit(&offsets);
         let result = tokio::time::timeout(limit + Duration::from_secs(1), commit).await;

@@ -4,9 +4,10 @@ use std::rc::Rc;
 
 use actix::Message;
 use futures_util::future::LocalBoxFuture;
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{
-    FetchResponse, JoinGroupResponse, ListOffsetsResponse, OffsetForLeaderEpochResponse,
-    SyncGroupResponse,
+    ConsumerGroupHeartbeatResponse, FetchResponse, JoinGroupResponse, ListOffsetsResponse,
+    OffsetForLeaderEpochResponse, SyncGroupResponse,
 };
 use ottla_wire::base::TopicName;
 use tokio::sync::oneshot;
@@ -99,6 +100,10 @@ pub(super) enum Completion {
     Heartbeat {
         generation: i32,
         response: Result<i16, ClientError>,
+    },
+    ConsumerHeartbeat {
+        id: u64,
+        response: Result<ConsumerGroupHeartbeatResponse, ResponseError>,
     },
     /// The group leader's metadata refresh is done. Holds the topics that could not be described.
     GroupDescribed(Vec<(TopicName, i16)>),

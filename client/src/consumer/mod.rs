@@ -2,6 +2,7 @@
 //! broker requests that this state needs, such as fetches, commits and heartbeats.
 
 mod batches;
+mod by_id;
 mod commit;
 mod config;
 mod error;
@@ -96,6 +97,7 @@ impl ConsumerActor {
         self.take_subscription(&mut group_outputs);
         self.poll_group(&mut group_outputs);
         self.apply_group_outputs(group_outputs, ctx);
+        self.look_up_assigned_topics();
         self.commit_if_due(ctx);
         let tick = now();
         let next = {

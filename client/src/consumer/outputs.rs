@@ -45,7 +45,7 @@ impl ConsumerActor {
 
     /// Fetches the group's committed offsets. Without a group, there are none.
     fn committed(&mut self, id: u64, partitions: Vec<TopicPartition>, ctx: &mut Context<Self>) {
-        let group = self.rebalance().map(|rebalance| rebalance.group);
+        let group = self.group.as_ref().map(|group| group.membership.config().group.clone());
         let shared = Arc::clone(&self.hold.0);
         self.spawn_request(ctx, async move |cluster| {
             let response = match group {
@@ -188,6 +188,6 @@ pub(crate) fn list_offsets(
         .with_topics(topics.collect())
 }
 
-pub(super) fn text(text: &str) -> StrBytes {
+pub(crate) fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }

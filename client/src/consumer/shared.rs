@@ -5,11 +5,11 @@
 //! So a cancelled poll has taken no records, and no record fetched before a seek is returned after
 //! that seek. The actor watches the state and sends the broker requests that it needs.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ottla_runtime::monotonic_ms;
-use ottla_wire::base::TopicName;
+use ottla_wire::base::{TopicName, TopicPartition};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
@@ -50,6 +50,8 @@ pub(super) struct State {
     pub(super) subscription: BTreeSet<TopicName>,
     /// The consumer's identity in its group.
     pub(super) identity: Option<Identity>,
+    /// The generation in which the member took each of its partitions.
+    pub(super) owned_since: BTreeMap<TopicPartition, i32>,
     /// The cluster's id, once committed offsets have been fetched.
     pub(super) cluster_id: Option<String>,
     /// Whether the actor has stopped.
@@ -99,6 +101,7 @@ impl Shared {
             rejoin: false,
             subscription: BTreeSet::new(),
             identity: None,
+            owned_since: BTreeMap::new(),
             cluster_id: None,
             closed: false,
             batch_reader: None,

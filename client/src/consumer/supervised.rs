@@ -6,8 +6,9 @@ use ottla_runtime::tell;
 use ottla_wire::base::{Offset, TopicPartition};
 use tokio::sync::oneshot;
 
+use super::commit::Committer;
 use super::messages::End;
-use super::{Consumer, ConsumerError, Offsets, commit, group};
+use super::{Consumer, ConsumerError, Offsets, group};
 use crate::cluster::Cluster;
 use crate::{ConsumerRecord, Identity, Position, SeekTo};
 
@@ -50,8 +51,10 @@ impl Consumer {
     #[doc(hidden)]
     pub async fn commit_as(&self, member: Identity, offsets: Offsets) -> Result<(), ConsumerError> {
         let group = self.group.clone().ok_or(ConsumerError::NoGroup)?;
+        let (shared, topic_ids) = (self.shared.clone(), self.shared.lock().fetcher.topic_ids());
         self.run_lookup(async move |cluster| {
-            Ok(commit::commit_with_retries(&cluster, &group, &member, &offsets).await)
+            let committer = Committer { shared, cluster, group, identity: member, topic_ids };
+            Ok(committer.commit(&offsets).await)
         })
         .await?
     }
@@ -64,9 +67,9 @@ impl Consumer {
         tell(&*self.actor, End(sender));
         if done.await.is_err()
             && let (Some(id), Some(member)) = (&self.group, self.group_metadata())
-            && member.instance_id.is_none()
+            && (member.instance_id.is_none() || !self.is_classic)
         {
-            group::leave(&Cluster::new(self.client.clone()), id, &member).await;
+            group::leave(&Cluster::new(self.client.clone()), id, &member, self.is_classic).await;
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Ties a committed offset to the id of its topic, through the offset's metadata.
 //!
-//! A commit names only the topic. One for records of a deleted topic therefore counts for a new
-//! topic of that name, whose first records the group would then skip. The tag includes the cluster
-//! id, because mirroring tools copy the metadata to offsets that are valid in another cluster.
+//! A commit in a transaction or to an older broker names only the topic. One for records of a
+//! deleted topic then counts for a new topic of that name, whose first records the group would
+//! skip. The tag includes the cluster id, because mirroring tools copy the metadata to offsets that
+//! are valid in another cluster.
 
 use std::collections::BTreeSet;
 

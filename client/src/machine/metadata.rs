@@ -183,7 +183,6 @@ impl Metadata {
 
     /// The name of the topic with this id.
     #[must_use]
-    #[cfg(test)]
     pub(crate) fn name_of(&self, id: TopicId) -> Option<&TopicName> {
         self.names.get(&id)
     }
@@ -217,6 +216,20 @@ impl Metadata {
     pub(crate) fn controller(&self) -> Option<BrokerId> {
         self.controller
     }
+}
+
+/// Groups sorted partitions by their topic id.
+pub(crate) fn by_topic<'a>(
+    partitions: impl Iterator<Item = &'a (TopicId, i32)>,
+) -> Vec<(TopicId, Vec<i32>)> {
+    let mut topics: Vec<(TopicId, Vec<i32>)> = Vec::new();
+    for &(id, index) in partitions {
+        match topics.last_mut() {
+            Some((last, indexes)) if *last == id => indexes.push(index),
+            _ => topics.push((id, vec![index])),
+        }
+    }
+    topics
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! results. `Fetcher` is the fetch side of a consumer: it turns positions into requests, and
 //! responses into records. `Membership` runs the group protocol. [`assignor`] assigns partitions
 //! to group members as Kafka's assignors do. `Metadata` caches the partition leaders.
-//! [`transactor`] runs a producer's transactions.
+//! [`transactor`] runs a producer's transactions, and `ShareFetcher` a share consumer's sessions.
 #![deny(clippy::indexing_slicing)]
 
 pub mod accumulator;
@@ -15,11 +15,12 @@ mod metadata;
 mod murmur2;
 mod partitioner;
 mod random;
+pub(crate) mod share;
 pub mod transactor;
 
 pub(crate) use accumulator::Accumulator;
 pub(crate) use fetcher::Fetcher;
-pub(crate) use metadata::{Endpoint, LeaderHint, Metadata};
+pub(crate) use metadata::{Endpoint, LeaderHint, Metadata, by_topic};
 pub(crate) use murmur2::murmur2;
 pub(crate) use partitioner::Partitioner;
 pub use partitioner::{Strategy, partition_for_key};

@@ -8,9 +8,13 @@ use super::{Properties, PropertyError};
 use crate::machine::Strategy;
 use crate::machine::assignor::Assignor;
 use crate::{
-    Acks, ClientConfig, ConsumerConfig, IsolationLevel, MembershipConfig, ProducerConfig,
-    ResetPolicy, Tcp,
+    Acks, ClientConfig, ConsumerConfig, GroupProtocol, IsolationLevel, MembershipConfig,
+    ProducerConfig, ResetPolicy, ShareConsumerConfig, Tcp,
 };
+
+/// The properties that the broker's settings replace in every protocol but the classic one.
+const CLASSIC_ONLY: [&str; 3] =
+    ["session.timeout.ms", "heartbeat.interval.ms", "partition.assignment.strategy"];
 
 impl Properties {
     /// Applies the settings common to all clients. The caller handles `bootstrap.servers`.
@@ -127,6 +131,64 @@ impl Properties {
             self.membership(group)?;
         }
         self.check_resolved().map_err(|error| self.with_origin(&error))
+    }
+
+    /// Reads `group.protocol` and `group.remote.assignor`. Call it after [`Self::consumer`].
+    ///
+    /// # Errors
+    /// Fails if the protocol is unknown.
+    pub fn group_protocol(&self) -> Result<GroupProtocol, PropertyError> {
+        self.group_protocol_or(GroupProtocol::Classic)
+    }
+
+    pub(crate) fn group_protocol_or(
+        &self,
+        default: GroupProtocol,
+    ) -> Result<GroupProtocol, PropertyError> {
+        let protocol = match self.choice("group.protocol", "classic", "consumer")? {
+            Some(false) => GroupProtocol::Classic,
+            Some(true) => GroupProtocol::Consumer,
+            None => default,
+        };
+        if protocol == GroupProtocol::Classic {
+            return Ok(protocol);
+        }
+        self.mark_classic_unused();
+        let assignor = self.get("group.remote.assignor").filter(|name| !name.is_empty());
+        Ok(assignor.map_or(protocol, |name| GroupProtocol::ConsumerWithAssignor(name.to_owned())))
+    }
+
+    pub(crate) fn mark_classic_unused(&self) {
+        self.used.borrow_mut().retain(|key| !CLASSIC_ONLY.contains(&key.as_str()));
+    }
+
+    /// Applies the settings that only share consumers have. The caller handles `group.id`.
+    ///
+    /// # Errors
+    /// Fails if a value is invalid.
+    pub fn share_consumer(&self, config: &mut ShareConsumerConfig) -> Result<(), PropertyError> {
+        self.read_into("fetch.min.bytes", &mut config.min_bytes)?;
+        self.read_into("fetch.max.bytes", &mut config.max_bytes)?;
+        self.millis("fetch.max.wait.ms", &mut config.max_wait)?;
+        self.read_into("max.poll.records", &mut config.max_poll_records)?;
+        self.millis("max.poll.interval.ms", &mut config.max_poll_interval)?;
+        config.check_crcs = self.flag("check.crcs")?.unwrap_or(config.check_crcs);
+        config.rack = self.get("client.rack").map(str::to_owned).or(config.rack.take());
+        let limited = self.choice("share.acquire.mode", "batch_optimized", "record_limit")?;
+        config.record_limit = limited.unwrap_or(config.record_limit);
+        let implicit = self.choice("share.acknowledgement.mode", "explicit", "implicit")?;
+        config.implicit_acknowledgement = implicit.unwrap_or(config.implicit_acknowledgement);
+        self.check_resolved().map_err(|error| self.with_origin(&error))
+    }
+
+    /// Returns whether a property with two possible values has the second.
+    fn choice(&self, key: &str, first: &str, second: &str) -> Result<Option<bool>, PropertyError> {
+        match self.get(key) {
+            None => Ok(None),
+            Some(text) if text.eq_ignore_ascii_case(first) => Ok(Some(false)),
+            Some(text) if text.eq_ignore_ascii_case(second) => Ok(Some(true)),
+            Some(text) => Err(self.invalid(key, text, &format!("{first} or {second}"))),
+        }
     }
 
     fn membership(&self, config: &mut MembershipConfig) -> Result<(), PropertyError> {

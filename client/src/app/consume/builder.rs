@@ -12,9 +12,21 @@ use super::handler::Closure;
 use super::{ConsumerHandle, HandlerResult, Output, Record, RecordHandler, worker};
 use crate::app::builder::{Settings, reject_unused};
 use crate::task::Backoff;
-use crate::{Client, Codec, Error, ErrorPolicy, PartitionAssignor, Properties, Topic};
+use crate::{
+    Client, Codec, Error, ErrorPolicy, GroupProtocol, PartitionAssignor, Properties, Topic,
+};
 
 const MAX_CONCURRENCY: usize = 65_536;
+
+/// The consumer properties that a queue worker has no use for.
+const NOT_FOR_QUEUES: [&str; 6] = [
+    "group.instance.id",
+    "group.protocol",
+    "group.remote.assignor",
+    "max.partition.fetch.bytes",
+    "max.poll.interval.ms",
+    "max.poll.records",
+];
 
 /// The options of a consumer that do not depend on its types.
 pub(super) struct Options {
@@ -22,30 +34,63 @@ pub(super) struct Options {
     pub(super) settings: Settings,
     pub(super) topic: String,
     pub(super) group: String,
-    pub(super) retries: u32,
+    retries: Option<u32>,
     pub(super) backoff: Backoff,
-    pub(super) policy: ErrorPolicy,
+    pub(super) policy: Option<ErrorPolicy>,
+    pub(super) is_queue: bool,
     pub(super) concurrency: usize,
     pub(super) is_exactly_once: bool,
     pub(super) transactional_id: Option<String>,
-    pub(super) commit_interval: Duration,
+    pub(super) commit_interval: Option<Duration>,
     pub(super) stuck_after: Duration,
     pub(super) assignor: Option<Arc<dyn PartitionAssignor>>,
 }
 
 impl Options {
+    /// Whether a failed record goes back to the broker, which retries it or gives up on it.
+    pub(super) fn leaves_failures_to_queue(&self) -> bool {
+        self.is_queue && self.policy.is_none()
+    }
+
+    pub(super) fn retries(&self) -> u32 {
+        self.retries.unwrap_or(if self.leaves_failures_to_queue() { 0 } else { 10 })
+    }
+
+    /// The option that a queue worker cannot have, if there is one.
+    fn queue_conflict(&self, properties: &Properties) -> Option<&'static str> {
+        if self.is_exactly_once {
+            Some("exactly_once(): a transaction cannot include acknowledgements")
+        } else if self.assignor.is_some() {
+            Some("assignor(): the broker assigns the partitions of a share group")
+        } else if self.commit_interval.is_some() {
+            Some("commit_interval(): each record is acknowledged when it is finished")
+        } else if self.backoff != Backoff::default() && self.retries() == 0 {
+            Some("backoff() without retries(): QueueSettings::backoff delays the next delivery")
+        } else {
+            NOT_FOR_QUEUES.into_iter().find(|key| properties.get(key).is_some())
+        }
+    }
+
     fn validated(mut self, properties: Properties) -> Result<Self, Error> {
         self.settings.apply(&properties)?;
         if self.is_exactly_once {
             self.transactional_id = properties.get("transactional.id").map(str::to_owned);
+        }
+        if self.is_queue {
+            if let Some(other) = self.queue_conflict(&properties) {
+                return Err(Error::Config(format!("queue() cannot be combined with {other}")));
+            }
+            properties.mark_classic_unused();
         }
         reject_unused(&properties.unused())?;
         let reason = if self.group.trim().is_empty() {
             "the group id cannot be empty".to_owned()
         } else if !(1..=MAX_CONCURRENCY).contains(&self.concurrency) {
             format!("the concurrency must be between 1 and {MAX_CONCURRENCY}")
-        } else if self.policy == ErrorPolicy::DeadLetter(self.topic.clone()) {
+        } else if self.policy == Some(ErrorPolicy::DeadLetter(self.topic.clone())) {
             format!("topic {} cannot be its own dead-letter topic", self.topic)
+        } else if self.assignor.is_some() && self.settings.protocol != GroupProtocol::Classic {
+            "assignor() needs group.protocol=classic: otherwise the broker assigns".to_owned()
         } else {
             return Ok(self);
         };
@@ -68,23 +113,49 @@ impl<K: Codec, V: Codec> ConsumerBuilder<K, V> {
             settings: topic.client().0.settings.clone(),
             topic: topic.name().to_owned(),
             group: group.to_owned(),
-            retries: 10,
+            retries: None,
             backoff: Backoff::default(),
-            policy: ErrorPolicy::Stop,
+            policy: None,
+            is_queue: false,
             concurrency: 1,
             is_exactly_once: false,
             transactional_id: None,
-            commit_interval: Duration::from_millis(100),
+            commit_interval: None,
             stuck_after: Duration::from_secs(30),
             assignor: None,
         };
         Self { options, properties: Properties::default(), types: PhantomData }
     }
 
+    /// Makes this a queue worker: a member of a share group, in which any number of workers take
+    /// records from the same partitions, in no order. It holds at most one record per handler, and
+    /// renews its lock while the handler runs.
+    ///
+    /// An error or a panic releases the record for another delivery, and a
+    /// [`Permanent`](crate::Permanent) error or a record that does not decode rejects it. The
+    /// group's [`QueueSettings`](crate::QueueSettings) say what follows. With
+    /// [`retries`](Self::retries) the worker first retries on its own, and with an
+    /// [error policy](Self::on_error) it treats failures as any other consumer does.
+    pub fn queue(mut self) -> Self {
+        self.options.is_queue = true;
+        self
+    }
+
+    /// Sets the group protocol. The default is the client's `group.protocol`, or else the classic.
+    pub fn group_protocol(self, protocol: GroupProtocol) -> Self {
+        match protocol {
+            GroupProtocol::Classic => self.set("group.protocol", "classic"),
+            GroupProtocol::Consumer => self.set("group.protocol", "consumer"),
+            GroupProtocol::ConsumerWithAssignor(name) => {
+                self.group_protocol(GroupProtocol::Consumer).set("group.remote.assignor", name)
+            }
+        }
+    }
+
     /// Sets how often a record is retried after an error or a panic: 10 times by default, and
     /// without limit for `u32::MAX`.
     pub fn retries(mut self, retries: u32) -> Self {
-        self.options.retries = retries;
+        self.options.retries = Some(retries);
         self
     }
 
@@ -97,7 +168,7 @@ impl<K: Codec, V: Codec> ConsumerBuilder<K, V> {
     /// Sets what happens to a record that does not decode or whose retries are exhausted. By
     /// default the consumer stops.
     pub fn on_error(mut self, policy: ErrorPolicy) -> Self {
-        self.options.policy = policy;
+        self.options.policy = Some(policy);
         self
     }
 
@@ -108,7 +179,7 @@ impl<K: Codec, V: Codec> ConsumerBuilder<K, V> {
 
     /// Runs up to this many handlers at once, all on the consumer's thread. Records with the same
     /// key are handled in order, though not by the same handler. Records without a key have no
-    /// order.
+    /// order, nor have those of a [queue](Self::queue) unless its settings say so.
     pub fn concurrency(mut self, handlers: usize) -> Self {
         self.options.concurrency = handlers;
         self
@@ -123,7 +194,7 @@ impl<K: Codec, V: Codec> ConsumerBuilder<K, V> {
 
     /// Sets the time between commits, 100 ms by default. Output is written with each commit.
     pub fn commit_interval(mut self, interval: Duration) -> Self {
-        self.options.commit_interval = interval;
+        self.options.commit_interval = Some(interval);
         self
     }
 

@@ -46,24 +46,15 @@ impl Committer {
         commit: Commit,
     ) -> Result<(), Error> {
         let Commit { member, offsets, output } = commit;
-        let mut deliveries = Vec::with_capacity(output.len());
         match self {
             Self::AtLeastOnce(producer) => {
-                for record in output {
-                    let topic = record.topic.clone();
-                    match producer.send(record).await {
-                        Ok(delivery) => deliveries.push((topic, delivery)),
-                        Err(cause) => return Err(Error::send(topic, cause)),
-                    }
-                }
-                for (topic, delivery) in deliveries {
-                    delivery.await.map_err(|cause| Error::send(topic, cause))?;
-                }
+                write(producer, output).await?;
                 Ok(consumer.commit_as(member, offsets).await?)
             }
             // Offsets without output take a transaction too: a delayed plain commit could move them
             // back behind a later transaction.
             Self::ExactlyOnce(producer) => {
+                let mut deliveries = Vec::with_capacity(output.len());
                 let group = status.options.group.clone();
                 let transaction = async {
                     producer.begin().await?;
@@ -86,4 +77,20 @@ impl Committer {
             }
         }
     }
+}
+
+/// Writes records and waits for their acknowledgements.
+pub(super) async fn write(producer: &Producer, output: Vec<NewRecord>) -> Result<(), Error> {
+    let mut deliveries = Vec::with_capacity(output.len());
+    for record in output {
+        let topic = record.topic.clone();
+        match producer.send(record).await {
+            Ok(delivery) => deliveries.push((topic, delivery)),
+            Err(cause) => return Err(Error::send(topic, cause)),
+        }
+    }
+    for (topic, delivery) in deliveries {
+        delivery.await.map_err(|cause| Error::send(topic, cause))?;
+    }
+    Ok(())
 }

@@ -33,10 +33,23 @@ impl ConsumerHandle {
     ) -> Result<Self, Error> {
         let client = options.client.clone();
         client.partition_count(&options.topic).await?;
-        if let ErrorPolicy::DeadLetter(topic) = &options.policy {
+        if let Some(ErrorPolicy::DeadLetter(topic)) = &options.policy {
             client.ensure_topic(NewTopic::new(topic, -1)).await?;
         }
         let status = Arc::new(Status::new(options));
+        let Options { group, settings, is_queue, .. } = &status.options;
+        if *is_queue
+            && let Err(error) = client.prepare_queue(group, &settings.consumer.fetching).await
+        {
+            if error.is_retriable() {
+                return Err(error);
+            }
+            // A worker may lack the right to its group's settings, which an operator then makes.
+            status.report(
+                error,
+                "a new queue starts at the end unless share.auto.offset.reset is set",
+            );
+        }
         let (of_task, of_monitor) = (Arc::clone(&status), Arc::clone(&status));
         let run = move |stop| session::supervise(of_task, workers(), stop);
         let task = Arc::new(task::spawn(&client, &status.options.group, run)?);
@@ -56,17 +69,27 @@ impl ConsumerHandle {
         self.status.snapshot()
     }
 
-    /// Waits until the group has committed every record that was written before this call.
+    /// Waits until the group has committed every record that was written before this call. For a
+    /// queue, that includes the records that are delayed.
     ///
     /// # Errors
     /// This consumer stops first, or the offsets cannot be looked up.
     pub async fn caught_up(&self) -> Result<(), Error> {
-        let Options { client, topic, group, .. } = &self.status.options;
+        let Options { client, topic, group, is_queue, .. } = &self.status.options;
         let partitions = client.partitions(topic).await?;
         let ends = client.offsets(&partitions, OffsetSpec::Latest).await?;
         loop {
-            let committed = client.admin().await?.group_offsets(group).await?;
-            if ends.iter().all(|(name, end)| end.0 == 0 || committed.get(name) >= Some(end)) {
+            let is_done = if *is_queue {
+                let found = client.share_offsets(group, topic, &partitions).await?;
+                ends.iter().all(|(name, end)| {
+                    let found = found.get(&name.partition);
+                    end.0 == 0 || found.is_some_and(|it| it.lag == 0 || it.start_offset >= end.0)
+                })
+            } else {
+                let committed = client.admin().await?.group_offsets(group).await?;
+                ends.iter().all(|(name, end)| end.0 == 0 || committed.get(name) >= Some(end))
+            };
+            if is_done {
                 return Ok(());
             }
             if let Ok(result) = timeout(CATCH_UP_INTERVAL, self.stopped()).await {

@@ -56,13 +56,24 @@ pub struct Record<K, V> {
     pub timestamp: i64,
     /// The headers in the producer's order.
     pub headers: Vec<Header>,
+    /// How often a queue has delivered this record, counting this time; 1 outside a queue.
+    pub delivery_count: u16,
 }
 
 impl<K: Codec, V: Codec> Record<K, V> {
     /// Creates a record without an origin, to test a handler.
     pub fn new(key: K, value: V) -> Self {
         let (topic, headers) = ("".into(), Vec::new());
-        Self { key, value, topic, partition: 0, offset: Offset::ZERO, timestamp: 0, headers }
+        Self {
+            key,
+            value,
+            topic,
+            partition: 0,
+            offset: Offset::ZERO,
+            timestamp: 0,
+            headers,
+            delivery_count: 1,
+        }
     }
 
     /// The value of the last header with this key.
@@ -70,7 +81,7 @@ impl<K: Codec, V: Codec> Record<K, V> {
         self.headers.iter().rfind(|header| header.key == key)?.value.as_deref()
     }
 
-    pub(super) fn decode(raw: &ConsumerRecord) -> HandlerResult<Self> {
+    pub(super) fn decode(raw: &ConsumerRecord, delivery_count: u16) -> HandlerResult<Self> {
         fn field<C: Codec>(bytes: Option<&Bytes>) -> Result<C, CodecError> {
             bytes.map_or_else(C::decode_null, C::decode_shared)
         }
@@ -82,6 +93,7 @@ impl<K: Codec, V: Codec> Record<K, V> {
             offset: raw.offset,
             timestamp: raw.timestamp,
             headers: raw.headers.clone(),
+            delivery_count,
         })
     }
 }

@@ -11,12 +11,15 @@
 //! A handler's output stays in the window until every earlier record has finished, so a transaction
 //! is open only while it is being written. After a failed commit or a rebalance, the session drops
 //! the window and the handlers, and reads again from the committed offsets.
+//!
+//! A queue worker runs the same workers from `queue`, without a window or offsets.
 
 mod actor;
 mod builder;
 mod committer;
 mod handle;
 mod handler;
+mod queue;
 mod session;
 mod status;
 mod window;

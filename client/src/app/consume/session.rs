@@ -25,6 +25,8 @@ use crate::{
     TopicPartition,
 };
 
+/// The default time between commits.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a drain starts records that lie before finished ones.
 const GAP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often an idle session checks whether transaction markers have moved its positions.
@@ -40,10 +42,13 @@ pub(super) async fn supervise(status: Arc<Status>, workers: WorkerFactory, stop:
     let id =
         options.transactional_id.as_deref().or(generated.as_ref().map(TransactionalId::as_str));
     let attempt = async || {
+        if options.is_queue {
+            return super::queue::run(&status, &workers, &stop).await;
+        }
         let mut config = options.settings.consumer_of(Some(&options.group));
         config.client.auto_create_topics = false;
-        let assignor = options.assignor.clone();
-        let start = move || async move { Ok(Consumer::start_with(config, assignor)?) };
+        let (protocol, assignor) = (options.settings.protocol.clone(), options.assignor.clone());
+        let start = move || async move { Ok(Consumer::start_with(config, protocol, assignor)?) };
         let consumer = Arc::new(options.client.run(start).await?);
         let session = Session::new(&status, &consumer, &workers, id.unwrap_or_default(), &stop);
         let result = catch_panic(session.run()).await.flatten();
@@ -239,7 +244,7 @@ impl<'a> Session<'a> {
 
     /// Starts a commit if one is due, and returns when to check again.
     fn commit_if_due(&mut self) -> Duration {
-        let interval = self.status.options.commit_interval;
+        let interval = self.status.options.commit_interval.unwrap_or(COMMIT_INTERVAL);
         let left = self.last_commit.and_then(|at| interval.checked_sub(at.elapsed()));
         let is_urgent = self.must_commit_start || self.work.window.borrow().needs_commit();
         if let Some(left) = left.filter(|left| !left.is_zero() && !is_urgent) {

@@ -26,11 +26,12 @@ pub struct ConsumerStatus {
     pub state: TaskState,
     /// The partitions that it owns.
     pub partitions: Vec<i32>,
-    /// The offsets in these partitions that it has not committed yet; up to 5 s old.
+    /// The offsets in these partitions that it has not committed yet, or that a queue's group has
+    /// not finished; up to 5 s old.
     pub lag: u64,
     /// The records that a handler has handled successfully.
     pub handled: u64,
-    /// The records that were skipped or sent to the dead-letter topic.
+    /// The records that were skipped, rejected or sent to the dead-letter topic.
     pub failed: u64,
     /// How often a handler or the whole consumer was rebuilt after a failure.
     pub restarts: u64,
@@ -193,9 +194,17 @@ impl Status {
     }
 
     async fn update_ends(&self) -> Result<(), Error> {
-        let Options { client, topic, .. } = &self.options;
+        let Options { client, topic, group, .. } = &self.options;
         client.partition_count(topic).await?;
         let owned: Vec<_> = self.progress.lock().partitions.keys().cloned().collect();
+        if self.options.is_queue {
+            let found = client.share_offsets(group, topic, &owned).await?;
+            for (partition, backlog) in &mut self.progress.lock().partitions {
+                let end = found.get(&partition.partition).map_or(backlog.end, |it| it.lag);
+                *backlog = Backlog { committed: Some(Offset::ZERO), end };
+            }
+            return Ok(());
+        }
         let ends = client.offsets(&owned, OffsetSpec::Latest).await?;
         for (partition, backlog) in &mut self.progress.lock().partitions {
             backlog.end = ends.get(partition).map_or(backlog.end, |end| end.0);

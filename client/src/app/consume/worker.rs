@@ -17,7 +17,10 @@ use super::status::{Activity, Status};
 use super::window::{Admission, Job, Window};
 use super::{BoxError, Output, Permanent, Record, RecordHandler};
 use crate::task::{catch_panic, dead_letter};
-use crate::{Codec, ConsumerRecord, Error, ErrorPolicy, NewRecord, ProduceError};
+use crate::{
+    AcknowledgeType, Codec, ConsumerRecord, Error, ErrorPolicy, NewRecord, ProduceError,
+    ShareRecord,
+};
 
 /// How long a worker takes further records before it lets the session fetch and commit.
 pub(super) const TIME_SLICE_MS: u64 = 5;
@@ -42,7 +45,13 @@ pub(super) struct Work {
 pub(super) trait Worker {
     /// Handles `job` and, for one time slice, the records after it.
     fn run(self: Box<Self>, job: Job) -> LocalBoxFuture<'static, Box<dyn Worker>>;
+
+    /// Handles a record of a queue.
+    fn deliver<'a>(&'a mut self, record: &'a ShareRecord) -> LocalBoxFuture<'a, Verdict>;
 }
+
+/// How a queue acknowledges a record, and what to write before that.
+pub(super) type Verdict = (AcknowledgeType, Vec<NewRecord>);
 
 /// Creates the worker with a given index.
 pub(super) type WorkerFactory = Rc<dyn Fn(Rc<Work>, usize) -> Box<dyn Worker>>;
@@ -69,7 +78,7 @@ impl<K: Codec, V: Codec, H: RecordHandler<K, V>> Worker for TypedWorker<K, V, H>
     fn run(mut self: Box<Self>, mut job: Job) -> LocalBoxFuture<'static, Box<dyn Worker>> {
         Box::pin(async move {
             let (until, mut handled) = (monotonic_ms() + TIME_SLICE_MS, 0_u32);
-            while let Some(output) = self.process(&job.record).await {
+            while let Some((_, output)) = self.process(&job.record, 1).await {
                 self.activity().is_retrying.store(false, Relaxed);
                 let mut window = self.work.window.borrow_mut();
                 window.finish(&job, output);
@@ -84,18 +93,26 @@ impl<K: Codec, V: Codec, H: RecordHandler<K, V>> Worker for TypedWorker<K, V, H>
             self as Box<dyn Worker>
         })
     }
+
+    fn deliver<'a>(&'a mut self, record: &'a ShareRecord) -> LocalBoxFuture<'a, Verdict> {
+        Box::pin(async move {
+            let verdict = self.process(record, record.delivery_count).await;
+            self.activity().is_retrying.store(false, Relaxed);
+            verdict.unwrap_or((AcknowledgeType::Release, Vec::new()))
+        })
+    }
 }
 
 impl<K: Codec, V: Codec, H: RecordHandler<K, V>> TypedWorker<K, V, H> {
-    /// Returns what to write for a record, or `None` to leave the record unfinished.
-    async fn process(&mut self, raw: &ConsumerRecord) -> Option<Vec<NewRecord>> {
+    /// Returns `None` to leave the record unfinished.
+    async fn process(&mut self, raw: &ConsumerRecord, delivery_count: u16) -> Option<Verdict> {
         let (mut attempts, mut undelivered) = (0_u32, 0_u32);
         loop {
             attempts = attempts.saturating_add(1);
             if self.handler.is_none() {
                 self.handler = Some(Box::pin(self.start_handler(raw)).await?);
             }
-            let record = match Record::decode(raw) {
+            let record = match Record::decode(raw, delivery_count) {
                 Ok(record) => record,
                 Err(cause) => return self.work.give_up(raw, cause, attempts),
             };
@@ -112,7 +129,7 @@ impl<K: Codec, V: Codec, H: RecordHandler<K, V>> TypedWorker<K, V, H> {
                 }
             };
             self.activity().end(result.is_ok());
-            let Err(cause) = result else { return Some(output.0) };
+            let Err(cause) = result else { return Some((AcknowledgeType::Accept, output.0)) };
             match cause.downcast::<Permanent>() {
                 Ok(permanent) => return self.work.give_up(raw, permanent.0, attempts),
                 Err(cause) if cause.is::<ActorEnded>() => {
@@ -121,7 +138,12 @@ impl<K: Codec, V: Codec, H: RecordHandler<K, V>> TypedWorker<K, V, H> {
                     undelivered = undelivered.saturating_add(1);
                     Box::pin(self.back_off(raw, cause, undelivered)).await?;
                 }
-                Err(cause) if attempts > self.work.status.options.retries => {
+                Err(cause) if attempts > self.work.status.options.retries() => {
+                    let status = &self.work.status;
+                    if status.options.leaves_failures_to_queue() {
+                        status.report(Error::of_record(raw, cause), "releasing a record");
+                        return None;
+                    }
                     return self.work.give_up(raw, cause, attempts);
                 }
                 Err(cause) => Box::pin(self.back_off(raw, cause, attempts)).await?,
@@ -229,18 +251,19 @@ impl Work {
         Err(Permanent::error(Error::send(large.topic.clone(), cause)))
     }
 
-    /// Applies the error policy. Returns what to write for the record, unless the consumer stops.
+    /// Applies the error policy. Returns `None` if the consumer stops.
     fn give_up(
         &self,
         record: &ConsumerRecord,
         mut cause: BoxError,
         attempts: u32,
-    ) -> Option<Vec<NewRecord>> {
+    ) -> Option<Verdict> {
         let options = &self.status.options;
         let passed = match &options.policy {
-            ErrorPolicy::Stop => None,
-            ErrorPolicy::Skip => Some((Vec::new(), "skipping a record")),
-            ErrorPolicy::DeadLetter(topic) => {
+            None if options.is_queue => Some((Vec::new(), "rejecting a record")),
+            None | Some(ErrorPolicy::Stop) => None,
+            Some(ErrorPolicy::Skip) => Some((Vec::new(), "skipping a record")),
+            Some(ErrorPolicy::DeadLetter(topic)) => {
                 let letter =
                     dead_letter(topic, &options.group, record, &cause.to_string(), attempts);
                 let output = Output(vec![letter]);
@@ -260,6 +283,9 @@ impl Work {
         };
         self.status.report(error, reaction);
         self.status.progress.lock().failed += 1;
-        Some(output)
+        // A record with a dead letter from here needs none from the broker.
+        let kind =
+            if output.is_empty() { AcknowledgeType::Reject } else { AcknowledgeType::Accept };
+        Some((kind, output))
     }
 }

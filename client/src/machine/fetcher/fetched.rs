@@ -170,6 +170,10 @@ impl FetchedRecords {
         Self(Fetched::new(partition, from, bytes, aborted), config)
     }
 
+    pub(crate) fn check_crcs(&mut self, check: bool) {
+        self.1.check_crcs = check;
+    }
+
     /// The offset after all that has been returned or skipped.
     #[must_use]
     pub fn next_offset(&self) -> Offset {

@@ -202,6 +202,12 @@ impl Fetcher {
         self.partitions.values().map(|state| state.topic_id).find(|id| !id.is_nil())
     }
 
+    /// The known ids of the topics that the positions belong to.
+    pub(crate) fn topic_ids(&self) -> BTreeMap<TopicName, TopicId> {
+        let known = self.partitions.iter().filter(|(_, state)| !state.topic_id.is_nil());
+        known.map(|(partition, state)| (partition.topic.clone(), state.topic_id)).collect()
+    }
+
     /// Whether a partition is assigned.
     #[must_use]
     pub(crate) fn is_assigned(&self, partition: &TopicPartition) -> bool {

@@ -2,6 +2,21 @@
 
 use crate::machine::assignor::Assignor;
 
+/// How the members of a consumer group get their partitions (`group.protocol`).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum GroupProtocol {
+    /// All members join again, and one of them assigns. Every broker has it.
+    #[default]
+    Classic,
+    /// The broker assigns, and members do not wait for each other (KIP-848; Kafka 4.0 or later).
+    /// The broker also sets the session timeout and the heartbeat interval.
+    Consumer,
+    /// Like `Consumer`, with the broker's assignor of this name: `uniform` or `range`
+    /// (`group.remote.assignor`).
+    ConsumerWithAssignor(String),
+}
+
 /// The settings of a `Membership`, with Kafka 4.3's defaults.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembershipConfig {

@@ -1,4 +1,5 @@
-//! The state machine of a classic group member: joining, revoking and assigning partitions.
+//! The state machine of a group member: joining, revoking and assigning partitions. These are the
+//! stages of the classic protocol; `reconciler` has the protocol of KIP-848.
 //!
 //! ```text
 //!          rejoin                      leader: topic metadata
@@ -13,6 +14,7 @@
 
 mod commit;
 mod config;
+mod reconciler;
 mod responses;
 
 use std::collections::BTreeSet;
@@ -20,9 +22,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 pub(crate) use commit::AutoCommit;
-pub use config::MembershipConfig;
+pub use config::{GroupProtocol, MembershipConfig};
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::ConsumerGroupHeartbeatRequest;
 use ottla_wire::base::{Tick, TopicName, TopicPartition};
+use reconciler::Reconciler;
+pub(crate) use reconciler::{LEAVE_EPOCH, STATIC_LEAVE_EPOCH, is_fenced};
 
 use super::Metadata;
 use super::assignor::{
@@ -35,16 +40,16 @@ pub type Partitions = BTreeSet<TopicPartition>;
 /// A member's identity in its group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The generation id; -1 if the member is not in a generation.
+    /// The generation id or the member epoch; -1 if the member has none.
     pub generation: i32,
-    /// The member id that the coordinator assigned; empty if there is none.
+    /// The member id; empty if there is none.
     pub member_id: String,
     /// The instance id of a static member.
     pub instance_id: Option<String>,
 }
 
 /// An action for the actor to perform.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Output {
     /// Stop fetching these partitions, notify the listener, then call [`Membership::on_revoked`].
     Revoke {
@@ -80,7 +85,9 @@ pub(crate) enum Output {
     },
     /// Send Heartbeat and pass the response to [`Membership::on_heartbeat`].
     Heartbeat,
-    /// Send LeaveGroup for this member. The response is not needed.
+    /// Send this request and pass the result to [`Membership::on_consumer_heartbeat`].
+    ConsumerHeartbeat { id: u64, request: Box<ConsumerGroupHeartbeatRequest> },
+    /// Tell the coordinator that this member leaves. The response is not needed.
     Leave(Identity),
     /// Rediscover the group coordinator.
     CoordinatorLost,
@@ -97,6 +104,7 @@ enum Next {
     Join,
     Assign(Partitions),
     Leave,
+    Reconcile,
 }
 
 /// The member's stage in the rebalance protocol.
@@ -146,6 +154,7 @@ pub(crate) struct Membership {
     led: BTreeSet<TopicName>,
     counts: PartitionCounts,
     next_id: u64,
+    reconciler: Reconciler,
 }
 
 impl Membership {
@@ -174,6 +183,7 @@ impl Membership {
             led: BTreeSet::new(),
             counts: PartitionCounts::new(),
             next_id: 0,
+            reconciler: Reconciler::default(),
         }
     }
 
@@ -232,6 +242,7 @@ impl Membership {
     pub(crate) fn subscribe(&mut self, topics: BTreeSet<TopicName>) {
         self.failed &= topics == self.topics;
         self.topics = topics;
+        self.report_soon();
         self.rejoin |= self.topics != self.joined_topics;
     }
 
@@ -242,6 +253,7 @@ impl Membership {
 
     /// Makes the group leader rejoin if a topic has appeared or a partition count has changed.
     pub(crate) fn on_metadata(&mut self, metadata: &Metadata) {
+        self.reconciler.resolve(metadata);
         let stable = matches!(self.stage, Stage::Idle | Stage::Synced(_) | Stage::Assigning(_));
         if self.is_leader && stable && self.generation >= 0 {
             let known = |(topic, count): (&TopicName, &i32)| {
@@ -256,10 +268,13 @@ impl Membership {
     /// Emits the actions that are due. `in_poll` is whether the application is inside a consumer
     /// poll, and `last_poll_at` is when its last poll ended, in monotonic milliseconds.
     pub(crate) fn poll(&mut self, now: Tick, in_poll: bool, last_poll_at: u64, out: &mut Outputs) {
-        if self.failed {
+        if self.failed && self.is_classic() {
             return;
         }
         self.check_poll_interval(now, in_poll, last_poll_at, out);
+        if !self.is_classic() {
+            return self.poll_reconciler(now, in_poll, out);
+        }
         if self.topics.is_empty() {
             self.revoke_and_leave(out);
             return;
@@ -281,6 +296,11 @@ impl Membership {
     /// milliseconds.
     #[must_use]
     pub(crate) fn next_deadline(&self, in_poll: bool, last_poll_at: u64) -> Option<u64> {
+        let leaves = (!in_poll && !self.poll_expired && self.is_member())
+            .then_some(self.expires(last_poll_at));
+        if !self.is_classic() {
+            return [self.next_epoch_heartbeat(in_poll), leaves].into_iter().flatten().min();
+        }
         if self.failed || self.topics.is_empty() {
             return None;
         }
@@ -288,16 +308,27 @@ impl Membership {
         let joins = joins.then_some(self.retry_at);
         let beats = self.should_heartbeat() && !self.heartbeat_in_flight;
         let beats = beats.then_some(self.heartbeat_at);
-        let leaves = (!in_poll && !self.poll_expired && self.is_member())
-            .then_some(self.expires(last_poll_at));
         [joins, beats, leaves].into_iter().flatten().min()
     }
 
     /// Whether the application must poll before the member can proceed.
     #[must_use]
     pub(crate) fn awaits_application(&self) -> bool {
+        if !self.is_classic() {
+            return self.has_work_for_poll();
+        }
         let idle = matches!(self.stage, Stage::Idle) && self.rejoin && !self.topics.is_empty();
         !self.failed && (self.poll_expired || idle || matches!(self.stage, Stage::Synced(_)))
+    }
+
+    fn is_subscribed(&self) -> bool {
+        !self.topics.is_empty() || !self.reconciler.regex.is_empty()
+    }
+
+    /// A static member of a classic group leaves silently. Under KIP-848 it must release its
+    /// instance id, which its successor cannot take otherwise.
+    fn announces_leave(&self) -> bool {
+        self.config.instance_id.is_none() || !self.is_classic()
     }
 
     fn is_member(&self) -> bool {
@@ -325,7 +356,7 @@ impl Membership {
             && now.monotonic_ms >= self.expires(last_poll_at)
         {
             self.poll_expired = true;
-            if self.config.instance_id.is_none() {
+            if self.announces_leave() {
                 out.push(Output::Leave(self.identity()));
                 self.reset_member();
             } else {
@@ -350,9 +381,9 @@ impl Membership {
         self.stage = Stage::Revoking(owned, Next::Leave);
     }
 
-    /// Leaves the group. Only a dynamic member that has joined sends LeaveGroup.
+    /// Leaves the group.
     pub(crate) fn leave(&mut self, out: &mut Outputs) {
-        if self.is_member() && self.config.instance_id.is_none() {
+        if self.is_member() && self.announces_leave() {
             out.push(Output::Leave(self.identity()));
         }
         self.reset_member();
@@ -367,6 +398,7 @@ impl Membership {
     }
 
     fn reset_generation(&mut self) {
+        self.reconciler.reset();
         self.generation = -1;
         self.is_leader = false;
         self.rejoin = true;
@@ -461,6 +493,7 @@ impl Membership {
 
     /// Continues after the listener has handled a revocation.
     pub(crate) fn on_revoked(&mut self, out: &mut Outputs) {
+        self.release_revoked();
         match std::mem::replace(&mut self.stage, Stage::Idle) {
             Stage::Revoking(_, Next::Join) if self.lost || self.topics.is_empty() => {
                 self.rejoin = true;
@@ -469,7 +502,7 @@ impl Membership {
             Stage::Revoking(_, Next::Assign(assigned)) if self.generation >= 0 => {
                 self.assign(assigned, out);
             }
-            Stage::Revoking(_, Next::Assign(_)) => {}
+            Stage::Revoking(_, Next::Assign(_) | Next::Reconcile) => {}
             Stage::Revoking(_, Next::Leave) => self.leave(out),
             stage => self.stage = stage,
         }

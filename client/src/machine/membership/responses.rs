@@ -141,6 +141,8 @@ impl Membership {
     pub(crate) fn on_member_error(&mut self, error: ResponseError, out: &mut Outputs) {
         use ResponseError as E;
         match error {
+            // The error may concern an earlier epoch, so the next heartbeat decides.
+            _ if !self.is_classic() => self.report_soon(),
             E::UnknownMemberId => self.reset_member(),
             E::IllegalGeneration => self.reset_generation(),
             E::RebalanceInProgress => self.rejoin = true,

@@ -1,0 +1,190 @@
+//! The settings of a queue, which the brokers keep for its share group.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::{
+    DescribeConfigsRequest, MetadataRequest, ShareGroupDescribeRequest,
+};
+use ottla_config::{DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC};
+use tokio::time::{sleep, timeout};
+
+use crate::admin::{ConfigChange, ConfigSource, NewTopic, ResourceKind};
+use crate::consumer::outputs::text;
+use crate::{
+    BrokerId, Client, ClientError, Error, FetcherConfig, IsolationLevel, ResetPolicy, Route,
+};
+
+/// How long a change waits for a broker that does not show it. One that is down never does.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+type Values = BTreeMap<String, String>;
+
+/// Settings for [`Client::configure_queue`]. They apply to all members of a share group, in any
+/// language. Kafka 4.3 has no backoff, order by key or dead letters, and refuses these.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[must_use]
+pub struct QueueSettings(Values);
+
+impl QueueSettings {
+    /// Returns settings that change nothing.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets how long a record stays with a member that neither acknowledges nor renews it.
+    pub fn lock_duration(self, duration: Duration) -> Self {
+        self.set("share.record.lock.duration.ms", duration.as_millis())
+    }
+
+    /// Sets how often a record is delivered before the group gives up on it.
+    pub fn delivery_limit(self, deliveries: u16) -> Self {
+        self.set("share.delivery.count.limit", deliveries)
+    }
+
+    /// Sets the delay before a record is delivered again, which doubles from `initial` up to `max`.
+    pub fn backoff(self, initial: Duration, max: Duration) -> Self {
+        self.set("ottla.share.backoff.ms", initial.as_millis())
+            .set("ottla.share.backoff.max.ms", max.as_millis())
+    }
+
+    /// Delivers a record only when the earlier ones with its key are finished.
+    pub fn order_by_key(self) -> Self {
+        self.set("ottla.share.key.order.enable", true)
+    }
+
+    /// Makes the broker copy a record that is rejected or reaches the delivery limit to `topic`,
+    /// which is created unless it exists. By default its name must start with `dlq.`.
+    pub fn dead_letters(self, topic: &str) -> Self {
+        self.set(DEAD_LETTER_TOPIC, topic).set("errors.deadletterqueue.copy.record.enable", true)
+    }
+
+    /// Sets any group setting by its name.
+    pub fn set(mut self, key: &str, value: impl ToString) -> Self {
+        self.0.insert(key.to_owned(), value.to_string());
+        self
+    }
+}
+
+impl Client {
+    /// Changes these settings of a share group, which need not exist yet, and keeps its others.
+    ///
+    /// # Errors
+    /// The broker refuses a setting or the dead-letter topic, or cannot be reached.
+    pub async fn configure_queue(&self, group: &str, settings: QueueSettings) -> Result<(), Error> {
+        self.set_values(ResourceKind::Group, group, &settings.0).await?;
+        if let Some(topic) = settings.0.get(DEAD_LETTER_TOPIC).filter(|it| !it.is_empty()) {
+            self.ensure_topic_with(NewTopic::new(topic, -1), DEAD_LETTER_ENABLE).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes a new share group read what a consumer with `fetching` would, unless its settings say
+    /// otherwise. The brokers' defaults would skip all records that are already waiting.
+    pub(super) async fn prepare_queue(
+        &self,
+        group: &str,
+        fetching: &FetcherConfig,
+    ) -> Result<(), Error> {
+        let request = ShareGroupDescribeRequest::default().with_group_ids(vec![text(group).into()]);
+        let (admin, route) = (self.admin().await?, Route::Coordinator(group.to_owned()));
+        let described = admin.request_with(
+            route,
+            1,
+            move |_| request.clone(),
+            |response| response.groups.first().map_or(0, |it| it.error_code),
+        );
+        let code = described.await?.groups.first().map_or(0, |it| it.error_code);
+        if code != ResponseError::GroupIdNotFound.code() {
+            return Ok(ClientError::check(code)?);
+        }
+        let mut wanted = QueueSettings::new();
+        let start = match fetching.reset {
+            ResetPolicy::Earliest => Some("earliest".to_owned()),
+            ResetPolicy::ByDuration(ms) => Some(format!("by_duration:PT{}S", ms.div_ceil(1000))),
+            ResetPolicy::Latest | ResetPolicy::None => None,
+        };
+        wanted.0.extend(start.map(|it| ("share.auto.offset.reset".to_owned(), it)));
+        if fetching.isolation == IsolationLevel::ReadCommitted {
+            wanted = wanted.set("share.isolation.level", "read_committed");
+        }
+        if !wanted.0.is_empty() {
+            let own = self.own_values(Route::Any, ResourceKind::Group, group).await?;
+            wanted.0.retain(|key, _| !own.contains_key(key));
+        }
+        self.configure_queue(group, wanted).await
+    }
+
+    /// Creates a topic unless it exists, and turns on its setting `flag`.
+    pub(super) async fn ensure_topic_with(
+        &self,
+        mut new: NewTopic,
+        flag: &str,
+    ) -> Result<(), Error> {
+        new.configs.insert(flag.to_owned(), true.to_string());
+        let (name, wanted) = (new.name.clone(), new.configs.clone());
+        self.ensure_topic(new).await?;
+        self.set_values(ResourceKind::Topic, &name, &wanted).await
+    }
+
+    /// Sets values and waits until the brokers have them. It looks first, which needs fewer rights.
+    async fn set_values(
+        &self,
+        kind: ResourceKind,
+        name: &str,
+        wanted: &Values,
+    ) -> Result<(), Error> {
+        if wanted.is_empty() || self.has_values(Route::Any, kind, name, wanted).await {
+            return Ok(());
+        }
+        let admin = self.admin().await?;
+        let changes: Vec<_> = wanted
+            .iter()
+            .map(|(key, value)| ConfigChange::Set(key.clone(), value.clone()))
+            .collect();
+        let altered = admin.alter_configs(kind, name, &changes).await?;
+        altered.map_err(|cause| match cause.error.is_retriable() {
+            true => ClientError::Refused(cause.error).into(),
+            false => Error::Config(format!("cannot change the settings of {name}: {cause}")),
+        })?;
+        let request = MetadataRequest::default().with_topics(Some(Vec::new()));
+        let brokers = admin.ask(Route::Any, request).await?.brokers;
+        let shown = brokers.into_iter().map(|broker| async move {
+            let route = Route::Broker(BrokerId(broker.node_id.0));
+            while !self.has_values(route.clone(), kind, name, wanted).await {
+                sleep(self.config().retry_backoff).await;
+            }
+        });
+        _ = timeout(PROPAGATION_TIMEOUT, join_all(shown)).await;
+        Ok(())
+    }
+
+    async fn has_values(&self, at: Route, kind: ResourceKind, name: &str, wanted: &Values) -> bool {
+        let own = self.own_values(at, kind, name).await.unwrap_or_default();
+        wanted.iter().all(|(key, value)| own.get(key) == Some(value))
+    }
+
+    /// The settings that a topic or group overrides, as one broker knows them.
+    pub(super) async fn own_values(
+        &self,
+        at: Route,
+        kind: ResourceKind,
+        name: &str,
+    ) -> Result<Values, Error> {
+        let resource = DescribeConfigsResource::default()
+            .with_resource_type(kind.code())
+            .with_resource_name(text(name))
+            .with_configuration_keys(None);
+        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+        let mut response = self.admin().await?.ask(at, request).await?;
+        let found = response.results.pop().ok_or(ClientError::NotKnown)?;
+        ClientError::check(found.error_code)?;
+        let own = found.configs.into_iter().filter(|it| {
+            matches!(ConfigSource(it.config_source), ConfigSource::TOPIC | ConfigSource::GROUP)
+        });
+        Ok(own.filter_map(|it| Some((it.name.to_string(), it.value?.to_string()))).collect())
+    }
+}

@@ -1,0 +1,203 @@
+//! The share session with one broker: its epoch, its locks and its unsent acknowledgements.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use ottla_wire::base::HashMap;
+use ottla_wire::messages::share_acknowledge_request::{AcknowledgePartition, AcknowledgeTopic};
+use ottla_wire::messages::share_fetch_request::{
+    AcknowledgementBatch, FetchPartition, FetchTopic, ForgottenTopic,
+};
+use ottla_wire::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
+
+use super::record::{AcknowledgeType, PartitionId, Receipt};
+use crate::machine::by_topic;
+
+/// The session epoch that closes a session.
+const FINAL_EPOCH: i32 = -1;
+
+/// Acknowledgements that travel in one request.
+#[derive(Debug, Default)]
+pub(super) struct Acknowledgements {
+    /// The last offset and the type of each range, by its first offset.
+    pub(super) ranges: BTreeMap<PartitionId, BTreeMap<i64, (i64, i8)>>,
+    /// How many flushes preceded the oldest acknowledgement.
+    since: Option<u64>,
+}
+
+impl Acknowledgements {
+    pub(super) fn add(
+        &mut self,
+        id: PartitionId,
+        range: RangeInclusive<i64>,
+        code: i8,
+        flush: u64,
+    ) {
+        self.ranges.entry(id).or_default().insert(*range.start(), (*range.end(), code));
+        self.since.get_or_insert(flush);
+    }
+
+    /// Whether some were made before the flush with this number.
+    pub(super) fn precede(&self, flush: u64) -> bool {
+        self.since.is_some_and(|since| since < flush)
+    }
+
+    /// Lists `partitions` for a fetch, each with its acknowledgements.
+    fn topics<'a>(&self, partitions: impl Iterator<Item = &'a PartitionId>) -> Vec<FetchTopic> {
+        let topics = by_topic(partitions).into_iter().map(|(id, indexes)| {
+            let partitions = indexes.into_iter().map(|index| {
+                FetchPartition::default()
+                    .with_partition_index(index)
+                    .with_acknowledgement_batches(self.batches((id, index)))
+            });
+            FetchTopic::default().with_topic_id(id).with_partitions(partitions.collect())
+        });
+        topics.collect()
+    }
+
+    fn alone(&self) -> Vec<AcknowledgeTopic> {
+        let topics = by_topic(self.ranges.keys()).into_iter().map(|(topic_id, indexes)| {
+            let partitions = indexes.into_iter().map(|index| AcknowledgePartition {
+                partition_index: index,
+                acknowledgement_batches: self.batches((topic_id, index)),
+            });
+            AcknowledgeTopic { topic_id, partitions: partitions.collect() }
+        });
+        topics.collect()
+    }
+
+    fn batches(&self, id: PartitionId) -> Vec<AcknowledgementBatch> {
+        let mut batches: Vec<AcknowledgementBatch> = Vec::new();
+        for (&first_offset, &(last_offset, code)) in self.ranges.get(&id).into_iter().flatten() {
+            match batches.last_mut() {
+                Some(it)
+                    if it.last_offset + 1 == first_offset && it.acknowledge_types == [code] =>
+                {
+                    it.last_offset = last_offset;
+                }
+                _ => {
+                    let acknowledge_types = vec![code];
+                    batches.push(AcknowledgementBatch {
+                        first_offset,
+                        last_offset,
+                        acknowledge_types,
+                    });
+                }
+            }
+        }
+        batches
+    }
+}
+
+/// The lock on an acquired record.
+#[derive(Debug)]
+pub(super) struct Lock {
+    pub(super) fetch: u64,
+    /// Counted from the response, so the broker's lock has expired by then.
+    pub(super) expires_at: u64,
+}
+
+/// The request that a session waits for.
+#[derive(Debug, Default)]
+pub(super) struct InFlight {
+    pub(super) acknowledgements: Acknowledgements,
+    pub(super) is_renewal: bool,
+    pub(super) max_records: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Session {
+    /// The epoch of the request in flight, or else of the next one; 0 while no session is open.
+    pub(super) epoch: i32,
+    /// The member's partitions that this broker leads.
+    pub(super) assigned: BTreeSet<PartitionId>,
+    /// The partitions of the last fetch.
+    pub(super) fetched: BTreeSet<PartitionId>,
+    pub(super) locks: HashMap<(PartitionId, i64), Lock>,
+    pub(super) unsent: Acknowledgements,
+    /// Sent apart, because a broker that refuses them also refuses what travels with them.
+    pub(super) renewals: Acknowledgements,
+    pub(super) in_flight: Option<InFlight>,
+    /// The number of the last fetch.
+    pub(super) fetch: u64,
+    pub(super) retry_at: u64,
+}
+
+impl Session {
+    pub(super) fn holds(&self, now: u64, receipt: &Receipt) -> bool {
+        let lock = self.locks.get(&(receipt.partition, receipt.offset));
+        lock.is_some_and(|it| it.fetch == receipt.fetch && (now < it.expires_at || self.renews()))
+    }
+
+    fn renews(&self) -> bool {
+        self.in_flight.as_ref().is_some_and(|request| request.is_renewal)
+    }
+
+    /// Whether every acknowledgement from before this flush has its result.
+    pub(super) fn is_settled(&self, flush: u64) -> bool {
+        let sent = self.in_flight.iter().map(|request| &request.acknowledgements);
+        !sent.chain([&self.unsent, &self.renewals]).any(|it| it.precede(flush))
+    }
+
+    /// Forgets the expired locks, and renews those that expire before `renew_before`.
+    pub(super) fn check_locks(&mut self, now: u64, renew_before: u64) {
+        if self.renews() {
+            return;
+        }
+        self.locks.retain(|_, lock| now < lock.expires_at);
+        for (&(id, offset), _) in self.locks.iter().filter(|it| it.1.expires_at < renew_before) {
+            self.renewals.add(id, offset..=offset, AcknowledgeType::Renew as i8, 0);
+        }
+    }
+
+    /// Whether a fetch may be next. It would add the partitions that it acknowledges to the
+    /// session, and a renewal must not come after the acknowledgement that ends its lock.
+    pub(super) fn can_fetch(&self, now: u64) -> bool {
+        !self.assigned.is_empty()
+            && self.retry_at <= now
+            && self.renewals.ranges.is_empty()
+            && self.unsent.ranges.keys().all(|id| self.assigned.contains(id))
+    }
+
+    pub(super) fn start_fetch(&mut self, number: u64, max_records: usize) -> ShareFetchRequest {
+        let acknowledgements = std::mem::take(&mut self.unsent);
+        let forgotten = self.fetched.difference(&self.assigned).filter(|_| self.epoch > 0);
+        let forgotten = by_topic(forgotten).into_iter().map(|(id, partitions)| {
+            ForgottenTopic::default().with_topic_id(id).with_partitions(partitions)
+        });
+        let limit = i32::try_from(max_records).unwrap_or(i32::MAX);
+        let request = ShareFetchRequest::default()
+            .with_share_session_epoch(self.epoch)
+            .with_max_records(limit)
+            .with_batch_size(limit)
+            .with_topics(acknowledgements.topics(self.assigned.iter()))
+            .with_forgotten_topics_data(forgotten.collect());
+        self.fetched.clone_from(&self.assigned);
+        self.fetch = number;
+        self.in_flight = Some(InFlight { acknowledgements, is_renewal: false, max_records });
+        request
+    }
+
+    /// Sends the renewals, or else the other acknowledgements, which may also close the session.
+    pub(super) fn start_acknowledge(&mut self, is_closing: bool) -> ShareAcknowledgeRequest {
+        let is_renewal = !self.renewals.ranges.is_empty();
+        let acknowledgements =
+            std::mem::take(if is_renewal { &mut self.renewals } else { &mut self.unsent });
+        if is_closing && !is_renewal {
+            self.epoch = FINAL_EPOCH;
+            self.locks.clear();
+        }
+        let request = ShareAcknowledgeRequest::default()
+            .with_share_session_epoch(self.epoch)
+            .with_is_renew_ack(is_renewal)
+            .with_topics(acknowledgements.alone());
+        self.in_flight = Some(InFlight { acknowledgements, is_renewal, max_records: 0 });
+        request
+    }
+
+    /// Ends the request in flight, which the broker has accepted for this session.
+    pub(super) fn advance(&mut self) -> InFlight {
+        self.epoch = self.epoch.checked_add(1).unwrap_or(1);
+        self.in_flight.take().unwrap_or_default()
+    }
+}
