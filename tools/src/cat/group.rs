@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::{LocalBoxFuture, ready};
 use ottla_client::consumer::{Rebalance, RebalanceListener};
-use ottla_client::{Consumer, ConsumerConfig, Partitions, SeekTo};
+use ottla_client::{Consumer, ConsumerConfig, GroupProtocol, Partitions, SeekTo};
 use ottla_wire::base::Offset;
 use parking_lot::Mutex;
 
@@ -64,6 +64,7 @@ impl RebalanceListener for Listener {
 pub(super) async fn join(
     options: &Options,
     config: ConsumerConfig,
+    protocol: GroupProtocol,
     out: &mut Out,
 ) -> Result<(), Stop> {
     if options.start_ts.is_some() || options.stop_ts.is_some() {
@@ -73,7 +74,7 @@ pub(super) async fn join(
         return Err(fatal("-G resumes from the group's committed offsets: -o cannot be -N"));
     }
     let printer = Printer::new(options)?;
-    let consumer = Consumer::start(config)?;
+    let consumer = Consumer::start_with_protocol(config, protocol)?;
     let changes = Changes::default();
     let listener = Listener { start: options.start, changes: Arc::clone(&changes) };
     subscribe(options, &consumer, listener)?;

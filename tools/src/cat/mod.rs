@@ -153,7 +153,7 @@ fn work(
         Mode::Group => {
             properties.set("group.id", &options.group);
             let config = consumer(client, &properties)?;
-            block_on(group::join(options, config, out))
+            block_on(group::join(options, config, properties.group_protocol()?, out))
         }
     }
 }

@@ -73,6 +73,8 @@ pub(super) const NAMES: &[Name] = &[
     name("fetch.wait.max.ms", "fetch.max.wait.ms", "fetch.wait.max.ms", Integer(0, 300_000)),
     same("group.id", Text),
     same("group.instance.id", Text),
+    same("group.protocol", Text),
+    same("group.remote.assignor", Text),
     same("heartbeat.interval.ms", Integer(1, 3_600_000)),
     same("isolation.level", ISOLATION),
     name("linger.ms", "linger.ms", "queue.buffering.max.ms", Float(900_000)),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, ready};
 use ottla_client::consumer::{Rebalance, RebalanceListener};
-use ottla_client::{Consumer, ConsumerConfig, ConsumerRecord, Partitions};
+use ottla_client::{Consumer, ConsumerConfig, ConsumerRecord, GroupProtocol, Partitions};
 use parking_lot::Mutex;
 
 use crate::clients::consuming;
@@ -76,7 +76,7 @@ struct Run {
     detailed: bool,
     header: bool,
     dates: String,
-    consumer: ConsumerConfig,
+    consumer: (ConsumerConfig, GroupProtocol),
 }
 
 impl Run {
@@ -109,7 +109,7 @@ impl Run {
     }
 }
 
-fn consumer(given: &ParsedArgs) -> Result<ConsumerConfig, Stop> {
+fn consumer(given: &ParsedArgs) -> Result<(ConsumerConfig, GroupProtocol), Stop> {
     let mut properties = given.properties()?;
     let group = match given.value("group")? {
         Some(group) => group.to_owned(),
@@ -125,8 +125,9 @@ fn consumer(given: &ParsedArgs) -> Result<ConsumerConfig, Stop> {
         properties.set("client.id", "perf-consumer-client");
     }
     let config = consuming::configure(given.client_with(&properties)?, &properties)?;
+    let protocol = properties.group_protocol()?;
     properties.warn_of_unused();
-    Ok(config)
+    Ok((config, protocol))
 }
 
 /// The time spent waiting for a partition assignment.
@@ -193,7 +194,8 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         let begun_ms = now_ms();
         let joining = RebalanceTimes { begun_ms, held: 0, total_ms: 0, round_ms: 0 };
         let joining = Arc::new(Mutex::new(joining));
-        let consumer = Consumer::start(run.consumer.clone())?;
+        let (config, protocol) = run.consumer.clone();
+        let consumer = Consumer::start_with_protocol(config, protocol)?;
         let listener = Listener(Arc::clone(&joining));
         match (&run.topic, run.include.clone()) {
             (Some(topic), _) => consumer.subscribe_with(&[topic], listener),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, ready};
 use ottla_client::consumer::{OffsetAndMetadata, Rebalance, RebalanceListener};
-use ottla_client::{Consumer, ConsumerConfig, ConsumerRecord, Partitions};
+use ottla_client::{Consumer, ConsumerConfig, ConsumerRecord, GroupProtocol, Partitions};
 use ottla_wire::base::{Offset, TopicPartition};
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -59,13 +59,20 @@ fn spec() -> Spec {
         .default("earliest")
         .value("assignment-strategy", Kind::Text, "class", "The partition assignor.")
         .default("org.apache.kafka.clients.consumer.RangeAssignor")
+        .value("group-protocol", Kind::Text, "protocol", "The group protocol: classic or consumer.")
+        .value(
+            "group-remote-assignor",
+            Kind::Text,
+            "name",
+            "The broker's assignor, for the consumer protocol.",
+        )
         .flag("enable-autocommit", "Commit periodically instead of after each poll.")
         .flag("verbose", "Print each record.")
         .command_config()
         .old_name("consumer.config", Kind::File, "command-config")
 }
 
-fn consumer(given: &ParsedArgs, out: &mut Out) -> Result<ConsumerConfig, Stop> {
+fn consumer(given: &ParsedArgs, out: &mut Out) -> Result<(ConsumerConfig, GroupProtocol), Stop> {
     given.renamed(&[("consumer.config", "command-config")], out)?;
     let mut properties = given.properties()?;
     for (key, option) in [
@@ -73,17 +80,24 @@ fn consumer(given: &ParsedArgs, out: &mut Out) -> Result<ConsumerConfig, Stop> {
         ("group.instance.id", "group-instance-id"),
         ("session.timeout.ms", "session-timeout"),
         ("auto.offset.reset", "reset-policy"),
-        ("partition.assignment.strategy", "assignment-strategy"),
+        ("group.protocol", "group-protocol"),
+        ("group.remote.assignor", "group-remote-assignor"),
     ] {
         if let Some(value) = given.value(option)? {
             properties.set(key, value);
         }
     }
+    if properties.group_protocol()? == GroupProtocol::Classic
+        && let Some(strategy) = given.value("assignment-strategy")?
+    {
+        properties.set("partition.assignment.strategy", strategy);
+    }
     let auto = if given.has("enable-autocommit") { "true" } else { "false" };
     properties.set("enable.auto.commit", auto);
     let config = consuming::configure(given.client_with(&properties)?, &properties)?;
+    let protocol = properties.group_protocol()?;
     properties.warn_of_unused();
-    Ok(config)
+    Ok((config, protocol))
 }
 
 /// Formats one event line.
@@ -148,7 +162,7 @@ struct Run {
 }
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
-    let config = consumer(given, out)?;
+    let (config, protocol) = consumer(given, out)?;
     let max_messages: i64 = given.number("max-messages")?.unwrap_or(-1);
     let mut run = Run {
         topic: given.value("topic")?.unwrap_or_default().to_owned(),
@@ -158,7 +172,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         lines: Lines::default(),
     };
     block_on(async {
-        let consumer = Consumer::start(config)?;
+        let consumer = Consumer::start_with_protocol(config, protocol)?;
         out.line(event("startup_complete", ""))?;
         out.flush()?;
         let listener = Listener(Arc::clone(&run.lines));

@@ -99,7 +99,8 @@ fn consume(
     io::Write::flush(out)?;
     let include = include_pattern(&options.source)?;
     block_on(async {
-        let consumer = Consumer::start(options.consumer.clone())?;
+        let consumer =
+            Consumer::start_with_protocol(options.consumer.clone(), options.protocol.clone())?;
         warn_of_unreachable(options.consumer.client.bootstrap.clone());
         let mut reader = Reader {
             consumer: &consumer,

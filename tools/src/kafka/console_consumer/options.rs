@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_client::{ConsumerConfig, SeekTo};
+use ottla_client::{ConsumerConfig, GroupProtocol, SeekTo};
 use ottla_wire::base::Offset;
 
 use super::format::Formatter;
@@ -95,6 +95,7 @@ pub(super) enum From {
 pub(super) struct Options {
     pub(super) source: Source,
     pub(super) consumer: ConsumerConfig,
+    pub(super) protocol: GroupProtocol,
     /// Whether the consumer's group id was generated because the user named none.
     pub(super) is_group_generated: bool,
     pub(super) formatter: Formatter,
@@ -130,10 +131,12 @@ impl Options {
             // writes.
             consumer.max_poll_records = POLL_RECORDS;
         }
+        let protocol = properties.group_protocol()?;
         properties.warn_of_unused();
         Ok(Self {
             source,
             consumer,
+            protocol,
             is_group_generated,
             formatter,
             // `--max-messages -1` means no limit; any lower value means that no records are
