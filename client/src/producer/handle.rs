@@ -296,7 +296,8 @@ impl Producer {
 
     /// Whether the producer still accepts records.
     pub(crate) fn is_running(&self) -> bool {
-        self.link.0.connected() && !self.buffer.is_closed()
+        // A dying actor closes its inbox, fails its records, and only then drops its mailbox.
+        self.link.0.connected() && !self.buffer.is_closed() && self.inbox.0.lock().is_some()
     }
 
     pub(super) fn partition_counts(&self) -> &watch::Receiver<BTreeMap<TopicName, i32>> {

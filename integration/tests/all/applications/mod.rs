@@ -96,11 +96,14 @@ async fn the_actors_of_a_client_are_replaced_after_a_panic() {
         let client =
             builder.set("client.id", "fragile").set("session.timeout.ms", 300_000).build()?;
         let topic = client.topic::<i32, i32>("t").create(1).await?;
+        // Before the consumer starts, whose own producer has this name and could take the fault.
+        fault::panic_next("producer fragile", Moment::Before);
+        assert!(topic.send(1, 1).await.unwrap_err().is_retriable());
+        topic.send(1, 1).await?;
         let consumer = topic.consume("g").for_each(async |_, _| Ok(())).await?;
-        for actor in ["producer", "admin", "consumer"] {
+        for actor in ["admin", "consumer"] {
             fault::panic_next(&format!("{actor} fragile"), Moment::Before);
         }
-        assert!(topic.send(1, 1).await.unwrap_err().is_retriable());
         _ = topic.partitions().await;
         until(|| consumer.status().restarts > 0).await;
         topic.send(1, 2).await?;
