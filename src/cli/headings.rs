@@ -41,6 +41,8 @@ const HEADINGS: [(&str, &[&str]); 8] = [
         &[
             "console-consumer",
             "console-producer",
+            "console-share-consumer",
+            "share-consumer-perf-test",
             "delete-records",
             "broker-api-versions",
             "metadata-quorum",

@@ -5,8 +5,8 @@ use ottla_tools::kafka::{
     acls, broker_api_versions, configs, console_consumer, console_producer, consumer_groups,
     consumer_perf_test, delete_records, dump_log, e2e_latency, features, get_offsets,
     leader_election, log_dirs, metadata_quorum, preferred_replica_election, producer_perf_test,
-    reassign_partitions, replica_verification, storage, topics, transactions, verifiable_consumer,
-    verifiable_producer, zookeeper_shell,
+    reassign_partitions, replica_verification, share_consumer_perf_test, storage, topics,
+    transactions, verifiable_consumer, verifiable_producer, zookeeper_shell,
 };
 use ottla_tools::kit::Tool;
 use ottla_tools::secure::{init, users};
@@ -25,6 +25,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     connect_worker::STANDALONE,
     console_consumer::TOOL,
     console_producer::TOOL,
+    console_consumer::share::TOOL,
     consumer_groups::TOOL,
     consumer_perf_test::TOOL,
     delete_records::TOOL,
@@ -41,6 +42,7 @@ pub(crate) const TOOLS: &[Tool] = &[
     replica_verification::TOOL,
     server_start::TOOL,
     server_stop::TOOL,
+    share_consumer_perf_test::TOOL,
     consumer_groups::share::TOOL,
     storage::TOOL,
     consumer_groups::streams_reset::TOOL,

@@ -20,7 +20,7 @@ pub const TOOL: Tool =
 
 /// The exit code after Ctrl-C, as a shell reports SIGINT.
 const INTERRUPTED: u8 = 130;
-const MIB: f64 = 1024.0 * 1024.0;
+pub(super) const MIB: f64 = 1024.0 * 1024.0;
 
 fn spec() -> Spec {
     let spec = Spec::joptsimple()
@@ -56,7 +56,7 @@ fn spec() -> Spec {
     )
 }
 
-fn reporting(spec: Spec) -> Spec {
+pub(super) fn reporting(spec: Spec) -> Spec {
     spec.flag("show-detailed-stats", "Print statistics per interval instead of a summary.")
         .value("reporting-interval", Kind::Long, "ms", "The length of a reporting interval.")
         .default("5000")
@@ -174,10 +174,10 @@ impl RebalanceListener for Listener {
 
 /// The totals consumed up to a point in time.
 #[derive(Clone, Copy, Debug, Default)]
-struct Consumed {
-    records: i64,
-    bytes: u64,
-    at_ms: i64,
+pub(super) struct Consumed {
+    pub(super) records: i64,
+    pub(super) bytes: u64,
+    pub(super) at_ms: i64,
 }
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
@@ -261,16 +261,25 @@ async fn consume(
             }
         }
     }
-    if read.records < run.records {
-        let (read, wanted, limit) = (read.records, run.records, run.timeout_ms);
+    warn_of_shortfall(read.records, run.records, run.timeout_ms, out)?;
+    Ok(read)
+}
+
+pub(super) fn warn_of_shortfall(
+    read: i64,
+    wanted: i64,
+    limit: i64,
+    out: &mut Out,
+) -> Result<(), Stop> {
+    if read < wanted {
         out.line(format!(
             "WARNING: {read} of {wanted} records came in time; --timeout waits longer ({limit} ms)"
         ))?;
     }
-    Ok(read)
+    Ok(())
 }
 
-fn size(record: &ConsumerRecord) -> u64 {
+pub(super) fn size(record: &ConsumerRecord) -> u64 {
     let length = |field: &Option<bytes::Bytes>| field.as_ref().map_or(0, bytes::Bytes::len) as u64;
     length(&record.key) + length(&record.value)
 }

@@ -20,6 +20,7 @@ pub mod preferred_replica_election;
 pub mod producer_perf_test;
 pub mod reassign_partitions;
 pub mod replica_verification;
+pub mod share_consumer_perf_test;
 pub mod storage;
 pub mod topics;
 pub mod transactions;

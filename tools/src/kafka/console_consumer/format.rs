@@ -79,10 +79,20 @@ impl Formatter {
         record: &ConsumerRecord,
         out: &mut Vec<u8>,
     ) -> Result<(), FormatError> {
+        self.write_delivered(record, None, out)
+    }
+
+    /// Like [`write`](Self::write), with the delivery count that a share group reports.
+    pub(super) fn write_delivered(
+        &self,
+        record: &ConsumerRecord,
+        delivery: Option<u16>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), FormatError> {
         match self {
-            Self::Plain(plain) => plain.write(record, out),
+            Self::Plain(plain) => plain.write(record, delivery, out),
             Self::Logging(plain) => {
-                plain.write(record, out)?;
+                plain.write(record, delivery, out)?;
                 eprintln!("{}", logged(record));
                 Ok(())
             }
@@ -98,7 +108,11 @@ impl Formatter {
                 Ok(())
             }
             Self::Json => {
-                put(out, json(record));
+                let mut object = json(record);
+                if let Some(count) = delivery {
+                    object["deliveryCount"] = count.into();
+                }
+                put(out, object);
                 out.push(b'\n');
                 Ok(())
             }
@@ -196,7 +210,12 @@ impl Plain {
         }
     }
 
-    fn write(&self, record: &ConsumerRecord, out: &mut Vec<u8>) -> Result<(), FormatError> {
+    fn write(
+        &self,
+        record: &ConsumerRecord,
+        delivery: Option<u16>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), FormatError> {
         let mut separator: &[u8] = &[];
         for field in &self.fields {
             out.extend_from_slice(separator);
@@ -205,9 +224,11 @@ impl Plain {
                 Field::Timestamp => put(out, timestamp(record)),
                 Field::Partition => put(out, format_args!("Partition:{}", record.partition)),
                 Field::Offset => put(out, format_args!("Offset:{}", record.offset)),
-                // The delivery count and leader epoch always print as `NOT_PRESENT`, because
-                // Kafka's tool passes neither to its formatter.
-                Field::Delivery => out.extend_from_slice(b"Delivery:NOT_PRESENT"),
+                Field::Delivery => match delivery {
+                    Some(count) => put(out, format_args!("Delivery:{count}")),
+                    None => out.extend_from_slice(b"Delivery:NOT_PRESENT"),
+                },
+                // Kafka's tools do not pass the leader epoch to their formatters.
                 Field::Epoch => out.extend_from_slice(b"Epoch:NOT_PRESENT"),
                 Field::Headers => self.headers(record, out)?,
                 Field::Key => self.bytes(record.key.as_deref(), self.key_deserializer, out)?,

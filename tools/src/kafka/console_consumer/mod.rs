@@ -9,6 +9,7 @@ mod deserialize;
 mod format;
 mod options;
 mod output;
+pub mod share;
 mod standalone;
 mod start;
 
@@ -65,6 +66,44 @@ enum End {
     Signalled(u8),
     /// Formatting or writing failed.
     Failed(Stop),
+}
+
+impl End {
+    /// Prints the last lines. `again` is the exit code of a signal that interrupted the close.
+    fn conclude(
+        self,
+        given: &ParsedArgs,
+        count: u64,
+        again: Option<u8>,
+        out: &mut Out,
+    ) -> Result<(), Stop> {
+        eprintln!("Processed a total of {count} messages");
+        if given.has("enable-systest-events") && !matches!(self, Self::Closed) {
+            out.line("shutdown_complete")?;
+        }
+        match (self, again) {
+            (Self::Failed(stop), _) => Err(stop),
+            (Self::Signalled(code), _) | (_, Some(code)) => Err(Stop::Exit(code)),
+            (Self::Broken, None) if given.is_native() => Err(Stop::Exit(1)),
+            (Self::Done | Self::Broken | Self::Closed, None) => Ok(()),
+        }
+    }
+}
+
+fn report_timeout() -> End {
+    // Reaching `--timeout-ms` is a normal end, but scripts written for Kafka's tool
+    // expect a timeout error on stderr.
+    let why = exception::named(ResponseError::RequestTimedOut, "timed out waiting for records");
+    eprintln!("{}{why}", if exception::shows_class_names() { "ERROR " } else { "" });
+    End::Done
+}
+
+fn write_failure(error: io::Error) -> End {
+    if error.kind() != io::ErrorKind::BrokenPipe {
+        return End::Failed(error.into());
+    }
+    eprintln!("standard output was closed by its reader");
+    End::Closed
 }
 
 fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
@@ -151,16 +190,7 @@ fn consume(
             () = consumer.close() => None,
             code = signalled() => Some(code),
         };
-        eprintln!("Processed a total of {count} messages");
-        if options.systest_events && !matches!(end, End::Closed) {
-            out.line("shutdown_complete")?;
-        }
-        match (end, again) {
-            (End::Failed(stop), _) => Err(stop),
-            (End::Signalled(code), _) | (_, Some(code)) => Err(Stop::Exit(code)),
-            (End::Broken, None) if given.is_native() => Err(Stop::Exit(1)),
-            (End::Done | End::Broken | End::Closed, None) => Ok(()),
-        }
+        end.conclude(given, count, again, out)
     })
 }
 
@@ -280,14 +310,7 @@ impl Reader<'_> {
                 }
                 last = Instant::now();
             } else if limit.is_some_and(|limit| last.elapsed() >= limit) {
-                // Reaching `--timeout-ms` is a normal end, but scripts written for Kafka's tool
-                // expect a timeout error on stderr.
-                let why = exception::named(
-                    ResponseError::RequestTimedOut,
-                    "timed out waiting for records",
-                );
-                eprintln!("{}{why}", if exception::shows_class_names() { "ERROR " } else { "" });
-                return End::Done;
+                return report_timeout();
             }
         }
         End::Done
@@ -353,13 +376,8 @@ impl Reader<'_> {
                 Ok(())
             }
             (None, Some(code)) => Err(End::Signalled(code)),
-            (Some(Err(error)), _) if error.kind() != io::ErrorKind::BrokenPipe => {
-                Err(End::Failed(error.into()))
-            }
-            (Some(Err(_)) | None, _) => {
-                eprintln!("standard output was closed by its reader");
-                Err(End::Closed)
-            }
+            (Some(Err(error)), _) => Err(write_failure(error)),
+            (None, None) => Err(End::Closed),
         }
     }
 

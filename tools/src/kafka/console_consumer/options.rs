@@ -15,8 +15,9 @@ const POLL_RECORDS: usize = 5_000;
 /// The help text of `--formatter-property`.
 const FORMATTER_PROPERTY: &str = "A formatter property, such as print.key=true; repeatable. Off \
      by default: print.timestamp, print.key, print.offset, print.partition, print.headers, \
-     print.epoch; on: print.value. Strings: key.separator, line.separator, headers.separator, \
-     null.literal. Deserializers: key.deserializer, value.deserializer, headers.deserializer.";
+     print.epoch, print.delivery; on: print.value. Strings: key.separator, line.separator, \
+     headers.separator, null.literal. Deserializers: key.deserializer, value.deserializer, \
+     headers.deserializer.";
 
 pub(super) fn spec() -> Spec {
     let spec = Spec::joptsimple()
@@ -25,7 +26,8 @@ pub(super) fn spec() -> Spec {
         .required()
         .zookeeper();
     let spec = printing(reading(spec));
-    spec.value("max-messages", Kind::Integer, "count", "Exit after this many records.")
+    spec.flag("skip-message-on-error", "Skip records that cannot be formatted.")
+        .value("max-messages", Kind::Integer, "count", "Exit after this many records.")
         .value("timeout-ms", Kind::Long, "ms", "Exit when no record has arrived for this long.")
         .value("group", Kind::Text, "id", "Join this consumer group and commit offsets.")
         .value(
@@ -63,7 +65,7 @@ fn reading(spec: Spec) -> Spec {
 }
 
 /// Adds the output formatting options.
-fn printing(spec: Spec) -> Spec {
+pub(super) fn printing(spec: Spec) -> Spec {
     spec.value("formatter-property", Kind::Text, "key=value", FORMATTER_PROPERTY)
         .old_name("property", Kind::Text, "formatter-property")
         .value("formatter-config", Kind::File, "file", "Formatter properties, as a file.")
@@ -71,7 +73,6 @@ fn printing(spec: Spec) -> Spec {
         .default("org.apache.kafka.tools.consumer.DefaultMessageFormatter")
         .value("key-deserializer", Kind::Text, "class", "The deserializer for keys.")
         .value("value-deserializer", Kind::Text, "class", "The deserializer for values.")
-        .flag("skip-message-on-error", "Skip records that cannot be formatted.")
         .value("output", Kind::Text, "text|json", "json: one object per line for each record.")
         .ottla_only()
 }
@@ -102,7 +103,6 @@ pub(super) struct Options {
     pub(super) max_messages: Option<u64>,
     pub(super) timeout_ms: Option<u64>,
     pub(super) skip_on_error: bool,
-    pub(super) systest_events: bool,
 }
 
 impl Options {
@@ -146,7 +146,6 @@ impl Options {
                 .map(|max| u64::try_from(max).unwrap_or(0)),
             timeout_ms: timeout_ms.and_then(|ms| u64::try_from(ms).ok()),
             skip_on_error: given.has("skip-message-on-error"),
-            systest_events: given.has("enable-systest-events"),
         })
     }
 }
@@ -168,11 +167,10 @@ fn check(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
     )
 }
 
-/// Collects the consumer properties, including the group id if one is given.
-fn consumer_properties(given: &ParsedArgs) -> Result<Properties, Stop> {
+/// Returns the group id, on which the option and the properties must agree.
+pub(super) fn named_group(given: &ParsedArgs) -> Result<Option<String>, Stop> {
     let from_file = given.file_properties()?.get("group.id").map(str::to_owned);
     let from_line = given.inline_properties().get("group.id").map(str::to_owned);
-    let mut properties = given.properties()?;
     let groups: BTreeSet<String> = [given.value("group")?.map(str::to_owned), from_file, from_line]
         .into_iter()
         .flatten()
@@ -181,7 +179,14 @@ fn consumer_properties(given: &ParsedArgs) -> Result<Properties, Stop> {
         let listed: Vec<String> = groups.iter().map(|group| format!("'{group}'")).collect();
         return Err(given.usage(&format!("conflicting group ids: {}", listed.join(", "))));
     }
-    if !groups.is_empty() {
+    Ok(groups.into_iter().next())
+}
+
+/// Collects the consumer properties, including the group id if one is given.
+fn consumer_properties(given: &ParsedArgs) -> Result<Properties, Stop> {
+    let group = named_group(given)?;
+    let mut properties = given.properties()?;
+    if group.is_some() {
         given.exclude("partition", &["group"])?;
         if given.has("partition") {
             return Err(given.usage("--partition consumes without a group, but group.id is set"));
@@ -205,7 +210,7 @@ fn consumer_properties(given: &ParsedArgs) -> Result<Properties, Stop> {
         let level = given.value("isolation-level")?.unwrap_or_default().to_owned();
         properties.set("isolation.level", &level);
     }
-    if let Some(group) = groups.first() {
+    if let Some(group) = &group {
         properties.set("group.id", group);
     }
     Ok(properties)
@@ -238,7 +243,7 @@ fn offset(given: &ParsedArgs) -> Result<From, Stop> {
     }
 }
 
-fn formatter(given: &ParsedArgs, out: &mut Out) -> Result<Formatter, Stop> {
+pub(super) fn formatter(given: &ParsedArgs, out: &mut Out) -> Result<Formatter, Stop> {
     given.renamed(&[("property", "formatter-property")], out)?;
     if given.output()? == Output::Json {
         return Ok(Formatter::Json);
