@@ -1,6 +1,7 @@
-// Uses the console of a new cluster of three: node cluster.js URL1 URL3 PID3. Node 3 is read-only
-// and forbids exports. The script kills it.
+// Uses the console of a new cluster of three: node cluster.js URL1 URL3 PID3 OTTLA BOOTSTRAP.
+// Node 3 is read-only and forbids exports. The script kills it.
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import {
   api,
   check,
@@ -15,7 +16,7 @@ import {
   visit,
 } from "./browser.js";
 
-const [first = "", third = "", pid] = process.argv.slice(2);
+const [first = "", third = "", pid, binary = "", bootstrap = ""] = process.argv.slice(2);
 
 async function emptyPages() {
   await connect(first);
@@ -57,6 +58,29 @@ async function replicationFactor() {
   );
 }
 
+async function queue() {
+  /** @param {string} words */
+  const ottla = (words) =>
+    execFileSync(binary, [...words.split(" "), "-b", bootstrap], { input: "", timeout: 120_000 });
+  await api("POST", "api/topics", { name: "jobs", partitions: 1 });
+  await api("POST", "api/topics/jobs/records", { records: Array(7).fill({ value: "print" }) });
+  ottla("topics create dlq.jobs --config errors.deadletterqueue.group.enable=true");
+  const settings = "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.jobs";
+  ottla(`configs --alter --group workers --add-config ${settings}`);
+  ottla("console-share-consumer --topic jobs --group workers --reject --max-messages 2");
+  await visit("groups");
+  await see(/^Share$/, "Dead letters");
+  await check("queues");
+  await visit("groups/workers");
+  await see(/^Depth5$/, /^Dead letters2$/, /^Oldest.*\d/, "Start offset");
+  await check("queue");
+  await press("Reset offsets");
+  await press("Preview", dialog);
+  await see("Reads 2 again");
+  await submit();
+  await see(/^Depth7$/);
+}
+
 async function readOnly() {
   await connect(third);
   await visit("topics/orders");
@@ -80,4 +104,4 @@ async function outage() {
   await see("Broker 3 is unreachable");
 }
 
-await run(emptyPages, replicationFactor, readOnly, outage);
+await run(emptyPages, replicationFactor, queue, readOnly, outage);

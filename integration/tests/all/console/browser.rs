@@ -7,7 +7,7 @@ use actix_web::{App, HttpServer};
 use ottla::Engine;
 use ottla_client::{NewRecord, TransactionConfig};
 use ottla_integration::tools::{browser_script, or_skip};
-use ottla_integration::{OttlaCluster, OttlaOptions};
+use ottla_integration::{OttlaCluster, OttlaOptions, binary};
 
 use super::SECURED;
 
@@ -53,5 +53,6 @@ fn a_cluster_shows_empty_pages_reassignments_read_only_mode_and_an_outage() {
         options.clone().set("ottla.http.read.only", true).set("ottla.http.export.enable", false);
     let mut cluster = OttlaCluster::start_each(&[options.clone(), options, read_only]);
     script.args([1, 3].map(|id| cluster.node(id).http().url()));
-    run(script.arg(cluster.node(3).id().to_string()));
+    script.arg(cluster.node(3).id().to_string()).arg(binary::ottla());
+    run(script.arg(cluster.node(1).bootstrap()).env("XDG_CONFIG_HOME", "/nonexistent"));
 }

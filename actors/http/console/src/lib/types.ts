@@ -63,8 +63,18 @@ export interface Topic extends TopicSummary {
   partitions: Partition[];
 }
 
+export interface Queue {
+  in_flight: number | null;
+  delayed: number | null;
+  dead_letter_topic: string | null;
+  dead_letters: number | null;
+  dead_letter_error: string | null;
+}
+
 export interface GroupSummary {
   id: string;
+  type: "classic" | "consumer" | "share" | "streams";
+  queue: Queue | null;
   state: string;
   member_count: number;
   topics: string[];

@@ -1,10 +1,10 @@
-// One consumer group, and the reset of its offsets.
+// One group, and the reset of its offsets.
 import { RotateCcw, Trash2, Users } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { request, useResource } from "../lib/api";
-import { count, counted, duration, numbers, UNKNOWN } from "../lib/format";
+import { count, counted, duration, numbers, sentence, UNKNOWN } from "../lib/format";
 import { url } from "../lib/router";
-import type { GroupSummary, Timeline } from "../lib/types";
+import type { GroupSummary, Queue, Timeline } from "../lib/types";
 import { Charts } from "../ui/charts";
 import { Action, Change, PreviewDialog } from "../ui/dialog";
 import { Field, type Values } from "../ui/fields";
@@ -26,6 +26,7 @@ interface Member {
   id: string;
   client_id: string;
   host: string;
+  partition_count: number;
 }
 
 interface Group extends GroupSummary {
@@ -102,6 +103,11 @@ function ResetDialog({ group, only }: { group: Group; only?: Position }) {
           stop the consumers to apply it.
         </Notice>
       )}
+      {group.queue && (
+        <Notice tone="info">
+          A reset forgets which records are finished: all from the new offset on are delivered.
+        </Notice>
+      )}
       <div class="fields">
         <Field label="Topic" name="topic" options={topics} initial={only?.topic ?? ""} />
         <Field
@@ -126,6 +132,10 @@ function ResetDialog({ group, only }: { group: Group; only?: Position }) {
 function Assignments({ group }: { group: Group }) {
   const next = (it: Position) =>
     url`#/topics/${it.topic}?partition=${it.partition}&order=oldest&offset=${it.committed ?? ""}`;
+  const consumer: Column<Position> = text(
+    "Consumer",
+    (it) => group.members.find((member) => member.id === it.member)?.client_id,
+  );
   const offsets: Column<Position>[] = [
     link(
       "Topic",
@@ -133,9 +143,9 @@ function Assignments({ group }: { group: Group }) {
       (it) => url`#/topics/${it.topic}`,
     ),
     text("Partition", (it) => it.partition),
-    text("Consumer", (it) => group.members.find((member) => member.id === it.member)?.client_id),
+    ...(group.queue ? [] : [consumer]),
     figure(
-      "Committed",
+      group.queue ? "Start offset" : "Committed",
       (it) => it.committed,
       (it) =>
         it.committed ? (
@@ -147,8 +157,8 @@ function Assignments({ group }: { group: Group }) {
         ),
     ),
     figure("End offset", (it) => it.end_offset),
-    amount("Lag", (it) => it.lag),
-    amount("Behind by", (it) => it.lag_seconds, duration),
+    amount(group.queue ? "Depth" : "Lag", (it) => it.lag),
+    amount(group.queue ? "Oldest" : "Behind by", (it) => it.lag_seconds, duration),
     actions((it) => (
       <Action label="Reset">
         <ResetDialog group={group} only={it} />
@@ -159,7 +169,7 @@ function Assignments({ group }: { group: Group }) {
     text("Client", (it) => it.client_id),
     text("Member id", (it) => it.id),
     text("Host", (it) => it.host),
-    amount("Partitions", ({ id }) => group.partitions.filter((it) => it.member === id).length),
+    amount("Partitions", (it) => it.partition_count),
   ];
   return (
     <>
@@ -176,6 +186,17 @@ function Assignments({ group }: { group: Group }) {
       </Card>
     </>
   );
+}
+
+function queueFigures(group: Group, queue: Queue) {
+  const [topic, letters] = [queue.dead_letter_topic, count(queue.dead_letters)];
+  return {
+    Depth: lagOf(group),
+    Oldest: duration(group.lag_seconds),
+    "In flight": count(queue.in_flight),
+    Delayed: count(queue.delayed),
+    "Dead letters": topic ? <a href={url`#/topics/${topic}`}>{letters}</a> : letters,
+  };
 }
 
 export function GroupPage({ id }: { id: string }) {
@@ -195,7 +216,7 @@ export function GroupPage({ id }: { id: string }) {
       >
         <p>
           Its offsets are deleted for good. Its next consumer starts where{" "}
-          <code>auto.offset.reset</code> says.
+          <code>{group.data.queue && "share."}auto.offset.reset</code> says.
         </p>
       </Change>
       <Action label="Reset offsets" icon={RotateCcw} primary>
@@ -213,13 +234,23 @@ export function GroupPage({ id }: { id: string }) {
       <Loaded from={group}>
         {(it) => (
           <>
+            {it.queue?.dead_letter_error && (
+              <Notice tone="bad">
+                Dead letters cannot be written: {it.queue.dead_letter_error}
+              </Notice>
+            )}
             <Stats
               of={{
-                Lag: lagOf(it),
-                "Behind by": duration(it.lag_seconds),
-                "Catches up": catchUp(it, history.data),
+                Type: sentence(it.type),
+                ...(it.queue
+                  ? queueFigures(it, it.queue)
+                  : {
+                      Lag: lagOf(it),
+                      "Behind by": duration(it.lag_seconds),
+                      "Catches up": catchUp(it, history.data),
+                      Assignor: it.assignor || UNKNOWN,
+                    }),
                 Members: it.member_count,
-                Assignor: it.assignor || UNKNOWN,
                 Coordinator: `Broker ${it.coordinator}`,
               }}
             />

@@ -1,7 +1,7 @@
-// The list of consumer groups.
+// The list of groups of all types.
 import { Users } from "lucide-preact";
 import { useResource } from "../lib/api";
-import { count, duration, own, UNKNOWN } from "../lib/format";
+import { count, duration, own, sentence, UNKNOWN } from "../lib/format";
 import { url } from "../lib/router";
 import type { GroupSummary, Timeline } from "../lib/types";
 import { Card, Empty, Loaded, Page, State } from "../ui/layout";
@@ -19,6 +19,7 @@ export function catchUp(group: GroupSummary, history?: Timeline): string {
   const trend = own(history?.lag_trends, group.id);
   if (group.lag === null) return UNKNOWN;
   if (group.lag === 0) return "Caught up";
+  if (group.lag === group.queue?.delayed) return "Nothing due";
   if (group.member_count && (group.lag_seconds ?? Infinity) < KEEPING_UP_SECONDS)
     return "Keeping up";
   if (trend === undefined) return UNKNOWN;
@@ -33,6 +34,7 @@ export function groupColumns(history?: Timeline): Column<GroupSummary>[] {
       (it) => it.id,
       (it) => url`#/groups/${it.id}`,
     ),
+    text("Type", (it) => sentence(it.type)),
     text(
       "State",
       (it) => it.state,
@@ -50,6 +52,11 @@ export function groupColumns(history?: Timeline): Column<GroupSummary>[] {
     figure("Catches up", (it) => catchUp(it, history)),
   ];
 }
+
+const DEAD_LETTERS: Column<GroupSummary> = amount(
+  "Dead letters",
+  (it) => it.queue?.dead_letters ?? null,
+);
 
 export function NoGroups() {
   return (
@@ -70,7 +77,9 @@ export function GroupList({ topic }: { topic?: string }) {
             name="groups"
             filter
             rows={rows.filter((it) => !topic || it.topics.includes(topic))}
-            columns={groupColumns(history.data)}
+            columns={groupColumns(history.data).concat(
+              rows.some((it) => it.queue) ? [DEAD_LETTERS] : [],
+            )}
             empty={<NoGroups />}
           />
         )}

@@ -92,7 +92,10 @@ export function Badge({ tone = "plain", children }: { tone?: Tone; children: Chi
 const TONES: [Tone, RegExp][] = [
   ["good", /^(healthy|up|stable|running|ongoing|allow)$/i],
   ["bad", /^(unavailable|fenced|unreachable|failed|hanging|offline|deny)$/i],
-  ["warn", /^(degraded|restarting|unassigned|prepar|completing|reconciling|under)/i],
+  [
+    "warn",
+    /^(degraded|restarting|unassigned|prepar|completing|reconciling|assigning|notready|under)/i,
+  ],
 ];
 
 /** The state of a node, group, transaction or connector. */
