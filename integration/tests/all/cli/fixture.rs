@@ -16,7 +16,10 @@ pub(super) struct Fixture {
 
 impl Fixture {
     pub(super) fn new() -> Self {
-        let options = OttlaOptions::default().set("group.initial.rebalance.delay.ms", 0);
+        Self::with(OttlaOptions::default().set("group.initial.rebalance.delay.ms", 0))
+    }
+
+    pub(super) fn with(options: OttlaOptions) -> Self {
         let fixture = Self {
             broker: options.start(),
             dir: tempfile::tempdir().expect("a temporary directory"),

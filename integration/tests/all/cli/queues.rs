@@ -1,0 +1,122 @@
+//! `ottla redrive`, and queues in `groups`, `top` and `doctor`.
+
+use std::time::Duration;
+
+use ottla_integration::{OttlaOptions, wait_for};
+use serde_json::{Value, json};
+
+use super::fixture::{Fixture, text};
+
+const LIMIT: Duration = Duration::from_secs(60);
+const CREATE_DLQ: &str = "topics create dlq.jobs --config errors.deadletterqueue.group.enable=true";
+
+/// A broker whose topic `jobs` holds the values `a`, `b` and `c`, each with a key and a header.
+fn with_jobs() -> Fixture {
+    let options = OttlaOptions::default()
+        .set("offsets.topic.num.partitions", 1)
+        .set("transaction.state.log.num.partitions", 1)
+        .set("share.coordinator.state.topic.num.partitions", 1);
+    let fixture = Fixture::with(options);
+    fixture.out("topics create jobs", "");
+    fixture.out("cat -P -t jobs -K : -H trace=7", "1:a\n2:b\n3:c\n");
+    fixture
+}
+
+fn configure(fixture: &Fixture, group: &str, copies: bool) {
+    let settings = format!(
+        "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.jobs,\
+         errors.deadletterqueue.copy.record.enable={copies}"
+    );
+    fixture.out(&format!("configs --alter --group {group} --add-config {settings}"), "");
+}
+
+fn consume(fixture: &Fixture, group: &str, more: &str) -> String {
+    let call = "console-share-consumer --topic jobs --timeout-ms 60000";
+    fixture.out(&format!("{call} --group {group} {more}"), "")
+}
+
+/// Waits for a group to have this depth and this many dead letters, and returns its row.
+fn await_queue(fixture: &Fixture, group: &str, depth: i64, dead: i64) -> Value {
+    wait_for("the queue's figures", LIMIT, || {
+        let all = fixture.json("groups");
+        let row = all.as_array()?.iter().find(|it| it["group"] == group)?;
+        (row["lag"] == depth && row["queue"]["deadLetters"] == dead).then(|| row.clone())
+    })
+}
+
+#[test]
+fn a_redrive_restores_each_dead_letter_of_its_group_once() {
+    let fixture = with_jobs();
+    fixture.out(CREATE_DLQ, "");
+    for (group, copies, dead) in [("pointers", false, 3), ("copies", true, 6)] {
+        configure(&fixture, group, copies);
+        consume(&fixture, group, "--reject --max-messages 3");
+        await_queue(&fixture, group, 0, dead);
+    }
+    let plan = fixture.out("redrive pointers --dry-run", "");
+    assert!(plan.contains("3 to jobs: every group") && plan.contains("3 skipped"), "{plan}");
+    for (more, count) in [(" --max-messages 1", 1), ("", 2), ("", 0)] {
+        assert_eq!(fixture.json(&format!("redrive pointers{more}"))["redriven"], count);
+    }
+    let print = "--formatter-property print.key=true --formatter-property print.headers=true";
+    let again = consume(&fixture, "pointers", &format!("--max-messages 3 {print}"));
+    assert_eq!(again, "trace:7\t1\ta\ntrace:7\t2\tb\ntrace:7\t3\tc\n");
+
+    let offsets = fixture.broker.data_dir().join(format!("__consumer_offsets-0/{:020}.log", 0));
+    let dump =
+        fixture.out(&format!("dump-log --offsets-decoder --files {}", offsets.display()), "");
+    let position = dump.lines().rfind(|line| line.contains("pointers.redrive")).unwrap();
+    assert!(position.contains("expireTimestamp"), "it must outlive other offsets: {position}");
+
+    fixture.out("topics delete jobs", "");
+    assert!(fixture.refused("redrive copies").contains("no longer exists"));
+    assert!(fixture.refused("redrive copies --to retry").contains("there is no topic retry"));
+    fixture.out("topics create retry --config max.message.bytes=70", "");
+    assert!(fixture.refused("redrive copies --to retry").contains("stopped at offset 3"));
+    fixture.out("configs alter retry --delete-config max.message.bytes", "");
+    assert_eq!(fixture.json("redrive copies --to retry")["topics"], json!({"retry": 3}));
+    assert_eq!(fixture.out("consume retry --max-messages 3", ""), "a\nb\nc\n");
+}
+
+#[test]
+fn a_redrive_passes_a_deleted_record_only_on_request() {
+    let fixture = with_jobs();
+    fixture.out(CREATE_DLQ, "");
+    assert!(fixture.refused("redrive workers").contains("has no dead-letter topic"));
+    configure(&fixture, "workers", false);
+    consume(&fixture, "workers", "--reject --max-messages 3");
+    await_queue(&fixture, "workers", 0, 3);
+    fixture.out("trim jobs --offset 1", "");
+    assert!(fixture.refused("redrive workers").contains("offset 0 of jobs-0 no longer exists"));
+    let done = fixture.json("redrive workers --skip-missing");
+    assert_eq!([&done["redriven"], &done["missing"]], [2, 1]);
+    assert_eq!(consume(&fixture, "workers", "--max-messages 2"), "b\nc\n");
+    await_queue(&fixture, "workers", 0, 0);
+}
+
+#[test]
+fn groups_top_and_doctor_show_a_queue_and_its_dead_letters() {
+    let fixture = with_jobs();
+    fixture.out("groups plain --reset-offsets --topic jobs --to-earliest --execute", "");
+    assert!(fixture.out("groups", "").contains(" LAG\n"), "classic groups add no column");
+    configure(&fixture, "workers", true);
+    assert_eq!(consume(&fixture, "workers", "--max-messages 1"), "a\n");
+    let doctor = || text(&fixture.run("doctor", "").stdout);
+    assert!(doctor().contains("dlq.jobs does not exist"));
+    consume(&fixture, "workers", "--reject --max-messages 1");
+    wait_for("the error", LIMIT, || doctor().contains("cannot write dead letters").then_some(()));
+    fixture.out(CREATE_DLQ, "");
+    let row = await_queue(&fixture, "workers", 1, 1);
+    assert_eq!(row["type"], "share");
+    assert!(row["queue"]["oldestSeconds"].as_f64().unwrap() > 0.0, "{row}");
+    assert_eq!([&row["queue"]["inFlight"], &row["queue"]["delayed"]], [0, 0]);
+    assert!(doctor().contains("dlq.jobs holds 1 dead letter"));
+    for command in ["groups", "top --once"] {
+        let shown = fixture.out(command, "");
+        let line = shown.lines().rfind(|line| line.starts_with("workers")).unwrap();
+        assert!(shown.contains("DEAD-LETTERS\n") && line.ends_with(" 1"), "{shown}");
+    }
+    fixture.out("groups workers --reset-offsets --all-topics --to-offset 1 --execute", "");
+    assert_eq!(fixture.json("groups workers")[0]["offsets"][0]["startOffset"], 1);
+    assert!(fixture.out("groups workers --delete", "").contains("share groups ('workers')"));
+}
