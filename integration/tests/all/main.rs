@@ -82,6 +82,8 @@ mod sasl;
 #[cfg(test)]
 mod schemas;
 mod settings;
+#[cfg(test)]
+mod share_state;
 mod start;
 mod start_errors;
 // The attribute lets clippy treat the helpers in this module as test code.
