@@ -4,5 +4,6 @@
 
 pub mod group;
 pub mod runtime;
+pub mod share_partition;
 pub mod share_state;
 pub mod transaction;

@@ -1,0 +1,56 @@
+//! What a partition's leader reports of a share partition, in DescribeShareGroupOffsets and metrics.
+
+use bytes::{Buf, BufMut, Bytes};
+
+/// The state of one share partition in figures.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct QueueStatistics {
+    /// The unfinished offsets up to the high watermark, which Kafka calls lag.
+    pub depth: i64,
+    /// The records that members have locked.
+    pub in_flight: i64,
+    /// The records that wait for their delivery time or a backoff, among those read so far.
+    pub delayed: i64,
+    /// The Unix time in milliseconds since which the first unfinished record that is due has waited.
+    pub oldest_ms: Option<i64>,
+    /// The dead letters that this leader has written.
+    pub dead_letters: i64,
+    /// The records whose dead letters are yet to be written.
+    pub dead_letters_pending: i64,
+    /// Why those could not be written.
+    pub dead_letter_error: Option<String>,
+}
+
+impl QueueStatistics {
+    /// Encodes the figures. Later releases may append fields.
+    #[must_use]
+    pub fn encode(&self) -> Bytes {
+        let Self { depth, in_flight, delayed, dead_letters, dead_letters_pending, .. } = *self;
+        let (oldest_ms, mut bytes) = (self.oldest_ms.unwrap_or(-1), Vec::new());
+        for number in [depth, in_flight, delayed, oldest_ms, dead_letters, dead_letters_pending] {
+            bytes.put_i64(number);
+        }
+        let error = self.dead_letter_error.as_deref().unwrap_or_default();
+        bytes.put_u32(error.len() as u32);
+        bytes.put_slice(error.as_bytes());
+        bytes.into()
+    }
+
+    /// Decodes the figures; `None` if they are absent, as with Kafka, or incomplete.
+    #[must_use]
+    pub fn decode(mut bytes: &[u8]) -> Option<Self> {
+        let mut number = || bytes.try_get_i64().ok();
+        Some(Self {
+            depth: number()?,
+            in_flight: number()?,
+            delayed: number()?,
+            oldest_ms: Some(number()?).filter(|ms| *ms >= 0),
+            dead_letters: number()?,
+            dead_letters_pending: number()?,
+            dead_letter_error: match bytes.try_get_u32().ok()? as usize {
+                0 => None,
+                length => Some(String::from_utf8_lossy(bytes.get(..length)?).into_owned()),
+            },
+        })
+    }
+}
