@@ -70,6 +70,21 @@ impl<U> Current<U> {
     }
 }
 
+/// What a member is known to have received; nothing, after a load.
+///
+/// librdkafka repeats a heartbeat that has timed out without adding what it owns, so the
+/// coordinator must notice by itself that a response may have been lost.
+#[derive(Debug, Default)]
+pub(super) struct Receipts {
+    /// The epoch of the member's last heartbeat.
+    pub(super) epoch: i32,
+    /// Whether it has reported exactly its current assignment.
+    pub(super) has_assignment: bool,
+    /// Whether the last response changed the assignment but not the epoch, so that the next
+    /// heartbeat's epoch does not show whether it arrived.
+    pub(super) is_in_doubt: bool,
+}
+
 /// One member of a group.
 #[derive(Debug)]
 pub(crate) struct Member<K: Kind> {
@@ -82,6 +97,7 @@ pub(crate) struct Member<K: Kind> {
     pub(super) session_deadline: u64,
     /// Whether the profile has changed since the member was last reconciled.
     pub(super) has_changed: bool,
+    pub(super) receipts: Receipts,
     pub(super) reservation: Reservation,
 }
 
@@ -197,6 +213,7 @@ impl<K: Kind> Group<K> {
             rebalance_deadline: None,
             session_deadline: 0,
             has_changed: false,
+            receipts: Receipts::default(),
             reservation: Reservation::default(),
         };
         self.members.entry(Arc::clone(id)).or_insert_with(new)

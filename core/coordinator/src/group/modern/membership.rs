@@ -274,7 +274,7 @@ fn check_epoch<K: Kind>(
     let Current { epoch, previous_epoch, assigned, .. } = &member.current;
     let owns_only_assigned = || match &beat.owned {
         Some(owned) => owned.iter().all(|unit| assigned.contains_key(unit)),
-        None => K::TYPE == GroupType::Share,
+        None => K::TYPE == GroupType::Share || member.receipts.epoch != *epoch,
     };
     let sent = beat.epoch;
     if sent == *epoch || sent < *epoch && sent == *previous_epoch && owns_only_assigned() {

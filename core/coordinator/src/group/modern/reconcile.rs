@@ -27,19 +27,41 @@ impl<K: Kind> Group<K> {
         beat: &Heartbeat<'_, K::Unit>,
     ) -> Outcome {
         self.update_target(cx);
-        let is_reassigned = self.reconcile(cx, beat);
+        let is_reassigned = self.must_repeat(beat) || self.reconcile(cx, beat);
+        let is_unconfirmed = self.update_receipts(beat, is_reassigned);
         self.restart_session(cx, beat.member_id);
-        let Current { epoch, state, assigned, .. } = &self.members[beat.member_id].current;
+        let Current { epoch, state, .. } = &self.members[beat.member_id].current;
         let is_recent = cx.now.monotonic_ms < self.changed_at.saturating_add(SETTLING_MS);
         let is_settling = is_reassigned
             || *state != MemberState::Stable
             || is_recent && (self.epoch != self.target_epoch || !K::is_ready(self));
-        let disagrees = beat.owned.as_ref().is_some_and(|owned| !owned.iter().eq(assigned.keys()));
         Outcome {
             epoch: *epoch,
             interval_ms: self.timing.heartbeat_interval_ms(cx, is_settling),
-            send_assignment: is_reassigned || disagrees,
+            send_assignment: is_reassigned || is_unconfirmed,
         }
+    }
+
+    /// Whether to send the last assignment again before changing it. A consumer that has missed a
+    /// partition would never confirm its revocation.
+    fn must_repeat(&mut self, beat: &Heartbeat<'_, K::Unit>) -> bool {
+        let member = self.members.get_mut(beat.member_id).expect("the member was admitted");
+        let may_be_lost =
+            std::mem::take(&mut member.receipts.is_in_doubt) || beat.epoch != member.current.epoch;
+        K::TYPE == GroupType::Consumer && beat.owned.is_none() && may_be_lost
+    }
+
+    /// Returns whether the member owes a report of its current assignment.
+    fn update_receipts(&mut self, beat: &Heartbeat<'_, K::Unit>, is_reassigned: bool) -> bool {
+        let member = self.members.get_mut(beat.member_id).expect("the member was admitted");
+        member.receipts.epoch = beat.epoch;
+        member.receipts.has_assignment = match &beat.owned {
+            Some(owned) => owned.iter().eq(member.current.assigned.keys()),
+            None => {
+                K::TYPE != GroupType::Consumer || member.receipts.has_assignment && !is_reassigned
+            }
+        };
+        !member.receipts.has_assignment
     }
 
     /// Reads the topics and settings from the metadata.
@@ -126,6 +148,7 @@ impl<K: Kind> Group<K> {
         if next.state == MemberState::Unrevoked {
             self.start_rebalance_timeout(cx, &id);
         }
+        self.member_or_new(&id).receipts.is_in_doubt = is_reassigned && next.epoch == beat.epoch;
         self.store_current(cx, &id, next);
         is_behind || is_reassigned
     }

@@ -47,6 +47,7 @@ fn strangers_and_wrong_epochs_are_rejected() {
     rejects(&mut harness, beat("c", 3), E::UnknownMemberId);
     rejects(&mut harness, beat("c", -1), E::UnknownMemberId);
     rejects(&mut harness, beat("a", -2), E::InvalidRequest);
+    step(&mut harness, beat("a", 3));
     for request in [beat("a", 4), owning("a", 1, &[0]), owning("a", 2, &[0, 1]), beat("a", 2)] {
         rejects(&mut harness, request, E::FencedMemberEpoch);
     }
@@ -63,6 +64,29 @@ fn a_member_survives_lost_responses() {
     for _ in 0..2 {
         assert_eq!(step(&mut harness, owning("a", 2, &[0])), (4, Some(vec![0, 1])));
     }
+}
+
+#[test]
+fn an_assignment_is_repeated_until_the_member_reports_it() {
+    let mut harness = pair();
+    step(&mut harness, beat("b", -1));
+    for epoch in [3, 3, 4] {
+        assert_eq!(step(&mut harness, beat("a", epoch)), (4, Some(vec![0, 1])));
+        harness.reload();
+    }
+    assert_eq!(step(&mut harness, owning("a", 4, &[0, 1])), (4, None));
+    assert_eq!(step(&mut harness, beat("a", 4)), (4, None));
+}
+
+#[test]
+fn a_partition_that_the_member_may_have_missed_is_sent_again_before_it_is_revoked() {
+    let mut harness = with_partitions(2);
+    for request in [entering("a"), entering("b"), owning("a", 2, &[0]), beat("b", 3)] {
+        step(&mut harness, request);
+    }
+    harness.cluster.remove_topic("t");
+    assert_eq!(step(&mut harness, beat("b", 3)), (3, Some(vec![1])));
+    assert_eq!(step(&mut harness, beat("b", 3)), (3, Some(vec![])));
 }
 
 /// KAFKA-16147.
@@ -122,7 +146,7 @@ fn assignments_follow_the_topics() {
     harness.cluster.set_topic("t", 1);
     assert_eq!(step(&mut harness, beat("a", 2)), (3, Some(vec![0])));
     harness.cluster.set_topic("other", 1);
-    assert_eq!(step(&mut harness, beat("a", 3)), (3, None));
+    assert_eq!(step(&mut harness, owning("a", 3, &[0])), (3, None));
     harness.cluster.set_topic("t", 2);
     harness.reload();
     assert_eq!(step(&mut harness, beat("a", 3)), (4, Some(vec![0, 1])));

@@ -34,6 +34,7 @@ fn pair() -> Harness {
     assert_eq!(harness.state(), GroupState::Reconciling);
     assert_eq!(step(&mut harness, owning("a", 2, &[0])), (3, None));
     assert_eq!(step(&mut harness, beat("b", 3)), (3, Some(vec![1])));
+    assert_eq!(step(&mut harness, owning("b", 3, &[1])), (3, None));
     assert_eq!(harness.state(), GroupState::Stable);
     harness
 }

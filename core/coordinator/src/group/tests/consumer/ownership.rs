@@ -56,7 +56,8 @@ impl Client {
         match action {
             0 | 1 => {
                 send(harness, self.request());
-                self.reported = None;
+                // Java then sends every field, and librdkafka the same request.
+                self.reported.take_if(|_| action == 0);
             }
             2 | 3 => {
                 harness.hold = true;

@@ -72,7 +72,7 @@ fn a_load_may_see_two_owners_on_its_way() {
     harness.reload();
     assert_eq!(described(&mut harness), described(&mut pair()));
     step(&mut harness, beat("b", 3).with_subscribed_topic_names(Some(Vec::new())));
-    assert_eq!(step(&mut harness, beat("a", 3)), (4, None), "b still holds its partition");
+    assert_eq!(step(&mut harness, owning("a", 3, &[0])), (4, None), "b still holds its partition");
 }
 
 #[test]
@@ -86,7 +86,7 @@ fn a_heartbeat_waits_only_for_the_membership_records_of_its_own_group() {
     assert!(waiters.iter().all(|waiter| reply(&harness, *waiter).is_none()));
     harness.time_out_append(false);
     assert_eq!(reply(&harness, waiters[2]).unwrap().error_code, E::NotCoordinator.code());
-    assert_eq!(step(&mut harness, beat("b", 3)), (3, None));
+    assert_eq!(step(&mut harness, beat("b", 3)), (3, Some(vec![1])));
 }
 
 #[test]
