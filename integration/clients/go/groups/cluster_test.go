@@ -39,6 +39,7 @@ func TestCluster(t *testing.T) {
 	l := startLoad(t)
 	l.awaitProgress()
 	l.slowDownCommits()
+	l.slowDownRebalances()
 	for killed, round := 0, 0; killed < *kills; round++ {
 		// One broker and two by turns; with two, the cluster has no quorum.
 		victims := []int32{nodes[round%3], nodes[(round+1)%3]}[:min(1+round%2, *kills-killed)]
@@ -94,34 +95,50 @@ func (l *load) awaitProgress() {
 	l.queue.awaitProgress(l.workers...)
 }
 
-// slowDownCommits pauses a follower of the offsets topic. A heartbeat then waits behind a commit on
-// its connection for longer than its interval, which librdkafka takes as the request's timeout.
+// stalled runs actions while the coordinator cannot commit, because one of its followers is paused.
+// Heartbeats then take longer than their interval, which librdkafka uses as their timeout.
+func (l *load) stalled(members []*member, action func(int, *member)) {
+	coordinator := l.group.admin.FindGroupCoordinators(ctx, l.group.name)[l.group.name]
+	l.group.ok(coordinator.Err)
+	follower := coordinator.NodeID%3 + 1
+	brokers("pause", follower)
+	var actions sync.WaitGroup
+	for i, m := range members {
+		actions.Go(func() { action(i, m) })
+	}
+	time.Sleep(3 * time.Second)
+	brokers("resume", follower)
+	actions.Wait()
+}
+
+// slowDownCommits puts a slow OffsetCommit ahead of each member's heartbeat.
 func (l *load) slowDownCommits() {
 	s := l.group
-	coordinator := s.admin.FindGroupCoordinators(ctx, s.name)[s.name]
-	s.ok(coordinator.Err)
 	for _, m := range l.consumers {
 		m.pause()
-	}
-	for _, m := range l.consumers {
 		for _, d := range m.take() {
 			s.addDelivery(d)
 		}
 	}
-	before, follower := len(s.changes()), coordinator.NodeID%3+1
-	brokers("pause", follower)
-	var commits sync.WaitGroup
-	for _, m := range l.consumers {
-		commits.Go(func() { s.equal("a slow commit", m.call(request{Do: "commit"}).Error, "") })
-	}
-	time.Sleep(3 * time.Second)
-	brokers("resume", follower)
-	commits.Wait()
-	for _, m := range l.consumers {
+	before := len(s.changes())
+	l.stalled(l.consumers, func(_ int, m *member) {
+		s.equal("a slow commit", m.call(request{Do: "commit"}).Error, "")
 		m.consume(request{Do: "commit"})
-	}
+	})
 	l.awaitProgress()
 	s.equal("changes of ownership after slow commits", s.changes()[before:], "[]")
+}
+
+// slowDownRebalances makes librdkafka miss the responses that take and that give partitions.
+func (l *load) slowDownRebalances() {
+	s, guests := l.group, make([]*member, 3)
+	l.stalled(guests, func(i int, _ *member) { guests[i] = s.join(librdkafka, nil) })
+	s.awaitBalance(slices.Concat(l.consumers, guests)...)
+	l.stalled(guests, func(_ int, m *member) { m.close() })
+	l.awaitProgress()
+	for _, c := range s.changes() {
+		s.equal(c.member.library+" was fenced in a slow rebalance", c.Kind == "lost", false)
+	}
 }
 
 // killDuringRebalance replaces one member of the consumer group, and kills while the new one joins.

@@ -1,14 +1,19 @@
 package groups
 
 import (
+	"flag"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
+
+var rejoins = flag.Int("rejoins", 2, "how often each busy member joins")
 
 func (s *scenario) awaitGroup(typeAndState string) {
 	s.Helper()
@@ -164,4 +169,33 @@ func (s *scenario) awaitProgress(members ...*member) {
 			})
 		})
 	}
+}
+
+// Short heartbeat intervals let assignments overtake each other while a member is busy.
+func TestBusyMembersComeAndGo(t *testing.T) {
+	withEach(t, libraries, func(s *scenario, l library) {
+		s.createTopic(s.name, 12, nil)
+		stop := s.repeat(func() {
+			s.produce(s.records(12))
+			time.Sleep(300 * time.Millisecond)
+		})
+		var members sync.WaitGroup
+		for range 4 {
+			members.Go(func() {
+				for range *rejoins {
+					m := s.join(l, nil)
+					for range 1 + rand.N(3) {
+						time.Sleep(rand.N(time.Second))
+						m.pause()
+						time.Sleep(rand.N(time.Second))
+						m.consume(request{Do: "commit"})
+					}
+					m.close()
+				}
+			})
+		}
+		members.Wait()
+		stop()
+		s.settle(s.join(l, nil))
+	})
 }
