@@ -1,5 +1,32 @@
-//! A topic partition as one share group consumes it.
+//! A topic partition as one share group consumes it (KIP-932), and the sessions of its members.
+//!
+//! The leader scans the log once, in order. Behind the scan it remembers only unfinished records,
+//! as ranges, so a slow or delayed record costs one entry however far the others move on.
+//!
+//! ```text
+//! log ─► (delayed) ─► (blocked by its key) ─► available ─► acquired ─► finished
+//!                                                 ▲           │ │         ▲
+//!                                                 └ (backoff) ┘ └► (archiving)
+//! ```
+//!
+//! A change applies at once and is stored by the next write. Locks, keys and delivery times are not
+//! stored: a new leader scans the unfinished records again.
 
+mod acknowledge;
+mod acquire;
+mod delayed;
+mod machine;
+mod scan;
+mod sessions;
+mod spans;
 mod statistics;
+#[cfg(test)]
+mod tests;
 
+pub use acknowledge::{Acknowledgement, parse_acknowledgements};
+pub use acquire::{Acquired, BatchExtent, Budget};
+pub use machine::{Changes, PendingLetter, Rules, SharePartition};
+pub use scan::{Run, Scan, Wanted};
+pub use sessions::{CLOSE_EPOCH, OPEN_EPOCH, PartitionId, SessionKey, SessionUpdate, Sessions};
+pub use spans::Holder;
 pub use statistics::QueueStatistics;

@@ -1,0 +1,121 @@
+//! Applies the acknowledgements of one request to a share partition: all of them, or none.
+
+use std::ops::Range;
+
+use kafka_protocol::error::ResponseError;
+use ottla_wire::base::{Offset, Tick};
+use ottla_wire::messages::share_fetch_request::AcknowledgementBatch;
+
+use super::{Holder, SharePartition};
+use crate::share_state::DeliveryState;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Gap,
+    Accept,
+    Release,
+    Reject,
+    Renew,
+}
+
+/// One verdict on consecutive offsets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Acknowledgement {
+    offsets: Range<i64>,
+    kind: Kind,
+}
+
+/// Converts the batches of a request into ascending runs of one type.
+///
+/// # Errors
+/// `InvalidRequest` if they overlap, are out of order, or have the wrong types or number of types.
+pub fn parse_acknowledgements(
+    batches: &[AcknowledgementBatch],
+    may_renew: bool,
+) -> Result<Vec<Acknowledgement>, ResponseError> {
+    let (mut all, mut at) = (Vec::<Acknowledgement>::new(), 0);
+    for AcknowledgementBatch { first_offset, last_offset, acknowledge_types: types } in batches {
+        let is_valid = (at..=*last_offset).contains(first_offset)
+            && *last_offset < i64::MAX
+            && (types.len() == 1 || types.len() as i64 == last_offset - first_offset + 1);
+        if !is_valid {
+            return Err(ResponseError::InvalidRequest);
+        }
+        at = *first_offset;
+        for run in types.chunk_by(|one, next| one == next) {
+            let kind = match run[0] {
+                0 => Kind::Gap,
+                1 => Kind::Accept,
+                2 => Kind::Release,
+                3 => Kind::Reject,
+                4 if may_renew => Kind::Renew,
+                _ => return Err(ResponseError::InvalidRequest),
+            };
+            let end = if types.len() == 1 { last_offset + 1 } else { at + run.len() as i64 };
+            match all.last_mut() {
+                Some(last) if (last.offsets.end, last.kind) == (at, kind) => last.offsets.end = end,
+                _ => all.push(Acknowledgement { offsets: at..end, kind }),
+            }
+            at = end;
+        }
+    }
+    Ok(all)
+}
+
+impl SharePartition {
+    /// Applies acknowledgements. They may be confirmed once all changes so far are committed. As in
+    /// Kafka, offsets below the start offset are ignored.
+    ///
+    /// # Errors
+    /// `InvalidRecordState` if `holder` does not hold a record or may not renew it, and
+    /// `InvalidRequest` for an offset beyond the log. Nothing has changed then.
+    pub fn acknowledge(
+        &mut self,
+        now: Tick,
+        holder: Holder,
+        acknowledgements: &[Acknowledgement],
+        log_end: Offset,
+    ) -> Result<(), ResponseError> {
+        if acknowledgements.last().is_some_and(|it| it.offsets.end > log_end.0) {
+            return Err(ResponseError::InvalidRequest);
+        }
+        let start = self.start_offset().0;
+        if !acknowledgements.iter().all(|it| self.is_allowed(holder, it, start)) {
+            return Err(ResponseError::InvalidRecordState);
+        }
+        for Acknowledgement { offsets, kind } in acknowledgements {
+            let mut at = offsets.start.max(start);
+            while at < offsets.end {
+                let span = self.spans.cut(at..offsets.end);
+                match kind {
+                    Kind::Gap => self.finish(span, DeliveryState::Archived),
+                    Kind::Accept => self.finish(span, DeliveryState::Acknowledged),
+                    Kind::Release => self.retry(now, span),
+                    Kind::Reject => self.give_up(span, true),
+                    Kind::Renew => self.lock(now, holder, span),
+                }
+                at = span.end;
+            }
+        }
+        Ok(())
+    }
+
+    fn is_allowed(&self, holder: Holder, acknowledgement: &Acknowledgement, start: i64) -> bool {
+        let mut at = acknowledgement.offsets.start.max(start);
+        while at < acknowledgement.offsets.end {
+            match self.spans.containing(at) {
+                Some(span) if span.is_held_by(holder) => at = span.end,
+                _ => return false,
+            }
+        }
+        acknowledgement.kind != Kind::Renew || self.rules.allows_renewal
+    }
+
+    /// Releases all records of a session that has ended. Their deliveries count.
+    pub fn release(&mut self, now: Tick, holder: Holder) {
+        while let Some((_, first)) = self.spans.index().newest_lock(holder) {
+            let span = self.spans.remove(first);
+            self.retry(now, span);
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Locks records for a fetch.
+//!
+//! Clients acknowledge an acquired offset that the response lacks as a gap, which would lose the
+//! record. So a record is locked only after its batch has been fitted into the response.
+
+use std::ops::Range;
+
+use ottla_wire::base::Tick;
+use ottla_wire::messages::share_fetch_response::AcquiredRecords;
+
+use super::SharePartition;
+use super::spans::{Holder, Span, State};
+
+/// Where a batch is, in the log and among the bytes that were read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BatchExtent {
+    /// The batch's offsets.
+    pub offsets: Range<i64>,
+    /// The batch's bytes.
+    pub bytes: Range<u32>,
+}
+
+/// What a response still has room for, over all its partitions.
+#[derive(Clone, Copy, Debug)]
+pub struct Budget {
+    /// The number of records.
+    pub records: i64,
+    /// The bytes of batches.
+    pub bytes: u32,
+    /// Whether the number of records also holds within a batch (`record_limit`, KIP-1206).
+    pub is_strict: bool,
+    /// Whether the response has no batch yet. The first one may have any size.
+    pub is_empty: bool,
+}
+
+/// The result of an acquisition, in ascending order.
+#[derive(Debug, Default)]
+pub struct Acquired {
+    /// The locked records.
+    pub records: Vec<AcquiredRecords>,
+    /// The bytes of their batches.
+    pub bytes: Vec<Range<u32>>,
+    /// The offset after the last of those batches.
+    pub end: i64,
+}
+
+impl Acquired {
+    fn add_batch(&mut self, batch: &BatchExtent) {
+        self.end = batch.offsets.end;
+        match self.bytes.last_mut() {
+            Some(last) if last.end == batch.bytes.start => last.end = batch.bytes.end,
+            _ => self.bytes.push(batch.bytes.clone()),
+        }
+    }
+
+    fn add_records(&mut self, span: &Span) {
+        let (first_offset, last_offset, delivery_count) =
+            (span.first, span.end - 1, span.deliveries);
+        match self.records.last_mut() {
+            Some(it) if (it.last_offset + 1, it.delivery_count) == (span.first, delivery_count) => {
+                it.last_offset = last_offset;
+            }
+            _ => self.records.push(AcquiredRecords { first_offset, last_offset, delivery_count }),
+        }
+    }
+}
+
+impl SharePartition {
+    /// Locks the available records from `from` on, for as long as they are in `batches` and fit.
+    pub fn acquire(
+        &mut self,
+        now: Tick,
+        holder: Holder,
+        from: i64,
+        batches: &[BatchExtent],
+        budget: &mut Budget,
+    ) -> Acquired {
+        let (mut acquired, mut is_isolating) = (Acquired::default(), false);
+        while let Some(span) = self.spans.available_from(from) {
+            let batches = &batches[batches.partition_point(|it| it.offsets.end <= span.first)..];
+            let Some(batch) = batches.first().filter(|it| it.offsets.start <= span.first) else {
+                break;
+            };
+            match self.suspect_limit(&span, batch) {
+                Some(limit) if budget.is_empty => {
+                    (budget.records, budget.is_strict) = (budget.records.min(limit), true);
+                    is_isolating = true;
+                }
+                Some(2..) if is_isolating => {}
+                None if !is_isolating => {}
+                _ => break,
+            }
+            let end = self.fit(&span, batches, budget, &mut acquired);
+            if end == span.first {
+                break;
+            }
+            let span = self.spans.cut(span.first..end);
+            let span = Span { deliveries: span.deliveries.saturating_add(1), ..span };
+            acquired.add_records(&span);
+            self.lock(now, holder, span);
+        }
+        if is_isolating {
+            budget.records = 0;
+        }
+        acquired
+    }
+
+    /// Adds the batches of as much of `span` as fits to the response, and returns that part's end.
+    fn fit(
+        &self,
+        span: &Span,
+        batches: &[BatchExtent],
+        budget: &mut Budget,
+        acquired: &mut Acquired,
+    ) -> i64 {
+        let room = budget.records.min(self.rules.max_locks - self.spans.index().acquired).max(0);
+        let limit = if budget.is_strict { span.end.min(span.first + room) } else { span.end };
+        let mut end = span.first;
+        for batch in batches {
+            if end == limit || batch.offsets.start > end {
+                break;
+            }
+            if batch.offsets.end > acquired.end {
+                let size = batch.bytes.end - batch.bytes.start;
+                if end - span.first >= room || size > budget.bytes && !budget.is_empty {
+                    break;
+                }
+                (budget.bytes, budget.is_empty) = (budget.bytes.saturating_sub(size), false);
+                acquired.add_batch(batch);
+            }
+            end = limit.min(batch.offsets.end);
+        }
+        budget.records -= end - span.first;
+        end
+    }
+
+    /// The most records in a response with `span`, if it may hold one that crashes its consumer.
+    /// The number halves with each delivery, and the last delivery is of one record alone.
+    fn suspect_limit(&self, span: &Span, batch: &BatchExtent) -> Option<i64> {
+        let limit = self.rules.delivery_limit;
+        let excess = span.deliveries - (limit - limit / 2).max(2);
+        let size = span.len().max(batch.offsets.end - batch.offsets.start);
+        (excess >= 0).then(|| match span.deliveries >= limit - 1 {
+            true => 1,
+            false => (size >> (excess + 1).min(32)).max(1),
+        })
+    }
+
+    pub(super) fn lock(&mut self, now: Tick, holder: Holder, span: Span) {
+        let until_ms = now.monotonic_ms + self.rules.lock_ms;
+        self.spans.insert(Span { state: State::Acquired { holder, until_ms }, ..span });
+    }
+
+    /// Whether records may be waiting for the acknowledgement of others.
+    #[must_use]
+    pub fn awaits_acknowledgements(&self) -> bool {
+        self.spans.index().blocked > 0 || self.spans.index().acquired >= self.rules.max_locks
+    }
+
+    /// The age of the newest lock of `holder`, if it has any.
+    #[must_use]
+    pub fn lock_age_ms(&self, now: Tick, holder: Holder) -> Option<u64> {
+        let (until_ms, _) = self.spans.index().newest_lock(holder)?;
+        Some((now.monotonic_ms + self.rules.lock_ms).saturating_sub(until_ms))
+    }
+}

@@ -1,0 +1,287 @@
+//! The state of a share partition, its timers, and what it stores.
+
+use std::collections::VecDeque;
+use std::num::NonZeroU32;
+
+use ottla_wire::base::{HashMap, Offset, Tick};
+
+use super::QueueStatistics;
+use super::delayed::Delayed;
+use super::spans::{Span, Spans, State};
+use crate::share_state::{DeliveryState, StateRange};
+
+/// The number of spans at which no further record is taken into circulation.
+pub(super) const MAX_SPANS: usize = 50_000;
+
+/// The number of available spans at which due records stay in their compact form.
+const MAX_AVAILABLE: usize = 4_096;
+
+/// The settings of a share group that may change while records are in flight.
+#[derive(Clone, Copy, Debug)]
+pub struct Rules {
+    /// How long a lock lasts.
+    pub lock_ms: u64,
+    /// Whether locks can be renewed.
+    pub allows_renewal: bool,
+    /// The most deliveries of a record.
+    pub delivery_limit: i16,
+    /// The number of locked records at which acquisition stops.
+    pub max_locks: i64,
+    /// The pause after the first delivery, which doubles with each further one; 0 for none.
+    pub backoff_ms: i64,
+    /// The longest pause.
+    pub backoff_max_ms: i64,
+    /// The number of delayed records at which the scan stops.
+    pub max_delayed: usize,
+    /// Whether a record needs a dead letter before it is archived.
+    pub has_dead_letters: bool,
+}
+
+/// What one write stores.
+#[derive(Debug, Default)]
+pub struct Changes {
+    /// The new start offset.
+    pub start_offset: Offset,
+    /// The changed ranges from there on.
+    pub ranges: Vec<StateRange>,
+    /// The keys of finished records. They stay blocked until the write is committed, or a failover
+    /// could deliver a record again after its successor.
+    keys: Vec<NonZeroU32>,
+}
+
+/// A record whose dead letter is yet to be written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PendingLetter {
+    /// The record's offset.
+    pub offset: Offset,
+    /// How often it was delivered.
+    pub delivery_count: i16,
+    /// Whether a member rejected it, as opposed to it reaching the delivery limit.
+    pub is_rejected: bool,
+}
+
+/// The delivery state of one share partition, on its leader.
+#[derive(Debug)]
+pub struct SharePartition {
+    /// The group's current settings.
+    pub rules: Rules,
+    /// Every earlier offset is in `spans`, in `delayed`, or finished.
+    pub(super) scanned: i64,
+    /// The loaded ranges that the scan has not passed yet.
+    pub(super) stored: VecDeque<StateRange>,
+    pub(super) spans: Spans,
+    pub(super) delayed: Delayed,
+    /// For each key that a record occupies, the offsets that are blocked behind it.
+    keys: HashMap<NonZeroU32, VecDeque<i64>>,
+    /// The changes since the last write, and that write's start offset.
+    unwritten: Changes,
+}
+
+impl SharePartition {
+    /// Resumes from a stored state, whose ranges are ascending and not below its start offset.
+    #[must_use]
+    pub fn new(rules: Rules, start_offset: Offset, ranges: Vec<StateRange>) -> Self {
+        let mut this = Self {
+            rules,
+            scanned: start_offset.0,
+            stored: ranges.into(),
+            spans: Spans::default(),
+            delayed: Delayed::default(),
+            keys: HashMap::default(),
+            unwritten: Changes { start_offset, ..Changes::default() },
+        };
+        this.skip_finished();
+        this
+    }
+
+    /// The first unfinished offset.
+    #[must_use]
+    pub fn start_offset(&self) -> Offset {
+        let firsts = [self.spans.iter().next().map(|it| it.first), self.delayed.first_offset()];
+        Offset(firsts.into_iter().flatten().min().unwrap_or(self.scanned))
+    }
+
+    /// Expires locks, and makes the records available that are due.
+    pub fn on_time(&mut self, now: Tick) {
+        while let Some(&(until_ms, first)) = self.spans.index().expiries.first()
+            && until_ms <= now.monotonic_ms
+        {
+            let span = self.spans.remove(first);
+            self.retry(now, span);
+        }
+        while let Some(&(due_ms, first)) = self.spans.index().backoffs.first()
+            && due_ms <= now.wall_ms
+        {
+            let span = self.spans.remove(first);
+            self.schedule(now, span, due_ms);
+        }
+        while self.takes_due_records()
+            && let Some(span) = self.delayed.pop_due(now.wall_ms)
+        {
+            self.enqueue(now, span, 0);
+        }
+    }
+
+    fn takes_due_records(&self) -> bool {
+        self.spans.index().available.len() < MAX_AVAILABLE && self.spans.iter().len() < MAX_SPANS
+    }
+
+    /// The monotonic time at which [`Self::on_time`] has work, unless the wall clock is set.
+    #[must_use]
+    pub fn next_deadline(&self, now: Tick) -> Option<u64> {
+        let index = self.spans.index();
+        let delayed = self.delayed.next_due_ms().filter(|_| self.takes_due_records());
+        let due = index.backoffs.first().map(|it| it.0).into_iter().chain(delayed);
+        let waits = due.map(|due_ms| due_ms.saturating_sub(now.wall_ms).max(0).cast_unsigned());
+        let due = waits.map(|wait_ms| now.monotonic_ms.saturating_add(wait_ms));
+        due.chain(index.expiries.first().map(|it| it.0)).min()
+    }
+
+    /// Takes records into circulation, behind any others with their key.
+    pub(super) fn enqueue(&mut self, now: Tick, span: Span, due_ms: i64) {
+        if let Some(key) = span.key {
+            if let Some(blocked) = self.keys.get_mut(&key) {
+                blocked.push_back(span.first);
+                return self.spans.insert(Span { state: State::Blocked { due_ms }, ..span });
+            }
+            self.keys.insert(key, VecDeque::new());
+        }
+        self.schedule(now, span, due_ms);
+    }
+
+    fn schedule(&mut self, now: Tick, span: Span, due_ms: i64) {
+        let state = if due_ms > now.wall_ms { State::Backoff { due_ms } } else { State::Available };
+        self.spans.insert(Span { state, ..span });
+    }
+
+    /// Ends a delivery that had no result.
+    pub(super) fn retry(&mut self, now: Tick, span: Span) {
+        let Rules { delivery_limit, backoff_ms, backoff_max_ms, .. } = self.rules;
+        if span.deliveries >= delivery_limit {
+            return self.give_up(span, false);
+        }
+        let pause_ms = backoff_ms.saturating_mul(1 << (span.deliveries - 1).clamp(0, 32));
+        let due_ms = if pause_ms > 0 { now.wall_ms + pause_ms.min(backoff_max_ms) } else { 0 };
+        self.store(span, DeliveryState::Available, due_ms);
+        self.schedule(now, span, due_ms);
+    }
+
+    pub(super) fn give_up(&mut self, span: Span, is_rejected: bool) {
+        if !self.rules.has_dead_letters {
+            return self.finish(span, DeliveryState::Archived);
+        }
+        self.store(span, DeliveryState::Archiving, 0);
+        self.spans.insert(Span { state: State::Archiving { is_rejected }, ..span });
+    }
+
+    pub(super) fn finish(&mut self, span: Span, state: DeliveryState) {
+        self.unwritten.keys.extend(span.key);
+        self.store(span, state, 0);
+    }
+
+    fn store(&mut self, span: Span, state: DeliveryState, due_ms: i64) {
+        let (first, last) = (Offset(span.first), Offset(span.end - 1));
+        let range = StateRange { first, last, state, delivery_count: span.deliveries, due_ms };
+        match self.unwritten.ranges.last_mut() {
+            Some(it) if range == (StateRange { first: it.last.plus(1), last, ..*it }) => {
+                it.last = last;
+            }
+            _ => self.unwritten.ranges.push(range),
+        }
+    }
+
+    /// Takes what has changed since the last call. The caller writes it until that succeeds.
+    pub fn take_changes(&mut self) -> Option<Changes> {
+        let start_offset = self.start_offset();
+        if self.unwritten.ranges.is_empty() && self.unwritten.start_offset == start_offset {
+            return None;
+        }
+        let none = Changes { start_offset, ..Changes::default() };
+        let mut changes = std::mem::replace(&mut self.unwritten, none);
+        changes.ranges.retain(|range| range.last >= start_offset);
+        Some(Changes { start_offset, ..changes })
+    }
+
+    /// Passes the keys of the records that `changes` finished on to their next records.
+    pub fn on_committed(&mut self, now: Tick, changes: Changes) {
+        for key in changes.keys {
+            let Some(next) = self.keys.get_mut(&key).and_then(VecDeque::pop_front) else {
+                self.keys.remove(&key);
+                continue;
+            };
+            let span = self.spans.remove(next);
+            let State::Blocked { due_ms } = span.state else { panic!("{span:?} is not blocked") };
+            self.schedule(now, span, due_ms);
+        }
+    }
+
+    /// The records that wait for their dead letters, in ascending order.
+    pub fn pending_letters(&self) -> impl Iterator<Item = PendingLetter> {
+        let spans = self.spans.index().archiving.iter().filter_map(|it| self.spans.containing(*it));
+        spans.flat_map(|span| {
+            (span.first..span.end).map(move |offset| PendingLetter {
+                offset: Offset(offset),
+                delivery_count: span.deliveries,
+                is_rejected: span.state == State::Archiving { is_rejected: true },
+            })
+        })
+    }
+
+    /// Archives records from [`Self::pending_letters`].
+    pub fn on_letters_written(&mut self, letters: &[PendingLetter]) {
+        for letter in letters {
+            let span = self.spans.cut(letter.offset.0..letter.offset.0 + 1);
+            self.finish(span, DeliveryState::Archived);
+        }
+    }
+
+    /// Whether no record is locked or waits for its dead letter.
+    #[must_use]
+    pub fn is_at_rest(&self) -> bool {
+        self.spans.index().acquired == 0 && self.spans.index().archiving.is_empty()
+    }
+
+    /// The figures that follow from the state.
+    #[must_use]
+    pub fn statistics(&self, now: Tick, high_watermark: Offset) -> QueueStatistics {
+        let finished = self.stored.iter().filter(|it| it.state.is_finished());
+        let finished: i64 = finished.map(|it| it.last.0 - it.first.0 + 1).sum();
+        let mut all = QueueStatistics {
+            depth: (high_watermark.0 - self.scanned - finished).max(0) + self.delayed.len() as i64,
+            in_flight: self.spans.index().acquired,
+            delayed: self.delayed.count_after(now.wall_ms) as i64,
+            ..QueueStatistics::default()
+        };
+        for span in self.spans.iter() {
+            all.depth += span.len();
+            match span.state {
+                State::Backoff { .. } => all.delayed += span.len(),
+                State::Archiving { .. } => all.dead_letters_pending += span.len(),
+                _ if span.since_ms < 0 => {}
+                _ => all.oldest_ms = Some(span.since_ms.min(all.oldest_ms.unwrap_or(i64::MAX))),
+            }
+        }
+        all
+    }
+
+    /// Checks every invariant, in time proportional to the state.
+    ///
+    /// # Panics
+    /// An invariant is broken.
+    pub fn validate(&self) {
+        self.spans.validate(self.scanned);
+        for offset in self.delayed.validate() {
+            assert!(offset < self.scanned && self.spans.containing(offset).is_none());
+        }
+        assert!(self.stored.iter().all(|it| it.last.0 >= self.scanned));
+        assert!(self.unwritten.start_offset <= self.start_offset(), "the start offset fell");
+        let mut owners = HashMap::default();
+        for (key, span) in self.spans.iter().filter_map(|span| Some((span.key?, span))) {
+            let is_blocked = matches!(span.state, State::Blocked { .. });
+            assert_eq!(self.keys[&key].contains(&span.first), is_blocked, "{span:?}");
+            assert!(is_blocked || owners.insert(key, span).is_none(), "{span:?} shares its key");
+        }
+        let blocked: usize = self.keys.values().map(VecDeque::len).sum();
+        assert_eq!(blocked as i64, self.spans.index().blocked);
+    }
+}

@@ -1,0 +1,141 @@
+//! The share sessions of one broker: each member's partitions, and the order of its requests.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use ottla_wire::base::{HashMap, TopicId};
+
+use super::Holder;
+
+/// The epoch of a request that opens a session.
+pub const OPEN_EPOCH: i32 = 0;
+/// The epoch of a request that closes its session.
+pub const CLOSE_EPOCH: i32 = -1;
+
+/// The most partitions in all sessions together.
+const MAX_PARTITIONS: usize = 2_000_000;
+
+/// A topic id and a partition index.
+pub type PartitionId = (TopicId, i32);
+
+/// Whose session it is.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct SessionKey {
+    /// The group id.
+    pub group: Arc<str>,
+    /// The member id.
+    pub member: Box<str>,
+}
+
+#[derive(Debug)]
+struct Session {
+    holder: Holder,
+    connection: u64,
+    next_epoch: i32,
+    fetches: usize,
+    partitions: BTreeSet<PartitionId>,
+}
+
+/// The partitions of a session after a fetch has changed them.
+#[derive(Debug, Default)]
+pub struct SessionUpdate {
+    /// All of them. Each fetch starts with another, so that none is starved.
+    pub partitions: Vec<PartitionId>,
+    /// Those that are new.
+    pub added: Vec<PartitionId>,
+}
+
+/// The open sessions.
+#[derive(Debug, Default)]
+pub struct Sessions {
+    open: HashMap<SessionKey, Session>,
+    partitions: usize,
+    last_holder: u64,
+}
+
+impl Sessions {
+    /// Opens an empty session that expects [`OPEN_EPOCH`]. It inherits the locks of the member's
+    /// session on the same connection. One on another connection ends, and its holder is returned.
+    ///
+    /// # Errors
+    /// There are `limit` sessions already.
+    pub fn open(
+        &mut self,
+        key: &SessionKey,
+        connection: u64,
+        limit: usize,
+    ) -> Result<Option<Holder>, ResponseError> {
+        let old = self.remove(key);
+        if old.is_none() && self.open.len() >= limit {
+            return Err(ResponseError::ShareSessionLimitReached);
+        }
+        self.last_holder += 1;
+        let inherited = old.as_ref().filter(|it| it.connection == connection);
+        let holder = inherited.map_or(Holder(self.last_holder), |it| it.holder);
+        let partitions = BTreeSet::new();
+        let session =
+            Session { holder, connection, next_epoch: OPEN_EPOCH, fetches: 0, partitions };
+        self.open.insert(key.clone(), session);
+        Ok(old.map(|it| it.holder).filter(|it| *it != holder))
+    }
+
+    fn remove(&mut self, key: &SessionKey) -> Option<Session> {
+        self.open.remove(key).inspect(|it| self.partitions -= it.partitions.len())
+    }
+
+    /// The holder of a session that is open.
+    #[must_use]
+    pub fn holder(&self, key: &SessionKey) -> Option<Holder> {
+        self.open.get(key).map(|it| it.holder)
+    }
+
+    /// Admits a request. [`CLOSE_EPOCH`] removes the session, whose locks the caller releases.
+    ///
+    /// # Errors
+    /// There is no such session, or it expects another epoch.
+    pub fn advance(&mut self, key: &SessionKey, epoch: i32) -> Result<Holder, ResponseError> {
+        let session = self.open.get_mut(key).ok_or(ResponseError::ShareSessionNotFound)?;
+        let holder = session.holder;
+        match epoch {
+            CLOSE_EPOCH => drop(self.remove(key)),
+            _ if epoch != session.next_epoch => {
+                return Err(ResponseError::InvalidShareSessionEpoch);
+            }
+            _ => session.next_epoch = epoch.checked_add(1).unwrap_or(1),
+        }
+        Ok(holder)
+    }
+
+    /// Adds and then removes partitions. A closed session has none.
+    ///
+    /// # Errors
+    /// The sessions would have too many partitions.
+    pub fn update(
+        &mut self,
+        key: &SessionKey,
+        mut added: Vec<PartitionId>,
+        forgotten: &BTreeSet<PartitionId>,
+    ) -> Result<SessionUpdate, ResponseError> {
+        let Some(session) = self.open.get_mut(key) else { return Ok(SessionUpdate::default()) };
+        added.retain(|it| !session.partitions.contains(it) && !forgotten.contains(it));
+        if self.partitions + added.len() > MAX_PARTITIONS {
+            return Err(ResponseError::ShareSessionLimitReached);
+        }
+        self.partitions -= session.partitions.len();
+        session.partitions.extend(&added);
+        session.partitions.retain(|it| !forgotten.contains(it));
+        self.partitions += session.partitions.len();
+        let mut partitions: Vec<_> = session.partitions.iter().copied().collect();
+        partitions.rotate_left(session.fetches % session.partitions.len().max(1));
+        session.fetches = session.fetches.wrapping_add(1);
+        Ok(SessionUpdate { partitions, added })
+    }
+
+    /// Ends the sessions that a connection opened, and returns their groups and holders.
+    pub fn disconnect(&mut self, connection: u64) -> Vec<(Arc<str>, Holder)> {
+        let ended = self.open.extract_if(|_, it| it.connection == connection);
+        let ended = ended.inspect(|(_, it)| self.partitions -= it.partitions.len());
+        ended.map(|(key, it)| (key.group, it.holder)).collect()
+    }
+}
