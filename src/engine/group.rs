@@ -16,7 +16,9 @@ use kafka_protocol::messages::{GroupId, OffsetCommitRequest, OffsetCommitRespons
 use kafka_protocol::protocol::StrBytes;
 use ottla_broker::changes::EMBEDDED;
 use ottla_client::IsolationLevel;
-use ottla_coordinator::group::{Caller, OFFSETS_TOPIC, Request, Response};
+use ottla_coordinator::group::{
+    Caller, OFFSETS_TOPIC, Request, Response, ShareRequest, ShareResponse,
+};
 use ottla_log::partition::PartitionError;
 use ottla_metadata::acl::{Operation, Resource};
 use ottla_wire::base::Offset;
@@ -264,7 +266,7 @@ impl Group {
     pub(super) async fn await_coordinator(&self) -> Result<(), EngineError> {
         let mut retry = Retry::new(COORDINATOR_TIMEOUT);
         loop {
-            match self.describe().await {
+            match self.describe_classic().await {
                 Err(error) if error.code() == ResponseError::GroupIdNotFound => return Ok(()),
                 Err(error) if error.is_retriable() && retry.back_off().await => {}
                 result => return result.map(drop),
@@ -285,7 +287,11 @@ impl Group {
     /// Checks the right to send `request` to the group's coordinator.
     fn check(&self, request: &Request) -> Result<(), EngineError> {
         let operation = match request {
-            Request::Fetch { .. } | Request::Describe(_) => Operation::Describe,
+            Request::Fetch { .. }
+            | Request::Describe(_)
+            | Request::ConsumerDescribe(_)
+            | Request::StreamsDescribe(_)
+            | Request::Share(_, ShareRequest::Describe) => Operation::Describe,
             Request::Delete(_) | Request::DeleteOffsets(_) => Operation::Delete,
             _ => Operation::Read,
         };
@@ -334,6 +340,9 @@ fn is_coordinator_missing(response: &Response) -> bool {
         }
         Response::Fetch(response) => is_coordinator_error(response.error_code),
         Response::Describe(response) => is_coordinator_error(response.error_code),
+        Response::ConsumerDescribe(response) => is_coordinator_error(response.error_code),
+        Response::StreamsDescribe(response) => is_coordinator_error(response.error_code),
+        Response::Share(ShareResponse::Describe(it)) => is_coordinator_error(it.error_code),
         Response::Delete(Err(error)) => is_coordinator_error(error.code()),
         _ => false,
     }

@@ -36,7 +36,7 @@ pub struct GroupListing {
     /// The group id.
     pub id: String,
     /// The group state, as Kafka names it: `Empty`, `PreparingRebalance`, `CompletingRebalance`,
-    /// `Stable`.
+    /// `Assigning`, `Reconciling`, `NotReady`, `Stable`.
     pub state: String,
     /// The protocol type, such as `consumer`; empty for a group that has only committed offsets.
     pub protocol_type: String,
@@ -64,11 +64,11 @@ pub struct GroupListing {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDescription {
     /// The group state, as Kafka names it: `Empty`, `PreparingRebalance`, `CompletingRebalance`,
-    /// `Stable`.
+    /// `Assigning`, `Reconciling`, `NotReady`, `Stable`.
     pub state: String,
-    /// The protocol type, such as `consumer`.
+    /// The protocol type, such as `consumer`, `share` or `streams`.
     pub protocol_type: String,
-    /// The assignor that the members chose; empty unless the group is stable.
+    /// The assignor that the members chose; empty for a classic group that is not stable.
     pub protocol: String,
     /// The group's members.
     pub members: Vec<GroupMemberDescription>,
@@ -96,7 +96,7 @@ pub struct GroupMemberDescription {
     pub client_id: String,
     /// The member's host; `in-process` for a member in the coordinator's own process.
     pub host: String,
-    /// The assigned partitions by topic; empty unless the group is stable.
+    /// The assigned partitions by topic; empty while a classic group rebalances.
     pub assignment: BTreeMap<String, Vec<i32>>,
 }
 
@@ -158,11 +158,20 @@ impl Admin {
 }
 
 impl Group {
-    /// Returns the group's state and members, both in-process and remote.
+    /// Returns the state and members of a group of any type, both in-process and remote.
     ///
     /// # Errors
     /// Fails if the group does not exist or its coordinator is unavailable.
     pub async fn describe(&self) -> Result<GroupDescription, EngineError> {
+        match self.describe_classic().await {
+            Err(error) if error.code() == ResponseError::GroupIdNotFound => {
+                self.describe_other_types().await?.ok_or(error)
+            }
+            result => result,
+        }
+    }
+
+    pub(super) async fn describe_classic(&self) -> Result<GroupDescription, EngineError> {
         let response = self.call(&Request::Describe(self.id().into())).await?;
         let Response::Describe(group) = response else { return Err(EngineError::unexpected()) };
         EngineError::check(group.error_code, group.error_message.as_deref())?;

@@ -31,6 +31,7 @@ mod cluster;
 mod error;
 mod group;
 mod group_admin;
+mod group_types;
 mod log_dirs;
 mod member;
 mod read;

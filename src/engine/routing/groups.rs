@@ -5,12 +5,16 @@ use std::collections::BTreeSet;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{
-    DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest, OffsetFetchRequest,
+    ConsumerGroupDescribeRequest, DeleteGroupsRequest, DescribeGroupsRequest, ListGroupsRequest,
+    OffsetFetchRequest, ShareGroupDescribeRequest,
 };
 use ottla_client::ClientError;
 use ottla_client::brokers::Brokers;
-use ottla_coordinator::group::{OFFSETS_TOPIC, Request, Response, partition_for};
+use ottla_coordinator::group::{
+    OFFSETS_TOPIC, Request, Response, ShareRequest, ShareResponse, partition_for,
+};
 use ottla_wire::base::{BrokerId, TopicPartition};
+use ottla_wire::messages::StreamsGroupDescribeRequest;
 use uuid::Uuid;
 
 use super::{Router, Target, failed_at};
@@ -117,6 +121,24 @@ async fn send(
             let request = DescribeGroupsRequest::default().with_groups(vec![text(&group).into()]);
             let mut response = connections.call(broker, DESCRIBE_VERSION, &request).await?;
             response.groups.pop().map(Response::Describe)
+        }
+        Request::ConsumerDescribe(group) => {
+            let ids = vec![text(&group).into()];
+            let request = ConsumerGroupDescribeRequest::default().with_group_ids(ids);
+            let mut response = connections.call(broker, 1, &request).await?;
+            response.groups.pop().map(Response::ConsumerDescribe)
+        }
+        Request::Share(group, ShareRequest::Describe) => {
+            let ids = vec![text(&group).into()];
+            let request = ShareGroupDescribeRequest::default().with_group_ids(ids);
+            let mut response = connections.call(broker, 1, &request).await?;
+            response.groups.pop().map(ShareResponse::Describe).map(Response::Share)
+        }
+        Request::StreamsDescribe(group) => {
+            let ids = vec![text(&group).into()];
+            let request = StreamsGroupDescribeRequest::default().with_group_ids(ids);
+            let mut response = connections.call(broker, 0, &request).await?;
+            response.groups.pop().map(Response::StreamsDescribe)
         }
         Request::Delete(group) => {
             let groups = vec![text(&group).into()];
