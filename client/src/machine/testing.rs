@@ -1,5 +1,32 @@
 //! The RNG and the hash function that were used to record the tests' expected values from the Java
-//! client, kafka-clients 4.3.
+//! client, kafka-clients 4.3, and metadata for tests.
+
+use kafka_protocol::messages::MetadataResponse;
+use kafka_protocol::messages::metadata_response::{
+    MetadataResponsePartition, MetadataResponseTopic,
+};
+use kafka_protocol::protocol::StrBytes;
+use ottla_wire::base::TopicId;
+
+use super::Metadata;
+
+pub(super) const TOPIC_ID: TopicId = TopicId::from_u128(7);
+
+/// Metadata with the topic `t`, each of whose partitions is led by the broker of its number.
+pub(super) fn metadata_of(id: TopicId, partitions: i32) -> Metadata {
+    let partitions = (0..partitions).map(|index| {
+        MetadataResponsePartition::default()
+            .with_partition_index(index)
+            .with_leader_id(index.into())
+    });
+    let topic = MetadataResponseTopic::default()
+        .with_name(Some(StrBytes::from_static_str("t").into()))
+        .with_topic_id(id)
+        .with_partitions(partitions.collect());
+    let mut metadata = Metadata::default();
+    metadata.update(&MetadataResponse::default().with_topics(vec![topic]), false);
+    metadata
+}
 
 /// Knuth's linear congruential generator, which is easy to reproduce in Java.
 pub(super) struct Lcg(pub(super) u64);

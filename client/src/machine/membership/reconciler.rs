@@ -235,3 +235,7 @@ impl Membership {
         self.heartbeat_at = now.monotonic_ms + if state.is_reported { interval } else { 0 };
     }
 }
+
+#[cfg(test)]
+#[path = "reconciler_tests.rs"]
+mod tests;

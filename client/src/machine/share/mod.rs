@@ -262,3 +262,6 @@ impl ShareFetcher {
         retries.filter(|at| *at > now).fold(self.next_lock_check(), u64::min)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -40,17 +40,27 @@ impl RecordHandler<i32, i32> for Counter {
 pub(super) async fn counts_are_exact_through_panics_and_rebalances(
     client: Client,
 ) -> HandlerResult {
-    let input = client.topic::<i32, i32>("app.events").create(4).await?;
-    let counts = client.topic::<i32, i32>("app.counts").create(2).await?;
+    count(client, "classic").await
+}
+
+pub(super) async fn counts_are_exact_with_member_epochs(client: Client) -> HandlerResult {
+    count(client, "consumer").await
+}
+
+async fn count(client: Client, protocol: &str) -> HandlerResult {
+    let input = client.topic::<i32, i32>(&format!("app.events.{protocol}")).create(4).await?;
+    let counts = client.topic::<i32, i32>(&format!("app.counts.{protocol}")).create(2).await?;
     let table = counts.table().await?;
     let counter = Counter { table, counts: BTreeMap::new(), panicked: Arc::default() };
     let start = |counter: Counter| {
-        input.consume("app.counter").exactly_once().start(move || counter.clone())
+        let builder = input.consume(input.name()).set("group.protocol", protocol);
+        builder.exactly_once().start(move || counter.clone())
     };
     let send = |from| input.send_all((from..from + 300).map(|n| (n % 10, n)));
     send(0).await?;
     let first = start(counter.clone()).await?;
     let second = start(counter.clone()).await?;
+    until(|| !second.status().partitions.is_empty()).await;
     send(300).await?;
     until(|| second.status().handled > 0).await;
     drop(first);

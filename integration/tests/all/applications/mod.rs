@@ -3,6 +3,8 @@
 
 mod consumers;
 mod failures;
+mod protocol;
+mod queues;
 mod topics;
 
 use std::time::Duration;
@@ -17,8 +19,12 @@ use tokio::time::{sleep, timeout};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
+const SHORT_LOCKS: (&str, &str) = ("group.share.min.record.lock.duration.ms", "1000");
+
 /// Broker settings that shorten the suite.
-pub(crate) const SETTINGS: [(&str, &str); 3] = [
+pub(crate) const SETTINGS: [(&str, &str); 5] = [
+    SHORT_LOCKS,
+    ("share.coordinator.state.topic.num.partitions", "3"),
     ("group.initial.rebalance.delay.ms", "0"),
     ("offsets.topic.num.partitions", "3"),
     ("transaction.state.log.num.partitions", "3"),
@@ -39,6 +45,15 @@ pub(crate) async fn suite(client: Client) {
         consumers::concurrent_handlers_keep_the_order_of_each_key,
         consumers::a_start_at_the_end_is_committed_before_any_record,
         consumers::an_assignor_exchanges_user_data,
+        consumers::counts_are_exact_with_member_epochs,
+        protocol::a_static_member_returns_to_its_partition,
+        protocol::the_coordinator_evaluates_a_pattern,
+        protocol::a_recreated_topic_gets_no_stale_offset,
+        queues::each_acknowledgement_has_its_effect,
+        queues::failures_are_released_or_rejected,
+        queues::a_busy_worker_keeps_its_record_and_no_other,
+        queues::an_error_policy_still_applies,
+        queues::mistakes_are_named,
         failures::each_error_policy_accounts_for_a_bad_record,
         failures::an_actor_is_rebuilt_after_a_panic,
         failures::an_actor_that_ends_between_records_skips_none,
@@ -74,7 +89,8 @@ async fn read_all<K: Codec, V: Codec>(
 
 #[actix::test]
 async fn the_suite_passes_on_an_embedded_engine() {
-    let engine = Engine::ephemeral().without_listener().start().await.unwrap();
+    let engine = Engine::ephemeral().without_listener().config(SHORT_LOCKS.0, SHORT_LOCKS.1);
+    let engine = engine.start().await.unwrap();
     suite(engine.client()).await;
     engine.stop().await;
 }
@@ -82,7 +98,14 @@ async fn the_suite_passes_on_an_embedded_engine() {
 #[tokio::test]
 async fn the_suite_passes_on_kafka() {
     let Some(java) = or_skip(Java::fetch()) else { return };
-    let settings = [&SETTINGS[..], &[("transaction.state.log.min.isr", "1")]].concat();
+    let own = [
+        ("transaction.state.log.min.isr", "1"),
+        ("group.consumer.min.heartbeat.interval.ms", "500"),
+        ("group.consumer.heartbeat.interval.ms", "500"),
+        ("group.share.min.heartbeat.interval.ms", "500"),
+        ("group.share.heartbeat.interval.ms", "500"),
+    ];
+    let settings = [&SETTINGS[..], &own].concat();
     let kafka = KafkaProcess::start(java, &settings);
     suite(Client::connect(&kafka.bootstrap()).await.unwrap()).await;
 }
@@ -109,6 +132,11 @@ async fn the_actors_of_a_client_are_replaced_after_a_panic() {
         topic.send(1, 2).await?;
         consumer.caught_up().await?;
         consumer.stop().await?;
+        let worker = topic.consume("q").queue().for_each(async |_, _| Ok(())).await?;
+        fault::panic_next("share consumer fragile", Moment::Before);
+        until(|| worker.status().restarts > 0).await;
+        topic.send(1, 2).await?;
+        worker.caught_up().await?;
         let table = topic.table().await?;
         fault::panic_next("consumer fragile", Moment::Before);
         table.put(1, 3).await?;
