@@ -280,7 +280,13 @@ impl GroupSample {
         let behind = self.partitions.iter().filter(|(_, it)| it.lag.records > 0);
         let mut from: Offsets =
             behind.filter_map(|(at, it)| Some((at.clone(), it.next?))).collect();
-        let mut found = BTreeMap::new();
+        // Only the leader of a queue knows which records are due.
+        let reported = self.shared.iter().filter_map(|(at, it)| {
+            let it = it.statistics.as_ref()?;
+            Some((at.clone(), it.oldest_ms.or((it.delayed >= it.depth).then(crate::now_ms))?))
+        });
+        let mut found: BTreeMap<_, _> = reported.collect();
+        from.retain(|at, _| !found.contains_key(at));
         for bytes in AGE_BYTES {
             if from.is_empty() {
                 break;

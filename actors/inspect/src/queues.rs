@@ -25,7 +25,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// What a share group has beyond its lag. Null means unknown.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, ToSchema)]
 pub struct Queue {
-    /// The age of the oldest unfinished record.
+    /// The age of the oldest unfinished record that is due.
     pub oldest_seconds: Option<f64>,
     /// The records that members have acquired.
     pub in_flight: Option<i64>,
@@ -100,7 +100,7 @@ pub async fn measure(
     let shared = groups.iter().filter(|(_, group)| group.kind == GroupType::Share);
     let each = shared.map(|(id, group)| async move {
         let oldest_seconds = timeout(LOOKUP_TIMEOUT, age(admin, group)).await.ok().flatten();
-        let mut queue = Queue { oldest_seconds, ..Queue::default() };
+        let mut queue = Queue { oldest_seconds, ..reported(group) };
         if may(Operation::DescribeConfigs, Resource::group(id)) {
             queue.dead_letter_topic = dead_letter_topic(admin, id).await.ok().flatten();
         }
@@ -114,6 +114,17 @@ pub async fn measure(
         (id.clone(), queue)
     });
     futures_util::future::join_all(each).await.into_iter().collect()
+}
+
+/// Sums up what the leaders report.
+fn reported(group: &GroupSample) -> Queue {
+    let all = || group.shared.values().filter_map(|it| it.statistics.as_ref());
+    Queue {
+        in_flight: all().map(|it| it.in_flight).reduce(i64::saturating_add),
+        delayed: all().map(|it| it.delayed).reduce(i64::saturating_add),
+        dead_letter_error: all().find_map(|it| it.dead_letter_error.clone()),
+        ..Queue::default()
+    }
 }
 
 async fn age(admin: &Admin, group: &GroupSample) -> Option<f64> {

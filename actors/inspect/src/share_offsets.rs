@@ -11,6 +11,7 @@ use kafka_protocol::messages::{
 };
 use ottla_client::admin::Refusal;
 use ottla_client::{Admin, ClientError};
+use ottla_coordinator::share_partition::QueueStatistics;
 use ottla_wire::base::{Offset, TopicPartition};
 use ottla_wire::messages::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
@@ -28,6 +29,8 @@ pub struct ShareOffset {
     pub leader_epoch: Option<i32>,
     /// The number of unfinished records. Kafka reports it since 4.2.
     pub lag: Option<i64>,
+    /// What Ottla's leaders add while they have the share partition loaded.
+    pub statistics: Option<QueueStatistics>,
     /// Why the position is unknown.
     pub error: Option<Refusal>,
 }
@@ -59,6 +62,7 @@ pub async fn list(
                 start: is_known.then_some(Offset(it.start_offset)),
                 leader_epoch: (is_known && it.leader_epoch >= 0).then_some(it.leader_epoch),
                 lag: (is_known && it.lag >= 0).then_some(it.lag),
+                statistics: QueueStatistics::decode(&it.statistics),
                 error,
             };
             all.insert(TopicPartition::new(topic.topic_name.as_str(), it.partition_index), offset);
