@@ -53,7 +53,8 @@ async fn serve(engine: &Engine) -> Result<(), Failure> {
     let kafka: String = engine.listeners().iter().map(|it| it.bound.to_string()).collect();
     output::print(&format!(
         "The shop is open: three tills write Avro to `orders`, a stream job sums up `revenue`,\n\
-         `billing` sends declined cards to `orders.dlq`, and `shipping` falls behind.\n\n\
+         `billing` sends declined cards to `orders.dlq`, `shipping` falls behind, and the queue\n\
+         `receipts` retries jammed prints and gives up to `dlq.receipts`.\n\n\
          Console and schema registry:  {url}\n\
          Kafka clients:                {kafka}\n\n\
          Ctrl-C stops the broker and deletes its data.\n"

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context, WrapFuture};
 use ottla::Engine;
-use ottla::client::{BoxError, Json, TopicHandle};
+use ottla::client::{BoxError, Json, QueueSettings, TopicHandle};
 use ottla::schemas::{Definition, Format, Registered};
 use ottla::streams::Topology;
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,7 @@ const BACKLOG: usize = 600;
 const TILL_INTERVAL: Duration = Duration::from_millis(150);
 /// Longer than the average time between two orders.
 const SHIPPING_TIME: Duration = Duration::from_millis(120);
+const REPRINT_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Serialize, Deserialize)]
 struct Order {
@@ -103,6 +104,13 @@ pub(super) async fn open(engine: &Engine) -> Result<impl Sized, BoxError> {
         sleep(SHIPPING_TIME).await;
         Ok(())
     });
+    let retries = QueueSettings::new().delivery_limit(3).backoff(REPRINT_DELAY, REPRINT_DELAY);
+    client.configure_queue("receipts", retries.dead_letters("dlq.receipts")).await?;
+    let receipts =
+        orders.consume("receipts").queue().for_each(async |order, _| match order.offset.0 % 100 {
+            0 => Err("the printer is jammed".into()),
+            _ => Ok(()),
+        });
     let tills = CHANNELS.map(|channel| Till { channel, orders: orders.clone() }.start());
-    Ok((tills, job, billing.await?, shipping.await?))
+    Ok((tills, job, billing.await?, shipping.await?, receipts.await?))
 }

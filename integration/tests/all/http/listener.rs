@@ -80,6 +80,10 @@ fn the_demo_fills_its_topics_and_leaves_nothing_behind() {
             (newest()["records"][0]["value"]["format"] == format).then_some(())
         });
     }
+    let receipts = || http.get("/api/groups/receipts").json();
+    wait_for("dead letters", LIMIT, || {
+        receipts()["queue"]["dead_letters"].as_i64().filter(|count| *count > 0)
+    });
     assert!(demo.stop(LIMIT).success(), "{}", demo.output());
     assert_eq!(std::fs::read_dir(&dir).unwrap().count(), 0);
 }
