@@ -35,6 +35,8 @@ mod corruption;
 mod costs;
 mod crash;
 mod data_dirs;
+#[cfg(test)]
+mod dead_letters;
 mod documents;
 mod dynamic_settings;
 mod fail_closed;
@@ -55,6 +57,8 @@ mod monitoring;
 mod native_client;
 mod native_consumer;
 mod native_transactions;
+#[cfg(test)]
+mod newest_versions;
 mod offsets_topic;
 // The attribute lets clippy treat the helpers in this module as test code.
 #[cfg(test)]

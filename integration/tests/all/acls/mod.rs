@@ -342,3 +342,29 @@ fn a_hidden_transaction_does_not_seem_to_hang_to_one_who_could_abort_it() {
     assert_eq!(stranger.call(0, &lookup).unwrap().error_code, 53);
     assert_eq!(admin.call(0, &lookup).unwrap().transaction_states, listed);
 }
+
+#[test]
+fn naming_a_dead_letter_topic_needs_the_right_to_write_to_it() {
+    let (broker, mut admin) = start();
+    let rights = ["AlterConfigs Group g", "Write Topic dlq.own"];
+    create(&mut admin, rights.map(|right| creation(right, &STRANGER.to_string())).into());
+    let mut client = RawClient::connect_from(STRANGER, broker.port()).unwrap();
+    macro_rules! set {
+        ($module:ident, $request:ty, $topic:expr) => {{
+            let setting = $module::AlterableConfig::default()
+                .with_name(text(ottla_config::DEAD_LETTER_TOPIC))
+                .with_value(Some(text($topic)));
+            let group = $module::AlterConfigsResource::default()
+                .with_resource_type(32)
+                .with_resource_name(text("g"))
+                .with_configs(vec![setting]);
+            let request = <$request>::default().with_resources(vec![group]);
+            client.call(1, &request).unwrap().responses[0].error_code
+        }};
+    }
+    for (topic, code) in [("dlq.other", 29), (" dlq.other ", 29), ("dlq.own", 0)] {
+        let whole = set!(alter_configs_request, AlterConfigsRequest, topic);
+        let part = set!(incremental_alter_configs_request, IncrementalAlterConfigsRequest, topic);
+        assert_eq!((whole, part), (code, code), "{topic}");
+    }
+}

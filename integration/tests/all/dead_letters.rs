@@ -1,0 +1,70 @@
+//! Dead letters whose topic is missing, or too small for them.
+
+use std::time::Duration;
+
+use ottla_integration::ottla::{OttlaOptions, OttlaProcess};
+use ottla_integration::raw::{RawClient, now_ms};
+use ottla_integration::wait_for;
+use ottla_wire::record::{BatchBuilder, Compression};
+
+use crate::cluster_faults::{command_output, wait_for_line};
+
+/// Produces `values` with a false context header, and rejects them in a share group.
+fn reject(auto_creates: bool, values: &[&[u8]]) -> OttlaProcess {
+    let broker = OttlaOptions::default()
+        .set("errors.deadletterqueue.auto.create.topics.enable", auto_creates)
+        .set("offsets.topic.num.partitions", 1)
+        .set("share.coordinator.state.topic.num.partitions", 1)
+        .start();
+    let mut client = RawClient::connect(broker.port()).unwrap();
+    assert_eq!(client.create_topic("jobs", 1).unwrap(), 0);
+    let mut batch = BatchBuilder::new();
+    for value in values {
+        batch.push(now_ms(), None, Some(value), &[("__dlq.errors.topic", Some(b"other"))]);
+    }
+    client.send_batch("jobs", 0, -1, batch.into_bytes(Compression::None)).unwrap();
+    assert_eq!(client.produced().unwrap().error, 0);
+    let configure = "configs --alter --group g --add-config share.auto.offset.reset=earliest,\
+        errors.deadletterqueue.topic.name=dlq.jobs,errors.deadletterqueue.copy.record.enable=true";
+    let output = command_output(configure, &broker.bootstrap());
+    assert!(output.contains("Completed"), "{output}");
+    let consume = "console-share-consumer --topic jobs --group g --reject --timeout-ms 60000";
+    command_output(&format!("{consume} --max-messages {}", values.len()), &broker.bootstrap());
+    broker
+}
+
+/// Waits for `count` dead letters, and returns the sizes of their values.
+fn sizes(broker: &OttlaProcess, count: usize) -> Vec<Option<usize>> {
+    let mut client = RawClient::connect(broker.port()).unwrap();
+    let letters = wait_for("the dead letters", Duration::from_secs(60), || {
+        client.fetch("dlq.jobs", 0, 0).ok().filter(|letters| letters.len() >= count)
+    });
+    letters.iter().map(|letter| letter.value.as_ref().map(|value| value.len())).collect()
+}
+
+fn noise(size: usize) -> Vec<u8> {
+    let mut bytes = vec![0; size];
+    fastrand::Rng::with_seed(1).fill(&mut bytes);
+    bytes
+}
+
+#[test]
+fn a_created_topic_takes_the_largest_record_of_the_source() {
+    let broker = reject(true, &[&noise(1_048_480)]);
+    assert_eq!(sizes(&broker, 1), [Some(1_048_480)]);
+}
+
+#[test]
+fn letters_wait_for_their_topic_and_an_oversized_one_blocks_no_other() {
+    let broker = reject(false, &[&noise(5_000), &[b'a'; 5_000], b"small"]);
+    wait_for_line("the dead-letter topic does not exist", || broker.log());
+    let create = "topics --create --topic dlq.jobs --config max.message.bytes=2000 \
+        --config errors.deadletterqueue.group.enable=true";
+    command_output(create, &broker.bootstrap());
+    assert_eq!(sizes(&broker, 3), [None, Some(5_000), Some(5)]);
+    wait_for_line("raise max.message.bytes of dlq.jobs", || broker.log());
+    let read = "console-consumer --topic dlq.jobs --partition 0 --offset 2 --max-messages 1 \
+        --property print.headers=true";
+    let output = command_output(read, &broker.bootstrap());
+    assert!(output.contains("errors.topic:jobs") && !output.contains(":other"), "{output}");
+}
