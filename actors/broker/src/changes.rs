@@ -238,7 +238,7 @@ impl Requester {
     /// Logs that offsets of a share group were set or deleted.
     pub(crate) fn changed_share_offsets(&self, group: &str, verb: &str, changes: Vec<String>) {
         let Self { principal, client, address } = self;
-        if let Some(of) = summarize(changes.into_iter()) {
+        if let Some(of) = summarize(changes) {
             tracing::info!(%group, of, principal, client, %address, "share group offsets {verb}");
         }
     }

@@ -44,7 +44,7 @@ impl Default for Partition {
         Self {
             state_epoch: 1,
             snapshot_epoch: -1,
-            leader_epoch: LeaderEpoch(0),
+            leader_epoch: LeaderEpoch::NONE,
             start_offset: Offset::NONE,
             ranges: Ranges::default(),
         }
@@ -64,7 +64,7 @@ impl Partition {
             if !snapshot.is_partial {
                 (self.ranges, self.start_offset) = (Ranges::default(), Offset::NONE);
             }
-            self.state_epoch = snapshot.state_epoch;
+            (self.state_epoch, self.leader_epoch) = (snapshot.state_epoch, value.leader_epoch);
         }
         self.snapshot_epoch = value.snapshot_epoch;
         self.leader_epoch = self.leader_epoch.max(value.leader_epoch);
@@ -160,7 +160,7 @@ impl ShareCoordinator {
         };
         let snapshot = Snapshot { state_epoch, timestamp_ms: now.wall_ms, is_partial: false };
         let value = state.unwrap_or(&Partition::default()).value(Some(snapshot), Vec::new());
-        Ok(Some(Value { start_offset, ..value }))
+        Ok(Some(Value { start_offset, leader_epoch: LeaderEpoch::NONE, ..value }))
     }
 
     fn write(

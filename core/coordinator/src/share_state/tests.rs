@@ -77,12 +77,11 @@ fn holes_and_due_times_survive_a_failover() {
 }
 
 #[test]
-fn a_read_fences_the_previous_leader_for_good() {
+fn a_read_fences_the_previous_leader_across_a_failover() {
     let mut rig = rig();
     ask(&mut rig, 0, read(4)).unwrap();
-    ask(&mut rig, 0, init(2, 0)).unwrap();
     rig.reload();
-    assert_eq!(ask(&mut rig, 0, write(2, 3, 9, &[])), Err(E::FencedLeaderEpoch));
+    assert_eq!(ask(&mut rig, 0, write(1, 3, 9, &[])), Err(E::FencedLeaderEpoch));
     assert_eq!(ask(&mut rig, 0, read(3)), Err(E::FencedLeaderEpoch));
 }
 
@@ -100,6 +99,8 @@ fn a_reset_or_a_deletion_fences_the_old_state() {
     let mut rig = rig();
     ask(&mut rig, 0, write(1, 0, 8, &[range(9, 9, Acknowledged)])).unwrap();
     ask(&mut rig, 0, init(2, 3)).unwrap();
+    let summary = ask(&mut rig, 0, Operation::Summary).unwrap().summary;
+    assert_eq!(summary.leader_epoch, LeaderEpoch::NONE);
     assert_eq!(ask(&mut rig, 0, write(1, 0, 10, &[])), Err(E::FencedStateEpoch));
     let stored = ask(&mut rig, 0, read(0)).unwrap();
     assert_eq!((stored.summary.start_offset, stored.ranges), (Offset(3), vec![]));

@@ -100,7 +100,7 @@ pub struct StateWrite {
 pub struct StateSummary {
     /// See [`ShareState::state_epoch`]; 0 if there is no state.
     pub state_epoch: i32,
-    /// The newest leader epoch that has read or written the state.
+    /// The newest leader epoch that has read or written the state in its state epoch, or -1.
     pub leader_epoch: LeaderEpoch,
     /// See [`ShareState::start_offset`].
     pub start_offset: Offset,
