@@ -23,7 +23,6 @@ use crate::cleaner::{CleanerHandle, CleanerHandles};
 use crate::client_quotas::QuotaBuckets;
 use crate::controller::ControllerHandle;
 use crate::controller::cluster::NodeIdentity;
-use crate::dead_letters::DeadLetterWriter;
 use crate::group::GroupsHandle;
 use crate::interbroker::BrokerClient;
 use crate::login::Logins;
@@ -34,6 +33,7 @@ use crate::repair::{RepairHandles, RepairStatus};
 use crate::replica::relocate::RelocationHandles;
 use crate::replica::{LostDirs, ReplicaHandles};
 use crate::request_time::RequestTime;
+use crate::share::Shares;
 use crate::share_state::Persister;
 use crate::storage::Storage;
 use crate::tls::Tls;
@@ -83,6 +83,8 @@ pub struct Node {
     pub transactions: TransactionsHandle,
     /// The share coordinators, and the state of share partitions.
     pub persister: Persister,
+    /// The share sessions, and the share partitions that are led here.
+    pub(crate) shares: Shares,
     /// The handle to the controller.
     pub controller: ControllerHandle,
     /// The client for requests to other brokers.
@@ -221,17 +223,6 @@ impl Node {
             image: Arc::clone(&self.image),
             storage: Arc::clone(&self.storage),
             shared: self.cleaner.clone(),
-        }
-    }
-
-    pub(crate) fn dead_letter_writer(&self) -> DeadLetterWriter {
-        DeadLetterWriter {
-            broker_id: self.broker_id,
-            settings: Arc::clone(&self.dynamic),
-            image: Arc::clone(&self.image),
-            partitions: Arc::clone(&self.partitions),
-            controller: self.controller.clone(),
-            brokers: self.brokers.clone(),
         }
     }
 

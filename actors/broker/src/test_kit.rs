@@ -15,6 +15,7 @@ use crate::group::GroupsHandle;
 use crate::interbroker::{BrokerClient, Connector};
 use crate::node::Node;
 use crate::partition::{FetchSessionCache, Partitions};
+use crate::share::Shares;
 use crate::share_state::{Persister, PersisterHost};
 use crate::storage::{Storage, StorageOptions};
 use crate::transaction::{TransactionHost, TransactionsHandle};
@@ -52,6 +53,7 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
         brokers: brokers.clone(),
     });
     Arc::new(Node {
+        shares: Shares::new(&persister, &dynamic),
         image_changes: Default::default(),
         incarnation_id: ottla_runtime::new_id(),
         access: crate::access::AccessControl::new(&settings),

@@ -96,6 +96,7 @@ const MODULES: [Layers; 5] = [
             "dead_letters",
             "coordinator",
             "share_state",
+            "share",
             "group",
             "transaction",
             "replica",

@@ -88,7 +88,8 @@ fn no_unfinished_work_is_committed() {
 /// The condition of `Child::migrating`, which the compiler cannot check.
 #[test]
 fn migrating_actors_spawn_no_futures_into_their_contexts() {
-    const MODULES: [&str; 4] = ["partition/", "storage/", "coordinator/", "transaction/markers"];
+    const MODULES: [&str; 5] =
+        ["partition/", "share/", "storage/", "coordinator/", "transaction/markers"];
     const SPAWNS: &str = "ctx.spawn( ctx.wait( ctx.run_ ctx.notify ctx.add_ .spawn(ctx .wait(ctx \
         into_actor( wrap_future wrap_stream ActorFuture ActorResponse AtomicResponse \
         ResponseActFuture context.spawn( context.wait( context.run_ context.notify context.add_";

@@ -50,6 +50,7 @@ use crate::protocol::{
 };
 use crate::replica::relocate;
 use crate::requests;
+use crate::share::Shares;
 use crate::share_state::{Persister, PersisterHost};
 use crate::storage::{Storage, StorageOptions};
 use crate::tls::Tls;
@@ -335,6 +336,7 @@ fn make_node(
     });
     logins.previous_image.store(Some(opened.last_image));
     Arc::new(Node {
+        shares: Shares::new(&persister, &dynamic),
         incarnation_id: ottla_runtime::new_id(),
         access: crate::access::AccessControl::new(&settings),
         quota_buckets: Default::default(),

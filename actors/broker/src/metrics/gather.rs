@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::lag::{GroupLag, Lags};
 use super::process::Process;
+use super::queues::{self, QueueView};
 use super::replication::{ClusterView, PartitionState, QuorumView};
 use super::{Monitored, Phase, health};
 use crate::access::{AccessControl, DenialCounts};
@@ -75,6 +76,7 @@ pub(super) struct Broker {
     pub(super) problem_counts: [usize; PartitionProblem::ALL.len()],
     pub(super) groups: Vec<GroupView>,
     pub(super) lags: Vec<GroupLag>,
+    pub(super) queues: Vec<QueueView>,
     /// The minimum consumer lag, in records, that gets a per-partition series; the topic's sum
     /// includes smaller lags too.
     pub(super) min_lag: i64,
@@ -247,7 +249,11 @@ async fn snapshot_broker(monitored: &Monitored, node: &Node, state: &mut ScrapeS
         hosted.add_unopened(&views);
     }
     let groups = if is_current { groups } else { Vec::new() };
-    let lags = state.lags.of(node, &groups, &led_views).await;
+    let mut queues = Vec::new();
+    let (lags, _) = tokio::join!(
+        state.lags.of(node, &groups, &led_views),
+        with_timeout(queues::gather(node, &groups, &mut queues)),
+    );
     let partitions = hosted.lines(views, limit);
     let Hosted { topics, mut problems, mut states, count, longest_hold_ms, .. } = hosted;
     let (led, at_min_isr) = (states.len(), states.iter().filter(|it| it.is_at_min_isr).count());
@@ -280,6 +286,7 @@ async fn snapshot_broker(monitored: &Monitored, node: &Node, state: &mut ScrapeS
         groups,
         min_lag: min_lag(&lags, limit),
         lags,
+        queues,
         transactions: node.transactions.view(),
         longest_hold: longest_hold_ms as f64 / 1e3,
         cleaner: node.cleaner.view(),

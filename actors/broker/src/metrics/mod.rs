@@ -25,6 +25,7 @@ mod http;
 mod lag;
 mod page;
 mod process;
+mod queues;
 mod remote;
 mod replication;
 

@@ -59,6 +59,7 @@ fn large() -> MetricsSnapshot {
     let troubles =
         states.iter().map(|it| (it.partition.clone(), PartitionProblem::UnderReplicated));
     let broker = Broker {
+        queues: Vec::new(),
         id: BrokerId(1),
         cluster_id: "a-cluster".into(),
         is_current: true,

@@ -73,6 +73,11 @@ impl Tail {
         woken.extend(followers.map(|(_, watcher)| Watcher::Follower(watcher)));
     }
 
+    /// The partition's offsets and role; `None` while they are in doubt.
+    pub(crate) fn view(&self) -> Option<ReadView> {
+        self.0.lock().view
+    }
+
     /// The result that the actor would give; `None` if only the actor knows it.
     pub(crate) fn read(&self, read: &TailRead) -> Option<ReadOutcome> {
         let TailRead { request, max_bytes, allows_follower, now_ms } = read;

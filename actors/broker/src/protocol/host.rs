@@ -66,6 +66,7 @@ pub(crate) struct ConnectionHandles {
 
 struct OpenConnection {
     peer: SocketAddr,
+    info: Arc<super::ConnectionInfo>,
     addr: Addr<Connection>,
     outbox: Arc<Outbox>,
 }
@@ -152,6 +153,7 @@ impl ConnectionHost {
         let affinity = CoreAffinity::new(self.thread, adopt.moves);
         let outbox = Outbox::new(Arc::clone(&transport), affinity);
         let outbox = Arc::new(outbox.with_counts(self.handles.requests.clone()));
+        let info = Arc::clone(&adopt.info);
         let connection = Connection::new(Parts {
             info: adopt.info,
             handles: Arc::clone(&self.handles),
@@ -169,7 +171,7 @@ impl ConnectionHost {
             fit_send_buffer: self.rules.fit_send_buffer,
         });
         let addr = start_here(format!("connection {peer}"), connection);
-        self.connections.insert(id, OpenConnection { peer, addr, outbox });
+        self.connections.insert(id, OpenConnection { peer, info, addr, outbox });
         self.arm_sweep(ctx);
         Ok(())
     }
@@ -205,7 +207,9 @@ impl ConnectionHost {
     fn idle(&self, max_idle_ms: u64) -> impl Iterator<Item = &OpenConnection> {
         let now = monotonic_ms();
         let all = self.connections.values();
-        all.filter(move |connection| connection.outbox.is_idle(now, max_idle_ms))
+        all.filter(move |it| {
+            it.outbox.is_idle(now, max_idle_ms.saturating_add(it.info.extra_idle_ms()))
+        })
     }
 
     fn close_idle(&self, max_idle_ms: u64) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use ottla_coordinator::group::EngineRun;
 use ottla_metadata::acl::GrantCache;
-use ottla_runtime::{MemoryBudget, monotonic_ms, serial};
+use ottla_runtime::{MemoryBudget, ReplyPort, monotonic_ms, serial};
 use ottla_wire::base::Principal;
 use parking_lot::Mutex;
 
@@ -75,6 +75,10 @@ pub(crate) struct ConnectionInfo {
     throttled_until_ms: AtomicU64,
     /// The time before which no fetch that may wait is read, in monotonic milliseconds; 0 if none.
     pub(crate) next_fetch_ms: AtomicU64,
+    /// Completed when the connection has closed and its last request has ended.
+    pub(crate) on_close: Mutex<Option<ReplyPort<()>>>,
+    /// How much longer than `connections.max.idle.ms` the client may be silent.
+    extra_idle_ms: AtomicU64,
     /// Whether a permanent rejection of this client has been logged.
     warned: AtomicBool,
     /// Rate-limits the log lines about offsets that are committed on this connection by a client
@@ -108,6 +112,8 @@ impl ConnectionInfo {
             holds: AtomicBool::new(false),
             throttled_until_ms: AtomicU64::new(0),
             next_fetch_ms: AtomicU64::new(0),
+            on_close: Mutex::default(),
+            extra_idle_ms: AtomicU64::new(0),
             set_by_hand: ManualCommitLimiter::default(),
         }
     }
@@ -187,6 +193,15 @@ impl ConnectionInfo {
         let until_ms = now_ms + u64::from(time_ms);
         let before_ms = self.throttled_until_ms.fetch_max(until_ms, Ordering::Relaxed);
         until_ms.saturating_sub(before_ms.max(now_ms))
+    }
+
+    /// Lets the client be silent for `time_ms` beyond the idle timeout.
+    pub(crate) fn extend_idle_timeout(&self, time_ms: u64) {
+        self.extra_idle_ms.fetch_max(time_ms, Ordering::Relaxed);
+    }
+
+    pub(super) fn extra_idle_ms(&self) -> u64 {
+        self.extra_idle_ms.load(Ordering::Relaxed)
     }
 
     /// What is left of the throttle time, if anything.

@@ -26,7 +26,9 @@ use kafka_protocol::messages::{
     AlterUserScramCredentialsResponse, DescribeUserScramCredentialsResponse,
     SaslAuthenticateResponse, SaslHandshakeResponse,
 };
-use ottla_wire::messages::DescribeShareGroupOffsetsResponse;
+use ottla_wire::messages::{
+    DescribeShareGroupOffsetsResponse, ShareAcknowledgeResponse, ShareFetchResponse,
+};
 use ottla_wire::messages::{StreamsGroupDescribeResponse, StreamsGroupHeartbeatResponse};
 
 /// A response whose error codes can be enumerated.
@@ -124,6 +126,8 @@ codes! {
     RemoveRaftVoterResponse: [error_code];
     SaslAuthenticateResponse: [error_code];
     SaslHandshakeResponse: [error_code];
+    ShareAcknowledgeResponse: [error_code] [responses partitions error_code];
+    ShareFetchResponse: [error_code];
     ShareGroupDescribeResponse: [groups error_code];
     StreamsGroupDescribeResponse: [groups error_code];
     StreamsGroupHeartbeatResponse: [error_code];

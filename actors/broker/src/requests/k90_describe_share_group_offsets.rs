@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, future, stream};
 use kafka_protocol::error::ResponseError;
-use ottla_coordinator::group::ShareRequest;
+use ottla_coordinator::group::{Caller, ShareRequest};
 use ottla_coordinator::share_state::ShareKey;
 use ottla_log::partition::Isolation;
 use ottla_metadata::acl::Resource;
@@ -118,6 +118,25 @@ async fn all_topics(request: &Request, group: &str) -> Result<Vec<TopicQuery>, R
     Ok(queries.collect())
 }
 
+/// Describes all partitions of a group that is coordinated here, for metrics.
+pub(crate) async fn describe_share_group(node: &Node, id: &str) -> GroupResult {
+    let (client_id, client_host, fresh_id) = Default::default();
+    let caller = Caller { client_id, client_host, version: 0, fresh_id, engine: None };
+    let ids = share_call::ask_as(node, caller, id, ShareRequest::ListTopics).await;
+    let image = node.image.load_full();
+    let blank = |index| PartitionResult::default().with_partition_index(index);
+    let topics = ids.into_iter().flatten().filter_map(|id| image.topic_by_id(id));
+    let topics = topics.map(|topic| TopicResult {
+        topic_id: topic.id,
+        topic_name: wire_topic(&topic.name),
+        partitions: (0..).take(topic.partitions.len()).map(blank).collect(),
+    });
+    let group_id = kafka_protocol::messages::GroupId(id.to_owned().into());
+    let mut group = GroupResult::default().with_group_id(group_id).with_topics(topics.collect());
+    fill(node, &mut group, false).await;
+    group
+}
+
 async fn fill(node: &Node, group: &mut GroupResult, is_forwarded: bool) {
     let remote = if is_forwarded { Results::new() } else { ask_leaders(node, group).await };
     let (image, mut local) = (node.image.load_full(), Vec::new());
@@ -185,6 +204,9 @@ async fn describe(node: &Node, key: ShareKey, at: TopicPartition, result: &mut P
         let unfinished = (end - result.start_offset).saturating_sub(summary.finished);
         // Retention may have overtaken an idle group.
         result.lag = unfinished.min(end - log_start).max(0);
+        if let Some(statistics) = node.shares.statistics(&key, &at, summary.state_epoch).await {
+            result.statistics = statistics.encode();
+        }
     }
 }
 

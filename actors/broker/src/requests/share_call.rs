@@ -10,6 +10,7 @@ use ottla_wire::base::TopicId;
 use uuid::Uuid;
 
 use super::{Request, group_call};
+use crate::node::Node;
 
 /// Checks the client's right to the group, and the metadata level.
 pub(super) fn admit(request: &Request, group: &str) -> Result<(), ResponseError> {
@@ -23,10 +24,19 @@ pub(super) async fn ask(
     group: &str,
     what: ShareRequest,
 ) -> Result<BTreeSet<TopicId>, ResponseError> {
+    ask_as(&request.node, group_call::caller(request, Uuid::nil()), group, what).await
+}
+
+/// Like [`ask`], without a client's request.
+pub(super) async fn ask_as(
+    node: &Node,
+    caller: group::Caller,
+    group: &str,
+    what: ShareRequest,
+) -> Result<BTreeSet<TopicId>, ResponseError> {
     let (reply, response) = ReplyPort::oneshot();
-    let (caller, what) =
-        (group_call::caller(request, Uuid::nil()), group::Request::Share(group.into(), what));
-    request.node.call_group(group, caller, what, |response| reply.send(Some(response)));
+    let what = group::Request::Share(group.into(), what);
+    node.call_group(group, caller, what, |response| reply.send(Some(response)));
     match response.await {
         Some(Response::Share(ShareResponse::Topics(topics))) => topics,
         _ => Err(ResponseError::NotCoordinator),

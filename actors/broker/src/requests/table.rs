@@ -37,8 +37,9 @@ use super::{
     k51_alter_user_scram_credentials,
 };
 use super::{
-    k76_share_group_heartbeat, k77_share_group_describe, k90_describe_share_group_offsets,
-    k91_alter_share_group_offsets, k92_delete_share_group_offsets,
+    k76_share_group_heartbeat, k77_share_group_describe, k78_share_fetch, k79_share_acknowledge,
+    k90_describe_share_group_offsets, k91_alter_share_group_offsets,
+    k92_delete_share_group_offsets,
 };
 use crate::node::Node;
 use crate::protocol::{
@@ -371,6 +372,18 @@ static TABLE: &[Entry] = &[
         Each(&[group(Describe), topic(Describe)]),
         Cost::per_field::<wire::ShareGroupDescribeRequest>(256),
         k77_share_group_describe::handle,
+    ),
+    row(
+        ApiKey::ShareFetch,
+        Each(&[group(Read), topic(Read)]),
+        Cost::per_field::<ottla_wire::messages::ShareFetchRequest>(96),
+        k78_share_fetch::handle,
+    ),
+    row(
+        ApiKey::ShareAcknowledge,
+        Each(&[group(Read), topic(Read)]),
+        Cost::per_field::<ottla_wire::messages::ShareAcknowledgeRequest>(96),
+        k79_share_acknowledge::handle,
     ),
     row(
         ApiKey::AddRaftVoter,

@@ -62,7 +62,7 @@ impl Persister {
         Self { shared: Arc::new(shared), is_current: None }
     }
 
-    pub(super) fn host(&self) -> &PersisterHost {
+    pub(crate) fn host(&self) -> &PersisterHost {
         &self.shared.host
     }
 

@@ -6,6 +6,7 @@ mod access;
 mod broker;
 mod cleaner;
 mod groups;
+mod queues;
 mod repair;
 mod replication;
 mod tls;
@@ -45,6 +46,7 @@ impl Collector for MetricsSnapshot {
         page.tls(&self.tls)?;
         let Some(broker) = &self.broker else { return Ok(()) };
         page.groups(broker)?;
+        page.queues(&broker.queues)?;
         page.topics(broker)?;
         page.partitions(broker)?;
         page.replication(broker)?;

@@ -50,9 +50,9 @@ pub(super) struct NodeEndpoint {
 }
 
 /// The segments written so far.
-struct Out {
+pub(in crate::requests) struct Out {
     version: i16,
-    bytes: BytesMut,
+    pub(in crate::requests) bytes: BytesMut,
     segments: Vec<Segment>,
     length: usize,
 }
@@ -148,7 +148,7 @@ impl PartitionResponse {
         if out.version >= 11 {
             out.bytes.put_i32(self.preferred.map_or(-1, |id| id.0));
         }
-        out.records(self.records.as_ref());
+        out.records(self.records.as_slice());
         self.tags(out);
     }
 
@@ -179,7 +179,7 @@ impl PartitionResponse {
 }
 
 impl Out {
-    fn new(version: i16) -> Self {
+    pub(in crate::requests) fn new(version: i16) -> Self {
         Self { version, bytes: BytesMut::new(), segments: Vec::new(), length: 0 }
     }
 
@@ -187,11 +187,11 @@ impl Out {
         self.version >= 12
     }
 
-    fn varint(&mut self, value: usize) {
+    pub(in crate::requests) fn varint(&mut self, value: usize) {
         put_varint(&mut self.bytes, u32::try_from(value).unwrap_or(u32::MAX));
     }
 
-    fn array(&mut self, len: usize) {
+    pub(in crate::requests) fn array(&mut self, len: usize) {
         if self.flexible() {
             self.varint(len + 1);
         } else {
@@ -203,7 +203,7 @@ impl Out {
         if self.flexible() { self.varint(0) } else { self.bytes.put_i32(-1) }
     }
 
-    fn string(&mut self, text: &str) {
+    pub(in crate::requests) fn string(&mut self, text: &str) {
         if self.flexible() {
             self.varint(text.len() + 1);
         } else {
@@ -212,7 +212,7 @@ impl Out {
         self.bytes.put_slice(text.as_bytes());
     }
 
-    fn no_tags(&mut self) {
+    pub(in crate::requests) fn no_tags(&mut self) {
         if self.flexible() {
             self.bytes.put_u8(0);
         }
@@ -224,12 +224,14 @@ impl Out {
         self.bytes.put_slice(content);
     }
 
-    fn records(&mut self, records: Option<&LogSlice>) {
-        let len = records.map_or(0, |slice| slice.length as usize);
-        self.array(len);
-        if let Some(slice) = records {
+    pub(in crate::requests) fn records(&mut self, records: &[LogSlice]) {
+        self.array(records.iter().map(|slice| slice.length as usize).sum());
+        for slice in records {
             let held = slice.held().map(Segment::Bytes);
-            self.segment(held.unwrap_or_else(|| Segment::File(slice.clone())), len);
+            self.segment(
+                held.unwrap_or_else(|| Segment::File(slice.clone())),
+                slice.length as usize,
+            );
         }
     }
 
@@ -244,11 +246,13 @@ impl Out {
     fn segment(&mut self, segment: Segment, len: usize) {
         let before = self.bytes.split().freeze();
         self.length += before.len() + len;
-        self.segments.push(Segment::Bytes(before));
+        if !before.is_empty() {
+            self.segments.push(Segment::Bytes(before));
+        }
         self.segments.push(segment);
     }
 
-    fn finish(mut self) -> Vec<Segment> {
+    pub(in crate::requests) fn finish(mut self) -> Vec<Segment> {
         let last = self.bytes.freeze();
         self.length += last.len();
         self.segments.push(Segment::Bytes(last));

@@ -33,6 +33,7 @@ mod read;
 mod replica_selector;
 
 use decode::{Parameters, decode};
+pub(super) use encode::Out;
 use encode::{FetchResponseData, PartitionResponse};
 use kafka_protocol::error::ResponseError;
 use ottla_log::partition::{FetchRequestPartition, Isolation, PartitionError};
@@ -54,14 +55,14 @@ const FOLLOWER_FETCHING: i16 = 11;
 
 /// The maximum wait of any fetch. A fetch that asks to wait longer gets an empty response after
 /// this time, and the client fetches again.
-const MAX_WAIT_MS: u64 = 10 * 60 * 1_000;
+pub(super) const MAX_WAIT_MS: u64 = 10 * 60 * 1_000;
 
 /// The memory that a fetch needs per partition to read it, wait for its new records and build its
 /// response, excluding the records.
-const PARTITION_BYTES: usize = 512;
+pub(super) const PARTITION_BYTES: usize = 512;
 /// The maximum wait for records of a fetch that holds memory for many partitions while memory is
 /// low, because other requests may be queued for that memory.
-const LOW_MEMORY_WAIT_MS: u64 = 500;
+pub(super) const LOW_MEMORY_WAIT_MS: u64 = 500;
 
 /// The parameters of a fetch other than its partitions.
 #[derive(Clone, Copy, Debug)]

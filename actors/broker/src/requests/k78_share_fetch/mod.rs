@@ -1,0 +1,167 @@
+//! ShareFetch (key 78), versions 1–2: acknowledges records, and acquires more (KIP-932).
+//!
+//! | version | added |
+//! |---|---|
+//! | 2 | a strict record limit (KIP-1206); renewal (KIP-1222) |
+//!
+//! The response leaves as soon as it has a record, whatever `min_bytes` says, because locks run.
+
+mod encode;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::error::ResponseError;
+use ottla_coordinator::share_partition::{Budget, OPEN_EPOCH, PartitionId};
+use ottla_runtime::{monotonic_ms, timeout};
+use ottla_wire::messages::{ShareFetchRequest, ShareFetchResponse};
+
+use super::Request;
+use super::k01_fetch::{LOW_MEMORY_WAIT_MS, MAX_WAIT_MS, PARTITION_BYTES};
+use super::share_session::{Confirmations, Named, Turn, identify, resolve};
+use crate::share::{Delivery, Demand};
+
+/// How long a partition that is reading may hold up the others.
+const READ_PATIENCE: Duration = Duration::from_millis(50);
+
+/// The acquire mode in which `max_records` is exact.
+const RECORD_LIMIT: i8 = 1;
+
+/// An admitted request.
+struct Fetch {
+    turn: Turn,
+    /// The partitions to acquire from.
+    partitions: Vec<PartitionId>,
+    /// The partitions that are new in the session, and so are in the response in any case.
+    added: Vec<PartitionId>,
+    confirmations: Confirmations,
+    budget: Budget,
+    wait_ms: u64,
+}
+
+/// Applies the acknowledgements at once, and acquires when the memory budget allows.
+pub(crate) fn handle(mut request: Request) {
+    let Ok(body) = request.decode::<ShareFetchRequest>() else { return };
+    let wait_ms = u64::try_from(body.max_wait_ms).unwrap_or(0).min(MAX_WAIT_MS);
+    match admit(&request, body, wait_ms) {
+        Ok(fetch) => {
+            let bytes = PARTITION_BYTES * (fetch.partitions.len() + fetch.confirmations.len());
+            request.with_memory(bytes, move |request| {
+                actix_rt::spawn(Box::pin(serve(request, fetch)));
+            });
+        }
+        Err(error) => drop(actix_rt::spawn(refuse(request, error, wait_ms))),
+    }
+}
+
+async fn refuse(request: Request, error: ResponseError, wait_ms: u64) {
+    // Clients ask for a session again without a pause.
+    if error == ResponseError::ShareSessionLimitReached {
+        let pause = Duration::from_millis(wait_ms.min(LOW_MEMORY_WAIT_MS));
+        timeout(pause, request.reply.hung_up()).await;
+    }
+    request.respond(&ShareFetchResponse::default().with_error_code(error.code()));
+}
+
+fn admit(request: &Request, body: ShareFetchRequest, wait_ms: u64) -> Result<Fetch, ResponseError> {
+    let key = identify(request, body.group_id.as_ref(), body.member_id.as_ref())?;
+    let mut named = Named::new();
+    for topic in body.topics {
+        for it in topic.partitions {
+            let id = (topic.topic_id, it.partition_index);
+            named.entry(id).or_default().extend(it.acknowledgement_batches);
+        }
+    }
+    let listed = named.keys().copied().collect();
+    named.retain(|_, batches| !batches.is_empty());
+    let limits = [body.max_wait_ms, body.min_bytes, body.max_bytes, body.max_records];
+    if body.is_renew_ack && limits != [0; 4]
+        || body.share_session_epoch == OPEN_EPOCH && !named.is_empty()
+        || !(0..=RECORD_LIMIT).contains(&body.share_acquire_mode)
+    {
+        return Err(ResponseError::InvalidRequest);
+    }
+    let (shares, turn) =
+        (&request.node.shares, Turn::begin(request, key, body.share_session_epoch)?);
+    let forgotten = body.forgotten_topics_data.iter();
+    let forgotten: BTreeSet<_> =
+        forgotten.flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index))).collect();
+    let mut update = shares.sessions().update(&turn.key, listed, &forgotten)?;
+    update.added.iter().for_each(|id| shares.join(&turn.share_key(*id)));
+    if body.max_records <= 0 || body.max_bytes <= 0 || request.exceeds_fetch_quota() {
+        update.partitions.clear();
+    }
+    let max_bytes = request.node.settings.fetch_max_bytes.min(request.max_fetch_bytes());
+    let budget = Budget {
+        records: body.max_records.into(),
+        bytes: body.max_bytes.min(max_bytes).try_into().unwrap_or(0),
+        is_strict: body.share_acquire_mode == RECORD_LIMIT,
+        is_empty: true,
+    };
+    let confirmations = turn.acknowledge(request, &named, body.is_renew_ack);
+    Ok(Fetch {
+        turn,
+        partitions: update.partitions,
+        added: update.added,
+        confirmations,
+        budget,
+        wait_ms,
+    })
+}
+
+async fn serve(mut request: Request, mut fetch: Fetch) {
+    if request.reply.is_rationed() {
+        fetch.wait_ms = fetch.wait_ms.min(LOW_MEMORY_WAIT_MS);
+    }
+    let mut deliveries = acquire(&request, &fetch).await;
+    let Fetch { turn, added, confirmations, .. } = fetch;
+    // Another connection may have closed the session before all claims had arrived.
+    if !deliveries.is_empty()
+        && request.node.shares.sessions().holder(&turn.key) != Some(turn.holder)
+    {
+        request.node.shares.release(&turn.key.group, turn.holder);
+        deliveries.clear();
+    }
+    let mut refusals = BTreeMap::new();
+    for id in added.iter().chain(confirmations.iter().map(|(id, _)| id)) {
+        deliveries.entry(*id).or_default();
+    }
+    for (id, confirmation) in confirmations {
+        refusals.extend(confirmation.await.err().map(|error| (id, error)));
+    }
+    encode::respond(request, turn.lock_ms, &deliveries, &refusals);
+}
+
+async fn acquire(request: &Request, fetch: &Fetch) -> BTreeMap<PartitionId, Delivery> {
+    let Some((first, others)) = fetch.partitions.split_first() else { return BTreeMap::new() };
+    let deadline_ms = monotonic_ms() + fetch.wait_ms;
+    let demand = Demand::new(fetch.turn.holder, fetch.budget);
+    // The partitions take turns to choose first, or the fastest would starve the others.
+    for group in [std::slice::from_ref(first), others] {
+        if !group.is_empty() && demand.is_open() {
+            claim(request, &fetch.turn, &demand, group);
+            timeout(READ_PATIENCE, demand.tried()).await;
+        }
+    }
+    let end = async {
+        tokio::select! {
+            biased;
+            () = demand.due() => {}
+            () = request.reply.hung_up() => {}
+        }
+    };
+    timeout(Duration::from_millis(deadline_ms.saturating_sub(monotonic_ms())), end).await;
+    demand.close()
+}
+
+fn claim(request: &Request, turn: &Turn, demand: &Arc<Demand>, partitions: &[PartitionId]) {
+    let image = request.node.image.load();
+    for id in partitions {
+        let claim = demand.claim(*id);
+        match resolve(request, &image, *id) {
+            Ok(partition) => request.node.shares.fetch(&turn.share_key(*id), &partition, claim),
+            Err(error) => claim.fail(error),
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! ShareAcknowledge (key 79), versions 1–2: settles acquired records, and closes share sessions.
+//!
+//! | version | added |
+//! |---|---|
+//! | 2 | renewal (KIP-1222) |
+
+use kafka_protocol::error::ResponseError;
+use ottla_coordinator::share_partition::OPEN_EPOCH;
+use ottla_wire::messages::share_acknowledge_response::{
+    PartitionData, ShareAcknowledgeTopicResponse as TopicData,
+};
+use ottla_wire::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
+
+use super::Request;
+use super::share_session::{Confirmations, Named, Redirects, Turn, identify};
+
+/// Responds when the new state of every partition is committed.
+pub(crate) fn handle(mut request: Request) {
+    let Ok(body) = request.decode::<ShareAcknowledgeRequest>() else { return };
+    let key = identify(&request, body.group_id.as_ref(), body.member_id.as_ref());
+    let turn = key.and_then(|key| match body.share_session_epoch {
+        OPEN_EPOCH => Err(ResponseError::InvalidShareSessionEpoch),
+        epoch => Turn::begin(&request, key, epoch),
+    });
+    let response = ShareAcknowledgeResponse::default();
+    let turn = match turn {
+        Ok(turn) => turn,
+        Err(error) => return request.respond(&response.with_error_code(error.code())),
+    };
+    let mut named = Named::new();
+    for topic in body.topics {
+        for it in topic.partitions {
+            let id = (topic.topic_id, it.partition_index);
+            named.entry(id).or_default().extend(it.acknowledgement_batches);
+        }
+    }
+    let confirmations = turn.acknowledge(&request, &named, body.is_renew_ack);
+    let lock_ms = if request.header.version >= 2 { turn.lock_ms } else { 0 };
+    actix_rt::spawn(respond(
+        request,
+        response.with_acquisition_lock_timeout_ms(lock_ms),
+        confirmations,
+    ));
+}
+
+async fn respond(request: Request, mut response: ShareAcknowledgeResponse, all: Confirmations) {
+    let mut redirects = Redirects::default();
+    for (id @ (topic_id, partition_index), confirmation) in all {
+        let error_code = confirmation.await.err().map_or(0, |error| error.code());
+        let current_leader = redirects.leader(&request, id, &[error_code]);
+        let data =
+            PartitionData { partition_index, error_code, error_message: None, current_leader };
+        match response.responses.last_mut() {
+            Some(topic) if topic.topic_id == topic_id => topic.partitions.push(data),
+            _ => response.responses.push(TopicData { topic_id, partitions: vec![data] }),
+        }
+    }
+    request.respond(&response.with_node_endpoints(redirects.0.into_values().collect()));
+}

@@ -1,0 +1,157 @@
+//! One fetch as all its share partitions see it.
+//!
+//! A partition acquires records under the demand's lock, and only while the demand is open. So the
+//! limits hold over all partitions, and whatever is acquired is in the response.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use actix::Message;
+use kafka_protocol::error::ResponseError;
+use ottla_coordinator::share_partition::{Budget, Holder, PartitionId, SharePartition};
+use ottla_log::storage::LogSlice;
+use ottla_wire::base::Tick;
+use ottla_wire::messages::share_fetch_response::AcquiredRecords;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::chunk::Chunk;
+
+/// What one partition contributes to a response: records, or else an error.
+#[derive(Debug, Default)]
+pub(crate) struct Delivery {
+    pub(crate) error: Option<ResponseError>,
+    pub(crate) batches: Vec<LogSlice>,
+    pub(crate) records: Vec<AcquiredRecords>,
+}
+
+pub(crate) struct Demand {
+    holder: Holder,
+    state: Mutex<State>,
+    changed: Notify,
+}
+
+struct State {
+    budget: Budget,
+    deliveries: BTreeMap<PartitionId, Delivery>,
+    /// The claims whose partitions have yet to add what they have at hand.
+    untried: usize,
+    /// Whether a partition wants the response to be sent.
+    is_due: bool,
+}
+
+impl Demand {
+    pub(crate) fn new(holder: Holder, budget: Budget) -> Arc<Self> {
+        let state = State { budget, deliveries: BTreeMap::new(), untried: 0, is_due: false };
+        Arc::new(Self { holder, state: Mutex::new(state), changed: Notify::new() })
+    }
+
+    pub(crate) fn claim(self: &Arc<Self>, partition: PartitionId) -> Claim {
+        self.state.lock().untried += 1;
+        let demand = Arc::clone(self);
+        Claim { demand, partition, is_tried: false, from: 0, reads: 0, hurry_ms: None }
+    }
+
+    /// Whether the response has room for more.
+    pub(crate) fn is_open(&self) -> bool {
+        self.state.lock().budget.records > 0
+    }
+
+    /// Waits until every partition so far has added what it has at hand.
+    pub(crate) async fn tried(&self) {
+        self.until(|state| state.untried == 0 || state.budget.records <= 0).await;
+    }
+
+    /// Waits until there is something to respond with.
+    pub(crate) async fn due(&self) {
+        self.until(|state| state.is_due).await;
+    }
+
+    async fn until(&self, holds: fn(&State) -> bool) {
+        while !holds(&self.state.lock()) {
+            self.changed.notified().await;
+        }
+    }
+
+    /// Ends the acquisition, and returns its results.
+    pub(crate) fn close(&self) -> BTreeMap<PartitionId, Delivery> {
+        let mut state = self.state.lock();
+        state.budget.records = 0;
+        std::mem::take(&mut state.deliveries)
+    }
+}
+
+/// Sent by a request handler: add records to the demand, now or when there are some. Dropping the
+/// claim makes the fetch respond.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(crate) struct Claim {
+    demand: Arc<Demand>,
+    partition: PartitionId,
+    is_tried: bool,
+    /// The offset after the batches that it has got, which must ascend; 0 without any.
+    pub(super) from: i64,
+    /// The reads since it got its first records.
+    pub(super) reads: u32,
+    /// When the fetch ends early, because its member's acknowledgements are needed.
+    pub(super) hurry_ms: Option<u64>,
+}
+
+impl Claim {
+    pub(super) fn holder(&self) -> Holder {
+        self.demand.holder
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.demand.is_open()
+    }
+
+    pub(super) fn has_records(&self) -> bool {
+        self.from > 0
+    }
+
+    /// Acquires records of `chunk`. Returns false if the response takes none.
+    pub(super) fn fill(&mut self, now: Tick, machine: &mut SharePartition, chunk: &Chunk) -> bool {
+        let state = &mut *self.demand.state.lock();
+        let (holder, budget) = (self.demand.holder, &mut state.budget);
+        let acquired = machine.acquire(now, holder, self.from, &chunk.batches, budget);
+        if acquired.records.is_empty() {
+            return false;
+        }
+        self.from = acquired.end;
+        let delivery = state.deliveries.entry(self.partition).or_default();
+        delivery.records.extend(acquired.records);
+        delivery.batches.extend(acquired.bytes.into_iter().map(|bytes| chunk.part(bytes)));
+        true
+    }
+
+    /// Reports an error, unless that would make the client discard records.
+    pub(crate) fn fail(self, error: ResponseError) {
+        let failed = Delivery { error: Some(error), ..Delivery::default() };
+        self.demand.state.lock().deliveries.entry(self.partition).or_insert(failed);
+    }
+
+    fn report(&mut self, is_due: bool) {
+        let mut state = self.demand.state.lock();
+        state.untried -= usize::from(!std::mem::replace(&mut self.is_tried, true));
+        state.is_due |= is_due;
+        if is_due || state.untried == 0 {
+            drop(state);
+            self.demand.changed.notify_one();
+        }
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.report(true);
+    }
+}
+
+/// Tells the fetches that this partition has nothing more at hand.
+pub(super) fn pass(claims: &mut VecDeque<Claim>) {
+    if claims.front().is_some_and(Claim::has_records) {
+        claims.pop_front();
+    }
+    claims.iter_mut().rev().take_while(|it| !it.is_tried).for_each(|it| it.report(false));
+}

@@ -1,0 +1,168 @@
+//! This broker's share sessions and share partitions: starts their actors, and routes to them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::error::ResponseError;
+use ottla_coordinator::share_partition::{Holder, QueueStatistics, Sessions};
+use ottla_coordinator::share_state::ShareKey;
+use ottla_runtime::{
+    Child, LastResort, OfferError, Registry, ReplyPort, Route, Supervisor, offer, tell, timeout,
+};
+use ottla_wire::base::TopicPartition;
+use parking_lot::{Mutex, MutexGuard};
+
+use super::messages::{Acknowledge, Inspect, SessionChanged};
+use super::{Claim, NOT_LEADER, SharePartitionActor};
+use crate::dead_letters::DeadLetterWriter;
+use crate::share_state::{Persister, PersisterHost};
+
+/// The most share partitions that are active on a broker.
+const MAX_ACTORS: usize = 100_000;
+/// A session has one request in flight, which sends a partition at most three messages.
+const MAILBOX: usize = 16_384;
+/// How long statistics wait for a share partition to load.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+pub(crate) struct Shares(Arc<Shared>);
+
+struct Shared {
+    host: DeadLetterWriter,
+    persister: Persister,
+    supervisor: Supervisor,
+    routes: Arc<Registry<ShareKey, SharePartitionActor>>,
+    /// Held while an actor is started, so that a share partition never has two.
+    starting: Mutex<()>,
+    sessions: Mutex<Sessions>,
+}
+
+impl Shares {
+    pub(crate) fn new(
+        persister: &Persister,
+        settings: &Arc<arc_swap::ArcSwap<ottla_config::Settings>>,
+    ) -> Self {
+        let PersisterHost { broker_id, image, supervisor, controller, partitions, brokers } =
+            persister.host();
+        let host = DeadLetterWriter {
+            broker_id: *broker_id,
+            settings: Arc::clone(settings),
+            image: Arc::clone(image),
+            partitions: Arc::clone(partitions),
+            controller: controller.clone(),
+            brokers: brokers.clone(),
+        };
+        let (persister, supervisor) = (persister.clone(), supervisor.clone());
+        let (routes, starting, sessions) = Default::default();
+        Self(Arc::new(Shared { host, persister, supervisor, routes, starting, sessions }))
+    }
+
+    /// The dead-letter writer, which has all handles of the broker that the actors use.
+    pub(super) fn host(&self) -> &DeadLetterWriter {
+        &self.0.host
+    }
+
+    pub(super) fn persister(&self) -> &Persister {
+        &self.0.persister
+    }
+
+    pub(crate) fn sessions(&self) -> MutexGuard<'_, Sessions> {
+        self.0.sessions.lock()
+    }
+
+    /// Whether this broker leads `partition`, and its topic is still the one that `key` names.
+    pub(super) fn leads(&self, key: &ShareKey, partition: &TopicPartition) -> bool {
+        let spec = self.host().partitions.spec(partition).filter(|it| it.topic_id == key.topic_id);
+        spec.is_some_and(|it| it.leadership.leader == self.host().broker_id)
+    }
+
+    pub(super) fn forget(&self, key: &ShareKey) {
+        self.0.routes.remove(key);
+    }
+
+    fn route_or_start(
+        &self,
+        key: &ShareKey,
+        partition: &TopicPartition,
+    ) -> Option<Arc<Route<SharePartitionActor>>> {
+        let routes = &self.0.routes;
+        routes.get(key).or_else(|| {
+            let _starting = self.0.starting.lock();
+            if routes.get(key).is_none() && self.leads(key, partition) && routes.len() < MAX_ACTORS
+            {
+                self.start(key.clone(), partition.clone());
+                if routes.len() == MAX_ACTORS {
+                    tracing::warn!("{MAX_ACTORS} share partitions are active: others must wait");
+                }
+            }
+            routes.get(key)
+        })
+    }
+
+    fn start(&self, key: ShareKey, partition: TopicPartition) {
+        let core = self.0.supervisor.cores().core_of(&partition);
+        let name = format!("share-partition {} {partition}", key.group.escape_debug());
+        let (shares, routes, published) = (self.clone(), Arc::clone(&self.0.routes), key.clone());
+        let child = Child::new(name, core, LastResort::KeepTrying, move |ctx, notice| {
+            SharePartitionActor::new(shares.clone(), key.clone(), partition.clone(), ctx, notice)
+        });
+        #[expect(unsafe_code, reason = "see Child::migrating")]
+        // SAFETY: the actor spawns nothing into its context but the runtime's timers.
+        let child = unsafe { child.migrating() };
+        let publish = move |route| routes.publish(published.clone(), route);
+        self.0.supervisor.start(child.mailbox(MAILBOX).publish(publish));
+    }
+
+    pub(crate) fn fetch(&self, key: &ShareKey, partition: &TopicPartition, claim: Claim) {
+        let Some(route) = self.route_or_start(key, partition) else {
+            return claim.fail(NOT_LEADER);
+        };
+        if let Err(OfferError::Full(claim) | OfferError::Closed(claim)) = offer(&route.addr, claim)
+        {
+            claim.fail(NOT_LEADER);
+        }
+    }
+
+    pub(crate) fn acknowledge(&self, key: &ShareKey, partition: &TopicPartition, it: Acknowledge) {
+        match self.0.routes.get(key) {
+            // A message that is not delivered replies with a retriable error.
+            Some(route) => drop(offer(&route.addr, it)),
+            None if self.leads(key, partition) => {
+                it.reply.send(Err(ResponseError::InvalidRecordState));
+            }
+            None => it.reply.send(Err(NOT_LEADER)),
+        }
+    }
+
+    /// Reports that a session has added a share partition.
+    pub(crate) fn join(&self, key: &ShareKey) {
+        if let Some(route) = self.0.routes.get(key) {
+            tell(&route.addr, SessionChanged::Joined);
+        }
+    }
+
+    /// Releases the records of a session that has ended, also in partitions that it had forgotten.
+    pub(crate) fn release(&self, group: &str, holder: Holder) {
+        for (_, route) in self.0.routes.all().iter().filter(|(key, _)| *key.group == *group) {
+            tell(&route.addr, SessionChanged::Ended(holder));
+        }
+    }
+
+    /// Ends the sessions of a connection that has closed.
+    pub(crate) fn disconnect(&self, connection: u64) {
+        let ended = self.sessions().disconnect(connection);
+        ended.into_iter().for_each(|(group, holder)| self.release(&group, holder));
+    }
+
+    /// The statistics of a share partition that is led here, which is loaded for them if need be.
+    pub(crate) async fn statistics(
+        &self,
+        key: &ShareKey,
+        partition: &TopicPartition,
+        state_epoch: i32,
+    ) -> Option<QueueStatistics> {
+        let (reply, statistics) = ReplyPort::oneshot();
+        offer(&self.route_or_start(key, partition)?.addr, Inspect { state_epoch, reply }).ok()?;
+        timeout(INSPECT_TIMEOUT, statistics).await?
+    }
+}

@@ -1,0 +1,265 @@
+//! Delivers records to share groups: one actor per share partition, on the partition's leader.
+//!
+//! An actor starts with the first request for its share partition, and stops when it is idle or the
+//! leader moves. A fetch leaves a [`Claim`] on one shared [`Demand`] with each of its partitions,
+//! which serve their claims in order. The decisions are in `ottla_coordinator::share_partition`.
+
+mod chunk;
+mod delivery;
+mod demand;
+mod handle;
+mod handlers;
+mod letters;
+mod load;
+mod messages;
+mod source;
+mod storing;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use actix::{Actor, ActorContext, Addr, AsyncContext, Context};
+use delivery::Reader;
+pub(crate) use demand::{Claim, Delivery, Demand};
+pub(crate) use handle::Shares;
+use kafka_protocol::error::ResponseError;
+use letters::Letters;
+pub(crate) use messages::Acknowledge;
+use messages::{Completed, Event, Inspect};
+use ottla_config::{Settings, ShareConfig, delays_delivery};
+use ottla_coordinator::share_partition::{Rules, SharePartition};
+use ottla_coordinator::share_state::ShareKey;
+use ottla_log::partition::{Isolation, ReadView};
+use ottla_metadata::MetadataImage;
+use ottla_runtime::{DeadlineDriver, ExitNotice, ExitReason, ReplyPort, now, tell};
+use ottla_wire::base::{LeaderEpoch, Tick, TopicPartition};
+use source::{Selection, Source};
+use storing::Store;
+
+/// How often an actor looks at its leadership, its settings and the wall clock without a request.
+const TICK_MS: u64 = 1_000;
+/// The pause before a failed load or write is repeated.
+const RETRY_MS: u64 = 200;
+/// How long an actor keeps its state without requests.
+const IDLE_MS: u64 = 5 * 60_000;
+
+/// The error on which clients refresh their metadata and try again.
+const NOT_LEADER: ResponseError = ResponseError::NotLeaderOrFollower;
+
+/// The leader's side of one share partition.
+///
+/// Runs on the core of its partition, owned by [`Shares`] through the supervisor. Blocks only to
+/// read batch headers that are in memory. A restart loads the stored state, and so ends all locks.
+pub(crate) struct SharePartitionActor {
+    env: Env,
+    queue: Option<Queue>,
+    is_loading: bool,
+    load_at_ms: u64,
+    /// The fetches that wait, oldest first.
+    claims: VecDeque<Claim>,
+    inspections: Vec<Inspect>,
+    used_ms: u64,
+    /// What the settings were derived from.
+    configured_by: Option<(Arc<MetadataImage>, Arc<Settings>)>,
+    deadlines: DeadlineDriver,
+    exit_notice: ExitNotice,
+}
+
+/// What the parts of the actor work with.
+struct Env {
+    shares: Shares,
+    key: ShareKey,
+    source: Source,
+    config: ShareConfig,
+    own: Arc<Addr<SharePartitionActor>>,
+    /// Rises when the state is dropped, so that the results of its work are ignored.
+    generation: u64,
+}
+
+/// The state from one load.
+struct Queue {
+    machine: SharePartition,
+    reader: Reader,
+    store: Store,
+    letters: Letters,
+}
+
+impl Env {
+    /// A port through which work reports to the actor, also if that work is dropped.
+    fn port(&self) -> ReplyPort<Option<Event>> {
+        let (own, generation) = (Arc::clone(&self.own), self.generation);
+        ReplyPort::new(move |event| tell(&own, Completed { generation, event }))
+    }
+
+    fn spawn(&self, work: impl Future<Output = Event> + 'static) -> tokio::task::JoinHandle<()> {
+        let port = self.port();
+        actix_rt::spawn(async move { port.send(Some(work.await)) })
+    }
+
+    fn rules(&self) -> Rules {
+        let config = &self.config;
+        Rules {
+            lock_ms: config.lock_duration_ms.unsigned_abs().into(),
+            allows_renewal: config.renew_enable,
+            delivery_limit: config.delivery_count_limit.try_into().unwrap_or(i16::MAX),
+            max_locks: config.max_record_locks.into(),
+            backoff_ms: config.backoff_ms.into(),
+            backoff_max_ms: config.backoff_max_ms.into(),
+            max_delayed: config.max_delayed_records.try_into().unwrap_or(0),
+            has_dead_letters: config.dead_letter_topic.is_some(),
+        }
+    }
+
+    fn warn(&self, what: std::fmt::Arguments<'_>) {
+        tracing::warn!(group = &*self.key.group, partition = %self.source.partition, "{what}");
+    }
+}
+
+impl SharePartitionActor {
+    fn new(
+        shares: Shares,
+        key: ShareKey,
+        partition: TopicPartition,
+        ctx: &Context<Self>,
+        exit_notice: ExitNotice,
+    ) -> Self {
+        let source = Source {
+            partitions: Arc::clone(&shares.host().partitions),
+            partition,
+            epoch: LeaderEpoch::NONE,
+            selection: Selection::PLAIN,
+        };
+        let (own, config) = (Arc::new(ctx.address()), ShareConfig::default());
+        Self {
+            env: Env { shares, key, source, config, own, generation: 0 },
+            queue: None,
+            is_loading: false,
+            load_at_ms: 0,
+            claims: VecDeque::new(),
+            inspections: Vec::new(),
+            used_ms: now().monotonic_ms,
+            configured_by: None,
+            deadlines: DeadlineDriver::new(),
+            exit_notice,
+        }
+    }
+
+    /// Catches up with the leadership and the settings. `None` unless this broker may serve.
+    fn refresh(&mut self) -> Option<ReadView> {
+        let is_led = self.env.shares.leads(&self.env.key, &self.env.source.partition);
+        let view = self.env.source.view().filter(|view| is_led && view.is_leader)?;
+        let before = std::mem::replace(&mut self.env.source.epoch, view.epoch);
+        // A shrinking ISR starts the next epoch under the same leader, which keeps its locks. After
+        // a larger step another broker may have led.
+        if !(0..=1).contains(&(view.epoch.0 - before.0)) {
+            self.unload();
+        }
+        self.configure();
+        Some(view)
+    }
+
+    fn configure(&mut self) {
+        let host = self.env.shares.host();
+        let (image, settings) = (host.image.load(), host.settings.load());
+        let known = self.configured_by.as_ref();
+        if known.is_some_and(|it| Arc::ptr_eq(&it.0, &image) && Arc::ptr_eq(&it.1, &settings)) {
+            return;
+        }
+        self.configured_by = Some((Arc::clone(&image), Arc::clone(&settings)));
+        self.env.config = ShareConfig::of(&settings, &image.group_config(&self.env.key.group));
+        let selection = Selection {
+            isolation: Isolation::from_wire(self.env.config.read_committed.into()),
+            by_key: self.env.config.order_by_key,
+            by_time: delays_delivery(&image.topic_config(&self.env.source.partition.topic)),
+        };
+        if std::mem::replace(&mut self.env.source.selection, selection) != selection {
+            self.unload();
+        }
+        if let Some(queue) = &mut self.queue {
+            queue.machine.rules = self.env.rules();
+        }
+    }
+
+    /// Drops the state. Acknowledgements that are not confirmed yet fail.
+    fn unload(&mut self) {
+        self.env.generation += 1;
+        (self.queue, self.is_loading) = (None, false);
+    }
+
+    fn fail_requests(&mut self, error: ResponseError) {
+        self.claims.drain(..).for_each(|claim| claim.fail(error));
+        self.inspections.clear();
+    }
+
+    /// Does all that can be done now. Every handler ends here.
+    fn run(&mut self, ctx: &mut Context<Self>) {
+        let now = now();
+        let mut wake_ms = (now.monotonic_ms / TICK_MS + 1) * TICK_MS;
+        match self.refresh() {
+            Some(view) => wake_ms = wake_ms.min(self.work(now, &view).unwrap_or(u64::MAX)),
+            None => self.fail_requests(NOT_LEADER),
+        }
+        self.deadlines.arm(ctx, Some(wake_ms), Self::on_deadline);
+    }
+
+    /// Returns the next deadline.
+    fn work(&mut self, now: Tick, view: &ReadView) -> Option<u64> {
+        let Some(queue) = &mut self.queue else {
+            demand::pass(&mut self.claims);
+            return self.load(now);
+        };
+        let env = &self.env;
+        queue.machine.on_time(now);
+        queue.follow_log_start(env, now, view);
+        queue.check_epoch(env, now, !self.claims.is_empty());
+        queue.serve(env, now, view, &mut self.claims);
+        queue.report(env, now, view, &mut self.inspections);
+        queue.write_letters(env, now);
+        let write_ms = queue.write(env, now);
+        let hurry_ms = queue.hurry(now, &mut self.claims);
+        [write_ms, hurry_ms, queue.machine.next_deadline(now)].into_iter().flatten().min()
+    }
+
+    fn load(&mut self, now: Tick) -> Option<u64> {
+        if self.is_loading || self.claims.is_empty() && self.inspections.is_empty() {
+            return None;
+        }
+        if now.monotonic_ms < self.load_at_ms {
+            return Some(self.load_at_ms);
+        }
+        self.is_loading = true;
+        let loader = load::Loader::new(&self.env);
+        self.env.spawn(async move { Event::Loaded(loader.load().await) });
+        None
+    }
+
+    fn on_deadline(&mut self, ctx: &mut Context<Self>) {
+        self.deadlines.fired();
+        self.claims.retain(Claim::is_open);
+        let is_idle = match &self.queue {
+            _ if !self.claims.is_empty() || !self.inspections.is_empty() => false,
+            Some(queue) => {
+                let is_unused = now().monotonic_ms >= self.used_ms + IDLE_MS;
+                is_unused && queue.machine.is_at_rest() && queue.store.is_clean()
+            }
+            None => !self.is_loading,
+        };
+        let is_led = self.env.shares.leads(&self.env.key, &self.env.source.partition);
+        if is_led && !is_idle {
+            return self.run(ctx);
+        }
+        self.env.shares.forget(&self.env.key);
+        self.fail_requests(NOT_LEADER);
+        let reason = if is_led { ExitReason::Requested } else { ExitReason::LeadershipLost };
+        self.exit_notice.set_reason(reason);
+        ctx.stop();
+    }
+}
+
+impl Actor for SharePartitionActor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        self.run(ctx);
+    }
+}
