@@ -8,6 +8,7 @@ use ottla_runtime::SimulatedWorld;
 use tokio::time::Instant;
 
 use crate::check::history::History;
+use crate::check::jobs::Jobs;
 use crate::check::ledger::Ledger;
 use crate::check::losses::Losses;
 use crate::check::observer::Observer;
@@ -36,6 +37,7 @@ pub(crate) struct Environment {
     pub(crate) zookeeper: Option<Rc<ZooKeeper>>,
     pub(crate) history: Rc<RefCell<History>>,
     pub(crate) ledger: RefCell<Ledger>,
+    pub(crate) jobs: RefCell<Jobs>,
     pub(crate) observer: RefCell<Observer>,
     pub(crate) losses: RefCell<Losses>,
     /// The steps of the faults and of the operator so far.
@@ -61,6 +63,7 @@ impl Environment {
             trace,
             history: Rc::new(RefCell::new(History::new(config.retention))),
             ledger: RefCell::new(Ledger::new(config.guaranteed_tombstone_ms())),
+            jobs: RefCell::default(),
             observer: RefCell::default(),
             losses: RefCell::new(Losses::new(config.syncs)),
             config,

@@ -52,7 +52,7 @@ pub use fault::{FAULTS, Fault};
 pub use minimize::minimize;
 use ottla_wire::base::{Tick, enable_validation};
 pub use plan::Event;
-pub use workload::{WORKLOADS, Workload};
+pub use workload::{DEFAULT_WORKLOADS, WORKLOADS, Workload};
 
 /// The start time of every run: 1 January 2026.
 pub const START_TIME: Tick = Tick { monotonic_ms: 1_000_000, wall_ms: 1_767_225_600_000 };
@@ -173,7 +173,7 @@ async fn simulate(seed: u64, options: &Options, plan: &[Event]) -> Outcome {
     cluster.kill().await;
     let history = env.history.take();
     let ledger = env.ledger.borrow();
-    let records = history.acknowledged() + ledger.acknowledged();
+    let records = history.acknowledged() + ledger.acknowledged() + env.jobs.borrow().produced();
     let (transactions, compacted) = (ledger.transactions.committed(), ledger.compacted());
     let mut violations = [check::panics::take(), env.net.violations()].concat();
     violations.extend(history.check(logs.as_ref()));

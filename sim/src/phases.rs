@@ -162,6 +162,10 @@ async fn verify(cluster: &Cluster) -> Result<Logs, String> {
     cluster.clients.read_all_committed("after the final restart").await?;
     cluster.clients.write_to_all().await?;
     zookeeper::wait_for_mirror(cluster).await?;
+    if env.config.runs(Workload::Queues) {
+        // new records must arrive, and no finished one with them
+        Box::pin(cluster.clients.clone().run_queue()).await?;
+    }
     if env.config.runs(Workload::Transactions) {
         cluster.clients.commit_with_each_id().await?;
     }

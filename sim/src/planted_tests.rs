@@ -68,6 +68,7 @@ fn options(bug: Bug) -> Options {
         Bug::BootIdTrusted => (3, &[Fault::LoseTail]),
         Bug::AbortedRecordWinsKeyMap | Bug::TombstoneDroppedEarly => (1, &[]),
         Bug::MarkerBeforeCommit | Bug::MarkerCountedAtAppend => (3, &[Fault::Cut]),
+        Bug::AssignedBeforeRevoked | Bug::DelayIgnored => (1, &[]),
         Bug::BridgeRepeatsCommand => (1, &[Fault::ZkLose]),
         _ => (3, &[Fault::Kill, Fault::Cut, Fault::Pause]),
     };
@@ -76,6 +77,10 @@ fn options(bug: Bug) -> Options {
         Bug::MarkerBeforeCommit | Bug::MarkerCountedAtAppend => vec![Workload::Transactions],
         Bug::AbortedRecordWinsKeyMap => vec![Workload::Compaction, Workload::Transactions],
         Bug::TombstoneDroppedEarly | Bug::ResumesBelowExpired => vec![Workload::Compaction],
+        Bug::AssignedBeforeRevoked => vec![Workload::Groups],
+        Bug::ShareAckNotStored | Bug::DelayIgnored | Bug::DeadLetterNotWritten => {
+            vec![Workload::Queues]
+        }
         _ => vec![Workload::Records],
     };
     let (length, zookeeper) = (Duration::from_secs(seconds), bug == Bug::BridgeRepeatsCommand);
@@ -135,9 +140,18 @@ fn is_plain(options: &Options) -> bool {
     options.workloads == [Workload::Records]
 }
 
+fn has_group_protocols(options: &Options) -> bool {
+    matches!(options.workloads[..], [Workload::Groups | Workload::Queues])
+}
+
+#[test]
+fn bugs_of_groups_and_queues_are_found() {
+    assert_found(has_group_protocols);
+}
+
 #[test]
 fn bugs_of_compaction_and_transactions_are_found() {
-    assert_found(|options| !is_plain(options));
+    assert_found(|options| !is_plain(options) && !has_group_protocols(options));
 }
 
 #[test]

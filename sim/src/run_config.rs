@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::Options;
 use crate::fault::Fault;
 use crate::plan::Event;
-use crate::topics::{OFFSETS_PARTITIONS, TRANSACTIONAL_IDS};
+use crate::topics::{LOCK_MS, OFFSETS_PARTITIONS, TRANSACTIONAL_IDS};
 use crate::workload::Workload;
 
 /// The `min.insync.replicas` with which a cluster is formed.
@@ -38,7 +38,7 @@ pub(crate) struct RunConfig {
     /// Whether an idle transactional id expires within seconds.
     expires_ids: bool,
     /// Whether a fault skews a wall clock.
-    has_clock_skew: bool,
+    pub(crate) has_clock_skew: bool,
     /// Whether the scrubber passes every few seconds, which makes a run slower.
     scrubs: bool,
 }
@@ -165,6 +165,13 @@ impl RunConfig {
         }
         if self.runs(Workload::Transactions) {
             settings.extend(self.transaction_settings(machines));
+        }
+        if self.runs(Workload::Queues) {
+            settings.extend([
+                ("share.coordinator.state.topic.num.partitions", OFFSETS_PARTITIONS.to_string()),
+                ("group.share.record.lock.duration.ms", LOCK_MS.to_string()),
+                ("group.share.session.timeout.ms", "10000".to_owned()),
+            ]);
         }
         if let Some(bytes) = self.retention {
             settings.push(("log.retention.bytes", bytes.to_string()));

@@ -59,6 +59,17 @@ fn three_brokers_hold_whatever_happens_to_them() {
     }
 }
 
+#[test]
+fn groups_and_queues_hold_under_all_faults_and_are_reproducible() {
+    let all = options(&FAULTS.map(|(_, fault)| fault), &[Workload::Groups, Workload::Queues]);
+    for machines in [1, 3] {
+        let options = Options { length: Duration::from_secs(30), machines, ..all.clone() };
+        let [first, second] = [(); 2].map(|()| run(1, &options));
+        assert!(first.violations.is_empty() && first.records > 20, "{first:#?}");
+        assert_eq!(first.trace, second.trace);
+    }
+}
+
 /// Checks a three-broker cluster under repeated injections of this one fault.
 fn assert_cluster_survives(fault: Fault) {
     let outcome = assert_no_violations(1, &Options { machines: 3, ..options(&[fault], ALL) });

@@ -1,7 +1,8 @@
 //! The topics of the workloads.
 
 use ottla_client::admin::NewTopic;
-use ottla_metadata::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_internal_topic};
+use ottla_config::DEAD_LETTER_ENABLE;
+use ottla_metadata::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE, is_internal_topic};
 use ottla_wire::base::TopicPartition;
 
 use crate::run_config::RunConfig;
@@ -18,7 +19,14 @@ pub(crate) const OUTPUT: &str = "x";
 /// The number of transactional ids. Each has a partition of `__transaction_state` to itself, and
 /// commits the group offset of one partition of the output topic.
 pub(crate) const TRANSACTIONAL_IDS: i32 = 2;
-/// The number of partitions of `__consumer_offsets`.
+/// The topic of the share group.
+pub(crate) const QUEUE: &str = "q";
+pub(crate) const QUEUE_PARTITIONS: i32 = 2;
+/// How long a record of the queue stays locked.
+pub(crate) const LOCK_MS: u64 = 2_000;
+/// The dead-letter topic of the queue, with one partition.
+pub(crate) const DEAD_LETTERS: &str = "dlq.q";
+/// The number of partitions of `__consumer_offsets`, and of `__share_group_state`.
 pub(crate) const OFFSETS_PARTITIONS: i32 = 2;
 
 pub(crate) fn partitions_of(topic: &str, count: i32) -> Vec<TopicPartition> {
@@ -44,7 +52,12 @@ pub(crate) fn ledger_partitions(config: &RunConfig) -> Vec<TopicPartition> {
 
 /// Returns the partitions that producers write to.
 pub(crate) fn user_partitions(config: &RunConfig) -> Vec<TopicPartition> {
-    [partitions(), ledger_partitions(config)].concat()
+    let mut all = [partitions(), ledger_partitions(config)].concat();
+    if config.runs(Workload::Queues) {
+        all.extend(partitions_of(QUEUE, QUEUE_PARTITIONS));
+        all.extend(partitions_of(DEAD_LETTERS, 1));
+    }
+    all
 }
 
 /// Returns the partitions that producers or their coordinators write to.
@@ -53,6 +66,9 @@ pub(crate) fn all_partitions(config: &RunConfig) -> Vec<TopicPartition> {
     all.extend(partitions_of(CONSUMER_OFFSETS, OFFSETS_PARTITIONS));
     if config.runs(Workload::Transactions) {
         all.extend(partitions_of(TRANSACTION_STATE, TRANSACTIONAL_IDS));
+    }
+    if config.runs(Workload::Queues) {
+        all.extend(partitions_of(SHARE_GROUP_STATE, OFFSETS_PARTITIONS));
     }
     all
 }
@@ -76,6 +92,12 @@ pub(crate) fn new_topics(config: &RunConfig) -> Vec<NewTopic> {
     }
     if config.runs(Workload::Transactions) {
         topics.push(with(NewTopic::new(OUTPUT, TRANSACTIONAL_IDS), &[("retention.bytes", "-1")]));
+    }
+    if config.runs(Workload::Queues) {
+        let enabling = |setting| [(setting, "true"), ("retention.bytes", "-1")];
+        let delays = enabling("ottla.delayed.delivery.enable");
+        topics.push(with(NewTopic::new(QUEUE, QUEUE_PARTITIONS), &delays));
+        topics.push(with(NewTopic::new(DEAD_LETTERS, 1), &enabling(DEAD_LETTER_ENABLE)));
     }
     topics
 }

@@ -13,14 +13,24 @@ pub enum Workload {
     /// Transactions across partitions and group offsets, and across the compacted topic if that
     /// workload runs too.
     Transactions,
+    /// Members of a KIP-848 consumer group that join, leave and crash.
+    Groups,
+    /// A share group with delays, retries and dead letters.
+    Queues,
 }
 
 /// All workloads, with their names.
-pub const WORKLOADS: [(&str, Workload); 3] = [
+pub const WORKLOADS: [(&str, Workload); 5] = [
     ("records", Workload::Records),
     ("compaction", Workload::Compaction),
     ("transactions", Workload::Transactions),
+    ("groups", Workload::Groups),
+    ("queues", Workload::Queues),
 ];
+
+/// The workloads that run unless others are named. Adding one would change the run of every seed.
+pub const DEFAULT_WORKLOADS: [Workload; 3] =
+    [Workload::Records, Workload::Compaction, Workload::Transactions];
 
 impl fmt::Display for Workload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

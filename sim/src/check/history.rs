@@ -61,7 +61,7 @@ pub(crate) struct History {
     /// The records that a fault destroyed, with the partition and offset that they had.
     destroyed: BTreeSet<(RecordId, Partition, i64)>,
     /// Whether a fault destroyed records of `__consumer_offsets`.
-    commits_destroyed: bool,
+    pub(crate) commits_destroyed: bool,
     /// The findings that are violations unless a destroyed record explains them. They are judged at
     /// the end, because a client may notice a loss before the checker excuses it.
     suspicions: Vec<(Suspicion, String)>,

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use ottla_metadata::{CONSUMER_OFFSETS, PartitionImage, TRANSACTION_STATE};
+use ottla_metadata::{CONSUMER_OFFSETS, PartitionImage, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use ottla_runtime::monotonic_ms;
 use ottla_wire::base::{BrokerId, LeaderEpoch, TopicPartition};
 use ottla_wire::record::BatchHeader;
@@ -21,7 +21,7 @@ use crate::disk::{Batches, SegmentFile, SimDisk};
 use crate::environment::Environment;
 use crate::net::HostId;
 use crate::run_config::{MIN_ISR, RunConfig};
-use crate::topics::{self, TOPIC, is_compacted};
+use crate::topics::{self, DEAD_LETTERS, QUEUE, TOPIC, is_compacted};
 
 /// How a fault destroys data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -252,6 +252,7 @@ fn excuse(partition: &TopicPartition, batches: &[Batch], env: &Environment) {
             TOPIC => history.excuse(partition.partition, &batch.bytes),
             TRANSACTION_STATE => ledger.transactions.excuse_decisions(),
             CONSUMER_OFFSETS if header.is_transactional() => ledger.transactions.excuse_offsets(),
+            QUEUE | DEAD_LETTERS | SHARE_GROUP_STATE => env.jobs.borrow_mut().is_excused = true,
             CONSUMER_OFFSETS => history.excuse_commits(),
             _ => {
                 let offsets = batch.gap_start.unwrap_or(batch.base)..header.next_offset().0;

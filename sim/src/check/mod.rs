@@ -6,6 +6,7 @@
 //! | `ledger` | the keyed and transactional writes, against all that was read |
 //! | `compaction` | which records the cleaner may remove, and that it does |
 //! | `transactions` | the outcome of each transaction, and its group offsets |
+//! | `jobs` | the deliveries and acknowledgements of the queue |
 //! | `replica` | the contents of each replica, read from its disk |
 //! | `losses` | which records a destructive fault excuses |
 //! | `observer` | the metadata, while the run goes on |
@@ -15,6 +16,7 @@
 
 pub(crate) mod compaction;
 pub(crate) mod history;
+pub(crate) mod jobs;
 pub(crate) mod ledger;
 pub(crate) mod losses;
 pub(crate) mod observer;

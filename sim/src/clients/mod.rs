@@ -5,11 +5,15 @@
 //! | `records`, `groups` | those of the plain topic |
 //! | `keys` | the producers of the compacted topic |
 //! | `transactions` | the transactional applications |
+//! | `members` | the members of a KIP-848 group |
+//! | `queue` | the producer and the workers of a share group |
 //! | `committed` | the `read_committed` consumers of the compacted topic and the output topic |
 
 mod committed;
 mod groups;
 mod keys;
+mod members;
+mod queue;
 mod records;
 mod transactions;
 
@@ -75,6 +79,9 @@ impl Clients {
     /// A topic cannot be created.
     pub(crate) async fn create_topics(&self) -> Result<(), String> {
         let admin = Admin::start(self.config("admin")).map_err(text)?;
+        if self.env.config.runs(Workload::Queues) {
+            self.configure_queue(&admin).await?;
+        }
         let results = admin.create_topics(&new_topics(&self.env.config), false).await;
         results.map_err(text)?.into_iter().try_for_each(|(name, result)| {
             result.map_err(|refusal| format!("cannot create the topic {name}: {refusal}"))
@@ -100,6 +107,12 @@ impl Clients {
         }
         if !ledger_partitions(config).is_empty() {
             tasks.push(spawn(self.clone().read_committed()));
+        }
+        if config.runs(Workload::Groups) {
+            tasks.push(spawn(self.clone().run_members()));
+        }
+        if config.runs(Workload::Queues) {
+            tasks.push(spawn(self.clone().run_queue()));
         }
         tasks
     }

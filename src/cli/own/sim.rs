@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
-use ottla_sim::{FAULTS, Fault, Options, Outcome, WORKLOADS, Workload};
+use ottla_sim::{DEFAULT_WORKLOADS, FAULTS, Fault, Options, Outcome, WORKLOADS, Workload};
 use serde_json::{Value, json};
 
 use crate::cli::failure::Failure;
@@ -44,8 +44,9 @@ pub(crate) struct Arguments {
     /// with --zookeeper also zk-down, zk-expire, zk-lose, zk-wipe and kill-bridge
     #[arg(long, value_name = "LIST", default_value = "all")]
     faults: Faults,
-    /// The workloads to run: all, or a comma-separated list of records, compaction and transactions
-    #[arg(long, value_name = "LIST", default_value = "all")]
+    /// The workloads to run: all, or a comma-separated list of records, compaction, transactions,
+    /// groups and queues
+    #[arg(long, value_name = "LIST", default_value = "records,compaction,transactions")]
     workloads: Workloads,
     /// Form the cluster through a simulated ZooKeeper, and write commands there as old tools do
     #[arg(long)]
@@ -286,7 +287,7 @@ fn command(seed: u64, arguments: &Arguments) -> String {
         text += &format!(" --faults {list}");
     }
     let Workloads(workloads) = &arguments.workloads;
-    if *workloads != WORKLOADS.map(|(_, workload)| workload) {
+    if *workloads != DEFAULT_WORKLOADS {
         let names: Vec<_> = workloads.iter().map(Workload::to_string).collect();
         text += &format!(" --workloads {}", names.join(","));
     }

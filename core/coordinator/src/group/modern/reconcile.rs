@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_wire::base::Bug;
+
 use super::timing::Timing;
 use super::{Context, Current, Group, Heartbeat, Kind, Member, MemberState};
 use crate::group::{GroupType, Topic};
@@ -172,7 +174,7 @@ impl<K: Kind> Group<K> {
             if assigned.contains_key(unit) || !is_wanted(unit) {
                 continue;
             }
-            if K::is_free(self, member, unit) {
+            if K::is_free(self, member, unit) || Bug::AssignedBeforeRevoked.is_planted() {
                 assigned.insert(unit.clone(), self.target_epoch);
             } else {
                 state = MemberState::Unreleased;

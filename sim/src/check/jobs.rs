@@ -1,0 +1,83 @@
+//! What became of each record of the `queues` workload.
+
+use std::collections::BTreeMap;
+
+use tokio::time::Instant;
+
+/// The number of a record, which is also its value.
+pub(crate) type JobId = usize;
+
+#[derive(Debug, Default)]
+struct Job {
+    /// The wall-clock time before which no worker may get the record.
+    due_ms: Option<i64>,
+    is_produced: bool,
+    /// Whether a worker has accepted the record, confirmed or not, or it is a dead letter.
+    is_handled: bool,
+    /// When a broker confirmed that the record was accepted or rejected.
+    confirmed_at: Option<Instant>,
+}
+
+/// The records of the queue. Each method that can fail returns a violation.
+#[derive(Debug, Default)]
+pub(crate) struct Jobs {
+    jobs: BTreeMap<JobId, Job>,
+    /// Whether faults have destroyed every copy of some records or of their delivery state.
+    pub(crate) is_excused: bool,
+}
+
+impl Jobs {
+    pub(crate) fn add(&mut self, due_ms: Option<i64>) -> JobId {
+        let id = self.jobs.len();
+        self.jobs.insert(id, Job { due_ms, ..Job::default() });
+        id
+    }
+
+    fn job(&mut self, id: JobId) -> &mut Job {
+        self.jobs.get_mut(&id).expect("only records that were sent are read")
+    }
+
+    pub(crate) fn on_produced(&mut self, id: JobId) {
+        self.job(id).is_produced = true;
+    }
+
+    pub(crate) fn on_handled(&mut self, id: JobId) {
+        self.job(id).is_handled = true;
+    }
+
+    /// Checks a delivery whose fetch was not sent before `requested_after`.
+    pub(crate) fn on_delivered(
+        &mut self,
+        id: JobId,
+        requested_after: Instant,
+        now_ms: i64,
+    ) -> Result<(), String> {
+        let Job { due_ms, confirmed_at, .. } = *self.job(id);
+        if let Some(due_ms) = due_ms.filter(|due_ms| now_ms < *due_ms) {
+            return Err(format!("job {id} was delivered {} ms before its time", due_ms - now_ms));
+        }
+        if confirmed_at.is_some_and(|at| at < requested_after) && !self.is_excused {
+            return Err(format!("job {id} returned after a confirmed acknowledgement"));
+        }
+        Ok(())
+    }
+
+    /// A second confirmation shows a return however closely it follows the first.
+    pub(crate) fn on_confirmed(&mut self, id: JobId) -> Result<(), String> {
+        match self.job(id).confirmed_at.replace(Instant::now()) {
+            Some(_) if !self.is_excused => Err(format!("job {id} was confirmed twice")),
+            _ => Ok(()),
+        }
+    }
+
+    /// The number of records whose write was acknowledged.
+    pub(crate) fn produced(&self) -> usize {
+        self.jobs.values().filter(|job| job.is_produced).count()
+    }
+
+    /// The acknowledged records that are neither accepted nor dead letters.
+    pub(crate) fn unfinished(&self) -> Vec<JobId> {
+        let open = self.jobs.iter().filter(|(_, job)| job.is_produced && !job.is_handled);
+        open.filter(|_| !self.is_excused).map(|(id, _)| *id).collect()
+    }
+}
