@@ -1,0 +1,224 @@
+//! A share partition over a log in memory, and tests of single rules.
+
+mod model;
+
+use std::collections::BTreeSet;
+use std::num::NonZeroU32;
+
+use kafka_protocol::error::ResponseError::{self, InvalidRecordState, InvalidRequest};
+use ottla_wire::base::{Offset, Tick, TopicId};
+use ottla_wire::messages::share_fetch_request::AcknowledgementBatch;
+
+use super::*;
+
+const ACCEPT: i8 = 1;
+const RELEASE: i8 = 2;
+const REJECT: i8 = 3;
+const RENEW: i8 = 4;
+
+/// Every batch has this many offsets, and one byte for each.
+const BATCH: i64 = 8;
+
+const RULES: Rules = Rules {
+    lock_ms: 100,
+    allows_renewal: true,
+    delivery_limit: 5,
+    max_locks: 20,
+    backoff_ms: 0,
+    backoff_max_ms: 25,
+    max_delayed: 1_000,
+    has_dead_letters: false,
+};
+const ALL: Budget = Budget { records: 1_000, bytes: 1_000, is_strict: false, is_empty: true };
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Record {
+    is_missing: bool,
+    key: u32,
+    due_ms: i64,
+}
+
+struct Queue {
+    machine: SharePartition,
+    log: Vec<Record>,
+    now: Tick,
+}
+
+fn batch(first_offset: i64, last_offset: i64, types: &[i8]) -> AcknowledgementBatch {
+    AcknowledgementBatch { first_offset, last_offset, acknowledge_types: types.to_vec() }
+}
+
+impl Queue {
+    fn new(rules: Rules, count: usize) -> Self {
+        let machine = SharePartition::new(rules, Offset::ZERO, Vec::new());
+        Self { machine, log: vec![Record::default(); count], now: Tick::at(1) }
+    }
+
+    fn end(&self) -> Offset {
+        Offset(self.log.len() as i64)
+    }
+
+    /// Scans two batches.
+    fn read(&mut self, wanted: &Wanted) -> [BatchExtent; 2] {
+        let base = wanted.offsets.start / BATCH * BATCH;
+        let offsets = wanted.offsets.start..wanted.offsets.end.min(base + 2 * BATCH);
+        let mut scan = Scan::default();
+        for at in offsets.clone() {
+            let Record { is_missing, key, due_ms } = self.log[at as usize];
+            if !is_missing {
+                scan.push(Run {
+                    offsets: at..at + 1,
+                    timestamp: 0,
+                    due_ms,
+                    key: NonZeroU32::new(key),
+                });
+            }
+        }
+        self.machine.on_scan(self.now, &Scan { offsets, ..scan });
+        let extent =
+            |at| BatchExtent { offsets: at..at + BATCH, bytes: at as u32..(at + BATCH) as u32 };
+        [base, base + BATCH].map(extent)
+    }
+
+    /// Returns the first offset, last offset and delivery count of each acquired range.
+    fn fetch(&mut self, holder: u64, mut budget: Budget) -> Vec<(i64, i64, i16)> {
+        let (mut from, mut all, mut bytes, limit) = (0, Vec::new(), 0, budget.bytes);
+        while let Some(wanted) = self.machine.wanted(from, self.end()) {
+            let batches = self.read(&wanted);
+            let got = self.machine.acquire(self.now, Holder(holder), from, &batches, &mut budget);
+            for it in &got.records {
+                let is_sent = |at| got.bytes.iter().any(|bytes| bytes.contains(&(at as u32)));
+                assert!((it.first_offset..=it.last_offset).all(is_sent), "{got:?}");
+                all.push((it.first_offset, it.last_offset, it.delivery_count));
+            }
+            bytes += got.bytes.iter().map(|it| it.end - it.start).sum::<u32>();
+            from = from.max(got.end);
+            if self.machine.wanted(from, self.end()) == Some(wanted) {
+                break;
+            }
+        }
+        assert!(bytes <= limit.max(BATCH as u32) && all.is_sorted());
+        self.machine.validate();
+        all
+    }
+
+    fn settle(
+        &mut self,
+        holder: u64,
+        first: i64,
+        last: i64,
+        kind: i8,
+    ) -> Result<(), ResponseError> {
+        let (parsed, end) =
+            (parse_acknowledgements(&[batch(first, last, &[kind])], true)?, self.end());
+        self.machine.acknowledge(self.now, Holder(holder), &parsed, end)
+    }
+
+    fn wait(&mut self, ms: u64) {
+        self.now = self.now.plus_ms(ms);
+        self.machine.on_time(self.now);
+    }
+}
+
+#[test]
+fn a_slow_record_costs_one_span_and_holds_up_nothing() {
+    let mut queue = Queue::new(RULES, 5_000);
+    assert_eq!(queue.fetch(1, Budget { records: 1, is_strict: true, ..ALL }), [(0, 0, 1)]);
+    for _ in 0..250 {
+        for (first, last, _) in queue.fetch(2, ALL) {
+            queue.settle(2, first, last, ACCEPT).unwrap();
+        }
+    }
+    assert_eq!(queue.machine.spans.iter().len(), 1);
+    let changes = queue.machine.take_changes().unwrap();
+    assert_eq!((changes.start_offset, changes.ranges.len()), (Offset(0), 1));
+    queue.settle(1, 0, 0, ACCEPT).unwrap();
+    let changes = queue.machine.take_changes().unwrap();
+    assert_eq!((changes.start_offset, changes.ranges.len()), (Offset(5_000), 0));
+}
+
+#[test]
+fn only_the_first_batch_exceeds_the_limits() {
+    let mut queue = Queue::new(RULES, 64);
+    assert_eq!(queue.fetch(1, Budget { bytes: 1, is_empty: false, ..ALL }), []);
+    assert_eq!(queue.fetch(1, Budget { records: 0, ..ALL }), []);
+    assert_eq!(queue.fetch(1, Budget { bytes: 1, ..ALL }), [(0, 7, 1)]);
+    assert_eq!(queue.fetch(1, Budget { records: 1, ..ALL }), [(8, 15, 1)]);
+    assert_eq!(queue.fetch(1, Budget { is_strict: true, ..ALL }), [(16, 19, 1)]);
+    assert!(queue.machine.awaits_acknowledgements() && queue.fetch(2, ALL).is_empty());
+}
+
+#[test]
+fn batches_shrink_until_a_poison_record_travels_alone() {
+    let mut queue = Queue::new(RULES, 8);
+    for expected in [(0, 7, 1), (0, 7, 2), (0, 7, 3), (0, 3, 4), (0, 0, 5)] {
+        assert_eq!(queue.fetch(1, ALL), [expected]);
+        queue.machine.release(queue.now, Holder(1));
+    }
+    assert_eq!(queue.machine.start_offset(), Offset(1));
+}
+
+#[test]
+fn the_backoff_doubles_up_to_its_maximum() {
+    let mut queue = Queue::new(Rules { backoff_ms: 10, ..RULES }, 1);
+    for (count, pause_ms) in (1..).zip([10, 20, 25]) {
+        assert_eq!(queue.fetch(1, ALL), [(0, 0, count)]);
+        queue.settle(1, 0, 0, RELEASE).unwrap();
+        assert_eq!(queue.machine.next_deadline(queue.now), Some(queue.now.monotonic_ms + pause_ms));
+        queue.wait(pause_ms - 1);
+        assert_eq!(queue.fetch(1, ALL), []);
+        queue.wait(1);
+    }
+}
+
+#[test]
+fn the_scan_pauses_at_the_limit_of_delayed_records() {
+    let mut queue = Queue::new(Rules { max_delayed: 16, ..RULES }, 17);
+    queue.log[..16].fill(Record { due_ms: 50, ..Record::default() });
+    assert!(queue.fetch(1, ALL).is_empty() && queue.machine.is_full());
+    let statistics = queue.machine.statistics(queue.now, queue.end());
+    assert_eq!(statistics, QueueStatistics { depth: 17, delayed: 16, ..Default::default() });
+    assert_eq!(QueueStatistics::decode(&statistics.encode()), Some(statistics));
+    queue.wait(49);
+    assert_eq!(queue.fetch(1, ALL), [(0, 15, 1), (16, 16, 1)]);
+}
+
+#[test]
+fn bad_acknowledgements_change_nothing() {
+    for batches in [
+        vec![batch(1, 0, &[ACCEPT])],
+        vec![batch(i64::MIN, 0, &[ACCEPT; 2])],
+        vec![batch(0, i64::MAX, &[ACCEPT])],
+        vec![batch(0, 0, &[])],
+        vec![batch(0, 0, &[RENEW])],
+        vec![batch(0, 2, &[ACCEPT; 2])],
+        vec![batch(0, 1, &[ACCEPT]), batch(1, 2, &[ACCEPT])],
+    ] {
+        assert_eq!(parse_acknowledgements(&batches, false), Err(InvalidRequest), "{batches:?}");
+    }
+    let mut queue = Queue::new(Rules { allows_renewal: false, ..RULES }, 16);
+    queue.fetch(1, Budget { records: 1, ..ALL });
+    assert_eq!(queue.settle(1, 0, 16, ACCEPT), Err(InvalidRequest));
+    assert_eq!(queue.settle(1, 0, 8, REJECT), Err(InvalidRecordState));
+    assert_eq!(queue.settle(1, 0, 0, RENEW), Err(InvalidRecordState));
+    assert!(queue.machine.take_changes().is_none());
+}
+
+#[test]
+fn sessions_check_epochs_rotate_partitions_and_end_with_their_connection() {
+    let key = |member: &str| SessionKey { group: "g".into(), member: member.into() };
+    let (mut sessions, one, none) = (Sessions::default(), key("one"), BTreeSet::new());
+    assert_eq!(sessions.advance(&one, 1), Err(ResponseError::ShareSessionNotFound));
+    assert_eq!(sessions.open(&one, 7, 1), Ok(None));
+    assert_eq!(sessions.open(&key("two"), 7, 1), Err(ResponseError::ShareSessionLimitReached));
+    let holder = sessions.advance(&one, OPEN_EPOCH).unwrap();
+    assert_eq!(sessions.advance(&one, 2), Err(ResponseError::InvalidShareSessionEpoch));
+    let [a, b] = [0, 1].map(|index| (TopicId::nil(), index));
+    assert_eq!(sessions.update(&one, vec![a, b], &none).unwrap().partitions, [a, b]);
+    assert_eq!(sessions.update(&one, vec![], &none).unwrap().partitions, [b, a]);
+    assert_eq!(sessions.update(&one, vec![a], &[a].into()).unwrap().partitions, [b]);
+    assert_eq!(sessions.open(&one, 7, 1), Ok(None));
+    assert_eq!(sessions.open(&one, 8, 1), Ok(Some(holder)));
+    assert_eq!((sessions.disconnect(7).len(), sessions.disconnect(8).len()), (0, 1));
+    assert_eq!(sessions.holder(&one), None);
+}
