@@ -35,7 +35,13 @@ fn a_held_level_is_raised_by_following_the_advice_and_never_lowered() {
     expect(release, "ottla.metadata.level can be upgraded to 5.", "1");
     expect("features upgrade --feature ottla.metadata.level=99", "supports levels 1 to 5", "1");
     expect("features upgrade --feature ottla.metadata.level", "takes name=number", "1");
+    let backoff = "configs --alter --group jobs --add-config ottla.share.backoff.ms=100";
+    let delay = "topics --create --topic jobs --config ottla.delayed.delivery.enable=true";
+    for gated in [backoff, delay, "streams-groups --describe --group shop"] {
+        expect(gated, upgrade, "1");
+    }
     expect(upgrade, "ottla.metadata.level was upgraded to 5.", "5");
+    expect(backoff, "Completed", "5");
     expect("features downgrade --unsafe --feature ottla.metadata.level=1", "a backup", "5");
     expect("features disable --feature ottla.metadata.level", "cannot be disabled", "5");
     broker.restart();

@@ -4,6 +4,7 @@
 mod cases;
 mod group_cases;
 mod nodes;
+mod on_behalf;
 mod on_kafka;
 
 use std::collections::BTreeSet;

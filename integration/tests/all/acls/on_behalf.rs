@@ -1,0 +1,71 @@
+//! What the broker creates or writes for a group needs the rights of the client that asked for it.
+
+use kafka_protocol::messages::{
+    AlterConfigsRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest,
+    alter_configs_request as replace, incremental_alter_configs_request as change,
+};
+use ottla_config::DEAD_LETTER_TOPIC;
+use ottla_integration::raw::RawClient;
+use ottla_integration::wait::wait_for;
+use ottla_wire::messages::StreamsGroupHeartbeatRequest;
+use ottla_wire::messages::streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
+
+use super::cases::text;
+use super::{STRANGER, WAIT, create, creation, start};
+
+#[test]
+fn internal_topics_need_create_and_dead_letters_need_write() {
+    let (broker, mut admin) = start();
+    assert_eq!(admin.create_topic("t", 1).unwrap(), 0);
+    let mut grant = |right| create(&mut admin, vec![creation(right, &STRANGER.to_string())]);
+    grant("All Group *");
+    grant("Describe Topic *");
+    let client = &mut RawClient::connect_from(STRANGER, broker.port()).unwrap();
+
+    assert_eq!(name_dead_letter_topic(client), [29, 29]);
+    grant("Write Topic dlq.jobs");
+    assert_eq!(name_dead_letter_topic(client), [0, 0]);
+
+    wait_for("a coordinator", WAIT, || join(client));
+    let status = join(client).unwrap();
+    assert!(status.contains("no right to create app-changelog"), "{status}");
+    grant("Create Topic app-changelog");
+    wait_for("the changelog", WAIT, || join(client).filter(String::is_empty));
+}
+
+/// The error codes of both requests that change settings.
+fn name_dead_letter_topic(client: &mut RawClient) -> [i16; 2] {
+    macro_rules! code {
+        ($request:ty, $parts:ident) => {{
+            let setting = $parts::AlterableConfig::default()
+                .with_name(text(DEAD_LETTER_TOPIC))
+                .with_value(Some(text("dlq.jobs")));
+            let group = $parts::AlterConfigsResource::default()
+                .with_resource_type(32)
+                .with_resource_name(text("queue"))
+                .with_configs(vec![setting]);
+            let request = <$request>::default().with_resources(vec![group]);
+            client.call(1, &request).unwrap().responses[0].error_code
+        }};
+    }
+    [code!(AlterConfigsRequest, replace), code!(IncrementalAlterConfigsRequest, change)]
+}
+
+/// Joins a streams group that has one store, and returns the text of the statuses.
+fn join(client: &mut RawClient) -> Option<String> {
+    client.call(1, &FindCoordinatorRequest::default().with_key(text("app"))).unwrap();
+    let part = Subtopology::default()
+        .with_source_topics(vec![text("t")])
+        .with_state_changelog_topics(vec![TopicInfo::default().with_name(text("app-changelog"))]);
+    let request = StreamsGroupHeartbeatRequest::default()
+        .with_group_id(text("app"))
+        .with_member_id(text("member"))
+        .with_rebalance_timeout_ms(9_000)
+        .with_topology(Some(Topology::default().with_subtopologies(vec![part])))
+        .with_active_tasks(Some(Vec::new()))
+        .with_standby_tasks(Some(Vec::new()))
+        .with_warmup_tasks(Some(Vec::new()));
+    let response = client.call(0, &request).unwrap();
+    let details = response.status.iter().flatten().map(|it| it.status_detail.as_str());
+    (response.error_code == 0).then(|| details.collect())
+}
