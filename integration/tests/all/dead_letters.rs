@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::{FetchRequest, TopicName};
 use ottla_integration::ottla::{OttlaOptions, OttlaProcess};
 use ottla_integration::raw::{RawClient, now_ms};
 use ottla_integration::wait_for;
-use ottla_wire::record::{BatchBuilder, Compression};
+use ottla_wire::record::{BatchBuilder, BatchIter, Compression, RecordIter};
 
 use crate::cluster_faults::{command_output, wait_for_line};
 
@@ -36,10 +38,17 @@ fn reject(auto_creates: bool, values: &[&[u8]]) -> OttlaProcess {
 /// Waits for `count` dead letters, and returns the sizes of their values.
 fn sizes(broker: &OttlaProcess, count: usize) -> Vec<Option<usize>> {
     let mut client = RawClient::connect(broker.port()).unwrap();
-    let letters = wait_for("the dead letters", Duration::from_secs(60), || {
-        client.fetch("dlq.jobs", 0, 0).ok().filter(|letters| letters.len() >= count)
-    });
-    letters.iter().map(|letter| letter.value.as_ref().map(|value| value.len())).collect()
+    let partition = FetchPartition::default().with_partition_max_bytes(4 << 20);
+    let topic = FetchTopic::default().with_topic(TopicName("dlq.jobs".into()));
+    let fetch = FetchRequest::default().with_topics(vec![topic.with_partitions(vec![partition])]);
+    wait_for("the dead letters", Duration::from_secs(60), || {
+        let bytes = client.call(12, &fetch).unwrap().responses.pop()?.partitions.pop()?.records?;
+        let sizes: Vec<_> = BatchIter::new(&bytes)
+            .flat_map(|batch| RecordIter::copied(&batch.unwrap(), 4 << 20).unwrap())
+            .map(|letter| letter.unwrap().value.map(|value| value.len()))
+            .collect();
+        (sizes.len() >= count).then_some(sizes)
+    })
 }
 
 fn noise(size: usize) -> Vec<u8> {

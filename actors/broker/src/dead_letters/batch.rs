@@ -39,19 +39,21 @@ pub(super) fn pack(
     limit: usize,
     now_ms: i64,
 ) -> (Bytes, usize) {
+    // Half the limit leaves room for a topic's codec that makes a batch larger.
+    let full = BATCH_BYTES.min(limit / 2);
     let mut batch = BatchBuilder::new();
     for letter in letters {
         let next = encode(route, letter, now_ms);
         if batch.is_empty() {
             batch = next;
-        } else if batch.size_in_bytes() + next.size_in_bytes() <= limit.min(BATCH_BYTES) {
+        } else if batch.size_in_bytes() + next.size_in_bytes() <= full {
             batch.append(&next);
         } else {
             break;
         }
     }
-    // The original may have fit its own topic only because it was compressed.
-    let codec = if batch.size_in_bytes() > limit { Compression::Zstd } else { Compression::None };
+    // The original may have fit its topic only because it was compressed. All clients read gzip.
+    let codec = if batch.size_in_bytes() > limit { Compression::Gzip } else { Compression::None };
     let count = batch.len();
     (batch.into_bytes(codec), count)
 }

@@ -106,8 +106,7 @@ impl DeadLetterWriter {
         if self.image.load().topic(&route.topic).is_none() {
             self.create(route).await?;
         }
-        // Half the limit leaves room for a topic's codec that makes a batch larger.
-        let limit = usize::try_from(self.max_message_bytes(&route.topic) / 2).unwrap_or(0);
+        let limit = usize::try_from(self.max_message_bytes(&route.topic)).unwrap_or(0);
         let (records, count) = batch::pack(route, letters, limit, now().wall_ms);
         match self.append(route, records).await {
             Err(DeadLetterError::Rejected(
