@@ -1,4 +1,4 @@
-//! What a partition's leader reports of a share partition, in DescribeShareGroupOffsets and metrics.
+//! What the leader reports of a share partition, in DescribeShareGroupOffsets and metrics.
 
 use bytes::{Buf, BufMut, Bytes};
 
@@ -11,7 +11,7 @@ pub struct QueueStatistics {
     pub in_flight: i64,
     /// The records that wait for their delivery time or a backoff, among those read so far.
     pub delayed: i64,
-    /// The Unix time in milliseconds since which the first unfinished record that is due has waited.
+    /// The Unix time in milliseconds since which the oldest record that is due has waited.
     pub oldest_ms: Option<i64>,
     /// The dead letters that this leader has written.
     pub dead_letters: i64,
