@@ -71,6 +71,8 @@ mod performance_limits;
 mod postgres;
 // The attribute lets clippy treat the helpers in this module as test code.
 #[cfg(test)]
+mod queues;
+#[cfg(test)]
 mod quotas;
 mod readme;
 mod released_data;

@@ -24,6 +24,11 @@ pub(super) struct Loader {
     reset: ShareOffsetReset,
 }
 
+/// Whether `state` knows of a record at or after `end`.
+fn passes(state: &ShareState, end: Offset) -> bool {
+    state.ranges.last().map_or(state.start_offset, |it| it.last.plus(1)) > end
+}
+
 impl Loader {
     pub(super) fn new(env: &Env) -> Self {
         let (persister, reset) = (env.shares.persister().clone(), env.config.offset_reset);
@@ -37,6 +42,14 @@ impl Loader {
         self.persister.summary(&self.key, |it| reply.send(it));
         let before = summary.await?;
         let epoch_end = self.end_of(before.leader_epoch).await?;
+        // A read in the new epoch erases the evidence of a truncation, so it must come second.
+        if let Some(end) = epoch_end.filter(|end| before.start_offset > *end || before.finished > 0)
+        {
+            let state = self.read_as(before.leader_epoch).await?;
+            if state.state_epoch == before.state_epoch && passes(&state, end) {
+                return self.truncate(state, end).await;
+            }
+        }
         let mut state = self.read().await?;
         if state.start_offset == Offset::NONE {
             state.start_offset = match self.initial_offset().await? {
@@ -49,7 +62,7 @@ impl Loader {
         let is_same =
             (before.state_epoch, before.start_offset) == (state.state_epoch, state.start_offset);
         let end = epoch_end.filter(|_| is_same).unwrap_or(log_end);
-        match state.ranges.last().map_or(state.start_offset, |it| it.last.plus(1)) > end {
+        match passes(&state, end) {
             true => self.truncate(state, end).await,
             false => Ok(state),
         }
@@ -88,8 +101,12 @@ impl Loader {
     }
 
     async fn read(&self) -> Outcome<ShareState> {
+        self.read_as(self.source.epoch).await
+    }
+
+    async fn read_as(&self, epoch: LeaderEpoch) -> Outcome<ShareState> {
         let (reply, state) = ReplyPort::oneshot();
-        self.persister.read(&self.key, self.source.epoch, |it| reply.send(it));
+        self.persister.read(&self.key, epoch, |it| reply.send(it));
         state.await
     }
 
