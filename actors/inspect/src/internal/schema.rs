@@ -174,8 +174,8 @@ impl Reader<'_> {
                 None => null(nullable, out)?,
             },
             Kind::Struct(fields) => {
-                // A nullable struct is preceded by a marker byte, -1 for null.
-                if nullable && self.fields.i8()? < 0 {
+                // A nullable struct follows a marker byte. Null is -1, or 0 in a tagged field.
+                if nullable && self.fields.i8()? <= 0 {
                     out.push_str("null");
                 } else {
                     self.structure(fields, out)?;
