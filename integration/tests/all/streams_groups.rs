@@ -38,6 +38,7 @@ fn kafka_streams_counts_exactly_through_a_handover_and_a_broker_crash() {
     wait_for_tasks(bootstrap, &[[2, 1], [2, 1]]);
     count(&cluster, 0..100);
     compare_with_kafkas_tool(java, bootstrap);
+    assert_shown_by_general_commands(&mut cluster);
     let reset = format!("streams-application-reset --application-id {GROUP}");
     assert!(command_output(&reset, bootstrap).contains("still has 2 members"));
     let refused = command("--delete --delete-all-internal-topics", bootstrap);
@@ -94,6 +95,18 @@ fn compare_with_kafkas_tool(java: &Java, bootstrap: &str) {
     tool.args(["--bootstrap-server", bootstrap, "--group", GROUP]).args(view.split(' '));
     let output = tool.output().expect("java runs");
     assert_eq!(command(view, bootstrap), String::from_utf8_lossy(&output.stdout));
+}
+
+fn assert_shown_by_general_commands(cluster: &mut OttlaCluster) {
+    let bootstrap = &cluster.bootstrap();
+    let listed = command_output("groups", bootstrap);
+    assert!(listed.contains(" streams\n"), "{listed}");
+    let members = command_output(&format!("groups {GROUP} --members --verbose"), bootstrap);
+    assert!(members.contains(INPUT) && members.contains("-repartition:"), "{members}");
+    let file = cluster.node(1).data_dir().join(format!("__consumer_offsets-0/{:020}.log", 0));
+    let args = ["--offsets-decoder".to_owned(), format!("--files={}", file.display())];
+    let dump = crate::cli::ottla("dump-log", &args, "").out;
+    assert!(dump.contains("stateChangelogTopics") && !dump.contains("skipping"), "{dump}");
 }
 
 fn reset_and_delete(bootstrap: &str) {

@@ -62,9 +62,10 @@ async function queue() {
   /** @param {string} words */
   const ottla = (words) =>
     execFileSync(binary, [...words.split(" "), "-b", bootstrap], { input: "", timeout: 120_000 });
-  await api("POST", "api/topics", { name: "jobs", partitions: 1 });
+  await api("POST", "api/topics", { name: "jobs", partitions: 1, replication_factor: 3 });
   await api("POST", "api/topics/jobs/records", { records: Array(7).fill({ value: "print" }) });
-  ottla("topics create dlq.jobs --config errors.deadletterqueue.group.enable=true");
+  const enable = "errors.deadletterqueue.group.enable=true";
+  ottla(`topics create dlq.jobs --replication-factor 3 --config ${enable}`);
   const settings = "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.jobs";
   ottla(`configs --alter --group workers --add-config ${settings}`);
   ottla("console-share-consumer --topic jobs --group workers --reject --max-messages 2");

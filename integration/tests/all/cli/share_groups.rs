@@ -81,7 +81,10 @@ fn assert_same(pair: &mut Pair, line: &str) {
     let (tool, args) = line.split_once(' ').expect("a command and its words");
     let wanted = run_tool(&mut pair.tools, class_of(tool), &words(args), "");
     let found = linked(tool, &words(args), "");
-    assert_eq!((found.exit, found.out), (wanted.exit, wanted.out), "{line}");
+    if (found.exit, &found.out) != (wanted.exit, &wanted.out) {
+        let first = wanted.out.lines().zip(found.out.lines()).find(|(a, b)| a != b);
+        pair.differences.push(format!("==== {line}\n{first:#?}\n{}", found.err));
+    }
 }
 
 fn compare_live_groups(pair: &mut Pair) {
