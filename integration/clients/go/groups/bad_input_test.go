@@ -25,6 +25,12 @@ func (s *scenario) committing(member string, epoch int32) kmsg.Request {
 			Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1000}}}}}
 }
 
+func (s *scenario) resetting() kmsg.Request {
+	return &kmsg.AlterShareGroupOffsetsRequest{GroupID: s.name,
+		Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{Topic: s.name,
+			Partitions: make([]kmsg.AlterShareGroupOffsetsRequestTopicPartition, 1)}}}
+}
+
 // expect sends a request and compares the first error in its response.
 func (s *scenario) expect(what string, want error, request kmsg.Request) {
 	s.Helper()
@@ -81,7 +87,7 @@ func TestBadConsumerRequestsChangeNothing(t *testing.T) {
 		GroupID: s.name, MemberID: memberID("other"), SubscribedTopicNames: []string{s.name}})
 	s.expect("a share description", kerr.GroupIDNotFound,
 		&kmsg.ShareGroupDescribeRequest{GroupIDs: []string{s.name}})
-	s.expect("a share reset", kerr.GroupIDNotFound, &kmsg.AlterShareGroupOffsetsRequest{GroupID: s.name})
+	s.expect("a share reset", kerr.GroupIDNotFound, s.resetting())
 	after := must(s.admin.DescribeConsumerGroups(ctx, s.name))[s.name]
 	s.equal("epoch and members", []any{after.Epoch, len(after.Members)}, []any{before.Epoch, 1})
 	s.equal("the offset", must(s.admin.FetchOffsets(ctx, s.name))[s.name][0].At, s.produced)
@@ -105,7 +111,7 @@ func TestBadShareGroupRequests(t *testing.T) {
 		Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range"}}})
 	s.expect("a consumer description", kerr.GroupIDNotFound,
 		&kmsg.ConsumerGroupDescribeRequest{Groups: []string{s.name}})
-	s.expect("a reset", kerr.NonEmptyGroup, &kmsg.AlterShareGroupOffsetsRequest{GroupID: s.name})
+	s.expect("a reset", kerr.NonEmptyGroup, s.resetting())
 	for name, value := range (settings{"share.auto.offset.reset": "never",
 		"share.record.lock.duration.ms": "1", "share.delivery.count.limit": "0"}) {
 		s.equal(name, s.configure(settings{name: value}), kerr.InvalidConfig.Code)

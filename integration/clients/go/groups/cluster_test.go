@@ -184,8 +184,7 @@ func (l *load) checkNoneLost() {
 }
 
 // checkNoneReturned fails if a record came again after it was finished with a confirmation. The
-// exception is a copy that a client had prefetched under an earlier lock, which shows in that the
-// broker does not confirm its acknowledgement.
+// exception is a copy that a worker may have prefetched before that, under a lock that it then lost.
 func checkNoneReturned(s *scenario) {
 	for id, all := range s.byID() {
 		last := slices.IndexFunc(all, func(d delivery) bool {
@@ -195,9 +194,9 @@ func checkNoneReturned(s *scenario) {
 			continue
 		}
 		for _, d := range all[last+1:] {
-			s.Logf("%s: record %d came to %s %v after %s had finished it (confirmed: %v)", s.name, id,
-				d.member.library, d.received.Sub(all[last].answered), all[last].member.library, d.confirmed)
-			if d.confirmed {
+			s.Logf("%s: record %d came to %s %v after %s had finished it", s.name, id,
+				d.member.library, d.received.Sub(all[last].answered), all[last].member.library)
+			if d.Count == 0 || d.previousPoll.After(all[last].answered) {
 				s.Fail()
 			}
 		}

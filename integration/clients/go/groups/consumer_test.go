@@ -199,3 +199,25 @@ func TestBusyMembersComeAndGo(t *testing.T) {
 		s.settle(s.join(l, nil))
 	})
 }
+
+// Until librdkafka has applied an assignment, its heartbeats list the previous one. Kafka takes
+// that for a revocation, which its longer interval makes rare.
+func TestOttlaKeepsAnUnconfirmedPartition(t *testing.T) {
+	s := newScenario(t)
+	s.createTopic(s.name, 2, nil)
+	assigned := func(h *heartbeat) (count int) {
+		response, err := h.RequestWith(ctx, s.client)
+		s.ok(err)
+		h.MemberEpoch = response.MemberEpoch
+		if response.Assignment != nil && len(response.Assignment.Topics) > 0 {
+			count = len(response.Assignment.Topics[0].Partitions)
+		}
+		return count
+	}
+	slow, next := s.joining("slow"), s.joining("next")
+	s.await("the first assignment", 2, func() any { return assigned(slow) })
+	for range 3 {
+		s.equal("partitions that the first member may be about to read", assigned(next), 0)
+		assigned(slow)
+	}
+}

@@ -68,7 +68,7 @@ func (f *franzConsumer) open(topic string, config settings) {
 	bytes, _ := strconv.Atoi(config["fetch.max.bytes"])
 	add(bytes > 0, kgo.FetchMaxBytes(int32(bytes)))
 	add(!shares, kgo.ConsumerGroup(config["group.id"]), kgo.DisableAutoCommit(),
-		kgo.BlockRebalanceOnPoll(), kgo.OnPartitionsAssigned(f.report("assigned")),
+		kgo.OnPartitionsAssigned(f.report("assigned")),
 		kgo.OnPartitionsRevoked(f.report("revoked")), kgo.OnPartitionsLost(f.report("lost")))
 	add(strings.HasPrefix(topic, "^"), kgo.ConsumeRegex())
 	add(config["group.protocol"] == "consumer", kgo.ServerSideBalancer())
@@ -78,6 +78,7 @@ func (f *franzConsumer) open(topic string, config settings) {
 		f.session = must(kgo.NewGroupTransactSession(append(options, kgo.TransactionalID(id))...))
 		f.client = f.session.Client()
 	} else {
+		add(!shares, kgo.BlockRebalanceOnPoll())
 		f.client = must(kgo.NewClient(options...))
 	}
 }

@@ -23,6 +23,8 @@ type delivery struct {
 	verdict                  kgo.AckStatus
 	confirmed                bool
 	received, sent, answered time.Time
+	// previousPoll is the earliest time at which the client can have prefetched the record.
+	previousPoll time.Time
 }
 
 type memberChange struct {
@@ -41,6 +43,18 @@ func (h *history) addChanges(m *member, changes []change) {
 	defer h.mutex.Unlock()
 	for _, c := range changes {
 		h.changed = append(h.changed, memberChange{c, m})
+	}
+}
+
+// revokeRest ends a closed member's ownership at a time, or at its last callback if that is later.
+func (h *history) revokeRest(m *member, micros int64) {
+	for _, c := range h.changes() {
+		if c.member == m {
+			micros = max(micros, c.Micros)
+		}
+	}
+	for _, partition := range m.owned() {
+		h.addChanges(m, []change{{"revoked", partition, micros}})
 	}
 }
 

@@ -15,6 +15,7 @@ type member struct {
 	s        *scenario
 	library  string
 	consumer consumer
+	polledAt time.Time
 	// pause ends the member's poll loop, and close also leaves the group.
 	pause, close func()
 }
@@ -27,7 +28,12 @@ func (s *scenario) open(l library, topic string, config settings) *member {
 	}
 	m.close = sync.OnceFunc(func() {
 		m.pause()
+		closing := time.Now().UnixMicro()
 		m.call(request{Do: "close"})
+		// franz-go's last callback omits what it was about to revoke when it was closed.
+		if l.name == franz.name {
+			s.revokeRest(m, closing)
+		}
 	})
 	s.Cleanup(m.close)
 	return m
@@ -47,8 +53,10 @@ func (m *member) call(r request) reply {
 }
 
 func (m *member) poll() (polled []delivery) {
+	previous := m.polledAt
+	m.polledAt = time.Now()
 	for _, r := range m.call(request{Do: "poll"}).Records {
-		polled = append(polled, delivery{record: r, member: m, received: time.Now()})
+		polled = append(polled, delivery{record: r, member: m, previousPoll: previous, received: time.Now()})
 	}
 	return polled
 }

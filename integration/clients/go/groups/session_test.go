@@ -5,8 +5,10 @@ import (
 	"crypto/md5"
 	"encoding/base64"
 	"fmt"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -40,7 +42,9 @@ func (s *scenario) newSession(name string) *session {
 		beat.MemberEpoch = response.MemberEpoch
 		return response.Assignment != nil && len(response.Assignment.TopicPartitions) > 0
 	})
-	return &session{s: s, leader: s.newClient().SeedBrokers()[0], member: beat.MemberID}
+	// By default franz-go soon closes an idle connection, which ends the session.
+	client := s.newClient(kgo.ConnIdleTimeout(15 * time.Minute))
+	return &session{s: s, leader: client.SeedBrokers()[0], member: beat.MemberID}
 }
 
 // fetch returns the ranges that it acquires as first-last:count, or the error.
