@@ -68,11 +68,17 @@ fn options(bug: Bug) -> Options {
         Bug::BootIdTrusted => (3, &[Fault::LoseTail]),
         Bug::AbortedRecordWinsKeyMap | Bug::TombstoneDroppedEarly => (1, &[]),
         Bug::MarkerBeforeCommit | Bug::MarkerCountedAtAppend => (3, &[Fault::Cut]),
-        Bug::AssignedBeforeRevoked | Bug::DelayIgnored => (1, &[]),
+        Bug::AssignedBeforeRevoked | Bug::DelayIgnored | Bug::DeadLetterNotWritten => (1, &[]),
+        Bug::ShareAckNotStored => (1, &[Fault::BrokenDisk, Fault::SlowDisk, Fault::Power]),
         Bug::BridgeRepeatsCommand => (1, &[Fault::ZkLose]),
         _ => (3, &[Fault::Kill, Fault::Cut, Fault::Pause]),
     };
-    let seconds = if faults.iter().any(|it| it.scope() == Scope::Operator) { 20 } else { 60 };
+    let seconds = match bug {
+        Bug::AssignedBeforeRevoked | Bug::DelayIgnored | Bug::DeadLetterNotWritten => 5,
+        Bug::ShareAckNotStored => 20,
+        _ if faults.iter().any(|it| it.scope() == Scope::Operator) => 20,
+        _ => 60,
+    };
     let workloads = match bug {
         Bug::MarkerBeforeCommit | Bug::MarkerCountedAtAppend => vec![Workload::Transactions],
         Bug::AbortedRecordWinsKeyMap => vec![Workload::Compaction, Workload::Transactions],

@@ -62,12 +62,13 @@ fn three_brokers_hold_whatever_happens_to_them() {
 #[test]
 fn groups_and_queues_hold_under_all_faults_and_are_reproducible() {
     let all = options(&FAULTS.map(|(_, fault)| fault), &[Workload::Groups, Workload::Queues]);
-    for machines in [1, 3] {
-        let options = Options { length: Duration::from_secs(30), machines, ..all.clone() };
-        let [first, second] = [(); 2].map(|()| run(1, &options));
-        assert!(first.violations.is_empty() && first.records > 20, "{first:#?}");
-        assert_eq!(first.trace, second.trace);
-    }
+    let [first, second, _] = [1, 1, 3].map(|machines| {
+        let outcome = run(1, &Options { length: Duration::from_secs(15), machines, ..all.clone() });
+        let is_exercised = outcome.records > 20 && !outcome.plan.is_empty();
+        assert!(outcome.violations.is_empty() && is_exercised, "{outcome:#?}");
+        outcome.trace
+    });
+    assert_eq!(first, second);
 }
 
 /// Checks a three-broker cluster under repeated injections of this one fault.

@@ -1,7 +1,6 @@
 //! The topics of the workloads.
 
 use ottla_client::admin::NewTopic;
-use ottla_config::DEAD_LETTER_ENABLE;
 use ottla_metadata::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE, is_internal_topic};
 use ottla_wire::base::TopicPartition;
 
@@ -94,10 +93,10 @@ pub(crate) fn new_topics(config: &RunConfig) -> Vec<NewTopic> {
         topics.push(with(NewTopic::new(OUTPUT, TRANSACTIONAL_IDS), &[("retention.bytes", "-1")]));
     }
     if config.runs(Workload::Queues) {
-        let enabling = |setting| [(setting, "true"), ("retention.bytes", "-1")];
-        let delays = enabling("ottla.delayed.delivery.enable");
+        let keeps_all = ("retention.bytes", "-1");
+        let delays = [("ottla.delayed.delivery.enable", "true"), keeps_all];
         topics.push(with(NewTopic::new(QUEUE, QUEUE_PARTITIONS), &delays));
-        topics.push(with(NewTopic::new(DEAD_LETTERS, 1), &enabling(DEAD_LETTER_ENABLE)));
+        topics.push(with(NewTopic::new(DEAD_LETTERS, 1), &[keeps_all]));
     }
     topics
 }

@@ -68,7 +68,7 @@ const MODULES: [Layers; 5] = [
     Layers {
         folder: "core/wire/src/",
         path: "crate::",
-        modules: &["base", "record", "codec", "messages", "zookeeper"],
+        modules: &["base", "record", "codec", "messages", "tasks", "zookeeper"],
     },
     Layers {
         folder: "core/log/src/",

@@ -9,7 +9,7 @@ use ottla_client::{
     AcknowledgeType, Admin, Consumer, ConsumerConfig, ConsumerRecord, NewRecord, Producer,
     ResetPolicy, ShareConsumer, ShareConsumerConfig, ShareRecord, TopicPartition,
 };
-use ottla_config::DEAD_LETTER_TOPIC;
+use ottla_config::{DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC};
 use ottla_runtime::{now, random};
 use ottla_wire::record::{DELIVER_AT_HEADER, Header};
 use tokio::time::{Instant, sleep};
@@ -189,8 +189,25 @@ impl Clients {
         Ok(())
     }
 
+    /// Lets the topic take dead letters only after a while, so that the first ones have to wait.
+    async fn enable_dead_letters(&self) -> Result<(), String> {
+        let admin = Admin::start(self.config("admin")).map_err(text)?;
+        let change = [ConfigChange::Set(DEAD_LETTER_ENABLE.into(), "true".into())];
+        while !self.done.get() {
+            pause(6_000).await;
+            if let Ok(Ok(())) =
+                admin.alter_configs(ResourceKind::Topic, DEAD_LETTERS, &change).await
+            {
+                break;
+            }
+        }
+        admin.close().await;
+        Ok(())
+    }
+
     /// Reads the dead letters, and starts over after an error.
     async fn read_dead_letters(&self) -> Result<(), String> {
+        self.enable_dead_letters().await?;
         while !self.done.get() {
             let mut config = ConsumerConfig::new(&self.bootstrap);
             config.client = self.config("dead-letter-reader");
