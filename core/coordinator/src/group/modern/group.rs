@@ -98,6 +98,8 @@ pub(crate) struct Member<K: Kind> {
     /// Whether the profile has changed since the member was last reconciled.
     pub(super) has_changed: bool,
     pub(super) receipts: Receipts,
+    /// The units of its latest grant that it has not yet reported; `None` after a load.
+    pub(super) unconfirmed: Option<BTreeSet<K::Unit>>,
     pub(super) reservation: Reservation,
 }
 
@@ -214,6 +216,7 @@ impl<K: Kind> Group<K> {
             session_deadline: 0,
             has_changed: false,
             receipts: Receipts::default(),
+            unconfirmed: None,
             reservation: Reservation::default(),
         };
         self.members.entry(Arc::clone(id)).or_insert_with(new)

@@ -11,6 +11,7 @@
 
 mod context;
 mod erased;
+mod grants;
 mod group;
 mod kind;
 mod membership;

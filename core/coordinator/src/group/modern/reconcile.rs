@@ -1,6 +1,6 @@
 //! Raises the group epoch, updates the target assignment, and moves a member towards it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_wire::base::Bug;
@@ -29,7 +29,9 @@ impl<K: Kind> Group<K> {
         beat: &Heartbeat<'_, K::Unit>,
     ) -> Outcome {
         self.update_target(cx);
+        self.confirm_grant(beat);
         let is_reassigned = self.must_repeat(beat) || self.reconcile(cx, beat);
+        self.note_rejoin(beat);
         let is_unconfirmed = self.update_receipts(beat, is_reassigned);
         self.restart_session(cx, beat.member_id);
         let Current { epoch, state, .. } = &self.members[beat.member_id].current;
@@ -129,19 +131,25 @@ impl<K: Kind> Group<K> {
 
     /// Moves a member one step towards its target. Returns whether its assignment is news to it.
     fn reconcile(&mut self, cx: &mut Context<'_>, beat: &Heartbeat<'_, K::Unit>) -> bool {
-        let member = self.members.get_mut(beat.member_id).expect("the member was admitted");
+        let member = &self.members[beat.member_id];
         let is_behind = beat.epoch == 0 || beat.epoch != member.current.epoch;
+        if self.would_undo_grant(member) {
+            self.start_rebalance_timeout(cx, beat.member_id);
+            return is_behind;
+        }
+        let owned = beat.owned.as_ref().filter(|_| self.being_taken(member).next().is_none());
+        let member = self.members.get_mut(beat.member_id).expect("the member was admitted");
         let has_changed = std::mem::take(&mut member.has_changed);
         // A member that is revoking gets nothing until it has finished, not even the same units
         // back: its confirmation could otherwise release them later (KAFKA-16147).
         if member.is_reconciled_to(self.target_epoch) && !has_changed
-            || may_own_any(beat, &member.current.revoking)
+            || may_own_any(owned, &member.current.revoking)
         {
             return is_behind;
         }
         member.rebalance_deadline = None;
         let member = &self.members[beat.member_id];
-        let next = self.next_assignment(member, beat);
+        let next = self.next_assignment(member, beat.epoch, owned);
         if next == member.current {
             return is_behind;
         }
@@ -151,6 +159,7 @@ impl<K: Kind> Group<K> {
             self.start_rebalance_timeout(cx, &id);
         }
         self.member_or_new(&id).receipts.is_in_doubt = is_reassigned && next.epoch == beat.epoch;
+        self.member_or_new(&id).note_grant(&next);
         self.store_current(cx, &id, next);
         is_behind || is_reassigned
     }
@@ -158,14 +167,15 @@ impl<K: Kind> Group<K> {
     fn next_assignment(
         &self,
         member: &Member<K>,
-        beat: &Heartbeat<'_, K::Unit>,
+        sent_epoch: i32,
+        owned: Option<&BTreeSet<K::Unit>>,
     ) -> Current<K::Unit> {
         let Current { epoch, mut previous_epoch, .. } = member.current;
         let is_wanted = |unit: &K::Unit| K::wants(self, member, unit);
         let held = member.current.assigned.clone().into_iter();
         let (mut assigned, revoking): (BTreeMap<_, _>, BTreeMap<_, _>) =
             held.partition(|(unit, _)| member.target.contains(unit) && is_wanted(unit));
-        if K::TYPE != GroupType::Share && may_own_any(beat, &revoking) {
+        if K::TYPE != GroupType::Share && may_own_any(owned, &revoking) {
             let state = MemberState::Unrevoked;
             return Current { epoch, previous_epoch, state, assigned, revoking };
         }
@@ -183,15 +193,15 @@ impl<K: Kind> Group<K> {
         if epoch != self.target_epoch {
             // The epoch that the member is known to have, so that it survives several lost
             // responses in a row.
-            previous_epoch = beat.epoch;
+            previous_epoch = sent_epoch;
         }
         let (epoch, revoking) = (self.target_epoch, BTreeMap::new());
         Current { epoch, previous_epoch, state, assigned, revoking }
     }
 }
 
-fn may_own_any<U: Ord>(beat: &Heartbeat<'_, U>, units: &BTreeMap<U, i32>) -> bool {
-    units.keys().any(|unit| beat.owned.as_ref().is_none_or(|owned| owned.contains(unit)))
+fn may_own_any<U: Ord>(owned: Option<&BTreeSet<U>>, units: &BTreeMap<U, i32>) -> bool {
+    units.keys().any(|unit| owned.is_none_or(|owned| owned.contains(unit)))
 }
 
 /// FNV-1a, offset so that no topics give 0. The hash is stored, so it must be the same in every

@@ -81,12 +81,48 @@ fn an_assignment_is_repeated_until_the_member_reports_it() {
 #[test]
 fn a_partition_that_the_member_may_have_missed_is_sent_again_before_it_is_revoked() {
     let mut harness = with_partitions(2);
-    for request in [entering("a"), entering("b"), owning("a", 2, &[0]), beat("b", 3)] {
+    step(&mut harness, entering("a"));
+    for request in [entering("b"), beat("a", 2), owning("a", 2, &[0]), beat("b", 3)] {
         step(&mut harness, request);
     }
     harness.cluster.remove_topic("t");
     assert_eq!(step(&mut harness, beat("b", 3)), (3, Some(vec![1])));
     assert_eq!(step(&mut harness, beat("b", 3)), (3, Some(vec![])));
+}
+
+#[test]
+fn a_report_from_before_a_grant_releases_nothing_even_after_a_failover() {
+    let mut harness = with_partitions(2);
+    step(&mut harness, entering("a"));
+    step(&mut harness, entering("b"));
+    for _ in 0..3 {
+        assert_eq!(step(&mut harness, owning("a", 2, &[])), (2, Some(vec![0])));
+        assert_eq!(step(&mut harness, owning("b", 3, &[])), (3, None));
+        harness.reload();
+    }
+    assert_eq!(step(&mut harness, owning("a", 2, &[0])), (3, None));
+    assert_eq!(step(&mut harness, beat("b", 3)), (3, Some(vec![1])));
+}
+
+#[test]
+fn a_whole_grant_is_taken_back_after_its_confirmation_or_the_rebalance_timeout() {
+    for confirms in [true, false] {
+        let mut harness = pair();
+        for request in [beat("b", -1), beat("a", 3), entering("c")] {
+            step(&mut harness, request);
+        }
+        for request in [beat("a", 4), owning("a", 4, &[0])] {
+            assert_eq!(step(&mut harness, request), (4, Some(vec![0, 1])));
+            assert_eq!(step(&mut harness, beat("c", 5)), (5, None));
+        }
+        if confirms {
+            assert_eq!(step(&mut harness, owning("a", 4, &[0, 1])), (4, Some(vec![0])));
+            assert_eq!(step(&mut harness, owning("a", 4, &[0])), (5, None));
+        }
+        harness.advance(20_000);
+        let handed_over = if confirms { vec![1] } else { vec![0, 1] };
+        assert_eq!(step(&mut harness, beat("c", 5)).1, Some(handed_over));
+    }
 }
 
 /// KAFKA-16147.

@@ -8,6 +8,7 @@ use super::*;
 const CLIENTS: usize = 4;
 
 /// A consumer that takes new partitions at once, and gives old ones up when it gets round to it.
+/// Only then does it report either.
 #[derive(Default)]
 struct Client {
     index: usize,
@@ -15,6 +16,8 @@ struct Client {
     epoch: i32,
     owned: Vec<i32>,
     assigned: Vec<i32>,
+    /// The last assignment that it has finished applying.
+    applied: Vec<i32>,
     /// What the coordinator is known to have been told.
     reported: Option<Vec<i32>>,
 }
@@ -24,8 +27,8 @@ impl Client {
         let id = format!("{}-{}", self.restarts, self.index);
         let request = match self.epoch {
             0 => entering(&id).with_server_assignor((self.index == 1).then(|| text("range"))),
-            epoch if self.reported.as_ref() == Some(&self.owned) => beat(&id, epoch),
-            epoch => owning(&id, epoch, &self.owned),
+            epoch if self.reported.as_ref() == Some(&self.applied) => beat(&id, epoch),
+            epoch => owning(&id, epoch, &self.applied),
         };
         request.with_instance_id((self.index == 0).then(|| text("i")))
     }
@@ -35,7 +38,10 @@ impl Client {
     }
 
     fn revoke(&mut self) {
+        // Like Java, it reports after each change, even if it is back where it was.
+        self.reported.take_if(|_| self.owned != self.assigned);
         self.owned.clone_from(&self.assigned);
+        self.applied.clone_from(&self.assigned);
     }
 
     fn receive(&mut self, reply: Reply) {
@@ -44,7 +50,7 @@ impl Client {
         } else if reply.error_code != 0 {
             self.reset(0);
         } else {
-            (self.epoch, self.reported) = (reply.member_epoch, Some(self.owned.clone()));
+            (self.epoch, self.reported) = (reply.member_epoch, Some(self.applied.clone()));
             self.assigned = assigned(reply).unwrap_or_else(|| self.assigned.clone());
             self.owned.extend(&self.assigned);
             self.owned.sort_unstable();
