@@ -15,7 +15,7 @@ use ottla_wire::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
 pub(crate) use record::PartitionId;
 use record::Receipt;
 pub use record::{AcknowledgeType, ShareRecord};
-use session::Session;
+use session::{Range, Session};
 
 use super::Metadata;
 use crate::ClientError;
@@ -26,6 +26,8 @@ const TURN_MS: u64 = 50;
 const DEFAULT_LOCK_MS: u64 = 30_000;
 /// How often the locks are checked within their duration.
 const CHECKS_PER_LOCK: u64 = 8;
+
+const LOCK_LOST: ClientError = ClientError::Refused(ResponseError::InvalidRecordState);
 
 /// Whether the broker has confirmed all acknowledgements of each partition. After an error, some of
 /// the partition's records may be delivered again.
@@ -147,14 +149,15 @@ impl ShareFetcher {
     /// together with this one.
     fn enqueue(&mut self, now: u64, of: Receipt, kind: AcknowledgeType) -> Result<(), ClientError> {
         let session = self.sessions.get_mut(&of.broker).filter(|it| it.holds(now, &of));
-        let session = session.ok_or(ClientError::Refused(ResponseError::InvalidRecordState))?;
+        let session = session.ok_or(LOCK_LOST)?;
         let queue = if kind == AcknowledgeType::Renew {
             &mut session.renewals
         } else {
             session.locks.remove(&(of.partition, of.offset));
             &mut session.unsent
         };
-        queue.add(of.partition, of.offset..=of.offset, kind as i8, self.flushes);
+        let range = Range { last: of.offset, code: kind as i8, fetch: of.fetch };
+        queue.add(of.partition, of.offset, range, self.flushes);
         Ok(())
     }
 

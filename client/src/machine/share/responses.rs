@@ -8,8 +8,8 @@ use ottla_wire::base::BrokerId;
 use ottla_wire::messages::{ShareAcknowledgeResponse, ShareFetchResponse};
 
 use super::record::{Acquired, Receipt};
-use super::session::Lock;
-use super::{PartitionId, ShareFetcher, ShareRecord};
+use super::session::{Lock, Range};
+use super::{LOCK_LOST, PartitionId, ShareFetcher, ShareRecord};
 use crate::ClientError;
 use crate::machine::fetcher::FetchError;
 
@@ -50,14 +50,23 @@ impl ShareFetcher {
     fn on_acquired(&mut self, now: u64, broker: BrokerId, partition: PartitionId, it: Acquired) {
         let expires_at = now + self.lock_duration();
         let session = self.sessions.entry(broker).or_default();
-        for (range, code) in it.missing {
-            session.unsent.add(partition, range, code, self.flushes);
+        for (offsets, code) in it.missing {
+            let range = Range { last: *offsets.end(), code, fetch: session.fetch };
+            session.unsent.add(partition, *offsets.start(), range, self.flushes);
         }
+        let mut is_overtaken = false;
         for (record, delivery_count) in it.records {
             let (offset, fetch) = (record.offset.0, session.fetch);
-            session.locks.insert((partition, offset), Lock { fetch, expires_at });
+            // An unsent acknowledgement of the previous delivery would count for this one.
+            is_overtaken |= session.unsent.remove(partition, offset);
+            session
+                .locks
+                .insert((partition, offset), Lock { fetch, expires_at, is_renewable: true });
             let receipt = Receipt { offset, partition, broker, fetch };
             self.buffered.push_back(ShareRecord { record, delivery_count, receipt });
+        }
+        if is_overtaken {
+            self.note_result(partition, Err(LOCK_LOST));
         }
     }
 
@@ -89,10 +98,17 @@ impl ShareFetcher {
             let code = codes.get(&id).copied();
             let result =
                 ClientError::check(code.unwrap_or(ResponseError::UnknownServerError.code()));
-            if request.is_renewal && result.is_ok() {
-                let locks = &mut self.sessions.entry(broker).or_default().locks;
-                for offset in ranges.into_keys() {
-                    locks.entry((id, offset)).and_modify(|lock| lock.expires_at = expires_at);
+            let session = self.sessions.entry(broker).or_default();
+            let is_refused = result == Err(LOCK_LOST);
+            if is_refused && session.retry_apart(id, &ranges) {
+                continue;
+            }
+            for offset in ranges.into_keys().filter(|_| request.is_renewal) {
+                let Some(lock) = session.locks.get_mut(&(id, offset)) else { continue };
+                // The lock stays, because a group that forbids renewals gives the same error.
+                lock.is_renewable &= !is_refused;
+                if result.is_ok() {
+                    lock.expires_at = expires_at;
                 }
             }
             self.note_result(id, result);

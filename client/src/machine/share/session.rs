@@ -1,7 +1,6 @@
 //! The share session with one broker: its epoch, its locks and its unsent acknowledgements.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::RangeInclusive;
 
 use ottla_wire::base::HashMap;
 use ottla_wire::messages::share_acknowledge_request::{AcknowledgePartition, AcknowledgeTopic};
@@ -16,25 +15,57 @@ use crate::machine::by_topic;
 /// The session epoch that closes a session.
 const FINAL_EPOCH: i32 = -1;
 
-/// Acknowledgements that travel in one request.
+/// The acknowledgement of a range of offsets.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Range {
+    pub(super) last: i64,
+    pub(super) code: i8,
+    /// The number of the fetch that acquired the offsets.
+    pub(super) fetch: u64,
+}
+
+/// Acknowledgements that wait for a request, or travel in one.
 #[derive(Debug, Default)]
 pub(super) struct Acknowledgements {
-    /// The last offset and the type of each range, by its first offset.
-    pub(super) ranges: BTreeMap<PartitionId, BTreeMap<i64, (i64, i8)>>,
-    /// How many flushes preceded the oldest acknowledgement.
+    /// Each range by its first offset.
+    pub(super) ranges: BTreeMap<PartitionId, BTreeMap<i64, Range>>,
+    /// At most the number of flushes that preceded the oldest acknowledgement.
     since: Option<u64>,
 }
 
 impl Acknowledgements {
-    pub(super) fn add(
-        &mut self,
-        id: PartitionId,
-        range: RangeInclusive<i64>,
-        code: i8,
-        flush: u64,
-    ) {
-        self.ranges.entry(id).or_default().insert(*range.start(), (*range.end(), code));
-        self.since.get_or_insert(flush);
+    pub(super) fn add(&mut self, id: PartitionId, first: i64, range: Range, flush: u64) {
+        self.ranges.entry(id).or_default().insert(first, range);
+        self.since = Some(self.since.map_or(flush, |since| since.min(flush)));
+    }
+
+    /// Withdraws the acknowledgement of an offset. Returns whether there was one.
+    pub(super) fn remove(&mut self, id: PartitionId, offset: i64) -> bool {
+        let is_removed = self.ranges.get_mut(&id).is_some_and(|it| it.remove(&offset).is_some());
+        if is_removed {
+            self.ranges.retain(|_, ranges| !ranges.is_empty());
+            self.since = self.since.filter(|_| !self.ranges.is_empty());
+        }
+        is_removed
+    }
+
+    /// Finds a fetch up to the number `last` whose records are acknowledged here.
+    fn fetch_up_to(&self, last: u64) -> Option<u64> {
+        self.ranges.values().flat_map(BTreeMap::values).map(|it| it.fetch).find(|it| *it <= last)
+    }
+
+    /// Takes those of one fetch up to the number `suspect`, or else all.
+    fn take(&mut self, suspect: u64) -> Self {
+        let all = std::mem::take(self);
+        let Some(fetch) = all.fetch_up_to(suspect) else { return all };
+        let mut taken = Self::default();
+        for (id, ranges) in all.ranges {
+            for (first, range) in ranges {
+                let to = if range.fetch == fetch { &mut taken } else { &mut *self };
+                to.add(id, first, range, all.since.unwrap_or(0));
+            }
+        }
+        taken
     }
 
     /// Whether some were made before the flush with this number.
@@ -68,7 +99,8 @@ impl Acknowledgements {
 
     fn batches(&self, id: PartitionId) -> Vec<AcknowledgementBatch> {
         let mut batches: Vec<AcknowledgementBatch> = Vec::new();
-        for (&first_offset, &(last_offset, code)) in self.ranges.get(&id).into_iter().flatten() {
+        for (&first_offset, range) in self.ranges.get(&id).into_iter().flatten() {
+            let Range { last: last_offset, code, .. } = *range;
             match batches.last_mut() {
                 Some(it)
                     if it.last_offset + 1 == first_offset && it.acknowledge_types == [code] =>
@@ -95,6 +127,7 @@ pub(super) struct Lock {
     pub(super) fetch: u64,
     /// Counted from the response, so the broker's lock has expired by then.
     pub(super) expires_at: u64,
+    pub(super) is_renewable: bool,
 }
 
 /// The request that a session waits for.
@@ -120,6 +153,8 @@ pub(super) struct Session {
     pub(super) in_flight: Option<InFlight>,
     /// The number of the last fetch.
     pub(super) fetch: u64,
+    /// The records of the fetches up to this number are acknowledged one fetch at a time.
+    suspect: u64,
     pub(super) retry_at: u64,
 }
 
@@ -145,9 +180,29 @@ impl Session {
             return;
         }
         self.locks.retain(|_, lock| now < lock.expires_at);
-        for (&(id, offset), _) in self.locks.iter().filter(|it| it.1.expires_at < renew_before) {
-            self.renewals.add(id, offset..=offset, AcknowledgeType::Renew as i8, 0);
+        for (&(id, offset), lock) in &self.locks {
+            if lock.is_renewable && lock.expires_at < renew_before {
+                let range =
+                    Range { last: offset, code: AcknowledgeType::Renew as i8, fetch: lock.fetch };
+                self.renewals.add(id, offset, range, 0);
+            }
         }
+    }
+
+    /// Queues refused acknowledgements again if they belong to several fetches. One lost lock makes
+    /// the broker refuse all of a partition's, and those of the other fetches may still be valid.
+    pub(super) fn retry_apart(&mut self, id: PartitionId, ranges: &BTreeMap<i64, Range>) -> bool {
+        let newest = ranges.values().map(|range| range.fetch).max().unwrap_or(0);
+        if self.epoch == 0 || ranges.values().all(|range| range.fetch == newest) {
+            return false;
+        }
+        self.suspect = self.suspect.max(newest);
+        for (&first, &range) in ranges {
+            let is_renewal = range.code == AcknowledgeType::Renew as i8;
+            let queue = if is_renewal { &mut self.renewals } else { &mut self.unsent };
+            queue.add(id, first, range, 0);
+        }
+        true
     }
 
     /// Whether a fetch may be next. It would add the partitions that it acknowledges to the
@@ -156,6 +211,7 @@ impl Session {
         !self.assigned.is_empty()
             && self.retry_at <= now
             && self.renewals.ranges.is_empty()
+            && self.unsent.fetch_up_to(self.suspect).is_none()
             && self.unsent.ranges.keys().all(|id| self.assigned.contains(id))
     }
 
@@ -181,9 +237,9 @@ impl Session {
     /// Sends the renewals, or else the other acknowledgements, which may also close the session.
     pub(super) fn start_acknowledge(&mut self, is_closing: bool) -> ShareAcknowledgeRequest {
         let is_renewal = !self.renewals.ranges.is_empty();
-        let acknowledgements =
-            std::mem::take(if is_renewal { &mut self.renewals } else { &mut self.unsent });
-        if is_closing && !is_renewal {
+        let queue = if is_renewal { &mut self.renewals } else { &mut self.unsent };
+        let acknowledgements = queue.take(self.suspect);
+        if is_closing && !is_renewal && self.unsent.ranges.is_empty() {
             self.epoch = FINAL_EPOCH;
             self.locks.clear();
         }

@@ -2,8 +2,10 @@
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use ottla_wire::base::{LeaderEpoch, Offset};
-use ottla_wire::messages::ShareFetchResponse;
 use ottla_wire::messages::share_fetch_response::*;
+use ottla_wire::messages::{
+    ShareAcknowledgeResponse, ShareFetchResponse, share_acknowledge_response as acknowledge,
+};
 use ottla_wire::record::{BatchBuilder, Compression};
 
 use super::*;
@@ -37,6 +39,15 @@ fn acquire(
 ) -> Vec<ShareRecord> {
     fetcher.take(now, 10);
     assert_eq!(fetcher.poll(now).len(), 1);
+    deliver(fetcher, now, bytes, range)
+}
+
+fn deliver(
+    fetcher: &mut ShareFetcher,
+    now: u64,
+    bytes: Vec<u8>,
+    range: [i64; 2],
+) -> Vec<ShareRecord> {
     let range =
         AcquiredRecords { first_offset: range[0], last_offset: range[1], delivery_count: 1 };
     let data = PartitionData::default().with_records(Some(bytes.into()));
@@ -105,4 +116,37 @@ fn brokers_take_turns_when_one_record_is_wanted() {
         assert!(fetcher.poll(0).is_empty());
         fetcher.on_fetched(0, *broker, &ShareFetchResponse::default());
     }
+}
+
+#[test]
+fn a_lost_lock_does_not_fail_the_records_of_other_fetches() {
+    let refused = ResponseError::InvalidRecordState.code();
+    for kind in [AcknowledgeType::Accept, AcknowledgeType::Renew] {
+        let mut fetcher = fetcher(1, Options::default());
+        let records = [0, 1].map(|n| acquire(&mut fetcher, 0, batches(&[n]), [n, n]).remove(0));
+        records.iter().for_each(|record| fetcher.acknowledge(0, record, kind));
+        for (first, last, code) in [(0, 1, refused), (0, 0, refused), (1, 1, 0)] {
+            assert_eq!(sent(&mut fetcher, 0), [(first, last, kind as i8)]);
+            assert!(!fetcher.is_settled(1));
+            let partitions = vec![acknowledge::PartitionData::default().with_error_code(code)];
+            let topic =
+                acknowledge::ShareAcknowledgeTopicResponse { topic_id: TOPIC_ID, partitions };
+            let response = ShareAcknowledgeResponse::default().with_responses(vec![topic]);
+            fetcher.on_acknowledged(0, BROKER, &response);
+        }
+        assert!(fetcher.is_settled(u64::MAX));
+        assert_eq!(fetcher.results.pop_first().unwrap().1, Err(LOCK_LOST));
+    }
+}
+
+#[test]
+fn an_acknowledgement_that_the_next_delivery_overtakes_fails() {
+    let mut fetcher = fetcher(1, Options::default());
+    let old = acquire(&mut fetcher, 0, batches(&[0]), [0, 0]);
+    fetcher.take(0, 1);
+    fetcher.poll(0);
+    fetcher.acknowledge(0, &old[0], AcknowledgeType::Accept);
+    assert_eq!(deliver(&mut fetcher, 0, batches(&[0]), [0, 0]).len(), 1);
+    assert_eq!(sent(&mut fetcher, 0), []);
+    assert_eq!(fetcher.results.pop_first().unwrap().1, Err(LOCK_LOST));
 }
