@@ -33,10 +33,12 @@ pub(crate) struct Consumer {
 #[derive(Debug, Default)]
 pub(super) struct Matches {
     pub(super) topics: BTreeSet<TopicName>,
-    /// The metadata version in which they were found; `None` after a load.
+    /// The metadata version in which their search began; `None` after a load.
     pub(super) version: Option<i64>,
     /// The monotonic time before which the pattern is not matched again.
     pub(super) valid_until: u64,
+    /// The name at which an unfinished search goes on.
+    pub(super) next: Option<TopicName>,
 }
 
 /// What a member subscribes to.

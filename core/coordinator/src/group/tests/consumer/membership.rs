@@ -213,6 +213,23 @@ fn a_pattern_matches_whole_names_that_the_member_may_describe() {
 }
 
 #[test]
+fn a_costly_pattern_is_matched_over_several_heartbeats() {
+    let mut harness = Harness::new();
+    for index in 0..5 {
+        harness.cluster.set_topic(&format!("t{index:0>240}"), 1);
+    }
+    let found =
+        |harness: &Harness| harness.reloaded().machine().scan_groups(None, 1)[0].topics.len();
+    let mut epoch = send(&mut harness, matching("a", "t.*|(?:x{100}){60}")).member_epoch;
+    assert!((1..5).contains(&found(&harness)));
+    for _ in 0..4 {
+        harness.advance(500);
+        epoch = send(&mut harness, beat("a", epoch)).member_epoch;
+    }
+    assert_eq!(found(&harness), 5);
+}
+
+#[test]
 fn the_heartbeat_interval_adapts_unless_it_is_set() {
     let interval = |harness: &mut Harness| send(harness, beat("a", 2)).heartbeat_interval_ms;
     let mut harness = with_partitions(1);
