@@ -40,6 +40,14 @@ impl fmt::Display for ConsumerError {
             Self::Group(ResponseError::GroupIdNotFound) => {
                 f.write_str("group membership failed: the id belongs to a group of another type")
             }
+            Self::Group(error @ ResponseError::InconsistentGroupProtocol) => {
+                write!(f, "group membership failed: {}, or it has another type", reason(*error))
+            }
+            Self::Group(error @ ResponseError::UnsupportedVersion) => write!(
+                f,
+                "group membership failed: {}, or has not enabled this group protocol",
+                reason(*error)
+            ),
             Self::Group(error) => write!(f, "group membership failed: {}", reason(*error)),
             Self::NoGroup => f.write_str("consumer has no group.id"),
             Self::Client(error) => error.fmt(f),

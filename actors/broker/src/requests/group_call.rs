@@ -64,7 +64,8 @@ pub(super) fn forward<T: super::Response>(
     let caller = caller(&request, fresh_id);
     let node = Arc::clone(&request.node);
     let allowed = request.authorize(Resource::group(group_id));
-    let done = move |reply| {
+    let done = move |reply: Response| {
+        warn_of_missing_group(&request, &reply);
         let version = request.header.version;
         match convert(reply, version) {
             Some(response) => request.respond(&response),
@@ -75,6 +76,21 @@ pub(super) fn forward<T: super::Response>(
     match allowed {
         Ok(()) => node.call_group(group_id, caller, what, done),
         Err(denied) => done(what.error_response(denied)),
+    }
+}
+
+/// Logs why a heartbeat has found no group. librdkafka drops the message, and reports a group of
+/// another type as one that does not exist.
+fn warn_of_missing_group(request: &Request, reply: &Response) {
+    let (code, message) = match reply {
+        Response::ConsumerHeartbeat(it) => (it.error_code, &it.error_message),
+        Response::Share(group::ShareResponse::Heartbeat(it)) => (it.error_code, &it.error_message),
+        _ => return,
+    };
+    if code == ResponseError::GroupIdNotFound.code()
+        && let Some(message) = message
+    {
+        request.warn_once(format_args!("{:?}", message.as_str()));
     }
 }
 

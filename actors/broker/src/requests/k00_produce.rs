@@ -427,6 +427,12 @@ fn respond_all(
                             "batch too large: exceeds max.message.bytes of {name}"
                         ));
                     }
+                    // librdkafka drops these messages. Those of schemas may quote the record.
+                    if let Some((_, Some(why))) = rejected.record_errors.first()
+                        && why.contains(ottla_wire::record::DELIVER_AT_HEADER)
+                    {
+                        request.warn_once(format_args!("{why:?}"));
+                    }
                     leaders.push(rejected.leader);
                     failed(requested.index, rejected, version)
                 }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ottla_config::{closest, topic_definitions};
+use ottla_client::admin::ResourceKind;
+use ottla_config::{Scope, closest, lookup, resource_definitions, topic_definitions};
 
 use crate::kit::secrets::may_set_secret;
 use crate::kit::{ParsedArgs, Properties, Stop};
@@ -87,19 +88,52 @@ pub(super) fn deleted(given: &ParsedArgs) -> Vec<String> {
     given.values("delete-config").into_iter().map(|key| key.trim().to_owned()).collect()
 }
 
-/// Warns about unknown topic settings. Brokers silently accept deleting one, so a typo would leave
-/// the intended setting in place.
-pub(super) fn warn_of_unknown<'a>(keys: impl Iterator<Item = &'a String>) {
-    let known = || topic_definitions().iter().map(|key| key.name);
-    for key in keys.filter(|key| known().all(|name| name != *key)) {
-        let like = closest(key, known()).map(|name| format!("; did you mean {name}?"));
-        eprintln!("WARN topics have no setting {key}{}", like.unwrap_or_default());
+/// Warns about unknown settings of a topic or a group. Brokers silently accept deleting one, so a
+/// typo would leave the intended setting in place.
+pub(super) fn warn_of_unknown<'a>(resource: ResourceKind, keys: impl Iterator<Item = &'a String>) {
+    for warning in keys.filter_map(|key| unknown(resource, key)) {
+        eprintln!("WARN {warning}");
     }
+}
+
+/// The warning for `key`, if `resource` has no such setting.
+fn unknown(resource: ResourceKind, key: &str) -> Option<String> {
+    let (scope, kind, other, option) = match resource {
+        ResourceKind::Topic => (Scope::Topic, "topics", Scope::Group, "--group"),
+        ResourceKind::Group => (Scope::Group, "groups", Scope::Topic, "--topic"),
+        _ => return None,
+    };
+    if lookup(scope, key).is_some() {
+        return None;
+    }
+    let all = topic_definitions().iter().chain(resource_definitions());
+    let mut known = all.filter(|it| it.scope == scope).map(|it| it.name);
+    let hint = if lookup(other, key).is_some() {
+        Some(format!("; set it with {option}"))
+    } else {
+        closest(key, known.clone())
+            .or_else(|| known.find(|name| name.ends_with(key) || key.ends_with(*name)))
+            .map(|name| format!("; did you mean {name}?"))
+    };
+    Some(format!("{kind} have no setting {key}{}", hint.unwrap_or_default()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_unknown_group_setting_gets_a_hint() {
+        assert_eq!(unknown(ResourceKind::Group, "share.auto.offset.reset"), None);
+        for (key, hint) in [
+            ("auto.offset.reset", "mean share.auto.offset.reset?"),
+            ("group.share.delivery.count.limit", "mean share.delivery.count.limit?"),
+            ("ottla.delayed.delivery.enable", "with --topic"),
+        ] {
+            let warning = unknown(ResourceKind::Group, key).expect("a warning");
+            assert!(warning.ends_with(hint), "{warning}");
+        }
+    }
 
     #[test]
     fn brackets_keep_a_list_together() {

@@ -86,8 +86,8 @@ impl ConfigsCommand<'_> {
                 if resource == ResourceKind::BrokerLogger {
                     self.require_known_loggers(admin, add.keys().chain(&delete)).await?;
                 }
-                if self.given.is_native() && resource == ResourceKind::Topic {
-                    warn_of_unknown(add.keys().chain(&delete));
+                if self.given.is_native() {
+                    warn_of_unknown(resource, add.keys().chain(&delete));
                 }
                 let mut changes: Vec<ConfigChange> =
                     add.into_iter().map(|(key, value)| ConfigChange::Set(key, value)).collect();
