@@ -38,6 +38,7 @@ fn first_seed(bug: Bug) -> u64 {
         Bug::ZombieCoordinator => 32,
         Bug::MissingSegmentIgnored => 2,
         Bug::PowerLossTakenForRestore => 1,
+        Bug::ShareAckNotStored => 2,
         _ => 0,
     }
 }
