@@ -161,7 +161,10 @@ impl Group<Share> {
         for (id, topic) in &mut self.kind.topics {
             topic.is_deleting |= topics.is_none_or(|topics| topics.contains(id));
         }
-        self.store_topics(cx);
+        // A request whose topics were all denied must write nothing.
+        if !topics.is_some_and(BTreeSet::is_empty) {
+            self.store_topics(cx);
+        }
         let changes = self.deletions(cx);
         self.start_job(cx, Job { changes, requester });
         Ok(())
