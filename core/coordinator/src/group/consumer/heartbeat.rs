@@ -121,6 +121,7 @@ fn serve(
     }
     admit(group, cx, request, beat)?;
     group.resolve_pattern(cx, beat.member_id, filter);
+    group.require_report(cx, beat)?;
     let Outcome { epoch, interval_ms, send_assignment } = group.settle(cx, beat);
     // A client sends every field after an error, when it may have missed a response.
     let is_full =

@@ -6,7 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{Current, Group, Heartbeat, Kind, Member};
+use kafka_protocol::error::ResponseError;
+
+use super::{Context, Current, Group, Heartbeat, Kind, Member, Rejection};
 use crate::group::GroupType;
 
 impl<K: Kind> Member<K> {
@@ -21,6 +23,27 @@ impl<K: Kind> Member<K> {
 }
 
 impl<K: Kind> Group<K> {
+    /// Confirmations are not stored, so after a load a member must report before it loses a unit.
+    /// A coordinator error is the only way to make a client send all fields.
+    pub(crate) fn require_report(
+        &mut self,
+        cx: &mut Context<'_>,
+        beat: &Heartbeat<'_, K::Unit>,
+    ) -> Result<(), Rejection> {
+        if beat.owned.is_some() || self.members[beat.member_id].unconfirmed.is_some() {
+            return Ok(());
+        }
+        self.update_target(cx);
+        let member = &self.members[beat.member_id];
+        let moves = |unit: &K::Unit| !member.target.contains(unit) && K::wants(self, member, unit);
+        if member.is_reconciled_to(self.target_epoch) || !member.current.assigned.keys().any(moves)
+        {
+            return Ok(());
+        }
+        let message = "The coordinator has changed, and needs a heartbeat with all fields.";
+        Err(Rejection::new(ResponseError::NotCoordinator, message))
+    }
+
     /// Takes the reported units as confirmed. A member that joins is applying nothing.
     pub(super) fn confirm_grant(&mut self, beat: &Heartbeat<'_, K::Unit>) {
         let (Some(member), Some(owned)) = (self.members.get_mut(beat.member_id), &beat.owned)

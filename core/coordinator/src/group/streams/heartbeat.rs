@@ -120,6 +120,7 @@ fn step(
     let (response, missing) = if beat.epoch < 0 {
         (StreamsGroupHeartbeatResponse::default().with_member_epoch(beat.epoch), Vec::new())
     } else {
+        group.require_report(cx, beat)?;
         let outcome = group.settle(cx, beat);
         (respond(group, cx, request, outcome), group.kind.layout.missing.clone())
     };

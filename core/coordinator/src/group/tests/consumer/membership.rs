@@ -105,6 +105,17 @@ fn a_report_from_before_a_grant_releases_nothing_even_after_a_failover() {
 }
 
 #[test]
+fn after_a_failover_a_member_must_report_before_it_loses_a_partition() {
+    let mut harness = with_partitions(2);
+    step(&mut harness, entering("a"));
+    harness.reload();
+    step(&mut harness, beat("a", 2));
+    step(&mut harness, entering("b"));
+    rejects(&mut harness, beat("a", 2), E::NotCoordinator);
+    assert_eq!(step(&mut harness, owning("a", 2, &[0, 1])), (2, Some(vec![0])));
+}
+
+#[test]
 fn a_whole_grant_is_taken_back_after_its_confirmation_or_the_rebalance_timeout() {
     for confirms in [true, false] {
         let mut harness = pair();
