@@ -1,7 +1,7 @@
 //! The topics of the workloads.
 
 use ottla_client::admin::NewTopic;
-use ottla_metadata::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE, is_internal_topic};
+use ottla_metadata::{CONSUMER_OFFSETS, InternalTopic, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use ottla_wire::base::TopicPartition;
 
 use crate::run_config::RunConfig;
@@ -73,7 +73,8 @@ pub(crate) fn all_partitions(config: &RunConfig) -> Vec<TopicPartition> {
 }
 
 pub(crate) fn is_compacted(partition: &TopicPartition) -> bool {
-    &*partition.topic == COMPACTED || is_internal_topic(&partition.topic)
+    &*partition.topic == COMPACTED
+        || InternalTopic::find(&partition.topic).is_some_and(|topic| topic.is_compacted)
 }
 
 /// Returns the topics to create for a run.

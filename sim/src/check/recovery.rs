@@ -74,6 +74,12 @@ pub(crate) fn check_whole(env: &Environment, partition: &TopicPartition) -> Resu
         let retained = logs.iter().filter_map(|(_, log)| Some(log.first()?.base));
         let deleted = env.history.borrow().deleted_before(partition.partition);
         start = retained.filter(|_| env.config.retention.is_some()).fold(deleted, i64::max);
+    } else if &*partition.topic == ottla_metadata::SHARE_GROUP_STATE {
+        // once the coordinator has deleted old state, each replica starts at a segment of its own
+        let firsts = logs.iter().filter_map(|(_, log)| Some(log.first()?.base));
+        if firsts.clone().all(|base| base > 0) {
+            start = firsts.max().unwrap_or(0);
+        }
     }
     let bases = |log: &[SegmentFile]| -> BTreeSet<i64> {
         // the empty batch after a lost tail has no timestamp, so retention may delete it at once
