@@ -44,6 +44,7 @@ struct Member {
     id: &'static str,
     topic_id: TopicId,
     epoch: i32,
+    max_records: i32,
 }
 
 impl Member {
@@ -58,7 +59,7 @@ impl Member {
             client.call(2, &find).unwrap();
             Some(client.call(1, &heartbeat).unwrap().assignment?.topic_partitions.first()?.topic_id)
         });
-        Self { client, id, topic_id, epoch: 0 }
+        Self { client, id, topic_id, epoch: 0, max_records: 500 }
     }
 
     fn fetch(&mut self, acknowledgement_batches: Vec<AcknowledgementBatch>) -> ShareFetchResponse {
@@ -68,7 +69,8 @@ impl Member {
             member_id: Some(self.id.into()),
             share_session_epoch: self.epoch,
             max_wait_ms: 50,
-            max_records: 500,
+            max_records: self.max_records,
+            share_acquire_mode: 1,
             topics: vec![FetchTopic { topic_id: self.topic_id, partitions }],
             ..ShareFetchRequest::default()
         };
@@ -134,4 +136,15 @@ fn a_member_over_its_quota_acquires_nothing() {
     let response = two.fetch(Vec::new());
     assert!(response.throttle_time_ms > 0);
     assert!(response.responses[0].partitions[0].acquired_records.is_empty());
+}
+
+#[test]
+fn a_fetch_without_room_fixes_the_start_of_a_new_group() {
+    let mut broker = start(OttlaOptions::default().set("ottla.metrics.listener", "127.0.0.1:0"));
+    produce(&broker, 2);
+    let mut member = Member { max_records: 0, ..Member::join(&broker, "one") };
+    wait_for("a start offset", PATIENCE, || {
+        member.fetch(Vec::new());
+        sum(&Page::scrape(&mut broker), "ottla_queue_depth").filter(|depth| *depth == 2.0)
+    });
 }

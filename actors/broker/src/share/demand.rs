@@ -64,7 +64,7 @@ impl Demand {
 
     /// Waits until there is something to respond with.
     pub(crate) async fn due(&self) {
-        self.until(|state| state.is_due).await;
+        self.until(|state| state.is_due || state.budget.records <= 0).await;
     }
 
     async fn until(&self, holds: fn(&State) -> bool) {

@@ -134,6 +134,12 @@ impl Shares {
         }
     }
 
+    /// Starts a share partition that a fetch passes over. A new group would otherwise miss the
+    /// records that arrive until the partition's turn.
+    pub(crate) fn prepare(&self, key: &ShareKey, partition: &TopicPartition) {
+        self.route_or_start(key, partition);
+    }
+
     /// Reports that a session has added a share partition.
     pub(crate) fn join(&self, key: &ShareKey) {
         if let Some(route) = self.0.routes.get(key) {

@@ -53,8 +53,9 @@ impl Handler<SessionChanged> for SharePartitionActor {
     type Result = ();
 
     fn handle(&mut self, change: SessionChanged, ctx: &mut Context<Self>) {
-        if let SessionChanged::Ended(holder) = change {
-            self.claims.retain(|claim| claim.holder() != holder);
+        match change {
+            SessionChanged::Joined => self.needs_state = true,
+            SessionChanged::Ended(holder) => self.claims.retain(|claim| claim.holder() != holder),
         }
         match (change, &mut self.queue) {
             (_, None) => {}
@@ -116,6 +117,9 @@ impl SharePartitionActor {
 
     fn on_loaded(&mut self, now: Tick, result: Result<ShareState, ResponseError>) {
         self.is_loading = false;
+        if matches!(result, Ok(_) | Err(ResponseError::UnknownTopicOrPartition)) {
+            (self.needs_state, self.env.latest) = (false, Default::default());
+        }
         let error = match result {
             Ok(ShareState { state_epoch, start_offset, ranges }) => {
                 self.queue = Some(Queue {

@@ -1,5 +1,7 @@
 //! Loads the state of a share partition, and brings it in line with the log before any delivery.
 
+use std::sync::{Arc, OnceLock};
+
 use kafka_protocol::error::ResponseError;
 use ottla_config::ShareOffsetReset;
 use ottla_coordinator::share_state::{ShareKey, ShareState, StateChange, StateWrite};
@@ -22,6 +24,7 @@ pub(super) struct Loader {
     key: ShareKey,
     source: Source,
     reset: ShareOffsetReset,
+    latest: Arc<OnceLock<Offset>>,
 }
 
 /// Whether `state` knows of a record at or after `end`.
@@ -32,12 +35,14 @@ fn passes(state: &ShareState, end: Offset) -> bool {
 impl Loader {
     pub(super) fn new(env: &Env) -> Self {
         let (persister, reset) = (env.shares.persister().clone(), env.config.offset_reset);
-        Self { persister, key: env.key.clone(), source: env.source.clone(), reset }
+        let latest = Arc::clone(&env.latest);
+        Self { latest, persister, key: env.key.clone(), source: env.source.clone(), reset }
     }
 
     pub(super) async fn load(self) -> Outcome<ShareState> {
         // Records that arrive while the state is still being created belong to the group.
-        let latest = self.find(LATEST).await;
+        let latest = self.find(LATEST).await.ok().flatten();
+        let latest = latest.map(|end| end.min(*self.latest.get_or_init(|| end)));
         let (reply, summary) = ReplyPort::oneshot();
         self.persister.summary(&self.key, |it| reply.send(it));
         let before = summary.await?;
@@ -54,7 +59,7 @@ impl Loader {
         if state.start_offset == Offset::NONE {
             state.start_offset = match self.initial_offset().await? {
                 Some(offset) => offset,
-                None => latest?.ok_or(NOT_LEADER)?,
+                None => latest.ok_or(NOT_LEADER)?,
             };
             return self.write(state).await;
         }

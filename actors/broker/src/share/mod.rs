@@ -16,7 +16,7 @@ mod source;
 mod storing;
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use actix::{Actor, ActorContext, Addr, AsyncContext, Context};
 use delivery::Reader;
@@ -32,7 +32,7 @@ use ottla_coordinator::share_state::ShareKey;
 use ottla_log::partition::{Isolation, ReadView};
 use ottla_metadata::MetadataImage;
 use ottla_runtime::{DeadlineDriver, ExitNotice, ExitReason, ReplyPort, now, tell};
-use ottla_wire::base::{LeaderEpoch, Tick, TopicPartition};
+use ottla_wire::base::{LeaderEpoch, Offset, Tick, TopicPartition};
 use source::{Selection, Source};
 use storing::Store;
 
@@ -53,6 +53,8 @@ const NOT_LEADER: ResponseError = ResponseError::NotLeaderOrFollower;
 pub(crate) struct SharePartitionActor {
     env: Env,
     queue: Option<Queue>,
+    /// Whether to load without a request, so that a new group's start offset is fixed at once.
+    needs_state: bool,
     is_loading: bool,
     load_at_ms: u64,
     /// The fetches that wait, oldest first.
@@ -71,6 +73,8 @@ struct Env {
     key: ShareKey,
     source: Source,
     config: ShareConfig,
+    /// The latest offset at the first attempt of the current load.
+    latest: Arc<OnceLock<Offset>>,
     own: Arc<Addr<SharePartitionActor>>,
     /// Rises when the state is dropped, so that the results of its work are ignored.
     generation: u64,
@@ -131,8 +135,9 @@ impl SharePartitionActor {
         };
         let (own, config) = (Arc::new(ctx.address()), ShareConfig::default());
         Self {
-            env: Env { shares, key, source, config, own, generation: 0 },
+            env: Env { shares, key, source, config, latest: Arc::default(), own, generation: 0 },
             queue: None,
+            needs_state: true,
             is_loading: false,
             load_at_ms: 0,
             claims: VecDeque::new(),
@@ -209,6 +214,7 @@ impl SharePartitionActor {
             return self.load(now);
         };
         let env = &self.env;
+        self.needs_state &= queue.store.is_in_doubt();
         queue.machine.on_time(now);
         queue.follow_log_start(env, now, view);
         queue.check_epoch(env, now, !self.claims.is_empty());
@@ -220,8 +226,12 @@ impl SharePartitionActor {
         [write_ms, hurry_ms, queue.machine.next_deadline(now)].into_iter().flatten().min()
     }
 
+    fn is_needed(&self) -> bool {
+        self.needs_state || !self.claims.is_empty() || !self.inspections.is_empty()
+    }
+
     fn load(&mut self, now: Tick) -> Option<u64> {
-        if self.is_loading || self.claims.is_empty() && self.inspections.is_empty() {
+        if self.is_loading || !self.is_needed() {
             return None;
         }
         if now.monotonic_ms < self.load_at_ms {
@@ -237,7 +247,7 @@ impl SharePartitionActor {
         self.deadlines.fired();
         self.claims.retain(Claim::is_open);
         let is_idle = match &self.queue {
-            _ if !self.claims.is_empty() || !self.inspections.is_empty() => false,
+            _ if self.is_needed() => false,
             Some(queue) => {
                 let is_unused = now().monotonic_ms >= self.used_ms + IDLE_MS;
                 is_unused && queue.machine.is_at_rest() && queue.store.is_clean()

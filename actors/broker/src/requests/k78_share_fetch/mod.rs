@@ -87,18 +87,17 @@ fn admit(request: &Request, body: ShareFetchRequest, wait_ms: u64) -> Result<Fet
     let forgotten = body.forgotten_topics_data.iter();
     let forgotten: BTreeSet<_> =
         forgotten.flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index))).collect();
-    let mut update = shares.sessions().update(&turn.key, listed, &forgotten)?;
+    let update = shares.sessions().update(&turn.key, listed, &forgotten)?;
     update.added.iter().for_each(|id| shares.join(&turn.share_key(*id)));
-    if body.max_records <= 0 || body.max_bytes <= 0 || request.exceeds_fetch_quota() {
-        update.partitions.clear();
-    }
+    let takes_none = body.max_records <= 0 || body.max_bytes <= 0 || request.exceeds_fetch_quota();
     let max_bytes = request.node.settings.fetch_max_bytes.min(request.max_fetch_bytes());
     let budget = Budget {
-        records: body.max_records.into(),
+        records: if takes_none { 0 } else { body.max_records.into() },
         bytes: body.max_bytes.min(max_bytes).try_into().unwrap_or(0),
         is_strict: body.share_acquire_mode == RECORD_LIMIT,
         is_empty: true,
     };
+    let wait_ms = if takes_none { 0 } else { wait_ms };
     let confirmations = turn.acknowledge(request, &named, body.is_renew_ack);
     Ok(Fetch {
         turn,
@@ -139,7 +138,7 @@ async fn acquire(request: &Request, fetch: &Fetch) -> BTreeMap<PartitionId, Deli
     let demand = Demand::new(fetch.turn.holder, fetch.budget);
     // The partitions take turns to choose first, or the fastest would starve the others.
     for group in [std::slice::from_ref(first), others] {
-        if !group.is_empty() && demand.is_open() {
+        if !group.is_empty() {
             claim(request, &fetch.turn, &demand, group);
             timeout(READ_PATIENCE, demand.tried()).await;
         }
@@ -158,10 +157,11 @@ async fn acquire(request: &Request, fetch: &Fetch) -> BTreeMap<PartitionId, Deli
 fn claim(request: &Request, turn: &Turn, demand: &Arc<Demand>, partitions: &[PartitionId]) {
     let image = request.node.image.load();
     for id in partitions {
-        let claim = demand.claim(*id);
+        let (shares, key) = (&request.node.shares, turn.share_key(*id));
         match resolve(request, &image, *id) {
-            Ok(partition) => request.node.shares.fetch(&turn.share_key(*id), &partition, claim),
-            Err(error) => claim.fail(error),
+            Ok(partition) if demand.is_open() => shares.fetch(&key, &partition, demand.claim(*id)),
+            Ok(partition) => shares.prepare(&key, &partition),
+            Err(error) => demand.claim(*id).fail(error),
         }
     }
 }
