@@ -112,6 +112,9 @@ impl Queue {
                 claims.pop_front();
             }
         }
+        if let Some(wanted) = machine.wanted_for_letters(limit) {
+            reader.read(env, now, wanted);
+        }
         demand::pass(claims);
     }
 

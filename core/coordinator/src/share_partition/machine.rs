@@ -69,6 +69,8 @@ pub struct SharePartition {
     pub(super) scanned: i64,
     /// The loaded ranges that the scan has not passed yet.
     pub(super) stored: VecDeque<StateRange>,
+    /// The last loaded offset that waits for its dead letter, or -1.
+    pub(super) last_stored_letter: i64,
     pub(super) spans: Spans,
     pub(super) delayed: Delayed,
     /// For each key that a record occupies, the offsets that are blocked behind it.
@@ -81,9 +83,11 @@ impl SharePartition {
     /// Resumes from a stored state, whose ranges are ascending and not below its start offset.
     #[must_use]
     pub fn new(rules: Rules, start_offset: Offset, ranges: Vec<StateRange>) -> Self {
+        let letter = ranges.iter().rfind(|it| it.state == DeliveryState::Archiving);
         let mut this = Self {
             rules,
             scanned: start_offset.0,
+            last_stored_letter: letter.map_or(-1, |it| it.last.0),
             stored: ranges.into(),
             spans: Spans::default(),
             delayed: Delayed::default(),

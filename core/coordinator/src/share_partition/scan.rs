@@ -82,6 +82,12 @@ impl SharePartition {
         })
     }
 
+    /// What must be scanned, even without a fetch, to reach the dead letters of earlier leaders.
+    #[must_use]
+    pub fn wanted_for_letters(&self, limit: Offset) -> Option<Wanted> {
+        (self.scanned <= self.last_stored_letter).then(|| self.wanted(self.scanned, limit))?
+    }
+
     /// Whether so many records wait that the scan has stopped.
     #[must_use]
     pub fn is_full(&self) -> bool {

@@ -184,6 +184,20 @@ fn the_scan_pauses_at_the_limit_of_delayed_records() {
 }
 
 #[test]
+fn a_new_leader_reaches_pending_dead_letters_without_a_fetch() {
+    let rules = Rules { has_dead_letters: true, ..RULES };
+    let mut queue = Queue::new(rules, 64);
+    queue.fetch(1, ALL);
+    queue.settle(1, 20, 20, REJECT).unwrap();
+    let changes = queue.machine.take_changes().unwrap();
+    queue.machine = SharePartition::new(rules, changes.start_offset, changes.ranges);
+    while let Some(wanted) = queue.machine.wanted_for_letters(queue.end()) {
+        queue.read(&wanted);
+    }
+    assert!(queue.machine.pending_letters().map(|it| it.offset).eq([Offset(20)]));
+}
+
+#[test]
 fn bad_acknowledgements_change_nothing() {
     for batches in [
         vec![batch(1, 0, &[ACCEPT])],
