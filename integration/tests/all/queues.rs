@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::messages::{GroupId, ShareGroupHeartbeatRequest, TopicName};
+use kafka_protocol::records::RecordBatchDecoder;
 use ottla_integration::metrics::{Page, sum};
 use ottla_integration::raw::{RawClient, batch};
 use ottla_integration::{OttlaOptions, OttlaProcess, wait_for};
@@ -147,4 +148,17 @@ fn a_fetch_without_room_fixes_the_start_of_a_new_group() {
         member.fetch(Vec::new());
         sum(&Page::scrape(&mut broker), "ottla_queue_depth").filter(|depth| *depth == 2.0)
     });
+}
+
+#[test]
+fn a_few_records_of_a_large_batch_travel_without_the_rest() {
+    let broker = start(OttlaOptions::default());
+    produce(&broker, 100);
+    let mut member = Member { max_records: 2, ..Member::join(&broker, "one") };
+    assert_eq!(member.acquire(), [(0, 1, 1)]);
+    let mut bytes = wait_for("records", PATIENCE, || {
+        member.fetch(Vec::new()).responses.pop()?.partitions.pop()?.records
+    });
+    let records = RecordBatchDecoder::decode(&mut bytes).unwrap().records;
+    assert_eq!(records.iter().map(|it| it.offset).collect::<Vec<_>>(), [2, 3]);
 }

@@ -7,7 +7,7 @@ use std::num::NonZeroU32;
 use std::ops::Range;
 
 use bytes::Bytes;
-use ottla_coordinator::share_partition::{BatchExtent, Run, Scan, Wanted};
+use ottla_coordinator::share_partition::{Acquired, BatchExtent, Run, Scan, Wanted};
 use ottla_log::partition::{AbortedTxn, PartitionError};
 use ottla_log::storage::LogSlice;
 use ottla_runtime::blocking;
@@ -16,7 +16,9 @@ use ottla_wire::record::{
     Batch, BatchHeader, RecordCursor, RecordError, RecordIter, crc32c, deliver_at, verify_crc,
 };
 
+use super::excerpt::{Excerpts, MIN_BATCH_BYTES};
 use super::source::{Selection, Source};
+use crate::protocol::Segment;
 
 /// The size of a read, and of one that needs only a few records.
 const READ_BYTES: u32 = 1 << 20;
@@ -36,6 +38,7 @@ const SCAN_RUNS: usize = 16_384;
 pub(super) struct Chunk {
     slice: LogSlice,
     pub(super) batches: Vec<BatchExtent>,
+    excerpts: Excerpts,
 }
 
 impl Chunk {
@@ -50,7 +53,7 @@ impl Chunk {
         let mut aborted = outcome.aborted;
         aborted.sort_unstable_by_key(|it| (it.producer_id, it.last_offset));
         let mut scanner = Scanner {
-            chunk: Self { slice, batches: Vec::new() },
+            chunk: Self { slice, batches: Vec::new(), excerpts: Excerpts::default() },
             scan: Scan { offsets: wanted.offsets.start..wanted.offsets.start, runs: Vec::new() },
             until: wanted.offsets.end,
             limit: outcome.limit,
@@ -78,7 +81,30 @@ impl Chunk {
         !wanted.is_new && self.batches.get(at).is_some_and(|it| it.offsets.start <= offset)
     }
 
-    pub(super) fn part(&self, bytes: Range<u32>) -> LogSlice {
+    /// Adds the batches of `acquired` to `out`. Excerpts take their bytes from `room`.
+    pub(super) fn send(&mut self, acquired: &Acquired, room: &mut usize, out: &mut Vec<Segment>) {
+        for mut rest in acquired.bytes.iter().cloned() {
+            let index = |position| self.batches.partition_point(|it| it.bytes.start < position);
+            let batches = &self.batches[index(rest.start)..index(rest.end)];
+            for batch in batches.iter().filter(|it| it.bytes.len() >= MIN_BATCH_BYTES) {
+                let slice = self.part(batch.bytes.clone());
+                if let Some(excerpt) = self.excerpts.cut(batch, &slice, &acquired.records, *room) {
+                    *room -= excerpt.len();
+                    out.extend(self.segment(rest.start..batch.bytes.start));
+                    out.push(Segment::Bytes(excerpt));
+                    rest.start = batch.bytes.end;
+                }
+            }
+            out.extend(self.segment(rest));
+        }
+    }
+
+    fn segment(&self, bytes: Range<u32>) -> Option<Segment> {
+        let slice = Some(self.part(bytes)).filter(|it| !it.is_empty())?;
+        Some(slice.held().map_or(Segment::File(slice), Segment::Bytes))
+    }
+
+    fn part(&self, bytes: Range<u32>) -> LogSlice {
         let position = self.slice.position + u64::from(bytes.start);
         LogSlice { position, length: bytes.end - bytes.start, ..self.slice.clone() }
     }

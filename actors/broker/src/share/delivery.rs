@@ -92,7 +92,7 @@ impl Queue {
         let limit = view.limit(env.source.selection.isolation);
         reader.chunk.take_if(|(_, until_ms)| *until_ms <= now.monotonic_ms);
         while let Some(claim) = claims.front_mut().filter(|_| store.is_usable()) {
-            let is_finished = match (machine.wanted(claim.from, limit), &reader.chunk) {
+            let is_finished = match (machine.wanted(claim.from, limit), &mut reader.chunk) {
                 _ if !claim.is_open() => true,
                 (None, _) if claim.has_records() => true,
                 (None, _) => {

@@ -9,19 +9,20 @@ use std::sync::Arc;
 use actix::Message;
 use kafka_protocol::error::ResponseError;
 use ottla_coordinator::share_partition::{Budget, Holder, PartitionId, SharePartition};
-use ottla_log::storage::LogSlice;
 use ottla_wire::base::Tick;
 use ottla_wire::messages::share_fetch_response::AcquiredRecords;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::chunk::Chunk;
+use super::excerpt::RESPONSE_BYTES;
+use crate::protocol::Segment;
 
 /// What one partition contributes to a response: records, or else an error.
 #[derive(Debug, Default)]
 pub(crate) struct Delivery {
     pub(crate) error: Option<ResponseError>,
-    pub(crate) batches: Vec<LogSlice>,
+    pub(crate) batches: Vec<Segment>,
     pub(crate) records: Vec<AcquiredRecords>,
 }
 
@@ -33,6 +34,7 @@ pub(crate) struct Demand {
 
 struct State {
     budget: Budget,
+    excerpt_room: usize,
     deliveries: BTreeMap<PartitionId, Delivery>,
     /// The claims whose partitions have yet to add what they have at hand.
     untried: usize,
@@ -42,7 +44,13 @@ struct State {
 
 impl Demand {
     pub(crate) fn new(holder: Holder, budget: Budget) -> Arc<Self> {
-        let state = State { budget, deliveries: BTreeMap::new(), untried: 0, is_due: false };
+        let state = State {
+            budget,
+            excerpt_room: RESPONSE_BYTES,
+            deliveries: BTreeMap::new(),
+            untried: 0,
+            is_due: false,
+        };
         Arc::new(Self { holder, state: Mutex::new(state), changed: Notify::new() })
     }
 
@@ -111,7 +119,12 @@ impl Claim {
     }
 
     /// Acquires records of `chunk`. Returns false if the response takes none.
-    pub(super) fn fill(&mut self, now: Tick, machine: &mut SharePartition, chunk: &Chunk) -> bool {
+    pub(super) fn fill(
+        &mut self,
+        now: Tick,
+        machine: &mut SharePartition,
+        chunk: &mut Chunk,
+    ) -> bool {
         let state = &mut *self.demand.state.lock();
         let (holder, budget) = (self.demand.holder, &mut state.budget);
         let acquired = machine.acquire(now, holder, self.from, &chunk.batches, budget);
@@ -120,8 +133,8 @@ impl Claim {
         }
         self.from = acquired.end;
         let delivery = state.deliveries.entry(self.partition).or_default();
+        chunk.send(&acquired, &mut state.excerpt_room, &mut delivery.batches);
         delivery.records.extend(acquired.records);
-        delivery.batches.extend(acquired.bytes.into_iter().map(|bytes| chunk.part(bytes)));
         true
     }
 

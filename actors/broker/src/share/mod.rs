@@ -7,6 +7,7 @@
 mod chunk;
 mod delivery;
 mod demand;
+mod excerpt;
 mod handle;
 mod handlers;
 mod letters;

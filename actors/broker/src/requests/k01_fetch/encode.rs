@@ -224,7 +224,7 @@ impl Out {
         self.bytes.put_slice(content);
     }
 
-    pub(in crate::requests) fn records(&mut self, records: &[LogSlice]) {
+    fn records(&mut self, records: &[LogSlice]) {
         self.array(records.iter().map(|slice| slice.length as usize).sum());
         for slice in records {
             let held = slice.held().map(Segment::Bytes);
@@ -243,7 +243,7 @@ impl Out {
     }
 
     /// Adds a segment of `len` bytes behind the fields written so far.
-    fn segment(&mut self, segment: Segment, len: usize) {
+    pub(in crate::requests) fn segment(&mut self, segment: Segment, len: usize) {
         let before = self.bytes.split().freeze();
         self.length += before.len() + len;
         if !before.is_empty() {

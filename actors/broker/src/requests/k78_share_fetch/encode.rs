@@ -11,6 +11,7 @@ use ottla_wire::messages::share_fetch_response::{LeaderIdAndEpoch, NodeEndpoint}
 use super::super::Request;
 use super::super::k01_fetch::Out;
 use super::super::share_session::Redirects;
+use crate::protocol::Segment;
 use crate::share::Delivery;
 
 /// A version of Fetch with the same encoding of strings, arrays and tags.
@@ -24,7 +25,7 @@ pub(super) fn respond(
     deliveries: &BTreeMap<PartitionId, Delivery>,
     refusals: &BTreeMap<PartitionId, ResponseError>,
 ) {
-    let bytes = deliveries.values().flat_map(|it| &it.batches).map(|it| it.length as usize).sum();
+    let bytes = deliveries.values().flat_map(|it| &it.batches).map(Segment::len).sum();
     request.charge_fetched(bytes);
     let (mut out, mut redirects) = (Out::new(FLEXIBLE), Redirects::default());
     out.bytes.reserve(64 + 64 * deliveries.len());
@@ -69,7 +70,8 @@ fn put_delivery(out: &mut Out, leader: &LeaderIdAndEpoch, delivery: &Delivery) {
     out.bytes.put_i32(leader.leader_id);
     out.bytes.put_i32(leader.leader_epoch);
     out.no_tags();
-    out.records(&delivery.batches);
+    out.array(delivery.batches.iter().map(Segment::len).sum());
+    delivery.batches.iter().for_each(|it| out.segment(it.clone(), it.len()));
     out.array(delivery.records.len());
     for range in &delivery.records {
         out.bytes.put_i64(range.first_offset);
