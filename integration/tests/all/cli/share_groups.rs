@@ -48,7 +48,8 @@ const CALLS: &str = r"
 =*- consumer-groups --describe --group w
 =*- share-groups --describe --group simple
 =* share-groups --delete --group simple
-= share-groups --reset-offsets --group w --all-topics --to-latest --execute
+# Topic ids are random, and decide the order of these rows in the output of the original.
+~ share-groups --reset-offsets --group w --all-topics --to-latest --execute
 = share-groups --delete-offsets --group w --topic wide --topic t
 = share-groups --describe --group w
 =* share-groups --delete-offsets --group nobody --topic t
