@@ -12,7 +12,9 @@ use ottla_integration::{OttlaCluster, OttlaOptions, binary};
 use super::SECURED;
 
 fn run(script: &mut Command) {
-    let output = script.output().unwrap();
+    // Chromium writes to this directory, and `ottla` must not find the user's contexts in it.
+    let config = tempfile::tempdir().unwrap();
+    let output = script.env("XDG_CONFIG_HOME", config.path()).output().unwrap();
     let [said, errors] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
     assert!(output.status.success(), "{said}\n{errors}");
 }
@@ -54,5 +56,5 @@ fn a_cluster_shows_empty_pages_reassignments_read_only_mode_and_an_outage() {
     let mut cluster = OttlaCluster::start_each(&[options.clone(), options, read_only]);
     script.args([1, 3].map(|id| cluster.node(id).http().url()));
     script.arg(cluster.node(3).id().to_string()).arg(binary::ottla());
-    run(script.arg(cluster.node(1).bootstrap()).env("XDG_CONFIG_HOME", "/nonexistent"));
+    run(script.arg(cluster.node(1).bootstrap()));
 }
