@@ -274,6 +274,10 @@ fn the_dashboard_and_the_manual_name_existing_metrics() {
         engine.group("g").commit("t", &offsets).await.expect("committed");
         let address = engine.listeners()[0].bound.to_string();
         let admin = Admin::start(ClientConfig::new(&address)).expect("started");
+        let jobs =
+            engine.client().topic::<String, String>("jobs").create(1).await.expect("created");
+        let worker = jobs.consume("workers").queue().for_each(async |_, _| Ok(()));
+        let _worker = worker.await.expect("started");
         let unknown = vec![messages::GroupId("unknown".into())];
         let request = messages::DeleteGroupsRequest::default().with_groups_names(unknown);
         admin.ask(Route::Any, request).await.expect("answered");
@@ -281,7 +285,9 @@ fn the_dashboard_and_the_manual_name_existing_metrics() {
         drop(stream);
         let text = loop {
             let (_, text) = get(&engine, "/metrics").await;
-            if text.contains("ottla_connections_closed_total{reason=\"peer\"}") {
+            if text.contains("ottla_connections_closed_total{reason=\"peer\"}")
+                && text.contains("ottla_queue_depth{")
+            {
                 break text;
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
