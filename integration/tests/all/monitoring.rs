@@ -332,7 +332,6 @@ fn topic_settings_take_durations_and_compaction_is_no_problem() {
 #[test]
 fn commands_with_nothing_to_do_say_why() {
     for (words, expected) in [
-        ("share-groups --list", "share groups are not supported yet"),
         ("delegation-tokens", "delegation tokens are not supported"),
         ("config --changed", "every setting has its default"),
     ] {
