@@ -12,12 +12,10 @@ const USAGE_ERROR: u8 = 2;
 
 /// Kafka's tools that Ottla lacks, each with the reason. Suggesting a command with a similar name
 /// would mislead.
-const ABSENT: [(&str, &str); 5] = [
+const ABSENT: [(&str, &str); 3] = [
     ("client-metrics", "use `ottla configs --entity-type client-metrics`"),
     ("delegation-tokens", "delegation tokens are not supported yet"),
     ("mirror-maker", "run Kafka's MirrorMaker 2 against the cluster"),
-    ("share-groups", "share groups are not supported yet"),
-    ("streams-groups", "streams groups are not supported yet"),
 ];
 
 /// Prints the error and a pointer to the help. With no arguments at all, prints the help itself.
