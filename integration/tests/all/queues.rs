@@ -96,7 +96,10 @@ impl Member {
 
 #[test]
 fn records_that_replace_a_lost_tail_are_delivered() {
-    let mut broker = start(OttlaOptions::default().set("ottla.metrics.listener", "127.0.0.1:0"));
+    // With a checkpoint of the high watermark, the broker would skip the lost offsets.
+    let options =
+        OttlaOptions::default().set("replica.high.watermark.checkpoint.interval.ms", 3_600_000);
+    let mut broker = start(options.set("ottla.metrics.listener", "127.0.0.1:0"));
     let segment = broker.data_dir().join("t-0/00000000000000000000.log");
     produce(&broker, 3);
     let kept = std::fs::metadata(&segment).unwrap().len();
