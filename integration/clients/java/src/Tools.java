@@ -77,8 +77,12 @@ public final class Tools {
             System.setOut(new PrintStream(out, true, StandardCharsets.UTF_8));
             System.setErr(new PrintStream(err, true, StandardCharsets.UTF_8));
             List<Runnable> hooks = new ArrayList<>();
-            Exit.setShutdownHookAdder((name, hook) -> hooks.add(hook));
+            Exit.setShutdownHookAdder((name, hook) -> {
+                // The console producer flushes in its hook. Other tools have cleaned up when they end.
+                if (name.equals("producer-shutdown-hook")) hooks.add(hook);
+            });
             int code = run(command.get("class").asText(), words.toArray(new String[0]));
+            hooks.forEach(Runnable::run);
             System.setOut(answers);
             System.setErr(errors);
             ObjectNode event = json.createObjectNode().put("event", "done").put("exit", code);
