@@ -163,5 +163,7 @@ fn a_node_that_lost_its_metadata_imports_no_deleted_topic() {
     wait_for_line("nothing is imported", || cluster.node(3).log());
     assert!(!run(&cluster.node(3).bootstrap(), "topics --list").contains("deleted"));
     assert_eq!(cluster.partitions("replaced").len(), 1);
-    assert!(!data.join("deleted-1").exists() && !data.join("replaced-1").exists());
+    wait_for("the old logs to be moved away", Duration::from_secs(60), || {
+        (!data.join("deleted-1").exists() && !data.join("replaced-1").exists()).then_some(())
+    });
 }

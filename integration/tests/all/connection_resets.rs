@@ -24,8 +24,9 @@ fn a_node_that_waits_for_its_quorum_resets_connections() {
         .spawn(dir.path());
     let mut client =
         wait_for("the port", Duration::from_secs(60), || RawClient::connect(ports[0]).ok());
-    client.send(0, &ApiVersionsRequest::default()).unwrap();
-    assert_eq!(end_of(client), Err(ErrorKind::ConnectionReset));
+    // The socket reports the reset once: to the write, if it has arrived by then.
+    let sent = client.send(0, &ApiVersionsRequest::default()).map_err(|error| error.kind());
+    assert_eq!(sent.and_then(|_| end_of(client)), Err(ErrorKind::ConnectionReset));
 }
 
 #[test]

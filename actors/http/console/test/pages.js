@@ -277,7 +277,7 @@ async function deletion() {
   await submit({ "Type the name to confirm": "orders.dlq" });
   await see("payments");
   await check("topics");
-  assert.equal(await main.getByText("orders.dlq").count(), 0);
+  await main.getByText("orders.dlq").first().waitFor({ state: "detached" });
 }
 
 async function usersAndAcls() {

@@ -54,7 +54,10 @@ fn no_id_is_given_twice_or_lost() {
             for (count, (id, size)) in results.iter().enumerate() {
                 assert_eq!(*ids.entry(id).or_insert(size), size, "id {id} was given twice");
                 match count {
-                    0 => leader = cluster.partitions("_schemas")[0].0,
+                    0 => {
+                        leader =
+                            wait_for("the topic", LIMIT, || cluster.partitions("_schemas").pop()).0
+                    }
                     30 => cluster.node(leader).kill(),
                     _ => {}
                 }

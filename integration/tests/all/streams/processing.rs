@@ -30,8 +30,9 @@ async fn a_failed_task_actor_is_rebuilt() {
     let (_broker, client, input) = broker().await;
     let (running, counts) = counting(Topology::new("rebuilt"), &client).await;
     for (count, moment) in (1..).zip([Moment::Before, Moment::After, Moment::Before]) {
-        input.send("a", "").await.unwrap();
+        // Before the record, or the task may be done with it and the fault hit a later step.
         fault::panic_next("stream task rebuilt 0_0", moment);
+        input.send("a", "").await.unwrap();
         catch_up(&running).await;
         assert_eq!(running.table(&counts).get("a").await.unwrap(), Some(count));
     }
