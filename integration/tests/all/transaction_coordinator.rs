@@ -408,15 +408,10 @@ fn a_transaction_that_lost_its_marker_keeps_its_outcome_when_the_producer_contin
         let mut broker = broker_with_topic(options());
         let mut producer = Producer::init(broker.port(), "tx");
         assert_eq!(producer.write(12, broker.port(), "t"), 0);
-        let segment = broker.data_dir().join("t-0").join(SEGMENT);
-        let without_marker = std::fs::read(&segment).expect("a segment");
         let end = producer.commit_request().with_committed(commit);
         producer.epoch = producer.coordinator().call(5, &end).expect("a response").producer_epoch;
         producer.wait_for_state(if commit { "CompleteCommit" } else { "CompleteAbort" });
-        broker.kill();
-        std::fs::write(broker.data_dir().join(".boot"), "earlier").expect("written");
-        std::fs::write(&segment, without_marker).expect("written");
-        broker.start_again();
+        lose_power(&mut broker, |data| cut_last_batch(data, "t"));
 
         producer.bootstrap = broker.port();
         let retired = producer.id;
@@ -424,5 +419,78 @@ fn a_transaction_that_lost_its_marker_keeps_its_outcome_when_the_producer_contin
         assert_ne!(producer.id, retired);
         producer.wait_for_state("CompleteCommit");
         assert_eq!(markers(&broker.data_dir(), "t"), [commit, true]);
+    }
+}
+
+/// Runs `lose` on the files of a killed broker, and starts it as after a power loss.
+fn lose_power(broker: &mut OttlaProcess, lose: impl FnOnce(&Path)) {
+    broker.kill();
+    std::fs::write(broker.data_dir().join(".boot"), "earlier").expect("written");
+    lose(&broker.data_dir());
+    broker.start_again();
+}
+
+/// Removes the last batch of partition 0 of `topic`.
+fn cut_last_batch(data: &Path, topic: &str) {
+    let path = data.join(format!("{topic}-0/{SEGMENT}"));
+    let bytes = std::fs::read(&path).expect("a segment");
+    let last = BatchIter::new(&bytes).flatten().last().expect("a batch").bytes.len();
+    std::fs::write(&path, &bytes[..bytes.len() - last]).expect("written");
+}
+
+#[test]
+fn a_transaction_of_version_1_that_lost_its_marker_keeps_its_outcome() {
+    let mut broker = broker_with_topic(options().set("transaction.state.log.num.partitions", 1));
+    let port = broker.port();
+    let outcomes = [("committed", true), ("aborted", false)];
+    for (name, commit) in outcomes {
+        create_on(1, name, &broker.bootstrap());
+        let mut producer = Producer::init(port, name);
+        assert_eq!((producer.add(3, &[name]), producer.write(9, port, name)), (vec![0], 0));
+        let end = producer.commit_request().with_committed(commit);
+        assert_eq!(producer.coordinator().call(3, &end).expect("a response").error_code, 0);
+        // A later transaction elsewhere says nothing about this one.
+        assert_eq!((producer.add(3, &["t"]), producer.commit(3)), (vec![0], 0));
+        producer.wait_for_state("CompleteCommit");
+    }
+    // The coordinator loses the start of a transaction that follows a commit in its partition.
+    create_on(1, "undecided", &broker.bootstrap());
+    let mut producer = Producer::init(port, "undecided");
+    assert_eq!((producer.add(3, &["undecided"]), producer.commit(3)), (vec![0], 0));
+    producer.wait_for_state("CompleteCommit");
+    assert_eq!(
+        (producer.add(3, &["undecided"]), producer.write(9, port, "undecided")),
+        (vec![0], 0)
+    );
+    lose_power(&mut broker, |data| {
+        ["committed", "aborted", STATE].iter().for_each(|topic| cut_last_batch(data, topic));
+    });
+
+    for (name, commit) in outcomes {
+        wait_for_stable_offset(broker.port(), name, 2);
+        assert_eq!(markers(&broker.data_dir(), name), [commit]);
+    }
+    wait_for_stable_offset(broker.port(), "undecided", 3);
+    assert_eq!(markers(&broker.data_dir(), "undecided"), [true, false]);
+}
+
+#[test]
+fn a_lost_marker_of_version_1_is_restored_from_any_coordinator() {
+    let mut cluster = OttlaCluster::start(3, &stall_tolerant(options()));
+    let (port, bootstrap) = (cluster.node(1).port(), cluster.node(1).bootstrap());
+    // These ids belong to different partitions, so local and remote coordinators are asked.
+    let names = ["a", "b", "c"];
+    for name in names {
+        create_on(1, name, &bootstrap);
+        cluster.wait_for_isr(name, 1);
+        let mut producer = Producer::init(port, name);
+        assert_eq!((producer.add(3, &[name]), producer.write(9, port, name)), (vec![0], 0));
+        assert_eq!(producer.commit(3), 0);
+        producer.wait_for_state("CompleteCommit");
+    }
+    lose_power(cluster.node(1), |data| names.iter().for_each(|it| cut_last_batch(data, it)));
+    for name in names {
+        wait_for_stable_offset(cluster.node(1).port(), name, 2);
+        assert_eq!(markers(&cluster.node(1).data_dir(), name), [true]);
     }
 }

@@ -11,25 +11,21 @@ use kafka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use ottla_metadata::MetadataImage;
 use ottla_metadata::acl::{Operation, Resource};
-use ottla_metadata::{CONSUMER_OFFSETS, MetadataImage};
 use ottla_runtime::ReplyPort;
+use ottla_wire::base::fields::Writer;
 use ottla_wire::base::{ProducerEpoch, ProducerId};
 use ottla_wire::record::Marker;
 
 use super::{Request, targets};
 use crate::interbroker;
 use crate::node::Node;
-use crate::partition::messages::{Append, AppendReply};
-use crate::transaction::TRANSACTION_VERSION_TAG;
+use crate::transaction::{BOUND_TAG, TRANSACTION_VERSION_TAG, Written, write_local};
 
-/// How long a marker may wait for the ISR: Kafka's default `request.timeout.ms`.
-const TIMEOUT_MS: u32 = 30_000;
 /// The maximum markers that one request has in flight. They may all go to one partition, so this
 /// is a fraction of its mailbox.
 const WINDOW: usize = 1_024;
-
-type Written = Result<(), ResponseError>;
 
 /// Responds once every marker is committed or has failed.
 pub(crate) fn handle(mut request: Request) {
@@ -59,8 +55,8 @@ async fn serve(request: Request, body: WriteTxnMarkersRequest) {
         false if is_broker => request.check(Operation::ClusterAction, Resource::CLUSTER),
         false => request.authorize(Resource::CLUSTER),
     };
-    if allowed.is_err() {
-        return request.respond(&response(&body, vec![allowed; entries.len()]));
+    if let Err(denied) = allowed {
+        return request.respond(&response(&body, vec![Err(denied); entries.len()]));
     }
     if !is_broker && body.markers.iter().any(|marker| marker.transaction_result) {
         request.warn_once(format_args!(
@@ -99,15 +95,20 @@ fn write(node: &Node, image: &MetadataImage, entry: Entry<'_>, reply: ReplyPort<
     }
     let version = entry.marker.unknown_tagged_fields.get(&TRANSACTION_VERSION_TAG);
     let bumps_epoch = version.and_then(|bytes| bytes.first()).is_some_and(|it| *it >= 2);
-    let target = targets::by_name(image, entry.topic, entry.partition);
-    if entry.topic == CONSUMER_OFFSETS && target.is_ok() {
-        // The group coordinator holds the transaction's offsets back until it has seen the marker.
-        return node.groups.write_marker(entry.partition, marker, bumps_epoch, |it| reply.send(it));
+    match targets::by_name(image, entry.topic, entry.partition) {
+        Ok(target) => {
+            let done = |written| reply.send(written);
+            write_local(
+                &node.partitions,
+                &node.groups,
+                &target.partition,
+                marker,
+                bumps_epoch,
+                done,
+            );
+        }
+        Err(error) => reply.send(Err(error.code())),
     }
-    let reply = ReplyPort::new(|appended: AppendReply| {
-        reply.send(appended.map(drop).map_err(|rejected| rejected.code));
-    });
-    targets::deliver(node, &target, Append::marker(marker, bumps_epoch, TIMEOUT_MS, reply));
 }
 
 /// Logs that a client has ended transactions behind their coordinator's back.
@@ -130,9 +131,15 @@ fn response(body: &WriteTxnMarkersRequest, results: Vec<Written>) -> WriteTxnMar
         let topics = marker.topics.iter().map(|topic| {
             let partitions = topic.partition_indexes.iter().zip(&mut results);
             let partitions = partitions.map(|(index, result)| {
-                WritableTxnMarkerPartitionResult::default()
+                let mut entry = WritableTxnMarkerPartitionResult::default()
                     .with_partition_index(*index)
-                    .with_error_code(result.err().map_or(0, |error| error.code()))
+                    .with_error_code(result.err().map_or(0, |error| error.code()));
+                if let Ok(Some(bound)) = result {
+                    let mut field = Writer::default();
+                    bound.write(&mut field);
+                    entry.unknown_tagged_fields.insert(BOUND_TAG, field.into());
+                }
+                entry
             });
             WritableTxnMarkerTopicResult::default()
                 .with_name(topic.name.clone())

@@ -13,32 +13,43 @@ use ottla_wire::base::HashSet;
 
 use super::Request;
 use crate::node::Node;
-use crate::transaction::{OUTCOMES_TAG, error_of, wire_topic};
+use crate::transaction::{
+    COMMITTED_TAG, OUTCOMES_TAG, encode_range, error_of, requested_range, wire_topic,
+};
 
 /// Responds once the coordinator of every id has replied.
 pub(crate) fn handle(mut request: Request) {
     let Ok(body) = request.decode::<DescribeTransactionsRequest>() else { return };
+    actix_rt::spawn(serve(request, body));
+}
+
+async fn serve(request: Request, body: DescribeTransactionsRequest) {
+    let range = requested_range(&body);
     // Drop repeated ids: each repetition would list all partitions of the transaction again.
     let (mut ids, mut seen) = (body.transactional_ids, HashSet::default());
     ids.retain(|id| seen.insert(id.clone()));
-    actix_rt::spawn(serve(request, ids, body.unknown_tagged_fields.contains_key(&OUTCOMES_TAG)));
-}
-
-async fn serve(request: Request, mut ids: Vec<TransactionalId>, with_outcomes: bool) {
     let mut denied = Vec::new();
+    let topic = range.as_ref().map(|(_, partition)| Resource::topic(&partition.topic));
     ids.retain(|id| {
-        let Err(error) = request.authorize(Resource::transactional_id(id)) else { return true };
+        let mut resources = [Resource::transactional_id(id)].into_iter().chain(topic);
+        let Err(error) = resources.try_for_each(|it| request.authorize(it)) else { return true };
         denied.push(describe(Response::Failed(error)).with_transactional_id(id.clone()));
         false
     });
     let send = |node: &Node, id: &TransactionalId, reply: ReplyPort<Option<Response>>| {
-        let call = transaction::Request::Describe(id.as_str().into()).into();
-        node.transactions.call(call, |response| reply.send(Some(response)));
+        let transactional_id = id.as_str().into();
+        let call = match range.clone() {
+            Some((producer, partition)) => {
+                transaction::Request::Committed { transactional_id, producer, partition }
+            }
+            None => transaction::Request::Describe(transactional_id),
+        };
+        node.transactions.call(call.into(), |response| reply.send(Some(response)));
     };
     let Some((request, replies)) = request.fan_out(&ids, reply_memory, send).await else { return };
     let states = ids.into_iter().zip(replies).map(|(id, reply)| {
         let mut state = describe(reply.unwrap_or(Response::Failed(ResponseError::NotCoordinator)));
-        state.unknown_tagged_fields.retain(|_, _| with_outcomes);
+        state.unknown_tagged_fields.retain(|tag, _| body.unknown_tagged_fields.contains_key(tag));
         state.topics.retain(|it| request.is_authorized(Resource::topic(&it.topic)));
         state.with_transactional_id(id)
     });
@@ -54,8 +65,14 @@ fn reply_memory(reply: &Option<Response>) -> usize {
 }
 
 fn describe(reply: Response) -> TransactionState {
-    let Response::Described(transaction) = reply else {
-        return TransactionState::default().with_error_code(error_of(&reply).code());
+    let transaction = match reply {
+        Response::Described(transaction) => transaction,
+        Response::Committed(range) => {
+            let field = range.map(|range| (COMMITTED_TAG, encode_range(range)));
+            return TransactionState::default()
+                .with_unknown_tagged_fields(field.into_iter().collect());
+        }
+        other => return TransactionState::default().with_error_code(error_of(&other).code()),
     };
     let topics = by_topic(&transaction.partitions).map(|(name, run)| {
         TopicData::default()

@@ -294,6 +294,7 @@ impl StorageActor {
                 producer_id,
                 producer_epoch: state.epoch(),
                 last_sequence: state.last_sequence(),
+                last_offset: state.last_batch().map_or(Offset::NONE, |batch| batch.last_offset),
                 last_timestamp: state.last_timestamp,
                 coordinator_epoch: state.coordinator_epoch,
                 current_txn_start: state.current_txn_first_offset.unwrap_or(Offset::NONE),

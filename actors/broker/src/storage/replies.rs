@@ -133,6 +133,8 @@ pub(crate) struct ProducerInfo {
     pub producer_epoch: ProducerEpoch,
     /// The sequence number of the producer's last record; -1 if none.
     pub last_sequence: i32,
+    /// The offset of that record; -1 if none.
+    pub last_offset: Offset,
     /// The timestamp of the producer's last write.
     pub last_timestamp: i64,
     /// The coordinator epoch in the last transaction marker; -1 if none.

@@ -13,10 +13,10 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use ottla_coordinator::transaction::{
-    MarkerOutcome, Markers, MarkersDone, TransactionVersion, TransactionalId,
+    MarkerBound, MarkerOutcome, Markers, MarkersDone, TransactionVersion, TransactionalId,
 };
 use ottla_runtime::monotonic_ms;
-use ottla_wire::base::HashMap;
+use ottla_wire::base::{HashMap, TopicPartition};
 use ottla_wire::record::Marker;
 use parking_lot::Mutex;
 
@@ -45,7 +45,8 @@ impl Backlog {
         self.markers.fetch_add(count, Ordering::Relaxed);
         self.since.lock().insert(number, monotonic_ms());
         let (backlog, unwritten, repeat) = (Arc::clone(self), count.into(), OnceLock::new());
-        let order = Arc::new(Order { markers, from, number, unwritten, repeat, backlog });
+        let bounds = Mutex::default();
+        let order = Arc::new(Order { markers, from, number, unwritten, bounds, repeat, backlog });
         if !order.bumps_epoch() {
             let id = Arc::clone(&order.markers.transactional_id);
             let earlier = self.latest.lock().insert(id, Arc::downgrade(&order));
@@ -75,6 +76,7 @@ pub(super) struct Order {
     from: Instance<TransactionService>,
     number: u64,
     unwritten: AtomicU64,
+    bounds: Mutex<Vec<(TopicPartition, MarkerBound)>>,
     /// The order for the same markers after a reload, which must not end before this one.
     repeat: OnceLock<Arc<Self>>,
     backlog: Arc<Backlog>,
@@ -102,7 +104,10 @@ impl Order {
     }
 
     /// Notes that one partition needs no further attempt.
-    pub(super) fn count_written(&self) {
+    pub(super) fn count_written(&self, partition: TopicPartition, bound: Option<MarkerBound>) {
+        if let Some(bound) = bound {
+            self.bounds.lock().push((partition, bound));
+        }
         self.unwritten.fetch_sub(1, Ordering::Relaxed);
         self.backlog.markers.fetch_sub(1, Ordering::Relaxed);
     }
@@ -121,7 +126,10 @@ impl Drop for Order {
         }
         self.from.notify(MarkersDone {
             transactional_id: Arc::clone(&self.markers.transactional_id),
-            outcome: if unwritten == 0 { MarkerOutcome::Written } else { MarkerOutcome::Dropped },
+            outcome: match unwritten {
+                0 => MarkerOutcome::Written(std::mem::take(self.bounds.get_mut())),
+                _ => MarkerOutcome::Dropped,
+            },
         });
     }
 }

@@ -12,11 +12,12 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ottla_coordinator::transaction::{
-    InitProducer, ListFilter, Listing, Outcomes, Producer, Request, Response, TransactionState,
-    TransactionalId,
+    CommitRange, InitProducer, ListFilter, Listing, MarkerBound, Outcomes, Producer, Request,
+    Response, TransactionState, TransactionalId,
 };
 use ottla_metadata::TRANSACTION_STATE;
-use ottla_wire::base::{BrokerId, ProducerId, TopicPartition};
+use ottla_wire::base::fields::{FieldError, Reader, Writer};
+use ottla_wire::base::{BrokerId, Offset, ProducerId, TopicPartition};
 
 use super::{TransactionsHandle, wire_id};
 use crate::coordinator::coordinator_of;
@@ -29,6 +30,10 @@ const COORDINATORS_TAG: i32 = 1_000;
 /// holds them in the response.
 pub(crate) const OUTCOMES_TAG: i32 = 1_000;
 
+/// The tagged field of DescribeTransactions that asks for the [`CommitRange`] of a producer in a
+/// partition instead, and that holds it in the response if there is one.
+pub(crate) const COMMITTED_TAG: i32 = 1_001;
+
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The partitions of the transaction topic that a request must cover, if it names any.
@@ -38,6 +43,27 @@ pub(crate) fn requested_coordinators(request: &ListTransactionsRequest) -> Optio
     indexes.sort_unstable();
     indexes.dedup();
     Some(indexes)
+}
+
+/// The producer and the partition whose commit range a request asks for, if it does.
+pub(crate) fn requested_range(
+    request: &DescribeTransactionsRequest,
+) -> Option<(Producer, TopicPartition)> {
+    let mut field = Reader::<FieldError>::new(request.unknown_tagged_fields.get(&COMMITTED_TAG)?);
+    let producer = Producer::new(field.i64().ok()?, field.i16().ok()?);
+    Some((producer, TopicPartition::new(field.text().ok()??, field.i32().ok()?)))
+}
+
+pub(crate) fn encode_range(range: CommitRange) -> Bytes {
+    let mut field = Writer::default();
+    field.i64(range.start.0);
+    range.end.write(&mut field);
+    field.into()
+}
+
+fn decode_range(field: &[u8]) -> Result<CommitRange, FieldError> {
+    let mut field = Reader::<FieldError>::new(field);
+    Ok(CommitRange { start: Offset(field.i64()?), end: MarkerBound::read(&mut field)? })
 }
 
 /// What the coordinator of an id says about it.
@@ -126,6 +152,34 @@ impl TransactionsHandle {
             state: TransactionState::from_name(&it.transaction_state)?,
             has_partition,
         })
+    }
+
+    /// Returns where `producer` is known to have committed in `partition`, if anywhere.
+    pub(super) async fn committed_anywhere(
+        &self,
+        id: &TransactionalId,
+        producer: Producer,
+        partition: &TopicPartition,
+    ) -> Option<Option<CommitRange>> {
+        let host = &self.0.host;
+        let broker = coordinator_of(&host.image.load(), TRANSACTION_STATE, id)?;
+        if broker == host.broker_id {
+            let (transactional_id, partition) = (Arc::clone(id), partition.clone());
+            let request = Request::Committed { transactional_id, producer, partition };
+            let Response::Committed(range) = self.ask(request.into()).await else { return None };
+            return Some(range);
+        }
+        let mut field = Writer::default();
+        field.i64(producer.id.0);
+        field.i16(producer.epoch.0);
+        field.string(&partition.topic);
+        field.i32(partition.partition);
+        let request = DescribeTransactionsRequest::default()
+            .with_transactional_ids(vec![wire_id(id)])
+            .with_unknown_tagged_field(COMMITTED_TAG, field.into());
+        let mut response = host.brokers.call(broker, 0..=0, request, REQUEST_TIMEOUT).await.ok()?;
+        let it = response.transaction_states.pop().filter(|it| it.error_code == 0)?;
+        it.unknown_tagged_fields.get(&COMMITTED_TAG).map(|it| decode_range(it)).transpose().ok()
     }
 
     /// Bumps the epoch of a producer as if it had asked for that, so that it can recover.

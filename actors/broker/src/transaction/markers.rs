@@ -15,21 +15,32 @@ use kafka_protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic,
 };
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use ottla_coordinator::transaction::MarkerBound;
+use ottla_log::partition::PartitionError;
 use ottla_metadata::{CONSUMER_OFFSETS, MetadataImage};
 use ottla_runtime::{
     Child, DeadlineDriver, ExitNotice, LastResort, ReplyPort, Route, monotonic_ms, tell,
 };
+use ottla_wire::base::fields::{FieldError, Reader};
 use ottla_wire::base::{BrokerId, HashMap, TimerWheel, TopicPartition};
 use ottla_wire::record::Marker;
 
 use super::backlog::Order;
 use super::{TransactionHost, wire_topic};
+use crate::group::GroupsHandle;
+use crate::partition::Partitions;
 use crate::partition::messages::{Append, AppendReply};
 
 /// The tagged field of a marker in a request that says that it has a bumped epoch. Version 2 of the
 /// request has a field for this (KIP-1228), but `kafka-protocol` lacks that version. The number
 /// is low because the request decoder takes one above 4,096 for an excessive array count.
 pub(crate) const TRANSACTION_VERSION_TAG: i32 = ottla_wire::codec::legacy::ADDED_FIELD_TAG;
+
+/// The tagged field of a partition in a response that holds its [`MarkerBound`].
+pub(crate) const BOUND_TAG: i32 = 1_000;
+
+/// The result of a marker. Only one that does not bump the epoch has a bound.
+pub(crate) type Written = Result<Option<MarkerBound>, ResponseError>;
 
 /// The most requests in flight to one broker. Markers that arrive meanwhile share the next one.
 const REQUESTS_PER_BROKER: usize = 4;
@@ -77,17 +88,30 @@ pub(super) fn start(host: &Arc<TransactionHost>, addr: &SenderAddr) {
 
 /// Writes a marker to a partition of this broker, and calls `done` when it is committed.
 pub(crate) fn write_local(
-    host: &TransactionHost,
+    partitions: &Arc<Partitions>,
+    groups: &GroupsHandle,
     partition: &TopicPartition,
     marker: Marker,
     bumps_epoch: bool,
-    done: impl FnOnce(Result<(), ResponseError>) + Send + 'static,
+    done: impl FnOnce(Written) + Send + 'static,
 ) {
+    let bounded = (!bumps_epoch).then(|| (Arc::clone(partitions), partition.clone()));
+    let done = move |result: Result<(), ResponseError>| {
+        done(result.map(|()| {
+            // A partition publishes its tail before it acknowledges a write.
+            let (partitions, partition) = bounded?;
+            let view = partitions.with_tail(&partition, |tail| tail.view())??;
+            let (leader_epoch, offset) = (view.epoch, view.bounds.high_watermark);
+            view.is_leader.then_some(MarkerBound { leader_epoch, offset })
+        }));
+    };
     if *partition.topic == *CONSUMER_OFFSETS {
-        return host.groups.write_marker(partition.partition, marker, bumps_epoch, done);
+        // The group coordinator holds the transaction's offsets back until it has seen the marker.
+        return groups.write_marker(partition.partition, marker, bumps_epoch, done);
     }
     let reply = ReplyPort::new(|reply: AppendReply| done(reply.map(drop).map_err(|it| it.code)));
-    host.partitions.send(partition, Append::marker(marker, bumps_epoch, ATTEMPT_TIMEOUT_MS, reply));
+    let append = Append::marker(marker, bumps_epoch, ATTEMPT_TIMEOUT_MS, reply);
+    partitions.send_or(partition, append, PartitionError::LEADER_UNKNOWN);
 }
 
 /// Sent by a transaction coordinator to the marker sender, with `tell`, once a decision is
@@ -119,11 +143,11 @@ struct Delivery {
 
 impl Delivery {
     /// Takes the result of an attempt, and returns the delivery if it needs another.
-    fn settle(self, result: Result<(), ResponseError>) -> Option<Self> {
+    fn settle(self, result: Written) -> Option<Self> {
         match result {
             // With a newer epoch in the partition, this marker must have been written before.
-            Ok(()) | Err(ResponseError::InvalidProducerEpoch) => {
-                self.order.count_written();
+            Ok(_) | Err(ResponseError::InvalidProducerEpoch) => {
+                self.order.count_written(self.partition, result.ok().flatten());
                 None
             }
             Err(error) => Some(Self { error: Some(error), ..self }),
@@ -200,7 +224,7 @@ impl MarkerSender {
         delivery.missing_since_ms = (partition.is_none() && self.host.has_lease())
             .then(|| delivery.missing_since_ms.unwrap_or(now));
         if delivery.missing_since_ms.is_some_and(|since| now - since >= DELETED_AFTER_MS) {
-            return delivery.order.count_written();
+            return delivery.order.count_written(delivery.partition, None);
         }
         match partition.filter(|it| it.has_leader()).map(|it| it.leader) {
             Some(leader) if leader == self.host.broker_id => self.send_local(delivery),
@@ -215,7 +239,8 @@ impl MarkerSender {
     fn send_local(&self, delivery: Delivery) {
         let (addr, partition) = (Arc::clone(&self.addr), delivery.partition.clone());
         let (marker, bumps_epoch) = (delivery.order.marker(), delivery.order.bumps_epoch());
-        write_local(&self.host, &partition, marker, bumps_epoch, move |result| {
+        let TransactionHost { partitions, groups, .. } = &*self.host;
+        write_local(partitions, groups, &partition, marker, bumps_epoch, move |result| {
             if let Some(failed) = delivery.settle(result) {
                 tell(&addr, MarkersAttempted { broker: None, failed: vec![failed] });
             }
@@ -301,22 +326,24 @@ fn writable(order: &Order) -> WritableTxnMarker {
 
 /// Returns the deliveries that `response` does not confirm.
 fn settle_all(batch: Vec<Delivery>, response: &WriteTxnMarkersResponse) -> Vec<Delivery> {
-    let mut codes = HashMap::default();
+    let mut results = HashMap::default();
     for marker in &response.markers {
         for topic in &marker.topics {
             for it in &topic.partitions {
-                let key = (marker.producer_id.0, topic.name.as_str(), it.partition_index);
-                codes.insert(key, it.error_code);
+                results.insert((marker.producer_id.0, topic.name.as_str(), it.partition_index), it);
             }
         }
     }
     let settle = |delivery: Delivery| {
         let TopicPartition { topic, partition } = &delivery.partition;
-        let code = codes.get(&(delivery.order.markers.producer.id.0, &**topic, *partition));
-        let error = code.map_or(Some(ResponseError::NetworkException), |code| {
-            ResponseError::try_from_code(*code)
+        let result = results.get(&(delivery.order.markers.producer.id.0, &**topic, *partition));
+        let written = result.map_or(Err(ResponseError::NetworkException), |it| {
+            let bound = it.unknown_tagged_fields.get(&BOUND_TAG);
+            let bound =
+                bound.and_then(|it| MarkerBound::read(&mut Reader::<FieldError>::new(it)).ok());
+            ResponseError::try_from_code(it.error_code).map_or(Ok(bound), Err)
         });
-        delivery.settle(error.map_or(Ok(()), Err))
+        delivery.settle(written)
     };
     batch.into_iter().filter_map(settle).collect()
 }

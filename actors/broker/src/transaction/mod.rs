@@ -30,8 +30,10 @@ pub(crate) use handle::{LEVEL_TOO_LOW, error_of};
 pub use handle::{TransactionsHandle, TransactionsView};
 use kafka_protocol::messages::{TopicName, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
-pub(crate) use lookup::{OUTCOMES_TAG, requested_coordinators};
-pub(crate) use markers::TRANSACTION_VERSION_TAG;
+pub(crate) use lookup::{
+    COMMITTED_TAG, OUTCOMES_TAG, encode_range, requested_coordinators, requested_range,
+};
+pub(crate) use markers::{BOUND_TAG, TRANSACTION_VERSION_TAG, Written, write_local};
 use ottla_config::Settings;
 use ottla_metadata::MetadataImage;
 use ottla_runtime::Supervisor;

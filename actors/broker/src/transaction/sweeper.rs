@@ -15,13 +15,13 @@ use std::time::Duration;
 use actix::{Actor, ActorFutureExt, AsyncContext, Context, WrapFuture};
 use ottla_coordinator::transaction::{ListFilter, Producer, TransactionState, TransactionalId};
 use ottla_runtime::{Child, ExitNotice, LastResort, ReplyPort, run_later};
-use ottla_wire::base::{Offset, TopicPartition};
+use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
 use ottla_wire::record::Marker;
 
 use super::markers::write_local;
 use super::{TransactionHost, TransactionsHandle};
 use crate::controller::CONTROL_CORE;
-use crate::partition::messages::DescribeProducers;
+use crate::partition::messages::{DescribeProducers, EpochEnd};
 
 /// The shortest pause between two sweeps. Only transactions that were open during all of it are
 /// checked: it is longer than the lease of a replaced coordinator, which knows nothing of newer
@@ -107,6 +107,7 @@ struct Open {
     partition: TopicPartition,
     producer: Producer,
     first_offset: Offset,
+    last_offset: Offset,
     /// The coordinator epoch of the producer's last marker in the partition, or -1.
     coordinator_epoch: i32,
 }
@@ -152,6 +153,7 @@ async fn open_transactions(host: &TransactionHost, partition: &TopicPartition) -
         partition: partition.clone(),
         producer: Producer { id: it.producer_id, epoch: it.producer_epoch },
         first_offset: it.current_txn_start,
+        last_offset: it.last_offset,
         coordinator_epoch: it.coordinator_epoch,
     });
     open.collect()
@@ -175,7 +177,6 @@ async fn end_if_hanging(
     {
         return None;
     }
-    let mut commit = known.as_ref().is_some_and(|it| it.outcomes.is_committed(*producer));
     // A producer that still has this epoch could add records to the hanging transaction, and then
     // commit without them.
     if let Some((id, known)) = id.zip(known).filter(|(_, known)| known.producer == *producer) {
@@ -184,10 +185,15 @@ async fn end_if_hanging(
             return None;
         }
         transactions.bump_anywhere(id, &known).await?;
-        // The producer's own commit may have come just before the bump.
-        commit =
-            transactions.describe_anywhere(id, partition).await?.outcomes.is_committed(*producer);
     }
+    // The producer's own commit, or its next batch, may have come just before the bump.
+    let mut open = open_transactions(&host, partition).await.into_iter();
+    let hanging =
+        open.find(|it| (it.producer, it.first_offset) == (*producer, suspect.first_offset))?;
+    let commit = match id {
+        Some(id) => was_committed(transactions, id, &hanging).await?,
+        None => false,
+    };
     let marker = Marker {
         producer_id: producer.id,
         producer_epoch: producer.epoch,
@@ -195,7 +201,9 @@ async fn end_if_hanging(
         commit,
     };
     let (reply, written) = ReplyPort::oneshot();
-    write_local(&host, partition, marker, false, |result| reply.send(result.ok()));
+    write_local(&host.partitions, &host.groups, partition, marker, false, |result| {
+        reply.send(result.ok())
+    });
     written.await?;
     tracing::warn!(
         %partition,
@@ -207,4 +215,25 @@ async fn end_if_hanging(
         if commit { "committed" } else { "aborted" }
     );
     Some(())
+}
+
+/// Whether the coordinator of `id` remembers the commit of `open`; `None` if it did not answer.
+async fn was_committed(
+    transactions: &TransactionsHandle,
+    id: &TransactionalId,
+    open: &Open,
+) -> Option<bool> {
+    let Open { partition, producer, first_offset, last_offset, .. } = open;
+    if transactions.describe_anywhere(id, partition).await?.outcomes.is_committed(*producer) {
+        return Some(true);
+    }
+    let Some(range) = transactions.committed_anywhere(id, *producer, partition).await? else {
+        return Some(false);
+    };
+    // Records of a later leader epoch were written after the marker, whatever their offsets.
+    let (reply, epoch_end) = ReplyPort::oneshot();
+    let (epoch, current_leader_epoch) = (range.end.leader_epoch, LeaderEpoch::NONE);
+    transactions.0.host.partitions.send(partition, EpochEnd { epoch, current_leader_epoch, reply });
+    let end = epoch_end.await.ok()?.map_or(Offset::ZERO, |(_, end)| end.min(range.end.offset));
+    Some(range.start <= *first_offset && *last_offset < end)
 }

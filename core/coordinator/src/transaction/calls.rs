@@ -6,7 +6,10 @@ use std::sync::Arc;
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{ProducerId, TopicPartition};
 
-use super::{Producer, Transaction, TransactionState, TransactionVersion, TransactionalId};
+use super::{
+    CommitRange, MarkerBound, Producer, Transaction, TransactionState, TransactionVersion,
+    TransactionalId,
+};
 
 /// InitProducerId with a transactional id.
 #[derive(Clone, Debug)]
@@ -64,7 +67,7 @@ pub struct ListFilter {
     pub producer_ids: Option<BTreeSet<ProducerId>>,
     /// Accepts transactions that started more than this many milliseconds ago.
     pub older_than_ms: Option<i64>,
-    /// Whether an id is also listed under the replaced producer ids whose commits it remembers.
+    /// Whether an id is also listed under the replaced producer ids whose commits may be remembered.
     pub includes_replaced: bool,
 }
 
@@ -79,6 +82,15 @@ pub enum Request {
     End(EndTransaction),
     /// Gets [`Response::Described`].
     Describe(TransactionalId),
+    /// Gets [`Response::Committed`].
+    Committed {
+        /// The transactional id.
+        transactional_id: TransactionalId,
+        /// One of its producers, which may have been replaced.
+        producer: Producer,
+        /// A partition that the producer has written to.
+        partition: TopicPartition,
+    },
     /// Gets [`Response::Listed`].
     List {
         /// Which ids to list.
@@ -96,6 +108,7 @@ impl Request {
             Self::Init(InitProducer { transactional_id: id, .. })
             | Self::Add(AddPartitions { transactional_id: id, .. })
             | Self::End(EndTransaction { transactional_id: id, .. })
+            | Self::Committed { transactional_id: id, .. }
             | Self::Describe(id) => Some(id),
             Self::List { .. } => None,
         }
@@ -135,6 +148,8 @@ pub enum Response {
     },
     /// The state of one id.
     Described(Transaction),
+    /// Where a producer of version 1 is known to have committed in a partition.
+    Committed(Option<CommitRange>),
     /// Some of the coordinator's ids.
     Listed(ListPage),
 }
@@ -185,10 +200,11 @@ pub struct MarkersDone {
 }
 
 /// How the work on the markers of a transaction ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MarkerOutcome {
-    /// The marker is committed in every partition that still exists.
-    Written,
+    /// The marker is committed in every partition that still exists. Before version 2, with the
+    /// bounds that their leaders have reported.
+    Written(Vec<(TopicPartition, MarkerBound)>),
     /// The sender has stopped, and some markers may be missing.
     Dropped,
 }

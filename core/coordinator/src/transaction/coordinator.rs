@@ -9,6 +9,7 @@ use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use ottla_wire::base::{ProducerId, Tick, TimerId, TimerWheel};
 
+use super::commit_ranges::CommitRanges;
 use super::parking::Parked;
 use super::stats::{TransactionStats, adjust};
 use super::{
@@ -94,6 +95,7 @@ pub struct TransactionCoordinator {
     /// A tree, so that scans can resume and growth never rehashes a million ids at once.
     pub(super) entries: BTreeMap<TransactionalId, Entry>,
     pub(super) open: BTreeMap<TransactionalId, OpenTransaction>,
+    commit_ranges: CommitRanges,
     pub(super) timers: TimerWheel<Timer>,
     pub(super) loaded_at: Tick,
     /// The number of parked requests.
@@ -114,6 +116,7 @@ impl TransactionCoordinator {
             stats,
             entries: BTreeMap::new(),
             open: BTreeMap::new(),
+            commit_ranges: CommitRanges::default(),
             timers: TimerWheel::new(),
             loaded_at: Tick::default(),
             parked: 0,
@@ -163,10 +166,18 @@ impl TransactionCoordinator {
         transaction: Transaction,
         out: &mut Outbox<Self>,
     ) -> Result<&mut Entry, ResponseError> {
-        let record =
-            TransactionRecord { transactional_id: Arc::clone(id), transaction: Some(transaction) };
+        self.store_record(now, TransactionRecord::new(Arc::clone(id), Some(transaction)), out)
+    }
+
+    pub(super) fn store_record(
+        &mut self,
+        now: Tick,
+        record: TransactionRecord,
+        out: &mut Outbox<Self>,
+    ) -> Result<&mut Entry, ResponseError> {
+        let id = Arc::clone(&record.transactional_id);
         let sequence = out.apply(self, record)?;
-        let entry = self.entries.get_mut(id).expect("the record has been applied");
+        let entry = self.entries.get_mut(&id).expect("the record has been applied");
         entry.sequence = sequence;
         entry.written_at = Some(now.monotonic_ms);
         Ok(entry)
@@ -218,7 +229,10 @@ impl Coordinator for TransactionCoordinator {
     }
 
     fn replay(&mut self, _: Origin, record: TransactionRecord) {
-        let TransactionRecord { transactional_id: id, transaction } = record;
+        let TransactionRecord { transactional_id: id, transaction, bounds } = record;
+        if let Some(transaction) = &transaction {
+            self.commit_ranges.replay(transaction, bounds);
+        }
         let (ids, open) = (self.entries.len(), self.open.len());
         if transaction.as_ref().is_some_and(|it| it.state.is_open()) {
             self.open.entry(Arc::clone(&id)).or_default();
@@ -274,6 +288,9 @@ impl Coordinator for TransactionCoordinator {
                 .check_connection(end, call.connection)
                 .and_then(|()| self.end(now, end, call.fresh_id, out)),
             Request::Describe(id) => self.describe(id).map(Step::Respond),
+            Request::Committed { producer, partition, .. } => {
+                Ok(Step::Respond(Response::Committed(self.commit_ranges.get(*producer, partition))))
+            }
             Request::List { filter, after } => {
                 Ok(Step::Respond(self.list(now, filter, after.as_deref())))
             }
@@ -290,7 +307,7 @@ impl Coordinator for TransactionCoordinator {
     fn on_event(&mut self, now: Tick, done: MarkersDone, out: &mut Outbox<Self>) {
         let id = done.transactional_id;
         match done.outcome {
-            MarkerOutcome::Written => self.complete(now, &id, out),
+            MarkerOutcome::Written(bounds) => self.complete(now, &id, bounds, out),
             MarkerOutcome::Dropped => {
                 self.timers.insert(now.monotonic_ms + RESEND_DELAY_MS, Timer::Resend(id));
             }

@@ -4,18 +4,19 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::{ProducerEpoch, ProducerId, Tick};
+use ottla_wire::base::{ProducerEpoch, ProducerId, Tick, TopicPartition};
 
 use super::TransactionState::{
     CompleteAbort, CompleteCommit, Ongoing, PrepareAbort, PrepareCommit,
 };
 use super::TransactionVersion::{V1, V2};
 use super::coordinator::Step;
+use super::records::{BOUND_BYTES, batch_bytes};
 use super::{
-    EndTransaction, Markers, Producer, Response, Transaction, TransactionCoordinator,
-    TransactionVersion, TransactionalId,
+    EndTransaction, MarkerBound, Markers, Producer, Response, Transaction, TransactionCoordinator,
+    TransactionRecord, TransactionVersion, TransactionalId,
 };
-use crate::runtime::Outbox;
+use crate::runtime::{MAX_RECORD_BYTES, Outbox};
 
 impl TransactionCoordinator {
     /// Handles EndTxn.
@@ -172,8 +173,17 @@ impl TransactionCoordinator {
 
     /// Completes the transaction of `id`, whose markers are committed, and handles the requests
     /// that waited for it. Their records share a batch with the completion.
-    pub(super) fn complete(&mut self, now: Tick, id: &TransactionalId, out: &mut Outbox<Self>) {
+    pub(super) fn complete(
+        &mut self,
+        now: Tick,
+        id: &TransactionalId,
+        mut bounds: Vec<(TopicPartition, MarkerBound)>,
+        out: &mut Outbox<Self>,
+    ) {
         let known = self.completing(id);
+        bounds.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        let room = self.settings.max_batch_bytes.min(MAX_RECORD_BYTES);
+        bounds.truncate(room.saturating_sub(batch_bytes(id, &known.partitions)) / BOUND_BYTES);
         let producer = known.successor();
         let is_rotated = producer.id != known.producer.id;
         let ended_epoch = ProducerEpoch(known.producer.epoch.0.saturating_sub(1));
@@ -188,7 +198,9 @@ impl TransactionCoordinator {
             ..*known
         };
         let parked = self.take_parked(id);
-        self.store(now, id, completed, out).expect("it is smaller than the decision");
+        let record =
+            TransactionRecord { bounds, ..TransactionRecord::new(Arc::clone(id), Some(completed)) };
+        self.store_record(now, record, out).expect("it has only the bounds that fit");
         self.resume(now, parked, out);
     }
 

@@ -70,7 +70,7 @@ impl TransactionCoordinator {
         }
         for transactional_id in expired {
             tracing::debug!(?transactional_id, "removing an expired transactional id");
-            out.apply(self, TransactionRecord { transactional_id, transaction: None })
+            out.apply(self, TransactionRecord::new(transactional_id, None))
                 .expect("a record with this key has been written before");
         }
         let delay = match resume_after {

@@ -17,6 +17,7 @@
 
 mod add;
 mod calls;
+mod commit_ranges;
 mod coordinator;
 mod end;
 mod expiry;
@@ -38,6 +39,7 @@ pub use calls::{
     AddMode, AddPartitions, Call, EndTransaction, InitProducer, ListFilter, ListPage, Listing,
     MarkerOutcome, Markers, MarkersDone, MaxBatchBytes, Request, Response,
 };
+pub use commit_ranges::{CommitRange, MarkerBound};
 pub use coordinator::{TransactionCoordinator, TransactionSettings};
 pub use outcomes::Outcomes;
 pub use records::{RecordError, TransactionRecord, by_topic};

@@ -1,7 +1,7 @@
 //! How the past transactions of an id ended, for partitions that have lost their markers.
 //!
 //! In transaction version 2 an epoch identifies a transaction, so a partition can ask for its
-//! outcome. Before that, all transactions of a producer share an epoch, and look alike there.
+//! outcome. Before that, all transactions of a producer share an epoch; see `commit_ranges.rs`.
 
 use ottla_wire::base::ProducerId;
 use ottla_wire::base::fields::{FieldError, Reader, Writer};

@@ -43,7 +43,9 @@ impl ListFilter {
         let mut page = ListPage::default();
         let mut bytes = 0;
         for (id, known) in candidates {
-            let replaced = known.outcomes.producer_ids();
+            let previous = Some(known.previous_id).filter(|it| *it != ProducerId::NONE);
+            let replaced = known.outcomes.producer_ids().filter(|it| Some(*it) != previous);
+            let replaced = replaced.chain(previous);
             let replaced = replaced.filter(|it| self.includes_replaced && *it != known.producer.id);
             let producer_ids = replaced.chain([known.producer.id]);
             for producer_id in producer_ids.filter(|it| self.accepts(now, known, *it)) {

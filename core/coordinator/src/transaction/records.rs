@@ -10,7 +10,8 @@ use ottla_wire::base::{ProducerEpoch, ProducerId, TopicName, TopicPartition};
 
 use super::state::LAST_PRODUCER_EPOCH;
 use super::{
-    Outcomes, Producer, Transaction, TransactionState, TransactionVersion, TransactionalId,
+    MarkerBound, Outcomes, Producer, Transaction, TransactionState, TransactionVersion,
+    TransactionalId,
 };
 use crate::runtime::EncodedRecord;
 
@@ -26,12 +27,16 @@ const RENEWED_TAG: u32 = 10_000;
 /// [`Transaction::previous_epoch`], unless the id was replaced because its epochs were used up.
 const PREVIOUS_EPOCH_TAG: u32 = 10_001;
 const OUTCOMES_TAG: u32 = 10_002;
+const BOUNDS_TAG: u32 = 10_003;
 
 /// Kafka's state for an id that is being removed.
 const DEAD: i8 = 6;
 
 /// An upper bound on the bytes of a batch with one record, apart from the id and the partitions.
-const FIXED_BYTES: usize = 192;
+const FIXED_BYTES: usize = 208;
+
+/// The bytes of a [`MarkerBound`], apart from its partition.
+pub(super) const BOUND_BYTES: usize = 12;
 
 /// The state of a transactional id, or its removal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +45,8 @@ pub struct TransactionRecord {
     pub transactional_id: TransactionalId,
     /// The value; `None` is a tombstone.
     pub transaction: Option<Transaction>,
+    /// In a completion before version 2: where its markers are, sorted by partition.
+    pub bounds: Vec<(TopicPartition, MarkerBound)>,
 }
 
 /// Why a record cannot be read or written.
@@ -78,6 +85,10 @@ impl fmt::Display for RecordError {
 impl std::error::Error for RecordError {}
 
 impl TransactionRecord {
+    pub(super) fn new(transactional_id: TransactionalId, transaction: Option<Transaction>) -> Self {
+        Self { transactional_id, transaction, bounds: Vec::new() }
+    }
+
     pub(super) fn encode(&self) -> Result<EncodedRecord, RecordError> {
         let id = &self.transactional_id;
         if i16::try_from(id.len()).is_err() {
@@ -86,7 +97,7 @@ impl TransactionRecord {
         let mut key = Writer::classic();
         key.i16(KEY_VERSION);
         key.string(id);
-        let value = self.transaction.as_ref().map(|it| encode_value(it).into());
+        let value = self.transaction.as_ref().map(|it| encode_value(it, &self.bounds).into());
         Ok(EncodedRecord { key: key.into(), value })
     }
 
@@ -97,8 +108,9 @@ impl TransactionRecord {
             return Err(RecordError::KeyVersion(version));
         }
         let transactional_id = key.text()?.ok_or(FieldError::UnexpectedNull)?.into();
-        let transaction = value.map(decode_value).transpose()?.flatten();
-        Ok(Self { transactional_id, transaction })
+        let mut bounds = Vec::new();
+        let transaction = value.map(|it| decode_value(it, &mut bounds)).transpose()?.flatten();
+        Ok(Self { transactional_id, transaction, bounds })
     }
 }
 
@@ -115,7 +127,7 @@ pub fn by_topic(partitions: &[TopicPartition]) -> impl Iterator<Item = (&str, &[
     runs.filter_map(|run| Some((&*run.first()?.topic, run)))
 }
 
-fn encode_value(value: &Transaction) -> Writer {
+fn encode_value(value: &Transaction, bounds: &[(TopicPartition, MarkerBound)]) -> Writer {
     let mut out = Writer::default();
     out.i16(VALUE_VERSION);
     out.i64(value.producer.id.0);
@@ -159,12 +171,26 @@ fn encode_value(value: &Transaction) -> Writer {
     if value.outcomes != Outcomes::default() {
         tagged.push((OUTCOMES_TAG, value.outcomes.encode()));
     }
+    if !bounds.is_empty() {
+        let mut field = Writer::default();
+        for run in bounds.chunk_by(|(one, _), (other, _)| one.topic == other.topic) {
+            field.string(run.first().map_or("", |(partition, _)| &partition.topic));
+            field.list(run, |field, (partition, bound)| {
+                field.i32(partition.partition);
+                bound.write(field);
+            });
+        }
+        tagged.push((BOUNDS_TAG, field));
+    }
     out.tagged(tagged);
     out
 }
 
 /// Returns `None` for the state `Dead`, which is equivalent to a tombstone.
-fn decode_value(bytes: &[u8]) -> Result<Option<Transaction>, RecordError> {
+fn decode_value(
+    bytes: &[u8],
+    bounds: &mut Vec<(TopicPartition, MarkerBound)>,
+) -> Result<Option<Transaction>, RecordError> {
     let mut input = Reader::<RecordError>::classic(bytes);
     let version = input.i16()?;
     if !(0..=VALUE_VERSION).contains(&version) {
@@ -200,6 +226,15 @@ fn decode_value(bytes: &[u8]) -> Result<Option<Transaction>, RecordError> {
             RENEWED_TAG => value.is_renewed = true,
             PREVIOUS_EPOCH_TAG => value.previous_epoch = ProducerEpoch(field.i16()?),
             OUTCOMES_TAG => value.outcomes = Outcomes::decode(field.rest())?,
+            BOUNDS_TAG => {
+                while field.remaining() > 0 {
+                    let topic = TopicName::from(field.text()?.ok_or(FieldError::UnexpectedNull)?);
+                    for _ in 0..field.count()? {
+                        let partition = TopicPartition::new(topic.clone(), field.i32()?);
+                        bounds.push((partition, MarkerBound::read(field)?));
+                    }
+                }
+            }
             _ => {}
         }
         Ok(())

@@ -12,7 +12,7 @@ use super::Outcomes;
 pub(super) const LAST_PRODUCER_EPOCH: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 
 /// A producer id with one of its epochs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Producer {
     /// The producer id.
     pub id: ProducerId,

@@ -61,9 +61,11 @@ fn many_ids_are_listed_and_expired_in_small_steps() {
     const COUNT: i64 = 20_000;
     let mut h = Harness::new();
     let records: Vec<_> = (0..COUNT)
-        .map(|n| TransactionRecord {
-            transactional_id: format!("id-{n}").into(),
-            transaction: Some(stored(Producer::new(n, 0), CompleteCommit)),
+        .map(|n| {
+            TransactionRecord::new(
+                format!("id-{n}").into(),
+                Some(stored(Producer::new(n, 0), CompleteCommit)),
+            )
         })
         .map(|record| record.encode().unwrap())
         .collect();

@@ -1,5 +1,7 @@
 //! Transactions after a loss of acknowledged writes: retired producer ids and remembered outcomes.
 
+use ottla_wire::base::{LeaderEpoch, Offset};
+
 use super::*;
 
 /// A coordinator that loads the log of `before` after all its producer ids were retired.
@@ -77,4 +79,61 @@ fn commits_are_remembered_beyond_later_transactions_and_a_new_id() {
         let listed = h.ask(Request::List { filter, after: None });
         assert_eq!(listed != Response::Listed(ListPage::default()), includes_replaced);
     }
+}
+
+/// Ends a transaction of version 1 in `indexes`, whose leaders report the high watermark `offset`.
+fn transact(
+    h: &mut Harness,
+    producer: Producer,
+    indexes: &[i32],
+    commit: bool,
+    offset: Option<i64>,
+) {
+    assert_eq!(h.ask(add(producer, indexes, AddMode::Add(V1))), ADDED);
+    h.producer(end(producer, commit, V1));
+    let bound = offset.map(|it| MarkerBound { leader_epoch: LeaderEpoch(4), offset: Offset(it) });
+    h.write_markers_at(
+        partitions(indexes).into_iter().filter_map(|it| Some((it, bound?))).collect(),
+    );
+}
+
+/// The offsets in which `producer` is known to have committed, after a loss and a new instance.
+fn committed(before: &Harness, producer: Producer, index: i32) -> Option<std::ops::Range<i64>> {
+    let mut h = after_loss(before);
+    h.producer(init(ID, None));
+    let partition = TopicPartition::new("t", index);
+    match h.ask(Request::Committed { transactional_id: ID.into(), producer, partition }) {
+        Response::Committed(range) => range.map(|it| it.start.0..it.end.offset.0),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn commit_ranges_of_version_1_never_include_an_abort() {
+    let mut h = Harness::new();
+    let producer = h.producer(init(ID, None));
+    transact(&mut h, producer, &[0, 1], true, Some(10));
+    transact(&mut h, producer, &[0], true, Some(20));
+    assert_eq!([0, 1, 2].map(|it| committed(&h, producer, it)), [Some(0..20), Some(0..10), None]);
+    assert_eq!(committed(&h, producer.bumped().unwrap(), 0), None);
+
+    transact(&mut h, producer, &[0], false, Some(30));
+    transact(&mut h, producer, &[0], true, Some(40));
+    assert_eq!([0, 1].map(|it| committed(&h, producer, it)), [Some(30..40), Some(0..10)]);
+
+    // A leader of an earlier release reports no bound.
+    transact(&mut h, producer, &[0], false, None);
+    transact(&mut h, producer, &[0], true, Some(60));
+    assert_eq!(committed(&h, producer, 0), Some(60..60));
+}
+
+#[test]
+fn commit_ranges_are_bounded_in_memory_and_in_a_record() {
+    let mut h = Harness::with(TransactionSettings { max_batch_bytes: 100_000, ..settings() });
+    let producer = h.producer(init(ID, None));
+    for (indexes, offset) in [(0..20_000, 10), (20_000..26_000, 20), (26_000..32_000, 30)] {
+        transact(&mut h, producer, &indexes.collect::<Vec<_>>(), true, Some(offset));
+    }
+    assert!(h.records().iter().all(|it| it.value.as_ref().unwrap().len() < 100_000));
+    assert_eq!([0, 31_999].map(|it| committed(&h, producer, it)), [None, Some(0..30)]);
 }

@@ -103,8 +103,7 @@ impl Harness {
 
     /// A coordinator that has loaded `transaction` for `ID`.
     fn loading(transaction: Transaction) -> Self {
-        let record =
-            TransactionRecord { transactional_id: ID.into(), transaction: Some(transaction) };
+        let record = TransactionRecord::new(ID.into(), Some(transaction));
         let mut harness = Self::new();
         harness.seed(&[record.encode().unwrap()]);
         harness.fail_over();
@@ -158,10 +157,14 @@ impl Harness {
 
     /// Reports the one order for markers as written, and returns it.
     fn write_markers(&mut self) -> Markers {
+        self.write_markers_at(Vec::new())
+    }
+
+    fn write_markers_at(&mut self, bounds: Vec<(TopicPartition, MarkerBound)>) -> Markers {
         assert_eq!(self.effects.len(), 1);
         let markers = self.effects.remove(0);
         let transactional_id = markers.transactional_id.clone();
-        self.event(MarkersDone { transactional_id, outcome: MarkerOutcome::Written });
+        self.event(MarkersDone { transactional_id, outcome: MarkerOutcome::Written(bounds) });
         markers
     }
 

@@ -28,7 +28,7 @@ fn version_1_is_written_with_its_tagged_fields() {
     let topics = b"\x02\x02t\x03\0\0\0\x01\0\0\0\x03\0";
     let tagged = b"\x03\0\x08\0\0\0\0\0\0\0\x06\x01\x08\0\0\0\0\0\0\0\x08\x02\x02\0\x02";
     let value = [&b"\0\x01"[..], HEAD, b"\x02", topics, TIME, TIME, tagged].concat();
-    let record = TransactionRecord { transactional_id: ID.into(), transaction: Some(transaction) };
+    let record = TransactionRecord::new(ID.into(), Some(transaction));
     let encoded = record.encode().unwrap();
     assert_eq!((&*encoded.key, encoded.value.as_deref()), (KEY, Some(&*value)));
     assert_eq!(decode(&value), Ok(record.transaction));

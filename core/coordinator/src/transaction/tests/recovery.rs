@@ -63,7 +63,11 @@ fn run(h: &mut Harness, first: Producer, is_stale: bool, action: &Action) {
             return h.time_out_append(is_written);
         }
         Action::FinishMarkers { are_written } => {
-            let outcome = if are_written { MarkerOutcome::Written } else { MarkerOutcome::Dropped };
+            let outcome = if are_written {
+                MarkerOutcome::Written(Vec::new())
+            } else {
+                MarkerOutcome::Dropped
+            };
             if h.effects.pop().is_some() {
                 h.event(MarkersDone { transactional_id: ID.into(), outcome });
             }
@@ -80,7 +84,7 @@ fn a_retired_producer_id_is_replaced_once_by_whichever_coordinator_sees_the_next
     let first = Producer::new(7, 3);
     let transaction = Some(stored(first, Empty));
     let mut h = Harness::with(TransactionSettings { min_producer_id: ProducerId(8), ..settings() });
-    h.seed(&[TransactionRecord { transactional_id: ID.into(), transaction }.encode().unwrap()]);
+    h.seed(&[TransactionRecord::new(ID.into(), transaction).encode().unwrap()]);
     h.fail_over();
     // A producer that has survived can still commit and continue.
     assert_eq!(h.ask(add(first, &[0], AddMode::Add(V1))), ADDED);
@@ -142,6 +146,6 @@ fn a_transaction_without_a_timeout_is_invalid() {
     let mut machine = TransactionCoordinator::new(settings(), Arc::default());
     let transaction = Some(stored(Producer::new(7, 0), Ongoing));
     let origin = Origin { offset: 0.into(), transaction: None };
-    machine.replay(origin, TransactionRecord { transactional_id: ID.into(), transaction });
+    machine.replay(origin, TransactionRecord::new(ID.into(), transaction));
     machine.validate();
 }
