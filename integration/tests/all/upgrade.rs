@@ -27,7 +27,7 @@ const MOVED: &str = "moved";
 const ENTRIES_PER_SNAPSHOT: u32 = 2_100;
 const LIMIT: Duration = Duration::from_secs(60);
 
-fn previous_release() -> PathBuf {
+pub(crate) fn previous_release() -> PathBuf {
     std::env::var_os(binary::PREVIOUS).expect("OTTLA_PREVIOUS_BIN names a binary").into()
 }
 

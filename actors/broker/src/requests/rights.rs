@@ -134,7 +134,9 @@ impl Request {
     /// Like [`Self::check`] without the log line.
     pub(super) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.node.access.as_ref().is_none_or(|control| {
-            self.acls_allow(control, operation, resource) || self.may_as_node(operation)
+            self.acls_allow(control, operation, resource)
+                || self.may_as_node(operation)
+                || self.may_as_old_broker(control, operation, resource)
         })
     }
 
@@ -159,17 +161,9 @@ impl Request {
         if let Some(client) = self.session.embedded() {
             return client.principal.is_node();
         }
-        let is_granted = |control: &AccessControl| {
-            let attempt = self.attempt(Operation::ClusterAction, Resource::CLUSTER);
-            let image = self.node.image.load();
-            let verdict = control.decide(&image, attempt);
-            verdict.is_allowed() && verdict != Verdict::Unprotected
-        };
         let token = self.session.node_token.get();
         token.is_some_and(|it| it.is_registered(&self.node.image.load())) && self.may_replicate()
-            || self.claims_to_be_old_broker()
-                && (self.session.principal().is_node()
-                    || self.node.access.as_ref().is_some_and(is_granted))
+            || self.session.principal().is_node() && self.claims_to_be_old_broker()
     }
 
     /// Whether the request may be part of replication or of a transaction, from a broker of an
@@ -221,6 +215,26 @@ impl Request {
             || operation == Operation::Describe
                 && self.claims_to_be_old_broker()
                 && self.may_replicate()
+    }
+
+    /// Whether a broker without a token may act for its embedded engine or its sweeper. Its
+    /// principal must have been granted ClusterAction, which suffices to register as a node, and
+    /// a Deny still holds.
+    fn may_as_old_broker(
+        &self,
+        control: &AccessControl,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        let image = self.node.image.load();
+        let decide =
+            |operation, resource| control.decide(&image, self.attempt(operation, resource));
+        self.claims_to_be_old_broker()
+            && decide(operation, resource) == Verdict::NotGranted
+            && matches!(
+                decide(Operation::ClusterAction, Resource::CLUSTER),
+                verdict @ Verdict::ByAcl(_) if verdict.is_allowed()
+            )
     }
 
     pub(super) fn is_at_controller_listener(&self) -> bool {
