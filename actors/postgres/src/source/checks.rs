@@ -139,6 +139,8 @@ pub(super) fn warning(
     } else if !table.is_published {
         let is_expected = publication.adds_tables || settings.config.get(TABLES).is_some();
         is_expected.then(|| format!("{name} is not in the publication {}", publication.name))
+    } else if table.parts.iter().any(|it| !it.is_logged) {
+        Some(format!("{name} has an unlogged or foreign partition, whose changes are not captured"))
     } else if !table.has_identity && !table.declines_identity {
         Some(identity_cure(table))
     } else {

@@ -10,6 +10,7 @@ use super::catalog::{Attribute, Relation};
 use super::column::Cell;
 use super::events::Events;
 use super::order::Order;
+use super::publication::label;
 use super::slot::EPOCH_MICROS;
 use super::state::{Coverage, Partial};
 use super::table::Table;
@@ -133,17 +134,26 @@ impl<'a> Decoder<'a> {
             true => Some(Table::load(&mut task.db, &relation, settings).await?),
             false => None,
         };
-        let has_identity = relation.attributes.iter().any(|it| it.is_identity);
+        let label = label(&relation.schema, &relation.name);
+        if task
+            .state
+            .position
+            .cursor
+            .as_ref()
+            .is_some_and(|it| it.table == oid && it.label != label)
+        {
+            task.state.abandon_cursor();
+        }
+        let complete = Coverage::Complete(label);
         let coverage = match task.state.coverage(oid) {
-            Some(Coverage::Partition) => Coverage::Partition,
             _ if table.is_none() => Coverage::Missing,
             Some(Coverage::Stale) => Coverage::Stale,
-            _ if !settings.snapshots(&relation.schema, &relation.name) => Coverage::New,
-            None if !task.publication.has_new_tables => Coverage::Missing,
-            Some(Coverage::Missing) => Coverage::Missing,
-            // Updates of these rows were not published, so gaining an identity takes a snapshot.
-            _ if !has_identity && task.publication.is_managed => Coverage::Complete(0),
-            known => known.unwrap_or(Coverage::New),
+            _ if !settings.snapshots(&relation.schema, &relation.name) => complete,
+            None if task.publication.has_new_tables => complete,
+            None | Some(Coverage::Missing) => Coverage::Missing,
+            Some(known) if known == complete => complete,
+            // The table's earlier rows are in the topic of another name.
+            Some(Coverage::Complete(_)) => Coverage::Stale,
         };
         task.state.cover(oid, coverage);
         self.relations.insert(oid, Known { relation, table, labels: BTreeSet::new() });

@@ -6,7 +6,8 @@
 //! slot ─► stream ─► decoder                      state ─┘
 //! ```
 //!
-//! `state` has the invariant behind exactly-once delivery, and `snapshot` says how it is kept.
+//! `state` has the invariant behind exactly-once delivery, `snapshot` says how it is kept, and
+//! `route` finds the rows that have bypassed the stream.
 
 mod catalog;
 mod checks;
@@ -20,6 +21,7 @@ mod literals;
 mod mask;
 mod order;
 mod publication;
+mod route;
 mod scan;
 mod schemas;
 mod settings;
@@ -151,12 +153,17 @@ async fn start(task: &mut Task<'_>) -> Result<()> {
         )));
     }
     let tables = task.tables().await?;
+    task.follow_routes(&tables).await?;
     let repeats = mode == "always" && !tables.iter().any(|it| task.needs_snapshot(it));
-    for table in tables.iter().filter(|it| it.is_captured && it.is_published) {
-        if repeats && table.wants_snapshot {
+    for table in &tables {
+        let is_read = table.is_captured && table.is_published;
+        if is_read && repeats && table.wants_snapshot {
             task.state.cover(table.oid, Coverage::Stale);
         } else if is_adopted && task.state.coverage(table.oid).is_none() {
-            task.state.complete(table);
+            match is_read {
+                true => task.state.complete(table),
+                false => task.state.cover(table.oid, Coverage::Missing),
+            }
         }
     }
     Ok(())

@@ -8,6 +8,7 @@
 use md5::{Digest, Md5};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 
+use super::route::{self, Part, fingerprint};
 use super::settings::Settings;
 use crate::connection::{Connection, Row};
 use crate::error::DbResult;
@@ -25,6 +26,10 @@ const HAS_IDENTITY: &str = "NOT EXISTS (
         AND NOT EXISTS (SELECT FROM pg_attribute
             WHERE attrelid = indrelid AND attnum = ANY (indkey) AND attgenerated <> '')))";
 
+/// Whether the table `c` or one of its partitions has a page on disk.
+pub(super) const HAS_ROWS: &str = "(pg_relation_size(c.oid) > 0
+    OR EXISTS (SELECT FROM pg_partition_tree(c.oid) WHERE pg_relation_size(relid) > 0))";
+
 const TABLES: &str = "
     SELECT c.oid, nspname, relname, format('%I.%I', nspname, relname), relkind = 'p',
         relpersistence = 'p', {has_identity}, relreplident = 'n',
@@ -36,24 +41,12 @@ const TABLES: &str = "
         pg_has_role(relowner, 'USAGE'), greatest(reltuples, 0)::bigint,
         (nspname, relname) IN (
             SELECT schemaname, tablename FROM pg_publication_tables WHERE pubname = $2),
-        (SELECT r.oid FROM pg_publication_rel r JOIN pg_publication p ON p.oid = prpubid
-         WHERE prrelid = c.oid AND pubname = $1),
-        CASE relkind WHEN 'p' THEN (
-            SELECT max(i.xmin::text::bigint) FROM pg_partition_tree(c.oid)
-            JOIN pg_inherits i ON inhrelid = relid
-            JOIN pg_attribute created ON attrelid = relid AND attname = 'ctid'
-            WHERE NOT created.xmin = i.xmin) END,
-        CASE relkind WHEN 'p' THEN (
-            SELECT json_agg(relid::oid::text) FROM pg_partition_tree(c.oid)
-            JOIN pg_inherits i ON inhrelid = relid
-            JOIN pg_attribute created ON attrelid = relid AND attname = 'ctid'
-            -- Unlike PARTITION OF, ATTACH updates the columns in the command that links the table.
-            WHERE created.xmin = i.xmin AND EXISTS (SELECT FROM pg_attribute a
-                WHERE a.attrelid = relid AND a.xmin = i.xmin
-                AND a.cmin::text::bigint >= i.cmin::text::bigint)) END
+        EXISTS (SELECT FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid
+            WHERE prrelid = c.oid AND pubname = $1)
     FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE c.oid >= 16384 AND relpersistence <> 't' AND nspname <> 'information_schema'
-        AND CASE WHEN NOT $3 THEN relkind = 'r' ELSE relkind IN ('r', 'p') AND (NOT relispartition
+        AND CASE WHEN NOT coalesce((SELECT pubviaroot FROM pg_publication WHERE pubname = $2), $3)
+            THEN relkind = 'r' ELSE relkind IN ('r', 'p') AND (NOT relispartition
             OR (nspname, relname) IN (
                 SELECT schemaname, tablename FROM pg_publication_tables WHERE pubname = $2)) END
     ORDER BY nspname, relname";
@@ -74,29 +67,23 @@ pub(super) struct Listed {
     pub(super) is_owned: bool,
     pub(super) estimated_rows: u64,
     pub(super) is_published: bool,
-    /// The OID of its entry in the publication of all changes; 0 if it has none.
-    entry: u32,
-    /// Changes when rows may have bypassed the stream: with a new entry, and when an existing
-    /// table is attached as a partition. 0 if there is nothing to tell.
-    pub(super) generation: u32,
-    /// The partitions that one transaction has both created and attached. Most were empty then, so
-    /// they leave the generation alone.
-    pub(super) attached_when_new: Vec<u32>,
+    /// Whether the publication of all changes names it.
+    has_entry: bool,
     pub(super) is_captured: bool,
     pub(super) wants_snapshot: bool,
+    /// Empty unless the table is captured and published.
+    pub(super) parts: Vec<Part>,
 }
 
-/// Whether the transaction that attached `partition` has also written rows to it. If the role may
-/// read it only through its parent, any stored row counts.
-pub(super) async fn was_attached_with_rows(db: &mut Connection, partition: u32) -> DbResult<bool> {
-    let sql = "SELECT inhrelid::regclass, xmin,
-            has_table_privilege(inhrelid, 'SELECT') AND NOT row_security_active(inhrelid),
-            EXISTS (SELECT FROM pg_partition_tree(inhrelid) WHERE pg_relation_size(relid) > 0)
-        FROM pg_inherits WHERE inhrelid = $1";
-    let found = db.query(sql, &[&partition.to_string()]).await?.pop();
-    let Some(row) = found.filter(|row| row.flag(3)) else { return Ok(false) };
-    let sql = format!("SELECT FROM {} WHERE xmin = $1::xid LIMIT 1", row.text(0));
-    Ok(!row.flag(2) || !db.query(&sql, &[row.text(1)]).await?.is_empty())
+/// The fingerprint of a table's name, which decides its topic.
+pub(super) fn label(schema: &str, name: &str) -> u32 {
+    fingerprint(&format!("{schema}.{name}"))
+}
+
+impl Listed {
+    pub(super) fn label(&self) -> u32 {
+        label(&self.schema, &self.name)
+    }
 }
 
 pub(super) struct Publication {
@@ -106,7 +93,7 @@ pub(super) struct Publication {
     pub(super) is_managed: bool,
     /// Whether this connector adds the tables that it captures.
     pub(super) adds_tables: bool,
-    /// Whether a table that appears in it by itself has been there since its creation.
+    /// Whether tables can be in it from their creation on.
     pub(super) has_new_tables: bool,
     pub(super) via_root: bool,
     /// The `topic.prefix` of the connector that the slot was made for, if that is another one.
@@ -179,6 +166,7 @@ impl Publication {
                 .replace("{mark}", &mark)
                 .replace("{inserts}", &inserts)
                 .replace("{adds_tables}", &adds_tables.to_string())
+                .replace("{has_rows}", HAS_ROWS)
                 .replace("{has_identity}", HAS_IDENTITY);
             sql += &format!(
                 "CREATE SCHEMA {stem};
@@ -232,13 +220,14 @@ impl Publication {
             is_owned: row.flag(10),
             estimated_rows: row.number(11),
             is_published: row.flag(12),
-            entry: row.number(13),
-            generation: if row.flag(6) { row.number::<u32>(13) ^ row.number::<u32>(14) } else { 0 },
-            attached_when_new: row.list(15).iter().filter_map(|it| it.parse().ok()).collect(),
+            has_entry: row.flag(13),
+            parts: Vec::new(),
             is_captured: settings.captures(row.text(1), row.text(2)),
             wants_snapshot: settings.snapshots(row.text(1), row.text(2)),
         };
-        Ok(rows.iter().map(listed).collect())
+        let mut tables: Vec<_> = rows.iter().map(listed).collect();
+        route::load(db, self, &mut tables).await?;
+        Ok(tables)
     }
 
     /// The statements that give `table` its right place in the publications, if it lacks that.
@@ -260,9 +249,9 @@ impl Publication {
         if is_wanted && !table.is_published && (self.is_managed || table.has_identity) {
             sql += &alter(&self.inserts(), "ADD");
         }
-        if self.is_managed && is_wanted && table.has_identity && table.entry == 0 {
+        if self.is_managed && is_wanted && table.has_identity && !table.has_entry {
             sql += &alter(&self.name, "ADD");
-        } else if self.is_managed && (is_unwanted || !table.has_identity) && table.entry != 0 {
+        } else if self.is_managed && (is_unwanted || !table.has_identity) && table.has_entry {
             sql += &alter(&self.name, "DROP");
         }
         // The wait is longer than `deadlock_timeout`, after which autovacuum yields its lock.

@@ -6,6 +6,7 @@ use postgres_protocol::escape::escape_identifier;
 use super::catalog::{Attribute, Relation};
 use super::order::{Order, SortColumn};
 use super::publication::Listed;
+use super::route::Scope;
 use super::state::Cursor;
 use super::table::Table;
 use super::task::Task;
@@ -34,6 +35,8 @@ const ATTRIBUTES: &str = "
 pub(super) struct Scan {
     pub(super) table: Table,
     pub(super) order: Order,
+    /// Tells this scan from one that reads other rows, or in another order.
+    pub(super) description: String,
     pub(super) is_large: bool,
     /// One expression for each of the relation's columns. In an ordered scan, the sort key follows.
     pub(super) columns: Vec<String>,
@@ -55,8 +58,12 @@ impl Scan {
             return Err(Error::retriable(format!("{quoted} was rewritten during the snapshot")));
         }
         let publication = task.publication.inserts();
-        let published =
-            db.query_row(PUBLISHED, &[&publication, &listed.schema, &listed.name]).await?;
+        let published = db.query(PUBLISHED, &[&publication, &listed.schema, &listed.name]).await?;
+        // Without its entry, the row filter and the column list of the table are unknown.
+        let Some(published) = published.first() else {
+            return Err(Error::retriable(format!("{quoted} has left the publication")));
+        };
+        let Scope { condition, routes } = Scope::of(db, listed, &task.state.due(listed)).await?;
         let (mut rows, names) = (db.query(ATTRIBUTES, &[&oid]).await?, published.list(0));
         rows.retain(|row| names.is_empty() || names.iter().any(|it| it == row.text(0)));
         let attributes = rows.iter().map(|row| Attribute {
@@ -93,11 +100,14 @@ impl Scan {
             true => escape_identifier(row.text(0)),
             false => "NULL".to_owned(),
         });
+        let order = Order { columns: sorted.collect(), is_hashed };
+        let filter = published.get(1).unwrap_or("true");
         Ok(Self {
-            order: Order { columns: sorted.collect(), is_hashed },
+            description: format!("{} {routes}", order.description()),
+            order,
             is_large: storage.number::<u64>(1) >= RESUMABLE_BYTES,
             columns: columns.collect(),
-            from: format!("{from} WHERE ({})", published.get(1).unwrap_or("true")),
+            from: format!("{from} WHERE ({filter}) AND ({condition})"),
             table,
         })
     }

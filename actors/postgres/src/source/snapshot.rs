@@ -54,6 +54,7 @@ impl Snapshot {
     pub(super) async fn run(mut self, task: &mut Task<'_>) -> Result<()> {
         self.catch_up(task).await?;
         let mut tables = std::mem::take(&mut self.tables);
+        task.follow_routes(&tables).await?;
         tables.retain(|it| task.needs_snapshot(it));
         let resumed = task.state.position.cursor.as_ref().map(|it| it.table);
         tables.sort_by_key(|it| Some(it.oid) != resumed);
@@ -78,7 +79,8 @@ impl Snapshot {
                 self.tables.iter().find(|it| it.oid == cursor.table && task.needs_snapshot(it))
         {
             let scan = Scan::prepare(&mut self.db, task, table).await?;
-            order = Some(scan.order).filter(|it| it.description() == cursor.order);
+            let is_same = scan.description == cursor.order && table.label() == cursor.label;
+            order = is_same.then_some(scan.order);
         }
         if order.is_none() {
             task.state.abandon_cursor();
@@ -104,6 +106,8 @@ impl Snapshot {
     async fn read(&mut self, task: &mut Task<'_>, listed: &Listed, is_last: bool) -> Result<()> {
         self.report(task, listed);
         let mut scan = Scan::prepare(&mut self.db, task, listed).await?;
+        // Other parts may have become due since the cursor was checked.
+        task.state.position.cursor.take_if(|it| it.order != scan.description);
         let cursor = task.state.position.cursor.as_ref();
         let mut key: Vec<Text> =
             cursor.iter().flat_map(|it| &it.key).map(|it| it.as_str().into()).collect();
@@ -134,9 +138,13 @@ impl Snapshot {
             if key.is_empty() {
                 task.context.flush().await?;
             } else {
-                let (order, key) =
-                    (scan.order.description(), key.iter().map(Text::to_string).collect());
-                task.state.position.cursor = Some(Cursor { table: listed.oid, order, key, copies });
+                task.state.position.cursor = Some(Cursor {
+                    table: listed.oid,
+                    label: listed.label(),
+                    order: scan.description.clone(),
+                    key: key.iter().map(Text::to_string).collect(),
+                    copies,
+                });
                 task.state.checkpoint(task.context).await?;
             }
         }

@@ -1,13 +1,14 @@
 //! The source's offsets. They state one invariant: the topics hold the *covered* rows of the
 //! database as they were at the *position*.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ottla_connect::{Error, Result, SourceContext};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::publication::Listed;
+use super::route::{Part, Route};
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -37,7 +38,9 @@ pub(super) struct Partial {
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Cursor {
     pub(super) table: u32,
-    /// Describes the order of the rows, to notice that DDL has changed it.
+    /// The fingerprint of the table's name.
+    pub(super) label: u32,
+    /// Describes the rows and their order, to notice that DDL has changed either.
     pub(super) order: String,
     pub(super) key: Vec<String>,
     /// The sent rows with this key. Only a table without a primary key has several.
@@ -51,11 +54,8 @@ pub(super) enum Coverage {
     Missing,
     /// Changes are sent, and a snapshot is due in any `snapshot.mode`.
     Stale,
-    /// The table has been published since its creation.
-    New,
-    /// A partition whose rows the coverage of its root accounts for.
-    Partition,
-    /// Complete while the table keeps this generation, or has none.
+    /// Changes are sent. The topic of the name with this fingerprint has the rows of all parts
+    /// whose routes are known.
     #[serde(untagged)]
     Complete(u32),
 }
@@ -63,6 +63,7 @@ pub(super) enum Coverage {
 pub(super) struct State {
     pub(super) position: Position,
     tables: BTreeMap<u32, Coverage>,
+    routes: BTreeMap<u32, Route>,
     tables_changed: bool,
     saved: Position,
     prefix: String,
@@ -76,9 +77,9 @@ fn position_key(prefix: &str) -> Value {
     json!({ "server": prefix })
 }
 
-/// The list of tables is long and rarely changes, so it has a partition of its own.
-fn tables_key(prefix: &str) -> Value {
-    json!({ "server": prefix, "part": "tables" })
+/// The lists of tables and routes are long and rarely change, so each has a partition of its own.
+fn list_key(prefix: &str, list: &str) -> Value {
+    json!({ "server": prefix, "part": list })
 }
 
 impl State {
@@ -94,9 +95,12 @@ impl State {
         if stored.get("snapshot").is_some_and(|it| it != false) && !has_ended {
             position.lsn = 0;
         }
-        let tables = context.offset(&tables_key(prefix)).filter(|_| position.lsn != 0);
+        let list = |name| {
+            context.offset(&list_key(prefix, name)).filter(|_| position.lsn != 0).unwrap_or(&none)
+        };
         Ok(Self {
-            tables: BTreeMap::deserialize(tables.unwrap_or(&none)).map_err(unreadable)?,
+            tables: BTreeMap::deserialize(list("tables")).map_err(unreadable)?,
+            routes: BTreeMap::deserialize(list("routes")).map_err(unreadable)?,
             tables_changed: false,
             saved: position.clone(),
             prefix: prefix.to_owned(),
@@ -109,6 +113,7 @@ impl State {
     /// Starts again at `position`, with nothing covered.
     pub(super) fn reset(&mut self, position: Position) {
         self.tables.clear();
+        self.routes.clear();
         (self.position, self.committed_lsn, self.tables_changed) = (position, 0, true);
     }
 
@@ -122,8 +127,34 @@ impl State {
 
     /// Notes that the topics have all rows of `table`.
     pub(super) fn complete(&mut self, table: &Listed) {
-        self.cover(table.oid, Coverage::Complete(table.generation));
-        table.attached_when_new.iter().for_each(|it| self.cover(*it, Coverage::Partition));
+        self.cover(table.oid, Coverage::Complete(table.label()));
+        table.parts.iter().for_each(|it| self.follow(it));
+    }
+
+    /// Notes that no row of `part` has bypassed the stream since its last snapshot.
+    pub(super) fn follow(&mut self, part: &Part) {
+        self.tables_changed |= self.routes.insert(part.oid, part.route) != Some(part.route);
+    }
+
+    /// The parts of `table` that need a snapshot.
+    pub(super) fn due<'a>(&self, table: &'a Listed) -> Vec<&'a Part> {
+        let is_due = |part: &&Part| match self.coverage(table.oid) {
+            Some(Coverage::Stale) => true,
+            Some(Coverage::Missing) => table.wants_snapshot,
+            Some(Coverage::Complete(_)) => {
+                let known = self.routes.get(&part.oid);
+                table.wants_snapshot && !known.is_some_and(|it| part.route.continues(*it))
+            }
+            None => false,
+        };
+        table.parts.iter().filter(is_due).collect()
+    }
+
+    /// Forgets the routes of all parts but those of `tables`.
+    pub(super) fn retain_routes(&mut self, tables: &[Listed]) {
+        let parts: BTreeSet<_> = tables.iter().flat_map(|it| &it.parts).map(|it| it.oid).collect();
+        self.tables_changed |= self.routes.keys().any(|it| !parts.contains(it));
+        self.routes.retain(|oid, _| parts.contains(oid));
     }
 
     pub(super) fn tables(&self) -> impl Iterator<Item = u32> {
@@ -145,7 +176,8 @@ impl State {
     /// Lets the runtime commit all that was sent, with these offsets.
     pub(super) async fn checkpoint(&mut self, context: &mut SourceContext) -> Result<u64> {
         if std::mem::take(&mut self.tables_changed) {
-            context.set_offset(&tables_key(&self.prefix), json!(self.tables));
+            context.set_offset(&list_key(&self.prefix, "tables"), json!(self.tables));
+            context.set_offset(&list_key(&self.prefix, "routes"), json!(self.routes));
         }
         if self.saved != self.position {
             self.saved.clone_from(&self.position);

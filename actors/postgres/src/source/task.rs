@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use ottla_connect::{Error, Result, SourceContext};
 
 use super::checks::{self, MAX_FINDINGS};
-use super::publication::{Listed, Publication, was_attached_with_rows};
+use super::publication::{Listed, Publication};
+use super::route;
 use super::settings::Settings;
 use super::slot::{Replication, Slot};
 use super::state::{Coverage, State};
@@ -63,14 +64,23 @@ impl<'a> Task<'a> {
     }
 
     pub(super) fn needs_snapshot(&self, table: &Listed) -> bool {
-        let is_due = match self.state.coverage(table.oid) {
-            Some(Coverage::Stale) => true,
-            _ if !table.wants_snapshot => false,
-            Some(Coverage::Missing) => true,
-            Some(Coverage::Complete(known)) => table.generation != 0 && table.generation != known,
-            Some(Coverage::New | Coverage::Partition) | None => false,
-        };
-        is_due && table.is_captured && table.is_published && table.is_readable
+        table.is_readable && !self.state.due(table).is_empty()
+    }
+
+    /// Records each route that needs no snapshot. The parts with other routes stay due.
+    pub(super) async fn follow_routes(&mut self, tables: &[Listed]) -> Result<()> {
+        for table in tables {
+            if !matches!(self.state.coverage(table.oid), Some(Coverage::Complete(_))) {
+                continue;
+            }
+            let (new, mut due) = (self.state.due(table), Vec::new());
+            if !new.is_empty() {
+                due = route::unproven(&mut self.db, &self.publication, table, &new).await?;
+            }
+            let followed = table.parts.iter().filter(|it| !due.contains(&it.oid));
+            followed.for_each(|it| self.state.follow(it));
+        }
+        Ok(())
     }
 
     /// Notes and publishes added tables, and says whether one needs a snapshot.
@@ -78,26 +88,20 @@ impl<'a> Task<'a> {
         let mut tables = self.tables().await?;
         for table in &tables {
             let is_stream_only = table.is_captured && !table.wants_snapshot;
+            let complete = Coverage::Complete(table.label());
             let coverage = match self.state.coverage(table.oid) {
                 Some(Coverage::Stale) => Coverage::Stale,
                 // A new table's rows are changes, which were written before it is published.
                 None if is_stream_only && !table.is_published && self.publication.adds_tables => {
                     Coverage::Stale
                 }
-                _ if is_stream_only => Coverage::Complete(table.generation),
-                None if !table.is_published || !self.publication.has_new_tables => {
-                    Coverage::Missing
-                }
-                None | Some(Coverage::New) => Coverage::Complete(table.generation),
-                Some(Coverage::Complete(_)) if !table.is_published => Coverage::Stale,
-                // A listed table is no partition, so it was detached.
-                Some(Coverage::Partition) => Coverage::Missing,
-                Some(coverage) => coverage,
+                _ if is_stream_only => complete,
+                None if table.is_published && self.publication.has_new_tables => complete,
+                None | Some(Coverage::Missing) => Coverage::Missing,
+                Some(it) if table.is_published && (it == complete || !table.is_captured) => it,
+                Some(Coverage::Complete(_)) => Coverage::Stale,
             };
             self.state.cover(table.oid, coverage);
-            if table.is_captured && table.wants_snapshot && !self.needs_snapshot(table) {
-                self.review_partitions(table).await?;
-            }
         }
         self.forget_dropped(&tables).await?;
         let mut warnings = Vec::new();
@@ -113,6 +117,8 @@ impl<'a> Task<'a> {
             tables = self.tables().await?;
         }
         tables.retain(|it| it.is_captured);
+        self.state.retain_routes(&tables);
+        self.follow_routes(&tables).await?;
         warnings.extend(
             tables.iter().filter_map(|it| checks::warning(it, &self.publication, self.settings)),
         );
@@ -124,19 +130,6 @@ impl<'a> Task<'a> {
         Ok(tables.iter().any(|table| self.needs_snapshot(table)))
     }
 
-    /// Examines each new partition once for rows that were written before it was attached.
-    async fn review_partitions(&mut self, table: &Listed) -> Result<()> {
-        for &partition in &table.attached_when_new {
-            if self.state.coverage(partition) != Some(Coverage::Partition) {
-                if was_attached_with_rows(&mut self.db, partition).await? {
-                    self.state.cover(table.oid, Coverage::Stale);
-                }
-                self.state.cover(partition, Coverage::Partition);
-            }
-        }
-        Ok(())
-    }
-
     fn report(&mut self, mut warnings: Vec<String>) {
         warnings.truncate(MAX_FINDINGS);
         if warnings != self.warnings {
@@ -146,8 +139,7 @@ impl<'a> Task<'a> {
     }
 
     async fn forget_dropped(&mut self, listed: &[Listed]) -> Result<()> {
-        let partitions = listed.iter().flat_map(|it| &it.attached_when_new).copied();
-        let existing: BTreeSet<_> = listed.iter().map(|it| it.oid).chain(partitions).collect();
+        let existing: BTreeSet<_> = listed.iter().map(|it| it.oid).collect();
         let tables: BTreeSet<_> = self.state.tables().filter(|it| !existing.contains(it)).collect();
         if let Some(dropped) = self.dropped.take_if(|it| it.lsn <= self.state.position.lsn) {
             dropped.tables.intersection(&tables).for_each(|it| self.state.forget(*it));

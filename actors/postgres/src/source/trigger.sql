@@ -5,6 +5,17 @@ DECLARE
     touched oid[];
     t record;
 BEGIN
+    -- Only the connector may add a table with rows, because it notes that a snapshot is due.
+    IF tg_tag = 'ALTER PUBLICATION' AND current_setting('application_name') <> 'ottla' THEN
+        FOR t IN
+            SELECT c.oid::regclass AS name FROM pg_event_trigger_ddl_commands() d
+            JOIN pg_publication_rel m ON (m.tableoid, m.oid) = (d.classid, d.objid)
+            JOIN pg_publication p ON p.oid = m.prpubid JOIN pg_class c ON c.oid = m.prrelid
+            WHERE CASE WHEN p.pubname = '{inserts}' THEN {has_rows} END
+        LOOP
+            EXECUTE format('ALTER PUBLICATION {inserts} DROP TABLE ONLY %s', t.name);
+        END LOOP;
+    END IF;
     SELECT array_agg(c.oid) INTO touched FROM pg_event_trigger_ddl_commands() d
     JOIN pg_class c ON d.classid = 'pg_class'::regclass AND c.oid = d.objid
     WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p';
@@ -25,13 +36,19 @@ BEGIN
         EXECUTE format('ALTER PUBLICATION {inserts} ADD TABLE ONLY %s', t.name);
     END LOOP;
     FOR t IN
-        SELECT c.oid::regclass AS name, CASE WHEN r.oid IS NULL THEN 'ADD' ELSE 'DROP' END AS verb
+        SELECT c.oid::regclass AS name, CASE WHEN r.oid IS NULL THEN 'ADD' ELSE 'DROP' END AS verb,
+            r.oid IS NULL AND NOT {has_rows} AS is_renewed
         FROM pg_publication p JOIN pg_publication_rel m ON m.prpubid = p.oid
         JOIN pg_class c ON c.oid = m.prrelid
         LEFT JOIN pg_publication_rel r ON r.prpubid = changes.oid AND r.prrelid = c.oid
         WHERE p.pubname = '{inserts}' AND (r.oid IS NULL) = ({has_identity})
     LOOP
         EXECUTE format('ALTER PUBLICATION %I %s TABLE ONLY %s', changes.pubname, t.verb, t.name);
+        -- Two entries of one transaction tell the connector that no row can have missed an update.
+        IF t.is_renewed THEN
+            EXECUTE format('ALTER PUBLICATION {inserts} DROP TABLE ONLY %s', t.name);
+            EXECUTE format('ALTER PUBLICATION {inserts} ADD TABLE ONLY %s', t.name);
+        END IF;
     END LOOP;
 EXCEPTION WHEN OTHERS THEN
     RAISE WARNING 'Ottla could not update its publications: %', SQLERRM;

@@ -1,5 +1,6 @@
 //! The PostgreSQL source and sink, against a real server. kcat and psql judge the results.
 
+mod bypass;
 mod database;
 mod kills;
 mod rig;

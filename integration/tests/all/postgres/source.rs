@@ -140,30 +140,3 @@ fn an_idle_slot_advances_and_a_lost_one_stops_the_connector() {
     rig.rest.call("PATCH", "/connectors/source/config", &json!({ "snapshot.mode": "when_needed" }));
     rig.assert_events("t", "r1 r1 r2");
 }
-
-#[test]
-fn rows_that_bypass_the_stream_get_a_snapshot() {
-    let Some(rig) = Rig::start() else { return };
-    rig.db.sql(
-        "CREATE TABLE parts (id int PRIMARY KEY) PARTITION BY LIST (id);
-         CREATE TABLE part (LIKE parts); INSERT INTO part VALUES (1);
-         CREATE TABLE derived (n int, id int GENERATED ALWAYS AS (n) STORED PRIMARY KEY)",
-    );
-    rig.assert_refused(&source(&rig.db, &json!({})), &["public.derived has no replica identity"]);
-    rig.capture(&json!({
-        "table.include.list": "public.parts,public.late", "publish.via.partition.root": true,
-        "snapshot.include.collection.list": "public.parts,public.excluded",
-    }));
-    rig.db.sql(
-        "ALTER TABLE parts ATTACH PARTITION part DEFAULT; CREATE TABLE late AS SELECT 1 AS id;
-         CREATE TABLE excluded (id int PRIMARY KEY)",
-    );
-    rig.assert_events("parts", "r1");
-    rig.assert_events("late", "r1");
-    rig.db.sql("ALTER TABLE excluded SET UNLOGGED");
-    rig.db.sql(
-        "BEGIN; CREATE TABLE filled (LIKE parts); INSERT INTO filled VALUES (2);
-         ALTER TABLE parts ATTACH PARTITION filled FOR VALUES IN (2); COMMIT",
-    );
-    rig.assert_events("parts", "r1 r2 r1");
-}
