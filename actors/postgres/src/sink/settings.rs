@@ -150,7 +150,15 @@ impl Settings {
             |entry: &String| entry == field || entry.split_once(':') == Some((topic, field));
         let applies = |entry: &String| entry.split_once(':').is_none_or(|it| it.0 == topic);
         (!self.included.iter().any(applies) || self.included.iter().any(names))
-            && !self.excluded.iter().any(names)
+            && !self.excludes(topic, field)
+    }
+
+    /// Whether `field.exclude.list` names a field in any case, as a column would.
+    pub(super) fn excludes(&self, topic: &str, field: &str) -> bool {
+        self.excluded.iter().any(|entry| {
+            let name = entry.strip_prefix(topic).and_then(|it| it.strip_prefix(':'));
+            name.unwrap_or(entry).eq_ignore_ascii_case(field)
+        })
     }
 }
 

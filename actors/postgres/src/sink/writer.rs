@@ -87,6 +87,13 @@ impl Writer {
         };
         let mut cells = change.key(settings, &position)?;
         let keys = cells.len();
+        if let Some(Cell { name, .. }) =
+            cells.iter().find(|it| settings.excludes(&record.record.topic, it.name))
+        {
+            return Err(Error::fatal(format!(
+                "field.exclude.list names {name}, which the key needs: change pk.fields"
+            )));
+        }
         let replaces =
             change.action == Action::Delete || settings.insert_mode != InsertMode::Insert;
         if let Some(before) = change.before.filter(|_| keys == 0 && replaces) {

@@ -3,14 +3,17 @@
 use ottla_connect::{Config, Problem};
 
 use super::publication::{Listed, Publication};
+use super::scan::{ATTRIBUTES, relation};
 use super::settings::Settings;
 use super::slot::{Replication, Slot};
+use super::table::Table;
 use crate::connection::Connection;
 use crate::error::{DbError, DbResult, LOGIN_FAILURE, TLS_FAILURE};
 
 const HOST: &str = "database.hostname";
 const USER: &str = "database.user";
 const TABLES: &str = "table.include.list";
+const VIA_ROOT: &str = "publish.via.partition.root";
 /// The most tables that one report names.
 pub(super) const MAX_FINDINGS: usize = 20;
 
@@ -90,9 +93,20 @@ async fn problems(db: &mut Connection, settings: &Settings) -> DbResult<Vec<Prob
         let cure = format!("run GRANT CREATE ON DATABASE {} TO {role}", server.text(4));
         report(USER, &format!("the role may not create the publication: create it, or {cure}"));
     }
+    // Masks and column lists that name the root would not apply to the partitions' own topics.
+    if settings.config.boolean(VIA_ROOT) && !publication.via_root {
+        let cure = "set its publish_via_partition_root, or remove this";
+        report(VIA_ROOT, &format!("the publication {} says otherwise: {cure}", publication.name));
+    }
     let tables = publication.tables(db, settings).await?;
     let obstacles = tables.iter().filter_map(|table| obstacle(table, &publication, role));
     problems.extend(obstacles.take(MAX_FINDINGS));
+    let is_read = |it: &&Listed| it.is_captured && (it.is_published || publication.adds_tables);
+    for table in tables.iter().filter(|_| settings.hides_columns()).filter(is_read) {
+        let relation = relation(table, &db.query(ATTRIBUTES, &[&table.oid.to_string()]).await?);
+        let conflict = Table::load(db, &relation, settings).await?.conflict;
+        problems.extend(conflict.filter(|_| problems.len() < MAX_FINDINGS));
+    }
     Ok(problems)
 }
 

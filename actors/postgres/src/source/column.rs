@@ -28,6 +28,9 @@ impl Cell {
     }
 }
 
+/// A hash is cut to its column's length. With fewer hex digits, two keys could become equal.
+pub(super) const MIN_KEY_DIGITS: usize = 20;
+
 /// The types whose defaults Debezium puts into schemas, besides enums.
 const WITH_DEFAULTS: [&str; 21] = [
     "bit",
@@ -111,8 +114,32 @@ impl Column {
         })
     }
 
-    /// Applies the settings that name this column of `table`. As in Debezium, keys are exempt.
-    pub(super) fn customize(
+    /// Applies the first mask that names the column at `path`, and returns it.
+    pub(super) fn protect(&mut self, path: &str, settings: &Settings) -> Option<&Mask> {
+        let codec = match &self.codec {
+            Codec::Array { item, .. } => item,
+            codec => codec,
+        };
+        let is_text = matches!(codec, Codec::Text | Codec::Bytea(_) | Codec::Unknown(_));
+        let applies = |mask: &&Mask| match mask {
+            Mask::Truncate(length) => *length < self.width && is_text,
+            _ => true,
+        };
+        let masks = settings.masks.iter().filter(|it| it.1.matches(path));
+        let mask = masks.map(|it| &it.0).find(applies)?;
+        self.field.schema = mask.mark(self.field.schema.clone());
+        Some(self.mask.insert(mask.clone()))
+    }
+
+    /// Whether the column is hashed, with enough digits that its values stay distinct.
+    pub(super) fn is_pseudonym(&self) -> bool {
+        matches!(self.mask, Some(Mask::Hash { .. }))
+            && matches!(self.field.schema.kind(), Type::String)
+            && self.width >= MIN_KEY_DIGITS
+    }
+
+    /// Adds the source type to the schema, if the settings name this column of `table`.
+    pub(super) fn describe(
         &mut self,
         table: &str,
         name: &str,
@@ -120,17 +147,6 @@ impl Column {
         settings: &Settings,
     ) {
         let (path, mut schema) = (format!("{table}.{name}"), self.field.schema.clone());
-        let applies = |mask: &&Mask| match mask {
-            Mask::Truncate(length) => {
-                *length < self.width && matches!(self.codec, Codec::Text | Codec::Bytea(_))
-            }
-            _ => true,
-        };
-        let masks = settings.masks.iter().filter(|it| it.1.matches(&path));
-        self.mask = masks.map(|it| &it.0).find(applies).cloned();
-        if let Some(mask) = &self.mask {
-            schema = mask.mark(schema);
-        }
         if settings.described_columns.matches(&path)
             || settings.described_types.matches(&format!("{table}.{}", kind.declared))
         {

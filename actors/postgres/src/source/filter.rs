@@ -45,6 +45,10 @@ impl Filter {
         Ok(Self { include: list("include")?, exclude: list("exclude")? })
     }
 
+    pub(super) fn is_set(&self) -> bool {
+        !self.include.0.is_empty() || !self.exclude.0.is_empty()
+    }
+
     pub(super) fn allows(&self, name: &str) -> bool {
         self.include.allows(name) && !self.exclude.matches(name)
     }

@@ -53,6 +53,9 @@ impl Mask {
             (Self::Truncate(length), Value::Bytes(bytes)) => {
                 bytes.slice(..bytes.len().min(*length)).into()
             }
+            (Self::Truncate(_), Value::Array(items)) => {
+                Value::Array(items.into_iter().map(|it| self.apply(it, is_string, width)).collect())
+            }
             (Self::Truncate(_), value) => value,
             (Self::Stars(stars), _) if is_string => stars.clone().into(),
             (Self::Hash { algorithm, salt, is_v2 }, Value::String(text)) => {

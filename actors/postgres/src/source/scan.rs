@@ -10,7 +10,7 @@ use super::route::Scope;
 use super::state::Cursor;
 use super::table::Table;
 use super::task::Task;
-use crate::connection::Connection;
+use crate::connection::{Connection, Row};
 
 /// A smaller table is read as it lies on disk, and committed as a whole.
 const RESUMABLE_BYTES: u64 = 2 << 20;
@@ -26,7 +26,7 @@ const STORAGE: &str = "
 const PUBLISHED: &str = "SELECT to_jsonb(p) ->> 'attnames', to_jsonb(p) ->> 'rowfilter' \
     FROM pg_publication_tables p WHERE (pubname, schemaname, tablename) = ($1, $2, $3)";
 
-const ATTRIBUTES: &str = "
+pub(super) const ATTRIBUTES: &str = "
     SELECT attname, atttypid, atttypmod, format_type(atttypid, atttypmod)
         || coalesce(' COLLATE ' || nullif(attcollation, 0)::regcollation, ''), attgenerated = '',
         atttypid < 16384
@@ -38,9 +38,28 @@ pub(super) struct Scan {
     /// Tells this scan from one that reads other rows, or in another order.
     pub(super) description: String,
     pub(super) is_large: bool,
+    /// Whether the sort key would reveal a masked or excluded column.
+    pub(super) is_secret: bool,
     /// One expression for each of the relation's columns. In an ordered scan, the sort key follows.
     pub(super) columns: Vec<String>,
     from: String,
+}
+
+/// The table `listed` with the columns in `rows`, which come from [`ATTRIBUTES`].
+pub(super) fn relation(listed: &Listed, rows: &[Row]) -> Relation {
+    let attributes = rows.iter().map(|row| Attribute {
+        name: row.text(0).to_owned(),
+        type_id: row.number(1),
+        modifier: row.number(2),
+        is_identity: false,
+    });
+    Relation {
+        oid: listed.oid,
+        schema: listed.schema.clone(),
+        name: listed.name.clone(),
+        has_default_identity: false,
+        attributes: attributes.collect(),
+    }
 }
 
 impl Scan {
@@ -66,19 +85,7 @@ impl Scan {
         let Scope { condition, routes } = Scope::of(db, listed, &task.state.due(listed)).await?;
         let (mut rows, names) = (db.query(ATTRIBUTES, &[&oid]).await?, published.list(0));
         rows.retain(|row| names.is_empty() || names.iter().any(|it| it == row.text(0)));
-        let attributes = rows.iter().map(|row| Attribute {
-            name: row.text(0).to_owned(),
-            type_id: row.number(1),
-            modifier: row.number(2),
-            is_identity: false,
-        });
-        let relation = Relation {
-            oid: listed.oid,
-            schema: listed.schema.clone(),
-            name: listed.name.clone(),
-            has_default_identity: false,
-            attributes: attributes.collect(),
-        };
+        let relation = relation(listed, &rows);
         let table = Table::load(db, &relation, task.settings).await?;
         let mut indexes = relation.unique_indexes(db).await?.into_iter();
         let key = indexes.rfind(|it| it.is_identity || it.is_primary).map(|it| it.columns);
@@ -89,6 +96,7 @@ impl Scan {
         }
         let is_hashed = key.is_none();
         let key = key.unwrap_or_else(|| (0..rows.len()).filter(|it| table.reads(*it)).collect());
+        let is_secret = key.iter().any(|it| table.hidden.contains(it));
         let sorted = key.into_iter().filter(is_logged).filter_map(|it| rows.get(it));
         let sorted = sorted.map(|row| SortColumn {
             name: row.text(0).into(),
@@ -106,6 +114,7 @@ impl Scan {
             description: format!("{} {routes}", order.description()),
             order,
             is_large: storage.number::<u64>(1) >= RESUMABLE_BYTES,
+            is_secret,
             columns: columns.collect(),
             from: format!("{from} WHERE ({filter}) AND ({condition})"),
             table,
@@ -121,7 +130,7 @@ impl Scan {
         );
         match cursor {
             Some(cursor) => format!("{select} AND {}", self.order.after(cursor)),
-            None if self.is_large => format!("{select} ORDER BY {key}"),
+            None if self.is_large && !self.is_secret => format!("{select} ORDER BY {key}"),
             None => format!("SELECT {} {from}", self.columns.join(", ")),
         }
     }

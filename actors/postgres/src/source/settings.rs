@@ -193,6 +193,10 @@ impl Settings {
         self.config.get("value.converter.replace.null.with.default") != Some("false")
     }
 
+    pub(super) fn hides_columns(&self) -> bool {
+        self.columns.is_set() || !self.masks.is_empty()
+    }
+
     pub(super) fn prefix(&self) -> &str {
         self.config.string("topic.prefix")
     }

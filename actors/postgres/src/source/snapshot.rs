@@ -12,7 +12,7 @@ use super::events::{Events, Moment};
 use super::publication::Listed;
 use super::scan::Scan;
 use super::slot::{Exported, Replication};
-use super::state::Cursor;
+use super::state::{Coverage, Cursor};
 use super::stream::{self, CatchUp};
 use super::task::Task;
 use crate::connection::{Connection, Row};
@@ -135,7 +135,11 @@ impl Snapshot {
                 continue;
             }
             self.report(task, listed);
-            if key.is_empty() {
+            if scan.is_large && scan.is_secret {
+                // A cursor would put the hidden values into the offsets, so a failure starts over.
+                task.state.cover(listed.oid, Coverage::Stale);
+                task.state.checkpoint(task.context).await?;
+            } else if key.is_empty() {
                 task.context.flush().await?;
             } else {
                 task.state.position.cursor = Some(Cursor {

@@ -1,18 +1,23 @@
 //! A captured table: its topic and schemas, and its rows as keys and values.
 
-use ottla_connect::{Data, Error, Result, Schema, Text, Type, Value};
+use ottla_connect::{Data, Error, Problem, Result, Schema, Text, Type, Value};
 
 use super::catalog::{ColumnType, Relation};
-use super::column::{Cell, Column};
+use super::column::{Cell, Column, MIN_KEY_DIGITS};
 use super::schemas::{self, Schemas};
 use super::settings::Settings;
 use crate::connection::Connection;
+use crate::error::{DbResult, invalid};
 
 pub(super) struct Table {
     pub(super) topic: Text,
     pub(super) schema: Text,
     pub(super) name: Text,
     pub(super) schemas: Schemas,
+    /// The positions of the masked and excluded columns.
+    pub(super) hidden: Vec<usize>,
+    /// Set if the key needs a hidden column. No record may then be built.
+    pub(super) conflict: Option<Problem>,
     /// What the names of the schemas start with.
     namespace: String,
     key: Vec<Column>,
@@ -37,7 +42,7 @@ async fn key_of(
     db: &mut Connection,
     relation: &Relation,
     settings: &Settings,
-) -> Result<Vec<usize>> {
+) -> DbResult<Vec<usize>> {
     let path = format!("{}.{}", relation.schema, relation.name);
     let all = || relation.attributes.iter().enumerate();
     let mut key = Vec::new();
@@ -61,23 +66,43 @@ async fn key_of(
     Ok(if key.is_empty() { current } else { key })
 }
 
+fn key_conflict(column: &str) -> Problem {
+    let message = format!(
+        "{column} is masked, truncated or excluded, but the records' key needs it: choose another \
+         key, or use column.mask.hash if it is text with room for {MIN_KEY_DIGITS} characters"
+    );
+    Problem::new("message.key.columns", message)
+}
+
 impl Table {
     pub(super) async fn load(
         db: &mut Connection,
         relation: &Relation,
         settings: &Settings,
-    ) -> Result<Self> {
+    ) -> DbResult<Self> {
         let (types, positions) = (relation.types(db).await?, key_of(db, relation, settings).await?);
         let path = format!("{}.{}", relation.schema, relation.name);
         let (mut key, mut value) = (Vec::new(), Vec::new());
+        let (mut hidden, mut conflict) = (Vec::new(), None);
         for (position, (attribute, kind)) in relation.attributes.iter().zip(&types).enumerate() {
             let (name, is_key) = (&attribute.name, positions.contains(&position));
-            let column = || Column::new(position, name, kind, is_key, settings);
-            key.extend(is_key.then(column).flatten());
-            if !settings.columns.allows(&format!("{path}.{name}")) {
+            let full_name = format!("{path}.{name}");
+            let is_excluded = !settings.columns.allows(&full_name);
+            let mut column = Column::new(position, name, kind, is_key, settings);
+            let is_masked =
+                column.as_mut().and_then(|it| it.protect(&full_name, settings)).is_some();
+            hidden.extend((is_excluded || is_masked).then_some(position));
+            if is_key && let Some(mut part) = Column::new(position, name, kind, true, settings) {
+                part.protect(&full_name, settings);
+                if (is_excluded || is_masked) && !part.is_pseudonym() {
+                    conflict = Some(key_conflict(&full_name));
+                }
+                key.push(part);
+            }
+            if is_excluded {
                 continue;
             }
-            let Some(mut column) = column() else {
+            let Some(mut column) = column else {
                 tracing::warn!(
                     table = path,
                     column = name,
@@ -85,7 +110,7 @@ impl Table {
                 );
                 continue;
             };
-            column.customize(&path, name, kind, settings);
+            column.describe(&path, name, kind, settings);
             if is_key {
                 // An invented key would name another row.
                 column.unlogged = Value::Null;
@@ -97,7 +122,18 @@ impl Table {
         let namespace = settings.adjusted("schema", &topic);
         let schemas = build_schemas(&namespace, &key, &value);
         let (schema, name) = (relation.schema.as_str().into(), relation.name.as_str().into());
-        Ok(Self { topic: topic.into(), schema, name, schemas, namespace, key, value, types })
+        Ok(Self {
+            topic: topic.into(),
+            schema,
+            name,
+            schemas,
+            hidden,
+            conflict,
+            namespace,
+            key,
+            value,
+            types,
+        })
     }
 
     /// Whether records need the column at `position`.
@@ -119,6 +155,9 @@ impl Table {
     }
 
     pub(super) fn key(&mut self, row: &[Cell]) -> Result<Data> {
+        if let Some(problem) = &self.conflict {
+            return Err(invalid(problem.clone()));
+        }
         if self.key.is_empty() || self.lacks_key(row) {
             return Ok(Data::default());
         }

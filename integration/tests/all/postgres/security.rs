@@ -1,5 +1,6 @@
 //! Validation, rights, SCRAM and TLS.
 
+use ottla_integration::tools::kcat;
 use ottla_tls::{Authority, Subject};
 use serde_json::{Value, json};
 
@@ -51,6 +52,40 @@ fn validation_names_the_key_and_a_cure_that_works() {
     rig.rest.create("source", &source(&rig.db, &once));
     rig.assert_events("t", "r1");
     rig.db.wait_for(traces, "");
+}
+
+#[test]
+fn a_hidden_column_reaches_neither_keys_nor_offsets() {
+    let Some(rig) = Rig::start() else { return };
+    rig.db.sql(
+        "CREATE TABLE t (email text PRIMARY KEY, id int, tags text[]) WITH (fillfactor = 10);
+         INSERT INTO t SELECT 'secret' || n, n, '{a-secret}' FROM generate_series(1, 5000) n",
+    );
+    for key in ["column.mask.with.3.chars", "column.truncate.to.3.chars", "column.exclude.list"] {
+        let config = source(&rig.db, &json!({ key: "public.t.email" }));
+        rig.assert_refused(&config, &["message.key.columns", "public.t.email"]);
+    }
+    rig.capture(&json!({
+        "column.mask.hash.v2.SHA-256.with.salt.x": ".*email",
+        "column.truncate.to.1.chars": ".*tags", "transaction.boundary.interval.ms": 0,
+    }));
+    let hash = rig.values("db.public.t", 5000).pop().unwrap()["after"]["email"].to_string();
+    let dump = |topic| {
+        let arguments = ["-Ceq", "-f%k %s", "-b", &rig.broker.bootstrap(), "-t", topic];
+        String::from_utf8(kcat().unwrap().args(arguments).output().unwrap().stdout).unwrap()
+    };
+    let (events, offsets) = (dump("db.public.t"), dump(OFFSETS));
+    assert_eq!(events.matches(&hash).count(), 2);
+    assert!(offsets.contains("lsn") && !format!("{events}{offsets}").contains("secret"));
+
+    let copy = json!({
+        "topics": "db.public.t", "table.name.format": "copy", "auto.create": true,
+        "pk.mode": "record_key", "field.exclude.list": "EMAIL",
+    });
+    rig.rest.create("sink", &sink(&rig.db, &copy));
+    assert!(rig.rest.wait_for("sink", "FAILED").to_string().contains("the key needs"));
+    rig.db.sql("CREATE TABLE later (email char(8) PRIMARY KEY); INSERT INTO later VALUES ('a')");
+    assert!(rig.rest.wait_for("source", "FAILED").to_string().contains("public.later.email"));
 }
 
 #[test]
