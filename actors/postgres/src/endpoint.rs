@@ -1,7 +1,9 @@
 //! Where a database is and how to log in, from Debezium's `database.*` settings or from a URL.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
+use ottla_connect::{Config, Problem};
 use ottla_tls::{Connector, TlsSettings};
 use percent_encoding::percent_decode_str;
 
@@ -9,23 +11,46 @@ use crate::error::{DbError, DbResult, TLS_FAILURE};
 
 pub(crate) const SSL_MODES: &[&str] =
     &["disable", "allow", "prefer", "require", "verify-ca", "verify-full"];
-pub(crate) const FILES: [&str; 3] = ["sslrootcert", "sslcert", "sslkey"];
+const FILES: [&str; 3] = ["sslrootcert", "sslcert", "sslkey"];
 
-/// Parameters of the JDBC driver and of libpq that ask for a protection, with the values that this
-/// client honours.
-const PROTECTIONS: [(&str, &[&str]); 11] = [
+/// A parameter of the JDBC driver or of libpq with one of these in its name asks for a protection,
+/// or for another way to the server. It is refused unless this client honours it.
+const PROTECTIONS: &str = "ssl tls gss sspi kerberos krb jaas spnego scram auth binding require \
+                           socketfactory hostaddr service";
+
+/// The protections that this client honours, with their values; none stands for any.
+const HONOURED: [(&str, &[&str]); 13] = [
+    ("ssl", &["true", "false"]),
     ("sslmode", SSL_MODES),
+    ("sslrootcert", &[]),
+    ("sslcert", &[]),
+    ("sslkey", &[]),
+    ("sslpassword", &[]),
     ("sslfactory", &["org.postgresql.ssl.LibPQFactory", "org.postgresql.ssl.NonValidatingFactory"]),
-    ("sslhostnameverifier", &[]),
-    ("sslcrl", &[]),
+    ("sslnegotiation", &["postgres"]),
+    ("sslsni", &["1"]),
+    ("ssl_min_protocol_version", &["TLSv1.2"]),
     ("channelbinding", &["disable", "prefer"]),
     ("channel_binding", &["disable", "prefer"]),
     ("gssencmode", &["disable", "allow", "prefer"]),
-    ("require_auth", &[]),
-    ("requireauth", &[]),
-    ("ssl_min_protocol_version", &["TLSv1.2"]),
-    ("authenticationpluginclassname", &[]),
 ];
+
+/// Why a parameter cannot be honoured, if it cannot. The text omits the value, which may be secret.
+fn objection(name: &str, value: &str) -> Option<String> {
+    let is_protection = name == "host" || PROTECTIONS.split(' ').any(|it| name.contains(it));
+    let cure = "remove it; sslmode=verify-full authenticates the server";
+    match HONOURED.iter().find(|it| it.0 == name) {
+        None => is_protection.then(|| format!("{name} is not supported: {cure}")),
+        // To libpq, this is no file but a request for `verify-full`.
+        _ if (name, value) == ("sslrootcert", "system") => {
+            Some(format!("sslrootcert=system is not supported: {cure}"))
+        }
+        Some((_, values)) => {
+            let fits = values.is_empty() || values.iter().any(|it| it.eq_ignore_ascii_case(value));
+            (!fits).then(|| format!("{name} supports only {}", values.join(", ")))
+        }
+    }
+}
 
 /// Connection parameters, by the lowercase names that follow `database.` in Debezium's settings.
 #[derive(Clone, Default)]
@@ -51,7 +76,11 @@ impl Endpoint {
         let parts = [host.trim_matches(['[', ']']), port, user, password, dbname];
         let parts = ["hostname", "port", "user", "password", "dbname"].into_iter().zip(parts);
         let parameters = query.split_terminator('&');
-        let parameters = parameters.map(|it| it.split_once('=').unwrap_or((it, "true")));
+        let parameters = parameters.map(|it| match it.split_once('=') {
+            // To the JDBC driver, an empty `ssl` means true as well.
+            Some(("ssl", "")) => ("ssl", "true"),
+            pair => pair.unwrap_or((it, "true")),
+        });
         let mut endpoint = Self::default();
         for (name, value) in parts.chain(parameters) {
             endpoint.set(name, &percent_decode_str(value).decode_utf8().map_err(|_| expected)?);
@@ -60,7 +89,7 @@ impl Endpoint {
     }
 
     /// Sets a parameter, unless `value` is empty.
-    pub(crate) fn set(&mut self, name: &str, value: &str) {
+    fn set(&mut self, name: &str, value: &str) {
         if !value.is_empty() {
             self.0.insert(name.to_ascii_lowercase(), value.to_owned());
         }
@@ -71,23 +100,42 @@ impl Endpoint {
         self.0.get(name).map_or("", String::as_str)
     }
 
-    /// The first parameter that cannot be honoured, and what to do about it.
-    pub(crate) fn unsupported(&self) -> Option<String> {
-        let (name, values) = PROTECTIONS.into_iter().find(|(name, values)| {
-            self.0.get(*name).is_some_and(|it| !values.iter().any(|v| v.eq_ignore_ascii_case(it)))
-        })?;
-        let cure = match name {
-            "sslmode" => format!("use one of {}", values.join(", ")),
-            _ => "remove it, and authenticate the server with sslmode=verify-full".to_owned(),
+    /// Adds the settings whose keys start with one of `prefixes`, and checks all parameters. The
+    /// existing ones come from the setting `origin`.
+    pub(crate) fn configure(
+        mut self,
+        origin: &str,
+        config: &Config,
+        prefixes: &[&str],
+    ) -> Result<Self, Problem> {
+        let check = |key: &str, name: &str, value: &str| match objection(name, value) {
+            Some(message) => Err(Problem::new(key, message)),
+            None if FILES.contains(&name) => {
+                config.check_path(Path::new(value)).map_err(|error| Problem::new(key, error))
+            }
+            None => Ok(()),
         };
-        Some(format!("{name}={} is not supported: {cure}", self.get(name)))
+        self.0.iter().try_for_each(|(name, value)| check(origin, name, value))?;
+        for (key, value) in config.iter().filter(|(_, value)| !value.is_empty()) {
+            let Some(name) = prefixes.iter().find_map(|it| key.strip_prefix(it)) else { continue };
+            let name = name.to_ascii_lowercase();
+            check(key, &name, value)?;
+            let differs = self.0.get(&name).is_some_and(|it| it != value);
+            if differs && HONOURED.iter().any(|it| it.0 == name) {
+                return Err(Problem::new(key, format!("{name} has two values: remove one")));
+            }
+            self.set(&name, value);
+        }
+        Ok(self)
     }
 
     pub(crate) fn ssl_mode(&self) -> String {
-        match self.get("sslmode") {
-            "" if self.get("ssl").eq_ignore_ascii_case("true") => "verify-full".to_owned(),
-            "" => "prefer".to_owned(),
-            mode => mode.to_ascii_lowercase(),
+        let mode = self.get("sslmode").to_ascii_lowercase();
+        match (&*mode, self.get("ssl").eq_ignore_ascii_case("true")) {
+            ("", true) => "verify-full".to_owned(),
+            ("", false) => "prefer".to_owned(),
+            ("disable" | "allow" | "prefer", true) => "require".to_owned(),
+            _ => mode,
         }
     }
 
@@ -141,9 +189,24 @@ mod tests {
 
     #[test]
     fn a_protection_is_applied_or_refused() {
-        for query in ["sslmode=verify", "channelBinding=require", "sslcrl=x"] {
+        let endpoint = |query: &str| {
+            let config = Config::new(&[], [("connection.sslpassword", "a")]);
             let url = Endpoint::from_url(&format!("postgres://db/x?{query}")).unwrap();
-            assert!(url.unsupported().is_some(), "{query}");
+            url.configure("url", &config, &["connection."])
+        };
+        let refused = "sslmode=verify channelBinding=require sslcrl=x sslcrldir=x ssl=1 \
+                       requiressl=1 requirepeer=x sslcertmode=require sslnegotiation=direct \
+                       ssl_max_protocol_version=TLSv1.2 sslrootcert=system socketFactory=x \
+                       host=other hostaddr=::1 sslpassword=b";
+        for query in refused.split(' ') {
+            assert!(endpoint(query).is_err(), "{query}");
+        }
+        for (query, mode) in [
+            ("ssl=", "verify-full"),
+            ("ssl=true&sslmode=prefer", "require"),
+            ("tcpKeepAlive=true&sslpassword=a", "prefer"),
+        ] {
+            assert_eq!(endpoint(query).unwrap().ssl_mode(), mode);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::{fmt, io};
 
-use ottla_connect::{Error, Problem};
+use ottla_connect::{Config, Error, Problem};
 
 pub(crate) const UNIQUE_VIOLATION: &str = "23505";
 pub(crate) const DUPLICATE_OBJECT: &str = "42710";
@@ -76,6 +76,19 @@ impl From<DbError> for Error {
     fn from(error: DbError) -> Self {
         if error.is_transient() { Self::retriable(error) } else { Self::fatal(error) }
     }
+}
+
+/// A setting of another connector that cannot be honoured: its key, the value that asks for
+/// nothing, and what to do instead.
+pub(crate) type Unsupported = (&'static str, &'static str, &'static str);
+
+pub(crate) fn refuse(config: &Config, settings: &[Unsupported]) -> Result<(), Problem> {
+    for (key, harmless, cure) in settings {
+        if config.get(key).is_some_and(|it| !it.eq_ignore_ascii_case(harmless)) {
+            return Err(Problem::new(*key, format!("this is not supported, so remove it: {cure}")));
+        }
+    }
+    Ok(())
 }
 
 /// The error of a task whose configuration has a problem.

@@ -1,10 +1,9 @@
 //! The sink's settings, under the names of Confluent's and Debezium's JDBC sinks.
 
-use std::path::Path;
-
 use ottla_connect::{Config, Problem, Setting};
 
-use crate::endpoint::{Endpoint, FILES};
+use crate::endpoint::Endpoint;
+use crate::error::{Unsupported, refuse};
 use crate::placeholder::{self, Placeholder};
 
 pub(super) const URL: &str = "connection.url";
@@ -37,7 +36,7 @@ pub(super) const SETTINGS: &[Setting] = &[
     Setting::list("field.exclude.list", "The value's fields to leave out"),
     Setting::string("quote.sql.identifiers", "Whether names keep their case")
         .one_of(&["always", "never", "true", "false"])
-        .aliases(&["quote.identifiers"]),
+        .aliases(&["quote.identifiers", "sql.quote.identifiers"]),
     Setting::string("db.timezone", "The zone of timestamps without one")
         .one_of(&["UTC", "Etc/UTC", "GMT"])
         .aliases(&["use.time.zone", "database.time_zone"]),
@@ -47,6 +46,14 @@ pub(super) const SETTINGS: &[Setting] = &[
         .default("10000"),
     Setting::string(OFFSETS_TABLE, "The table for consumed offsets").default("ottla_sink_offsets"),
     placeholder::SETTING,
+];
+
+/// Settings of the other sinks that would change the result or protect data.
+const UNSUPPORTED: &[Unsupported] = &[
+    ("trim.sensitive.log", "false", "PostgreSQL's errors can quote a rejected value"),
+    ("csfle.enabled", "false", "Ottla does not decrypt fields"),
+    ("topics.to.tables.mapping", "", "use RegexRouter"),
+    ("table.name.normalize", "false", "use RegexRouter"),
 ];
 
 #[derive(Clone, Copy, PartialEq)]
@@ -123,6 +130,7 @@ impl Settings {
     }
 
     fn check(&self, config: &Config) -> Result<(), Problem> {
+        refuse(config, UNSUPPORTED)?;
         let has_own_key = matches!(self.key_mode, KeyMode::RecordKey | KeyMode::RecordValue);
         let is_class = |(key, value): &(&str, &str)| {
             key.ends_with(".naming.strategy") && !value.contains(".naming.Default")
@@ -163,20 +171,9 @@ impl Settings {
 }
 
 fn endpoint(config: &Config) -> Result<Endpoint, Problem> {
-    let mut endpoint =
-        Endpoint::from_url(config.string(URL)).map_err(|it| Problem::new(URL, it))?;
-    // Confluent's sink passes all of these to the driver, such as `connection.sslmode`.
-    for (key, value) in config.iter() {
-        if let Some(name) = key.strip_prefix("connection.") {
-            endpoint.set(name, value);
-        }
-    }
-    if let Some(message) = endpoint.unsupported() {
-        return Err(Problem::new(URL, message));
-    }
-    for path in FILES.iter().filter_map(|name| endpoint.0.get(*name)) {
-        config.check_path(Path::new(path)).map_err(|error| Problem::new(URL, error))?;
-    }
+    let url = Endpoint::from_url(config.string(URL)).map_err(|it| Problem::new(URL, it))?;
+    // The other sinks pass all of these to the driver, such as `connection.sslmode`.
+    let endpoint = url.configure(URL, config, &["connection.", "hibernate.connection."])?;
     match endpoint.get("user") {
         "" => Err(Problem::new("connection.user", "name the role to log in as")),
         _ => Ok(endpoint),

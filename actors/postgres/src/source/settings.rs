@@ -1,14 +1,12 @@
 //! The source's settings, under Debezium's names.
 
-use std::path::Path;
-
 use ottla_connect::{Config, Problem, Setting};
 
 use super::filter::{Filter, Patterns};
 use super::mask::Mask;
 use crate::connection::Connection;
-use crate::endpoint::{Endpoint, FILES, SSL_MODES};
-use crate::error::DbResult;
+use crate::endpoint::{Endpoint, SSL_MODES};
+use crate::error::{DbResult, Unsupported, refuse};
 use crate::placeholder;
 
 /// A setting whose first value is its default.
@@ -102,9 +100,8 @@ const NO_JAVA: &str = "Ottla runs no Java classes";
 const NO_SIGNALS: &str = "an added table gets its snapshot without a signal";
 const CONFIRMS: &str = "the connector confirms what it has committed";
 
-/// Debezium's settings that would change the result: the key, the value that asks for nothing, and
-/// what to do instead. Those that only tune Debezium are ignored.
-const UNSUPPORTED: [(&str, &str, &str); 16] = [
+/// Debezium's settings that would change the result. Those that only tune Debezium are ignored.
+const UNSUPPORTED: &[Unsupported] = &[
     ("converters", "", NO_JAVA),
     ("post.processors", "", NO_JAVA),
     ("sourceinfo.struct.maker", "", NO_JAVA),
@@ -114,6 +111,7 @@ const UNSUPPORTED: [(&str, &str, &str); 16] = [
     ("signal.kafka.topic", "", NO_SIGNALS),
     ("notification.enabled.channels", "log", "the connector's status shows a snapshot's progress"),
     ("snapshot.select.statement.overrides", "", "give the publication a row filter"),
+    ("snapshot.query.mode", "select_all", "give the publication a row filter"),
     ("replica.identity.autoset.values", "", "run ALTER TABLE … REPLICA IDENTITY"),
     ("database.initial.statements", "", "run ALTER ROLE … SET"),
     ("slot.drop.on.stop", "false", "call pg_drop_replication_slot after deleting the connector"),
@@ -161,7 +159,7 @@ impl Settings {
         };
         Ok(Self {
             config: config.clone(),
-            endpoint: endpoint(config)?,
+            endpoint: Endpoint::default().configure("", config, &["database.", "driver."])?,
             slot,
             columns: Filter::of(config, "column")?,
             messages: Filter::of(config, "message.prefix")?,
@@ -242,11 +240,7 @@ fn fits_topic(c: char) -> bool {
 }
 
 fn check(config: &Config) -> Result<(), Problem> {
-    for (key, harmless, cure) in UNSUPPORTED {
-        if config.get(key).is_some_and(|it| !it.eq_ignore_ascii_case(harmless)) {
-            return Err(Problem::new(key, format!("this is not supported, so remove it: {cure}")));
-        }
-    }
+    refuse(config, UNSUPPORTED)?;
     let is_name = |key| (1..64).contains(&config.string(key).len());
     let fits_slot = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
     let is_operation = |it: &&str| ["c", "u", "d", "t", "none"].contains(it);
@@ -265,22 +259,6 @@ fn check(config: &Config) -> Result<(), Problem> {
     } else {
         return Ok(());
     })
-}
-
-fn endpoint(config: &Config) -> Result<Endpoint, Problem> {
-    let mut endpoint = Endpoint::default();
-    for (key, value) in config.iter() {
-        if let Some(name) = key.strip_prefix("database.").or(key.strip_prefix("driver.")) {
-            endpoint.set(name, value);
-            if !value.is_empty() && FILES.iter().any(|it| it.eq_ignore_ascii_case(name)) {
-                config.check_path(Path::new(value)).map_err(|error| Problem::new(key, error))?;
-            }
-            if let Some(message) = endpoint.unsupported() {
-                return Err(Problem::new(key, message));
-            }
-        }
-    }
-    Ok(endpoint)
 }
 
 fn custom_keys(config: &Config) -> Result<Vec<CustomKey>, Problem> {

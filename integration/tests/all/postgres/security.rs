@@ -74,7 +74,7 @@ fn a_hidden_column_reaches_neither_keys_nor_offsets() {
         let arguments = ["-Ceq", "-f%k %s", "-b", &rig.broker.bootstrap(), "-t", topic];
         String::from_utf8(kcat().unwrap().args(arguments).output().unwrap().stdout).unwrap()
     };
-    let (events, offsets) = (dump("db.public.t"), dump(OFFSETS));
+    let (events, offsets) = (dump("db.public.t"), dump("__connect-offsets"));
     assert_eq!(events.matches(&hash).count(), 2);
     assert!(offsets.contains("lsn") && !format!("{events}{offsets}").contains("secret"));
 
