@@ -26,7 +26,7 @@ const MAX_MESSAGE_BYTES: usize = 1 << 30;
 /// Fixes the text format of values, whatever the defaults of the database and the role are.
 const SESSION: &str = "SET DateStyle = ISO; SET TimeZone = UTC; SET IntervalStyle = iso_8601; \
     SET extra_float_digits = 3; SET bytea_output = hex; SET standard_conforming_strings = on; \
-    SET client_min_messages = error; SET jit = off";
+    SET client_min_messages = error; SET array_nulls = on; SET jit = off";
 
 /// The tags of the server's messages.
 pub(crate) mod tag {

@@ -117,6 +117,11 @@ pub(super) struct Batch {
 }
 
 impl Batch {
+    /// Keeps the next line behind all earlier ones.
+    pub(super) fn seal(&mut self) {
+        self.barrier = self.barrier.max(self.groups.len().saturating_sub(1));
+    }
+
     /// Adds a line. `key` is `None` if the line's order among the others does not matter.
     pub(super) fn push(&mut self, shape: &Shape, line: &str, key: Option<&str>) {
         let previous = key.and_then(|key| self.latest.get(key).copied());

@@ -22,15 +22,18 @@ const TABLE: &str = "SELECT oid, relkind IN ('r', 'p') AND NOT relrowsecurity AN
 /// whereas the assignment rejects it.
 const COLUMNS: &str = "
     WITH RECURSIVE a AS (
-        SELECT attnum, attname, attgenerated, attidentity,
+        SELECT attnum, attname, attgenerated, attidentity, attcollation,
             atttypid AS id, atttypmod AS modifier
         FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped
         UNION ALL
-        SELECT attnum, attname, attgenerated, attidentity,
+        SELECT attnum, attname, attgenerated, attidentity, attcollation,
             typbasetype, greatest(modifier, typtypmod)
         FROM a JOIN pg_type t ON t.oid = id AND typtype = 'd')
     SELECT attname, format_type(id, -1), coalesce(e.typname, t.typname), e.oid IS NOT NULL,
-        modifier, attgenerated <> '', attidentity = 'a'
+        modifier, attgenerated <> '', attidentity = 'a',
+        t.typname IN ('int2', 'int4', 'int8', 'text', 'varchar', 'uuid', 'date', 'timestamp',
+            'timestamptz') AND NOT EXISTS (
+            SELECT FROM pg_collation WHERE oid = attcollation AND NOT collisdeterministic)
     FROM a JOIN pg_type t ON t.oid = id AND t.typtype <> 'd'
     LEFT JOIN pg_type e ON e.typarray = t.oid ORDER BY attnum";
 
@@ -42,6 +45,8 @@ pub(super) struct Column {
     pub(super) is_generated: bool,
     /// `GENERATED ALWAYS AS IDENTITY`, which an insert can override but an update cannot.
     pub(super) is_identity: bool,
+    /// Whether equal values are written alike, unlike `a` and `A` as `citext`, or 1.0 and 1.00.
+    pub(super) has_one_spelling: bool,
 }
 
 #[derive(Default)]
@@ -128,6 +133,7 @@ impl Table {
             },
             is_generated: row.flag(5),
             is_identity: row.flag(6),
+            has_one_spelling: row.flag(7),
         });
         self.columns = columns.collect();
         Ok(())

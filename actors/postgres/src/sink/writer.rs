@@ -211,6 +211,10 @@ impl Writer {
             return Err(Error::bad_record(format!("the record has no field for {}", table.quoted)));
         }
         let is_ordered = keys > 0 && (verb != Verb::Insert || settings.deletes);
+        let mut key_columns = shape.columns.iter().take(keys);
+        if is_ordered && !key_columns.all(|it| table.columns[*it].has_one_spelling) {
+            self.batch.seal();
+        }
         let key = is_ordered.then(|| key_text(shape, line));
         line.push('\n');
         self.batch.push(shape, line, key.as_deref());

@@ -64,6 +64,22 @@ fn bad_rows_in_a_large_insert_cost_no_other_row() {
     rig.db.wait_for("SELECT count(*), count(DISTINCT id), max(id) FROM t", "4998|4998|5000");
 }
 
+#[test]
+fn keys_and_nulls_mean_what_they_mean_to_the_database() {
+    let Some(rig) = Rig::start() else { return };
+    rig.db.sql(
+        "CREATE EXTENSION citext; CREATE TABLE t (id citext PRIMARY KEY, note text);
+         ALTER ROLE postgres SET array_nulls = off",
+    );
+    rig.produce("t", "\"a\"|{\"note\":\"x\"}\n\"a\"|\n\"A\"|{\"note\":null}\n");
+    let config = json!({
+        "topics": "t", "insert.mode": "upsert", "pk.mode": "record_key", "pk.fields": "id",
+        "delete.enabled": true,
+    });
+    rig.rest.create("sink", &sink(&rig.db, &config));
+    rig.db.wait_for("SELECT id, note IS NULL FROM t", "A|t");
+}
+
 fn change_events_keep_a_copy_equal(converters: impl Fn(&Rig) -> Value) {
     let Some(rig) = Rig::start() else { return };
     create_types(&rig);
