@@ -14,7 +14,8 @@ use crate::error::{DbError, DbResult};
 /// The microseconds from the Unix epoch to PostgreSQL's, the year 2000.
 pub(super) const EPOCH_MICROS: i64 = 946_684_800_000_000;
 /// The server writes each change by itself. After a short read, this pause lets many gather.
-const LINGER: Duration = Duration::from_millis(4);
+/// It is a tenth of the default time between two commits.
+const LINGER: Duration = Duration::from_millis(10);
 const SHORT_READ_BYTES: usize = 48 << 10;
 
 fn parse_lsn(text: &str) -> DbResult<u64> {
