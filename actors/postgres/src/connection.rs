@@ -95,8 +95,8 @@ pub(crate) struct Connection {
     stream: Box<dyn Stream>,
     input: BytesMut,
     output: BytesMut,
-    /// Whether the result of a `COPY` is still to be read.
-    is_copying: bool,
+    /// The statement of the open `COPY`.
+    copy: Option<String>,
 }
 
 impl Connection {
@@ -105,7 +105,7 @@ impl Connection {
         let attempt = async {
             let stream = connect(endpoint).await?;
             let mut connection =
-                Self { stream, input: BytesMut::new(), output: BytesMut::new(), is_copying: false };
+                Self { stream, input: BytesMut::new(), output: BytesMut::new(), copy: None };
             connection.log_in(endpoint, parameters).await?;
             connection.run(SESSION).await?;
             Ok(connection)
@@ -223,22 +223,27 @@ impl Connection {
         self.finish_copy().await
     }
 
-    /// Sends a `COPY` without waiting for its result. [`Self::finish_copy`] must come before any
-    /// other kind of statement.
+    /// Sends rows of a `COPY`, and leaves it open for more. [`Self::finish_copy`] must come before
+    /// any other kind of statement.
     pub(crate) async fn send_copy(&mut self, sql: &str, data: &str) -> DbResult<()> {
-        self.finish_copy().await?;
-        self.start_copy(sql, tag::COPY_IN).await?;
+        if self.copy.as_deref() != Some(sql) {
+            self.finish_copy().await?;
+            self.start_copy(sql, tag::COPY_IN).await?;
+            self.copy = Some(sql.to_owned());
+        }
         for chunk in data.as_bytes().chunks(64 << 10) {
             self.send_copy_data(chunk).await?;
         }
-        frontend::copy_done(&mut self.output);
-        self.is_copying = true;
-        self.flush().await
+        Ok(())
     }
 
-    /// Waits for the `COPY` that was sent last, if it is still running.
+    /// Ends the open `COPY`, if there is one, and waits for its result.
     pub(crate) async fn finish_copy(&mut self) -> DbResult<()> {
-        if std::mem::take(&mut self.is_copying) { self.rows().await.map(drop) } else { Ok(()) }
+        if self.copy.take().is_some() {
+            frontend::copy_done(&mut self.output);
+            self.rows().await?;
+        }
+        Ok(())
     }
 
     /// Ends the session, and waits until the server has released its slots.

@@ -1,5 +1,6 @@
 //! Turns changes into rows of one table, and writes them inside the sink's transaction.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use ottla_connect::{Data, Error, Result, Value};
@@ -16,7 +17,7 @@ use crate::placeholder::{NEW_KEY, OLD_KEY};
 /// From this many rows on, an upsert is first tried as `COPY`, which is several times as fast.
 const COPY_ROWS: usize = 500;
 /// Inserts leave in parts of this many rows, so that the server works while the rest is rendered.
-const PART_ROWS: usize = 1500;
+const PART_ROWS: usize = 300;
 /// The limit for the remembered rows of key changes, beyond the last one.
 const MOVED_BYTES: usize = 4 << 20;
 
@@ -118,12 +119,17 @@ impl Writer {
             self.flush(db).await?;
         }
         self.push(settings, change, verb, &cells, keys)?;
-        if moves { self.remember(db, &record.record.key).await } else { self.send_part(db).await }
+        if moves {
+            self.remember(db, &record.record.key).await
+        } else {
+            self.send_part(db, PART_ROWS).await
+        }
     }
 
-    async fn send_part(&mut self, db: &mut Connection) -> Result<()> {
+    /// Sends the batch ahead if it is one insert of at least `rows`.
+    async fn send_part(&mut self, db: &mut Connection, rows: usize) -> Result<()> {
         let [group] = &self.batch.groups[..] else { return Ok(()) };
-        if group.len() >= PART_ROWS && group.shape.verb == Verb::Insert && self.table.accepts_copy {
+        if group.len() >= rows && group.shape.verb == Verb::Insert && self.table.accepts_copy {
             let sql = Statement { table: &self.table, shape: &group.shape }.copy();
             db.send_copy(&sql, &group.text()).await.map_err(|it| blame(&self.table.quoted, it))?;
             self.batch = Batch::default();
@@ -215,8 +221,8 @@ impl Writer {
         if is_ordered && !key_columns.all(|it| table.columns[*it].has_one_spelling) {
             self.batch.seal();
         }
-        let key = is_ordered.then(|| key_text(shape, line));
         line.push('\n');
+        let key = is_ordered.then(|| key_text(shape, line));
         self.batch.push(shape, line, key.as_deref());
         Ok(())
     }
@@ -239,6 +245,7 @@ impl Writer {
     }
 
     pub(super) async fn flush(&mut self, db: &mut Connection) -> Result<()> {
+        self.send_part(db, 1).await?;
         finish_part(db).await?;
         for group in std::mem::take(&mut self.batch).groups {
             self.write(db, &group).await.map_err(|error| blame(&self.table.quoted, error))?;
@@ -286,8 +293,12 @@ pub(super) async fn finish_part(db: &mut Connection) -> Result<()> {
 }
 
 /// The key's cells in the table's order, because JSON's fields may come in any.
-fn key_text(shape: &Shape, line: &str) -> String {
-    let cells = shape.columns.iter().zip(line.split('\t')).take(shape.keys);
+fn key_text<'a>(shape: &Shape, line: &'a str) -> Cow<'a, str> {
+    let mut texts = line.split(['\t', '\n']);
+    if shape.keys == 1 {
+        return texts.next().unwrap_or_default().into();
+    }
+    let cells = shape.columns.iter().zip(texts).take(shape.keys);
     let mut cells: Vec<_> = cells.collect();
     cells.sort_unstable();
     cells.into_iter().flat_map(|(_, cell)| [cell, "\t"]).collect()
