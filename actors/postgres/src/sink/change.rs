@@ -21,6 +21,8 @@ pub(super) enum Action {
 pub(super) struct Change<'a> {
     pub(super) record: &'a SinkRecord,
     pub(super) action: Action,
+    /// Whether it is an update or delete event, whose row should exist.
+    pub(super) has_old_row: bool,
     pub(super) before: Option<View<'a>>,
     pub(super) after: Option<View<'a>>,
     /// The `source` block, which only change events have.
@@ -35,8 +37,14 @@ impl<'a> Change<'a> {
     /// `None` for a record that changes nothing under these settings.
     pub(super) fn of(record: &'a SinkRecord, settings: &Settings) -> Result<Option<Self>> {
         let value = record.record.value.view();
-        let mut change =
-            Self { record, action: Action::Delete, before: None, after: None, source: None };
+        let mut change = Self {
+            record,
+            action: Action::Delete,
+            has_old_row: false,
+            before: None,
+            after: None,
+            source: None,
+        };
         if value.value.is_null() {
             let has_key =
                 settings.key_mode == KeyMode::RecordKey && !record.record.key.value.is_null();
@@ -58,6 +66,7 @@ impl<'a> Change<'a> {
         };
         (change.before, change.after, change.source) =
             (part("before"), part("after"), part("source"));
+        change.has_old_row = matches!(op, "u" | "d");
         change.action = match op {
             "c" | "r" | "u" if change.after.is_some() => Action::Write,
             "d" if settings.deletes => Action::Delete,

@@ -97,7 +97,13 @@ impl Writer {
         }
         let replaces =
             change.action == Action::Delete || settings.insert_mode != InsertMode::Insert;
-        if let Some(before) = change.before.filter(|_| keys == 0 && replaces) {
+        if keys == 0 && replaces && change.has_old_row {
+            let before = change.before.ok_or_else(|| {
+                Error::bad_record(
+                    "the event has neither a key nor `before`: give the captured table and its \
+                     partitions REPLICA IDENTITY FULL",
+                )
+            })?;
             change.add_fields(before, settings, &mut cells);
             self.fit(db, settings, &cells, 0).await?;
             self.push(settings, change, Verb::DeleteOne, &cells, 0)?;

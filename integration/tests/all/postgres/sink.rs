@@ -16,6 +16,7 @@ fn a_bad_row_is_a_dead_letter_and_an_outage_is_not() {
         r#"3|{"code":"a"}"#,
         r#"4|{"code":"\u0000"}"#,
         "5|[]",
+        r#"|{"op":"u","source":{},"after":{"id":5}}"#,
         r#"|{"op":"d","source":{},"before":{"id":null,"code":"a"}}"#,
         &format!(r#"6|{{"{}":1}}"#, "n".repeat(64)),
         &format!(r#"7|{{"{hostile}":"{hostile}","price":10}}"#),
@@ -49,7 +50,7 @@ fn a_bad_row_is_a_dead_letter_and_an_outage_is_not() {
     rig.produce("t", "0|{\"op\":\"c\",\"source\":{},\"after\":{\"parent\":-1}}\n");
     assert!(rig.rest.wait_for("sink", "FAILED").to_string().contains("drop the foreign key"));
     let bad: Vec<Value> =
-        lines[1..7].iter().map(|it| it.split_once('|').unwrap().1.parse().unwrap()).collect();
+        lines[1..8].iter().map(|it| it.split_once('|').unwrap().1.parse().unwrap()).collect();
     assert_eq!(rig.values("dead", bad.len()), bad);
 }
 
