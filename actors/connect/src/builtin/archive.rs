@@ -1,59 +1,95 @@
-//! Rotated files that gzip has compressed before they were read to their ends.
+//! Compressed files. A rotation may compress a file before it is read, or even seen.
 
-use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, Read, Seek};
+use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::process::Command;
 
 use flate2::read::MultiGzDecoder;
+use serde::{Deserialize, Serialize};
 
-use super::cursor::{Mark, WINDOW, open};
+use super::cursor::open;
 use crate::{Config, Error, Result};
 
+/// The program that unpacks each extension. Having compressed the file, it is usually installed.
+const PROGRAMS: [(&str, &str); 8] = [
+    ("gz", "gzip"),
+    ("bz2", "bzip2"),
+    ("xz", "xz"),
+    ("lzma", "xz"),
+    ("zst", "zstd"),
+    ("lz4", "lz4"),
+    ("zip", "gzip"),
+    ("Z", "gzip"),
+];
+
+fn program(path: &Path) -> Option<&'static str> {
+    let extension = path.extension()?;
+    PROGRAMS.iter().find(|(it, _)| extension == *it).map(|(_, program)| *program)
+}
+
+pub(super) fn is_archive(path: &Path) -> bool {
+    program(path).is_some()
+}
+
+/// What identifies an archive while rotations rename it, and its source partition.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Archive {
-    file: File,
-    modified: SystemTime,
-    /// The mark before its first line.
-    pub(super) start: Mark,
+    /// The name of the log, without the suffix of a rotation.
+    #[serde(rename = "archive_of")]
+    pub(super) log: PathBuf,
+    /// The time of the last change, which compressors copy from the plain file.
+    modified: String,
+    bytes: u64,
+}
+
+fn modified(metadata: &std::fs::Metadata) -> String {
+    format!("{}.{:09}", metadata.mtime(), metadata.mtime_nsec())
 }
 
 impl Archive {
-    /// The finished archives beside `path` whose names without `.gz` are wanted, oldest first.
-    pub(super) fn list(
-        config: &Config,
-        path: &Path,
-        is_wanted: impl Fn(&Path) -> bool,
-    ) -> Result<Vec<Self>> {
-        let names = || -> BTreeMap<PathBuf, SystemTime> {
-            let entries = path.with_file_name(".").read_dir().into_iter().flatten().flatten();
-            let archives = entries.filter_map(|entry| {
-                let plain = path.with_file_name(entry.file_name().to_str()?.strip_suffix(".gz")?);
-                let modified = entry.metadata().ok()?.modified().ok()?;
-                (is_wanted(&plain) && !plain.exists()).then(|| (entry.path(), modified))
-            });
-            archives.collect()
-        };
-        let (listed, mut all) = (names(), Vec::new());
-        for (path, &modified) in &listed {
-            let (file, mut first) = (open(config, path, File::options().read(true))?, Vec::new());
-            if MultiGzDecoder::new(&file).take(WINDOW).read_to_end(&mut first).is_ok() {
-                all.push(Self { file, modified, start: Mark::before(&first) });
-            }
-        }
-        if names() != listed {
-            return Err(Error::retriable(format!("{} is being rotated", path.display())));
-        }
-        all.sort_by_key(|archive| archive.modified);
-        Ok(all)
+    /// `None` if the file is gone or empty.
+    pub(super) fn new(path: &Path, log: &Path) -> Option<Self> {
+        let metadata = path.metadata().ok().filter(|it| it.is_file() && it.len() > 0)?;
+        let log = log.to_string_lossy().into_owned().into();
+        Some(Self { log, modified: modified(&metadata), bytes: metadata.len() })
     }
 
-    /// Decompresses into a temporary file without a name.
-    pub(super) fn unpack(&self) -> io::Result<File> {
-        let mut plain = tempfile::tempfile()?;
-        (&self.file).rewind()?;
-        io::copy(&mut MultiGzDecoder::new(&self.file), &mut plain)?;
-        plain.set_modified(self.modified)?;
-        Ok(plain)
+    /// Whether it was made of `file`, which belongs to the same log and has lost its name.
+    pub(super) fn has_time_of(&self, file: &File) -> bool {
+        file.metadata().is_ok_and(|it| modified(&it) == self.modified)
     }
+
+    /// Decompresses into a temporary file without a name; `None` if `path` is another file by now.
+    pub(super) fn unpack(&self, config: &Config, path: &Path) -> Result<Option<File>> {
+        let packed = open(config, path, File::options().read(true));
+        if Self::new(path, &self.log).as_ref() != Some(self) {
+            return Ok(None);
+        }
+        unpack(&packed?, path).map(Some).map_err(|error| {
+            Error::retriable(format!(
+                "{} may hold unread lines, but cannot be unpacked into TMPDIR: {error}. Unpack it \
+                 in its place, or move it away to do without them",
+                path.display()
+            ))
+        })
+    }
+}
+
+fn unpack(packed: &File, path: &Path) -> io::Result<File> {
+    let mut plain = tempfile::tempfile()?;
+    // gzip is built in, because it is logrotate's default and a container may have no programs.
+    if let Some(program) = program(path).filter(|_| path.extension().is_some_and(|it| it != "gz")) {
+        let mut command = Command::new(program);
+        let output = command.arg("-dc").stdin(packed.try_clone()?).stdout(plain.try_clone()?);
+        let output = output.output().map_err(|it| io::Error::other(format!("{program}: {it}")))?;
+        if !output.status.success() {
+            return Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim()));
+        }
+    } else {
+        io::copy(&mut MultiGzDecoder::new(packed), &mut plain)?;
+    }
+    plain.set_modified(packed.metadata()?.modified()?)?;
+    Ok(plain)
 }

@@ -14,7 +14,7 @@ use crate::allowed::real_path;
 use crate::{Config, Error, Result};
 
 /// How many bytes a checksum covers.
-pub(super) const WINDOW: u64 = 1024;
+const WINDOW: u64 = 1024;
 const READ_BYTES: u64 = 128 << 10;
 pub(super) const MAX_LINE_BYTES: u64 = 16 << 20;
 
@@ -56,6 +56,9 @@ pub(super) struct Mark {
     /// Whether the position is inside a line that is too long.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     skipping: bool,
+    /// Whether bytes follow the position in a rotated file, which would be lost with it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) behind: bool,
 }
 
 /// What follows a mark.
@@ -73,15 +76,6 @@ impl Mark {
         let before = read(file, position.saturating_sub(WINDOW), position)?;
         let mark = Self { position, head, tail: Some(crc32c(&before)), ..Self::default() };
         Ok((before.len() as u64 == position.min(WINDOW)).then_some(mark))
-    }
-
-    /// The mark of an unread archive, which only its first line identifies.
-    pub(super) fn before(content: &[u8]) -> Self {
-        Self { head: Some(first_line(content)), ..Self::default() }
-    }
-
-    pub(super) fn is_unread_archive(&self) -> bool {
-        self.head.is_some() && self.tail.is_none()
     }
 
     pub(super) fn at_end(file: &File) -> io::Result<Self> {

@@ -57,11 +57,16 @@ impl Source for FileSource {
 }
 
 fn warning(config: &Config, tail: &Tail<'_>) -> Option<String> {
-    if tail.files.is_empty() {
-        return Some(format!("no file matches {} on this worker", config.string("file")));
+    match &tail.lost {
+        Some(path) => Some(format!(
+            "{} is gone or replaced, and no copy is recognised: its last lines may be missing",
+            path.display()
+        )),
+        None if tail.files.is_empty() => {
+            Some(format!("no file matches {} on this worker", config.string("file")))
+        }
+        None => None,
     }
-    let path = tail.lost.as_ref()?.display();
-    Some(format!("{path} was replaced, and no copy is recognised: its last lines may be missing"))
 }
 
 async fn send_backlog(

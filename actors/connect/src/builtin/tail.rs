@@ -3,7 +3,11 @@
 //! The rotated forms of a file, such as `access.log.1`, are followed too, so one that is not known
 //! has been written since the last scan and is read whole. Only at the very first scan are they
 //! history. A mark whose file is gone or truncated moves to the file that now holds its content.
+//!
+//! The same holds for archives: the offsets list those that are done with. Any other is either made
+//! of a file that is still open, or is unpacked and then counts as a new rotated file.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::os::unix::fs::MetadataExt;
@@ -14,12 +18,11 @@ use glob::{MatchOptions, Pattern};
 use serde_json::{Value as Json, json};
 use tokio::time::Instant;
 
-use super::archive::Archive;
+use super::archive::{Archive, is_archive};
 use super::cursor::{Mark, Next, open};
 use crate::{Config, Error, Problem, Result};
 
 const MAX_FILES: usize = 10_000;
-const COMPRESSED: [&str; 7] = ["gz", "bz2", "xz", "zst", "lz4", "zip", "Z"];
 /// How long a file that was deleted or moved away stays open after its last line.
 const LINGER: Duration = Duration::from_secs(60);
 /// How long a rotated file is quiet before its last line counts without a line feed.
@@ -27,7 +30,22 @@ const SETTLE: Duration = Duration::from_secs(5);
 
 /// A device and an inode.
 type FileId = (u64, u64);
-type Listing = BTreeMap<FileId, PathBuf>;
+
+#[derive(Default, PartialEq)]
+struct Listing {
+    plain: BTreeMap<FileId, PathBuf>,
+    archives: BTreeMap<Archive, PathBuf>,
+}
+
+/// Where the lines of an archive are.
+enum Content {
+    /// In a temporary file that is not followed yet.
+    Unpacked(File),
+    /// In a followed file that may have unread ones.
+    Followed(FileId),
+    /// They are read, or history.
+    Done,
+}
 
 pub(super) struct Followed {
     pub(super) path: PathBuf,
@@ -40,6 +58,14 @@ pub(super) struct Followed {
 }
 
 impl Followed {
+    fn new(path: PathBuf, file: File) -> Self {
+        Self { path, mark: Mark::default(), file, is_live: false, active_at: Instant::now() }
+    }
+
+    fn is_behind(&self) -> bool {
+        self.file.metadata().is_ok_and(|it| it.len() > self.mark.position)
+    }
+
     pub(super) fn next(&mut self) -> Result<Next> {
         let next =
             self.mark.advance(&self.file, !self.is_live && self.active_at.elapsed() > SETTLE);
@@ -63,6 +89,7 @@ pub(super) struct Tail<'a> {
     pattern: Pattern,
     pub(super) files: BTreeMap<FileId, Followed>,
     orphans: Vec<Orphan>,
+    archives: BTreeMap<Archive, Content>,
     is_first_scan: bool,
     /// The offsets as the runtime has them, by the text of their partitions.
     saved: BTreeMap<String, Mark>,
@@ -88,9 +115,20 @@ fn originals(path: &Path) -> impl Iterator<Item = PathBuf> {
     })
 }
 
+/// The name that all rotated forms of a file share.
+fn log_of(path: &Path) -> PathBuf {
+    originals(path).next().unwrap_or_else(|| path.to_owned())
+}
+
 fn id_of(path: &Path) -> Option<FileId> {
-    let is_compressed = path.extension().is_some_and(|it| COMPRESSED.iter().any(|one| it == *one));
-    path.metadata().ok().filter(|it| it.is_file() && !is_compressed).map(|it| (it.dev(), it.ino()))
+    path.metadata()
+        .ok()
+        .filter(|it| it.is_file() && !is_archive(path))
+        .map(|it| (it.dev(), it.ino()))
+}
+
+fn id_of_open(file: &File) -> Result<FileId> {
+    Ok(file.metadata().map(|it| (it.dev(), it.ino()))?)
 }
 
 impl<'a> Tail<'a> {
@@ -98,13 +136,22 @@ impl<'a> Tail<'a> {
         config: &'a Config,
         offsets: impl Iterator<Item = (Json, &'o Json)>,
     ) -> Result<Self> {
-        let (pattern, (files, orphans, saved, lost)) = (pattern(config)?, Default::default());
-        let mut tail = Self { config, pattern, files, orphans, is_first_scan: true, saved, lost };
+        let (pattern, (files, orphans, archives, saved, lost)) =
+            (pattern(config)?, Default::default());
+        let mut tail =
+            Self { config, pattern, files, orphans, archives, is_first_scan: true, saved, lost };
         for (partition, offset) in offsets {
             let path = PathBuf::from(
                 partition["filename"].as_str().unwrap_or_default().trim_start_matches("./"),
             );
-            if tail.covers(&path) {
+            if let Ok(archive) = serde_json::from_value::<Archive>(partition.clone()) {
+                tail.is_first_scan &= !tail.covers(&archive.log);
+                tail.saved.insert(partition.to_string(), Mark::default());
+                tail.archives.insert(archive, Content::Done);
+            } else if partition == tail.waiting() {
+                tail.is_first_scan = false;
+                tail.saved.insert(partition.to_string(), Mark::default());
+            } else if tail.covers(&path) {
                 let invalid = |error| Error::fatal(format!("the offset of {partition}: {error}"));
                 let mark: Mark = serde_json::from_value(offset.clone()).map_err(invalid)?;
                 tail.is_first_scan &= mark.inode.is_none();
@@ -113,6 +160,11 @@ impl<'a> Tail<'a> {
             }
         }
         Ok(tail)
+    }
+
+    /// The partition that records a scan without files: none that appears later is history.
+    fn waiting(&self) -> Json {
+        json!({"waits_for": self.pattern.as_str()})
     }
 
     fn matches(&self, path: &Path) -> bool {
@@ -126,13 +178,21 @@ impl<'a> Tail<'a> {
 
     fn list(&self) -> Result<Listing> {
         let wide = format!("{}*", self.pattern.as_str().trim_end_matches('*'));
-        let mut listing = Listing::new();
+        let mut listing = Listing::default();
         for path in glob::glob(&wide).map_err(Error::fatal)? {
             let path = path.map_err(Error::retriable)?;
-            listing.extend(
-                Some(path).filter(|it| self.covers(it)).and_then(|it| Some((id_of(&it)?, it))),
-            );
-            if listing.len() > MAX_FILES {
+            let plain = path.with_extension("");
+            if !is_archive(&path) && self.covers(&path) {
+                listing.plain.extend(id_of(&path).map(|id| (id, path)));
+            } else if is_archive(&path)
+                && self.covers(&plain)
+                && let Some(archive) = Archive::new(&path, &log_of(&plain))
+                // A compressor deletes the plain file when it has finished.
+                && (self.archives.contains_key(&archive) || !plain.exists())
+            {
+                listing.archives.insert(archive, path);
+            }
+            if listing.plain.len() > MAX_FILES {
                 return Err(Error::fatal(format!("file: more than {MAX_FILES} files match")));
             }
         }
@@ -145,8 +205,50 @@ impl<'a> Tail<'a> {
         if id_of(path) != Some(id) {
             return Ok(None);
         }
-        let (path, mark) = (path.to_owned(), Mark::default());
-        Ok(Some(Followed { path, mark, file: file?, is_live: false, active_at: Instant::now() }))
+        Ok(Some(Followed::new(path.to_owned(), file?)))
+    }
+
+    /// Finds the content of new archives, and adds to `new` what no open file has. False if a
+    /// rotation has interfered.
+    fn open_archives(
+        &mut self,
+        listing: &Listing,
+        new: &mut BTreeMap<FileId, Followed>,
+    ) -> Result<bool> {
+        for (archive, path) in &listing.archives {
+            if !self.archives.contains_key(archive) {
+                let Some(content) = self.locate(archive, path, listing)? else { return Ok(false) };
+                self.archives.insert(archive.clone(), content);
+            }
+            if let Some(Content::Unpacked(file)) = self.archives.get(archive) {
+                new.insert(
+                    id_of_open(file)?,
+                    Followed::new(path.with_extension(""), file.try_clone()?),
+                );
+            }
+        }
+        Ok(true)
+    }
+
+    fn locate(&self, archive: &Archive, path: &Path, listing: &Listing) -> Result<Option<Content>> {
+        if self.is_first_scan {
+            return Ok(Some(Content::Done));
+        }
+        let mut gone = self
+            .files
+            .iter()
+            .filter(|(id, it)| !listing.plain.contains_key(id) && log_of(&it.path) == archive.log);
+        // This spares the usual rotation the unpacking.
+        if let Some((id, _)) = gone.clone().find(|(_, it)| archive.has_time_of(&it.file)) {
+            return Ok(Some(Content::Followed(*id)));
+        }
+        let Some(file) = archive.unpack(self.config, path)? else { return Ok(None) };
+        let end = Mark::at_end(&file)?;
+        Ok(Some(match gone.find(|(_, it)| end.fits(&it.file).unwrap_or(false)) {
+            _ if end.position == 0 => Content::Done,
+            Some((id, _)) => Content::Followed(*id),
+            None => Content::Unpacked(file),
+        }))
     }
 
     /// Turns the marks of truncated files into orphans, and returns whether there were any.
@@ -161,25 +263,29 @@ impl<'a> Tail<'a> {
         Ok(self.orphans.len() > before)
     }
 
-    /// Looks for new, renamed and truncated files. After `false`, there are none or a rotation has
-    /// interfered, and nothing may be read or saved before a scan succeeds.
+    /// Looks for new, renamed and truncated files. After `false`, all are missing or a rotation
+    /// has interfered, and nothing may be read or saved before a scan succeeds.
     pub(super) fn scan(&mut self) -> Result<bool> {
         self.release_truncated()?;
         let listing = self.list()?;
-        if listing.is_empty() && self.files.is_empty() {
+        let has_offsets = !self.orphans.is_empty() || !self.archives.is_empty();
+        if listing == Listing::default() && self.files.is_empty() && has_offsets {
             // The files may be on another worker, or not mounted yet, so their offsets stay.
-            self.is_first_scan &= !self.orphans.is_empty();
             return Ok(false);
         }
         // A file from which nothing was read has no identity yet: a copy may be overwriting it.
-        let unread =
-            self.files.extract_if(.., |id, it| it.mark.position == 0 && listing.contains_key(id));
+        let unread = self
+            .files
+            .extract_if(.., |id, it| it.mark.position == 0 && listing.plain.contains_key(id));
         let unread = BTreeMap::from_iter(unread.map(|(id, it)| (id, it.active_at)));
         let mut new = BTreeMap::new();
-        for (id, path) in listing.iter().filter(|(id, _)| !self.files.contains_key(id)) {
+        for (id, path) in listing.plain.iter().filter(|(id, _)| !self.files.contains_key(id)) {
             let Some(followed) = self.open(*id, path)? else { return Ok(false) };
             let active_at = unread.get(id).copied().unwrap_or(followed.active_at);
             new.insert(*id, Followed { active_at, ..followed });
+        }
+        if !self.open_archives(&listing, &mut new)? {
+            return Ok(false);
         }
         let copies = self.unfinished_copies(&new)?;
         if self.list()? != listing || self.release_truncated()? {
@@ -194,7 +300,15 @@ impl<'a> Tail<'a> {
             self.files.insert(id, followed);
         }
         self.is_first_scan = false;
-        self.rename(&listing);
+        self.archives.retain(|archive, _| listing.archives.contains_key(archive));
+        for content in self.archives.values_mut() {
+            if let Content::Unpacked(file) = content
+                && let Some(id) = Some(id_of_open(file)?).filter(|id| self.files.contains_key(id))
+            {
+                *content = Content::Followed(id);
+            }
+        }
+        self.rename(&listing.plain);
         Ok(true)
     }
 
@@ -244,8 +358,9 @@ impl<'a> Tail<'a> {
             Ok(Some(Mark::at_end(&it.file)?).filter(|end| is_rotated && mark.follows(end)))
         };
         let mut orphans = std::mem::take(&mut self.orphans);
-        let unread = Vec::from_iter(orphans.extract_if(.., |it| it.mark.is_unread_archive()));
         orphans.retain(|orphan| orphan.mark.position > 0);
+        // A mark just after a header fits many files, so it chooses last.
+        orphans.sort_by_key(|orphan| Reverse(orphan.mark.position));
         for test in [same_file, copy, shorter_copy] {
             for orphan in std::mem::take(&mut orphans) {
                 let found = new
@@ -259,14 +374,8 @@ impl<'a> Tail<'a> {
                 }
             }
         }
-        // The live files go last, because they claim every later archive that is not followed.
-        orphans.sort_by_key(|orphan| orphan.was_live);
-        for orphan in unread.into_iter().chain(orphans) {
-            let of_archive =
-                |it: Error| it.within(format!("an archive of {}", orphan.path.display()));
-            let is_found = orphan.mark.position > 0 && self.search_directory(&orphan)?
-                || self.search_archives(&orphan, new).map_err(of_archive)?;
-            if !is_found && orphan.was_live {
+        for orphan in orphans {
+            if !self.search_directory(&orphan)? && (orphan.was_live || orphan.mark.behind) {
                 self.lost = Some(orphan.path);
             }
         }
@@ -289,44 +398,7 @@ impl<'a> Tail<'a> {
         Ok(false)
     }
 
-    /// Continues in a compressed file. If that was the live one, the later ones are unread.
-    fn search_archives(
-        &mut self,
-        orphan: &Orphan,
-        new: &BTreeMap<FileId, Followed>,
-    ) -> Result<bool> {
-        let Orphan { ref path, mark, was_live } = *orphan;
-        let names = Vec::from_iter(originals(path).filter(|_| !was_live).chain([path.clone()]));
-        let archives =
-            Archive::list(self.config, path, |it| originals(it).any(|it| names.contains(&it)))?;
-        let mut archives = archives.iter().skip_while(|it| it.start.head != mark.head);
-        let Some(file) = archives.next().map(Archive::unpack).transpose()? else {
-            return Ok(false);
-        };
-        let is_ambiguous = archives.clone().any(|it| it.start.head == mark.head);
-        let mut found = Vec::new();
-        if mark.fits(&file)? {
-            found.push((mark, file));
-        } else if is_ambiguous || !mark.follows(&Mark::at_end(&file)?) {
-            return Ok(false);
-        }
-        let open =
-            self.files.values().chain(new.values()).map(|it| Ok(Mark::at_end(&it.file)?.head));
-        let open = open.collect::<Result<BTreeSet<_>>>()?;
-        for later in
-            archives.filter(|it| was_live && !is_ambiguous && !open.contains(&it.start.head))
-        {
-            found.push((later.start, later.unpack()?));
-        }
-        for (mark, file) in found {
-            let (id, active_at) = (file.metadata().map(|it| (it.dev(), it.ino()))?, Instant::now());
-            self.files
-                .insert(id, Followed { path: path.clone(), mark, file, is_live: false, active_at });
-        }
-        Ok(!is_ambiguous)
-    }
-
-    fn rename(&mut self, listing: &Listing) {
+    fn rename(&mut self, listing: &BTreeMap<FileId, PathBuf>) {
         let mut files = std::mem::take(&mut self.files);
         files.retain(|id, followed| {
             let listed = listing.get(id);
@@ -337,9 +409,7 @@ impl<'a> Tail<'a> {
             }
             followed.mark.inode = Some(id.1);
             followed.path = listed.unwrap_or(&followed.path).clone();
-            listed.is_some()
-                || followed.active_at.elapsed() < LINGER
-                || followed.file.metadata().is_ok_and(|it| it.len() > followed.mark.position)
+            listed.is_some() || followed.active_at.elapsed() < LINGER || followed.is_behind()
         });
         self.files = files;
     }
@@ -359,16 +429,34 @@ impl<'a> Tail<'a> {
     /// Passes on each offset that has changed since the last call.
     pub(super) fn save(&mut self, mut set_offset: impl FnMut(&Json, Json)) {
         let mut old = std::mem::take(&mut self.saved);
-        for Followed { path, mark, is_live, .. } in self.files.values() {
-            let mut partition = json!({"filename": path.to_string_lossy()});
-            if !is_live {
-                partition["inode"] = json!(mark.inode);
-            }
+        let waiting = self.files.is_empty().then(|| self.waiting());
+        let mut save = |partition: Json, mark: Mark| {
             let key = partition.to_string();
-            if old.remove(&key) != Some(*mark) {
+            if old.remove(&key) != Some(mark) {
                 set_offset(&partition, json!(mark));
             }
-            self.saved.insert(key, *mark);
+            self.saved.insert(key, mark);
+        };
+        if let Some(partition) = waiting {
+            save(partition, Mark::default());
+        }
+        for followed in self.files.values_mut() {
+            let mut partition = json!({"filename": followed.path.to_string_lossy()});
+            if !followed.is_live {
+                partition["inode"] = json!(followed.mark.inode);
+            }
+            followed.mark.behind = !followed.is_live && followed.is_behind();
+            save(partition, followed.mark);
+        }
+        for (archive, content) in &mut self.archives {
+            match content {
+                Content::Unpacked(_) => {}
+                Content::Followed(id) if self.files.get(id).is_some_and(|it| it.mark.behind) => {}
+                _ => {
+                    *content = Content::Done;
+                    save(json!(archive), Mark::default());
+                }
+            }
         }
         old.keys().for_each(|key| set_offset(&key.parse().unwrap_or_default(), Json::Null));
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value as Json, json};
@@ -48,6 +49,18 @@ fn config(path: &Path) -> Config {
     Config::new(&[], [("file", path.to_str().unwrap())])
 }
 
+/// Compresses a file as logrotate does. `age` separates the times of files that a test writes
+/// within one tick of the clock.
+fn compress(path: &Path, age: u64) {
+    let time = UNIX_EPOCH + Duration::from_secs(1000 - age);
+    append(path).set_modified(time).unwrap();
+    let file = append(Path::new(&format!("{}.gz", path.display())));
+    let mut archive = flate2::write::GzEncoder::new(file, flate2::Compression::fast());
+    archive.write_all(&fs::read(path).unwrap()).unwrap();
+    archive.finish().unwrap().set_modified(time).unwrap();
+    fs::remove_file(path).unwrap();
+}
+
 fn rotate_at_random(seed: u64) {
     let (directory, mut random) = (tempfile::tempdir().unwrap(), fastrand::Rng::with_seed(seed));
     let live = directory.path().join("a.log");
@@ -72,7 +85,10 @@ fn rotate_at_random(seed: u64) {
     };
     for round in 0..6 {
         for number in (0..round).rev() {
-            fs::rename(rotated(number), rotated(number + 1)).unwrap();
+            let packed = |number| directory.path().join(format!("a.log.{number}.gz"));
+            fs::rename(rotated(number), rotated(number + 1))
+                .or_else(|_| fs::rename(packed(number), packed(number + 1)))
+                .unwrap();
             meanwhile(Some(&log));
         }
         if meanwhile(Some(&log)) {
@@ -89,6 +105,13 @@ fn rotate_at_random(seed: u64) {
             }
             log.set_len(0).unwrap();
         }
+        // No compression, `compress`, or `delaycompress`.
+        if let Some(delay) =
+            [None, Some(0), Some(1)][seed as usize / 3 % 3].filter(|it| *it <= round)
+        {
+            meanwhile(Some(&log));
+            compress(&rotated(delay), u64::from(6 - round));
+        }
     }
     committed.read(&mut tail);
     let mut lines =
@@ -99,7 +122,7 @@ fn rotate_at_random(seed: u64) {
 
 #[test]
 fn each_line_is_read_once_through_rotations_and_restarts() {
-    let seeds = std::env::var("OTTLA_TEST_SEEDS").map_or(150, |it| it.parse().unwrap());
+    let seeds = std::env::var("OTTLA_TEST_SEEDS").map_or(300, |it| it.parse().unwrap());
     (0..seeds).for_each(rotate_at_random);
 }
 
@@ -122,7 +145,7 @@ fn a_first_start_skips_history_and_accepts_an_offset_of_kafkas_connector() {
     assert_eq!(committed.text, "2\n3\ntoo long\n4\nfive\n");
 
     fs::remove_file(at("a.log.1")).unwrap();
-    fs::rename(at("a.log"), at("a.log.2.gz")).unwrap();
+    fs::rename(at("a.log"), at("elsewhere.gz")).unwrap();
     let mut tail = committed.start(&config);
     assert!(!tail.scan().unwrap(), "a worker without the files would forget their offsets");
     fs::write(at("a.log"), "").unwrap();
@@ -151,24 +174,62 @@ fn a_shorter_or_longer_copy_repeats_no_line() {
 
 #[test]
 fn files_that_were_compressed_during_an_outage_are_read() {
-    let directory = tempfile::tempdir().unwrap();
-    let live = directory.path().join("a.log");
-    let (config, mut committed) = (config(&live), Committed::default());
-    fs::write(&live, "1\n").unwrap();
-    committed.read(&mut committed.start(&config));
-    for (age, text) in [(3, "history\n"), (2, "1\n2\n"), (1, "3\n")] {
-        let file = append(&directory.path().join(format!("a.log.{age}.gz")));
-        let mut archive = flate2::write::GzEncoder::new(file, flate2::Compression::fast());
-        archive.write_all(text.as_bytes()).unwrap();
-        archive.finish().unwrap().set_modified(UNIX_EPOCH + Duration::from_secs(9 - age)).unwrap();
-    }
-    fs::write(&live, "4\n").unwrap();
-    // The first run commits its offsets and dies before it has read anything.
-    let mut tail = committed.start(&config);
-    assert!(tail.scan().unwrap());
-    tail.save(|partition, offset| _ = committed.offsets.insert(partition.to_string(), offset));
-    for _ in 0..2 {
+    // The live file is partly read, empty, or has only the line with which every file begins.
+    for (header, before) in [("", "1\n"), ("", ""), ("id\n", "")] {
+        let directory = tempfile::tempdir().unwrap();
+        let at = |suffix: &str| directory.path().join(format!("a.log{suffix}"));
+        let write = |suffix, text: &str| fs::write(at(suffix), format!("{header}{text}")).unwrap();
+        let (config, mut committed) = (config(&at("")), Committed::default());
+        write(".1", "history\n");
+        compress(&at(".1"), 3);
+        write("", before);
         committed.read(&mut committed.start(&config));
-        assert_eq!(committed.text, "1\n2\n3\n4\n");
+
+        fs::rename(at(".1.gz"), at(".3.gz")).unwrap();
+        for (suffix, age, text) in [(".2", 2, "1\n2\n"), (".1", 1, "3\n")] {
+            write(suffix, text);
+            compress(&at(suffix), age);
+        }
+        write("", "4\n");
+        // The first run commits its offsets and dies before it has read anything.
+        let mut tail = committed.start(&config);
+        assert!(tail.scan().unwrap());
+        tail.save(|partition, offset| _ = committed.offsets.insert(partition.to_string(), offset));
+        for _ in 0..2 {
+            committed.read(&mut committed.start(&config));
+            assert_eq!(committed.text.replace("id\n", ""), "1\n2\n3\n4\n");
+        }
     }
+}
+
+#[test]
+fn the_archives_after_a_deleted_one_are_read_and_a_damaged_one_is_not_skipped() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = |name| directory.path().join(name);
+    let (config, mut committed) = (config(&at("a.log")), Committed::default());
+    fs::write(at("a.log"), "1\n").unwrap();
+    committed.read(&mut committed.start(&config));
+    fs::write(at("a.log.2"), "3\n").unwrap();
+    assert!(Command::new("xz").arg(at("a.log.2")).status().unwrap().success());
+    fs::write(at("a.log.1.gz"), "damaged").unwrap();
+    fs::write(at("a.log"), "5\n").unwrap();
+    let error = committed.start(&config).scan().unwrap_err().to_string();
+    assert!(error.contains("a.log.1.gz may hold unread lines"), "{error}");
+
+    fs::remove_file(at("a.log.1.gz")).unwrap();
+    let mut tail = committed.start(&config);
+    committed.read(&mut tail);
+    assert_eq!((&*committed.text, tail.lost), ("1\n3\n5\n", Some(at("a.log"))));
+}
+
+#[test]
+fn a_log_that_first_appears_during_an_outage_has_no_history() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = |name| directory.path().join(name);
+    let (config, mut committed) = (config(&at("a.log")), Committed::default());
+    committed.read(&mut committed.start(&config));
+    fs::write(at("a.log.1"), "1\n").unwrap();
+    fs::write(at("a.log"), "2\n").unwrap();
+    committed.read(&mut committed.start(&config));
+    assert_eq!(committed.text, "1\n2\n");
 }
