@@ -68,6 +68,8 @@ pub struct TaskStatus {
     pub records: u64,
     /// The bad records skipped since then.
     pub skipped: u64,
+    /// The failed attempts since then.
+    pub errors: u64,
     /// The consecutive failed attempts.
     pub retries: u32,
     /// The snapshot in progress.

@@ -112,6 +112,59 @@ pub fn spawn<F: Future<Output = ()> + 'static>(
     Ok(TaskHandle(control))
 }
 
+/// A series of failed attempts.
+#[derive(Clone, Copy, Debug)]
+pub struct Outage {
+    /// How many have failed.
+    pub failures: u32,
+    /// When the first one did.
+    pub since: Instant,
+}
+
+/// A task that decides for itself whether and when it is retried.
+#[expect(async_fn_in_trait, reason = "a task never leaves its thread")]
+pub trait Supervised {
+    /// Why an attempt has failed. A panic arrives as [`Error::Panic`].
+    type Error: From<Error>;
+
+    /// Does the task's work, from its committed state on.
+    async fn attempt(&mut self) -> Result<(), Self::Error>;
+
+    /// Whether the attempt that has just failed after `time` had ended the previous outage.
+    fn had_recovered(&self, time: Duration) -> bool {
+        time >= HEALTHY_AFTER
+    }
+
+    /// Reports a failure, and returns the wait before the next attempt, or `None` to give up.
+    async fn on_failure(&mut self, error: &Self::Error, outage: Outage) -> Option<Duration>;
+}
+
+/// Makes one attempt after another, until one succeeds or the task is stopped.
+///
+/// # Errors
+/// The task gave up, or an attempt failed after the stop signal.
+pub async fn run_supervised<T: Supervised>(
+    stop: &StopSignal,
+    task: &mut T,
+) -> Result<(), T::Error> {
+    let mut outage = Outage { failures: 0, since: Instant::now() };
+    loop {
+        let started = Instant::now();
+        let error = match catch_panic(task.attempt()).await.unwrap_or_else(|it| Err(it.into())) {
+            Err(error) if !stop.is_requested() => error,
+            result => return result,
+        };
+        if outage.failures == 0 || task.had_recovered(started.elapsed()) {
+            outage = Outage { failures: 0, since: Instant::now() };
+        }
+        outage.failures = outage.failures.saturating_add(1);
+        let delay = task.on_failure(&error, outage).await.ok_or(error)?;
+        if tokio::time::timeout(delay, stop.requested()).await.is_ok() {
+            return Ok(());
+        }
+    }
+}
+
 /// Runs `attempt` again after each panic or retriable error, which it passes to `report`.
 ///
 /// # Errors
@@ -119,20 +172,30 @@ pub fn spawn<F: Future<Output = ()> + 'static>(
 pub async fn supervise(
     stop: &StopSignal,
     backoff: Backoff,
-    mut attempt: impl AsyncFnMut() -> Result<(), Error>,
-    mut report: impl FnMut(&Error),
+    attempt: impl AsyncFnMut() -> Result<(), Error>,
+    report: impl FnMut(&Error),
 ) -> Result<(), Error> {
-    let mut failures = 0_u32;
-    loop {
-        let started = Instant::now();
-        match catch_panic(attempt()).await.flatten() {
-            Err(error) if error.is_retriable() && !stop.is_requested() => report(&error),
-            result => return result,
-        }
-        failures = if started.elapsed() < HEALTHY_AFTER { failures.saturating_add(1) } else { 1 };
-        if tokio::time::timeout(backoff.delay(failures), stop.requested()).await.is_ok() {
-            return Ok(());
-        }
+    run_supervised(stop, &mut Retried { backoff, attempt, report }).await
+}
+
+struct Retried<A, R> {
+    backoff: Backoff,
+    attempt: A,
+    report: R,
+}
+
+impl<A: AsyncFnMut() -> Result<(), Error>, R: FnMut(&Error)> Supervised for Retried<A, R> {
+    type Error = Error;
+
+    fn attempt(&mut self) -> impl Future<Output = Result<(), Error>> {
+        (self.attempt)()
+    }
+
+    async fn on_failure(&mut self, error: &Error, outage: Outage) -> Option<Duration> {
+        error.is_retriable().then(|| {
+            (self.report)(error);
+            self.backoff.delay(outage.failures)
+        })
     }
 }
 

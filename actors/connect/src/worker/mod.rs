@@ -9,7 +9,7 @@
 //! | `assignor` | the distribution of tasks in the consumer group |
 //! | `host` | what differs between a broker and a process of its own |
 //! | `shared` | the state that all of the following use |
-//! | `runner` | the thread of one task: fencing, retries and backoff |
+//! | `runner` | one supervised task: fencing, and the reaction to failures |
 //! | `herder` | the worker's thread: reads the topics, starts and stops tasks, publishes reports |
 //! | `handle`, `submit`, `offsets` | the calls of [`Worker`] |
 //! | `builder`, `submission` | the settings of the worker and of a connector |

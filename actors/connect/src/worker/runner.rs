@@ -1,16 +1,15 @@
-//! The thread of one task. It makes one attempt after another, with backoff, until the task is
-//! stopped or an error is fatal. A panic counts as an outage.
+//! One task under the client's supervisor: how an attempt takes it over from its predecessor, and
+//! what the `errors.*` settings make of a failure. A panic counts as an outage.
 
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use kafka_protocol::messages::HeartbeatRequest;
 use kafka_protocol::protocol::StrBytes;
-use ottla_client::task::{Backoff, StopSignal, panic_text};
+use ottla_client::task::{Backoff, Outage, StopSignal, Supervised, run_supervised};
 use ottla_client::{Route, TransactionalProducer};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::sleep;
 
 use super::shared::Shared;
 use super::tables::{Stored, TaskId};
@@ -37,55 +36,60 @@ pub(super) struct Runner {
     pub(super) monitor: Monitor,
 }
 
-/// What must outlive an attempt that is cancelled or panics.
-struct Resources {
+/// A running task, with what must outlive an attempt that is cancelled or panics.
+struct Attempts<'a> {
+    runner: &'a Runner,
+    stop: &'a StopSignal,
     config: Config,
     producer: Option<TransactionalProducer>,
     session: Session,
+    /// The task's count of records when the attempt began.
+    records: u64,
 }
 
-impl Runner {
-    pub(super) async fn run(self, stop: StopSignal) {
-        let config = Config::new(task::SETTINGS, &self.stored.properties);
-        let mut held = Resources { config, producer: None, session: Session::default() };
-        let (mut failures, mut failing_since) = (0_u32, Instant::now());
-        loop {
-            let (started, records) = (Instant::now(), self.monitor.update(|it| it.records));
-            let result = self.guarded_attempt(&mut held, &stop).await;
-            let (Err(error), false) = (result, stop.is_requested()) else { break };
-            let was_healthy = self.monitor.update(|it| {
-                it.records > records || it.retries == 0 && started.elapsed() > HEALTHY_AFTER
-            });
-            if was_healthy || failures == 0 {
-                (failures, failing_since) = (0, Instant::now());
-            }
-            failures = failures.saturating_add(1);
-            let Some(delay) = self.report(&held.config, &error, failures, failing_since) else {
-                break;
-            };
-            if !std::mem::take(&mut held.session.is_resumable) || delay > MAX_WAIT_IN_GROUP {
-                held.session.close().await;
-            }
-            if timeout(delay, stop.requested()).await.is_ok() {
-                break;
-            }
+impl Supervised for Attempts<'_> {
+    type Error = Error;
+
+    async fn attempt(&mut self) -> Result<()> {
+        let (runner, stop) = (self.runner, self.stop);
+        self.records = runner.monitor.update(|it| it.records);
+        tokio::select! {
+            result = runner.attempt(self, stop) => result,
+            () = stop.requested().then(|()| sleep(STOP_GRACE)) => Ok(()),
         }
-        held.session.close().await;
+    }
+
+    /// Time alone proves nothing, because an attempt may spend it waiting for a dead server.
+    fn had_recovered(&self, time: Duration) -> bool {
+        let monitor = &self.runner.monitor;
+        monitor.update(|it| it.records > self.records || it.retries == 0 && time > HEALTHY_AFTER)
+    }
+
+    async fn on_failure(&mut self, error: &Error, outage: Outage) -> Option<Duration> {
+        self.end_attempt().await;
+        let delay = self.report(error, outage)?;
+        if !std::mem::take(&mut self.session.is_resumable) || delay > MAX_WAIT_IN_GROUP {
+            self.session.close().await;
+        }
+        Some(delay)
+    }
+}
+
+impl Attempts<'_> {
+    async fn end_attempt(&mut self) {
+        if let Some(producer) = self.producer.take() {
+            producer.close(STOP_GRACE).await;
+        }
+        self.runner.monitor.update(|it| it.progress = None);
     }
 
     /// Shows an error in the status and the log, and returns when to retry.
-    fn report(
-        &self,
-        config: &Config,
-        error: &Error,
-        failures: u32,
-        since: Instant,
-    ) -> Option<Duration> {
-        let millis = |key| Duration::from_millis(config.int(key).try_into().unwrap_or(0));
+    fn report(&self, error: &Error, Outage { failures, since }: Outage) -> Option<Duration> {
+        let millis = |key| Duration::from_millis(self.config.int(key).try_into().unwrap_or(0));
         let limit = millis("errors.retry.timeout");
         let retries =
             error.kind() == ErrorKind::Retriable && (limit.is_zero() || since.elapsed() < limit);
-        let mut trace = config.scrub(error);
+        let mut trace = self.config.scrub(error);
         trace.truncate(trace.floor_char_boundary(MAX_TRACE_BYTES));
         if !retries {
             tracing::error!(error = trace, "the task has failed; it waits to be restarted");
@@ -93,25 +97,28 @@ impl Runner {
             tracing::warn!(error = trace, failures, "the task is retrying");
         }
         let state = if retries { State::Restarting } else { State::Failed };
-        self.monitor.update(|it| (it.state, it.trace, it.retries) = (state, Some(trace), failures));
+        self.runner.monitor.update(|it| {
+            (it.state, it.trace, it.retries) = (state, Some(trace), failures);
+            it.errors += 1;
+        });
         let max = millis("errors.retry.delay.max.ms").max(INITIAL_BACKOFF);
         retries.then(|| Backoff { initial: INITIAL_BACKOFF, max }.delay(failures).max(error.delay))
     }
+}
 
-    async fn guarded_attempt(&self, held: &mut Resources, stop: &StopSignal) -> Result<()> {
-        let attempt = AssertUnwindSafe(self.attempt(held, stop)).catch_unwind();
-        let result = tokio::select! {
-            result = attempt => result,
-            () = stop.requested().then(|()| sleep(STOP_GRACE)) => Ok(Ok(())),
-        };
-        if let Some(producer) = held.producer.take() {
-            producer.close(STOP_GRACE).await;
-        }
-        self.monitor.update(|it| it.progress = None);
-        result.unwrap_or_else(|it| Err(Error::retriable(format!("panicked: {}", panic_text(&*it)))))
+impl Runner {
+    pub(super) async fn run(self, stop: StopSignal) {
+        let config = Config::new(task::SETTINGS, &self.stored.properties);
+        let (producer, session, records) = Default::default();
+        let mut attempts =
+            Attempts { runner: &self, stop: &stop, config, producer, session, records };
+        // The status has the error.
+        _ = run_supervised(&stop, &mut attempts).await;
+        attempts.end_attempt().await;
+        attempts.session.close().await;
     }
 
-    async fn attempt(&self, held: &mut Resources, stop: &StopSignal) -> Result<()> {
+    async fn attempt(&self, held: &mut Attempts<'_>, stop: &StopSignal) -> Result<()> {
         let Self { shared, id, stored, monitor, .. } = self;
         let fence =
             |config, timeout| offsets::fence(config, &shared.storage, &id.connector, timeout);
