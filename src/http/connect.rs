@@ -5,9 +5,9 @@ use std::net::Ipv4Addr;
 use std::sync::{Arc, Weak};
 
 use futures_util::future::BoxFuture;
-use ottla_broker::node::Node;
+use ottla_broker::node::{ConnectorTask, Node};
 use ottla_client::Client;
-use ottla_connect::{Creator, Error, Host, SECRET_KEY, Worker, new_secret_key};
+use ottla_connect::{Creator, Error, Host, SECRET_KEY, TaskStatus, Worker, new_secret_key};
 use ottla_http::{Identity, Node as _, Operation, Resource};
 use ottla_metadata::{
     CONNECT_CONFIGS, ConfigAlteration, ConfigOperation, ConfigResource, ResourceAlteration,
@@ -35,6 +35,8 @@ pub(super) fn worker(engine: &Engine) -> Option<Worker> {
     let host = Arc::new(BrokerHost { node: Arc::downgrade(node), access, registry });
     let report = |error: &dyn std::fmt::Display| tracing::error!(%error, "cannot run connectors");
     let worker = builder.build(host.clone()).inspect_err(|it| report(it)).ok()?;
+    let list = worker.task_lister();
+    node.connector_tasks.get_or_init(|| Box::new(move || list().into_iter().map(view).collect()));
     let (waiting, mut changes) = (worker.clone(), node.image_changes.subscribe());
     let mut stopping = engine.stopping();
     let start = async move {
@@ -48,6 +50,12 @@ pub(super) fn worker(engine: &Engine) -> Option<Worker> {
     };
     node.cores.run_on(0, || drop(actix_rt::spawn(start)));
     Some(worker)
+}
+
+fn view((connector, is_sink, status): (String, bool, TaskStatus)) -> ConnectorTask {
+    let TaskStatus { id, state, records, skipped, errors, .. } = status;
+    let (kind, state) = (if is_sink { "sink" } else { "source" }, format!("{state:?}"));
+    ConnectorTask { connector, kind, id, state: state.to_lowercase(), records, skipped, errors }
 }
 
 struct BrokerHost {

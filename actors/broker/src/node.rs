@@ -109,6 +109,27 @@ pub struct Node {
     pub listeners: OnceLock<Vec<Arc<Listener>>>,
     /// The offsets in ZooKeeper; set before clients are served, if the node uses ZooKeeper.
     pub zookeeper_offsets: OnceLock<Arc<ConsumerOffsets>>,
+    /// Lists the connector tasks that run here; set if the node is a worker.
+    pub connector_tasks: OnceLock<Box<dyn Fn() -> Vec<ConnectorTask> + Send + Sync>>,
+}
+
+/// A connector task, for the metrics. The broker knows nothing else of connectors.
+#[derive(Debug)]
+pub struct ConnectorTask {
+    /// The connector's name.
+    pub connector: String,
+    /// `source` or `sink`.
+    pub kind: &'static str,
+    /// The task's number.
+    pub id: u32,
+    /// Its state, in lower case.
+    pub state: String,
+    /// The records that it has copied.
+    pub records: u64,
+    /// The bad records that it has passed over.
+    pub skipped: u64,
+    /// Its failed attempts.
+    pub errors: u64,
 }
 
 impl Node {

@@ -87,6 +87,7 @@ pub(crate) fn node_with_clock(clock: Clock, cores: usize, settings: Settings) ->
         logins: Arc::default(),
         listeners: OnceLock::new(),
         zookeeper_offsets: OnceLock::new(),
+        connector_tasks: OnceLock::new(),
     })
 }
 

@@ -370,6 +370,7 @@ fn make_node(
         logins,
         listeners: OnceLock::new(),
         zookeeper_offsets: OnceLock::new(),
+        connector_tasks: OnceLock::new(),
     })
 }
 

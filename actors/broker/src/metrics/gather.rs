@@ -23,7 +23,7 @@ use super::{Monitored, Phase, health};
 use crate::access::{AccessControl, DenialCounts};
 use crate::cleaner::CleanerView;
 use crate::controller::EventTotals;
-use crate::node::Node;
+use crate::node::{ConnectorTask, Node};
 use crate::partition::{PartitionView, Totals};
 use crate::storage::{ListLogs, LogSize};
 use crate::tls::TlsView;
@@ -42,6 +42,7 @@ pub(super) struct MetricsSnapshot {
     pub(super) ready: bool,
     pub(super) process: Process,
     pub(super) tls: Vec<TlsView>,
+    pub(super) connectors: Vec<ConnectorTask>,
     /// The broker's metrics; `None` until startup has created the `Node`, and while the broker is
     /// stopping.
     pub(super) broker: Option<Broker>,
@@ -224,7 +225,9 @@ pub(super) async fn snapshot(monitored: &Monitored, state: &mut ScrapeState) -> 
         _ => None,
     };
     let tls = monitored.node.get().map(|node| node.tls.views()).unwrap_or_default();
-    MetricsSnapshot { ready, process: Process::sample(), tls, broker }
+    let list_tasks = monitored.node.get().and_then(|node| node.connector_tasks.get());
+    let connectors = list_tasks.map(|list| list()).unwrap_or_default();
+    MetricsSnapshot { ready, process: Process::sample(), tls, connectors, broker }
 }
 
 async fn snapshot_broker(monitored: &Monitored, node: &Node, state: &mut ScrapeState) -> Broker {

@@ -105,6 +105,7 @@ fn large() -> MetricsSnapshot {
         ready: true,
         process: Process::default(),
         tls: Vec::new(),
+        connectors: Vec::new(),
         broker: Some(broker),
     }
 }

@@ -137,6 +137,22 @@ impl Worker {
         &self.shared.plugins
     }
 
+    /// Returns a function that lists the tasks of this worker, each with its connector's name and
+    /// whether that is a sink. It neither blocks nor keeps the worker alive.
+    #[doc(hidden)]
+    pub fn task_lister(&self) -> impl Fn() -> Vec<(String, bool, TaskStatus)> + use<> {
+        let shared = Arc::downgrade(&self.shared);
+        move || {
+            let Some(shared) = shared.upgrade() else { return Vec::new() };
+            let (tables, monitors) = (shared.tables.borrow(), shared.monitors.lock());
+            let tasks = monitors.iter().filter_map(|(TaskId { connector, .. }, monitor)| {
+                let is_sink = tables.connectors.get(connector)?.is_sink();
+                Some((connector.clone(), is_sink, monitor.update(|it| it.clone())))
+            });
+            tasks.collect()
+        }
+    }
+
     /// Waits for `work` on the worker's topics, unless those are known to be unusable.
     async fn bounded(
         &self,

@@ -5,6 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use ottla_integration::cluster::free_ports;
+use ottla_integration::metrics::Page;
 use ottla_integration::wait_for;
 use serde_json::json;
 
@@ -31,7 +32,7 @@ fn an_outage_is_retried_and_only_bad_records_become_dead_letters() {
         return;
     }
     let (directory, port) = (tempfile::tempdir().unwrap(), free_ports(1)[0]);
-    let broker = options(directory.path()).start();
+    let mut broker = options(directory.path()).set("ottla.metrics.listener", "127.0.0.1:0").start();
     let (rest, bootstrap) = (Rest(broker.http().url()), broker.bootstrap());
     produce(&bootstrap, "events", "1\nno JSON\n2\n13\n4\n5\n6\n");
     let config = json!({
@@ -58,6 +59,15 @@ fn an_outage_is_retried_and_only_bad_records_become_dead_letters() {
     }
     assert_eq!(accepted, [1, 2, 4, 5, 6]);
     assert_eq!(rest.wait_for("web", "RUNNING")["skipped"], 2);
+    let labels = r#"connector="web",type="sink",task="0""#;
+    let mut metric = |name: &str, more: &str| {
+        let page = Page::scrape(&mut broker).unwrap();
+        page.0.get(&format!("ottla_connector_{name}{{{labels}{more}}}")).copied()
+    };
+    assert_eq!(metric("task_state", r#",state="running""#), Some(1.0));
+    assert_eq!(metric("skipped_records_total", ""), Some(2.0));
+    assert_eq!(metric("records_total", ""), Some(5.0));
+    assert!(metric("errors_total", "") >= Some(2.0));
     assert_eq!(consume(&bootstrap, "events.dead", "%s,"), "no JSON,13,");
     let headers = consume(&bootstrap, "events.dead", "%h\n");
     assert!(

@@ -5,6 +5,7 @@
 mod access;
 mod broker;
 mod cleaner;
+mod connectors;
 mod groups;
 mod queues;
 mod repair;
@@ -44,6 +45,7 @@ impl Collector for MetricsSnapshot {
         let mut page = Page(encoder);
         page.process(self)?;
         page.tls(&self.tls)?;
+        page.connectors(&self.connectors)?;
         let Some(broker) = &self.broker else { return Ok(()) };
         page.groups(broker)?;
         page.queues(&broker.queues)?;
