@@ -23,9 +23,9 @@ use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::OnceLock;
 
-use ottla_broker::broker::{Broker, Gateway};
+use ottla_broker::broker::{Broker, Gateway, HttpTls};
 pub use ottla_http::User;
-use ottla_http::{Api, Server};
+use ottla_http::{Api, Server, handshakes};
 
 use self::node::EngineNode;
 use crate::{Engine, StartError};
@@ -105,7 +105,9 @@ impl Engine {
         let Some(socket) = Gateway::bind(&self.broker_node().settings).await? else {
             return Ok(());
         };
-        let tls = self.uses_https().then(|| node::tls(self.http.gateway.clone()));
+        let tls = self.uses_https().then(|| HttpTls::of(self.broker_node()));
+        let tls =
+            tls.map(|it| handshakes(async move |stream, peer| it.handshake(stream, peer).await));
         let server = Server::start(self.http().0, socket, tls).map_err(StartError::Cores)?;
         self.warn_of_exposure(server.address());
         self.http.server = Some(server);

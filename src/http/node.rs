@@ -6,7 +6,7 @@ use std::sync::Arc;
 use ottla_broker::access::Attempt;
 use ottla_broker::broker::{Gateway, InProcess};
 use ottla_client::ClientConfig;
-use ottla_http::{Connection, Identity, Node, Operation, Options, Proof, Resource, Tls, Verified};
+use ottla_http::{Identity, Node, Operation, Options, Proof, Resource, Verified};
 use ottla_metadata::acl::Subject;
 
 use crate::Engine;
@@ -73,14 +73,4 @@ pub(super) fn options(engine: &Engine) -> Options {
         max_body_bytes: settings.ottla_http_max_body_bytes.unsigned_abs() as usize,
         allowed_hosts: listed.chain(advertised).chain(own).map(|it| it.trim().into()).collect(),
     }
-}
-
-pub(super) fn tls(gateway: Gateway) -> Tls {
-    Box::new(move |stream, peer| {
-        let gateway = gateway.clone();
-        Box::pin(async move {
-            let (stream, principal) = gateway.handshake(stream, peer).await?;
-            Some(Connection { stream, principal })
-        })
-    })
 }

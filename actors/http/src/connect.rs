@@ -14,7 +14,7 @@ use crate::{Access, ApiError, ApiResult, Body, Caller, Operation, Route};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const READ: Access = Access::Cluster(Operation::DescribeConfigs);
-/// A connector reaches other systems from inside a broker, so only an administrator controls it.
+/// A connector reaches other systems from inside a server, so only an administrator controls it.
 const ADMIN: Access = Access::Cluster(Operation::Alter);
 
 type Reply = ApiResult<Json<Value>>;
@@ -126,8 +126,9 @@ fn worker(caller: &Caller) -> ApiResult<&Worker> {
     caller.part()
 }
 
-fn creator(caller: &Caller) -> Creator {
-    Creator { principal: caller.principal().to_string(), address: caller.address() }
+fn creator(caller: &Caller) -> ApiResult<Creator> {
+    let password = caller.state.node.password(&caller.identity)?.map(|it| it.expose().to_owned());
+    Ok(Creator { principal: caller.principal().to_string(), address: caller.address(), password })
 }
 
 fn kind(connector: &ConnectorStatus) -> &'static str {
@@ -184,7 +185,7 @@ async fn settings(caller: Caller, class: Name) -> Reply {
 async fn validate(caller: Caller, class: Name, Body(settings): Body<Settings>) -> Reply {
     let base = [("connector.class".to_owned(), class.into_inner())].into();
     let properties = merge_json(base, &settings.0).map_err(ApiError::bad_request)?;
-    Ok(Json(worker(&caller)?.report_on(properties, creator(&caller)).await?))
+    Ok(Json(worker(&caller)?.report_on(properties, creator(&caller)?).await?))
 }
 
 async fn list(caller: Caller, query: Query<Vec<(String, String)>>) -> Reply {
@@ -209,7 +210,7 @@ async fn submit(
     changes: &Settings,
 ) -> ApiResult<HttpResponse> {
     let properties = merge_json(base.properties, &changes.0).map_err(ApiError::bad_request)?;
-    let submission = Submission { properties, creator: Some(creator(caller)), ..base };
+    let submission = Submission { properties, creator: Some(creator(caller)?), ..base };
     let is_new = worker(caller)?.submit(name, submission).await?;
     let mut response = if is_new { HttpResponse::Created() } else { HttpResponse::Ok() };
     Ok(response.json(info(name, &worker(caller)?.status(name).await?)))

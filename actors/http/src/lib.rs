@@ -36,11 +36,11 @@ pub use body::Body;
 pub use caller::Caller;
 pub use cluster::Recorder;
 pub use error::{ApiError, ApiResult};
-pub use node::{Identity, Node, Standalone, User};
+pub use node::{Identity, Node, User};
 pub use ottla_metadata::acl::{Operation, Resource};
 pub use ottla_sasl::{Proof, Verified};
 pub use route::{Access, Route};
-pub use server::{Connection, Server, Tls};
+pub use server::{Server, Tls, handshakes};
 pub use state::Options;
 
 /// The routes of a broker.

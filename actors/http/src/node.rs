@@ -4,8 +4,10 @@ use std::net::{IpAddr, SocketAddr};
 
 use ottla_client::ClientConfig;
 use ottla_metadata::acl::{Operation, Resource};
-use ottla_sasl::{Proof, Verified};
+use ottla_sasl::{Proof, Secret, Verified};
 use ottla_wire::base::Principal;
+
+use crate::error::ApiResult;
 
 /// Who a request comes from, as ACLs see it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -45,41 +47,11 @@ pub trait Node: Send + Sync + 'static {
     fn allows(&self, who: &Identity, operation: Operation, resource: Resource<'_>) -> bool;
     /// Logs and counts a denial.
     fn log_denial(&self, who: &Identity, operation: Operation, resource: Resource<'_>);
-}
-
-/// A process beside any Kafka cluster. It has no logins: every caller has the client's rights.
-#[derive(Debug)]
-pub struct Standalone {
-    /// How the process connects.
-    pub client: ClientConfig,
-    /// The id of that cluster.
-    pub cluster_id: String,
-}
-
-impl Node for Standalone {
-    fn cluster_id(&self) -> Option<&str> {
-        Some(&self.cluster_id)
+    /// The password with which a connector of `who` logs in, if the node cannot vouch for users.
+    ///
+    /// # Errors
+    /// One is needed, and not known.
+    fn password(&self, _who: &Identity) -> ApiResult<Option<Secret>> {
+        Ok(None)
     }
-
-    fn client_config(&self, _: &Identity) -> ClientConfig {
-        self.client.clone()
-    }
-
-    fn requires_login(&self) -> bool {
-        false
-    }
-
-    fn login_methods(&self) -> Vec<&'static str> {
-        Vec::new()
-    }
-
-    fn verify(&self, _: &Proof, _: SocketAddr) -> Option<Verified> {
-        None
-    }
-
-    fn allows(&self, _: &Identity, _: Operation, _: Resource<'_>) -> bool {
-        true
-    }
-
-    fn log_denial(&self, _: &Identity, _: Operation, _: Resource<'_>) {}
 }

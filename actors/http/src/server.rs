@@ -38,16 +38,24 @@ const LINGER: Duration = Duration::from_secs(2);
 const STALL_MS: u32 = 60_000;
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
+/// The decrypted bytes of a connection, and who the client's certificate names.
+type Accepted = (Box<dyn ByteStream + Send>, Option<Principal>);
+
 /// Performs a TLS handshake with a peer; `None` if it fails.
 pub type Tls =
-    Box<dyn Fn(TcpStream, SocketAddr) -> LocalBoxFuture<'static, Option<Connection>> + Send>;
+    Box<dyn Fn(TcpStream, SocketAddr) -> LocalBoxFuture<'static, Option<Accepted>> + Send>;
+
+/// Makes a [`Tls`] of a function.
+pub fn handshakes(
+    handshake: impl AsyncFnOnce(TcpStream, SocketAddr) -> Option<Accepted> + Clone + Send + 'static,
+) -> Tls {
+    Box::new(move |stream, peer| Box::pin(handshake.clone()(stream, peer)))
+}
 
 /// A connection that is ready for HTTP.
-pub struct Connection {
-    /// The decrypted bytes.
-    pub stream: Box<dyn ByteStream + Send>,
-    /// Who the client's certificate names.
-    pub principal: Option<Principal>,
+struct Connection {
+    stream: Box<dyn ByteStream + Send>,
+    principal: Option<Principal>,
 }
 
 /// A running listener. It stops when dropped.
@@ -114,10 +122,11 @@ async fn serve(api: Api, socket: TcpListener, tls: Option<Tls>) -> io::Result<()
         rt::spawn(async move {
             let connection = match &*tls {
                 Some(handshake) => handshake(stream, peer).await,
-                None => Some(Connection { stream: Box::new(stream), principal: None }),
+                None => Some((Box::new(stream) as _, None)),
             };
-            if let Some(connection) = connection
-                && let Err(error) = service.call((connection, Some(peer))).await
+            if let Some((stream, principal)) = connection
+                && let Err(error) =
+                    service.call((Connection { stream, principal }, Some(peer))).await
             {
                 tracing::debug!(%peer, %error, "HTTP connection failed");
             }

@@ -1,6 +1,7 @@
 //! Commands that start, find and stop server processes on this machine.
 
 pub(super) mod code_pages;
+mod connect_access;
 pub(super) mod connect_worker;
 pub(super) mod daemon;
 pub(super) mod dry_run;

@@ -1,5 +1,6 @@
 //! What the HTTP API needs from a broker: its socket and TLS, its users, and its authorizer.
 
+use std::convert::Infallible;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Weak};
 
@@ -14,8 +15,45 @@ use crate::access::Attempt;
 use crate::login::{ConnectionLogin, uses_sasl};
 use crate::node::Node;
 use crate::protocol::SecurityProtocol;
+use crate::tls::{Tls, watch_during_start};
 
 const LISTENER: &str = "HTTP";
+
+/// The TLS of `ottla.http.listener`, which a process without a broker can use too.
+#[derive(Clone)]
+pub struct HttpTls(Arc<Tls>);
+
+impl HttpTls {
+    /// Reads the stores. Blocks.
+    ///
+    /// # Errors
+    /// A setting or a store cannot be used.
+    pub fn load(settings: Settings) -> Result<Self, SettingError> {
+        Ok(Self(Arc::new(Tls::load(&Arc::new(settings))?)))
+    }
+
+    /// The stores of a broker, which reloads them itself.
+    #[must_use]
+    pub fn of(node: &Node) -> Self {
+        Self(Arc::clone(&node.tls))
+    }
+
+    /// Reloads the stores whenever they change.
+    pub async fn watch(&self) -> Infallible {
+        watch_during_start(&self.0).await
+    }
+
+    /// Performs a handshake, and returns the stream and the certificate's user.
+    pub async fn handshake(
+        &self,
+        stream: TcpStream,
+        peer: SocketAddr,
+    ) -> Option<(Box<dyn ByteStream + Send>, Option<Principal>)> {
+        let tls = self.0.listener(LISTENER)?;
+        let accepted = tls.accept(Box::new(stream), peer, tokio::task::yield_now).await?;
+        Some((accepted.stream, accepted.principal))
+    }
+}
 
 /// A broker as the HTTP API sees it. Once the broker has stopped, it admits nobody.
 #[derive(Clone)]
@@ -58,17 +96,6 @@ impl Gateway {
             }
             bound => bound.map(Some),
         }
-    }
-
-    /// Performs the listener's TLS handshake, and returns the stream and the certificate's user.
-    pub async fn handshake(
-        &self,
-        stream: TcpStream,
-        peer: SocketAddr,
-    ) -> Option<(Box<dyn ByteStream + Send>, Option<Principal>)> {
-        let tls = Arc::clone(self.0.upgrade()?.tls.listener(LISTENER)?);
-        let accepted = tls.accept(Box::new(stream), peer, tokio::task::yield_now).await?;
-        Some((accepted.stream, accepted.principal))
     }
 
     /// Whether the broker has an authorizer, or a listener for clients that authenticates them.

@@ -25,7 +25,7 @@ use arc_swap::ArcSwap;
 pub use dirs::{startup_settings, with_stored_id};
 pub use dry_run::dry_run;
 pub use error::StartError;
-pub use gateway::Gateway;
+pub use gateway::{Gateway, HttpTls};
 pub use in_process::InProcess;
 use kafka_protocol::error::ResponseError;
 pub use options::{Network, StartOptions, VirtualNetwork};

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use ottla_client::Client;
 
 use super::handle::Reply;
-use super::host::Remote;
+use super::host::{Remote, TaskClients};
 use super::shared::Shared;
-use super::{Host, Worker};
+use super::{Creator, Host, Worker};
 use crate::allowed::{self, Allowed};
 use crate::task::Storage;
-use crate::{Config, Plugins, Problem, Properties, SECRET_KEY, Setting};
+use crate::{Config, Plugins, Problem, Properties, SECRET_KEY, Setting, new_secret_key};
 
 const SETTINGS: &[Setting] = &[
     Setting::string("group.id", "The name that the workers share.").required(),
@@ -28,7 +28,7 @@ pub struct WorkerBuilder {
     plugins: Plugins,
     properties: Properties,
     is_standalone: bool,
-    task_clients: Option<(Client, Client)>,
+    task_clients: Option<TaskClients>,
 }
 
 impl Worker {
@@ -55,10 +55,13 @@ impl WorkerBuilder {
         Self { is_standalone: true, ..self }
     }
 
-    /// Gives sources and sinks other logins than the worker's.
+    /// Chooses the client of a task, from its creator and whether it is a sink.
     #[doc(hidden)]
-    pub fn task_clients(self, sources: Client, sinks: Client) -> Self {
-        Self { task_clients: Some((sources, sinks)), ..self }
+    pub fn task_clients(
+        self,
+        choose: impl Fn(Option<&Creator>, bool) -> Client + Send + Sync + 'static,
+    ) -> Self {
+        Self { task_clients: Some(Box::new(choose)), ..self }
     }
 
     /// Starts the worker, and waits until it has read its topics.
@@ -66,10 +69,12 @@ impl WorkerBuilder {
     /// # Errors
     /// A property is invalid, or the topics cannot be created or read.
     pub async fn start(mut self) -> Reply<Worker> {
-        let (sources, sinks) =
-            self.task_clients.take().unwrap_or((self.client.clone(), self.client.clone()));
+        let own = self.client.clone();
+        let clients = self.task_clients.take().unwrap_or(Box::new(move |_, _| own.clone()));
         let secret_key = self.settings()?.get(SECRET_KEY).map(str::to_owned);
-        let worker = self.build(Arc::new(Remote { sources, sinks, secret_key }))?;
+        // The secrets of a standalone worker do not outlive it, so any key will do.
+        let secret_key = secret_key.or_else(|| self.is_standalone.then(new_secret_key));
+        let worker = self.build(Arc::new(Remote { clients, secret_key }))?;
         drop(worker.begin_change().await?);
         Ok(worker)
     }

@@ -355,7 +355,7 @@ impl Worker {
             // No successor will fence a task whose worker has stalled or died.
             let name = name.to_owned();
             let fence = async move |shared: Arc<Shared>, _| {
-                let producer = shared.host.client(stored.creator.as_ref(), false).producer_config();
+                let producer = shared.fencing_config(&stored);
                 if let Err(error) = offsets::fence(producer, &shared.storage, &name, None).await {
                     tracing::warn!(%error, "cannot fence the task of a deleted connector");
                 }

@@ -10,12 +10,15 @@ use serde::{Deserialize, Serialize};
 use crate::Result;
 
 /// Who last configured a connector over HTTP.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Creator {
     /// The principal, such as `User:ann`.
     pub principal: String,
     /// The address, which ACLs may name.
     pub address: IpAddr,
+    /// What the connector logs in with, outside a broker. It is stored among the secrets.
+    #[serde(skip)]
+    pub password: Option<String>,
 }
 
 /// A broker, or a process that is a client of one.
@@ -36,16 +39,18 @@ pub trait Host: Send + Sync {
     fn create_secret_key(&self) -> BoxFuture<'_, Result<()>>;
 }
 
-/// A process outside the brokers, whose connectors all have the worker's logins.
+/// Chooses a task's client, as [`Host::client`] does.
+pub(super) type TaskClients = Box<dyn Fn(Option<&Creator>, bool) -> Client + Send + Sync>;
+
+/// A process outside the brokers.
 pub(super) struct Remote {
-    pub(super) sources: Client,
-    pub(super) sinks: Client,
+    pub(super) clients: TaskClients,
     pub(super) secret_key: Option<String>,
 }
 
 impl Host for Remote {
-    fn client(&self, _: Option<&Creator>, is_sink: bool) -> Client {
-        if is_sink { self.sinks.clone() } else { self.sources.clone() }
+    fn client(&self, creator: Option<&Creator>, is_sink: bool) -> Client {
+        (self.clients)(creator, is_sink)
     }
 
     fn registry(&self, _: Option<&Creator>) -> Option<Registry> {

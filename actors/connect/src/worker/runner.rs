@@ -130,8 +130,7 @@ impl Runner {
         let Some(Ok((plugin, task))) = prepared else {
             // A predecessor may have died in a transaction, which blocks consumers until it ends.
             if !stored.is_sink() {
-                let client = shared.host.client(stored.creator.as_ref(), false);
-                match fence(client.producer_config(), None).await {
+                match fence(shared.fencing_config(stored), None).await {
                     Err(error) if error.kind() == ErrorKind::Retriable => return Err(error),
                     _ => {}
                 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_client::admin::OffsetSpec;
 use ottla_client::task::StopSignal;
-use ottla_client::{Client, NewRecord, TopicPartition};
+use ottla_client::{Client, NewRecord, ProducerConfig, TopicPartition};
 use parking_lot::Mutex;
 use serde_json::Value as Json;
 use tokio::sync::watch;
@@ -20,6 +20,10 @@ use crate::task::{Storage, Task, is_override};
 use crate::{Config, Error, Plugins, Problem, Properties, Result, SECRET_KEY, secret};
 
 const OVERRIDE_POLICY: &str = "connector.client.config.override.policy";
+
+/// The creator's password is encrypted with the settings, so that it cannot be given to others.
+/// This is its key among them.
+pub(super) const CREATOR_PASSWORD: &str = "ottla.creator.password";
 
 pub(super) struct Shared {
     pub(super) id: String,
@@ -83,16 +87,27 @@ impl Shared {
         self.catch_up().await
     }
 
-    /// A connector's settings with their secrets.
-    pub(super) fn decrypt(&self, stored: &Stored) -> Result<Properties> {
-        let Some(encrypted) = &stored.encrypted else { return Ok(stored.properties.clone()) };
+    /// A connector with its secrets.
+    pub(super) fn decrypt(&self, stored: &Stored) -> Result<Stored> {
+        let Some(encrypted) = &stored.encrypted else { return Ok(stored.clone()) };
+        let properties = self.host.secret_key().and_then(|key| secret::decrypt(&key, encrypted));
         // A broker learns of a new key a moment after the others, so this is retried.
-        self.host.secret_key().and_then(|key| secret::decrypt(&key, encrypted)).ok_or_else(|| {
+        let mut properties = properties.ok_or_else(|| {
             Error::retriable(format!(
                 "the passwords were encrypted with another {SECRET_KEY}: restore that, or \
                  configure the connector again"
             ))
-        })
+        })?;
+        let password = properties.remove(CREATOR_PASSWORD);
+        let creator = stored.creator.clone().map(|it| Creator { password, ..it });
+        Ok(Stored { properties, creator, encrypted: None, ..*stored })
+    }
+
+    /// The producer that fences a source which does not run. It writes nothing, so the worker's
+    /// login may stand in for a password that cannot be decrypted.
+    pub(super) fn fencing_config(&self, stored: &Stored) -> ProducerConfig {
+        let creator = self.decrypt(stored).map_or_else(|_| stored.creator.clone(), |it| it.creator);
+        self.host.client(creator.as_ref(), false).producer_config()
     }
 
     pub(super) fn masked(&self, properties: &Properties) -> Properties {
@@ -173,7 +188,8 @@ impl Shared {
         monitor: Monitor,
         stop: StopSignal,
     ) -> Result<(Plugin, Task)> {
-        let prepared = self.prepare(&self.decrypt(stored)?, stored.creator.as_ref(), monitor, stop);
+        let Stored { properties, creator, .. } = self.decrypt(stored)?;
+        let prepared = self.prepare(&properties, creator.as_ref(), monitor, stop);
         // The settings were valid once, so a file with a secret may only be missing for now.
         prepared.map_err(|all| {
             Error::retriable(Vec::from_iter(all.iter().map(Problem::to_string)).join("; "))

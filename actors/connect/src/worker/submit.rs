@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::{Value as Json, json};
 
 use super::handle::Reply;
-use super::shared::Shared;
+use super::shared::{CREATOR_PASSWORD, Shared};
 use super::tables::{CONNECTOR, Stored};
 use super::{Creator, Submission, Worker, WorkerError};
 use crate::status::Monitor;
@@ -70,7 +70,7 @@ impl Worker {
                 if old.creator.is_none()
                     && new.creator.is_none()
                     && old.properties == new.properties
-                    && self.shared.decrypt(old).as_ref() == Ok(&properties) =>
+                    && self.shared.decrypt(old).is_ok_and(|it| it.properties == properties) =>
             {
                 return Ok(false);
             }
@@ -82,29 +82,31 @@ impl Worker {
 
     /// Builds the record for the config topic, in which secrets are encrypted.
     async fn seal(&self, properties: &Properties, creator: Option<Creator>) -> Reply<Stored> {
-        let Shared { host, storage, is_standalone, .. } = &*self.shared;
+        let Shared { host, storage, .. } = &*self.shared;
         let is_sink = Some(self.shared.plugin(properties)?.is_sink());
-        let plain =
-            Stored { properties: properties.clone(), creator, is_sink, ..Stored::default() };
-        let masked = self.shared.masked(properties);
-        let first_secret = masked.iter().find(|(key, value)| properties.get(*key) != Some(value));
-        let (Some((setting, _)), false) = (first_secret, is_standalone) else { return Ok(plain) };
+        let (masked, mut all) = (self.shared.masked(properties), properties.clone());
+        let password = creator.as_ref().and_then(|it| it.password.clone());
+        all.extend(password.map(|it| (CREATOR_PASSWORD.to_owned(), it)));
+        let first_secret = all.keys().find(|key| masked.get(*key) != all.get(*key));
+        let stored = Stored { properties: masked, creator, is_sink, ..Stored::default() };
+        let Some(setting) = first_secret else { return Ok(stored) };
         if host.secret_key().is_none() {
             host.create_secret_key().await?;
         }
         let key = host.secret_key().ok_or_else(|| {
+            let cure = "give all workers the same long random";
+            if setting == CREATOR_PASSWORD {
+                let advice = format!("a connector keeps its creator's password: {cure} value");
+                return Problem::new(SECRET_KEY, advice);
+            }
             let advice = format!(
-                "every reader of topic {} would see this secret: give all workers the same long \
-                 random {SECRET_KEY}, or write ${{file:PATH:KEY}} or ${{env:NAME}} here",
+                "every reader of topic {} would see this secret: {cure} {SECRET_KEY}, or write \
+                 ${{file:PATH:KEY}} or ${{env:NAME}} here",
                 storage.configs
             );
             Problem::new(setting, advice)
         })?;
-        Ok(Stored {
-            encrypted: Some(secret::encrypt(&key, properties)),
-            properties: masked,
-            ..plain
-        })
+        Ok(Stored { encrypted: Some(secret::encrypt(&key, &all)), ..stored })
     }
 
     /// Replaces masks by the stored secrets, and checks the result.
@@ -117,7 +119,7 @@ impl Worker {
         // Another class could show what this one treats as a secret.
         let class = |it: &Properties| it.get("connector.class").cloned();
         let old = old.filter(|it| class(&it.properties) == class(properties)).unwrap_or_default();
-        let secrets = self.shared.decrypt(&old).unwrap_or_default();
+        let secrets = self.shared.decrypt(&old).unwrap_or_default().properties;
         secret::unmask(properties, &self.shared.masked(&old.properties), &secrets)?;
         let properties = properties.clone();
         let validate = async move |shared: Arc<Shared>, stop| {

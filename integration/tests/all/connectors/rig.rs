@@ -22,10 +22,13 @@ pub(super) const QUICK: [(&str, &str); 4] = [
     ("group.min.session.timeout.ms", "1000"),
 ];
 
+pub(super) fn quick() -> OttlaOptions {
+    QUICK.iter().fold(OttlaOptions::default(), |it, (key, value)| it.set(key, value))
+}
+
 /// The options of a broker whose connectors may use the files in `directory`.
 pub(super) fn options(directory: &Path) -> OttlaOptions {
-    let options = QUICK.iter().fold(OttlaOptions::default(), |it, (key, value)| it.set(key, value));
-    options.with_http().set("ottla.connect.allowed.paths", directory.display())
+    quick().with_http().set("ottla.connect.allowed.paths", directory.display())
 }
 
 pub(super) fn file_source(file: &Path, topic: &str) -> Value {

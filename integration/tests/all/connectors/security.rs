@@ -1,8 +1,10 @@
 //! Who may create a connector, whose rights it has, and where its passwords go.
 
 use std::net::TcpListener;
+use std::path::Path;
 
 use ottla_config::AuthorizerSettings;
+use ottla_integration::http::Http;
 use ottla_integration::wait_for;
 use serde_json::{Value, json};
 
@@ -56,14 +58,29 @@ fn a_password_reaches_only_its_server() {
 
 #[test]
 fn an_administrator_creates_connectors_and_they_have_no_more_rights() {
+    check_rights(false);
+}
+
+#[test]
+fn a_worker_process_checks_logins_and_rights_with_the_cluster() {
+    check_rights(true);
+}
+
+/// Starts a worker whose own login is a super user's.
+fn worker_as_root(bootstrap: &str, login: &Path, directory: &Path) -> Worker {
+    let paths = format!("ottla.connect.allowed.paths={}", directory.display());
+    Worker::start(bootstrap, &format!("{}\n{paths}\ngroup.id=__connect", content(login)))
+}
+
+fn check_rights(has_worker: bool) {
     if !has_kcat() {
         return;
     }
     let directory = tempfile::tempdir().unwrap();
     let [input, output, login] = ["in", "out", "login"].map(|name| directory.path().join(name));
     let module = "org.apache.kafka.common.security.plain.PlainLoginModule required";
-    let users = format!(r#"{module} user_root="r" user_ann="a" user_bob="b";"#);
-    let broker = options(directory.path())
+    let users = format!(r#"{module} user_root="r" user_ann="of-ann" user_bob="b";"#);
+    let broker = if has_worker { quick() } else { options(directory.path()) }
         .set("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT")
         .set("sasl.enabled.mechanisms", "PLAIN")
         .set("listener.name.plaintext.plain.sasl.jaas.config", users)
@@ -78,7 +95,12 @@ fn an_administrator_creates_connectors_and_they_have_no_more_rights() {
     };
     grant("User:ann --cluster --operation Alter --operation DescribeConfigs");
     grant("User:bob --topic * --operation All");
-    let [ann, bob] = [("ann", "a"), ("bob", "b")].map(|(user, it)| broker.http().login(user, it));
+    let worker = has_worker.then(|| worker_as_root(&broker.bootstrap(), &login, directory.path()));
+    let http = worker
+        .as_ref()
+        .map_or_else(|| broker.http(), |it| Http::new(format!("http://{}", it.rest.0)));
+    let [ann, bob, guess] =
+        [("ann", "of-ann"), ("bob", "b"), ("ann", "b")].map(|(user, it)| http.login(user, it));
     let denied = |name: &str, resource: &str, right: &str| {
         let trace = wait_for("a failure", WAIT, || {
             let task = ann.get(&format!("/connectors/{name}/tasks/0/status")).ok();
@@ -90,9 +112,9 @@ fn an_administrator_creates_connectors_and_they_have_no_more_rights() {
     };
 
     append(&input, "line\n");
-    let put = [&broker.http(), &bob, &ann]
+    let put = [&http, &guess, &bob, &ann]
         .map(|it| it.put("/connectors/in/config", &file_source(&input, "lines")));
-    assert_eq!(put.map(|it| it.status), [401, 403, 201]);
+    assert_eq!(put.map(|it| it.status), [401, 401, 403, 201]);
     denied("in", "__connect-in-0", "--operation Write --transactional-id __connect-in-0");
     denied("in", "__connect-offsets", "--operation Write --topic __connect-offsets");
     denied("in", "topic lines", "--producer --topic lines");
@@ -101,9 +123,13 @@ fn an_administrator_creates_connectors_and_they_have_no_more_rights() {
     denied("out", "lines", "--operation Read --topic lines");
     expect("line\n", || content(&output));
 
-    let read = |topic| {
-        let words = format!("{topic} {sasl} sasl.username=bob sasl.password=b").replace(' ', " -X");
-        consume(&broker.bootstrap(), &words, "%s")
+    let read = |topic, user, password| {
+        let words = format!("{topic} {sasl} sasl.username={user} sasl.password={password}");
+        consume(&broker.bootstrap(), &words.replace(' ', " -X"), "%s")
     };
-    assert_eq!(["lines", "__connect-configs"].map(read), ["line", ""]);
+    assert_eq!(["lines", "__connect-configs"].map(|it| read(it, "bob", "b")), ["line", ""]);
+    let shown = ann.get("/connectors?expand=info&expand=status").body;
+    let all = read("__connect-configs", "root", "r") + &shown;
+    let all = all + &worker.map(|it| it.log()).unwrap_or_default();
+    assert!(all.contains("User:ann") && !all.contains("of-ann"), "{all}");
 }
