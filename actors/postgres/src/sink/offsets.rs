@@ -1,7 +1,8 @@
 //! Consumed offsets in the target database, where they commit together with the rows.
 //!
 //! A task that is assigned a partition writes its id into that partition's row. This waits for a
-//! commit in flight, and fences the previous owner.
+//! commit in flight, and fences the previous owner. A session of that owner that waits for its
+//! client is ended first, because a stalled task in a `COPY` is subject to no timeout.
 
 use ottla_connect::{Config, Error, Offsets, Result};
 use serde_json::json;
@@ -53,13 +54,25 @@ impl OffsetStore {
         db: &mut Connection,
         partitions: &[(String, i32)],
     ) -> Result<Offsets> {
+        let given = given(&partitions.iter().map(|it| (it.clone(), -1)).collect());
+        let sql = format!(
+            "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+             WHERE usename = session_user AND wait_event = 'ClientRead' AND backend_xid IN ( \
+             SELECT xmax FROM {}, {GIVEN} WHERE (connector, topic, partition) = ($1, t, p) \
+             AND owner <> $2)",
+            self.table.quoted
+        );
+        // An administrator may have revoked the function. The claim then waits instead.
+        let allowed = "SELECT has_function_privilege('pg_terminate_backend'::regproc, 'EXECUTE')";
+        if !partitions.is_empty() && db.query_row(allowed, &[]).await?.flag(0) {
+            db.query(&sql, &[&self.connector, &self.owner, &given]).await?;
+        }
         let sql = format!(
             "INSERT INTO {} (connector, owner, topic, partition) SELECT $1, $2, t, p FROM {GIVEN} \
              ON CONFLICT (connector, topic, partition) DO UPDATE SET owner = excluded.owner \
              RETURNING topic, partition, next_offset",
             self.table.quoted
         );
-        let given = given(&partitions.iter().map(|it| (it.clone(), -1)).collect());
         let rows = db.query(&sql, &[&self.connector, &self.owner, &given]).await?;
         let stored = rows.iter().filter(|row| row.get(2).is_some());
         Ok(stored.map(|row| ((row.text(0).to_owned(), row.number(1)), row.number(2))).collect())

@@ -1,5 +1,7 @@
 //! The sink with plain JSON, and with change events in JSON and Avro.
 
+use std::process::Stdio;
+
 use serde_json::{Value, json};
 
 use super::rig::{Rig, replica, sink, with};
@@ -63,6 +65,26 @@ fn bad_rows_in_a_large_insert_cost_no_other_row() {
     rig.produce("t", &(1..=5000).map(line).collect::<String>());
     rig.rest.create("sink", &sink(&rig.db, &json!({"topics": "t", "errors.tolerance": "all"})));
     rig.db.wait_for("SELECT count(*), count(DISTINCT id), max(id) FROM t", "4998|4998|5000");
+}
+
+#[test]
+fn a_task_that_stalls_in_a_copy_does_not_block_its_successor() {
+    let Some(rig) = Rig::start() else { return };
+    rig.db.sql("CREATE TABLE t (id int)");
+    rig.produce("t", "|{\"id\":1}\n");
+    rig.rest.create("sink", &sink(&rig.db, &json!({"topics": "t"})));
+    rig.db.wait_for("SELECT sum(id) FROM t", "1");
+    rig.control("sink", "stop");
+    rig.rest.wait_for("sink", "STOPPED");
+
+    let batch = "UPDATE ottla_sink_offsets SET next_offset = 2; COPY t FROM STDIN";
+    let mut stalled = rig.db.client("psql");
+    let mut stalled = stalled.args(["-Xq", "-c", batch]).stdin(Stdio::piped()).spawn().unwrap();
+    rig.db.wait_for("SELECT count(*) FROM pg_stat_progress_copy", "1");
+    rig.produce("t", "|{\"id\":2}\n");
+    rig.control("sink", "resume");
+    rig.db.wait_for("SELECT sum(id) FROM t", "3");
+    assert!(!stalled.wait().unwrap().success());
 }
 
 #[test]
