@@ -64,14 +64,17 @@ fn a_created_topic_takes_the_largest_record_of_the_source() {
 }
 
 #[test]
-fn letters_wait_for_their_topic_and_an_oversized_one_blocks_no_other() {
+fn letters_wait_for_their_topic_and_an_oversized_one_is_kept_and_blocks_no_other() {
     let broker = reject(false, &[&noise(5_000), &[b'a'; 5_000], b"small"]);
     wait_for_line("the dead-letter topic does not exist", || broker.log());
     let create = "topics --create --topic dlq.jobs --config max.message.bytes=2000 \
         --config errors.deadletterqueue.group.enable=true";
     command_output(create, &broker.bootstrap());
-    assert_eq!(sizes(&broker, 3), [None, Some(5_000), Some(5)]);
-    wait_for_line("raise max.message.bytes of dlq.jobs", || broker.log());
+    assert_eq!(sizes(&broker, 2), [Some(5_000), Some(5)]);
+    wait_for_line("a letter is too large: raise max.message.bytes", || broker.log());
+    let raise = "configs --alter --topic dlq.jobs --add-config max.message.bytes=9000";
+    command_output(raise, &broker.bootstrap());
+    assert_eq!(sizes(&broker, 3), [Some(5_000), Some(5), Some(5_000)]);
     let read = "console-consumer --topic dlq.jobs --partition 0 --offset 2 --max-messages 1 \
         --property print.headers=true";
     let output = command_output(read, &broker.bootstrap());

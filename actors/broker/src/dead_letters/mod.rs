@@ -41,6 +41,8 @@ pub(crate) enum DeadLetterError {
     Missing,
     NotEnabled,
     IsSource,
+    /// The next letter alone exceeds the topic's limit.
+    TooLarge,
     NotCreated(String),
     Unreachable(BrokerId, String),
     Rejected(ResponseError, Option<String>),
@@ -55,6 +57,9 @@ impl fmt::Display for DeadLetterError {
             ),
             Self::NotEnabled => write!(f, "the dead-letter topic needs {DEAD_LETTER_ENABLE}=true"),
             Self::IsSource => f.write_str("the group reads its own dead-letter topic"),
+            Self::TooLarge => f.write_str(
+                "a letter is too large: raise max.message.bytes of the dead-letter topic",
+            ),
             Self::NotCreated(why) => write!(f, "cannot create the dead-letter topic: {why}"),
             Self::Unreachable(leader, why) => write!(f, "cannot reach broker {leader}: {why}"),
             Self::Rejected(_, Some(message)) => f.write_str(message),
@@ -112,28 +117,9 @@ impl DeadLetterWriter {
             Err(DeadLetterError::Rejected(
                 ResponseError::MessageTooLarge | ResponseError::RecordListTooLarge,
                 _,
-            )) if count == 1 => self.write_without_record(route, &letters[0]).await?,
-            result => result?,
+            )) if count == 1 => Err(DeadLetterError::TooLarge),
+            result => result.map(|()| count),
         }
-        Ok(count)
-    }
-
-    /// Writes only where the record is, so that one oversized record does not block the others.
-    async fn write_without_record(
-        &self,
-        route: &DeadLetterRoute,
-        letter: &DeadLetter,
-    ) -> Result<(), DeadLetterError> {
-        let bare = [DeadLetter { record: None, ..*letter }];
-        self.append(route, batch::pack(route, &bare, usize::MAX, now().wall_ms).0).await?;
-        tracing::warn!(
-            group = route.group,
-            partition = %route.source,
-            offset = letter.offset.0,
-            "dead letter written without its key, value and headers: raise max.message.bytes of {}",
-            route.topic
-        );
-        Ok(())
     }
 
     fn max_message_bytes(&self, topic: &str) -> i32 {

@@ -108,9 +108,7 @@ impl SharePartitionActor {
             Event::Written(result) => queue?.on_written(env, now, result)?,
             Event::Read(result) => queue?.on_read(env, now, result, &mut self.claims),
             Event::LogChanged => queue?.reader.on_log_changed(),
-            Event::LettersWritten { written, error } => {
-                queue?.on_letters_written(env, now, &written, error);
-            }
+            Event::LettersWritten(attempt) => queue?.on_letters_written(env, now, attempt),
         }
         Some(())
     }

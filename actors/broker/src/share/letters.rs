@@ -11,11 +11,13 @@ use ottla_wire::record::{BatchIter, RecordIter, verify_crc};
 
 use super::chunk::{MAX_DECODED_BYTES, SCAN_BYTES};
 use super::{Env, Event, Queue, RETRY_MS, Source};
-use crate::dead_letters::{DeadLetter, DeadLetterRoute};
+use crate::dead_letters::{DeadLetter, DeadLetterError, DeadLetterRoute};
 
 /// The most letters, and the bytes of the log, of one attempt.
 const MAX_LETTERS: usize = 2_000;
 const READ_BYTES: u32 = 256 << 10;
+/// The pause before letters that were too large for their topic are tried again.
+const OVERSIZED_RETRY_MS: u64 = 5_000;
 
 type ReadError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -26,6 +28,19 @@ pub(super) struct Letters {
     pub(super) error: Option<String>,
     is_writing: bool,
     write_at_ms: u64,
+    /// The offset after the last oversized letter. Earlier ones wait until `rewind_at_ms`.
+    from: Offset,
+    rewind_at_ms: u64,
+}
+
+/// The outcome of one attempt.
+#[derive(Default)]
+pub(super) struct Attempt {
+    written: Vec<PendingLetter>,
+    /// Why the next letter is not written.
+    error: Option<String>,
+    /// The offset of that letter, if it is too large.
+    oversized: Option<Offset>,
 }
 
 impl Queue {
@@ -33,7 +48,13 @@ impl Queue {
         if self.letters.is_writing || now.monotonic_ms < self.letters.write_at_ms {
             return;
         }
-        let mut pending: Vec<_> = self.machine.pending_letters().take(MAX_LETTERS).collect();
+        let Self { machine, letters, .. } = self;
+        if now.monotonic_ms >= letters.rewind_at_ms
+            && machine.pending_letters(letters.from).next().is_none()
+        {
+            letters.from = Offset::ZERO;
+        }
+        let mut pending: Vec<_> = machine.pending_letters(letters.from).take(MAX_LETTERS).collect();
         if pending.is_empty() {
             return;
         }
@@ -50,36 +71,42 @@ impl Queue {
         let (shares, source) = (env.shares.clone(), env.source.clone());
         self.letters.is_writing = true;
         env.spawn(async move {
-            let (count, error) = match read(&source, &pending).await {
+            let mut attempt = Attempt::default();
+            match read(&source, &pending).await {
                 Ok(letters) => {
                     let (count, result) = shares.host().write(&route, &letters).await;
-                    (count, result.err().map(|error| error.to_string()))
+                    attempt.oversized =
+                        (result == Err(DeadLetterError::TooLarge)).then(|| pending[count].offset);
+                    attempt.error = result.err().map(|error| error.to_string());
+                    pending.truncate(count);
+                    attempt.written = pending;
                 }
-                Err(error) => (0, Some(format!("cannot read the record: {error}"))),
-            };
-            pending.truncate(count);
-            Event::LettersWritten { written: pending, error }
+                Err(error) => attempt.error = Some(format!("cannot read the record: {error}")),
+            }
+            Event::LettersWritten(attempt)
         });
     }
 
-    pub(super) fn on_letters_written(
-        &mut self,
-        env: &Env,
-        now: Tick,
-        written: &[PendingLetter],
-        error: Option<String>,
-    ) {
-        self.machine.on_letters_written(written);
+    pub(super) fn on_letters_written(&mut self, env: &Env, now: Tick, attempt: Attempt) {
+        let Attempt { written, error, oversized } = attempt;
+        self.machine.on_letters_written(&written);
         let letters = &mut self.letters;
         if let Some(why) = error.as_ref().filter(|_| error != letters.error) {
             let topic = env.config.dead_letter_topic.as_deref().unwrap_or_default();
             env.warn(format_args!("cannot write dead letters to {topic}, retrying: {why}"));
         }
-        if written.is_empty() {
+        if let Some(offset) = oversized {
+            letters.from = offset.plus(1);
+            letters.rewind_at_ms = now.monotonic_ms + OVERSIZED_RETRY_MS;
+        } else if written.is_empty() {
             letters.write_at_ms = now.monotonic_ms + RETRY_MS;
         }
+        // Later letters that succeed must not hide an oversized one.
+        if error.is_some() || letters.from == Offset::ZERO {
+            letters.error = error;
+        }
         letters.written += written.len() as i64;
-        (letters.is_writing, letters.error) = (false, error);
+        letters.is_writing = false;
     }
 }
 

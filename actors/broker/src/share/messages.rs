@@ -2,14 +2,13 @@
 
 use actix::Message;
 use kafka_protocol::error::ResponseError;
-use ottla_coordinator::share_partition::{
-    Acknowledgement, Holder, PendingLetter, QueueStatistics, Scan,
-};
+use ottla_coordinator::share_partition::{Acknowledgement, Holder, QueueStatistics, Scan};
 use ottla_coordinator::share_state::{ShareState, StateSummary};
 use ottla_log::partition::PartitionError;
 use ottla_runtime::ReplyPort;
 
 use super::chunk::Chunk;
+use super::letters::Attempt;
 
 /// Sent by a request handler: apply acknowledgements. Replies once their state is committed.
 #[derive(Message)]
@@ -53,5 +52,5 @@ pub(super) enum Event {
     Written(Result<(), ResponseError>),
     Read(Result<Option<(Chunk, Scan)>, PartitionError>),
     LogChanged,
-    LettersWritten { written: Vec<PendingLetter>, error: Option<String> },
+    LettersWritten(Attempt),
 }

@@ -219,11 +219,12 @@ impl SharePartition {
         }
     }
 
-    /// The records that wait for their dead letters, in ascending order.
-    pub fn pending_letters(&self) -> impl Iterator<Item = PendingLetter> {
-        let spans = self.spans.index().archiving.iter().filter_map(|it| self.spans.containing(*it));
-        spans.flat_map(|span| {
-            (span.first..span.end).map(move |offset| PendingLetter {
+    /// The records at or after `from` that wait for their dead letters, in ascending order.
+    pub fn pending_letters(&self, from: Offset) -> impl Iterator<Item = PendingLetter> {
+        let first = self.spans.containing(from.0).map_or(from.0, |it| it.first);
+        let firsts = self.spans.index().archiving.range(first..);
+        firsts.filter_map(|it| self.spans.containing(*it)).flat_map(move |span| {
+            (span.first.max(from.0)..span.end).map(move |offset| PendingLetter {
                 offset: Offset(offset),
                 delivery_count: span.deliveries,
                 is_rejected: span.state == State::Archiving { is_rejected: true },

@@ -194,7 +194,7 @@ fn a_new_leader_reaches_pending_dead_letters_without_a_fetch() {
     while let Some(wanted) = queue.machine.wanted_for_letters(queue.end()) {
         queue.read(&wanted);
     }
-    assert!(queue.machine.pending_letters().map(|it| it.offset).eq([Offset(20)]));
+    assert!(queue.machine.pending_letters(Offset::ZERO).map(|it| it.offset).eq([Offset(20)]));
 }
 
 #[test]

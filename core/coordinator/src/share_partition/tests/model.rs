@@ -113,7 +113,8 @@ impl Model {
     }
 
     fn write_letters(&mut self, count: usize) {
-        let letters: Vec<_> = self.queue.machine.pending_letters().take(count).collect();
+        let letters: Vec<_> =
+            self.queue.machine.pending_letters(Offset::ZERO).take(count).collect();
         assert!(letters.iter().all(|it| self.entries[it.offset.0 as usize].is_given_up));
         self.letters.extend(letters.iter().map(|it| it.offset.0 as usize));
         self.queue.machine.on_letters_written(&letters);
