@@ -11,7 +11,6 @@ use crate::share_state::DeliveryState;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    Gap,
     Accept,
     Release,
     Reject,
@@ -44,10 +43,11 @@ pub fn parse_acknowledgements(
         at = *first_offset;
         for run in types.chunk_by(|one, next| one == next) {
             let kind = match run[0] {
-                0 => Kind::Gap,
                 1 => Kind::Accept,
                 2 => Kind::Release,
-                3 => Kind::Reject,
+                // Only offsets with a record are acquired, so a "gap" (0) is a record that the
+                // client has failed to see. It needs its dead letter.
+                0 | 3 => Kind::Reject,
                 4 if may_renew => Kind::Renew,
                 _ => return Err(ResponseError::InvalidRequest),
             };
@@ -88,7 +88,6 @@ impl SharePartition {
             while at < offsets.end {
                 let span = self.spans.cut(at..offsets.end);
                 match kind {
-                    Kind::Gap => self.finish(span, DeliveryState::Archived),
                     Kind::Accept => self.finish(span, DeliveryState::Acknowledged),
                     Kind::Release => self.retry(now, span),
                     Kind::Reject => self.give_up(span, true),

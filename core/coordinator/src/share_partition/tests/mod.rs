@@ -11,6 +11,7 @@ use ottla_wire::messages::share_fetch_request::AcknowledgementBatch;
 
 use super::*;
 
+const GAP: i8 = 0;
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
 const REJECT: i8 = 3;
@@ -195,6 +196,14 @@ fn a_new_leader_reaches_pending_dead_letters_without_a_fetch() {
         queue.read(&wanted);
     }
     assert!(queue.machine.pending_letters(Offset::ZERO).map(|it| it.offset).eq([Offset(20)]));
+}
+
+#[test]
+fn a_record_that_a_client_reports_as_a_gap_gets_a_dead_letter() {
+    let mut queue = Queue::new(Rules { has_dead_letters: true, ..RULES }, 8);
+    queue.fetch(1, ALL);
+    queue.settle(1, 2, 4, GAP).unwrap();
+    assert!(queue.machine.pending_letters(Offset(3)).map(|it| it.offset.0).eq([3, 4]));
 }
 
 #[test]
