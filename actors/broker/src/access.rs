@@ -4,13 +4,16 @@
 //! |---|---|
 //! | `token` | the proof that a connection comes from a registered node |
 //! | `lockout` | the refusal of a start or an ACL that would shut out nodes |
+//! | `dead_letter_owner` | whose rights a group's dead letters are written with |
 
+mod dead_letter_owner;
 mod lockout;
 mod token;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
+pub(crate) use dead_letter_owner::{DEAD_LETTER_OWNER, record_dead_letter_owner};
 use kafka_protocol::error::ResponseError;
 pub(crate) use lockout::warn_of_gaps;
 use ottla_config::Settings;

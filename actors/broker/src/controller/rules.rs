@@ -16,6 +16,7 @@ use ottla_wire::base::{BrokerId, TopicName};
 
 use super::config_entries::topic_entries;
 use super::{AutoTopic, ControllerRules};
+use crate::access::DEAD_LETTER_OWNER;
 use crate::partition::MAX_INTERNAL_SEGMENT_BYTES;
 use crate::validation::{UNSUPPORTED, Validation};
 
@@ -282,7 +283,9 @@ fn validate_broker(
 }
 
 fn validate_group(settings: &Settings, wanted: &BTreeMap<String, String>) -> Result<(), ApiError> {
-    ottla_config::validate_group(settings, wanted).map_err(|error| invalid_config(&error))?;
+    let mut wanted = wanted.clone();
+    wanted.remove(DEAD_LETTER_OWNER);
+    ottla_config::validate_group(settings, &wanted).map_err(|error| invalid_config(&error))?;
     let topic = wanted.get(ottla_config::DEAD_LETTER_TOPIC).map(|name| name.trim());
     topic
         .filter(|name| !name.is_empty())

@@ -30,6 +30,8 @@ pub(crate) struct DeadLetterRoute {
     pub(crate) topic: String,
     /// `errors.deadletterqueue.copy.record.enable`
     pub(crate) copies_record: bool,
+    /// Who has made those two settings, if ACLs applied.
+    pub(crate) owner: Option<String>,
 }
 
 /// Packs the first letters, at least one, into about `limit` bytes. Returns them and their number.

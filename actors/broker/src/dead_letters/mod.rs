@@ -24,6 +24,7 @@ use ottla_runtime::{ReplyPort, now};
 use ottla_wire::base::{BrokerId, Bug, TopicPartition};
 use ottla_wire::codec::reason;
 
+use crate::access::AccessControl;
 use crate::controller::ControllerHandle;
 use crate::interbroker::BrokerClient;
 use crate::partition::Partitions;
@@ -41,6 +42,8 @@ pub(crate) enum DeadLetterError {
     Missing,
     NotEnabled,
     IsSource,
+    /// This owner of the settings may not read the source topic.
+    Denied(String),
     /// The next letter alone exceeds the topic's limit.
     TooLarge,
     NotCreated(String),
@@ -57,6 +60,10 @@ impl fmt::Display for DeadLetterError {
             ),
             Self::NotEnabled => write!(f, "the dead-letter topic needs {DEAD_LETTER_ENABLE}=true"),
             Self::IsSource => f.write_str("the group reads its own dead-letter topic"),
+            Self::Denied(owner) => write!(
+                f,
+                "whoever set the group's dead letters up ({owner}) needs Read on the source topic"
+            ),
             Self::TooLarge => f.write_str(
                 "a letter is too large: raise max.message.bytes of the dead-letter topic",
             ),
@@ -108,6 +115,12 @@ impl DeadLetterWriter {
         route: &DeadLetterRoute,
         letters: &[DeadLetter],
     ) -> Result<usize, DeadLetterError> {
+        if let Some(owner) = &route.owner
+            && let Some(access) = AccessControl::new(&self.settings.load())
+            && !access.owner_may_read(&self.image.load(), owner, &route.source.topic)
+        {
+            return Err(DeadLetterError::Denied(owner.clone()));
+        }
         if self.image.load().topic(&route.topic).is_none() {
             self.create(route).await?;
         }

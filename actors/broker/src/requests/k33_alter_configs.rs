@@ -7,11 +7,12 @@ use kafka_protocol::protocol::StrBytes;
 use ottla_config::DEAD_LETTER_TOPIC;
 use ottla_metadata::acl::{Operation, Resource, ResourceKind};
 use ottla_metadata::{
-    ApiError, ConfigAlteration, ConfigOperation, ResourceAlteration, read_replace,
+    ApiError, ConfigAlteration, ConfigOperation, ResourceAlteration, ResourceType, read_replace,
 };
 
 use super::tls_changes::alter_configs;
 use super::{Request, denied};
+use crate::access::record_dead_letter_owner;
 use crate::changes::setting;
 
 /// Forwards the request to the controller.
@@ -70,6 +71,12 @@ pub(super) async fn alter(
         {
             let text = format!("setting {DEAD_LETTER_TOPIC} needs the right to write to {topic}");
             resource.alteration = Err(ApiError::new(code, text));
+        }
+        if resource.kind == ResourceType::Group.code()
+            && let Ok(change) = &mut resource.alteration
+        {
+            let by = request.node.access.as_ref().map(|_| request.subject());
+            record_dead_letter_owner(change, by);
         }
     }
     let known: Vec<_> = resources.iter().map(|it| it.alteration.as_ref().err().cloned()).collect();

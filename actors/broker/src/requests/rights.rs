@@ -182,7 +182,7 @@ impl Request {
                 .is_none_or(|it| self.acls_allow(it, Operation::ClusterAction, Resource::CLUSTER))
     }
 
-    fn subject(&self) -> Subject<'_> {
+    pub(super) fn subject(&self) -> Subject<'_> {
         Subject { principal: self.session.principal(), host: self.session.acl_host() }
     }
 

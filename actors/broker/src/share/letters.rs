@@ -67,6 +67,7 @@ impl Queue {
             source: env.source.partition.clone(),
             topic,
             copies_record: env.config.dead_letter_copy,
+            owner: env.dead_letter_owner.clone(),
         };
         let (shares, source) = (env.shares.clone(), env.source.clone());
         self.letters.is_writing = true;

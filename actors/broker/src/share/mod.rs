@@ -37,6 +37,8 @@ use ottla_wire::base::{LeaderEpoch, Offset, Tick, TopicPartition};
 use source::{Selection, Source};
 use storing::Store;
 
+use crate::access::DEAD_LETTER_OWNER;
+
 /// How often an actor looks at its leadership, its settings and the wall clock without a request.
 const TICK_MS: u64 = 1_000;
 /// The pause before a failed load or write is repeated.
@@ -74,6 +76,8 @@ struct Env {
     key: ShareKey,
     source: Source,
     config: ShareConfig,
+    /// From the same image as `config`, so that it answers for exactly those settings.
+    dead_letter_owner: Option<String>,
     /// The latest offset at the first attempt of the current load.
     latest: Arc<OnceLock<Offset>>,
     own: Arc<Addr<SharePartitionActor>>,
@@ -135,8 +139,9 @@ impl SharePartitionActor {
             selection: Selection::PLAIN,
         };
         let (own, config) = (Arc::new(ctx.address()), ShareConfig::default());
+        let (dead_letter_owner, latest) = Default::default();
         Self {
-            env: Env { shares, key, source, config, latest: Arc::default(), own, generation: 0 },
+            env: Env { shares, key, source, config, dead_letter_owner, latest, own, generation: 0 },
             queue: None,
             needs_state: true,
             is_loading: false,
@@ -172,7 +177,9 @@ impl SharePartitionActor {
             return;
         }
         self.configured_by = Some((Arc::clone(&image), Arc::clone(&settings)));
-        self.env.config = ShareConfig::of(&settings, &image.group_config(&self.env.key.group));
+        let overrides = image.group_config(&self.env.key.group);
+        self.env.config = ShareConfig::of(&settings, &overrides);
+        self.env.dead_letter_owner = overrides.get(DEAD_LETTER_OWNER).cloned();
         let selection = Selection {
             isolation: Isolation::from_wire(self.env.config.read_committed.into()),
             by_key: self.env.config.order_by_key,

@@ -11,7 +11,8 @@ use ottla_wire::messages::StreamsGroupHeartbeatRequest;
 use ottla_wire::messages::streams_group_heartbeat_request::{Subtopology, TopicInfo, Topology};
 
 use super::cases::text;
-use super::{STRANGER, WAIT, create, creation, start};
+use super::{STRANGER, WAIT, append, create, creation, start};
+use crate::cluster_faults::{command_output, wait_for_line};
 
 #[test]
 fn internal_topics_need_create_and_dead_letters_need_write() {
@@ -31,6 +32,36 @@ fn internal_topics_need_create_and_dead_letters_need_write() {
     assert!(status.contains("no right to create app-changelog"), "{status}");
     grant("Create Topic app-changelog");
     wait_for("the changelog", WAIT, || join(client).filter(String::is_empty));
+}
+
+#[test]
+fn dead_letters_wait_until_whoever_named_their_topic_may_read_the_source() {
+    let (broker, mut admin) = start();
+    assert_eq!((admin.create_topic("t", 1).unwrap(), append(&mut admin, "t")), (0, 0));
+    let mut grant = |right| create(&mut admin, vec![creation(right, &STRANGER.to_string())]);
+    let run = |command| command_output(command, &broker.bootstrap());
+    run("topics --create --topic dlq.jobs --config errors.deadletterqueue.group.enable=true");
+    grant("AlterConfigs Group queue");
+    grant("Write Topic dlq.jobs");
+    let client = &mut RawClient::connect_from(STRANGER, broker.port()).unwrap();
+    assert_eq!(name_dead_letter_topic(client), [0, 0]);
+    // Neither another setting nor an attempt on the stored owner changes who answers for them.
+    run("configs --alter --group queue --add-config share.auto.offset.reset=earliest");
+    let removal = change::AlterableConfig::default()
+        .with_name(text("ottla.share.dead.letter.owner"))
+        .with_config_operation(1);
+    let group = change::AlterConfigsResource::default()
+        .with_resource_type(32)
+        .with_resource_name(text("queue"))
+        .with_configs(vec![removal]);
+    client.call(1, &IncrementalAlterConfigsRequest::default().with_resources(vec![group])).unwrap();
+
+    run("console-share-consumer --topic t --group queue --reject --max-messages 1");
+    wait_for_line("(127.0.0.9 User:ANONYMOUS) needs Read on the source topic", || broker.log());
+    let has_letter = || run("get-offsets --topic dlq.jobs").contains("dlq.jobs:0:1");
+    assert!(!has_letter());
+    grant("Read Topic t");
+    wait_for("the letter", WAIT, || has_letter().then_some(()));
 }
 
 /// The error codes of both requests that change settings.

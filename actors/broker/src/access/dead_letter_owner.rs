@@ -1,0 +1,51 @@
+//! On whose behalf a group's dead letters are written: whoever last set their topic or content.
+//!
+//! Dead letters disclose records, and a group may subscribe to any topic after it was configured.
+//! So the owner is stored among the group's settings, and needs Read at each write.
+
+use ottla_metadata::acl::{Operation, Resource, Subject};
+use ottla_metadata::{ConfigAlteration, ConfigOperation, MetadataImage};
+use ottla_wire::base::Principal;
+
+use super::{AccessControl, Attempt};
+
+/// The group key with the owner's address and principal. Clients can neither see nor set it. It is
+/// absent if no ACL restricted whoever made the change.
+pub(crate) const DEAD_LETTER_OWNER: &str = "ottla.share.dead.letter.owner";
+
+/// Makes `by` the owner if `change`, of a group's settings, sets anything about dead letters.
+pub(crate) fn record_dead_letter_owner(change: &mut ConfigAlteration, by: Option<Subject<'_>>) {
+    let is_ours = |key: &str| key.starts_with("errors.deadletterqueue.");
+    let by = by.filter(|it| !it.principal.is_node());
+    let owner = by.map(|it| format!("{} {}", it.host, it.principal.as_str()));
+    match change {
+        ConfigAlteration::Replace(all) => {
+            all.remove(DEAD_LETTER_OWNER);
+            if all.keys().any(|key| is_ours(key)) {
+                all.extend(owner.map(|owner| (DEAD_LETTER_OWNER.to_owned(), owner)));
+            }
+        }
+        ConfigAlteration::Incremental(all) => {
+            all.retain(|(key, _)| key != DEAD_LETTER_OWNER);
+            if all.iter().any(|(key, how)| is_ours(key) && *how != ConfigOperation::Delete) {
+                let how = owner.map_or(ConfigOperation::Delete, ConfigOperation::Set);
+                all.push((DEAD_LETTER_OWNER.to_owned(), how));
+            } else if all.iter().any(|(key, _)| key == ottla_config::DEAD_LETTER_TOPIC) {
+                all.push((DEAD_LETTER_OWNER.to_owned(), ConfigOperation::Delete));
+            }
+        }
+    }
+}
+
+impl AccessControl {
+    /// Whether `owner`, a value of [`DEAD_LETTER_OWNER`], may read `topic`.
+    pub(crate) fn owner_may_read(&self, image: &MetadataImage, owner: &str, topic: &str) -> bool {
+        let (host, principal) = owner.split_once(' ').unwrap_or_default();
+        let (Ok(host), Some(principal)) = (host.parse(), Principal::parse(principal)) else {
+            return false;
+        };
+        let subject = Subject { principal: &principal, host };
+        let resource = Resource::topic(topic);
+        self.decide(image, Attempt { subject, operation: Operation::Read, resource }).is_allowed()
+    }
+}
