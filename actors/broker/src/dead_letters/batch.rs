@@ -1,7 +1,7 @@
 //! The records that stand for dead letters, packed into batches that their topic accepts.
 
 use bytes::Bytes;
-use ottla_wire::base::{Offset, TopicPartition};
+use ottla_wire::base::{Offset, TopicId, TopicPartition};
 use ottla_wire::record::{BatchBuilder, Compression, EXPECTED_OFFSET_HEADER, Record};
 
 /// The prefix of the headers that describe a dead letter (KIP-1191).
@@ -26,6 +26,7 @@ pub(crate) struct DeadLetter {
 pub(crate) struct DeadLetterRoute {
     pub(crate) group: String,
     pub(crate) source: TopicPartition,
+    pub(crate) source_id: TopicId,
     /// `errors.deadletterqueue.topic.name`
     pub(crate) topic: String,
     /// `errors.deadletterqueue.copy.record.enable`
@@ -64,6 +65,8 @@ pub(super) fn pack(
 fn encode(route: &DeadLetterRoute, letter: &DeadLetter, now_ms: i64) -> BatchBuilder {
     let context = [
         ("topic", route.source.topic.to_string()),
+        // Not in KIP-1191. It tells a redrive that the topic has been created anew.
+        ("topic.id", route.source_id.to_string()),
         ("partition", route.source.partition.to_string()),
         ("offset", letter.offset.0.to_string()),
         ("group", route.group.clone()),

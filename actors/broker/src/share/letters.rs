@@ -65,6 +65,7 @@ impl Queue {
         let route = DeadLetterRoute {
             group: env.key.group.to_string(),
             source: env.source.partition.clone(),
+            source_id: env.key.topic_id,
             topic,
             copies_record: env.config.dead_letter_copy,
             owner: env.dead_letter_owner.clone(),

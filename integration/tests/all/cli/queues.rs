@@ -95,6 +95,40 @@ fn a_redrive_passes_a_deleted_record_only_on_request() {
 }
 
 #[test]
+fn a_redrive_follows_headers_only_to_the_topics_of_its_group() {
+    let fixture = with_jobs();
+    fixture.out(CREATE_DLQ, "");
+    fixture.out("topics create other", "");
+    fixture.out("cat -P -t other", "private\n");
+    configure(&fixture, "workers", false);
+    let forged = ["group=workers", "topic=other", "partition=0", "offset=0"];
+    let forged = forged.map(|it| format!(" -H __dlq.errors.{it}")).concat();
+    fixture.out(&format!("cat -P -t dlq.jobs -Z -K :{forged}"), ":\n:forged\n");
+    consume(&fixture, "workers", "--reject --max-messages 3");
+    await_queue(&fixture, "workers", 0, 5);
+    for more in ["", " --to jobs"] {
+        let refusal = fixture.refused(&format!("redrive workers{more}"));
+        assert!(refusal.contains("offset 0 of dlq.jobs-0: it names other-0"), "{refusal}");
+    }
+    let plan = || fixture.json("redrive workers --skip-missing --dry-run");
+    assert_eq!(plan()["topics"], json!({"jobs": 3}));
+
+    fixture.out("topics delete jobs", "");
+    fixture.out("topics create jobs", "");
+    fixture.out("cat -P -t jobs", "x\ny\nz\n");
+    consume(&fixture, "workers", "--max-messages 3");
+    assert_eq!(plan()["missing"], 5);
+
+    // A consumer actor's group has committed offsets instead.
+    let letter = ["group=plain", "topic=jobs", "partition=0", "offset=0"];
+    let letter = letter.map(|it| format!(" -H ottla.error.{it}")).concat();
+    fixture.out(&format!("cat -P -t dlq.jobs{letter}"), "again\n");
+    assert!(fixture.refused("redrive plain --from dlq.jobs").contains("does not consume"));
+    fixture.out("groups plain --reset-offsets --topic jobs --to-latest --execute", "");
+    assert_eq!(fixture.json("redrive plain --from dlq.jobs")["redriven"], 1);
+}
+
+#[test]
 fn groups_top_and_doctor_show_a_queue_and_its_dead_letters() {
     let fixture = with_jobs();
     fixture.out("groups plain --reset-offsets --topic jobs --to-earliest --execute", "");

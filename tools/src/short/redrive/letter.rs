@@ -8,7 +8,7 @@ use std::time::Duration;
 use kafka_protocol::error::ResponseError;
 use ottla_client::admin::OffsetSpec;
 use ottla_client::{Admin, ClientError, ConsumerRecord, IsolationLevel, NewRecord};
-use ottla_wire::base::{Offset, TopicPartition};
+use ottla_wire::base::{Offset, TopicId, TopicPartition};
 use ottla_wire::record::EXPECTED_OFFSET_HEADER;
 
 use crate::kit::Stop;
@@ -27,6 +27,8 @@ const EMPTY_READS: u32 = 30;
 pub(super) struct Origin {
     pub(super) group: String,
     pub(super) partition: TopicPartition,
+    /// `None` in the letters of Kafka and of clients.
+    pub(super) topic_id: Option<TopicId>,
     pub(super) offset: Offset,
     /// Whether the dead letter holds the record's key and value.
     pub(super) is_copied: bool,
@@ -41,6 +43,7 @@ impl Origin {
         Some(Self {
             group: header(letter, prefix, "group")?,
             partition: TopicPartition::new(topic.as_str(), header(letter, prefix, "partition")?),
+            topic_id: header(letter, prefix, "topic.id"),
             offset: Offset(header(letter, prefix, "offset")?),
             is_copied: prefix == BY_CLIENT || letter.key.is_some() || letter.value.is_some(),
         })

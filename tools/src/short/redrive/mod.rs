@@ -2,26 +2,28 @@
 //!
 //! The dead-letter topic is only read. The position in it is kept for each group, and moves in the
 //! transaction that writes the records.
+//!
+//! Any writer of that topic can forge a letter, and the operator may have wide rights. So headers
+//! lead a read or a write only to topics that the group consumes.
 
 mod letter;
 mod writer;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 
 use futures_util::FutureExt;
 use kafka_protocol::error::ResponseError as E;
 use letter::{Origin, Originals, restored};
-use ottla_client::admin::OffsetSpec;
-use ottla_client::{Admin, ConsumerRecord, IsolationLevel, NewRecord, ProducerConfig};
+use ottla_client::admin::{OffsetSpec, TopicDescription};
+use ottla_client::{Admin, ClientError, ConsumerRecord, IsolationLevel, NewRecord, ProducerConfig};
 use ottla_inspect::queues::{dead_letter_topic, redrive_group};
-use ottla_wire::base::{Offset, TopicPartition};
-use ottla_wire::codec::reason;
+use ottla_inspect::share_offsets;
+use ottla_wire::base::{Offset, TopicName, TopicPartition};
 use serde_json::json;
 use writer::Writer;
 
 use crate::clients::producing;
-use crate::kafka::consumer_groups::topics;
 use crate::kit::{self, Kind, Out, ParsedArgs, Spec, Stop, Tool, block_on, counted, signalled};
 
 /// The definition of `ottla redrive`.
@@ -45,7 +47,7 @@ fn spec() -> Spec {
             "The target. Default: each record's source topic, where all groups see it again.",
         )
         .value("max-messages", Kind::Long, "count", "Stop after this many records.")
-        .flag("skip-missing", "Pass over dead letters whose record or source topic is deleted.")
+        .flag("skip-missing", "Pass over dead letters whose source is deleted or not the group's.")
         .flag("dry-run", "Only count what would be redriven.")
         .bootstrap()
         .command_config()
@@ -84,13 +86,15 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
             }
             kit::partitions(admin, to, None).await?;
         }
+        let consumed = consumed_topics(admin, group).await?;
         let mut writer = None;
         if !given.has("dry-run") {
             given.confirm_change(admin, &format!("Redrive the dead letters of {group}")).await?;
             writer = Some(Writer::start(config, redrive_group(group)).await?);
         }
-        let (sizes, originals, tally) = Default::default();
-        let mut redrive = Redrive { given, admin, group, writer, left, sizes, originals, tally };
+        let (sources, originals, tally) = Default::default();
+        let mut redrive =
+            Redrive { given, admin, group, writer, left, consumed, sources, originals, tally };
         let done = redrive.run(&partitions).await;
         if let Some(writer) = redrive.writer {
             writer.close().await;
@@ -98,6 +102,25 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         redrive.tally.report(given, &from, out)?;
         done
     })
+}
+
+/// The topics in which a group of any type has a position.
+async fn consumed_topics(admin: &Admin, group: &str) -> Result<BTreeSet<TopicName>, ClientError> {
+    let shared = match share_offsets::list(admin, group).await {
+        Err(
+            ClientError::Unsupported { .. }
+            | ClientError::Refused(E::UnsupportedVersion | E::GroupIdNotFound),
+        ) => BTreeMap::new(),
+        listed => listed?,
+    };
+    if shared.is_empty() {
+        return Ok(admin.group_offsets(group).await?.into_keys().map(|at| at.topic).collect());
+    }
+    if let Some(refusal) = shared.values().find_map(|it| it.error.as_ref()) {
+        return Err(ClientError::Refused(refusal.error));
+    }
+    // A subscription needs only Describe, but a start offset takes a fetch.
+    Ok(shared.into_iter().filter(|(_, it)| it.start.is_some()).map(|(at, _)| at.topic).collect())
 }
 
 /// What has happened to the records of the dead-letter topic.
@@ -119,7 +142,7 @@ impl Tally {
         for (topic, count) in &self.redriven {
             text += &format!("\n  {count} to {topic}: every group of that topic receives them");
         }
-        for (count, why) in [(self.missing, "deleted"), (self.foreign, "not of this group")] {
+        for (count, why) in [(self.missing, "no source"), (self.foreign, "not of this group")] {
             if count > 0 {
                 text += &format!("\n  {count} skipped: {why}");
             }
@@ -144,8 +167,9 @@ struct Redrive<'a> {
     writer: Option<Writer>,
     /// What remains of `--max-messages`.
     left: usize,
-    /// The partition count of each source topic; 0 if it is deleted.
-    sizes: BTreeMap<String, usize>,
+    consumed: BTreeSet<TopicName>,
+    /// The source topics; `None` if one is deleted.
+    sources: BTreeMap<TopicName, Option<TopicDescription>>,
     originals: Originals,
     tally: Tally,
 }
@@ -227,39 +251,57 @@ impl Redrive<'_> {
         };
         let (source, to) = (&origin.partition, self.given.value("to")?);
         let (at, offset) = (letter.topic_partition(), letter.offset);
+        let gone = || format!("offset {} of {source} no longer exists", origin.offset);
         let record = match origin.is_copied {
-            true if to.is_some() => Some(letter),
-            _ if !self.exists(source).await? => None,
-            true => Some(letter),
-            false => self.originals.get(self.admin, &origin).await?,
+            true if to.is_some() => Ok(letter),
+            _ if !self.exists(&origin).await? => Err(gone()),
+            _ if !self.consumed.contains(&source.topic) => {
+                Err(format!("it names {source}, but {} does not consume that topic", self.group))
+            }
+            true => Ok(letter),
+            false => self.originals.get(self.admin, &origin).await?.ok_or_else(gone),
         };
-        let Some(record) = record else {
-            if self.given.has("skip-missing") {
+        let record = match record {
+            Ok(record) => record,
+            Err(_) if self.given.has("skip-missing") => {
                 tally.missing += 1;
                 return Ok(None);
             }
-            return Err(Stop::error(format!(
-                "stopped at offset {offset} of {at}: offset {} of {source} no longer exists; \
-                 --skip-missing passes over such dead letters",
-                origin.offset
-            )));
+            Err(why) => {
+                return Err(Stop::error(format!(
+                    "stopped at offset {offset} of {at}: {why}; \
+                     --skip-missing passes over such dead letters"
+                )));
+            }
         };
         let topic = to.unwrap_or(&source.topic);
         *tally.redriven.entry(topic.to_owned()).or_default() += 1;
         Ok(Some(restored(record, topic, to.is_none().then_some(source.partition))))
     }
 
-    /// Whether a partition exists. A denial is an error, so that it cannot pass for a deletion.
-    async fn exists(&mut self, at: &TopicPartition) -> Result<bool, Stop> {
-        let topic = &*at.topic;
-        if !self.sizes.contains_key(topic) {
-            let size = match topics::describe(self.admin, [topic]).await?.remove(topic) {
-                Some(Ok(partitions)) => partitions.len(),
-                Some(Err(E::UnknownTopicOrPartition | E::InvalidTopicException)) | None => 0,
-                Some(Err(error)) => return Err(Stop::error(format!("{topic}: {}", reason(error)))),
+    /// Whether a letter's source exists. A denial is an error, so that it cannot pass for a
+    /// deletion.
+    async fn exists(&mut self, origin: &Origin) -> Result<bool, Stop> {
+        let TopicPartition { topic, partition } = &origin.partition;
+        if !self.sources.contains_key(topic) {
+            let described = self.admin.describe_topics(&[topic.to_string()], i32::MAX).await?;
+            let found = match described.into_iter().next().transpose() {
+                Err(it)
+                    if matches!(
+                        it.error,
+                        E::UnknownTopicOrPartition | E::InvalidTopicException
+                    ) =>
+                {
+                    None
+                }
+                found => found.map_err(|refusal| Stop::error(format!("{topic}: {refusal}")))?,
             };
-            self.sizes.insert(topic.to_owned(), size);
+            self.sources.insert(topic.clone(), found);
         }
-        Ok(usize::try_from(at.partition).is_ok_and(|index| Some(&index) < self.sizes.get(topic)))
+        // A topic that was created anew takes copies, but has other records at the old offsets.
+        Ok(self.sources[topic].as_ref().is_some_and(|it| {
+            usize::try_from(*partition).is_ok_and(|index| index < it.partitions.len())
+                && (origin.is_copied || origin.topic_id.is_none_or(|id| id == it.id))
+        }))
     }
 }
