@@ -113,11 +113,11 @@ impl SharePartition {
             let span = self.spans.remove(first);
             self.retry(now, span);
         }
-        while let Some(&(due_ms, first)) = self.spans.index().backoffs.first()
-            && due_ms <= now.wall_ms
+        while let Some(&(until_ms, first)) = self.spans.index().backoffs.first()
+            && until_ms <= now.monotonic_ms
         {
             let span = self.spans.remove(first);
-            self.schedule(now, span, due_ms);
+            self.schedule(now, span, until_ms);
         }
         while self.takes_due_records()
             && let Some(span) = self.delayed.pop_due(now.wall_ms)
@@ -135,39 +135,46 @@ impl SharePartition {
     pub fn next_deadline(&self, now: Tick) -> Option<u64> {
         let index = self.spans.index();
         let delayed = self.delayed.next_due_ms().filter(|_| self.takes_due_records());
-        let due = index.backoffs.first().map(|it| it.0).into_iter().chain(delayed);
-        let waits = due.map(|due_ms| due_ms.saturating_sub(now.wall_ms).max(0).cast_unsigned());
-        let due = waits.map(|wait_ms| now.monotonic_ms.saturating_add(wait_ms));
-        due.chain(index.expiries.first().map(|it| it.0)).min()
+        let wait_ms = delayed.map(|it| it.saturating_sub(now.wall_ms).max(0).cast_unsigned());
+        let due = wait_ms.map(|wait_ms| now.monotonic_ms.saturating_add(wait_ms));
+        let timers = [index.backoffs.first(), index.expiries.first()];
+        timers.into_iter().flatten().map(|it| it.0).chain(due).min()
     }
 
-    /// Takes records into circulation, behind any others with their key.
-    pub(super) fn enqueue(&mut self, now: Tick, span: Span, due_ms: i64) {
+    /// Takes records into circulation from the monotonic `until_ms`, behind others with their key.
+    pub(super) fn enqueue(&mut self, now: Tick, span: Span, until_ms: u64) {
         if let Some(key) = span.key {
             if let Some(blocked) = self.keys.get_mut(&key) {
                 blocked.push_back(span.first);
-                return self.spans.insert(Span { state: State::Blocked { due_ms }, ..span });
+                return self.spans.insert(Span { state: State::Blocked { until_ms }, ..span });
             }
             self.keys.insert(key, VecDeque::new());
         }
-        self.schedule(now, span, due_ms);
+        self.schedule(now, span, until_ms);
     }
 
-    fn schedule(&mut self, now: Tick, span: Span, due_ms: i64) {
-        let state = if due_ms > now.wall_ms { State::Backoff { due_ms } } else { State::Available };
+    fn schedule(&mut self, now: Tick, span: Span, until_ms: u64) {
+        let waits = until_ms > now.monotonic_ms;
+        let state = if waits { State::Backoff { until_ms } } else { State::Available };
         self.spans.insert(Span { state, ..span });
+    }
+
+    /// The backoff after the last delivery of `span`.
+    pub(super) fn pause_ms(&self, span: &Span) -> i64 {
+        let Rules { backoff_ms, backoff_max_ms, .. } = self.rules;
+        backoff_ms.saturating_mul(1 << (span.deliveries - 1).clamp(0, 32)).min(backoff_max_ms)
     }
 
     /// Ends a delivery that had no result.
     pub(super) fn retry(&mut self, now: Tick, span: Span) {
-        let Rules { delivery_limit, backoff_ms, backoff_max_ms, .. } = self.rules;
-        if span.deliveries >= delivery_limit {
+        if span.deliveries >= self.rules.delivery_limit {
             return self.give_up(span, false);
         }
-        let pause_ms = backoff_ms.saturating_mul(1 << (span.deliveries - 1).clamp(0, 32));
-        let due_ms = if pause_ms > 0 { now.wall_ms + pause_ms.min(backoff_max_ms) } else { 0 };
+        let pause_ms = self.pause_ms(&span);
+        // Only the wall clock means anything to the next leader.
+        let due_ms = if pause_ms > 0 { now.wall_ms + pause_ms } else { 0 };
         self.store(span, DeliveryState::Available, due_ms);
-        self.schedule(now, span, due_ms);
+        self.schedule(now, span, now.monotonic_ms.saturating_add_signed(pause_ms));
     }
 
     pub(super) fn give_up(&mut self, span: Span, is_rejected: bool) {
@@ -214,8 +221,8 @@ impl SharePartition {
                 continue;
             };
             let span = self.spans.remove(next);
-            let State::Blocked { due_ms } = span.state else { panic!("{span:?} is not blocked") };
-            self.schedule(now, span, due_ms);
+            let State::Blocked { until_ms } = span.state else { panic!("{span:?} is not blocked") };
+            self.schedule(now, span, until_ms);
         }
     }
 

@@ -161,7 +161,9 @@ impl SharePartition {
         }
         let since_ms = if due_ms > 0 { run.timestamp.max(due_ms) } else { run.timestamp };
         let span = Span { key: run.key, since_ms, ..span };
-        self.enqueue(now, span, due_ms.max(backoff_until_ms));
+        // The clock that timed the backoff may have been ahead of this one.
+        let left_ms = backoff_until_ms.saturating_sub(now.wall_ms).min(self.pause_ms(&span));
+        self.enqueue(now, span, now.monotonic_ms.saturating_add_signed(left_ms));
     }
 
     /// Moves the scan over stored ranges that need no read.

@@ -16,13 +16,13 @@ pub(super) enum State {
         holder: Holder,
         until_ms: u64,
     },
-    /// Waiting for a Unix time.
+    /// Waiting for a monotonic time.
     Backoff {
-        due_ms: i64,
+        until_ms: u64,
     },
-    /// Waiting for an earlier record with the same key, and then for a Unix time.
+    /// Waiting for an earlier record with the same key, and then for a monotonic time.
     Blocked {
-        due_ms: i64,
+        until_ms: u64,
     },
     /// Waiting for its dead letter to be written.
     Archiving {
@@ -59,7 +59,7 @@ impl Span {
 pub(super) struct Index {
     pub(super) available: BTreeSet<i64>,
     pub(super) archiving: BTreeSet<i64>,
-    pub(super) backoffs: BTreeSet<(i64, i64)>,
+    pub(super) backoffs: BTreeSet<(u64, i64)>,
     pub(super) expiries: BTreeSet<(u64, i64)>,
     holders: BTreeSet<(Holder, u64, i64)>,
     pub(super) acquired: i64,
@@ -76,7 +76,7 @@ impl Index {
         match span.state {
             State::Available => set(&mut self.available, first, is_added),
             State::Archiving { .. } => set(&mut self.archiving, first, is_added),
-            State::Backoff { due_ms } => set(&mut self.backoffs, (due_ms, first), is_added),
+            State::Backoff { until_ms } => set(&mut self.backoffs, (until_ms, first), is_added),
             State::Blocked { .. } => self.blocked += change,
             State::Acquired { holder, until_ms } => {
                 set(&mut self.expiries, (until_ms, first), is_added);

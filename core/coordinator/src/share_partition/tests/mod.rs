@@ -173,6 +173,25 @@ fn the_backoff_doubles_up_to_its_maximum() {
 }
 
 #[test]
+fn a_clock_that_is_set_back_stretches_no_backoff() {
+    let rules = Rules { backoff_ms: 10, ..RULES };
+    for fails_over in [false, true] {
+        let mut queue = Queue::new(rules, 1);
+        (queue.log[0].due_ms, queue.now.wall_ms) = (9_000, 9_000);
+        queue.fetch(1, ALL);
+        queue.settle(1, 0, 0, RELEASE).unwrap();
+        queue.now.wall_ms = 1_000;
+        if fails_over {
+            let changes = queue.machine.take_changes().unwrap();
+            queue.machine = SharePartition::new(rules, changes.start_offset, changes.ranges);
+        }
+        assert_eq!(queue.fetch(1, ALL), []);
+        queue.wait(10);
+        assert_eq!(queue.fetch(1, ALL), [(0, 0, 2)]);
+    }
+}
+
+#[test]
 fn the_scan_pauses_at_the_limit_of_delayed_records() {
     let mut queue = Queue::new(Rules { max_delayed: 16, ..RULES }, 17);
     queue.log[..16].fill(Record { due_ms: 50, ..Record::default() });
