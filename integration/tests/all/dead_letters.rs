@@ -1,4 +1,4 @@
-//! Dead letters whose topic is missing, or too small for them.
+//! Dead letters whose topic is missing or too small for them, and whose leader changes.
 
 use std::time::Duration;
 
@@ -6,9 +6,10 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{FetchRequest, TopicName};
 use ottla_integration::ottla::{OttlaOptions, OttlaProcess};
 use ottla_integration::raw::{RawClient, now_ms};
-use ottla_integration::wait_for;
+use ottla_integration::{OttlaCluster, wait_for};
 use ottla_wire::record::{BatchBuilder, BatchIter, Compression, RecordIter};
 
+use crate::cluster::{replicated, stall_tolerant};
 use crate::cluster_faults::{command_output, wait_for_line};
 
 /// Produces `values` with a false context header, and rejects them in a share group.
@@ -79,4 +80,45 @@ fn letters_wait_for_their_topic_and_an_oversized_one_is_kept_and_blocks_no_other
         --property print.headers=true";
     let output = command_output(read, &broker.bootstrap());
     assert!(output.contains("errors.topic:jobs") && !output.contains(":other"), "{output}");
+}
+
+const CREATE: &str =
+    "topics --create --topic dlq.jobs --config errors.deadletterqueue.group.enable=true";
+
+#[test]
+fn letters_are_written_after_a_restart_without_any_member() {
+    let mut broker = reject(false, &[b"one"]);
+    wait_for_line("the dead-letter topic does not exist", || broker.log());
+    broker.restart();
+    command_output(CREATE, &broker.bootstrap());
+    assert_eq!(sizes(&broker, 1), [Some(3)]);
+}
+
+#[test]
+fn new_leaders_write_the_letters_without_any_member() {
+    let options = stall_tolerant(replicated())
+        .set("offsets.topic.num.partitions", 1)
+        .set("share.coordinator.state.topic.num.partitions", 1);
+    let mut cluster = OttlaCluster::start(3, &options);
+    let bootstrap = cluster.bootstrap();
+    let run = |command: &str| command_output(command, &bootstrap);
+    // With a partition on each broker, at least two are led away from the share coordinator.
+    run("topics --create --topic jobs --replica-assignment 1,2,3");
+    for partition in 0..3 {
+        let mut client = RawClient::connect(cluster.node(partition + 1).port()).unwrap();
+        wait_for("a leader", Duration::from_secs(60), || {
+            let records = ottla_integration::raw::batch(None, &["v".into()]);
+            client.send_batch("jobs", partition as i32, -1, records).unwrap();
+            (client.produced().unwrap().error == 0).then_some(())
+        });
+    }
+    run("configs --alter --group g --add-config share.auto.offset.reset=earliest,\
+         errors.deadletterqueue.topic.name=dlq.jobs");
+    run("console-share-consumer --topic jobs --group g --reject --max-messages 3");
+    (1..=3).for_each(|id| cluster.node(id).kill());
+    cluster.start_again(&[1, 2, 3]);
+    wait_for("the letters", Duration::from_secs(60), || {
+        run(CREATE);
+        run("get-offsets --topic dlq.jobs").contains("dlq.jobs:0:3").then_some(())
+    });
 }

@@ -4,12 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::{GroupId, TopicName};
 use ottla_coordinator::share_partition::{Holder, QueueStatistics, Sessions};
 use ottla_coordinator::share_state::ShareKey;
 use ottla_runtime::{
     Child, LastResort, OfferError, Registry, ReplyPort, Route, Supervisor, offer, tell, timeout,
 };
 use ottla_wire::base::TopicPartition;
+use ottla_wire::messages::DescribeShareGroupOffsetsRequest;
+use ottla_wire::messages::describe_share_group_offsets_request::{
+    DescribeShareGroupOffsetsRequestGroup as GroupQuery,
+    DescribeShareGroupOffsetsRequestTopic as TopicQuery,
+};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::messages::{Acknowledge, Inspect, SessionChanged};
@@ -54,7 +60,29 @@ impl Shares {
         };
         let (persister, supervisor) = (persister.clone(), supervisor.clone());
         let (routes, starting, sessions) = Default::default();
-        Self(Arc::new(Shared { host, persister, supervisor, routes, starting, sessions }))
+        let shared = Arc::new(Shared { host, persister, supervisor, routes, starting, sessions });
+        let weak = Arc::downgrade(&shared);
+        shared.persister.remind_through(Box::new(move |key| {
+            weak.upgrade().and_then(|shared| Self(shared).load_on_leader(key));
+        }));
+        Self(shared)
+    }
+
+    /// Has a share partition loaded, wherever it is led. Another broker does that to describe it.
+    fn load_on_leader(&self, key: &ShareKey) -> Option<()> {
+        let image = self.host().image.load();
+        let topic = &image.topic_by_id(key.topic_id)?.name;
+        let leader = image.partition(topic, key.partition).filter(|it| it.has_leader())?.leader;
+        if leader == self.host().broker_id {
+            self.prepare(key, &TopicPartition::new(topic.clone(), key.partition));
+            return Some(());
+        }
+        let topic_name = TopicName(topic.to_string().into());
+        let topics = Some(vec![TopicQuery { topic_name, partitions: vec![key.partition] }]);
+        let groups = vec![GroupQuery { group_id: GroupId(key.group.to_string().into()), topics }];
+        let request = DescribeShareGroupOffsetsRequest { groups, is_forwarded: true };
+        self.host().brokers.send(leader, 1..=1, request, 2 * INSPECT_TIMEOUT, drop);
+        Some(())
     }
 
     /// The dead-letter writer, which has all handles of the broker that the actors use.

@@ -16,7 +16,7 @@ use ottla_wire::base::{LeaderEpoch, Offset};
 
 use super::PersisterHost;
 use super::sender::{self, StateSender, StateWork};
-use super::service::ShareService;
+use super::service::{Reminder, ShareService};
 use crate::coordinator::{CoordinatorHost, Coordinators, coordinator_of};
 
 /// How long a call is repeated. It covers the failover and the load of a coordinator.
@@ -57,13 +57,19 @@ pub(super) struct Attempt {
 
 impl Persister {
     pub(crate) fn new(host: PersisterHost) -> Self {
-        let coordinators = Coordinators::new(ShareService(Arc::clone(&host.partitions)));
+        let (partitions, remind) = (Arc::clone(&host.partitions), Arc::default());
+        let coordinators = Coordinators::new(ShareService { partitions, remind });
         let shared = Shared { host, coordinators, started: Once::new(), sender: Arc::default() };
         Self { shared: Arc::new(shared), is_current: None }
     }
 
     pub(crate) fn host(&self) -> &PersisterHost {
         &self.shared.host
+    }
+
+    /// Sets what the coordinators call for a share partition with unwritten dead letters.
+    pub(crate) fn remind_through(&self, remind: Reminder) {
+        self.shared.coordinators.service().remind.get_or_init(|| remind);
     }
 
     /// Starts and stops coordinators to match `image`, after the partitions have been updated.

@@ -1,9 +1,9 @@
 //! Connects the share coordinator's state machine to the coordinator runtime.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use ottla_coordinator::runtime::RuntimeSettings;
-use ottla_coordinator::share_state::{Prune, ShareCoordinator, TopicsDeleted};
+use ottla_coordinator::share_state::{Effect, Prune, ShareCoordinator, ShareKey, TopicsDeleted};
 use ottla_metadata::SHARE_GROUP_STATE;
 use ottla_runtime::ReplyPort;
 use ottla_wire::base::{LeaderEpoch, TopicPartition};
@@ -17,9 +17,15 @@ use crate::storage::replies::DeleteRecordsReply;
 /// How long a prune waits for the followers. It is repeated if it fails.
 const PRUNE_TIMEOUT_MS: u32 = 5_000;
 
+/// Carries out [`Effect::Remind`].
+pub(super) type Reminder = Box<dyn Fn(&ShareKey) + Send + Sync>;
+
 /// What all share coordinators of a broker share.
 #[derive(Clone)]
-pub(super) struct ShareService(pub(super) Arc<Partitions>);
+pub(super) struct ShareService {
+    pub(super) partitions: Arc<Partitions>,
+    pub(super) remind: Arc<OnceLock<Reminder>>,
+}
 
 impl Service for ShareService {
     type Machine = ShareCoordinator;
@@ -46,7 +52,11 @@ impl Service for ShareService {
         }))
     }
 
-    fn execute(&self, prune: Prune, from: &Instance<Self>) {
+    fn execute(&self, effect: Effect, from: &Instance<Self>) {
+        let prune = match effect {
+            Effect::Prune(prune) => prune,
+            Effect::Remind(key) => return self.remind.get().map_or((), |remind| remind(&key)),
+        };
         let (Prune { before, if_synced }, epoch, instance) = (prune, from.epoch(), from.clone());
         let reply = ReplyPort::new(move |log_start: DeleteRecordsReply| {
             if log_start.is_ok_and(|start| start >= before) {
@@ -54,7 +64,7 @@ impl Service for ShareService {
             }
         });
         let message = PruneLog { epoch, before, if_synced, timeout_ms: PRUNE_TIMEOUT_MS, reply };
-        self.0.send(&TopicPartition::new(SHARE_GROUP_STATE, from.index()), message);
+        self.partitions.send(&TopicPartition::new(SHARE_GROUP_STATE, from.index()), message);
     }
 
     fn image_after_load(&self, host: &CoordinatorHost) -> Option<TopicsDeleted> {

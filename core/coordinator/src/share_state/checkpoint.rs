@@ -8,7 +8,7 @@
 use ottla_wire::base::{Offset, Tick};
 
 use super::records::{RECORD_RANGES, Record, Snapshot, estimated_size};
-use super::{ShareCoordinator, ShareKey};
+use super::{Effect, ShareCoordinator, ShareKey};
 use crate::runtime::Outbox;
 
 /// A shorter log is not worth a checkpoint.
@@ -76,7 +76,7 @@ impl ShareCoordinator {
             match self.checkpoint.phase {
                 Phase::Idle => self.start_checkpoint_if_due(),
                 Phase::Writing { .. } => {}
-                Phase::Pruning(prune) => out.emit(prune),
+                Phase::Pruning(prune) => out.emit(Effect::Prune(prune)),
             }
         }
         for _ in 0..RECORDS_PER_STEP {

@@ -1,6 +1,6 @@
 //! Serves the calls for the share partitions of one partition of the state topic.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -11,8 +11,8 @@ use super::checkpoint::{Checkpoint, Prune};
 use super::ranges::Ranges;
 use super::records::{FormatError, RECORD_RANGES, Record, Snapshot, Value, estimated_size};
 use super::{
-    Call, IF_ABSENT, Operation, PAGE_RANGES, Response, ShareKey, StateRange, StateSummary,
-    StateWrite, Stored,
+    Call, DeliveryState, IF_ABSENT, Operation, PAGE_RANGES, Response, ShareKey, StateRange,
+    StateSummary, StateWrite, Stored,
 };
 use crate::runtime::{Coordinator, EncodedRecord, Origin, Outbox, Waiter};
 
@@ -21,6 +21,19 @@ const ANY_EPOCH: i32 = -1;
 
 /// The unit in which the Unix time fits a state epoch.
 const EPOCH_UNIT_MS: i64 = 4_000;
+
+/// How often leaders are reminded of dead letters.
+const REMINDER_INTERVAL_MS: u64 = 5_000;
+
+/// What a coordinator has its broker do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Delete the start of the log.
+    Prune(Prune),
+    /// Have the leader load a share partition whose dead letters are not written. A new leader
+    /// knows of no group until that fetches.
+    Remind(ShareKey),
+}
 
 /// Looks up the current number of partitions of a topic: 0 if it does not exist.
 pub type PartitionCounts = Arc<dyn Fn(TopicId) -> i32 + Send + Sync>;
@@ -86,14 +99,28 @@ pub struct ShareCoordinator {
     partition_counts: PartitionCounts,
     /// The highest epoch of a deleted state.
     deleted_epoch: i32,
+    /// The share partitions that may have records waiting for their dead letters.
+    archiving: BTreeSet<ShareKey>,
+    remind_at_ms: u64,
+}
+
+fn is_archiving(range: &StateRange) -> bool {
+    range.state == DeliveryState::Archiving
 }
 
 impl ShareCoordinator {
     /// Creates an empty coordinator.
     #[must_use]
     pub fn new(partition_counts: PartitionCounts) -> Self {
-        let (partitions, checkpoint) = Default::default();
-        Self { partitions, checkpoint, partition_counts, deleted_epoch: 0 }
+        let (partitions, checkpoint, archiving) = Default::default();
+        Self {
+            partitions,
+            checkpoint,
+            partition_counts,
+            deleted_epoch: 0,
+            archiving,
+            remind_at_ms: 0,
+        }
     }
 
     fn serve(&mut self, now: Tick, call: Call, out: &mut Outbox<Self>) -> Response {
@@ -211,7 +238,7 @@ impl Coordinator for ShareCoordinator {
     type Record = Record;
     type RecordError = FormatError;
     type Completion = ();
-    type Effect = Prune;
+    type Effect = Effect;
     /// A prune that has succeeded.
     type Event = Prune;
     type Image = TopicsDeleted;
@@ -232,6 +259,9 @@ impl Coordinator for ShareCoordinator {
         let size = estimated_size(&key, value.as_ref().map_or(0, |it| it.ranges.len()));
         self.checkpoint.on_record(origin.offset, size);
         if let Some(value) = value {
+            if value.ranges.iter().any(is_archiving) {
+                self.archiving.insert(key.clone());
+            }
             // In a pruned log, updates may come before the first snapshot.
             self.partitions.entry(key).or_default().replay(value);
         } else if let Some(deleted) = self.partitions.remove(&key) {
@@ -257,10 +287,20 @@ impl Coordinator for ShareCoordinator {
         }
     }
 
-    fn on_time(&mut self, _: Tick, _: &mut Outbox<Self>) {}
+    fn on_time(&mut self, now: Tick, out: &mut Outbox<Self>) {
+        if now.monotonic_ms < self.remind_at_ms {
+            return;
+        }
+        self.remind_at_ms = now.monotonic_ms + REMINDER_INTERVAL_MS;
+        self.archiving.retain(|key| {
+            let ranges = self.partitions.get(key).map(|it| it.ranges.starting_at(Offset::ZERO));
+            ranges.into_iter().flatten().any(|it| is_archiving(&it))
+        });
+        self.archiving.iter().for_each(|key| out.emit(Effect::Remind(key.clone())));
+    }
 
     fn next_deadline(&self) -> Option<u64> {
-        None
+        (!self.archiving.is_empty()).then_some(self.remind_at_ms)
     }
 
     fn validate(&self) -> usize {

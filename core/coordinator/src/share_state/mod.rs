@@ -21,7 +21,7 @@ mod tests;
 mod types;
 
 pub use checkpoint::Prune;
-pub use coordinator::{PartitionCounts, ShareCoordinator, TopicsDeleted};
+pub use coordinator::{Effect, PartitionCounts, ShareCoordinator, TopicsDeleted};
 pub use types::{
     Call, DeliveryState, IF_ABSENT, Operation, PAGE_RANGES, Response, ShareKey, ShareState,
     StateChange, StateRange, StateSummary, StateWrite, Stored,

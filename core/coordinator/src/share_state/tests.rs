@@ -54,7 +54,8 @@ fn rig() -> Rig {
 
 /// Deletes the records that the coordinator has asked to prune.
 fn prune(rig: &mut Rig) {
-    for prune in std::mem::take(&mut rig.effects) {
+    for effect in std::mem::take(&mut rig.effects) {
+        let Effect::Prune(prune) = effect else { continue };
         rig.log.retain(|batch| BatchHeader::parse(batch).unwrap().next_offset() > prune.before);
         rig.event(prune);
     }
@@ -74,6 +75,19 @@ fn holes_and_due_times_survive_a_failover() {
     assert_eq!(ask(&mut rig, 0, read(1)).unwrap().ranges, ranges);
     let summary = ask(&mut rig, 0, Operation::Summary).unwrap().summary;
     assert_eq!((summary.start_offset, summary.finished), (Offset(2), 5));
+}
+
+#[test]
+fn leaders_are_reminded_of_dead_letters_until_those_are_written() {
+    let mut rig = rig();
+    ask(&mut rig, 0, write(1, 0, 0, &[range(5, 5, Archiving)])).unwrap();
+    rig.reload();
+    for (state, is_reminded) in [(Archiving, true), (Archiving, true), (Archived, false)] {
+        ask(&mut rig, 0, write(1, 0, 0, &[range(5, 5, state)])).unwrap();
+        rig.effects.clear();
+        rig.advance(5_000);
+        assert_eq!(rig.effects.contains(&Effect::Remind(key(0))), is_reminded);
+    }
 }
 
 #[test]
