@@ -57,6 +57,10 @@ impl Reader {
         });
     }
 
+    pub(super) fn is_quiet(&self, now: Tick) -> bool {
+        self.chunk.is_none() && now.monotonic_ms >= self.read_at_ms
+    }
+
     pub(super) fn on_log_changed(&mut self) {
         self.watch = None;
     }

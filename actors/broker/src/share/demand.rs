@@ -38,6 +38,8 @@ struct State {
     deliveries: BTreeMap<PartitionId, Delivery>,
     /// The claims whose partitions have yet to add what they have at hand.
     untried: usize,
+    /// Whether the fetch waits for that. Otherwise an empty partition need not wake it.
+    awaits_tries: bool,
     /// Whether a partition wants the response to be sent.
     is_due: bool,
 }
@@ -49,6 +51,7 @@ impl Demand {
             excerpt_room: RESPONSE_BYTES,
             deliveries: BTreeMap::new(),
             untried: 0,
+            awaits_tries: false,
             is_due: false,
         };
         Arc::new(Self { holder, state: Mutex::new(state), changed: Notify::new() })
@@ -67,7 +70,9 @@ impl Demand {
 
     /// Waits until every partition so far has added what it has at hand.
     pub(crate) async fn tried(&self) {
+        self.state.lock().awaits_tries = true;
         self.until(|state| state.untried == 0 || state.budget.records <= 0).await;
+        self.state.lock().awaits_tries = false;
     }
 
     /// Waits until there is something to respond with.
@@ -148,7 +153,7 @@ impl Claim {
         let mut state = self.demand.state.lock();
         state.untried -= usize::from(!std::mem::replace(&mut self.is_tried, true));
         state.is_due |= is_due;
-        if is_due || state.untried == 0 {
+        if is_due || state.untried == 0 && state.awaits_tries {
             drop(state);
             self.demand.changed.notify_one();
         }

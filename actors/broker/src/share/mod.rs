@@ -41,6 +41,8 @@ use crate::access::DEAD_LETTER_OWNER;
 
 /// How often an actor looks at its leadership, its settings and the wall clock without a request.
 const TICK_MS: u64 = 1_000;
+/// The same while nothing is under way: a request, a record or a new leader wakes the actor anyway.
+const QUIET_TICK_MS: u64 = 30_000;
 /// The pause before a failed load or write is repeated.
 const RETRY_MS: u64 = 200;
 /// How long an actor keeps its state without requests.
@@ -91,6 +93,14 @@ struct Queue {
     reader: Reader,
     store: Store,
     letters: Letters,
+}
+
+impl Queue {
+    /// Whether nothing is locked, cached, or waiting to be repeated.
+    fn is_quiet(&self, now: Tick) -> bool {
+        let Self { machine, reader, store, .. } = self;
+        machine.is_at_rest() && reader.is_quiet(now) && store.is_clean() && !store.is_in_doubt()
+    }
 }
 
 impl Env {
@@ -207,11 +217,17 @@ impl SharePartitionActor {
     /// Does all that can be done now. Every handler ends here.
     fn run(&mut self, ctx: &mut Context<Self>) {
         let now = now();
-        let mut wake_ms = (now.monotonic_ms / TICK_MS + 1) * TICK_MS;
+        let (mut tick_ms, mut due_ms) = (TICK_MS, None);
         match self.refresh() {
-            Some(view) => wake_ms = wake_ms.min(self.work(now, &view).unwrap_or(u64::MAX)),
+            Some(view) => {
+                due_ms = self.work(now, &view);
+                if due_ms.is_none() && self.queue.as_ref().is_some_and(|it| it.is_quiet(now)) {
+                    tick_ms = QUIET_TICK_MS;
+                }
+            }
             None => self.fail_requests(NOT_LEADER),
         }
+        let wake_ms = ((now.monotonic_ms / tick_ms + 1) * tick_ms).min(due_ms.unwrap_or(u64::MAX));
         self.deadlines.arm(ctx, Some(wake_ms), Self::on_deadline);
     }
 

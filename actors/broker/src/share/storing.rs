@@ -7,7 +7,7 @@ use ottla_runtime::ReplyPort;
 use ottla_wire::base::{Bug, Tick};
 use ottla_wire::codec::reason;
 
-use super::{Env, Event, Queue, RETRY_MS, TICK_MS};
+use super::{Env, Event, QUIET_TICK_MS, Queue, RETRY_MS, TICK_MS};
 
 /// How often a share partition in use looks for a reset or a deletion of its state.
 const CHECK_INTERVAL_MS: u64 = 5_000;
@@ -87,8 +87,11 @@ impl Store {
 impl Queue {
     pub(super) fn check_epoch(&mut self, env: &Env, now: Tick, has_fetches: bool) {
         let store = &mut self.store;
-        let is_needed = has_fetches || store.is_in_doubt() || !self.machine.is_at_rest();
-        if is_needed && store.checking.is_none() && now.monotonic_ms >= store.check_at_ms {
+        // A reset needs an empty group, and a new session casts doubt. So fetches that merely wait
+        // need a check only for a member that has outlived its removal.
+        let is_urgent = store.is_in_doubt() || !self.machine.is_at_rest();
+        let at_ms = store.check_at_ms + if is_urgent { 0 } else { QUIET_TICK_MS };
+        if (is_urgent || has_fetches) && store.checking.is_none() && now.monotonic_ms >= at_ms {
             store.checking = Some(store.doubts);
             store.check_at_ms = now.monotonic_ms + CHECK_INTERVAL_MS;
             let port = env.port();

@@ -134,14 +134,13 @@ async fn serve(mut request: Request, mut fetch: Fetch) {
 
 async fn acquire(request: &Request, fetch: &Fetch) -> BTreeMap<PartitionId, Delivery> {
     let Some((first, others)) = fetch.partitions.split_first() else { return BTreeMap::new() };
-    let deadline_ms = monotonic_ms() + fetch.wait_ms;
+    let deadline_ms = deadline_ms(monotonic_ms(), fetch.wait_ms);
     let demand = Demand::new(fetch.turn.holder, fetch.budget);
     // The partitions take turns to choose first, or the fastest would starve the others.
-    for group in [std::slice::from_ref(first), others] {
-        if !group.is_empty() {
-            claim(request, &fetch.turn, &demand, group);
-            timeout(READ_PATIENCE, demand.tried()).await;
-        }
+    claim(request, &fetch.turn, &demand, std::slice::from_ref(first));
+    if !others.is_empty() {
+        timeout(READ_PATIENCE, demand.tried()).await;
+        claim(request, &fetch.turn, &demand, others);
     }
     let end = async {
         tokio::select! {
@@ -151,7 +150,16 @@ async fn acquire(request: &Request, fetch: &Fetch) -> BTreeMap<PartitionId, Deli
         }
     };
     timeout(Duration::from_millis(deadline_ms.saturating_sub(monotonic_ms())), end).await;
+    timeout(READ_PATIENCE, demand.tried()).await;
     demand.close()
+}
+
+/// Ends a wait up to a tenth early, at a time that others share. An idle member fetches twice a
+/// second, and would otherwise wake the broker for each response and each request. Its next fetch
+/// starts at such a time, and so waits in full.
+fn deadline_ms(now_ms: u64, wait_ms: u64) -> u64 {
+    let step_ms = (wait_ms / 10).max(1);
+    (now_ms + wait_ms) / step_ms * step_ms
 }
 
 fn claim(request: &Request, turn: &Turn, demand: &Arc<Demand>, partitions: &[PartitionId]) {
@@ -163,5 +171,16 @@ fn claim(request: &Request, turn: &Turn, demand: &Arc<Demand>, partitions: &[Par
             Ok(partition) => shares.prepare(&key, &partition),
             Err(error) => demand.claim(*id).fail(error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::deadline_ms;
+
+    #[test]
+    fn fetches_share_deadlines_and_never_wait_longer_than_asked() {
+        assert!((1_000..1_050).all(|now_ms| deadline_ms(now_ms, 500) == 1_500));
+        assert_eq!([deadline_ms(7, 0), deadline_ms(7, 9)], [7, 16]);
     }
 }

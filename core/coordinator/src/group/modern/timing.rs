@@ -15,8 +15,9 @@ const RESTING_MS: u64 = 500;
 /// The longest adaptive heartbeat interval, which is Kafka's default.
 const LONGEST_MS: u64 = 5_000;
 
-/// The interval per member of the broker's groups, which makes 500 heartbeats a second in all.
-const MS_PER_MEMBER: u64 = 2;
+/// The interval per member of the broker's groups, which makes 200 heartbeats a second in all. Each
+/// wakes one or two threads, which is most of what an idle member costs.
+const MS_PER_MEMBER: u64 = 5;
 
 /// How many times as often a member sends heartbeats while its assignment is changing.
 const SETTLING_FACTOR: u64 = 5;

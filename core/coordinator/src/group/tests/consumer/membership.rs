@@ -253,7 +253,7 @@ fn the_heartbeat_interval_adapts_unless_it_is_set() {
     assert_eq!(interval(&mut harness), 1_800);
     harness.advance(10_000);
     assert_eq!(interval(&mut harness), 500);
-    let _others: Vec<_> = (1..1_000).map(|_| harness.machine().held.reserve_member(1)).collect();
+    let _others: Vec<_> = (1..400).map(|_| harness.machine().held.reserve_member(1)).collect();
     assert_eq!(interval(&mut harness), 2_000);
     harness.cluster.set("consumer.session.timeout.ms", 3_000);
     assert_eq!(interval(&mut harness), 1_000);
