@@ -43,7 +43,7 @@ impl<K: Codec, V: Codec> Topic<K, V> {
     ///
     /// # Errors
     /// The topic does not [delay deliveries](Self::create_delayed) or its settings cannot be read,
-    /// the time lies beyond its retention, or as [`send`](Self::send).
+    /// the time lies before 1973 or beyond its retention, or as [`send`](Self::send).
     pub async fn send_at(
         &self,
         key: impl Encode<K>,

@@ -8,8 +8,9 @@ use super::raw::RawHeaders;
 /// the Unix epoch.
 pub const DELIVER_AT_HEADER: &str = "ottla.deliver.at";
 
-/// Times from 2001 to 2286 in seconds. Taken as milliseconds, they would be due at once.
-const IN_SECONDS: std::ops::Range<i64> = 1_000_000_000..10_000_000_000;
+/// Times before 1973, which are really durations or times in seconds and would be due at once. Zero
+/// means "at once" in any reading.
+const MISTAKEN: std::ops::Range<i64> = 1..100_000_000_000;
 
 /// The value of [`DELIVER_AT_HEADER`] is not a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +29,7 @@ pub fn deliver_at<'a>(
 pub(super) fn check(index: i32, headers: RawHeaders<'_>, latest: i64) -> Result<(), InvalidRecord> {
     match deliver_at(headers) {
         Err(MalformedDelay) => Err(InvalidRecord::MalformedDelay { index }),
-        Ok(Some(due)) if IN_SECONDS.contains(&due) => Err(InvalidRecord::MalformedDelay { index }),
+        Ok(Some(due)) if MISTAKEN.contains(&due) => Err(InvalidRecord::MalformedDelay { index }),
         Ok(Some(due)) if due > latest => Err(InvalidRecord::DelayTooLong { index, due, latest }),
         Ok(_) => Ok(()),
     }
@@ -51,7 +52,7 @@ mod tests {
 
     #[test]
     fn a_malformed_time_is_rejected_only_where_delays_are_enabled() {
-        for value in ["", "-1", "+1", "1.5", "soon", "1800000060", "9223372036854775808"] {
+        for value in ["", "-1", "+1", "1.5", "soon", "60000", "1800000060", "9223372036854775808"] {
             let malformed = InvalidRecord::MalformedDelay { index: 0 };
             assert_eq!(faults(Some(i64::MAX), NOW, value), [malformed], "{value}");
             assert_eq!(faults(None, NOW, value), []);

@@ -97,7 +97,8 @@ impl InvalidRecord {
                 "only the broker may use the timestamp type LogAppendTime".to_owned()
             }
             Self::MalformedDelay { .. } => format!(
-                "the header {DELIVER_AT_HEADER} must be milliseconds since 1970 in decimal digits"
+                "the header {DELIVER_AT_HEADER} must be milliseconds since 1970 in decimal digits, \
+                 not seconds or a duration"
             ),
             Self::DelayTooLong { due, latest, .. } => format!(
                 "the header {DELIVER_AT_HEADER} is {due}, but the retention.ms of {partition} \

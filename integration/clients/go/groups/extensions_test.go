@@ -108,7 +108,7 @@ func TestOttlaRejectsBadDelays(t *testing.T) {
 	s := newScenario(t)
 	s.createTopic(s.name, 1, delaying.with("retention.ms", "3600000"))
 	beyondRetention := time.Now().Add(2 * time.Hour).UnixMilli()
-	for _, value := range []any{"", "soon", "1.5", "\xff", "99999999999999999999", beyondRetention} {
+	for _, value := range []any{"", "soon", "1.5", 60000, "\xff", "99999999999999999999", beyondRetention} {
 		records := s.records(1)
 		addHeader(records[0], "ottla.deliver.at", value)
 		err := s.client.ProduceSync(ctx, records...).FirstErr()
