@@ -45,7 +45,7 @@ struct RecordAddress {
 #[derive(Default, Serialize, ToSchema)]
 pub(super) struct Resent {
     written: usize,
-    /// The records without dead-letter headers.
+    /// The records whose dead-letter headers are missing, or name an internal topic.
     skipped: usize,
     /// The number of records by destination.
     topics: BTreeMap<String, usize>,
@@ -126,7 +126,8 @@ impl Resend {
             Some((text("topic")?.to_owned(), text("partition").and_then(|it| it.parse().ok())))
         };
         let (home, partition) = match self.dead_letters {
-            true => PREFIXES.into_iter().find_map(origin)?,
+            // Any writer can forge a letter, and must not reach schemas or connectors through it.
+            true => PREFIXES.into_iter().find_map(origin).filter(|it| !it.0.starts_with('_'))?,
             false => (record.topic.to_string(), Some(record.partition)),
         };
         let ConsumerRecord { key, value, mut headers, .. } = record;

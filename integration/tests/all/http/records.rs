@@ -113,6 +113,7 @@ fn dead_letters_return_to_their_topic_and_a_tail_sees_them() {
     let letters =
         [letter("a", "ottla.error.topic"), letter("b", "__connect.errors.topic"), letter("c", "x")];
     write(&http, "dlq", json!(letters));
+    write(&http, "dlq", json!([{"headers": [{"name": "ottla.error.topic", "value": "_schemas"}]}]));
     let tail = |http: &Http| {
         let lines = http.open("GET", "/api/topics/t/tail", b"").unwrap().lines().take(100);
         let mut data = lines.filter_map(|it| it.unwrap().strip_prefix("data: ")?.parse().ok());
@@ -129,7 +130,7 @@ fn dead_letters_return_to_their_topic_and_a_tail_sees_them() {
             http.post("/api/topics/dlq/resend", &json!({"dead_letters": true, "dry_run": dry_run}));
         assert_eq!(
             done.ok(),
-            json!({"written": 2, "skipped": 1, "topics": {"t": 2}, "cursor": null})
+            json!({"written": 2, "skipped": 2, "topics": {"t": 2}, "cursor": null})
         );
     }
     let listed = json!({"to": "t", "records": [{"partition": 0, "offset": "2"}]});
