@@ -453,15 +453,17 @@ fn a_transaction_of_version_1_that_lost_its_marker_keeps_its_outcome() {
         assert_eq!((producer.add(3, &["t"]), producer.commit(3)), (vec![0], 0));
         producer.wait_for_state("CompleteCommit");
     }
-    // The coordinator loses the start of a transaction that follows a commit in its partition.
-    create_on(1, "undecided", &broker.bootstrap());
+    // The coordinator loses the start of a transaction that follows a commit in its partition, and
+    // in a deleted topic with the same name and the same offsets as another.
+    let undecided = ["undecided", "recreated"];
+    undecided.iter().for_each(|topic| create_on(1, topic, &broker.bootstrap()));
     let mut producer = Producer::init(port, "undecided");
-    assert_eq!((producer.add(3, &["undecided"]), producer.commit(3)), (vec![0], 0));
+    assert_eq!((producer.add(3, &undecided), producer.commit(3)), (vec![0, 0], 0));
     producer.wait_for_state("CompleteCommit");
-    assert_eq!(
-        (producer.add(3, &["undecided"]), producer.write(9, port, "undecided")),
-        (vec![0], 0)
-    );
+    command_output("topics --delete --topic recreated", &broker.bootstrap());
+    create_on(1, "recreated", &broker.bootstrap());
+    assert_eq!(producer.add(3, &undecided), [0, 0]);
+    assert_eq!(undecided.map(|topic| producer.write(9, port, topic)), [0, 0]);
     lose_power(&mut broker, |data| {
         ["committed", "aborted", STATE].iter().for_each(|topic| cut_last_batch(data, topic));
     });
@@ -472,6 +474,8 @@ fn a_transaction_of_version_1_that_lost_its_marker_keeps_its_outcome() {
     }
     wait_for_stable_offset(broker.port(), "undecided", 3);
     assert_eq!(markers(&broker.data_dir(), "undecided"), [true, false]);
+    wait_for_stable_offset(broker.port(), "recreated", 2);
+    assert_eq!(markers(&broker.data_dir(), "recreated"), [false]);
 }
 
 #[test]

@@ -11,7 +11,9 @@ use ottla_log::partition::PartitionError;
 use ottla_runtime::{
     Child, LastResort, OfferError, Registry, ReplyFuture, ReplyPort, Route, Supervisor, offer, tell,
 };
-use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, SeededState, TopicName, TopicPartition};
+use ottla_wire::base::{
+    BrokerId, LeaderEpoch, Offset, SeededState, TopicId, TopicName, TopicPartition,
+};
 
 use super::following::LeaseExpired;
 use super::messages::{
@@ -313,6 +315,11 @@ impl Partitions {
         f: impl FnOnce(&Tail) -> T,
     ) -> Option<T> {
         self.cells.get(partition).map(|cell| f(&cell.tail))
+    }
+
+    /// Returns the id of the topic that a hosted partition belongs to.
+    pub(crate) fn topic_id(&self, partition: &TopicPartition) -> Option<TopicId> {
+        self.cells.get(partition).map(|cell| cell.spec.load().topic_id)
     }
 
     /// Returns the directory that holds a partition's log.

@@ -95,14 +95,15 @@ pub(crate) fn write_local(
     bumps_epoch: bool,
     done: impl FnOnce(Written) + Send + 'static,
 ) {
-    let bounded = (!bumps_epoch).then(|| (Arc::clone(partitions), partition.clone()));
+    let topic_id = if bumps_epoch { None } else { partitions.topic_id(partition) };
+    let bounded = topic_id.map(|id| (id, Arc::clone(partitions), partition.clone()));
     let done = move |result: Result<(), ResponseError>| {
         done(result.map(|()| {
             // A partition publishes its tail before it acknowledges a write.
-            let (partitions, partition) = bounded?;
+            let (topic_id, partitions, partition) = bounded?;
             let view = partitions.with_tail(&partition, |tail| tail.view())??;
             let (leader_epoch, offset) = (view.epoch, view.bounds.high_watermark);
-            view.is_leader.then_some(MarkerBound { leader_epoch, offset })
+            view.is_leader.then_some(MarkerBound { topic_id, leader_epoch, offset })
         }));
     };
     if *partition.topic == *CONSUMER_OFFSETS {

@@ -181,10 +181,14 @@ async fn end_if_hanging(
     // commit without them.
     if let Some((id, known)) = id.zip(known).filter(|(_, known)| known.producer == *producer) {
         // Many clients do not survive the bump, so the producer gets a whole interval to return.
-        if is_early {
+        // A commit needs none if the id was retired before this single broker loaded its
+        // coordinators: they let it add no partition.
+        let is_retired = producer.id < host.image.load().min_producer_id();
+        if !is_early {
+            transactions.bump_anywhere(id, &known).await?;
+        } else if !(is_retired && was_committed(transactions, id, suspect).await?) {
             return None;
         }
-        transactions.bump_anywhere(id, &known).await?;
     }
     // The producer's own commit, or its next batch, may have come just before the bump.
     let mut open = open_transactions(&host, partition).await.into_iter();
@@ -227,13 +231,16 @@ async fn was_committed(
     if transactions.describe_anywhere(id, partition).await?.outcomes.is_committed(*producer) {
         return Some(true);
     }
-    let Some(range) = transactions.committed_anywhere(id, *producer, partition).await? else {
-        return Some(false);
-    };
+    let (range, partitions) = (
+        transactions.committed_anywhere(id, *producer, partition).await?,
+        &transactions.0.host.partitions,
+    );
+    let topic_id = partitions.topic_id(partition)?;
+    let Some(range) = range.filter(|it| it.end.topic_id == topic_id) else { return Some(false) };
     // Records of a later leader epoch were written after the marker, whatever their offsets.
     let (reply, epoch_end) = ReplyPort::oneshot();
     let (epoch, current_leader_epoch) = (range.end.leader_epoch, LeaderEpoch::NONE);
-    transactions.0.host.partitions.send(partition, EpochEnd { epoch, current_leader_epoch, reply });
+    partitions.send(partition, EpochEnd { epoch, current_leader_epoch, reply });
     let end = epoch_end.await.ok()?.map_or(Offset::ZERO, |(_, end)| end.min(range.end.offset));
     Some(range.start <= *first_offset && *last_offset < end)
 }

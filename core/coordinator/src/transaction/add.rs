@@ -7,6 +7,7 @@ use super::coordinator::Step;
 use super::records::batch_bytes;
 use super::{
     AddMode, AddPartitions, Response, Transaction, TransactionCoordinator, TransactionState,
+    TransactionVersion,
 };
 use crate::runtime::Outbox;
 
@@ -20,6 +21,11 @@ impl TransactionCoordinator {
         let id = &add.transactional_id;
         let known = self.transaction(id).ok_or(ResponseError::InvalidProducerIdMapping)?;
         known.check_producer(add.producer)?;
+        // The log may have lost an abort of this epoch, or a partition the marker of a transaction
+        // that the next would join. Clients react by asking for a new epoch (KIP-360).
+        if add.mode == AddMode::Add(TransactionVersion::V1) && self.is_retired(add.producer.id) {
+            return Err(ResponseError::UnknownProducerId);
+        }
         let is_ongoing = known.state == TransactionState::Ongoing;
         let positions = add.partitions.iter().enumerate();
         let missing: Vec<usize> = positions

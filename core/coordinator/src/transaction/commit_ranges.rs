@@ -5,9 +5,9 @@
 //! The producer's next transaction waits for that record, and so begins at or above that offset.
 
 use ottla_wire::base::fields::{FieldError, Reader, Writer};
-use ottla_wire::base::{HashMap, LeaderEpoch, Offset, TopicPartition};
+use ottla_wire::base::{HashMap, LeaderEpoch, Offset, TopicId, TopicPartition};
 
-use super::{Producer, Transaction, TransactionState};
+use super::{Producer, Transaction, TransactionState, TransactionVersion};
 
 /// The most ranges that one coordinator remembers. Only markers of the last seconds are at risk.
 const MAX_RANGES: usize = 8_192;
@@ -15,6 +15,8 @@ const MAX_RANGES: usize = 8_192;
 /// The high watermark of a partition after a marker was committed there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MarkerBound {
+    /// The topic's id. A topic that is created anew starts its epochs and offsets again.
+    pub topic_id: TopicId,
     /// The leader's epoch. A log that loses its tail assigns the same offsets again in a later one.
     pub leader_epoch: LeaderEpoch,
     /// The high watermark.
@@ -24,6 +26,7 @@ pub struct MarkerBound {
 impl MarkerBound {
     /// Appends the bound to a record or a tagged field.
     pub fn write(&self, out: &mut Writer) {
+        out.uuid(self.topic_id);
         out.i32(self.leader_epoch.0);
         out.i64(self.offset.0);
     }
@@ -33,7 +36,8 @@ impl MarkerBound {
     /// # Errors
     /// The input is truncated.
     pub fn read<E: From<FieldError>>(input: &mut Reader<'_, E>) -> Result<Self, E> {
-        Ok(Self { leader_epoch: LeaderEpoch(input.i32()?), offset: Offset(input.i64()?) })
+        let topic_id = input.uuid()?;
+        Ok(Self { topic_id, leader_epoch: LeaderEpoch(input.i32()?), offset: Offset(input.i64()?) })
     }
 }
 
@@ -49,8 +53,8 @@ pub struct CommitRange {
 /// The latest range of each recent producer and partition.
 #[derive(Debug, Default)]
 pub(super) struct CommitRanges {
-    /// Each range with the number of its last update.
-    ranges: HashMap<(Producer, TopicPartition), (CommitRange, usize)>,
+    /// Each range with the number of its last update. An abort leaves `None` until the next bound.
+    ranges: HashMap<(Producer, TopicPartition), (Option<CommitRange>, usize)>,
     updates: usize,
 }
 
@@ -60,7 +64,7 @@ impl CommitRanges {
         producer: Producer,
         partition: &TopicPartition,
     ) -> Option<CommitRange> {
-        self.ranges.get(&(producer, partition.clone())).map(|(range, _)| *range)
+        self.ranges.get(&(producer, partition.clone()))?.0
     }
 
     /// Replays a record of `transaction`, with the `bounds` of its markers if it is a completion.
@@ -69,25 +73,29 @@ impl CommitRanges {
         transaction: &Transaction,
         bounds: Vec<(TopicPartition, MarkerBound)>,
     ) {
-        let Transaction { producer, state, partitions, outcomes, .. } = transaction;
-        if *state == TransactionState::PrepareAbort && !self.ranges.is_empty() {
+        let Transaction { producer, state, version, partitions, outcomes, .. } = transaction;
+        if (*state, *version) == (TransactionState::PrepareAbort, TransactionVersion::V1) {
             // A completion may lack bounds, so it is the decision that ends the ranges.
-            for partition in partitions.iter() {
-                self.ranges.remove(&(*producer, partition.clone()));
-            }
+            partitions.iter().for_each(|it| self.set((*producer, it.clone()), None));
         }
+        // The record of an abort may have been compacted, or its entry evicted.
+        let has_abort = outcomes.has_abort_in_epoch || *state == TransactionState::CompleteAbort;
         for (partition, end) in bounds {
-            self.updates += 1;
-            // A new range must not reach below an abort, whose offset may be unknown.
-            let has_abort =
-                outcomes.has_abort_in_epoch || *state == TransactionState::CompleteAbort;
-            let start = if has_abort { end.offset } else { Offset::ZERO };
-            let entry = self.ranges.entry((*producer, partition));
-            let (range, updated) = entry.or_insert((CommitRange { start, end }, 0));
-            (range.end, *updated) = (end, self.updates);
-            if self.ranges.len() > MAX_RANGES {
-                self.ranges.retain(|_, (_, updated)| self.updates - *updated < MAX_RANGES / 2);
-            }
+            let key = (*producer, partition);
+            let start = match self.ranges.get(&key) {
+                Some((Some(range), _)) if range.end.topic_id == end.topic_id => range.start,
+                Some((Some(_), _)) | None if !has_abort => Offset::ZERO,
+                _ => end.offset,
+            };
+            self.set(key, Some(CommitRange { start, end }));
+        }
+    }
+
+    fn set(&mut self, key: (Producer, TopicPartition), range: Option<CommitRange>) {
+        self.updates += 1;
+        self.ranges.insert(key, (range, self.updates));
+        if self.ranges.len() > MAX_RANGES {
+            self.ranges.retain(|_, (_, updated)| self.updates - *updated < MAX_RANGES / 2);
         }
     }
 }

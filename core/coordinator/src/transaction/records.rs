@@ -36,7 +36,7 @@ const DEAD: i8 = 6;
 const FIXED_BYTES: usize = 208;
 
 /// The bytes of a [`MarkerBound`], apart from its partition.
-pub(super) const BOUND_BYTES: usize = 12;
+pub(super) const BOUND_BYTES: usize = 28;
 
 /// The state of a transactional id, or its removal.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Transactions after a loss of acknowledged writes: retired producer ids and remembered outcomes.
 
-use ottla_wire::base::{LeaderEpoch, Offset};
+use ottla_wire::base::{LeaderEpoch, Offset, TopicId};
 
 use super::*;
 
@@ -35,6 +35,19 @@ fn no_request_gets_another_epoch_of_a_retired_id() {
         h.rejects(request(old.bumped().unwrap()), E::ProducerFenced);
         assert_eq!(h.ask(add(new, &[0], AddMode::Add(V2))), ADDED);
     }
+}
+
+#[test]
+fn version_1_ends_its_transaction_after_a_loss_but_starts_no_other() {
+    let (before, old) = Harness::ongoing(V1);
+    let mut h = after_loss(&before);
+    h.rejects(add(old, &[0], AddMode::Add(V1)), E::UnknownProducerId);
+    assert_eq!(h.ask(add(old, &[0], AddMode::Verify)), ADDED);
+    assert_eq!(h.producer(end(old, true, V1)), old);
+    h.write_markers();
+    h.rejects(add(old, &[0], AddMode::Add(V1)), E::UnknownProducerId);
+    let new = h.producer(init(ID, Some(old)));
+    assert_eq!(h.ask(add(new, &[0], AddMode::Add(V1))), ADDED);
 }
 
 #[test]
@@ -91,7 +104,11 @@ fn transact(
 ) {
     assert_eq!(h.ask(add(producer, indexes, AddMode::Add(V1))), ADDED);
     h.producer(end(producer, commit, V1));
-    let bound = offset.map(|it| MarkerBound { leader_epoch: LeaderEpoch(4), offset: Offset(it) });
+    let bound = offset.map(|it| MarkerBound {
+        topic_id: TopicId::nil(),
+        leader_epoch: LeaderEpoch(4),
+        offset: Offset(it),
+    });
     h.write_markers_at(
         partitions(indexes).into_iter().filter_map(|it| Some((it, bound?))).collect(),
     );
@@ -129,11 +146,11 @@ fn commit_ranges_of_version_1_never_include_an_abort() {
 
 #[test]
 fn commit_ranges_are_bounded_in_memory_and_in_a_record() {
-    let mut h = Harness::with(TransactionSettings { max_batch_bytes: 100_000, ..settings() });
+    let mut h = Harness::with(TransactionSettings { max_batch_bytes: 200_000, ..settings() });
     let producer = h.producer(init(ID, None));
     for (indexes, offset) in [(0..20_000, 10), (20_000..26_000, 20), (26_000..32_000, 30)] {
         transact(&mut h, producer, &indexes.collect::<Vec<_>>(), true, Some(offset));
     }
-    assert!(h.records().iter().all(|it| it.value.as_ref().unwrap().len() < 100_000));
+    assert!(h.records().iter().all(|it| it.value.as_ref().unwrap().len() < 200_000));
     assert_eq!([0, 31_999].map(|it| committed(&h, producer, it)), [None, Some(0..30)]);
 }

@@ -82,12 +82,12 @@ fn run(h: &mut Harness, first: Producer, is_stale: bool, action: &Action) {
 #[test]
 fn a_retired_producer_id_is_replaced_once_by_whichever_coordinator_sees_the_next_instance() {
     let first = Producer::new(7, 3);
-    let transaction = Some(stored(first, Empty));
+    let transaction =
+        Some(Transaction { partitions: partitions(&[0]).into(), ..stored(first, Ongoing) });
     let mut h = Harness::with(TransactionSettings { min_producer_id: ProducerId(8), ..settings() });
     h.seed(&[TransactionRecord::new(ID.into(), transaction).encode().unwrap()]);
     h.fail_over();
-    // A producer that has survived can still commit and continue.
-    assert_eq!(h.ask(add(first, &[0], AddMode::Add(V1))), ADDED);
+    // A producer that has survived can still commit.
     let old = h.producer(end(first, true, V1));
     assert_eq!((old.id, h.write_markers().commit), (first.id, true));
     h.fail_over();
