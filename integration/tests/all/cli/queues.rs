@@ -123,9 +123,13 @@ fn a_redrive_follows_headers_only_to_the_topics_of_its_group() {
     let letter = ["group=plain", "topic=jobs", "partition=0", "offset=0"];
     let letter = letter.map(|it| format!(" -H ottla.error.{it}")).concat();
     fixture.out(&format!("cat -P -t dlq.jobs{letter}"), "again\n");
-    assert!(fixture.refused("redrive plain --from dlq.jobs").contains("does not consume"));
+    assert!(fixture.refused("redrive plain --from dlq.jobs").contains("add --source jobs"));
     fixture.out("groups plain --reset-offsets --topic jobs --to-latest --execute", "");
-    assert_eq!(fixture.json("redrive plain --from dlq.jobs")["redriven"], 1);
+    assert_eq!(fixture.json("redrive plain --from dlq.jobs --dry-run")["redriven"], 1);
+    // With a second topic, the operator must choose.
+    fixture.out("groups plain --reset-offsets --topic other --to-latest --execute", "");
+    assert!(fixture.refused("redrive plain --from dlq.jobs").contains("add --source jobs"));
+    assert_eq!(fixture.json("redrive plain --from dlq.jobs --source jobs")["redriven"], 1);
 }
 
 #[test]

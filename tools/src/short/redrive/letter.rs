@@ -8,6 +8,7 @@ use std::time::Duration;
 use kafka_protocol::error::ResponseError;
 use ottla_client::admin::OffsetSpec;
 use ottla_client::{Admin, ClientError, ConsumerRecord, IsolationLevel, NewRecord};
+use ottla_metadata::validate_topic_name;
 use ottla_wire::base::{Offset, TopicId, TopicPartition};
 use ottla_wire::record::EXPECTED_OFFSET_HEADER;
 
@@ -40,6 +41,7 @@ impl Origin {
         // The writer appends its headers, so earlier ones are those of the record itself.
         let prefix = letter.headers.iter().rev().find_map(|it| prefix_of(&it.key))?;
         let topic: String = header(letter, prefix, "topic")?;
+        validate_topic_name(&topic).ok()?;
         Some(Self {
             group: header(letter, prefix, "group")?,
             partition: TopicPartition::new(topic.as_str(), header(letter, prefix, "partition")?),

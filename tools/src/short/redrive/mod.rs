@@ -4,7 +4,7 @@
 //! transaction that writes the records.
 //!
 //! Any writer of that topic can forge a letter, and the operator may have wide rights. So headers
-//! lead a read or a write only to topics that the group consumes.
+//! lead a read or a write only to the group's one topic, or to those that the operator names.
 
 mod letter;
 mod writer;
@@ -46,8 +46,14 @@ fn spec() -> Spec {
             "topic",
             "The target. Default: each record's source topic, where all groups see it again.",
         )
+        .value(
+            "source",
+            Kind::Text,
+            "topic",
+            "A topic that letters may name; repeatable. Default: the group's only topic.",
+        )
         .value("max-messages", Kind::Long, "count", "Stop after this many records.")
-        .flag("skip-missing", "Pass over dead letters whose source is deleted or not the group's.")
+        .flag("skip-missing", "Pass over dead letters whose source is deleted or not allowed.")
         .flag("dry-run", "Only count what would be redriven.")
         .bootstrap()
         .command_config()
@@ -86,7 +92,13 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
             }
             kit::partitions(admin, to, None).await?;
         }
-        let consumed = consumed_topics(admin, group).await?;
+        let mut allowed: BTreeSet<_> = given.values("source").into_iter().map(Into::into).collect();
+        if allowed.is_empty() {
+            // A worker can add any topic that it may read to the group, and so gain a write there.
+            allowed = Some(consumed_topics(admin, group).await?)
+                .filter(|it| it.len() == 1)
+                .unwrap_or_default();
+        }
         let mut writer = None;
         if !given.has("dry-run") {
             given.confirm_change(admin, &format!("Redrive the dead letters of {group}")).await?;
@@ -94,7 +106,7 @@ fn run(given: &ParsedArgs, out: &mut Out) -> Result<(), Stop> {
         }
         let (sources, originals, tally) = Default::default();
         let mut redrive =
-            Redrive { given, admin, group, writer, left, consumed, sources, originals, tally };
+            Redrive { given, admin, group, writer, left, allowed, sources, originals, tally };
         let done = redrive.run(&partitions).await;
         if let Some(writer) = redrive.writer {
             writer.close().await;
@@ -167,7 +179,8 @@ struct Redrive<'a> {
     writer: Option<Writer>,
     /// What remains of `--max-messages`.
     left: usize,
-    consumed: BTreeSet<TopicName>,
+    /// The topics that letters may name.
+    allowed: BTreeSet<TopicName>,
     /// The source topics; `None` if one is deleted.
     sources: BTreeMap<TopicName, Option<TopicDescription>>,
     originals: Originals,
@@ -255,9 +268,10 @@ impl Redrive<'_> {
         let record = match origin.is_copied {
             true if to.is_some() => Ok(letter),
             _ if !self.exists(&origin).await? => Err(gone()),
-            _ if !self.consumed.contains(&source.topic) => {
-                Err(format!("it names {source}, but {} does not consume that topic", self.group))
-            }
+            _ if !self.allowed.contains(&source.topic) => Err(format!(
+                "it names {source}: add --source {} if {} should consume that topic",
+                source.topic, self.group
+            )),
             true => Ok(letter),
             false => self.originals.get(self.admin, &origin).await?.ok_or_else(gone),
         };
