@@ -1,4 +1,4 @@
-<!-- Kafka Connect and Debezium, from Maven Central; benches/postgres copies them into target/. -->
+<!-- Kafka Connect and Debezium, from Maven Central; benches/compare copies them into target/. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>ottla</groupId>

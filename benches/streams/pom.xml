@@ -1,4 +1,4 @@
-<!-- Kafka Streams, from Maven Central; benches/stream-processing copies it into target/. -->
+<!-- Kafka Streams, from Maven Central; benches/compare copies it into target/. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>ottla</groupId>

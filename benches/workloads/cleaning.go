@@ -15,120 +15,47 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-func cleaning(ctx context.Context, brokers []*broker, o options) error {
-	in := newInput(o.megabytes)
-	fmt.Printf("Cleaning %d records of %d B in %d partitions, a third of them in transactions; "+
-		"medians of %d turns.\n\n", len(in.chunks)*chunkRecords, inputValueBytes, inputPartitions,
-		o.rounds)
-	printHeader(brokers)
-	none := []kgo.CompressionCodec{kgo.NoCompression()}
-	mixed := []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(),
-		kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()}
-	if err := cleaningCost(ctx, brokers, o, in, "Uncompressed", none); err != nil {
-		return err
-	}
-	if err := cleaningCost(ctx, brokers, o, in, "All codecs", mixed); err != nil {
-		return err
-	}
-	if err := producerLatency(ctx, brokers, o, in, mixed); err != nil {
-		return err
-	}
-	memory := samples{}
-	for _, b := range brokers {
-		peak, err := b.peakMegabytes()
-		if err != nil {
-			return err
-		}
-		memory.add(b, peak)
-	}
-	printRow(brokers, "Peak resident memory of the whole run in MB", memory, 0.5)
-	fmt.Printf("\nAfter each turn, the broker held exactly the latest committed record of each key: "+
-		"%d records with %d tombstones, at the same offsets and with the same timestamps.\n",
-		in.cleaned.records, in.cleaned.tombstones)
-	if o.kafkaTools == "" {
-		return nil
-	}
-	return dumpFiles(ctx, brokers[0], o, in)
-}
-
-// cleaningCost measures an otherwise idle broker. The first turn warms it up.
-func cleaningCost(
-	ctx context.Context, brokers []*broker, o options, in *input, label string,
-	codecs []kgo.CompressionCodec,
-) error {
-	perCPU, perSecond := samples{}, samples{}
-	err := byTurns(brokers, 1+o.rounds, func(b *broker) error {
-		log, err := newDirtyLog(ctx, b, in, codecs)
-		if err != nil {
-			return err
-		}
-		before, beforeErr := b.cpuSeconds()
-		start := time.Now()
-		err = log.clean(ctx)
-		perSecond.add(b, log.megabytes/time.Since(start).Seconds())
-		after, afterErr := b.cpuSeconds()
-		perCPU.add(b, log.megabytes/(after-before))
-		if err := errors.Join(err, beforeErr, afterErr); err != nil {
-			return err
-		}
-		return log.check(ctx)
-	})
+// cleaningCost measures an otherwise idle broker. Its rates are of the size on disk.
+func cleaningCost(ctx context.Context, b *broker, o options) (figures, error) {
+	log, err := newDirtyLog(ctx, b, o)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	for _, b := range brokers {
-		perCPU[b], perSecond[b] = perCPU[b][1:], perSecond[b][1:]
+	start := time.Now()
+	cpu, err := b.cpuDuring(func() error { return log.clean(ctx) })
+	if err != nil {
+		return nil, err
 	}
-	printRow(brokers, label+", MB on disk per CPU second", perCPU, 0.5)
-	printRow(brokers, label+", MB on disk per second", perSecond, 0.5)
-	return nil
+	rate := log.megabytes / time.Since(start).Seconds()
+	return figures{"mb_per_cpu_s": log.megabytes / cpu, "mb_per_s": rate}, log.check(ctx)
 }
 
 // producerLatency measures a producer of another topic before and during the cleaning.
-func producerLatency(
-	ctx context.Context, brokers []*broker, o options, in *input, codecs []kgo.CompressionCodec,
-) error {
-	quiet, busy := samples{}, samples{}
-	err := byTurns(brokers, o.rounds, func(b *broker) error {
-		log, err := newDirtyLog(ctx, b, in, codecs)
-		if err != nil {
-			return err
-		}
-		topic, err := b.createTopic(ctx, 1)
-		if err != nil {
-			return err
-		}
-		client, err := b.client(kgo.DefaultProduceTopic(topic))
-		if err != nil {
-			return err
-		}
-		defer client.Close()
-		idle := func(length time.Duration) func() error {
-			return func() error { time.Sleep(length); return nil }
-		}
-		_, warmErr := produceDuring(ctx, client, idle(o.duration/6))
-		before, beforeErr := produceDuring(ctx, client, idle(o.duration/2))
-		during, duringErr := produceDuring(ctx, client, func() error { return log.clean(ctx) })
-		quiet.add(b, before...)
-		busy.add(b, during...)
-		if err := errors.Join(warmErr, beforeErr, duringErr); err != nil {
-			return err
-		}
-		return log.check(ctx)
-	})
+func producerLatency(ctx context.Context, b *broker, o options) (figures, error) {
+	log, err := newDirtyLog(ctx, b, o)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	printRow(brokers, "Producer at 1,000 records/s, p99 in ms without cleaning", quiet, 0.99)
-	printRow(brokers, "The same, during cleaning", busy, 0.99)
-	growth, count := samples{}, samples{}
-	for _, b := range brokers {
-		growth.add(b, quantile(busy[b], 0.99)/quantile(quiet[b], 0.99))
-		count.add(b, float64(len(busy[b])))
+	topic, err := b.createTopic(ctx, 1)
+	if err != nil {
+		return nil, err
 	}
-	printRow(brokers, "The p99 with cleaning over that without", growth, 0.5)
-	printRow(brokers, "Records sent during cleaning", count, 0.5)
-	return nil
+	client, err := b.client(kgo.DefaultProduceTopic(topic))
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
+	idle := func(length time.Duration) func() error {
+		return func() error { time.Sleep(length); return nil }
+	}
+	_, warmErr := produceDuring(ctx, client, idle(o.duration/10))
+	before, beforeErr := produceDuring(ctx, client, idle(o.duration))
+	during, duringErr := produceDuring(ctx, client, func() error { return log.clean(ctx) })
+	if err := errors.Join(warmErr, beforeErr, duringErr); err != nil {
+		return nil, err
+	}
+	return figures{"before_p99_ms": quantile(before, 0.99), "during_p99_ms": quantile(during, 0.99),
+		"records_during": float64(len(during))}, log.check(ctx)
 }
 
 // produceDuring sends a record every millisecond while work runs, without waiting for responses,
@@ -166,11 +93,19 @@ type dirtyLog struct {
 	megabytes float64
 }
 
-func newDirtyLog(
-	ctx context.Context, b *broker, in *input, codecs []kgo.CompressionCodec,
-) (*dirtyLog, error) {
-	if b.lastInput != "" {
-		if _, err := b.admin.DeleteTopic(ctx, b.lastInput); err != nil {
+// newDirtyLog first deletes the topics of earlier turns, so that the broker holds one input.
+func newDirtyLog(ctx context.Context, b *broker, o options) (*dirtyLog, error) {
+	in, codecs := newInput(o.megabytes), []kgo.CompressionCodec{kgo.NoCompression()}
+	if o.codecs {
+		codecs = append(codecs, kgo.GzipCompression(), kgo.SnappyCompression(),
+			kgo.Lz4Compression(), kgo.ZstdCompression())
+	}
+	earlier, err := b.admin.ListTopics(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for name := range earlier {
+		if _, err := b.admin.DeleteTopic(ctx, name); err != nil {
 			return nil, err
 		}
 	}
@@ -178,7 +113,6 @@ func newDirtyLog(
 	if err != nil {
 		return nil, err
 	}
-	b.lastInput = topic
 	log := &dirtyLog{broker: b, input: in, topic: topic}
 	if err := in.write(ctx, b, topic, codecs); err != nil {
 		return nil, err
@@ -248,15 +182,21 @@ func (l *dirtyLog) clean(ctx context.Context) error {
 	if err := l.set(ctx, "cleanup.policy", "compact"); err != nil {
 		return err
 	}
+	// The group of the pattern is the first offset that is not cleaned.
+	file, pattern := filepath.Join(l.broker.data, "cleaner-offset-checkpoint"), `\n%s %d (\d+)\n`
+	if l.broker.log != "" {
+		// Ottla writes its cleaner's checkpoint only at intervals, so the log tells sooner.
+		file, pattern = l.broker.log, `partition=%s-%d .*first_dirty_offset=(\d+) `
+	}
 	for partition, end := range l.input.ends() {
-		progress := regexp.MustCompile(fmt.Sprintf(l.broker.progress, l.topic, partition))
+		progress := regexp.MustCompile(fmt.Sprintf(pattern, l.topic, partition))
 		isPast := func(match []string) bool {
 			offset, err := strconv.ParseInt(match[1], 10, 64)
 			return err == nil && offset >= end
 		}
 		err := waitFor(ctx, "the cleaner", 2*time.Minute, func() bool {
 			// The file may not exist before the first pass has ended.
-			text, _ := os.ReadFile(l.broker.progressFile)
+			text, _ := os.ReadFile(file)
 			return slices.ContainsFunc(progress.FindAllStringSubmatch(string(text), -1), isPast)
 		})
 		if err != nil {

@@ -15,12 +15,10 @@ import (
 var complaint = regexp.MustCompile(`Mismatches|out of order|not found|isvalid: false|` +
 	`invalid bytes|Exception|Ignoring unknown`)
 
-// dumpFiles stops a broker, and has Kafka's dump-log read all segments, indexes and producer
-// snapshots of its topics, including the internal ones.
-func dumpFiles(ctx context.Context, b *broker, o options, in *input) error {
-	if err := b.shutDown(ctx); err != nil {
-		return err
-	}
+// dumpFiles has Kafka's dump-log read all segments, indexes and producer snapshots of a stopped
+// broker's topics, including the internal ones.
+func dumpFiles(ctx context.Context, b *broker, o options) (figures, error) {
+	in := newInput(o.megabytes)
 	var files []string
 	for _, suffix := range []string{"log", "index", "timeindex", "txnindex", "snapshot"} {
 		// The pattern is valid, and leaves out the directories of deleted topics.
@@ -32,7 +30,7 @@ func dumpFiles(ctx context.Context, b *broker, o options, in *input) error {
 		"--files", strings.Join(files, ","))
 	output, err := dump.CombinedOutput()
 	if err != nil {
-		return fmt.Errorf("dump-log: %w\n%s", err, output[max(len(output)-2000, 0):])
+		return nil, fmt.Errorf("dump-log: %w\n%s", err, output[max(len(output)-2000, 0):])
 	}
 	dumped, records := 0, 0
 	for line := range bytes.Lines(output) {
@@ -42,14 +40,12 @@ func dumpFiles(ctx context.Context, b *broker, o options, in *input) error {
 		case bytes.Contains(line, []byte(" key: key-")):
 			records++
 		case complaint.Match(line):
-			return fmt.Errorf("dump-log: %s", line)
+			return nil, fmt.Errorf("dump-log: %s", line)
 		}
 	}
 	if dumped != len(files) || records != in.cleaned.records {
-		return fmt.Errorf("dump-log read %d of %d files, and %d of %d records",
+		return nil, fmt.Errorf("dump-log read %d of %d files, and %d of %d records",
 			dumped, len(files), records, in.cleaned.records)
 	}
-	fmt.Printf("Kafka's dump-log read all %d files of %s, with these records, and found no "+
-		"problem.\n", len(files), b.name)
-	return nil
+	return figures{"files": float64(dumped), "records": float64(records)}, nil
 }

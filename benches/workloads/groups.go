@@ -18,76 +18,31 @@ const (
 	timedGroups = 11
 )
 
-// groups measures consumer groups of KIP-848 and share groups.
-func groups(ctx context.Context, brokers []*broker, o options) error {
-	// This comes first because it reports the peak memory since the broker's start.
-	if err := delayedRecords(ctx, brokers[0], o); err != nil {
-		return err
-	}
-	printHeader(brokers)
-	for _, batch := range []int{100, 1} {
-		if err := queueCost(ctx, brokers, batch, o); err != nil {
-			return err
-		}
-	}
-	if err := timeJoins(ctx, brokers, "Handover on join", handover); err != nil {
-		return err
-	}
-	if err := timeJoins(ctx, brokers, "First record of a new share group", firstRecord); err != nil {
-		return err
-	}
-	for _, layout := range []idleLayout{{"consumer", o.members}, {"consumer", 10}, {"share", 10}} {
-		// The brokers are nearly idle, so they can be measured at the same time.
-		used, err := concurrently(len(brokers), func(i int) (float64, error) {
-			return idleCost(ctx, brokers[i], layout, o)
-		})
-		if err != nil {
-			return err
-		}
-		cpu := samples{}
-		for i, b := range brokers {
-			cpu.add(b, used[i])
-		}
-		printRow(brokers, fmt.Sprintf("%d idle members in %s groups of %d, %% of a core",
-			o.members, layout.kind, layout.size), cpu, 0.5)
-	}
-	return nil
-}
-
-func concurrently(count int, measure func(int) (float64, error)) ([]float64, error) {
-	values, failures := make([]float64, count), make([]error, count)
-	var running sync.WaitGroup
-	for i := range count {
-		running.Go(func() { values[i], failures[i] = measure(i) })
-	}
-	running.Wait()
-	return values, errors.Join(failures...)
-}
-
 // join returns the milliseconds that a member, which starts after a pause, waits for its work.
 type join func(ctx context.Context, b *broker, topic, group string, pause time.Duration) (float64, error)
 
-func timeJoins(ctx context.Context, brokers []*broker, label string, measure join) error {
-	times := samples{}
-	err := byTurns(brokers, 1, func(b *broker) error {
+// timeJoins returns a workload that times one join in each of several groups.
+func timeJoins(measure join) func(context.Context, *broker, options) (figures, error) {
+	return func(ctx context.Context, b *broker, _ options) (figures, error) {
 		topic, err := b.createTopic(ctx, 6)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if err := b.produceBatch(ctx, &kgo.Record{Topic: topic}); err != nil {
-			return err
+			return nil, err
 		}
-		times[b], err = concurrently(timedGroups, func(i int) (float64, error) {
+		times, failures := make([]float64, timedGroups), make([]error, timedGroups)
+		var running sync.WaitGroup
+		for i := range timedGroups {
 			pause := time.Second + kafkaHeartbeat*time.Duration(i)/timedGroups
-			return measure(ctx, b, topic, fmt.Sprint(topic, "-", i), pause)
-		})
-		return err
-	})
-	if err == nil {
-		printRow(brokers, label+", median in ms", times, 0.5)
-		printRow(brokers, label+", slowest in ms", times, 1)
+			running.Go(func() {
+				times[i], failures[i] = measure(ctx, b, topic, fmt.Sprint(topic, "-", i), pause)
+			})
+		}
+		running.Wait()
+		return figures{"median_ms": quantile(times, 0.5), "slowest_ms": quantile(times, 1)},
+			errors.Join(failures...)
 	}
-	return err
 }
 
 func handover(ctx context.Context, b *broker, topic, group string, pause time.Duration) (float64, error) {
@@ -135,17 +90,11 @@ func firstRecord(ctx context.Context, b *broker, topic, group string, pause time
 	}
 }
 
-// idleLayout is the type and size of the groups that idle members form.
-type idleLayout struct {
-	kind string
-	size int
-}
-
 // idleCost returns the percentage of a core that a broker uses for members on an empty topic.
-func idleCost(ctx context.Context, b *broker, layout idleLayout, o options) (float64, error) {
+func idleCost(ctx context.Context, b *broker, o options) (figures, error) {
 	topic, err := b.createTopic(ctx, 10)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	var names []string
 	var members sync.WaitGroup
@@ -153,16 +102,16 @@ func idleCost(ctx context.Context, b *broker, layout idleLayout, o options) (flo
 	ctx, leave := context.WithCancel(ctx)
 	defer leave()
 	for i := range o.members {
-		if i%layout.size == 0 {
+		if i%o.groupSize == 0 {
 			names = append(names, fmt.Sprint(topic, "-", i))
 		}
-		options := []kgo.Opt{kgo.ShareGroup(names[i/layout.size])}
-		if layout.kind == "consumer" {
-			options = []kgo.Opt{kgo.ConsumerGroup(names[i/layout.size]), kgo.ServerSideBalancer()}
+		options := []kgo.Opt{kgo.ShareGroup(names[i/o.groupSize])}
+		if o.kind == "consumer" {
+			options = []kgo.Opt{kgo.ConsumerGroup(names[i/o.groupSize]), kgo.ServerSideBalancer()}
 		}
 		member, err := b.client(append(options, kgo.ConsumeTopics(topic))...)
 		if err != nil {
-			return 0, err
+			return nil, err
 		}
 		members.Go(func() {
 			defer member.Close()
@@ -175,17 +124,17 @@ func idleCost(ctx context.Context, b *broker, layout idleLayout, o options) (flo
 	}
 	settled := func() bool {
 		time.Sleep(500 * time.Millisecond)
-		return b.stableMembers(ctx, layout.kind, names) == o.members
+		return b.stableMembers(ctx, o.kind, names) == o.members
 	}
-	if err := waitFor(ctx, b.name+"'s groups to settle", time.Minute, settled); err != nil {
-		return 0, err
+	if err := waitFor(ctx, "the groups to settle", time.Minute, settled); err != nil {
+		return nil, err
 	}
 	time.Sleep(kafkaHeartbeat)
 	cpu, err := b.cpuDuring(func() error { time.Sleep(o.duration); return nil })
 	if err == nil && !settled() {
-		err = fmt.Errorf("%s lost idle members", b.name)
+		err = errors.New("the broker lost idle members")
 	}
-	return 100 * cpu / o.duration.Seconds(), err
+	return figures{"core_pct": 100 * cpu / o.duration.Seconds()}, err
 }
 
 // stableMembers counts the members at their group's epoch. A failed request counts none.
@@ -208,12 +157,4 @@ func (b *broker) stableMembers(ctx context.Context, kind string, names []string)
 		}
 	}
 	return count
-}
-
-// cpuDuring returns the CPU seconds that the broker uses while work runs.
-func (b *broker) cpuDuring(work func() error) (float64, error) {
-	before, err := b.cpuSeconds()
-	failure := errors.Join(err, work())
-	after, err := b.cpuSeconds()
-	return after - before, errors.Join(failure, err)
 }

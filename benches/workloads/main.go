@@ -1,123 +1,87 @@
-// Command workloads measures transactions, log cleaning, TLS and groups on Ottla and Apache Kafka,
-// by turns, with the franz-go client. benches/compare builds and runs it.
+// Command workloads runs one turn of a workload on a running broker, with the franz-go client, and
+// prints its figures as JSON. benches/compare builds it, starts the brokers and alternates them.
 package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
 	"os"
-	"os/signal"
-	"path/filepath"
 	"slices"
-	"syscall"
 	"time"
 )
 
 // options are the command line's settings.
 type options struct {
-	rounds    int
-	duration  time.Duration
-	warmup    time.Duration
-	megabytes int
-	members   int
-	delayed   int
-	// java and kafkaTools, a class path, run Kafka's tools. They are empty without Kafka.
+	duration                                                 time.Duration
+	megabytes, producers, batch, members, groupSize, delayed int
+	codecs                                                   bool
+	kind                                                     string
+	// java and kafkaTools, a class path, run Kafka's tools.
 	java, kafkaTools string
 }
 
+// figures are the results of a turn, by name.
+type figures map[string]float64
+
+var workloads = map[string]func(context.Context, *broker, options) (figures, error){
+	"transactions":     transactions,
+	"cleaning":         cleaningCost,
+	"cleaning-latency": producerLatency,
+	"dump":             dumpFiles,
+	"tls":              overTLS,
+	"queue":            queueCost,
+	"delayed":          delayedRecords,
+	"handover":         timeJoins(handover),
+	"first-record":     timeJoins(firstRecord),
+	"idle":             idleCost,
+}
+
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := run(ctx)
-	stop()
-	if err != nil {
-		fmt.Fprintln(os.Stderr, "compare:", err)
+	if err := run(context.Background()); err != nil {
+		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
 func run(ctx context.Context) error {
-	workloads := map[string]func(context.Context, []*broker, options) error{
-		"transactions": transactions,
-		"cleaning":     cleaning,
-		"tls":          overTLS,
-		"groups":       groups,
-	}
 	if len(os.Args) < 2 || workloads[os.Args[1]] == nil {
-		return errors.New("name a workload: transactions, cleaning, tls or groups")
+		return errors.New("run benches/compare")
 	}
-	flags := flag.NewFlagSet("compare "+os.Args[1], flag.ExitOnError)
-	rounds := flags.Int("rounds", 3, "measured turns of each broker")
-	seconds := flags.Float64("seconds", 5, "length of a turn")
-	warmup := flags.Float64("warmup", 20, "transactions, tls, groups: seconds of unmeasured load")
-	megabytes := flags.Int("megabytes", 128, "cleaning, tls: size of the input before compression")
-	members := flags.Int("members", 1000, "groups: idle members")
-	delayed := flags.Int("delayed", 1_000_000, "groups: delayed records; 0 skips them")
-	ottla := flags.String("ottla", "", "the ottla binary")
-	port := flags.Int("port", 29092, "Ottla's port; Kafka has the next")
-	kafkaData := flags.String("kafka-data", "", "the log directory of the Kafka command after --")
-	kafkaTools := flags.String("kafka-tools", "", "the class path of Kafka's tools")
-	stores := flags.String("stores", "", "use TLS, with the files that `ottla init` wrote here")
+	var o options
+	var b broker
+	flags := flag.NewFlagSet(os.Args[1], flag.ExitOnError)
+	flags.StringVar(&b.address, "address", "", "the broker's address")
+	flags.IntVar(&b.pid, "pid", 0, "the broker's process id")
+	flags.StringVar(&b.data, "data", "", "the broker's log directory")
+	flags.StringVar(&b.log, "log", "", "the file with Ottla's output; none for Kafka")
+	ca := flags.String("ca", "", "use TLS, and trust the certificate in this file")
+	seconds := flags.Float64("seconds", 10, "the length of the turn")
+	flags.IntVar(&o.megabytes, "megabytes", 128, "cleaning, tls: the input before compression")
+	flags.BoolVar(&o.codecs, "codecs", false, "cleaning: use all codecs by turns")
+	flags.IntVar(&o.producers, "producers", 1, "transactions: concurrent producers")
+	flags.IntVar(&o.batch, "batch", 1, "tls: bytes in a batch; queue: records in a batch")
+	flags.IntVar(&o.members, "members", 1000, "idle: members of all groups")
+	flags.IntVar(&o.groupSize, "group-size", 10, "idle: members of one group")
+	flags.StringVar(&o.kind, "kind", "consumer", "idle: consumer or share")
+	flags.IntVar(&o.delayed, "delayed", 1_000_000, "delayed: records")
+	flags.StringVar(&o.java, "java", "java", "dump: the Java command")
+	flags.StringVar(&o.kafkaTools, "kafka-tools", "", "dump: the class path of Kafka's tools")
 	if err := flags.Parse(os.Args[2:]); err != nil {
 		return err
 	}
-	if *rounds < 1 || *seconds <= 0 || *warmup < 0 || *megabytes < 1 || *members < 1 {
-		return errors.New("--rounds, --seconds, --megabytes and --members must be positive")
+	o.duration = time.Duration(*seconds * float64(time.Second))
+	if err := b.connect(*ca); err != nil {
+		return err
 	}
-	chosen := options{
-		rounds:     *rounds,
-		duration:   time.Duration(*seconds * float64(time.Second)),
-		warmup:     time.Duration(*warmup * float64(time.Second)),
-		megabytes:  *megabytes,
-		members:    *members,
-		delayed:    *delayed,
-		java:       flags.Arg(0),
-		kafkaTools: *kafkaTools,
-	}
-
-	scratch, err := os.MkdirTemp("", "ottla-compare.")
+	defer b.admin.Close()
+	measured, err := workloads[os.Args[1]](ctx, &b, o)
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(scratch)
-	brokers := []*broker{ottlaBroker(*ottla, *port, scratch, *stores)}
-	if flags.NArg() > 0 {
-		brokers = append(brokers, kafkaBroker(flags.Args(), *port+1, *kafkaData, scratch))
-	}
-	for _, b := range brokers {
-		if *stores != "" {
-			if b.tls, err = trusting(filepath.Join(*stores, "ca.crt")); err != nil {
-				return err
-			}
-		}
-		defer b.stop()
-		if err := b.start(ctx); err != nil {
-			return fmt.Errorf("%s: %w", b.name, err)
-		}
-	}
-	return workloads[os.Args[1]](ctx, brokers, chosen)
-}
-
-// byTurns calls turn for each broker in each round. The broker that goes first alternates.
-func byTurns(brokers []*broker, rounds int, turn func(b *broker) error) error {
-	order := slices.Clone(brokers)
-	for range rounds {
-		for _, b := range order {
-			if err := turn(b); err != nil {
-				return fmt.Errorf("%s: %w", b.name, err)
-			}
-		}
-		slices.Reverse(order)
-	}
-	return nil
-}
-
-// samples holds the values of one figure for each broker.
-type samples map[*broker][]float64
-
-func (s samples) add(b *broker, values ...float64) {
-	s[b] = append(s[b], values...)
+	return json.NewEncoder(os.Stdout).Encode(measured)
 }
 
 func quantile(values []float64, q float64) float64 {
@@ -126,29 +90,6 @@ func quantile(values []float64, q float64) float64 {
 	}
 	sorted := slices.Sorted(slices.Values(values))
 	return sorted[min(int(q*float64(len(sorted))), len(sorted)-1)]
-}
-
-func printHeader(brokers []*broker) {
-	line, rule := "| Figure |", "|---|"
-	for _, b := range brokers {
-		line, rule = line+" "+b.name+" |", rule+"---:|"
-	}
-	if len(brokers) == 2 {
-		line, rule = line+" Ottla / Kafka |", rule+"---:|"
-	}
-	fmt.Printf("%s\n%s\n", line, rule)
-}
-
-// printRow prints the quantile q of each broker's samples.
-func printRow(brokers []*broker, label string, s samples, q float64) {
-	line := "| " + label + " |"
-	for _, b := range brokers {
-		line += fmt.Sprintf(" %.2f |", quantile(s[b], q))
-	}
-	if len(brokers) == 2 {
-		line += fmt.Sprintf(" %.2f |", quantile(s[brokers[0]], q)/quantile(s[brokers[1]], q))
-	}
-	fmt.Println(line)
 }
 
 func milliseconds(since time.Time) float64 {

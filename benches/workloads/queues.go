@@ -138,82 +138,57 @@ func (q *queue) flow(ctx context.Context, batch int, length time.Duration) (coun
 	return count, errors.Join(err, q.send(ctx, 0, 0))
 }
 
-// queueCost prints the broker's CPU time to append, deliver and accept a record.
-func queueCost(ctx context.Context, brokers []*broker, batch int, o options) error {
-	queues := map[*broker]*queue{}
-	for _, b := range brokers {
-		q, err := openQueue(ctx, b, batch, nil)
-		if err != nil {
-			return err
-		}
-		defer q.close()
-		queues[b] = q
-		warmup := o.warmup
-		if b == brokers[0] {
-			warmup /= 10 // Ottla has no JIT compiler to wait for.
-		}
-		if _, err := q.flow(ctx, batch, warmup); err != nil {
-			return err
-		}
-	}
-	cpu, rate := samples{}, samples{}
-	err := byTurns(brokers, o.rounds, func(b *broker) error {
-		count, start := 0, time.Now()
-		used, err := b.cpuDuring(func() (err error) {
-			count, err = queues[b].flow(ctx, batch, o.duration/2)
-			return err
-		})
-		cpu.add(b, used*1e6/float64(count))
-		rate.add(b, float64(count)/time.Since(start).Seconds())
-		return errors.Join(err, queues[b].check(ctx, 0))
-	})
-	if err == nil {
-		label := fmt.Sprintf("Queue, batches of %d, ", batch)
-		printRow(brokers, label+"broker CPU per record in µs", cpu, 0.5)
-		printRow(brokers, label+"records per second", rate, 0.5)
-	}
-	return err
-}
-
-// delayedRecords prints what delayed records cost the broker, and the other records of their queue.
-func delayedRecords(ctx context.Context, b *broker, o options) error {
-	const probes = 500
-	if o.delayed <= 0 {
-		return nil
-	}
-	q, err := openQueue(ctx, b, 500, map[string]*string{"ottla.delayed.delivery.enable": new("true")})
+// queueCost measures the broker's CPU time to append, deliver and accept a record.
+func queueCost(ctx context.Context, b *broker, o options) (figures, error) {
+	q, err := openQueue(ctx, b, o.batch, nil)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer q.close()
-	step := o.delayed / probes
-	fmt.Printf("| Ottla, %d delayed records | p50 of others in ms | p99 | Slowest | Peak memory in MB |\n"+
-		"|---|---:|---:|---:|---:|\n", step*probes)
+	count, start := 0, time.Now()
+	used, err := b.cpuDuring(func() (err error) {
+		count, err = q.flow(ctx, o.batch, o.duration)
+		return err
+	})
+	rate := float64(count) / time.Since(start).Seconds()
+	return figures{"cpu_us": used * 1e6 / float64(count), "records_per_s": rate},
+		errors.Join(err, q.check(ctx, 0))
+}
+
+// delayedRecords measures what delayed records cost the broker, and the other records of their
+// queue: before they are produced, meanwhile, and while they wait.
+func delayedRecords(ctx context.Context, b *broker, o options) (figures, error) {
+	const probes = 500
+	q, err := openQueue(ctx, b, 500, map[string]*string{"ottla.delayed.delivery.enable": new("true")})
+	if err != nil {
+		return nil, err
+	}
+	defer q.close()
+	step, measured := o.delayed/probes, figures{}
 	for _, phase := range []struct {
 		name  string
 		added int
-	}{{"Before", 0}, {"While they are produced", step}, {"While they wait", 0}} {
+	}{{"before", 0}, {"producing", step}, {"waiting", 0}} {
 		var latencies []float64
 		for range probes {
 			if err := q.sendDelayed(ctx, phase.added); err != nil {
-				return err
+				return nil, err
 			}
 			start := time.Now()
 			if err := q.send(ctx, 1, 0); err != nil {
-				return err
+				return nil, err
 			}
 			latencies = append(latencies, milliseconds(start))
 			time.Sleep(2 * time.Millisecond)
 		}
-		peak, err := b.peakMegabytes()
-		if err != nil {
-			return err
+		for name, rank := range map[string]float64{"_p50_ms": 0.5, "_p99_ms": 0.99, "_max_ms": 1} {
+			measured[phase.name+name] = quantile(latencies, rank)
 		}
-		fmt.Printf("| %s | %.2f | %.2f | %.2f | %.0f |\n", phase.name,
-			quantile(latencies, 0.5), quantile(latencies, 0.99), quantile(latencies, 1), peak)
+		if measured[phase.name+"_peak_mb"], err = b.peakMegabytes(); err != nil {
+			return nil, err
+		}
 	}
-	fmt.Println()
-	return q.check(ctx, step*probes)
+	return measured, q.check(ctx, step*probes)
 }
 
 // sendDelayed produces records that are due at random times, so that no two form a range.

@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -19,9 +18,6 @@ import (
 const (
 	tlsPartitions = 4
 	tlsValueBytes = 1000
-	// smallBatch is the default of Java's producer, and largeBatch that of librdkafka.
-	smallBatch = 16384
-	largeBatch = 1000000
 )
 
 // trusting returns the configuration of a client that trusts the CA in a PEM file.
@@ -34,59 +30,34 @@ func trusting(path string) (*tls.Config, error) {
 	return config, err
 }
 
-// cost holds the figures of one direction of a transfer.
-type cost struct{ rate, cpu samples }
+// cost sums the times of one direction of the transfers.
+type cost struct{ seconds, cpu float64 }
 
-func newCost() cost { return cost{samples{}, samples{}} }
-
-// measure adds the throughput of work, which moves so many megabytes, and the broker's CPU time.
-func (c cost) measure(b *broker, megabytes int, work func() error) error {
-	before, errBefore := b.cpuSeconds()
+func (c *cost) measure(b *broker, work func() error) error {
 	started := time.Now()
-	err := work()
-	c.rate.add(b, float64(megabytes)/time.Since(started).Seconds())
-	after, errAfter := b.cpuSeconds()
-	c.cpu.add(b, (after-before)*1e3/float64(megabytes))
-	return errors.Join(err, errBefore, errAfter)
+	cpu, err := b.cpuDuring(work)
+	c.seconds, c.cpu = c.seconds+time.Since(started).Seconds(), c.cpu+cpu
+	return err
 }
 
-func (c cost) print(brokers []*broker, label string) {
-	printRow(brokers, label+", broker CPU in ms per MB", c.cpu, 0.5)
-	printRow(brokers, label+", MB per second", c.rate, 0.5)
-}
-
-func overTLS(ctx context.Context, brokers []*broker, o options) error {
-	fmt.Printf("%d MB in records of %d B and %d partitions over TLS; medians of %d turns.\n\n",
-		o.megabytes, tlsValueBytes, tlsPartitions, o.rounds)
-	batches := []int32{smallBatch, largeBatch}
-	err := byTurns(brokers, 1, func(b *broker) (err error) {
-		for turn, end := 0, time.Now().Add(o.warmup); err == nil && time.Now().Before(end); turn++ {
-			err = transfer(ctx, b, o.megabytes, batches[turn%len(batches)], newCost(), newCost())
+// overTLS repeats a transfer until the transfers have taken the length of a turn.
+func overTLS(ctx context.Context, b *broker, o options) (figures, error) {
+	var produced, consumed cost
+	total := 0.0
+	for ; produced.seconds+consumed.seconds < o.duration.Seconds(); total += float64(o.megabytes) {
+		if err := transfer(ctx, b, o.megabytes, int32(o.batch), &produced, &consumed); err != nil {
+			return nil, err
 		}
-		return err
-	})
-	if err != nil {
-		return err
 	}
-	printHeader(brokers)
-	for _, batch := range batches {
-		produced, consumed := newCost(), newCost()
-		err := byTurns(brokers, o.rounds, func(b *broker) error {
-			return transfer(ctx, b, o.megabytes, batch, produced, consumed)
-		})
-		if err != nil {
-			return err
-		}
-		produced.print(brokers, fmt.Sprintf("Produce, batches of %d KB", batch/1000))
-		consumed.print(brokers, fmt.Sprintf("Consume, batches of %d KB", batch/1000))
-	}
-	fmt.Println("\nIn each turn, the consumer got exactly the produced records.")
-	return nil
+	return figures{
+		"produce_cpu_ms_per_mb": produced.cpu * 1e3 / total, "produce_mb_per_s": total / produced.seconds,
+		"consume_cpu_ms_per_mb": consumed.cpu * 1e3 / total, "consume_mb_per_s": total / consumed.seconds,
+	}, nil
 }
 
 // transfer writes to a new topic, reads it back from the page cache, and deletes it.
 func transfer(
-	ctx context.Context, b *broker, megabytes int, batch int32, produced, consumed cost,
+	ctx context.Context, b *broker, megabytes int, batch int32, produced, consumed *cost,
 ) error {
 	topic, err := b.createTopicWith(ctx, tlsPartitions, nil)
 	if err != nil {
@@ -95,14 +66,14 @@ func transfer(
 	value := make([]byte, tlsValueBytes)
 	rand.Read(value)
 	each := megabytes * 1e6 / tlsValueBytes / tlsPartitions
-	err = produced.measure(b, megabytes, func() error {
+	err = produced.measure(b, func() error {
 		return produceCopies(ctx, b, topic, value, each, batch)
 	})
 	if err != nil {
 		return err
 	}
 	intact := 0
-	err = consumed.measure(b, megabytes, func() error {
+	err = consumed.measure(b, func() error {
 		return b.read(ctx, topic, tlsPartitions, kgo.ReadUncommitted(), func(r *kgo.Record) bool {
 			if bytes.Equal(r.Value, value) {
 				intact++

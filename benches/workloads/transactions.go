@@ -17,78 +17,35 @@ const (
 	transactionValueBytes = 100
 )
 
-// committed is what one turn measured.
-type committed struct {
-	// latencies are in milliseconds, from the begin of a transaction to the commit's response.
-	latencies []float64
-	seconds   float64
-	cpu       float64
-}
-
-func transactions(ctx context.Context, brokers []*broker, o options) error {
-	fmt.Printf("Transactions of %d records of %d B in as many partitions; medians of %d turns of %v."+
-		"\n\n", transactionPartitions, transactionValueBytes, o.rounds, o.duration)
-	err := byTurns(brokers, 1, func(b *broker) error {
-		_, err := commitFor(ctx, b, 16, o.warmup)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-	printHeader(brokers)
-	for _, producers := range []int{1, 16} {
-		rate, p50, p99, cpu := samples{}, samples{}, samples{}, samples{}
-		err := byTurns(brokers, o.rounds, func(b *broker) error {
-			done, err := commitFor(ctx, b, producers, o.duration)
-			count := float64(len(done.latencies))
-			rate.add(b, count/done.seconds)
-			p50.add(b, quantile(done.latencies, 0.5))
-			p99.add(b, quantile(done.latencies, 0.99))
-			cpu.add(b, done.cpu*1e6/count)
-			return err
-		})
-		if err != nil {
-			return err
-		}
-		label := fmt.Sprintf("Producers: %d, ", producers)
-		printRow(brokers, label+"commits per second", rate, 0.5)
-		printRow(brokers, label+"p50 in ms", p50, 0.5)
-		printRow(brokers, label+"p99 in ms", p99, 0.5)
-		printRow(brokers, label+"broker CPU per commit in µs", cpu, 0.5)
-	}
-	fmt.Println("\nAfter each turn, a read_committed consumer got exactly the committed records.")
-	return nil
-}
-
-// commitFor runs producers that commit one transaction after another, then checks the topic.
-func commitFor(
-	ctx context.Context, b *broker, producers int, length time.Duration,
-) (committed, error) {
+// transactions runs producers that commit one transaction after another, then checks the topic.
+// A latency is from the begin of a transaction to the commit's response.
+func transactions(ctx context.Context, b *broker, o options) (figures, error) {
+	producers := o.producers
 	topic, err := b.createTopic(ctx, transactionPartitions)
 	if err != nil {
-		return committed{}, err
+		return nil, err
 	}
 	clients := make([]*kgo.Client, producers)
 	value := make([]byte, transactionValueBytes)
 	for i := range clients {
 		if clients[i], err = b.client(kgo.TransactionalID(fmt.Sprint(topic, "-", i))); err != nil {
-			return committed{}, err
+			return nil, err
 		}
 		defer clients[i].Close()
 		// The first transaction finds the coordinator and gets a producer id.
 		if err := commit(ctx, clients[i], topic, value); err != nil {
-			return committed{}, err
+			return nil, err
 		}
 	}
 	cpuBefore, err := b.cpuSeconds()
 	if err != nil {
-		return committed{}, err
+		return nil, err
 	}
 	latencies, failures, start := make([][]float64, producers), make([]error, producers), time.Now()
 	var running sync.WaitGroup
 	for i, client := range clients {
 		running.Go(func() {
-			for failures[i] == nil && time.Since(start) < length {
+			for failures[i] == nil && time.Since(start) < o.duration {
 				begun := time.Now()
 				failures[i] = commit(ctx, client, topic, value)
 				latencies[i] = append(latencies[i], milliseconds(begun))
@@ -96,17 +53,20 @@ func commitFor(
 		})
 	}
 	running.Wait()
-	done := committed{latencies: slices.Concat(latencies...), seconds: time.Since(start).Seconds()}
+	all, seconds := slices.Concat(latencies...), time.Since(start).Seconds()
 	cpuAfter, err := b.cpuSeconds()
-	done.cpu = cpuAfter - cpuBefore
 	if err := errors.Join(append(failures, err)...); err != nil {
-		return done, err
+		return nil, err
 	}
 	// An empty value marks the end for the consumer.
 	if err := commit(ctx, clients[0], topic, nil); err != nil {
-		return done, err
+		return nil, err
 	}
-	return done, checkCommitted(ctx, b, topic, producers+len(done.latencies))
+	count := float64(len(all))
+	return figures{
+		"commits_per_s": count / seconds, "cpu_us": (cpuAfter - cpuBefore) * 1e6 / count,
+		"p50_ms": quantile(all, 0.5), "p99_ms": quantile(all, 0.99),
+	}, checkCommitted(ctx, b, topic, producers+len(all))
 }
 
 func commit(ctx context.Context, client *kgo.Client, topic string, value []byte) error {

@@ -1,4 +1,4 @@
-//! The Rust side of `benches/stream-processing`: the measured application, and the load for it and
+//! The Rust side of `benches/compare streams`: the measured application, and the load for it and
 //! for its Java counterpart.
 //!
 //! ```text
@@ -135,13 +135,13 @@ async fn feed(
 async fn main() -> Result<(), BoxError> {
     let arguments = Vec::from_iter(std::env::args().skip(1));
     let [command, address, workload, a, b, rest @ ..] = &arguments[..] else {
-        return Err("run benches/stream-processing".into());
+        return Err("run benches/compare streams".into());
     };
     let client = Client::connect(address).await?;
     match (command.as_str(), rest) {
         ("create", []) => create(&client, workload, a.parse()?, b.parse()?).await,
         ("run", []) => run(&client, workload, a, b.parse()?).await,
         ("feed", [c]) => feed(&client, workload, [a.parse()?, b.parse()?, c.parse()?]).await,
-        _ => Err("run benches/stream-processing".into()),
+        _ => Err("run benches/compare streams".into()),
     }
 }

@@ -1,0 +1,6 @@
+"""The program behind benches/compare.
+
+`cli` lists the benchmarks. Each is a function that takes a `run.Run`, which starts its brokers
+(`cluster`), alternates and repeats its measurements, and writes its result file. `usage` reads the
+kernel's counters, and `tools` builds or downloads programs. The other modules are benchmarks.
+"""

@@ -1,0 +1,247 @@
+"""A mixed load on three brokers, whose use of resources must not grow."""
+
+import itertools
+import os
+import subprocess
+import time
+from collections import Counter
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+from pathlib import Path
+from threading import Event
+
+from confluent_kafka import (
+    AcknowledgeType,
+    Consumer,
+    Message,
+    Producer,
+    ShareConsumer,
+    admin,
+)
+
+from . import usage
+from .cluster import Cluster, Setup
+from .run import Figures, Run, median
+from .tools import call, process, require
+
+SETTINGS = """default.replication.factor=3
+num.partitions=4
+log.retention.ms=60000
+log.roll.ms=30000
+log.retention.check.interval.ms=5000
+log.cleaner.delete.retention.ms=60000
+offsets.retention.minutes=1
+offsets.retention.check.interval.ms=10000
+producer.id.expiration.ms=60000
+producer.id.expiration.check.interval.ms=10000
+transactional.id.expiration.ms=60000
+transaction.remove.expired.transaction.cleanup.interval.ms=10000
+"""
+TOPICS = {
+    "events": {},
+    "jobs": {},
+    "lines": {},
+    "states": {"cleanup.policy": "compact"},
+    "dlq.jobs": {"errors.deadletterqueue.group.enable": "true"},
+}
+QUEUE = "errors.deadletterqueue.topic.name=dlq.jobs,ottla.share.backoff.ms=200"
+# What the reader must receive in each quarter: the output of every part of the load.
+OUTPUTS = ["events", "states", "dlq.jobs", "word-counts"]
+SAMPLES = 60
+ABORTED = b"aborted"
+ALLOWED_GROWTH = {
+    **dict.fromkeys(["memory_mb", "descriptors", "disk_mb"], 1.1),
+    # The writer waits for its records, so slow brokers get fewer, which would hide their growth.
+    **dict.fromkeys(["produce_p99_ms", "delivery_p99_ms", "us_per_event"], 1.5),
+}
+
+
+class Load:
+    """The clients, each on a thread of its own."""
+
+    def __init__(self, cluster: Cluster, rate: int, log_file: Path) -> None:
+        self.client = cluster.client
+        self.admin = admin.AdminClient(self.client)
+        self.rate, self.log_file, self.stopped = rate, log_file, Event()
+        self.received: Counter[str] = Counter()
+        self.latencies: list[float] = []
+        self.delays: list[float] = []
+
+    def steps(self, pause: float) -> Iterator[int]:
+        """Counts until the run ends."""
+        return itertools.takewhile(lambda _: not self.stopped.wait(pause), itertools.count())
+
+    def create(self, topic: str, config: dict[str, str]) -> None:
+        """Creates a topic with the brokers' defaults."""
+        self.admin.create_topics([admin.NewTopic(topic, config=config)])[topic].result()
+
+    def delivered(self, error: object, record: Message) -> None:
+        """The callback of an event or a job."""
+        require(not error, f"a record was not delivered: {error}")
+        self.latencies.append(record.latency() * 1e3)
+
+    def write(self) -> None:
+        """Writes events, jobs, and the lines that the connector passes to the stream job."""
+        producer = Producer(
+            {**self.client, "enable.idempotence": True, "on_delivery": self.delivered}
+        )
+        with self.log_file.open("a", buffering=1, encoding="ascii") as log:
+            for step in self.steps(0.1):
+                for topic, count in [("events", self.rate // 10), ("jobs", self.rate // 100)]:
+                    for _ in range(count):
+                        producer.produce(topic, os.urandom(300), os.urandom(2))
+                log.write(f"visit of page{step % 500}\n")
+                require(not producer.flush(60), "records were not acknowledged in a minute")
+
+    def transact(self) -> None:
+        """Updates and deletes a fixed set of keys, and aborts every tenth transaction."""
+        producer = Producer({**self.client, "transactional.id": "states"})
+        producer.init_transactions(60)
+        for step in self.steps(0.3):
+            producer.begin_transaction()
+            for key in range(20 * step, 20 * step + 20):
+                value = os.urandom(300) if step % 10 else ABORTED
+                producer.produce("states", value if key % 7 else None, str(key % 1000))
+            producer.flush(60)
+            (producer.commit_transaction if step % 10 else producer.abort_transaction)(60)
+
+    def read(self) -> None:
+        """Reads all outputs in a KIP-848 group. No event may be missing, and no abort visible."""
+        next_offsets: dict[int, int] = {}
+        settings = {**self.client, "group.id": "reader", "group.protocol": "consumer"}
+        with closing(Consumer(settings)) as consumer:
+            consumer.subscribe(OUTPUTS)
+            for _ in self.steps(0):
+                if (record := consumer.poll(1)) is not None and not record.error():
+                    self.received[record.topic()] += 1
+                    require(record.value() != ABORTED, "an aborted record was delivered")
+                    if record.topic() == "events":
+                        expected = next_offsets.get(record.partition(), record.offset())
+                        require(record.offset() <= expected, f"event {expected} was skipped")
+                        next_offsets[record.partition()] = record.offset() + 1
+                        self.delays.append(time.time() * 1e3 - record.timestamp()[1])
+
+    def work(self) -> None:
+        """Works on the queue, as a new member after every 200 polls. Some jobs always fail."""
+        settings = {**self.client, "group.id": "workers", "share.acknowledgement.mode": "explicit"}
+        failures = {0: AcknowledgeType.REJECT, 1: AcknowledgeType.RELEASE}
+        for _ in self.steps(0):
+            with ShareConsumer(settings) as consumer:
+                consumer.subscribe(["jobs"])
+                for _ in itertools.islice(self.steps(0), 200):
+                    for job in consumer.poll(1):
+                        if not job.error():
+                            outcome = failures.get(job.offset() % 100, AcknowledgeType.ACCEPT)
+                            consumer.acknowledge(job, outcome)
+
+    def churn(self) -> None:
+        """Uses a new topic, transactional id and group for one record, and deletes the topic."""
+        for step in self.steps(3):
+            name = f"temporary-{step}"
+            self.create(name, {})
+            producer = Producer({**self.client, "transactional.id": name})
+            producer.init_transactions(60)
+            producer.begin_transaction()
+            producer.produce(name, name)
+            producer.commit_transaction(60)
+            group = {"group.id": name, "group.protocol": ("classic", "consumer")[step % 2]}
+            with closing(Consumer({**self.client, **group, "auto.offset.reset": "earliest"})) as it:
+                it.subscribe([name])
+                # A broker that does not know the new topic yet causes an error event.
+                polled = (it.poll(1) for _ in range(60))
+                values = (record.value() for record in polled if record and not record.error())
+                require(next(values, None) == name.encode(), f"the record of {name} did not arrive")
+            self.admin.delete_topics([name])[name].result()
+
+
+def p99(values: list[float]) -> float:
+    """The 99th percentile, or infinity if nothing arrived."""
+    return sorted(values)[len(values) * 99 // 100] if values else float("inf")
+
+
+def sample(cluster: Cluster, load: Load, seconds: float) -> Figures:
+    """Waits, and returns what all brokers hold together. Memory leaves out mapped files."""
+    stolen = usage.stolen_seconds()
+    time.sleep(seconds)
+    require(not cluster.exited(), f"brokers exited: {cluster.exited()}")
+    latencies, delays, load.latencies, load.delays = load.latencies, load.delays, [], []
+    return {
+        "memory_mb": sum(usage.megabytes(pid, "RssAnon") for pid in cluster.pids),
+        "descriptors": sum(len(os.listdir(f"/proc/{pid}/fd")) for pid in cluster.pids),
+        "disk_mb": usage.disk_megabytes(*cluster.root.glob("[0-9]")),
+        # Not judged, because these logs shrink a segment at a time, but the total would hide them.
+        "internal_disk_mb": usage.disk_megabytes(*cluster.root.glob("[0-9]/_*")),
+        "produce_p99_ms": p99(latencies),
+        "delivery_p99_ms": p99(delays),
+        "us_per_event": seconds * 1e6 / max(len(delays), 1),
+        "steal_pct": 100 * (usage.stolen_seconds() - stolen) / seconds,
+    }
+
+
+def observe(run: Run, cluster: Cluster, load: Load, minutes: float) -> list[Figures]:
+    """Runs the clients, and adds each sample. The failure of a client ends the run."""
+    samples = []
+    with ThreadPoolExecutor(6) as pool, ExitStack() as stack:
+        stack.callback(load.stopped.set)
+        clients = [load.write, load.transact, load.read, load.work, load.work, load.churn]
+        futures = [pool.submit(it) for it in clients]
+        for index in range(1, SAMPLES + 1):
+            samples.append(sample(cluster, load, minutes * 60 / SAMPLES))
+            run.show("sample", "ottla", f"minute {index * minutes / SAMPLES:.1f}", samples[-1])
+            for future in filter(lambda it: it.done(), futures):
+                future.result()
+            if index % (SAMPLES // 4) == 0:
+                received, load.received = load.received, Counter()
+                run.show("count", "ottla", "received in this quarter", dict(received))
+                stalled = [it for it in OUTPUTS if not received[it]]
+                require(not stalled, f"nothing arrived in {stalled}")
+    return samples
+
+
+def judge(run: Run, samples: list[Figures]) -> None:
+    """Compares the medians of the second and the last quarter."""
+    quarter = SAMPLES // 4
+    early, late = median(samples[quarter : 2 * quarter]), median(samples[-quarter:])
+    run.show("median", "ottla", "second quarter", early)
+    run.show("median", "ottla", "last quarter", late)
+    grown = [name for name, limit in ALLOWED_GROWTH.items() if not late[name] < early[name] * limit]
+    require(not grown, f"not flat: {', '.join(grown)}")
+    run.say(f"flat: {', '.join(ALLOWED_GROWTH)}")
+
+
+def soak(run: Run, minutes: float = 60.0, rate: int = 5000) -> None:
+    """Runs a mixed load on three brokers, and fails if memory, descriptors, disk use or p99 grow.
+
+    The load has retention, compaction, transactions, a queue with dead letters, a stream job and a
+    connector, while topics and clients come and go. Retention times are cut to a minute, so that
+    the steady state begins early. The second quarter of the run is compared with the last.
+
+    --rate  the most events per second
+    """
+    word_count = run.program("examples/streams_word_count", "-p ottla --example streams_word_count")
+    log_file = run.scratch / "input/visits.log"
+    log_file.parent.mkdir()
+    log_file.touch()
+    settings = f"{SETTINGS} ottla.connect.allowed.paths={log_file.parent}"
+    with run.cluster(Setup(3, settings, http=True)) as cluster:
+        load = Load(cluster, rate, log_file)
+        for topic, config in TOPICS.items():
+            load.create(topic, config)
+        cluster.call(f"configs --alter --group workers --add-config {QUEUE}")
+        connector = f"""connect create --url http://127.0.0.1:{cluster.http_ports[0]} --name visits
+            --set connector.class=FileStreamSource --set value.converter=StringConverter
+            --set topic=lines --set file={log_file}"""
+        call(run.ottla, *connector.split())
+        # The example runs until its standard input ends.
+        with process(word_count, cluster.address, stdin=subprocess.PIPE):
+            samples = observe(run, cluster, load, minutes)
+        for node in cluster.nodes:
+            log = cluster.log(node).read_text("utf-8", "replace")
+            run.show(
+                "count",
+                "ottla",
+                f"log of node {node}",
+                {it: log.count(it) for it in ("WARN", "ERROR")},
+            )
+        judge(run, samples)

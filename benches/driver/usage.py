@@ -1,0 +1,56 @@
+"""Reads what processes and the machine use from the kernel."""
+
+import os
+import time
+from collections import Counter
+from contextlib import suppress
+from pathlib import Path
+
+
+def field(file: str | Path, name: str) -> str:
+    """The value of a `name: value` line in a file of /proc."""
+    lines = (line.partition(":") for line in Path(file).read_text("utf-8").splitlines())
+    return next((value.strip() for key, _, value in lines if key.strip() == name), "")
+
+
+def cpu_seconds(*pids: int) -> float:
+    """The CPU time of processes so far, including threads that have ended."""
+    # The id of another process's CPU clock, as clock_getcpuclockid(3) computes it.
+    return sum(time.clock_gettime((~pid << 3) | 2) for pid in pids)
+
+
+def megabytes(pid: int, name: str = "VmHWM") -> float:
+    """A memory figure of a process; by default its peak resident memory."""
+    return int(field(f"/proc/{pid}/status", name).removesuffix("kB")) * 1024 / 1e6
+
+
+def disk_megabytes(*directories: Path) -> float:
+    """The allocated size of the files in directories, which may change meanwhile."""
+    blocks = 0
+    for parent, _, names in (step for it in directories for step in os.walk(it)):
+        for name in names:
+            with suppress(FileNotFoundError):
+                blocks += Path(parent, name).stat().st_blocks
+    return blocks * 512 / 1e6
+
+
+def wakeups(*pids: int) -> Counter[Path]:
+    """How often each live thread has gone to sleep, and so was woken."""
+    counts: Counter[Path] = Counter()
+    for status in (it for pid in pids for it in Path(f"/proc/{pid}/task").glob("*/status")):
+        with suppress(OSError):
+            counts[status] = int(field(status, "voluntary_ctxt_switches"))
+    return counts
+
+
+def stolen_seconds() -> float:
+    """The CPU time that the host has withheld from this machine so far."""
+    return int(Path("/proc/stat").read_text("ascii").split()[8]) / os.sysconf("SC_CLK_TCK")
+
+
+def machine() -> str:
+    """Describes the cores, the memory and the kernel."""
+    memory = int(field("/proc/meminfo", "MemTotal").split()[0]) * 1024 / 1e9
+    model = field("/proc/cpuinfo", "model name") or os.uname().machine
+    cores = len(os.sched_getaffinity(0))
+    return f"{cores} cores, {model}, {memory:.0f} GB, Linux {os.uname().release}"
