@@ -25,7 +25,12 @@ from .cluster import Cluster, Setup
 from .run import Figures, Run, median
 from .tools import call, process, require
 
-SETTINGS = """default.replication.factor=3
+# With 50 partitions each, the internal topics would go on opening files for many minutes.
+# A partition of the share state is pruned only after 1 MiB, and keeps its segments until then.
+SETTINGS = """offsets.topic.num.partitions=4
+transaction.state.log.num.partitions=4
+share.coordinator.state.topic.num.partitions=1
+default.replication.factor=3
 num.partitions=4
 log.retention.ms=60000
 log.roll.ms=30000
@@ -168,7 +173,7 @@ def sample(cluster: Cluster, load: Load, seconds: float) -> Figures:
     latencies, delays, load.latencies, load.delays = load.latencies, load.delays, [], []
     return {
         "memory_mb": sum(usage.megabytes(pid, "RssAnon") for pid in cluster.pids),
-        "descriptors": sum(len(os.listdir(f"/proc/{pid}/fd")) for pid in cluster.pids),
+        "descriptors": usage.descriptors(*cluster.pids).total(),
         "disk_mb": usage.disk_megabytes(*cluster.root.glob("[0-9]")),
         # Not judged, because these logs shrink a segment at a time, but the total would hide them.
         "internal_disk_mb": usage.disk_megabytes(*cluster.root.glob("[0-9]/_*")),
@@ -194,6 +199,7 @@ def observe(run: Run, cluster: Cluster, load: Load, minutes: float) -> list[Figu
             if index % (SAMPLES // 4) == 0:
                 received, load.received = load.received, Counter()
                 run.show("count", "ottla", "received in this quarter", dict(received))
+                run.show("count", "ottla", "descriptors", dict(usage.descriptors(*cluster.pids)))
                 stalled = [it for it in OUTPUTS if not received[it]]
                 require(not stalled, f"nothing arrived in {stalled}")
     return samples
@@ -237,11 +243,7 @@ def soak(run: Run, minutes: float = 60.0, rate: int = 5000) -> None:
         with process(word_count, cluster.address, stdin=subprocess.PIPE):
             samples = observe(run, cluster, load, minutes)
         for node in cluster.nodes:
-            log = cluster.log(node).read_text("utf-8", "replace")
-            run.show(
-                "count",
-                "ottla",
-                f"log of node {node}",
-                {it: log.count(it) for it in ("WARN", "ERROR")},
-            )
-        judge(run, samples)
+            log = cluster.log(node).read_text("utf-8", "replace").splitlines()
+            problems = [it for it in log if " WARN " in it or " ERROR " in it]
+            run.say("\n".join([f"node {node}: {len(problems)} warnings or errors", *problems[-5:]]))
+    judge(run, samples)

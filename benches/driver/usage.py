@@ -1,6 +1,7 @@
 """Reads what processes and the machine use from the kernel."""
 
 import os
+import re
 import time
 from collections import Counter
 from contextlib import suppress
@@ -32,6 +33,16 @@ def disk_megabytes(*directories: Path) -> float:
             with suppress(FileNotFoundError):
                 blocks += Path(parent, name).stat().st_blocks
     return blocks * 512 / 1e6
+
+
+def descriptors(*pids: int) -> Counter[str]:
+    """The open descriptors of processes: files by topic, and others by kind."""
+    counts: Counter[str] = Counter()
+    for link in (it for pid in pids for it in Path(f"/proc/{pid}/fd").iterdir()):
+        with suppress(FileNotFoundError):
+            target = link.readlink()
+            counts[re.sub(r"(-\d|:).*", "", target.parent.name or target.name)] += 1
+    return counts
 
 
 def wakeups(*pids: int) -> Counter[Path]:
