@@ -62,19 +62,19 @@ PUBLISHED = [
     ("matrix", f"matrix --with-nats --readme --quiet 1 --only {MATRIX_ROWS}", 2, 9.5),
     ("replicated", "replicated", 2, 1.1),
     ("transactions", "transactions", 0.5, 0.8),
-    ("cleaning", "cleaning", 1, 0.8),
+    ("cleaning", "cleaning --rounds 1", 1, 0.8),
     ("tls", "tls", 0.6, 0.9),
     ("groups", "groups", 4, 1),
-    ("slow-fsync", "slow-fsync", 0.3, 0.4),
-    ("many-partitions", "many-partitions --without-kafka", 0.7, 0.7),
-    ("client-cpu", "client-cpu", 0.1, 0.8),
+    ("slow-fsync", "slow-fsync --rounds 1", 0.3, 0.4),
+    ("many-partitions", "many-partitions --without-kafka --rounds 1", 0.7, 0.7),
+    ("client-cpu", "client-cpu --rounds 1", 0.1, 0.8),
     ("streams", "streams", 4, 0),
     ("postgres", "postgres", 4.5, 0),
-    ("acls", "acls", 0.6, 0.5),
+    ("acls", "acls --rounds 1", 0.6, 0.5),
     ("quotas", "quotas --seconds 15", 2.7, 0),
     ("failover", "failover", 2.5, 0),
-    ("cold", "cold", 0.3, 0.8),
-    ("paths", "paths", 0, 0.5),
+    ("cold", "cold --rounds 1", 0.3, 0.8),
+    ("paths", "paths --rounds 1", 0, 0.5),
     *((name, name, 0.6, 0) for name in ("http", "handles", "growth", "sim", "zookeeper", "scrub")),
 ]
 # Removed from the environment, where a broker would take it for an unknown setting.
@@ -128,7 +128,7 @@ def parser_of(name: str) -> argparse.ArgumentParser:
     add("--kafka", type=absolute, default=os.environ.get("KAFKA_LIBS") or None, help="its jars")
     add("--without-kafka", action="store_true")
     add("--kafka-optional", action="store_true", help="go on if Kafka cannot be fetched or run")
-    add("--rounds", type=count, help="turns of each broker (3; 2 in `all`)")
+    add("--rounds", type=count, help="turns of each broker (3; fewer in `all`)")
     add("--seconds", type=positive, help="the length of a turn (10)")
     add("--warmup", type=float, help="seconds of unmeasured load for Kafka")
     add("--attempts", type=count, default=3, help="of a turn with CPU steal (3)")
@@ -205,7 +205,7 @@ def measure_all(words: list[str]) -> int:
     due, minutes = [], 0.0
     for file, line, fixed, each in PUBLISHED:
         name, *own = line.split()
-        given = parse(name, [*own, "--name", file, "--rounds", "2", *words])
+        given = parse(name, ["--name", file, "--rounds", "2", *own, *words])
         path = given.out / f"{file}.txt"
         text = path.read_text("utf-8") if path.exists() else ""
         if not (text.startswith(header(given)) and text.endswith(f"{COMPLETE}\n")):

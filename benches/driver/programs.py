@@ -4,6 +4,7 @@ import os
 import time
 
 from . import tools
+from .cluster import Setup, free_port
 from .run import Figures, Run
 
 
@@ -25,15 +26,17 @@ def paths(run: Run, external_records: float = 2e6) -> None:
     It has over twenty measurements in a round, so each lasts a tenth of --seconds.
     """
     times = ["--rounds", run.given.rounds, "--seconds", run.seconds / 10, "--warmup", 0.2]
-    once(run, "paths", run.ottla, "bench", "paths", *times, "--external-records", external_records)
+    others = ["--external-records", external_records, "--port", free_port()]
+    once(run, "paths", run.ottla, "bench", "paths", *times, *others)
 
 
 def cold(run: Run, fill: float = 8e9) -> None:
     """A producer's latency while --fill bytes are read from disk, by `ottla bench cold`."""
-    options = (
-        f"--rounds {run.given.rounds} --seconds {run.seconds} --warmup 0.5 --settle 3 --quiet 1"
-    )
-    once(run, "cold", run.ottla, "bench", "cold", "--fill", fill, *options.split())
+    times = f"--rounds {run.given.rounds} --seconds {run.seconds} --warmup 0.5 --settle 3 --quiet 1"
+    with run.cluster(Setup()) as cluster:
+        place = f"--bootstrap-server {cluster.address} --pid {cluster.pids[0]} --fill {fill}"
+        words = f"bench cold {times} {place} --log-dir".split()
+        once(run, "cold", run.ottla, *words, cluster.root / "0")
 
 
 def failover(run: Run, of_kafka: bool = False) -> None:

@@ -49,7 +49,7 @@ class Run:
 
     def say(self, line: str) -> None:
         """Adds a line to the result file, and prints it."""
-        line = line.replace(f"{tools.ROOT}/", "")
+        line = line.replace(f"{tools.ROOT}/", "").replace(f"{self.scratch}/", "")
         print(line, file=self.file, flush=True)
         print(line, flush=True)
 

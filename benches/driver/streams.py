@@ -32,6 +32,7 @@ def large_state(run: Run, bench: Path, scale: float, _: str) -> Figures:
         with process(bench, "run", *place, state, budget) as app:
             # Loading may take longer than `feed` waits for results.
             wait("the table", lambda: app.poll() is not None or is_loaded(), 1800, 1)
+            require(app.poll() is None, "the application exited")
             call(bench, "feed", *place, rows, rows // 10, 1)
             figures = {"peak_mb": usage.megabytes(app.pid), "cpu_s": usage.cpu_seconds(app.pid)}
         figures |= {"state_mib": rows / 1024, "budget_mib": budget}
