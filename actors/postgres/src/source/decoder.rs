@@ -22,6 +22,8 @@ struct Known {
     table: Option<Table>,
     /// The labels of enums that the table has been reloaded for.
     labels: BTreeSet<String>,
+    /// Whether its names have been compared with those of the hidden columns.
+    is_reviewed: bool,
 }
 
 struct Change {
@@ -37,6 +39,8 @@ pub(super) struct Decoder<'a> {
     /// The order of the cursor's table.
     order: Option<&'a Order>,
     relations: BTreeMap<u32, Known>,
+    /// The last relation that was described since the previous change.
+    described: Option<u32>,
     /// Whether the current change was sent before a restart. It still counts in its transaction.
     is_replay: bool,
 }
@@ -54,7 +58,14 @@ impl<'a> Decoder<'a> {
     pub(super) fn new(task: &Task<'_>, order: Option<&'a Order>) -> Self {
         let mut events = Events::new(task.settings);
         events.moment.previous_commit = Some(task.state.position.lsn);
-        Self { events, transaction: None, order, relations: BTreeMap::new(), is_replay: false }
+        Self {
+            events,
+            transaction: None,
+            order,
+            relations: BTreeMap::new(),
+            described: None,
+            is_replay: false,
+        }
     }
 
     /// Adds the message's events, and moves the position past it.
@@ -156,7 +167,9 @@ impl<'a> Decoder<'a> {
             Some(Coverage::Complete(_)) => Coverage::Stale,
         };
         task.state.cover(oid, coverage);
-        self.relations.insert(oid, Known { relation, table, labels: BTreeSet::new() });
+        self.relations
+            .insert(oid, Known { relation, table, labels: BTreeSet::new(), is_reviewed: false });
+        self.described = Some(oid);
         Ok(())
     }
 
@@ -188,16 +201,46 @@ impl<'a> Decoder<'a> {
             }
             _ => return Err(Error::fatal("pgoutput sent a message of a later protocol version")),
         };
+        // Before a partition's first change, `pgoutput` describes its root and then itself.
+        let partition = self.described.take().filter(|it| op != "t" && !oids.contains(it));
         for oid in oids {
+            if task.settings.hides_columns()
+                && self.relations.get(oid).is_some_and(|it| !it.is_reviewed)
+            {
+                Box::pin(self.review_names(task, *oid, partition)).await?;
+            }
             self.change(task, *oid, Change { op, old: old.map(cells), new: new.map(cells) })
                 .await?;
         }
         Ok(())
     }
 
+    async fn review_names(
+        &mut self,
+        task: &mut Task<'_>,
+        oid: u32,
+        partition: Option<u32>,
+    ) -> Result<()> {
+        let mut exposure = None;
+        if let Some(top) = self.relations.get(&oid).filter(|it| it.table.is_some()) {
+            let (hidden, db) = (&mut task.state.hidden, &mut task.db);
+            for part in partition.and_then(|it| self.relations.get(&it)).into_iter().chain([top]) {
+                let found = hidden.review_logged(db, task.settings, &part.relation, &top.relation);
+                exposure = found.await?.or(exposure);
+            }
+        }
+        if let Some(Known { table, is_reviewed, .. }) = self.relations.get_mut(&oid) {
+            *is_reviewed = true;
+            if let Some(table) = table {
+                table.conflict = exposure.or(table.conflict.take());
+            }
+        }
+        Ok(())
+    }
+
     async fn change(&mut self, task: &mut Task<'_>, oid: u32, mut change: Change) -> Result<()> {
         let undescribed = || Error::retriable("pgoutput sent a change of an unknown table");
-        let Known { relation, table, labels } =
+        let Known { relation, table, labels, .. } =
             self.relations.get_mut(&oid).ok_or_else(undescribed)?;
         let Some(table) = table else { return Ok(()) };
         change.complete(relation);
@@ -208,6 +251,7 @@ impl<'a> Decoder<'a> {
             }
         }
         if let Some(label) = change.new.as_ref().and_then(|row| table.unlisted_label(row))
+            && table.conflict.is_none()
             && labels.insert(label.to_owned())
         {
             *table = Box::pin(Table::load(&mut task.db, relation, task.settings)).await?;

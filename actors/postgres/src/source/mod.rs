@@ -17,6 +17,7 @@ mod decoder;
 mod events;
 mod filter;
 mod geometry;
+mod hidden;
 mod literals;
 mod mask;
 mod order;

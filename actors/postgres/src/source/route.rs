@@ -126,7 +126,7 @@ pub(super) struct Part {
     pub(super) is_logged: bool,
 }
 
-fn array(oids: impl Iterator<Item = u32>) -> String {
+pub(super) fn array(oids: impl Iterator<Item = u32>) -> String {
     format!("{{{}}}", oids.map(|it| it.to_string()).collect::<Vec<_>>().join(","))
 }
 

@@ -195,6 +195,13 @@ impl Settings {
         self.columns.is_set() || !self.masks.is_empty()
     }
 
+    /// How well `SCHEMA.TABLE.COLUMN` is hidden: 0 not at all, 1 by truncation, 2 entirely.
+    pub(super) fn secrecy(&self, column: &str) -> u8 {
+        let masks = self.masks.iter().filter(|it| it.1.matches(column));
+        let levels = masks.map(|it| if matches!(it.0, Mask::Truncate(_)) { 1 } else { 2 });
+        if self.columns.allows(column) { levels.max().unwrap_or(0) } else { 2 }
+    }
+
     pub(super) fn prefix(&self) -> &str {
         self.config.string("topic.prefix")
     }

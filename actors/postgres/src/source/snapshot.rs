@@ -54,6 +54,7 @@ impl Snapshot {
     pub(super) async fn run(mut self, task: &mut Task<'_>) -> Result<()> {
         self.catch_up(task).await?;
         let mut tables = std::mem::take(&mut self.tables);
+        task.state.hidden.review(&mut self.db, task.settings, &tables).await?;
         task.follow_routes(&tables).await?;
         tables.retain(|it| task.needs_snapshot(it));
         let resumed = task.state.position.cursor.as_ref().map(|it| it.table);
@@ -106,6 +107,9 @@ impl Snapshot {
     async fn read(&mut self, task: &mut Task<'_>, listed: &Listed, is_last: bool) -> Result<()> {
         self.report(task, listed);
         let mut scan = Scan::prepare(&mut self.db, task, listed).await?;
+        let table = std::slice::from_ref(listed);
+        let exposure = task.state.hidden.review(&mut self.db, task.settings, table).await?;
+        scan.table.conflict = exposure.or(scan.table.conflict);
         // Other parts may have become due since the cursor was checked.
         task.state.position.cursor.take_if(|it| it.order != scan.description);
         let cursor = task.state.position.cursor.as_ref();

@@ -7,6 +7,7 @@ use ottla_connect::{Error, Result, SourceContext};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::hidden::Hidden;
 use super::publication::Listed;
 use super::route::{Part, Route};
 
@@ -62,6 +63,7 @@ pub(super) enum Coverage {
 
 pub(super) struct State {
     pub(super) position: Position,
+    pub(super) hidden: Hidden,
     tables: BTreeMap<u32, Coverage>,
     routes: BTreeMap<u32, Route>,
     tables_changed: bool,
@@ -77,7 +79,7 @@ fn position_key(prefix: &str) -> Value {
     json!({ "server": prefix })
 }
 
-/// The lists of tables and routes are long and rarely change, so each has a partition of its own.
+/// The lists are long and rarely change, so each has a partition of its own.
 fn list_key(prefix: &str, list: &str) -> Value {
     json!({ "server": prefix, "part": list })
 }
@@ -101,6 +103,7 @@ impl State {
         Ok(Self {
             tables: BTreeMap::deserialize(list("tables")).map_err(unreadable)?,
             routes: BTreeMap::deserialize(list("routes")).map_err(unreadable)?,
+            hidden: Hidden::deserialize(list("hidden")).map_err(unreadable)?,
             tables_changed: false,
             saved: position.clone(),
             prefix: prefix.to_owned(),
@@ -178,6 +181,9 @@ impl State {
         if std::mem::take(&mut self.tables_changed) {
             context.set_offset(&list_key(&self.prefix, "tables"), json!(self.tables));
             context.set_offset(&list_key(&self.prefix, "routes"), json!(self.routes));
+        }
+        if std::mem::take(&mut self.hidden.has_changed) {
+            context.set_offset(&list_key(&self.prefix, "hidden"), json!(self.hidden));
         }
         if self.saved != self.position {
             self.saved.clone_from(&self.position);

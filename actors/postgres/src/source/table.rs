@@ -16,7 +16,7 @@ pub(super) struct Table {
     pub(super) schemas: Schemas,
     /// The positions of the masked and excluded columns.
     pub(super) hidden: Vec<usize>,
-    /// Set if the key needs a hidden column. No record may then be built.
+    /// Set if the key needs a hidden column, or a new name exposes one. No record may be built.
     pub(super) conflict: Option<Problem>,
     /// What the names of the schemas start with.
     namespace: String,

@@ -117,6 +117,7 @@ impl<'a> Task<'a> {
             tables = self.tables().await?;
         }
         tables.retain(|it| it.is_captured);
+        self.state.hidden.review(&mut self.db, self.settings, &tables).await?;
         self.state.retain_routes(&tables);
         self.follow_routes(&tables).await?;
         warnings.extend(
@@ -140,9 +141,17 @@ impl<'a> Task<'a> {
 
     async fn forget_dropped(&mut self, listed: &[Listed]) -> Result<()> {
         let existing: BTreeSet<_> = listed.iter().map(|it| it.oid).collect();
-        let tables: BTreeSet<_> = self.state.tables().filter(|it| !existing.contains(it)).collect();
+        let parts: BTreeSet<_> = listed.iter().flat_map(|it| &it.parts).map(|it| it.oid).collect();
+        let hidden = self.state.hidden.tables().filter(|it| !parts.contains(it));
+        let tables: BTreeSet<_> =
+            self.state.tables().chain(hidden).filter(|it| !existing.contains(it)).collect();
         if let Some(dropped) = self.dropped.take_if(|it| it.lsn <= self.state.position.lsn) {
-            dropped.tables.intersection(&tables).for_each(|it| self.state.forget(*it));
+            for table in dropped.tables.intersection(&tables) {
+                self.state.forget(*table);
+                if !parts.contains(table) {
+                    self.state.hidden.forget(*table);
+                }
+            }
         } else if self.dropped.is_none() && !tables.is_empty() {
             let lsn = self.db.query_row(END_OF_LOG, &[]).await?.number(0);
             self.dropped = Some(Dropped { lsn, tables });

@@ -4,6 +4,7 @@ use ottla_integration::tools::kcat;
 use ottla_tls::{Authority, Subject};
 use serde_json::{Value, json};
 
+use super::database::eventually;
 use super::rig::{Rig, sink, source, with};
 
 #[test]
@@ -86,6 +87,42 @@ fn a_hidden_column_reaches_neither_keys_nor_offsets() {
     assert!(rig.rest.wait_for("sink", "FAILED").to_string().contains("the key needs"));
     rig.db.sql("CREATE TABLE later (email char(8) PRIMARY KEY); INSERT INTO later VALUES ('a')");
     assert!(rig.rest.wait_for("source", "FAILED").to_string().contains("public.later.email"));
+}
+
+#[test]
+fn a_new_name_does_not_expose_a_hidden_column() {
+    let Some(rig) = Rig::start() else { return };
+    rig.db.sql(
+        "CREATE TABLE ev (id int PRIMARY KEY, email text) PARTITION BY LIST (id);
+         CREATE TABLE ev_1 PARTITION OF ev FOR VALUES IN (1); INSERT INTO ev VALUES (1, 'secret');
+         CREATE TABLE users (id int PRIMARY KEY, pin text); CREATE TABLE cards (LIKE users);
+         ALTER TABLE cards ADD PRIMARY KEY (id); INSERT INTO users VALUES (1, 'secret')",
+    );
+    let (key, mut masked) =
+        ("column.mask.with.3.chars", "public.ev.email,public.(users|cards).pin".to_owned());
+    rig.capture(&json!({ "publish.via.partition.root": true, key: masked }));
+    rig.stop_capture();
+    for sql in [
+        "ALTER TABLE cards RENAME pin TO code; INSERT INTO cards VALUES (1, 'secret')",
+        "ALTER TABLE cards DROP code; ALTER TABLE ev DETACH PARTITION ev_1",
+        "CREATE TABLE ev_2 PARTITION OF ev DEFAULT; INSERT INTO ev VALUES (2, 'secret')",
+        "ALTER TABLE ev DETACH PARTITION ev_2; ALTER TABLE users RENAME TO users_old",
+    ] {
+        rig.db.sql(sql);
+    }
+    rig.control("source", "resume");
+    let cases = [("cards", "code"), ("ev_1", "email"), ("ev_2", "email"), ("users_old", "pin")];
+    for (table, column) in cases {
+        let name = format!("public.{table}.{column}");
+        eventually(|| rig.rest.task("source").to_string().contains(&name));
+        assert!(rig.rest.wait_for("source", "FAILED").to_string().contains(&name));
+        masked = format!("{masked},{name}");
+        rig.rest.call("PATCH", "/connectors/source/config", &json!({ key: masked }));
+    }
+    for (table, column) in cases {
+        let events = rig.values(&format!("db.public.{table}"), 1);
+        assert_eq!(Vec::from_iter(events.iter().map(|it| &it["after"][column])), ["***"]);
+    }
 }
 
 #[test]
