@@ -1,5 +1,8 @@
 //! The source's values, its tables as they come and change, and its slot.
 
+use std::process::Command;
+
+use ottla_integration::binary;
 use serde_json::{Value, json};
 
 use super::database::eventually;
@@ -78,7 +81,13 @@ fn added_tables_are_complete_and_the_application_can_always_update() {
             "CREATE TABLE {table} (id int PRIMARY KEY); INSERT INTO {table} VALUES (1)"
         ));
     }
-    rig.capture(&json!({ "table.exclude.list": "public.excluded" }));
+    let mut command = Command::new(binary::ottla());
+    let url = format!("postgres://postgres@127.0.0.1:{}/postgres", rig.db.port);
+    command.args(["connect", "postgres", &url, "--url", &format!("http://{}", rig.rest.0)]);
+    let options = "--name source --set topic.prefix=db --set table.exclude.list=public.excluded";
+    let output = command.args(options.split(' ')).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    rig.db.wait_for("SELECT state FROM pg_stat_replication", "streaming");
     rig.db.sql(
         "CREATE TABLE born (id int PRIMARY KEY); INSERT INTO born VALUES (1); DELETE FROM born;
          CREATE TABLE keyless (id int); INSERT INTO keyless VALUES (1); UPDATE keyless SET id = 2;

@@ -202,7 +202,8 @@ fn postgres(url: &str, tables: &[String], name: Option<&str>) -> Result<Properti
         ("topic.prefix", &prefix),
         ("slot.name", &slot),
         ("publication.name", &slot),
-        ("publication.autocreate.mode", "filtered"),
+        // Only under `all_tables` does the event trigger publish a table before its first change.
+        ("publication.autocreate.mode", if tables.is_empty() { "all_tables" } else { "filtered" }),
         ("skipped.operations", "none"),
         ("decimal.handling.mode", "string"),
         ("time.precision.mode", "isostring"),
