@@ -160,7 +160,7 @@ impl<'a> Decoder<'a> {
             _ if table.is_none() => Coverage::Missing,
             Some(Coverage::Stale) => Coverage::Stale,
             _ if !settings.snapshots(&relation.schema, &relation.name) => complete,
-            None if task.publication.has_new_tables => complete,
+            None if task.publication.may_be_born(&mut task.db, oid).await? => complete,
             None | Some(Coverage::Missing) => Coverage::Missing,
             Some(known) if known == complete => complete,
             // The table's earlier rows are in the topic of another name.

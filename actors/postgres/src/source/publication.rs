@@ -68,7 +68,7 @@ pub(super) struct Listed {
     pub(super) estimated_rows: u64,
     pub(super) is_published: bool,
     /// Whether the publication of all changes names it.
-    has_entry: bool,
+    pub(super) has_entry: bool,
     pub(super) is_captured: bool,
     pub(super) wants_snapshot: bool,
     /// Empty unless the table is captured and published.
@@ -93,7 +93,8 @@ pub(super) struct Publication {
     pub(super) is_managed: bool,
     /// Whether this connector adds the tables that it captures.
     pub(super) adds_tables: bool,
-    /// Whether tables can be in it from their creation on.
+    /// Whether any table can be in it from its creation on, and not only through an ancestor or
+    /// a schema.
     pub(super) has_new_tables: bool,
     pub(super) via_root: bool,
     /// The `topic.prefix` of the connector that the slot was made for, if that is another one.
@@ -135,6 +136,14 @@ impl Publication {
             via_root: found.map_or(config.boolean("publish.via.partition.root"), |row| row.flag(3)),
             stem,
         })
+    }
+
+    /// Whether a table that is new in the stream may have been published since its creation.
+    pub(super) async fn may_be_born(&self, db: &mut Connection, table: u32) -> DbResult<bool> {
+        let entry = "SELECT FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid \
+                     WHERE pubname = $1 AND prrelid = $2";
+        Ok(self.has_new_tables
+            || db.query(entry, &[&self.name, &table.to_string()]).await?.is_empty())
     }
 
     /// The publication that holds every published table.

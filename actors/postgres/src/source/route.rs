@@ -67,6 +67,21 @@ const UNPROVEN: &str = "
         WHEN age(created.xmin) >= least(age(p.xmin), age(main.xmin)) THEN false
         WHEN p.pubviaroot AND NOT is_unmoved THEN false
         WHEN p.puballtables THEN has_first_file
+        -- It was created below an ancestor, or in a schema, that was published by then.
+        WHEN own.oid IS NULL THEN is_unmoved AND has_first_file AND EXISTS (
+            SELECT FROM (SELECT c.oid AS up UNION SELECT relid FROM pg_partition_ancestors(c.oid)) u
+            JOIN pg_depend home ON (home.classid, home.objid, home.refclassid)
+                = (c.tableoid, up, 'pg_namespace'::regclass)
+            JOIN pg_depend m ON (m.refclassid, m.refobjid) = (p.tableoid, p.oid)
+            JOIN pg_depend t ON (t.classid, t.objid) = (m.classid, m.objid)
+            WHERE m.objid < c.oid AND age(m.xmin) > age(created.xmin)
+                AND ((t.refclassid, t.refobjid) = (c.tableoid, up)
+                    OR (t.refclassid, t.refobjid) = (home.refclassid, home.refobjid)
+                    AND (age(home.xmin) > age(created.xmin)
+                        OR home.xmin = created.xmin AND home.cmin = created.cmin)))
+            AND NOT EXISTS (SELECT FROM pg_partition_ancestors(c.oid)
+                JOIN pg_inherits i ON inhrelid = relid
+                WHERE relid <> c.oid AND age(i.xmin) <= age(created.xmin))
         -- The trigger makes both entries at once only for an empty table.
         ELSE own.xmin = coalesce(updates.xmin, own.xmin) AND EXISTS (SELECT FROM pg_event_trigger
             WHERE evtname || '_inserts' = p.pubname AND evtenabled = 'A')

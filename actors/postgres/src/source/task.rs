@@ -86,17 +86,18 @@ impl<'a> Task<'a> {
     /// Notes and publishes added tables, and says whether one needs a snapshot.
     pub(super) async fn review(&mut self) -> Result<bool> {
         let mut tables = self.tables().await?;
+        let Publication { adds_tables, has_new_tables, .. } = self.publication;
         for table in &tables {
             let is_stream_only = table.is_captured && !table.wants_snapshot;
             let complete = Coverage::Complete(table.label());
             let coverage = match self.state.coverage(table.oid) {
                 Some(Coverage::Stale) => Coverage::Stale,
                 // A new table's rows are changes, which were written before it is published.
-                None if is_stream_only && !table.is_published && self.publication.adds_tables => {
-                    Coverage::Stale
-                }
+                None if is_stream_only && !table.is_published && adds_tables => Coverage::Stale,
                 _ if is_stream_only => complete,
-                None if table.is_published && self.publication.has_new_tables => complete,
+                None if table.is_published && (has_new_tables || !table.has_entry) => complete,
+                // The stream may still bring its changes from before it left an ancestor or schema.
+                None if !table.is_published && !has_new_tables && !adds_tables => continue,
                 None | Some(Coverage::Missing) => Coverage::Missing,
                 Some(it) if table.is_published && (it == complete || !table.is_captured) => it,
                 Some(Coverage::Complete(_)) => Coverage::Stale,

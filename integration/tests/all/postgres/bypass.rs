@@ -133,13 +133,32 @@ fn a_publication_of_all_tables_misses_no_unlogged_rows() {
 }
 
 #[test]
-fn a_table_is_read_again_after_it_has_left_a_published_schema() {
+fn a_table_is_read_unless_it_was_always_in_a_published_schema_or_root() {
     const MOVED: &str = "CREATE SCHEMA s; ALTER TABLE @ SET SCHEMA s; INSERT INTO s.@ VALUES (2);
         ALTER TABLE s.@ SET SCHEMA public";
+    const BORN: &str = "DROP TABLE @; CREATE TABLE @ (id int PRIMARY KEY)";
+    const ENTERED: &str = "DROP TABLE @; CREATE TABLE o.@ (id int PRIMARY KEY);
+        INSERT INTO o.@ VALUES (2); ALTER TABLE o.@ SET SCHEMA public";
+    const DETACHED: &str = "CREATE TABLE o.@ PARTITION OF o.root FOR VALUES IN (1);
+        CREATE TABLE o.gone PARTITION OF o.root FOR VALUES IN (2);
+        CREATE TABLE o.part PARTITION OF o.root DEFAULT;
+        INSERT INTO o.root VALUES (1), (2), (3), (4); DELETE FROM o.root WHERE id = 3";
     let Some(rig) = Rig::start() else { return };
-    let cases: &[Case] = &[("moved", &[MOVED], "r1 r2"), ("kept", &["VACUUM FULL @"], "")];
-    let publish = "CREATE PUBLICATION dbz_publication FOR TABLES IN SCHEMA public";
-    check(&rig, PLAIN, publish, &json!({}), cases);
+    let cases: &[Case] = &[
+        ("moved", &[MOVED], "r1 r2"),
+        ("kept", &["VACUUM FULL @"], ""),
+        ("born", &[BORN, "INSERT INTO @ VALUES (2), (3); DELETE FROM @ WHERE id = 2"], "c2 c3 d2"),
+        ("entered", &[ENTERED], "r2"),
+        ("detached", &[DETACHED, "ALTER TABLE o.root DETACH PARTITION o.@; DROP TABLE o.gone"], ""),
+    ];
+    let publish =
+        "CREATE SCHEMA o; CREATE TABLE o.root (id int PRIMARY KEY) PARTITION BY LIST (id);
+        CREATE PUBLICATION dbz_publication FOR TABLES IN SCHEMA public, TABLE o.root";
+    check(&rig, PLAIN, publish, &json!({ "schema.include.list": "public,o" }), cases);
+    for (table, count) in [("detached", 1), ("gone", 1), ("part", 3)] {
+        let events = rig.values(&format!("db.o.{table}"), count);
+        assert!(events.len() == count && events.iter().all(|it| it["op"] != "r"), "{events:?}");
+    }
 
     rig.db.sql(
         "ALTER PUBLICATION dbz_publication SET (publish = 'update'); INSERT INTO kept VALUES (2);
