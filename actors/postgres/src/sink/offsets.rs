@@ -1,8 +1,8 @@
 //! Consumed offsets in the target database, where they commit together with the rows.
 //!
-//! A task that is assigned a partition writes its id into that partition's row. This waits for a
-//! commit in flight, and fences the previous owner. A session of that owner that waits for its
-//! client is ended first, because a stalled task in a `COPY` is subject to no timeout.
+//! A task that is assigned a partition writes its id into that partition's row. This fences the
+//! previous owner. An open transaction of that owner is ended first, whatever it waits for: if its
+//! task has stalled, it will come to rest in a `COPY`, which is subject to no timeout.
 
 use ottla_connect::{Config, Error, Offsets, Result};
 use serde_json::json;
@@ -57,7 +57,7 @@ impl OffsetStore {
         let given = given(&partitions.iter().map(|it| (it.clone(), -1)).collect());
         let sql = format!(
             "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
-             WHERE usename = session_user AND wait_event = 'ClientRead' AND backend_xid IN ( \
+             WHERE usename = session_user AND backend_xid IN ( \
              SELECT xmax FROM {}, {GIVEN} WHERE (connector, topic, partition) = ($1, t, p) \
              AND owner <> $2)",
             self.table.quoted

@@ -77,10 +77,12 @@ fn a_task_that_stalls_in_a_copy_does_not_block_its_successor() {
     rig.control("sink", "stop");
     rig.rest.wait_for("sink", "STOPPED");
 
-    let batch = "UPDATE ottla_sink_offsets SET next_offset = 2; COPY t FROM STDIN";
+    // The session does not wait for its client yet, as when a lock holds up its `COPY`.
+    let batch =
+        "UPDATE ottla_sink_offsets SET next_offset = 2; SELECT pg_sleep(600); COPY t FROM STDIN";
     let mut stalled = rig.db.client("psql");
     let mut stalled = stalled.args(["-Xq", "-c", batch]).stdin(Stdio::piped()).spawn().unwrap();
-    rig.db.wait_for("SELECT count(*) FROM pg_stat_progress_copy", "1");
+    rig.db.wait_for("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'", "1");
     rig.produce("t", "|{\"id\":2}\n");
     rig.control("sink", "resume");
     rig.db.wait_for("SELECT sum(id) FROM t", "3");
