@@ -27,6 +27,16 @@ BEGIN
     IF NOT FOUND THEN
         RETURN;
     END IF;
+    -- Partitions do not inherit FULL, and one without an identity would cost the root its entry.
+    FOR t IN
+        SELECT c.oid::regclass AS name FROM pg_class c
+        JOIN pg_class root ON root.oid = pg_partition_root(c.oid) AND root.relreplident = 'f'
+        JOIN pg_publication_rel r ON r.prpubid = changes.oid AND r.prrelid = root.oid
+        WHERE tg_tag = 'CREATE TABLE' AND c.oid = ANY (touched) AND c.relkind = 'r'
+            AND NOT ({has_identity})
+    LOOP
+        EXECUTE format('ALTER TABLE %s REPLICA IDENTITY FULL', t.name);
+    END LOOP;
     -- CREATE TABLE AS has written its rows by now, so its table needs a snapshot instead.
     FOR t IN
         SELECT c.oid::regclass AS name FROM pg_class c

@@ -56,8 +56,13 @@ fn a_partition_is_read_unless_the_stream_has_carried_its_rows() {
         CREATE TABLE @_2a PARTITION OF @_2 DEFAULT; INSERT INTO @_2 VALUES (2)";
     const COPIED: &str = "CREATE TABLE @_2 AS SELECT 2 AS id, '' AS note;
         ALTER TABLE @_2 ADD PRIMARY KEY (id); ALTER TABLE @ ATTACH PARTITION @_2 DEFAULT";
+    const KEYLESS: &str = "ALTER TABLE @ REPLICA IDENTITY FULL;
+        ALTER TABLE @_1 REPLICA IDENTITY FULL; ALTER TABLE @_99 REPLICA IDENTITY FULL;
+        ALTER TABLE @ DROP CONSTRAINT @_pkey";
+    const FULL: &str = "ALTER TABLE @_2 REPLICA IDENTITY FULL; DELETE FROM @_2";
     let Some(rig) = Rig::start() else { return };
     let cases: &[Case] = &[
+        ("keyless", &[KEYLESS, BORN, FULL], "c2 d2"),
         ("attached", &["CREATE TABLE @_2 (LIKE @); INSERT INTO @_2 VALUES (2)", ATTACH], "r2"),
         ("copied", &[COPIED], "r2"),
         ("saved", &[FILLED], "r2"),
