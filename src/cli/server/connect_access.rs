@@ -5,19 +5,24 @@
 //! logs in with its creator's password too.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ipnet::IpNet;
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::describe_acls_response::AclDescription;
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeClusterRequest};
 use ottla_client::{BoxError, Client, ClientConfig, Route, Security, Tcp};
 use ottla_http::{ApiError, ApiResult, Identity, Node, Operation, Proof, Resource, Verified};
+use ottla_metadata::acl::{PatternFilter, Permission};
 use ottla_sasl::{Credentials, Secret};
 use ottla_wire::base::Principal;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+/// In a filter of ACLs, matches every code.
+const ANY: i8 = 1;
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longer than the guard remembers a login, plus the time that a request's body may take.
 const SESSION: Duration = Duration::from_secs(120);
@@ -46,21 +51,75 @@ impl Logins {
         ClientConfig { transport: security.over(Arc::new(Tcp)), ..self.config.clone() }
     }
 
-    /// The user's operations on the cluster, as bits of their codes (KIP-430).
-    async fn operations(&self, user: &str, password: &str) -> Result<i32, BoxError> {
+    async fn rights(&self, user: &str, password: &str) -> Result<Rights, BoxError> {
         let config = ClientConfig { api_timeout: LOGIN_TIMEOUT, ..self.config(user, password) };
         let client = Client::from_config(config);
+        let rights = Rights::ask(&client, user).await;
+        client.close().await;
+        rights
+    }
+}
+
+/// What a user may do with the cluster.
+#[derive(Default)]
+struct Rights {
+    /// The operations that are allowed from the worker's address, as bits of their codes (KIP-430).
+    operations: i32,
+    /// The user's ACLs, which tell whether the same holds for the caller's address.
+    acls: Vec<AclDescription>,
+}
+
+impl Rights {
+    async fn ask(client: &Client, user: &str) -> Result<Self, BoxError> {
+        let admin = client.admin().await?;
         let request =
             DescribeClusterRequest::default().with_include_cluster_authorized_operations(true);
-        let response = client.admin().await?.ask(Route::Any, request).await;
-        client.close().await;
-        Ok(response?.cluster_authorized_operations.max(0))
+        let operations = admin.ask(Route::Any, request).await?.cluster_authorized_operations.max(0);
+        let request = DescribeAclsRequest::default()
+            .with_resource_type_filter(Resource::CLUSTER.kind.code())
+            .with_resource_name_filter(Some(Resource::CLUSTER.name.into()))
+            .with_pattern_type_filter(PatternFilter::Match.code())
+            .with_principal_filter(None)
+            .with_host_filter(None)
+            .with_operation(ANY)
+            .with_permission_type(ANY);
+        let response = admin.ask(Route::Any, request).await?;
+        if ![0, ResponseError::SecurityDisabled.code()].contains(&response.error_code) {
+            return Ok(Self::default());
+        }
+        let acls = response.resources.into_iter().flat_map(|it| it.acls);
+        let is_own = |it: &AclDescription| {
+            it.principal.strip_prefix("User:").is_some_and(|name| name == user || name == "*")
+        };
+        Ok(Self { operations, acls: acls.filter(is_own).collect() })
+    }
+
+    fn allow(&self, operation: Operation, address: IpAddr) -> bool {
+        let address = address.to_canonical();
+        let is_here = |acl: &AclDescription| {
+            &*acl.host == "*"
+                || acl.host.parse::<IpAddr>().is_ok_and(|it| it.to_canonical() == address)
+                || acl.host.parse::<IpNet>().is_ok_and(|it| it.contains(&address))
+        };
+        let hosts = |permission: Permission, implying: Operation| -> Vec<bool> {
+            let codes = [operation, implying, Operation::All].map(Operation::code);
+            let acls = self.acls.iter().filter(|it| it.permission_type == permission.code());
+            acls.filter(|it| codes.contains(&it.operation)).map(is_here).collect()
+        };
+        let implying = match operation {
+            Operation::DescribeConfigs => Operation::AlterConfigs,
+            _ => operation,
+        };
+        let grants = hosts(Permission::Allow, implying);
+        // A right that no ACL grants is a super user's or the default, and holds at any address.
+        self.operations & (1 << operation.code()) != 0
+            && (grants.is_empty() || grants.contains(&true))
+            && !hosts(Permission::Deny, operation).contains(&true)
     }
 }
 
 /// Whether the cluster has ACLs. One that has none says so to every client.
 pub(super) async fn has_authorizer(client: &Client) -> Result<bool, BoxError> {
-    const ANY: i8 = 1;
     let request = DescribeAclsRequest::default()
         .with_resource_type_filter(ANY)
         .with_pattern_type_filter(ANY)
@@ -73,7 +132,7 @@ pub(super) async fn has_authorizer(client: &Client) -> Result<bool, BoxError> {
 /// A user's latest login.
 pub(super) struct Session {
     password: Secret,
-    operations: i32,
+    rights: Rights,
     began: Instant,
 }
 
@@ -124,19 +183,19 @@ impl Node for Access {
         let (Proof::Password { user, password }, Some(_)) = (proof, &self.logins.mechanism) else {
             return None;
         };
-        let login = self.logins.operations(user, password.expose());
-        let operations = tokio::runtime::Handle::current().block_on(login);
+        let login = self.logins.rights(user, password.expose());
+        let rights = tokio::runtime::Handle::current().block_on(login);
         let report = |error: &BoxError| tracing::warn!(%peer, user, %error, "HTTP login failed");
-        let operations = operations.inspect_err(report).ok()?;
+        let rights = rights.inspect_err(report).ok()?;
         let mut sessions = self.sessions.lock();
         sessions.retain(|_, it| it.began.elapsed() < SESSION);
-        let session = Session { password: password.clone(), operations, began: Instant::now() };
+        let session = Session { password: password.clone(), rights, began: Instant::now() };
         sessions.insert(user.clone(), session);
         Some(Verified { user: user.clone(), lifetime_ms: u64::MAX, ticket: None })
     }
 
     fn allows(&self, who: &Identity, operation: Operation, resource: Resource<'_>) -> bool {
-        let is_granted = |it: &Session| it.operations & (1 << operation.code()) != 0;
+        let is_granted = |it: &Session| it.rights.allow(operation, who.address);
         self.is_super_user(who)
             || resource == Resource::CLUSTER && self.session(who, is_granted) == Some(true)
     }

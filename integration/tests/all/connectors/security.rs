@@ -1,11 +1,13 @@
 //! Who may create a connector, whose rights it has, and where its passwords go.
 
-use std::net::TcpListener;
+use std::io::{BufReader, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 
 use ottla_config::AuthorizerSettings;
-use ottla_integration::http::Http;
+use ottla_integration::http::{Http, Response};
 use ottla_integration::wait_for;
+use rustix::net::{self, AddressFamily, SocketType};
 use serde_json::{Value, json};
 
 use super::http_sink::{receive, respond};
@@ -72,6 +74,17 @@ fn worker_as_root(bootstrap: &str, login: &Path, directory: &Path) -> Worker {
     Worker::start(bootstrap, &format!("{}\n{paths}\ngroup.id=__connect", content(login)))
 }
 
+/// The status of a request from another loopback address.
+fn from_elsewhere(http: &Http, method: &str, path: &str) -> u16 {
+    let server: SocketAddr = http.url().trim_start_matches("http://").parse().unwrap();
+    let socket = net::socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
+    net::bind(&socket, &SocketAddr::from(([127, 0, 0, 2], 0))).unwrap();
+    net::connect(&socket, &server).unwrap();
+    let mut stream = TcpStream::from(socket);
+    stream.write_all(&http.encode(method, path, b"")).unwrap();
+    Response::read(&mut BufReader::new(stream)).unwrap().status
+}
+
 fn check_rights(has_worker: bool) {
     if !has_kcat() {
         return;
@@ -93,7 +106,8 @@ fn check_rights(has_worker: bool) {
         let line = format!("acls --command-config {} --add --allow-principal", login.display());
         command_output(&format!("{line} {right}"), &broker.bootstrap())
     };
-    grant("User:ann --cluster --operation Alter --operation DescribeConfigs");
+    grant("User:ann --cluster --operation Alter --allow-host 127.0.0.1");
+    grant("User:ann --cluster --operation DescribeConfigs --allow-host 127.0.0.0/8");
     grant("User:bob --topic * --operation All");
     let worker = has_worker.then(|| worker_as_root(&broker.bootstrap(), &login, directory.path()));
     let http = worker
@@ -115,6 +129,7 @@ fn check_rights(has_worker: bool) {
     let put = [&http, &guess, &bob, &ann]
         .map(|it| it.put("/connectors/in/config", &file_source(&input, "lines")));
     assert_eq!(put.map(|it| it.status), [401, 401, 403, 201]);
+    assert_eq!(["GET", "DELETE"].map(|it| from_elsewhere(&ann, it, "/connectors/in")), [200, 403]);
     denied("in", "__connect-in-0", "--operation Write --transactional-id __connect-in-0");
     denied("in", "__connect-offsets", "--operation Write --topic __connect-offsets");
     denied("in", "topic lines", "--producer --topic lines");
