@@ -35,6 +35,8 @@ type FileId = (u64, u64);
 struct Listing {
     plain: BTreeMap<FileId, PathBuf>,
     archives: BTreeMap<Archive, PathBuf>,
+    /// The rotated files that were written to lately, after their archives were made.
+    overwritten: BTreeSet<FileId>,
 }
 
 /// Where the lines of an archive are.
@@ -55,11 +57,20 @@ pub(super) struct Followed {
     is_live: bool,
     /// When it was last read or renamed.
     active_at: Instant,
+    /// When it stopped fitting its mark, if no scan has succeeded since.
+    rewritten_at: Option<Instant>,
 }
 
 impl Followed {
     fn new(path: PathBuf, file: File) -> Self {
-        Self { path, mark: Mark::default(), file, is_live: false, active_at: Instant::now() }
+        Self {
+            path,
+            mark: Mark::default(),
+            file,
+            is_live: false,
+            active_at: Instant::now(),
+            rewritten_at: None,
+        }
     }
 
     fn is_behind(&self) -> bool {
@@ -127,6 +138,14 @@ fn id_of(path: &Path) -> Option<FileId> {
         .map(|it| (it.dev(), it.ino()))
 }
 
+/// Whether `plain` was changed after `archive`, and within [`LINGER`].
+fn has_just_outlived(plain: &Path, archive: &Path) -> bool {
+    let modified = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();
+    modified(plain).zip(modified(archive)).is_some_and(|(plain, archive)| {
+        plain > archive && plain.elapsed().unwrap_or_default() < LINGER
+    })
+}
+
 fn id_of_open(file: &File) -> Result<FileId> {
     Ok(file.metadata().map(|it| (it.dev(), it.ino()))?)
 }
@@ -187,10 +206,15 @@ impl<'a> Tail<'a> {
             } else if is_archive(&path)
                 && self.covers(&plain)
                 && let Some(archive) = Archive::new(&path, &log_of(&plain))
-                // A compressor deletes the plain file when it has finished.
-                && (self.archives.contains_key(&archive) || !plain.exists())
             {
-                listing.archives.insert(archive, path);
+                // A compressor deletes the plain file when it has finished.
+                if self.archives.contains_key(&archive) || !plain.exists() {
+                    listing.archives.insert(archive, path);
+                } else if originals(&plain).any(|it| self.matches(&it))
+                    && has_just_outlived(&plain, &path)
+                {
+                    listing.overwritten.extend(id_of(&plain));
+                }
             }
             if listing.plain.len() > MAX_FILES {
                 return Err(Error::fatal(format!("file: more than {MAX_FILES} files match")));
@@ -258,9 +282,20 @@ impl<'a> Tail<'a> {
             if !followed.mark.fits(&followed.file)? {
                 let (path, mark) = (followed.path.clone(), std::mem::take(&mut followed.mark));
                 self.orphans.push(Orphan { path, mark, was_live: followed.is_live });
+                followed.rewritten_at = Some(Instant::now());
             }
         }
         Ok(self.orphans.len() > before)
+    }
+
+    /// Whether `shred` may be filling a rotated file with random bytes. Its mark then stays an
+    /// orphan until the file is gone and its archive is listed.
+    fn is_shredding(&self, listing: &Listing) -> bool {
+        let is_intact = |id| self.files.get(id).is_some_and(|it| it.mark.position > 0);
+        let is_rewritten =
+            |it: &Followed| !it.is_live && it.rewritten_at.is_some_and(|at| at.elapsed() < SETTLE);
+        (!self.is_first_scan && !listing.overwritten.iter().all(is_intact))
+            || self.files.iter().any(|(id, it)| listing.plain.contains_key(id) && is_rewritten(it))
     }
 
     /// Looks for new, renamed and truncated files. After `false`, all are missing or a rotation
@@ -273,6 +308,13 @@ impl<'a> Tail<'a> {
             // The files may be on another worker, or not mounted yet, so their offsets stay.
             return Ok(false);
         }
+        if self.is_shredding(&listing) {
+            return Ok(false);
+        }
+        // What was overwritten and then deleted holds no lines.
+        self.files.retain(|_, it| {
+            it.rewritten_at.is_none() || it.file.metadata().is_ok_and(|it| it.nlink() > 0)
+        });
         // A file from which nothing was read has no identity yet: a copy may be overwriting it.
         let unread = self
             .files
@@ -407,7 +449,7 @@ impl<'a> Tail<'a> {
             if std::mem::replace(&mut followed.is_live, is_live) != is_live {
                 followed.active_at = Instant::now();
             }
-            followed.mark.inode = Some(id.1);
+            (followed.mark.inode, followed.rewritten_at) = (Some(id.1), None);
             followed.path = listed.unwrap_or(&followed.path).clone();
             listed.is_some() || followed.active_at.elapsed() < LINGER || followed.is_behind()
         });

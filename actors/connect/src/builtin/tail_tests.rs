@@ -233,3 +233,29 @@ fn a_log_that_first_appears_during_an_outage_has_no_history() {
     committed.read(&mut committed.start(&config));
     assert_eq!(committed.text, "1\n2\n");
 }
+
+#[test]
+fn a_shredded_file_is_continued_in_its_archive() {
+    // While `shred` runs, the source does not look, scans, or starts.
+    for meanwhile in ["nothing", "scan", "start"] {
+        let directory = tempfile::tempdir().unwrap();
+        let at = |name| directory.path().join(name);
+        let (config, mut committed) = (config(&at("a.log")), Committed::default());
+        let mut tail = committed.start(&config);
+        fs::write(at("a.log"), "1\n").unwrap();
+        committed.read(&mut tail);
+        append(&at("a.log")).write_all(b"2\n").unwrap();
+        fs::hard_link(at("a.log"), at("a.log.1")).unwrap();
+        compress(&at("a.log.1"), 1);
+        fs::rename(at("a.log"), at("a.log.1")).unwrap();
+        fs::write(at("a.log"), "3\n").unwrap();
+        fs::write(at("a.log.1"), "random\nbytes\n").unwrap();
+        if meanwhile == "start" {
+            tail = committed.start(&config);
+        }
+        assert!(meanwhile == "nothing" || !tail.scan().unwrap());
+        fs::remove_file(at("a.log.1")).unwrap();
+        committed.read(&mut tail);
+        assert_eq!((&*committed.text, tail.lost), ("1\n2\n3\n", None), "{meanwhile}");
+    }
+}
