@@ -67,7 +67,7 @@ pub struct ListFilter {
     pub producer_ids: Option<BTreeSet<ProducerId>>,
     /// Accepts transactions that started more than this many milliseconds ago.
     pub older_than_ms: Option<i64>,
-    /// Whether an id is also listed under the replaced producer ids whose commits may be remembered.
+    /// Whether an id is also listed under the replaced producer ids that it remembers.
     pub includes_replaced: bool,
 }
 
