@@ -68,7 +68,11 @@ pub(super) async fn run(
         _ = stopping.wait_for(|it| *it) => {
             (Err(SubscriptionEnd::Failed(EngineError::Stopped)), Some(STOP_DRAIN_TIMEOUT))
         }
-        error = poll(&consumer) => (Err(SubscriptionEnd::Failed(error)), Some(DRAIN_TIMEOUT)),
+        error = poll(&consumer) => {
+            // An engine that has stopped fails the consumer before it sets `stopping`.
+            let cause = member.group.shared().node().err().unwrap_or(error);
+            (Err(SubscriptionEnd::Failed(cause)), Some(DRAIN_TIMEOUT))
+        }
         end = member.serve(assign) => (Err(end), Some(DRAIN_TIMEOUT)),
     };
     if let Some(limit) = drain {
