@@ -13,13 +13,12 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use openraft::LogId;
 use ottla_log::storage::{Disk, DiskFile, OpenMode};
 use ottla_wire::base::fields::{FieldError, Reader, Writer};
 use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::crc32c;
 
-use super::types::{NodeId, epoch_of, log_id, offset_of};
+use super::types::{LogId, epoch_of, log_id, offset_of};
 
 /// The file's name in the directory of the metadata log.
 pub(super) const FILE: &str = "ottla.committed";
@@ -29,7 +28,7 @@ const MAX_SIZE: usize = 64;
 /// The content of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Checkpoint {
-    pub(super) committed: LogId<NodeId>,
+    pub(super) committed: LogId,
     /// Whether the file is a copy of the one that was written.
     pub(super) is_copy: bool,
 }
@@ -64,7 +63,7 @@ impl CheckpointWriter {
     }
 
     /// Records `committed`, which must be durable in the log. The next call makes up for a failure.
-    pub(super) fn write(&mut self, committed: &LogId<NodeId>) {
+    pub(super) fn write(&mut self, committed: &LogId) {
         let written = match &self.file {
             Some(file) => file.write_at(&[IoSlice::new(&self.encode(committed))], 0),
             None => self.create(committed),
@@ -74,7 +73,7 @@ impl CheckpointWriter {
         }
     }
 
-    fn create(&mut self, committed: &LogId<NodeId>) -> io::Result<()> {
+    fn create(&mut self, committed: &LogId) -> io::Result<()> {
         let temporary = self.path.with_extension("committed.tmp");
         let file = self.disk.open(&temporary, OpenMode::Truncate)?;
         self.identity = self.disk.file_identity(&temporary).unwrap_or(0);
@@ -84,7 +83,7 @@ impl CheckpointWriter {
         Ok(())
     }
 
-    fn encode(&self, committed: &LogId<NodeId>) -> Vec<u8> {
+    fn encode(&self, committed: &LogId) -> Vec<u8> {
         let mut fields = Writer::default();
         fields.i64(self.identity.cast_signed());
         fields.i64(offset_of(committed).0);

@@ -1,4 +1,4 @@
-//! Splits an AppendEntries request that is too large for one message, and reassembles it.
+//! Splits an AppendEntries request or a snapshot into chunks, and reassembles it.
 //!
 //! A single entry can have megabytes and take seconds on a slow link. Sent whole, it would keep the
 //! follower from hearing its leader, and the leader from hearing its follower, for long enough to
@@ -7,7 +7,9 @@
 
 use bytes::Bytes;
 
+use super::types::Vote;
 use super::wire::DecodeError::{self, Malformed};
+use super::wire::SnapshotChunk;
 
 /// The payload of one message, in bytes: a tenth of a second at 10 Mbit/s.
 pub(super) const CHUNK_BYTES: usize = 128 << 10;
@@ -59,9 +61,50 @@ impl Reassembly {
     }
 }
 
+/// The snapshot that is being received.
+#[derive(Debug, Default)]
+pub(super) struct SnapshotReassembly {
+    source: Option<(Vote, String)>,
+    bytes: Vec<u8>,
+}
+
+impl SnapshotReassembly {
+    /// Adds a chunk, and returns the snapshot if that completes it. A leader may repeat a chunk
+    /// whose response it has missed. The error is the position that was expected instead.
+    pub(super) fn push(&mut self, chunk: &SnapshotChunk) -> Result<Option<Bytes>, u64> {
+        let source = Some((chunk.vote, chunk.id.clone()));
+        let received = if self.source == source { self.bytes.len() } else { 0 };
+        let position = usize::try_from(chunk.position).ok().filter(|it| *it <= received);
+        self.bytes.truncate(position.ok_or(received as u64)?);
+        self.bytes.extend_from_slice(&chunk.data);
+        self.source = source;
+        Ok(chunk.is_last.then(|| std::mem::take(self).bytes.into()))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_snapshot_is_reassembled_from_the_chunks_of_one_leader() {
+        let chunk = |term, position, data: &'static str| SnapshotChunk {
+            vote: Vote::new_committed(term, 1),
+            meta: Default::default(),
+            id: "9-1".to_owned(),
+            position,
+            data: data.into(),
+            is_last: position == 4,
+        };
+        let mut reassembly = SnapshotReassembly::default();
+        assert_eq!(reassembly.push(&chunk(1, 2, "cd")), Err(0));
+        assert_eq!(reassembly.push(&chunk(1, 0, "ab")), Ok(None));
+        assert_eq!(reassembly.push(&chunk(1, 4, "e")), Err(2), "a gap");
+        assert_eq!(reassembly.push(&chunk(2, 2, "xx")), Err(0), "another leader");
+        assert_eq!(reassembly.push(&chunk(1, 2, "cd")), Ok(None));
+        assert_eq!(reassembly.push(&chunk(1, 2, "cd")), Ok(None), "a repetition");
+        assert_eq!(reassembly.push(&chunk(1, 4, "e")), Ok(Some("abcde".into())));
+    }
 
     #[test]
     fn a_request_is_reassembled_despite_chunks_of_an_abandoned_one() {

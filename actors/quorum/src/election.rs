@@ -14,8 +14,8 @@ use ottla_wire::base::BrokerId;
 
 use super::lease::QUORUM_TIMEOUT_MS;
 
-/// openraft rejects all candidates for this long after a request from its leader.
-pub(super) const LEADER_LEASE_MS: u64 = 200;
+/// A voter rejects all candidates for this long after a request from its leader.
+const LEADER_LEASE_MS: u64 = 200;
 
 /// The shortest election timeout: three of the leader's heartbeat periods.
 const MIN_TIMEOUT_MS: u64 = 450;
@@ -123,7 +123,7 @@ pub(super) struct ElectionTimer {
     contact_ms: Option<u64>,
     /// When the election timeout was last restarted; `None` if there is nobody to wait for.
     reset_ms: Option<u64>,
-    /// Until when openraft may reject candidates.
+    /// Until when this node rejects candidates.
     lease_until_ms: u64,
     /// The latest intervals between the leader's requests, newest first.
     intervals: [u64; INTERVALS],
@@ -172,6 +172,11 @@ impl ElectionTimer {
     pub(super) fn is_in_contact(&self, now_ms: u64, leader: Leader) -> bool {
         let is_recent = |at: u64| now_ms.saturating_sub(at) < QUORUM_TIMEOUT_MS;
         self.leader == Some(leader) && self.contact_ms.is_some_and(is_recent)
+    }
+
+    /// Whether a leader's request arrived so recently that this node rejects all candidates.
+    pub(super) fn is_leased(&self, now_ms: u64) -> bool {
+        now_ms <= self.lease_until_ms
     }
 
     /// Advances the timer. `electorate` is `None` while this node leads or may not be elected.
@@ -283,10 +288,7 @@ impl ElectionTimer {
     pub(super) fn on_pre_vote_request(&mut self, now_ms: u64, request: PreVoteRequest) -> bool {
         self.on_candidate(request.candidate, request.term);
         let is_waiting = |at: u64| now_ms + GRANT_EARLY_MS < at + self.timeout_ms();
-        if request.log.is_lt()
-            || now_ms <= self.lease_until_ms
-            || self.reset_ms.is_some_and(is_waiting)
-        {
+        if request.log.is_lt() || self.is_leased(now_ms) || self.reset_ms.is_some_and(is_waiting) {
             return false;
         }
         // Two candidates in one term would split the vote.

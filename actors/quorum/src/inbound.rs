@@ -1,30 +1,31 @@
 //! Handles the requests of other nodes of the quorum.
 
+use std::cmp::Ordering;
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use openraft::error::{InstallSnapshotError, RaftError};
-use openraft::raft::{AppendEntriesResponse, InstallSnapshotRequest};
-use openraft::{LogId, Raft, Vote};
+use openraft::raft::AppendError;
 use ottla_runtime::monotonic_ms;
 use parking_lot::Mutex;
 
-use super::chunks::Reassembly;
+use super::chunks::{Reassembly, SnapshotReassembly};
 use super::election::Leader;
 use super::log_lock::LogLock;
 use super::log_store::LogStore;
 use super::members::Members;
-use super::types::{NodeId, TypeConfig, candidate_of, term_of};
+use super::types::{LogId, Raft, Snapshot, Vote, candidate_of, term_of};
 use super::view::View;
 use super::voter::Voter;
-use super::wire::{Append, AppendResponse, Request, Response, SnapshotResponse};
+use super::wire::{
+    Append, AppendOutcome, AppendResponse, Request, Response, SnapshotChunk, SnapshotResponse,
+};
 use super::write::Writer;
 use super::{checkpoint, stopped};
 
 /// The parts of a node that requests are dispatched to.
 pub(super) struct Inbound {
-    pub(super) raft: Raft<TypeConfig>,
+    pub(super) raft: Raft,
     pub(super) log: LogStore,
     pub(super) lock: LogLock,
     pub(super) view: Arc<View>,
@@ -32,6 +33,7 @@ pub(super) struct Inbound {
     pub(super) members: Members,
     pub(super) writer: Writer,
     pub(super) reassembly: Mutex<Reassembly>,
+    pub(super) snapshot: Mutex<SnapshotReassembly>,
 }
 
 impl Inbound {
@@ -67,10 +69,14 @@ impl Inbound {
             self.voter.check_leader_without_majority(&vote)?;
         }
         self.check_leader(&vote, &ids).await?;
-        let response = self.raft.append_entries(request).await.map_err(stopped)?;
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        let outcome = match self.raft.append_entries(request).await.map_err(stopped)? {
+            Ok(_) => AppendOutcome::Success,
+            Err(AppendError::Conflict { .. }) => AppendOutcome::Conflict,
+            Err(AppendError::HigherVote(vote)) => AppendOutcome::HigherVote(vote),
+        };
+        if !matches!(outcome, AppendOutcome::HigherVote(_)) {
             self.on_leader_request(&vote, has_majority);
-            let count = |id: Option<LogId<NodeId>>| id.map_or(0, |id| id.index + 1);
+            let count = |id: Option<LogId>| id.map_or(0, |id| id.index + 1);
             let applied = count(self.view.metrics(|metrics| metrics.last_applied));
             // A leader without a majority may have a successor that has fenced this broker.
             if has_majority {
@@ -80,33 +86,36 @@ impl Inbound {
         // A leader knows all committed entries once it has committed one of its own.
         let is_current = commit.is_some_and(|id| id.leader_id.term == term_of(&vote));
         let has_all = ids.last().copied() >= commit;
-        if matches!(response, AppendEntriesResponse::Success) && is_current && has_all {
+        if outcome == AppendOutcome::Success && is_current && has_all {
             self.voter.on_caught_up();
         }
         let token = self.view.lease.lock().token(monotonic_ms());
-        Ok(AppendResponse { response, token, accepts_chunks: true })
+        Ok(AppendResponse { outcome, token, accepts_chunks: true })
     }
 
-    async fn install_snapshot(
-        &self,
-        request: InstallSnapshotRequest<TypeConfig>,
-    ) -> io::Result<SnapshotResponse> {
-        let (vote, last) = (request.vote, request.meta.last_log_id);
-        self.check_leader(&vote, last.as_slice()).await?;
-        let response = match self.raft.install_snapshot(request).await {
-            Ok(response) => response,
-            Err(RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch))) => {
-                return Ok(Err(mismatch.expect.offset));
+    async fn install_snapshot(&self, chunk: SnapshotChunk) -> io::Result<SnapshotResponse> {
+        let vote = chunk.vote;
+        self.check_leader(&vote, chunk.meta.last_log_id.as_slice()).await?;
+        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
+        if own.partial_cmp(&vote).is_none_or(Ordering::is_gt) {
+            return Ok(Ok(own));
+        }
+        let complete = self.snapshot.lock().push(&chunk);
+        let own = match complete {
+            Ok(Some(snapshot)) => {
+                let snapshot = Snapshot { meta: chunk.meta, snapshot };
+                self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?.vote
             }
-            Err(RaftError::Fatal(error)) => return Err(stopped(error)),
+            Ok(None) => own,
+            Err(expected) => return Ok(Err(expected)),
         };
-        if response.vote <= vote {
+        if own <= vote {
             self.on_leader_request(&vote, true);
         }
-        Ok(Ok(response))
+        Ok(Ok(own))
     }
 
-    fn on_leader_request(&self, vote: &Vote<NodeId>, has_majority: bool) {
+    fn on_leader_request(&self, vote: &Vote, has_majority: bool) {
         let leader = Leader { id: candidate_of(vote), term: term_of(vote) };
         let is_sooner = {
             let mut timer = self.view.timer.lock();
@@ -121,7 +130,7 @@ impl Inbound {
 
     /// Fails unless this node may follow the leader with `vote`, whose log contains `ids`. If that
     /// log lacks a committed entry, the node stops: following would delete the last copy of it.
-    async fn check_leader(&self, vote: &Vote<NodeId>, ids: &[LogId<NodeId>]) -> io::Result<()> {
+    async fn check_leader(&self, vote: &Vote, ids: &[LogId]) -> io::Result<()> {
         self.voter.confirm_leader(vote).await?;
         // openraft rejects a deposed leader, whose log need not have the latest commits.
         if term_of(vote) < term_of(&self.log.vote()) {

@@ -37,7 +37,7 @@ struct Follower {
 #[derive(Debug, Default)]
 pub(super) struct Lease {
     process: u64,
-    /// The number of committed entries according to the leader's previous request.
+    /// The most committed entries that a request has reported. Heartbeats may overtake entries.
     committed: u64,
     /// The time of the last response that the leader is known to have received.
     renewed_ms: u64,
@@ -59,9 +59,10 @@ impl Lease {
     }
 
     /// The leader has echoed `token` and reports `committed` entries. The lease is renewed only if
-    /// this node has `applied` all that the previous request reported: one of them may fence it.
+    /// this node has `applied` all that earlier requests reported: one of them may fence it.
     pub(super) fn on_echo(&mut self, token: LeaseToken, committed: u64, applied: u64) {
-        let reported = std::mem::replace(&mut self.committed, committed);
+        let reported = self.committed;
+        self.committed = reported.max(committed);
         if applied >= reported && token.process == self.process {
             self.renewed_ms = self.renewed_ms.max(token.at_ms);
         }

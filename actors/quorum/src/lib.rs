@@ -8,7 +8,7 @@
 //! | `raft`, `inbound`, `voter`, `write`, `members`, `view` | The running node |
 //! | `election`, `lease`, `rollback`, `turns`, `chunks` | Its decisions, without I/O |
 //! | `network`, `wire` | Requests to other nodes, and their encoding |
-//! | `log_store`, `state_machine`, `snapshots` | openraft's storage |
+//! | `log_store`, `state_machine`, `snapshots`, `runtime` | openraft's storage and tasks |
 //! | `quorum_state`, `checkpoint`, `log_lock`, `retry` | Small files, and helpers for storage |
 
 mod checkpoint;
@@ -24,6 +24,7 @@ mod quorum_state;
 mod raft;
 mod retry;
 mod rollback;
+mod runtime;
 mod snapshots;
 mod state_machine;
 mod turns;

@@ -4,10 +4,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use openraft::LogId;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
-use super::types::NodeId;
+use super::types::LogId;
 
 /// The right to have the metadata log open. A controller that panicked releases it when the last of
 /// its tasks has ended, so that its successor never writes at the same time.
@@ -64,7 +63,7 @@ impl LogLock {
 
 impl LogGuard {
     /// The entries up to `last` are applied.
-    pub(super) fn on_applied(&self, last: &LogId<NodeId>) {
+    pub(super) fn on_applied(&self, last: &LogId) {
         self.history.applied.fetch_max(last.index + 1, Ordering::Relaxed);
     }
 }

@@ -10,11 +10,8 @@ use std::ops::{Bound, RangeBounds};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-use openraft::storage::{LogFlushed, LogState, RaftLogStorage};
-use openraft::{
-    AnyError, EntryPayload, ErrorSubject, ErrorVerb, LogId, OptionalSend, RaftLogReader,
-    StorageIOError, Vote,
-};
+use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
+use openraft::{EntryPayload, OptionalSend, RaftLogReader};
 use ottla_log::storage::{
     BatchMeta, BatchVisitor, Disk, FlushJob, Log, LogConfig, LogEnv, LogState as DiskState,
     OpenLog, RecoveryProgress, StorageError, TruncationReason, drop_corrupt_prefix,
@@ -32,10 +29,10 @@ use super::log_lock::LogGuard;
 use super::retry::{Shutdown, flatten};
 use super::rollback::excludes;
 use super::types::{
-    Entry, NodeId, RaftStorageError, TypeConfig, broker_id, candidate_of, epoch_of, from_log_entry,
-    log_id, node_id, offset_of, term_of, to_log_entry,
+    Entry, LogId, TypeConfig, Vote, broker_id, candidate_of, epoch_of, from_log_entry, log_id,
+    node_id, offset_of, term_of, to_log_entry,
 };
-use super::{ConsensusError, io_error, quorum_state};
+use super::{ConsensusError, io_error, quorum_state, stopped};
 
 /// The entries that are kept in memory, since new ones are soon replicated and applied.
 const TAIL: usize = 64;
@@ -52,14 +49,14 @@ struct Inner {
     log: Log,
     disk: Arc<dyn Disk>,
     dir: PathBuf,
-    last: Option<LogId<NodeId>>,
-    purged: Option<LogId<NodeId>>,
+    last: Option<LogId>,
+    purged: Option<LogId>,
     /// The last entry known to be committed. Unlike openraft's, it survives a restart.
-    committed: Option<LogId<NodeId>>,
+    committed: Option<LogId>,
     checkpoint: Option<CheckpointWriter>,
-    snapshot_end: watch::Receiver<Option<LogId<NodeId>>>,
+    snapshot_end: watch::Receiver<Option<LogId>>,
     tail: VecDeque<CachedEntry>,
-    vote: Option<Vote<NodeId>>,
+    vote: Option<Vote>,
     voters: Vec<BrokerId>,
     shutdown: Shutdown,
     _guard: LogGuard,
@@ -83,10 +80,6 @@ impl BatchVisitor for LastBatch {
     }
 }
 
-fn failed(verb: ErrorVerb, error: &(impl std::error::Error + 'static)) -> RaftStorageError {
-    StorageIOError::new(ErrorSubject::Logs, verb, AnyError::new(error)).into()
-}
-
 impl LogStore {
     /// Opens the log in `dir`, and scans all of it, which is the part since the last snapshot. Only
     /// the last write may be torn, since each was synced before it was acknowledged. Other damage
@@ -94,7 +87,7 @@ impl LogStore {
     pub(super) fn open(
         env: LogEnv,
         dir: &Path,
-        snapshot_end: watch::Receiver<Option<LogId<NodeId>>>,
+        snapshot_end: watch::Receiver<Option<LogId>>,
         guard: LogGuard,
         now: Tick,
     ) -> Result<Self, ConsensusError> {
@@ -150,12 +143,12 @@ impl LogStore {
         inner.last.is_none() && inner.vote.is_none()
     }
 
-    pub(super) fn vote(&self) -> Vote<NodeId> {
-        self.0.lock().vote.unwrap_or_default()
+    pub(super) fn vote(&self) -> Vote {
+        self.0.lock().vote.unwrap_or_else(|| Vote::new(0, 0))
     }
 
     /// The id of the last entry, which may be in the snapshot.
-    pub(super) fn last_log_id(&self) -> Option<LogId<NodeId>> {
+    pub(super) fn last_log_id(&self) -> Option<LogId> {
         self.0.lock().last
     }
 
@@ -174,7 +167,7 @@ impl LogStore {
     }
 
     /// Adopts the committed entry of a checkpoint. Returns false if the log has lost that entry.
-    pub(super) fn restore_committed(&self, id: LogId<NodeId>) -> Result<bool, ConsensusError> {
+    pub(super) fn restore_committed(&self, id: LogId) -> Result<bool, ConsensusError> {
         let mut inner = self.0.lock();
         let is_there = Some(id) <= inner.purged || inner.id_at(id.index)? == Some(id);
         if is_there {
@@ -194,8 +187,8 @@ impl LogStore {
     /// Returns the last committed entry if a log that contains the ascending `ids` must lack it.
     pub(super) fn conflict_with_committed(
         &self,
-        ids: &[LogId<NodeId>],
-    ) -> Result<Option<LogId<NodeId>>, ConsensusError> {
+        ids: &[LogId],
+    ) -> Result<Option<LogId>, ConsensusError> {
         let mut inner = self.0.lock();
         let Some(committed) = inner.committed else { return Ok(None) };
         // Two logs that share an entry share all earlier ones, so one comparison is enough.
@@ -209,7 +202,7 @@ impl LogStore {
     }
 
     /// Whether the snapshot covers `id`, which can then not be truncated.
-    pub(super) fn is_in_snapshot(&self, id: LogId<NodeId>) -> bool {
+    pub(super) fn is_in_snapshot(&self, id: LogId) -> bool {
         Some(id) <= *self.0.lock().snapshot_end.borrow()
     }
 
@@ -236,8 +229,7 @@ struct Encoded {
 
 impl Inner {
     fn encode(&mut self, entries: &[Entry], now: Tick) -> Encoded {
-        let leader = self.vote.as_ref().and_then(|vote| vote.leader_id().voted_for());
-        let leader = leader.map_or(BrokerId(-1), broker_id);
+        let leader = self.vote.as_ref().map_or(BrokerId(-1), candidate_of);
         let mut encoded = Encoded { bytes: Vec::new(), batches: Vec::new() };
         for entry in entries {
             if let EntryPayload::Membership(membership) = &entry.payload {
@@ -280,7 +272,7 @@ impl Inner {
     }
 
     /// The id of the entry at `index`; `None` if it is purged or does not exist.
-    fn id_at(&mut self, index: u64) -> Result<Option<LogId<NodeId>>, ConsensusError> {
+    fn id_at(&mut self, index: u64) -> Result<Option<LogId>, ConsensusError> {
         Ok(self.read(index, index.saturating_add(1), 0)?.pop().map(|entry| entry.log_id))
     }
 
@@ -332,7 +324,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry>, RaftStorageError> {
+    ) -> io::Result<Vec<Entry>> {
         let start = match range.start_bound() {
             Bound::Included(start) => *start,
             Bound::Excluded(start) => start.saturating_add(1),
@@ -343,23 +335,23 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(end) => *end,
             Bound::Unbounded => u64::MAX,
         };
-        self.0.lock().read(start, end, usize::MAX).map_err(|e| failed(ErrorVerb::Read, &e))
+        self.0.lock().read(start, end, usize::MAX).map_err(io::Error::other)
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.0.lock().vote)
     }
 
     /// Bounds the entries of one AppendEntries request by their size.
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<Entry>, RaftStorageError> {
-        self.0.lock().read(start, end, CHUNK_BYTES).map_err(|e| failed(ErrorVerb::Read, &e))
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
+        self.0.lock().read(start, end, CHUNK_BYTES).map_err(io::Error::other)
     }
 }
 
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, RaftStorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let inner = self.0.lock();
         Ok(LogState { last_purged_log_id: inner.purged, last_log_id: inner.last })
     }
@@ -368,7 +360,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote<NodeId>) -> Result<(), RaftStorageError> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let (disk, dir, mut retrier) = {
             let mut inner = self.0.lock();
             inner.vote = Some(*vote);
@@ -383,15 +375,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
         };
         let saved = retrier.retry_transient("persist a vote", save).await;
-        saved.map_err(|error| StorageIOError::write_vote(AnyError::new(&error)).into())
+        saved.map_err(io::Error::other)
     }
 
     /// The entry is not reported back to openraft at startup, which would apply the log before the
     /// node has heard from a leader.
-    async fn save_committed(
-        &mut self,
-        committed: Option<LogId<NodeId>>,
-    ) -> Result<(), RaftStorageError> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         let mut inner = self.0.lock();
         let inner = &mut *inner;
         inner.committed = inner.committed.max(committed);
@@ -401,15 +390,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote<NodeId>>, RaftStorageError> {
-        Ok(self.0.lock().vote)
-    }
-
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        callback: LogFlushed<TypeConfig>,
-    ) -> Result<(), RaftStorageError>
+    /// Returns only after the sync. openraft would otherwise go on to report, commit and truncate
+    /// entries that are not on this disk yet.
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -421,38 +404,26 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         };
         let write = || std::future::ready(self.0.lock().append(&entries, &encoded, now()));
         let job = retrier.retry_transient("append entries", write).await;
-        let job = job.map_err(|e| failed(ErrorVerb::Write, &e))?;
-        let store = Arc::clone(&self.0);
-        // The callback reports the result.
-        drop(blocking(move || {
-            let synced = match job.map(FlushJob::run) {
-                None => Ok(()),
-                Some(Ok(upto)) => {
-                    store.lock().log.flushed(upto);
-                    Ok(())
-                }
-                Some(Err(error)) => Err(std::io::Error::other(error)),
-            };
-            callback.log_io_completed(synced);
-        }));
+        if let Some(job) = job.map_err(io::Error::other)? {
+            // The job holds the store, and so the log's lock, even if this future is dropped.
+            let store = Arc::clone(&self.0);
+            let synced = blocking(move || job.run().map(|upto| store.lock().log.flushed(upto)));
+            flatten(synced).await.map_err(io::Error::other)?;
+        }
+        callback.io_completed(Ok(()));
         Ok(())
     }
 
-    async fn truncate(&mut self, log_id: LogId<NodeId>) -> Result<(), RaftStorageError> {
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let mut inner = self.0.lock();
-        let cut = inner.log.truncate_to(now(), offset_of(&log_id), TruncationReason::Diverged);
-        cut.map_err(|e| failed(ErrorVerb::Delete, &e))?;
-        inner.tail.retain(|cached| cached.entry.log_id.index < log_id.index);
-        let Some(last) = log_id.index.checked_sub(1) else {
-            inner.last = None;
-            return Ok(());
-        };
-        let kept = inner.id_at(last).map_err(|e| failed(ErrorVerb::Read, &e))?;
-        inner.last = kept.or(inner.purged);
+        let end = last.map_or(Offset::ZERO, |id| offset_of(&id).plus(1));
+        inner.log.truncate_to(now(), end, TruncationReason::Diverged).map_err(io::Error::other)?;
+        inner.tail.retain(|cached| offset_of(&cached.entry.log_id) < end);
+        inner.last = last.max(inner.purged);
         Ok(())
     }
 
-    async fn purge(&mut self, log_id: LogId<NodeId>) -> Result<(), RaftStorageError> {
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         // openraft purges for a received snapshot without waiting until that is on disk. A crash in
         // between would leave a gap.
         let (mut snapshot_end, mut retrier) = {
@@ -466,7 +437,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             () = retrier.stopped() => false,
         };
         if !is_covered {
-            return Err(failed(ErrorVerb::Delete, &ConsensusError::Stopped));
+            return Err(stopped(()));
         }
         let mut inner = self.0.lock();
         let start = offset_of(&log_id).plus(1);
@@ -475,7 +446,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         } else {
             inner.log.advance_log_start(start)
         };
-        purged.map_err(|e| failed(ErrorVerb::Delete, &e))?;
+        purged.map_err(io::Error::other)?;
         inner.tail.retain(|cached| cached.entry.log_id.index > log_id.index);
         inner.purged = Some(log_id);
         inner.last = inner.last.max(Some(log_id));

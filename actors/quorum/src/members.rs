@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use openraft::error::{ClientWriteError, RaftError};
-use openraft::{ChangeMembers, EmptyNode, Raft};
+use openraft::errors::ChangeMembershipError::UncommittedLeaderLog;
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::{ChangeMembers, EmptyNode};
 use ottla_runtime::monotonic_ms;
 use ottla_wire::base::BrokerId;
 
-use super::types::{NodeId, RaftMembership, TypeConfig, broker_id, node_id};
+use super::types::{NodeId, Raft, RaftMembership, broker_id, node_id};
 use super::view::{self, Metrics, View};
 use super::wire::{QuorumStatus, ReplicaProgress};
 
@@ -25,7 +26,7 @@ type Change = ChangeMembers<NodeId, EmptyNode>;
 /// The membership of the quorum, as one node knows it.
 #[derive(Clone)]
 pub struct Members {
-    raft: Raft<TypeConfig>,
+    raft: Raft,
     view: Arc<View>,
     /// Whether a change is in progress.
     changing: Arc<AtomicBool>,
@@ -60,7 +61,7 @@ pub enum RoleChangeError {
 }
 
 impl Members {
-    pub(super) fn new(raft: Raft<TypeConfig>, view: Arc<View>) -> Self {
+    pub(super) fn new(raft: Raft, view: Arc<View>) -> Self {
         Self { raft, view, changing: Arc::default() }
     }
 
@@ -113,13 +114,14 @@ impl Members {
             return;
         }
         let (raft, changing) = (self.raft.clone(), Arc::clone(&self.changing));
+        let view = Arc::clone(&self.view);
         actix_rt::spawn(async move {
             match raft.change_membership(change, true).await {
                 Ok(_) => {
-                    let metrics = raft.metrics().borrow().clone();
+                    let metrics = view.metrics(Metrics::clone);
                     let members = metrics.membership_config.membership();
                     let voters: Vec<_> = members.voter_ids().collect();
-                    let others: Vec<_> = members.learner_ids().collect();
+                    let others: Vec<_> = members.non_write_voter_ids().collect();
                     tracing::info!(?voters, ?others, "metadata quorum membership changed");
                 }
                 Err(error) => {
@@ -170,7 +172,9 @@ impl Members {
         });
         match changed.await {
             Ok(Ok(_)) => {}
-            Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error)))) => {
+            Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))))
+                if !matches!(error, UncommittedLeaderLog(_)) =>
+            {
                 tracing::warn!(%error, %node, ?role, "metadata quorum membership change rejected");
                 return Err(RoleChangeError::NotObserver);
             }
@@ -210,7 +214,12 @@ impl Members {
             epoch: i32::try_from(leader.term).unwrap_or(i32::MAX),
             committed: end(metrics.last_applied.map(|id| id.index)),
             voters: view::voters_of(&metrics).into_iter().map(node_id).map(state).collect(),
-            observers: metrics.membership_config.membership().learner_ids().map(state).collect(),
+            observers: metrics
+                .membership_config
+                .membership()
+                .non_write_voter_ids()
+                .map(state)
+                .collect(),
         })
     }
 }

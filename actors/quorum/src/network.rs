@@ -5,23 +5,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::error::{
-    InstallSnapshotError, RPCError, RaftError, RemoteError, SnapshotMismatch, Unreachable,
-};
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
-};
-use openraft::{EmptyNode, LogId, Vote};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::{self, AppendError, AppendResult};
+use openraft::{EmptyNode, OptionalSend};
 use ottla_runtime::{monotonic_ms, now, random};
 use ottla_wire::base::BrokerId;
 
 use super::BoxFuture;
 use super::chunks::{CHUNK_BYTES, Chunk, split};
-use super::types::{NodeId, TypeConfig, broker_id, node_id, term_of};
+use super::types::{
+    AppendEntriesRequest, LogId, NodeId, Snapshot, TypeConfig, Vote, VoteRequest, VoteResponse,
+    broker_id, term_of,
+};
 use super::view::{View, voters_of};
-use super::wire::{Append, AppendResponse, Request, SnapshotResponse};
+use super::wire::{
+    Append, AppendOutcome, AppendResponse, Request, SnapshotChunk, SnapshotResponse,
+};
 
 /// The pause before the next request to a node that could not be reached.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -100,16 +100,15 @@ pub(super) struct Client {
     view: Arc<View>,
 }
 
-type Rpc<T, E = openraft::error::Infallible> =
-    Result<T, RPCError<NodeId, EmptyNode, RaftError<NodeId, E>>>;
+type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
-/// Every failure is reported as this error, the only one after which openraft backs off.
-fn unreachable<E: std::error::Error>(error: io::Error) -> RPCError<NodeId, EmptyNode, E> {
+/// Every failure is reported as this error, after which openraft backs off at once.
+fn unreachable(error: io::Error) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::new(&error))
 }
 
 impl Client {
-    fn encode(&self, request: AppendEntriesRequest<TypeConfig>, chunk: Option<Chunk>) -> Bytes {
+    fn encode(&self, request: AppendEntriesRequest, chunk: Option<Chunk>) -> Bytes {
         let term = term_of(&request.vote);
         let token = self.view.lease.lock().on_send(monotonic_ms(), term, self.target);
         let has_majority = self.view.has_majority(term);
@@ -121,7 +120,7 @@ impl Client {
         let response: AppendResponse = self.view.call_encoded(self.target, append).await?;
         let mut lease = self.view.lease.lock();
         lease.on_token(self.target, response.token);
-        if !matches!(response.response, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(response.outcome, AppendOutcome::HigherVote(_)) {
             lease.on_acknowledged(monotonic_ms(), self.target, sent_ms);
         }
         Ok(response)
@@ -131,8 +130,8 @@ impl Client {
     /// must not renew its lease while it lacks a committed entry.
     async fn send_heartbeat(
         &self,
-        vote: Vote<NodeId>,
-        prev_log_id: Option<LogId<NodeId>>,
+        vote: Vote,
+        prev_log_id: Option<LogId>,
         chunk: Option<Chunk>,
     ) -> io::Result<AppendResponse> {
         let applied = self.view.metrics(|it| (it.vote == vote).then_some(it.last_applied));
@@ -142,18 +141,14 @@ impl Client {
         self.send(self.encode(request, chunk)).await
     }
 
-    async fn append(
-        &self,
-        request: AppendEntriesRequest<TypeConfig>,
-    ) -> io::Result<AppendResponse> {
+    async fn append(&self, request: AppendEntriesRequest) -> io::Result<AppendResponse> {
         let (vote, prev_log_id) = (request.vote, request.prev_log_id);
         let encoded = self.encode(request, None);
         if encoded.len() <= MAX_WHOLE_BYTES {
             return self.send(encoded).await;
         }
         // An empty request first shows whether the logs match and the follower accepts chunks.
-        let is_accepted =
-            |it: &AppendResponse| matches!(it.response, AppendEntriesResponse::Success);
+        let is_accepted = |it: &AppendResponse| it.outcome == AppendOutcome::Success;
         let mut response = self.send_heartbeat(vote, prev_log_id, None).await?;
         if is_accepted(&response) && !response.accepts_chunks {
             return self.send(encoded).await;
@@ -170,45 +165,71 @@ impl Client {
         }
         Ok(response)
     }
+
+    /// Sends a snapshot in chunks, and returns the follower's vote.
+    async fn send_snapshot(&self, vote: Vote, snapshot: Snapshot) -> io::Result<Vote> {
+        let (Snapshot { meta, snapshot: bytes }, transfer) = (snapshot, random());
+        for Chunk { position, data, is_last, .. } in split(bytes, transfer) {
+            let (meta, id, sent_ms) = (meta.clone(), transfer.to_string(), monotonic_ms());
+            let chunk = SnapshotChunk { vote, meta, id, position, data, is_last };
+            let response: SnapshotResponse =
+                self.view.call(self.target, &Request::Snapshot(chunk)).await?;
+            let theirs =
+                response.map_err(|_| io::Error::other("a chunk of the snapshot is lost"))?;
+            if theirs > vote {
+                return Ok(theirs);
+            }
+            // openraft takes any vote that is not higher for a completed installation.
+            if theirs.partial_cmp(&vote).is_none() {
+                return Err(io::Error::other("the follower has voted for another candidate"));
+            }
+            self.view.lease.lock().on_acknowledged(monotonic_ms(), self.target, sent_ms);
+        }
+        Ok(vote)
+    }
 }
 
-impl RaftNetwork<TypeConfig> for Client {
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(RETRY_BACKOFF))
+impl RaftNetworkV2<TypeConfig> for Client {
+    type SnapshotData = Bytes;
+
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(RETRY_BACKOFF)))
     }
 
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
+        request: AppendEntriesRequest,
         _: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<NodeId>> {
-        self.append(request).await.map(|it| it.response).map_err(unreachable)
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        request: InstallSnapshotRequest<TypeConfig>,
-        _: RPCOption,
-    ) -> Rpc<InstallSnapshotResponse<NodeId>, InstallSnapshotError> {
-        let (id, position) = (request.meta.snapshot_id.clone(), request.offset);
-        let (vote, sent_ms, request) = (request.vote, monotonic_ms(), Request::Snapshot(request));
-        let response = self.view.call::<SnapshotResponse>(self.target, &request).await;
-        let response = response.map_err(unreachable)?;
-        if response.as_ref().is_ok_and(|response| response.vote <= vote) {
-            self.view.lease.lock().on_acknowledged(monotonic_ms(), self.target, sent_ms);
+    ) -> Rpc<AppendResult<TypeConfig>> {
+        let previous = request.prev_log_id;
+        let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+        match (self.append(request).await.map_err(unreachable)?.outcome, previous) {
+            (AppendOutcome::Success, _) => Ok(Ok(last)),
+            (AppendOutcome::HigherVote(vote), _) => Ok(Err(AppendError::HigherVote(vote))),
+            (AppendOutcome::Conflict, Some(log_id)) => {
+                Ok(Err(AppendError::Conflict { log_id, hint: None }))
+            }
+            (AppendOutcome::Conflict, None) => Err(unreachable(io::ErrorKind::InvalidData.into())),
         }
-        response.map_err(|expected| {
-            let (expect, got) = ((id.clone(), expected).into(), (id, position).into());
-            let mismatch = InstallSnapshotError::from(SnapshotMismatch { expect, got });
-            RemoteError::new(node_id(self.target), RaftError::APIError(mismatch)).into()
-        })
     }
 
-    async fn vote(
+    async fn full_snapshot(
         &mut self,
-        request: VoteRequest<NodeId>,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
-    ) -> Rpc<VoteResponse<NodeId>> {
+    ) -> Result<raft::SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        tokio::select! {
+            biased;
+            closed = cancel => Err(closed.into()),
+            sent = self.send_snapshot(vote, snapshot) => {
+                Ok(raft::SnapshotResponse::new(sent.map_err(unreachable)?))
+            }
+        }
+    }
+
+    async fn vote(&mut self, request: VoteRequest, _: RPCOption) -> Rpc<VoteResponse> {
         let voters = Some(self.view.metrics(voters_of));
         let request = Request::Vote { request, voters };
         self.view.call(self.target, &request).await.map_err(unreachable)

@@ -3,12 +3,11 @@
 use std::io::{self, IoSlice};
 use std::path::Path;
 
-use openraft::Vote;
 use ottla_log::storage::{Disk, OpenMode, StorageError};
 use serde::{Deserialize, Serialize};
 
 use super::io_error;
-use super::types::NodeId;
+use super::types::{NodeId, Vote, term_of};
 
 const FILE: &str = "quorum-state";
 const LIMIT: usize = 64 << 10;
@@ -24,11 +23,11 @@ struct QuorumState {
 }
 
 /// Writes the vote durably.
-pub(super) fn save(disk: &dyn Disk, dir: &Path, vote: &Vote<NodeId>) -> Result<(), StorageError> {
-    let voted = vote.leader_id().voted_for().and_then(|id| i64::try_from(id).ok()).unwrap_or(-1);
+pub(super) fn save(disk: &dyn Disk, dir: &Path, vote: &Vote) -> Result<(), StorageError> {
+    let voted = i64::try_from(vote.leader_id().voted_for).unwrap_or(-1);
     let state = QuorumState {
         leader_id: if vote.is_committed() { voted } else { -1 },
-        leader_epoch: vote.leader_id().get_term(),
+        leader_epoch: term_of(vote),
         voted_id: voted,
         data_version: 1,
     };
@@ -60,7 +59,7 @@ fn write_whole(disk: &dyn Disk, path: &Path, parts: &[&[u8]]) -> io::Result<()> 
 }
 
 /// The vote that was saved last; none before the first.
-pub(super) fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<Vote<NodeId>>, StorageError> {
+pub(super) fn load(disk: &dyn Disk, dir: &Path) -> Result<Option<Vote>, StorageError> {
     let path = dir.join(FILE);
     let content = disk.read_small(&path, LIMIT).map_err(|e| io_error("read", &path, e))?;
     let Some(content) = content else { return Ok(None) };

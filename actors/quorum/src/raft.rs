@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::error::{InitializeError, RaftError};
+use openraft::errors::{InitializeError, RaftError};
 use openraft::metrics::WaitError;
-use openraft::{Config, Raft, SnapshotPolicy, StorageHelper};
+use openraft::{Config, ReadPolicy, SnapshotPolicy, StorageHelper};
 use ottla_log::storage::{JoiningMark, LogEnv};
 use ottla_metadata::{MetadataImage, MetadataRecord};
 use ottla_runtime::{monotonic_ms, random};
@@ -17,9 +17,9 @@ use ottla_wire::base::{BrokerId, Offset, Tick};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::chunks::CHUNK_BYTES;
-use super::election::{LEADER_LEASE_MS, Leader};
+use super::election::Leader;
 use super::inbound::Inbound;
+use super::lease::QUORUM_TIMEOUT_MS;
 use super::log_lock::LogLock;
 use super::log_store::LogStore;
 use super::members::{Members, QuorumRole, RoleChangeError};
@@ -27,7 +27,7 @@ use super::network::{Network, Quorum};
 use super::rollback::LogTrust;
 use super::snapshots::Snapshots;
 use super::state_machine::{LatestImage, StateMachine};
-use super::types::{HEARTBEAT_MS, RPC_TIMEOUT_MS, RaftMembership, candidate_of, node_id, term_of};
+use super::types::{HEARTBEAT_MS, Raft, RaftMembership, candidate_of, node_id, term_of};
 use super::view::{Metrics, View};
 use super::voter::Voter;
 use super::wire::{QuorumStatus, Request};
@@ -74,13 +74,14 @@ impl RaftSettings {
         Config {
             cluster_name: "metadata".to_owned(),
             heartbeat_interval: HEARTBEAT_MS,
-            // Elections are started by `election.rs`, so these two only set the leader lease.
+            // Elections are started by `election.rs`, so the timeouts only set how long a leader
+            // accepts proposals without hearing from a majority.
             enable_elect: false,
-            election_timeout_min: LEADER_LEASE_MS - 1,
-            election_timeout_max: LEADER_LEASE_MS,
+            election_timeout_min: QUORUM_TIMEOUT_MS - 1,
+            election_timeout_max: QUORUM_TIMEOUT_MS,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(self.entries_per_snapshot),
-            snapshot_max_chunk_size: CHUNK_BYTES as u64,
-            install_snapshot_timeout: RPC_TIMEOUT_MS,
+            // A follower comes back with less when its disk was replaced.
+            allow_log_reversion: Some(true),
             max_in_snapshot_log_to_keep: KEEP_ENTRIES,
             ..Config::default()
         }
@@ -184,7 +185,9 @@ impl Storage {
             // No other voter can tell it which terms it has used since the copy was made.
             let skipped = MIN_SKIPPED_TERMS + random() % (MAX_SKIPPED_TERMS - MIN_SKIPPED_TERMS);
             self.log.skip_terms(me, skipped);
-        } else if voters.len() > 1 || is_single && self.membership.learner_ids().next().is_some() {
+        } else if voters.len() > 1
+            || is_single && self.membership.non_write_voter_ids().next().is_some()
+        {
             self.log.resign(me);
         }
     }
@@ -246,6 +249,7 @@ impl RaftConsensus {
             writer: Writer::new(raft.clone(), Arc::clone(&view), latest.clone()),
             lock: settings.lock.clone(),
             reassembly: Default::default(),
+            snapshot: Default::default(),
             raft,
             log,
             view,
@@ -316,7 +320,7 @@ impl RaftConsensus {
             match wait.metrics(is_applied, "the metadata log is applied").await {
                 Ok(metrics) if is_single || metrics.current_leader != Some(metrics.id) => break,
                 // This leader may have been deposed without its knowledge.
-                Ok(_) if raft.ensure_linearizable().await.is_ok() => break,
+                Ok(_) if raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_ok() => break,
                 Ok(_) => tokio::time::sleep(Duration::from_millis(HEARTBEAT_MS)).await,
                 Err(WaitError::Timeout(..)) if !is_single => self.log_waiting(),
                 Err(error) => {

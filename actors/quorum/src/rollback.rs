@@ -9,10 +9,7 @@
 //! a restart. If committed entries are lost that way, each node that knows them to be committed
 //! detects the conflict and stops with its log intact.
 
-use openraft::raft::{VoteRequest, VoteResponse};
-use openraft::{LogId, Vote};
-
-use super::types::NodeId;
+use super::types::{LogId, Vote, VoteRequest, VoteResponse, term_of};
 
 /// How far a node can rely on its own log and vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,12 +24,12 @@ pub(super) enum LogTrust {
 }
 
 /// The vote and last log id of another voter; `None` if it did not respond.
-pub(super) type Probed = Option<VoteResponse<NodeId>>;
+pub(super) type Probed = Option<VoteResponse>;
 
 /// Whether a node that may have been rolled back can vote for `candidate`, given the state of all
 /// `others`. A single one of them may hold an entry that was committed with this node's forgotten
 /// acknowledgement, or may have won this node's forgotten vote.
-pub(super) fn confirms_candidate(candidate: &VoteRequest<NodeId>, others: &[Probed]) -> bool {
+pub(super) fn confirms_candidate(candidate: &VoteRequest, others: &[Probed]) -> bool {
     others.iter().all(|other| {
         other.as_ref().is_some_and(|other| {
             other.last_log_id <= candidate.last_log_id && other.vote <= candidate.vote
@@ -43,16 +40,15 @@ pub(super) fn confirms_candidate(candidate: &VoteRequest<NodeId>, others: &[Prob
 /// Whether a node that may have been rolled back can follow `leader`, given the state of the
 /// `others` among `voters` voters. It may have helped to elect a successor, and would then form a
 /// majority with the deposed leader. A successor needed half of the voters besides this node.
-pub(super) fn confirms_leader(leader: &Vote<NodeId>, others: &[Probed], voters: usize) -> bool {
-    let term = leader.leader_id().get_term();
-    let may_be_newer =
-        |other: &&Probed| other.as_ref().is_none_or(|it| it.vote.leader_id().get_term() > term);
+pub(super) fn confirms_leader(leader: &Vote, others: &[Probed], voters: usize) -> bool {
+    let term = term_of(leader);
+    let may_be_newer = |other: &&Probed| other.as_ref().is_none_or(|it| term_of(&it.vote) > term);
     others.iter().filter(may_be_newer).count() < voters / 2
 }
 
 /// Whether a log that contains `entry` cannot also contain `committed`. Terms never decrease along
 /// a log, so this can be evident from an entry at another index.
-pub(super) fn excludes(entry: &LogId<NodeId>, committed: &LogId<NodeId>) -> bool {
+pub(super) fn excludes(entry: &LogId, committed: &LogId) -> bool {
     let (term, committed_term) = (entry.leader_id.term, committed.leader_id.term);
     entry.index <= committed.index && term > committed_term
         || entry.index >= committed.index && term < committed_term
@@ -65,17 +61,17 @@ mod tests {
     use super::*;
     use crate::types::log_id;
 
-    fn id(term: i32, index: i64) -> LogId<NodeId> {
+    fn id(term: i32, index: i64) -> LogId {
         log_id(Offset(index), LeaderEpoch(term))
     }
 
-    fn voter(vote: Vote<NodeId>, last: LogId<NodeId>) -> Probed {
+    fn voter(vote: Vote, last: LogId) -> Probed {
         Some(VoteResponse { vote, vote_granted: false, last_log_id: Some(last) })
     }
 
     #[test]
     fn a_candidate_must_be_as_up_to_date_as_every_other_voter() {
-        let candidate = VoteRequest { vote: Vote::new(5, 1), last_log_id: Some(id(4, 9)) };
+        let candidate = VoteRequest::new(Vote::new(5, 1), Some(id(4, 9)));
         let behind = voter(Vote::new_committed(4, 3), id(4, 9));
         assert!(confirms_candidate(&candidate, &[]));
         assert!(confirms_candidate(&candidate, std::slice::from_ref(&behind)));

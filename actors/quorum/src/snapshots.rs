@@ -3,14 +3,14 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use openraft::{LogId, SnapshotMeta};
+use bytes::Bytes;
 use ottla_log::storage::{Disk, StorageError};
 use ottla_metadata::{SnapshotContent, decode_snapshot, encode_snapshot};
 use ottla_wire::base::{LeaderEpoch, Offset};
 
 use super::log_lock::LogGuard;
 use super::quorum_state::replace;
-use super::types::{NodeId, epoch_of, log_id, offset_of, stored_membership};
+use super::types::{LogId, SnapshotMeta, epoch_of, log_id, offset_of, stored_membership};
 use super::{ConsensusError, io_error};
 
 const SUFFIX: &str = ".checkpoint";
@@ -27,8 +27,8 @@ pub(super) struct Snapshots {
 /// A snapshot file's content.
 #[derive(Clone, Debug)]
 pub(super) struct Stored {
-    pub(super) meta: SnapshotMeta<NodeId, openraft::EmptyNode>,
-    pub(super) bytes: Vec<u8>,
+    pub(super) meta: SnapshotMeta,
+    pub(super) bytes: Bytes,
     pub(super) content: SnapshotContent,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct SnapshotId {
 }
 
 impl SnapshotId {
-    pub(super) fn ending_at(last: &LogId<NodeId>) -> Self {
+    pub(super) fn ending_at(last: &LogId) -> Self {
         Self { offset: offset_of(last), epoch: epoch_of(last) }
     }
 }
@@ -60,14 +60,10 @@ fn parse_name(name: &str) -> Option<SnapshotId> {
 }
 
 /// openraft's description of a snapshot.
-pub(super) fn meta(
-    last: SnapshotId,
-    content: &SnapshotContent,
-) -> SnapshotMeta<NodeId, openraft::EmptyNode> {
+pub(super) fn meta(last: SnapshotId, content: &SnapshotContent) -> SnapshotMeta {
     SnapshotMeta {
         last_log_id: Some(log_id(last.offset, last.epoch)),
         last_membership: stored_membership(content.membership_at, &content.membership),
-        snapshot_id: format!("{}-{}", last.offset.plus(1), last.epoch),
     }
 }
 
@@ -89,7 +85,7 @@ impl Snapshots {
         let read = self.disk.read_small(&path, LIMIT);
         let bytes = read.map_err(|e| io_error("read", &path, e))?.unwrap_or_default();
         let content = decode_snapshot(&bytes)?;
-        Ok(Some(Stored { meta: meta(last, &content), bytes, content }))
+        Ok(Some(Stored { meta: meta(last, &content), bytes: bytes.into(), content }))
     }
 
     /// Writes a snapshot; those before it are removed by [`Snapshots::remove_old`].
@@ -102,7 +98,7 @@ impl Snapshots {
         let bytes = encode_snapshot(&content, last.epoch, wall_ms);
         let meta = meta(last, &content);
         self.put(last, &bytes)?;
-        Ok(Stored { meta, bytes, content })
+        Ok(Stored { meta, bytes: bytes.into(), content })
     }
 
     /// Writes the bytes of a snapshot.

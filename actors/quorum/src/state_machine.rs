@@ -3,14 +3,13 @@
 //! An entry that conflicts with earlier ones is skipped. All nodes apply the same entries in the
 //! same order, so all skip it; its proposer gets an error.
 
-use std::io::Cursor;
+use std::io;
 use std::sync::Arc;
 
-use openraft::storage::RaftStateMachine;
-use openraft::{
-    AnyError, EmptyNode, EntryPayload, ErrorSubject, ErrorVerb, LogId, OptionalSend,
-    RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageIOError, StoredMembership,
-};
+use bytes::Bytes;
+use futures_util::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use ottla_metadata::{ApplyError, MetadataImage, SnapshotContent, decode_snapshot};
 use ottla_runtime::{blocking, now};
 use parking_lot::Mutex;
@@ -19,23 +18,22 @@ use tokio::sync::{mpsc, watch};
 use super::retry::{Retrier, Shutdown, flatten};
 use super::snapshots::{SnapshotId, Snapshots, Stored};
 use super::types::{
-    Applied, Entry, NodeId, Proposal, RaftStorageError, TypeConfig, epoch_of, offset_of,
-    to_membership,
+    Applied, Entry, LogId, Proposal, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
+    epoch_of, offset_of, to_membership,
 };
-use super::{Committed, ConsensusError};
-
-type Membership = StoredMembership<NodeId, EmptyNode>;
+use super::{Committed, ConsensusError, stopped};
 
 #[derive(Debug, Default)]
 struct State {
     image: Arc<MetadataImage>,
-    applied: Option<LogId<NodeId>>,
-    membership: Membership,
-    snapshot: Option<CurrentSnapshot>,
+    applied: Option<LogId>,
+    membership: StoredMembership,
+    /// The newest snapshot, encoded for followers.
+    snapshot: Option<Snapshot>,
     /// Whether entries are published, which they are not while the log is replayed at startup.
     is_publishing: bool,
     /// The last entry of `snapshot`. The log must not be purged beyond it.
-    snapshot_end: watch::Sender<Option<LogId<NodeId>>>,
+    snapshot_end: watch::Sender<Option<LogId>>,
 }
 
 impl State {
@@ -46,7 +44,7 @@ impl State {
 
     /// Keeps `snapshot`, which is on disk, unless there is a newer one: openraft may install a
     /// snapshot from the leader while it builds one of its own.
-    fn offer_snapshot(&mut self, snapshot: CurrentSnapshot) {
+    fn offer_snapshot(&mut self, snapshot: Snapshot) {
         let end = snapshot.meta.last_log_id;
         if self.snapshot.as_ref().is_none_or(|current| current.meta.last_log_id < end) {
             self.snapshot = Some(snapshot);
@@ -55,16 +53,9 @@ impl State {
     }
 }
 
-/// The newest snapshot, encoded for followers.
-#[derive(Debug)]
-struct CurrentSnapshot {
-    meta: SnapshotMeta<NodeId, EmptyNode>,
-    bytes: Vec<u8>,
-}
-
-impl From<Stored> for CurrentSnapshot {
+impl From<Stored> for Snapshot {
     fn from(Stored { meta, bytes, .. }: Stored) -> Self {
-        Self { meta, bytes }
+        Self { meta, snapshot: bytes }
     }
 }
 
@@ -95,13 +86,8 @@ impl LatestImage {
     }
 }
 
-fn failed(verb: ErrorVerb, error: &(impl std::error::Error + 'static)) -> RaftStorageError {
-    StorageIOError::new(ErrorSubject::StateMachine, verb, AnyError::new(error)).into()
-}
-
-fn image_of(content: &SnapshotContent, last: &LogId<NodeId>) -> Result<MetadataImage, AnyError> {
-    let built = MetadataImage::default().apply(&content.records);
-    let (image, _) = built.map_err(|e| AnyError::new(&e))?;
+fn image_of(content: &SnapshotContent, last: &LogId) -> io::Result<MetadataImage> {
+    let (image, _) = MetadataImage::default().apply(&content.records).map_err(io::Error::other)?;
     Ok(image.at(offset_of(last), epoch_of(last)))
 }
 
@@ -133,7 +119,7 @@ impl StateMachine {
     }
 
     /// Follows the last entry of the newest snapshot on disk.
-    pub(super) fn snapshot_end(&self) -> watch::Receiver<Option<LogId<NodeId>>> {
+    pub(super) fn snapshot_end(&self) -> watch::Receiver<Option<LogId>> {
         self.state.lock().snapshot_end.subscribe()
     }
 
@@ -181,22 +167,19 @@ impl StateMachine {
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = Bytes;
     type SnapshotBuilder = SnapshotBuilder;
 
-    async fn applied_state(
-        &mut self,
-    ) -> Result<(Option<LogId<NodeId>>, Membership), RaftStorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         let state = self.state.lock();
         Ok((state.applied, state.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<Applied>, RaftStorageError>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let mut results = Vec::new();
-        for entry in entries {
+        while let Some((entry, responder)) = entries.try_next().await? {
             let (applied, committed) = self.apply_entry(&entry);
             self.snapshots.guard.on_applied(&entry.log_id);
             if let Some(committed) = committed {
@@ -208,13 +191,15 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 if matches!(error, ApplyError::UnknownResourceType { .. }) {
                     // A newer version wrote it, so skipping it would lose metadata.
                     self.state.lock().abandon_snapshots();
-                    return Err(failed(ErrorVerb::Write, error));
+                    return Err(io::Error::other(error.to_string()));
                 }
                 tracing::error!(offset, %error, "skipping a conflicting metadata entry");
             }
-            results.push(applied);
+            if let Some(responder) = responder {
+                responder.send(applied);
+            }
         }
-        Ok(results)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
@@ -222,29 +207,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         SnapshotBuilder { state, snapshots, retrier: self.shutdown.retrier() }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, RaftStorageError> {
-        Ok(Box::new(Cursor::new(Vec::new())))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta<NodeId, EmptyNode>,
-        snapshot: Box<Cursor<Vec<u8>>>,
-    ) -> Result<(), RaftStorageError> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, bytes: Bytes) -> io::Result<()> {
         let Some(last) = meta.last_log_id else { return Ok(()) };
-        let (bytes, snapshots) = (snapshot.into_inner(), self.snapshots.clone());
+        let snapshot = Snapshot { meta: meta.clone(), snapshot: bytes.clone() };
+        let snapshots = self.snapshots.clone();
         let stored = blocking(move || {
-            let content = decode_snapshot(&bytes).map_err(|error| AnyError::new(&error))?;
-            let image = image_of(&content, &last)?;
-            let written = snapshots.put(SnapshotId::ending_at(&last), &bytes);
-            written.map(|()| (image, bytes)).map_err(|error| AnyError::new(&error))
+            let image = image_of(&decode_snapshot(&bytes).map_err(io::Error::other)?, &last)?;
+            snapshots.put(SnapshotId::ending_at(&last), &bytes).map_err(io::Error::other)?;
+            Ok(image)
         });
-        let stored = stored.await.unwrap_or_else(|error| Err(AnyError::error(error)));
-        if stored.is_err() {
-            self.state.lock().abandon_snapshots();
-        }
-        let (image, bytes) = stored
-            .map_err(|e| StorageIOError::new(ErrorSubject::StateMachine, ErrorVerb::Write, e))?;
+        let stored = stored.await.unwrap_or_else(|error| Err(io::Error::other(error)));
+        let image = stored.inspect_err(|_| self.state.lock().abandon_snapshots())?;
         Self::remove_old(&self.snapshots, self.shutdown.retrier());
         let image = Arc::new(image);
         let is_publishing = {
@@ -252,7 +225,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             state.image = Arc::clone(&image);
             state.applied = Some(last);
             state.membership = meta.last_membership.clone();
-            state.offer_snapshot(CurrentSnapshot { meta: meta.clone(), bytes });
+            state.offer_snapshot(snapshot);
             state.is_publishing
         };
         if is_publishing {
@@ -261,14 +234,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    async fn get_current_snapshot(
-        &mut self,
-    ) -> Result<Option<Snapshot<TypeConfig>>, RaftStorageError> {
-        let state = self.state.lock();
-        Ok(state.snapshot.as_ref().map(|stored| Snapshot {
-            meta: stored.meta.clone(),
-            snapshot: Box::new(Cursor::new(stored.bytes.clone())),
-        }))
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        Ok(self.state.lock().snapshot.clone())
     }
 }
 
@@ -287,7 +254,7 @@ impl SnapshotBuilder {
             let state = state.lock();
             (Arc::clone(&state.image), state.applied, state.membership.clone())
         };
-        let last = last.unwrap_or_default();
+        let last = last.ok_or("no entry is applied")?;
         let written = blocking(move || {
             let at = membership.log_id().as_ref().map(|id| (offset_of(id), epoch_of(id)));
             let content = SnapshotContent {
@@ -302,18 +269,17 @@ impl SnapshotBuilder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, RaftStorageError> {
+    type SnapshotData = Bytes;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let (state, snapshots, retrier) = (&*self.state, &self.snapshots, &mut self.retrier);
         let write = || Self::write(state, snapshots.clone());
         let Some(stored) = retrier.retry_always("write a snapshot", write).await else {
-            return Err(failed(ErrorVerb::Write, &ConsensusError::Stopped));
+            return Err(stopped(()));
         };
         StateMachine::remove_old(snapshots, retrier.clone());
-        let snapshot = Snapshot {
-            meta: stored.meta.clone(),
-            snapshot: Box::new(Cursor::new(stored.bytes.clone())),
-        };
-        state.lock().offer_snapshot(stored.into());
+        let snapshot = Snapshot::from(stored);
+        state.lock().offer_snapshot(snapshot.clone());
         Ok(snapshot)
     }
 }
@@ -331,7 +297,7 @@ mod tests {
         let mut state = State::default();
         for (offered, kept) in [(20, 20), (10, 20), (30, 30)] {
             let meta = SnapshotMeta { last_log_id: end(offered), ..SnapshotMeta::default() };
-            state.offer_snapshot(CurrentSnapshot { meta, bytes: Vec::new() });
+            state.offer_snapshot(Snapshot { meta, snapshot: Bytes::new() });
             assert_eq!(state.snapshot.as_ref().unwrap().meta.last_log_id, end(kept));
             assert_eq!(*state.snapshot_end.borrow(), end(kept));
         }

@@ -6,16 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::{EmptyNode, RaftMetrics};
+use openraft::RaftMetrics;
+use openraft::async_runtime::WatchReceiver;
+use openraft::type_config::TypeConfigExt;
+use openraft::type_config::alias::WatchReceiverOf;
 use ottla_runtime::{monotonic_ms, now, random};
 use ottla_wire::base::BrokerId;
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 
 use super::election::{ElectionTimer, Leader};
 use super::lease::Lease;
 use super::network::Peers;
-use super::types::{NodeId, broker_id, node_id};
+use super::types::{TypeConfig, broker_id, node_id};
 use super::wire::{Request, Response};
 
 /// The timeout of a request without payload. It is a backstop: the transport's own is shorter.
@@ -24,7 +27,7 @@ const REQUEST_TIMEOUT_MS: u64 = 4_000;
 /// The bytes per millisecond that timeouts allow for: half of a link of 10 Mbit/s.
 const BYTES_PER_MS: u64 = 625;
 
-pub(super) type Metrics = RaftMetrics<NodeId, EmptyNode>;
+pub(super) type Metrics = RaftMetrics<TypeConfig>;
 
 /// The time that `bytes` may take on the slowest supported link.
 pub(super) fn transfer_ms(bytes: usize) -> u64 {
@@ -55,7 +58,7 @@ pub(super) struct View {
     pub(super) timer: Mutex<ElectionTimer>,
     /// Wakes the election task when its deadline may have moved forward.
     pub(super) timer_changed: Notify,
-    metrics: RwLock<watch::Receiver<Metrics>>,
+    metrics: RwLock<WatchReceiverOf<TypeConfig, Metrics>>,
 }
 
 impl View {
@@ -67,19 +70,19 @@ impl View {
             lease: Mutex::new(Lease::new(random())),
             timer: Mutex::new(ElectionTimer::new(monotonic_ms(), me, leader, random())),
             timer_changed: Notify::new(),
-            metrics: RwLock::new(watch::channel(Metrics::new_initial(node_id(me))).1),
+            metrics: RwLock::new(TypeConfig::watch_channel(Metrics::new_initial(node_id(me))).1),
         }
     }
 
     /// Connects the view to openraft, which needs the view to be created.
-    pub(super) fn attach(&self, metrics: watch::Receiver<Metrics>) {
+    pub(super) fn attach(&self, metrics: WatchReceiverOf<TypeConfig, Metrics>) {
         *self.metrics.write() = metrics;
     }
 
     /// Reads openraft's current metrics.
     pub(super) fn metrics<T>(&self, read: impl FnOnce(&Metrics) -> T) -> T {
         let metrics = self.metrics.read();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         read(&metrics)
     }
 

@@ -13,9 +13,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use openraft::error::Fatal;
-use openraft::raft::{VoteRequest, VoteResponse};
-use openraft::{Raft, Vote};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::Fatal;
 use ottla_runtime::{monotonic_ms, random};
 use ottla_wire::base::BrokerId;
 use parking_lot::Mutex;
@@ -24,7 +23,9 @@ use super::election::{ElectionOutput, Electorate, PreVoteRequest};
 use super::log_store::LogStore;
 use super::network::Quorum;
 use super::rollback::{LogTrust, Probed, confirms_candidate, confirms_leader};
-use super::types::{NodeId, TypeConfig, broker_id, candidate_of, term_of};
+use super::types::{
+    Raft, TypeConfig, Vote, VoteRequest, VoteResponse, broker_id, candidate_of, term_of,
+};
 use super::view::{Metrics, View, is_removed, is_voter, voters_of};
 use super::wire::{Probe, ProbeResponse, QuorumStatus, Request};
 use super::{BoxFuture, stopped};
@@ -40,7 +41,7 @@ struct PreVoteResult {
 }
 
 pub(super) struct Voter {
-    raft: Raft<TypeConfig>,
+    raft: Raft,
     log: LogStore,
     view: Arc<View>,
     /// The voters in `controller.quorum.voters`.
@@ -56,7 +57,7 @@ pub(super) struct Voter {
 
 impl Voter {
     pub(super) fn new(
-        raft: Raft<TypeConfig>,
+        raft: Raft,
         log: LogStore,
         view: Arc<View>,
         quorum: Quorum,
@@ -150,9 +151,9 @@ impl Voter {
     /// Fails if the candidate cannot be checked now.
     pub(super) async fn handle_vote(
         &self,
-        request: VoteRequest<NodeId>,
+        mut request: VoteRequest,
         voters: Option<Vec<BrokerId>>,
-    ) -> io::Result<VoteResponse<NodeId>> {
+    ) -> io::Result<VoteResponse> {
         let candidate = candidate_of(&request.vote);
         self.view.timer.lock().on_candidate(candidate, term_of(&request.vote).saturating_sub(1));
         self.view.timer_changed.notify_one();
@@ -171,6 +172,11 @@ impl Voter {
         if self.configured.contains(&candidate) && !self.view.peers.is_reachable(candidate).await {
             return Err(io::ErrorKind::NotConnected.into());
         }
+        // openraft's lease is as long as a leader may write without a majority, which is too long
+        // to delay an election. A transfer of leadership is exempt from it.
+        if !self.view.timer.lock().is_leased(monotonic_ms()) {
+            request.leadership_transfer_from = Some(self.log.vote());
+        }
         let response = self.raft.vote(request).await.map_err(stopped)?;
         if response.vote_granted {
             self.view.timer.lock().on_vote_granted(monotonic_ms());
@@ -181,7 +187,7 @@ impl Voter {
 
     async fn confirm_candidate(
         &self,
-        request: &VoteRequest<NodeId>,
+        request: &VoteRequest,
         voters: Option<Vec<BrokerId>>,
     ) -> bool {
         let voters: BTreeSet<_> = match (self.trust(), voters.filter(|it| it.len() > 1)) {
@@ -206,7 +212,7 @@ impl Voter {
     }
 
     /// The voters according to the leader with `vote`, if it names them.
-    async fn voters_of_leader(&self, vote: &Vote<NodeId>) -> Option<BTreeSet<BrokerId>> {
+    async fn voters_of_leader(&self, vote: &Vote) -> Option<BTreeSet<BrokerId>> {
         let status = self.view.call::<QuorumStatus>(candidate_of(vote), &Request::Status).await;
         let voters: BTreeSet<_> = status.ok()?.voters.iter().map(|voter| voter.id).collect();
         (!voters.is_empty()).then_some(voters)
@@ -214,7 +220,7 @@ impl Voter {
 
     /// Fails if this node is empty and knows no voters to ask. A leader without a majority may have
     /// been deposed with this node's forgotten vote, and would regain a majority through it.
-    pub(super) fn check_leader_without_majority(&self, vote: &Vote<NodeId>) -> io::Result<()> {
+    pub(super) fn check_leader_without_majority(&self, vote: &Vote) -> io::Result<()> {
         let knows_nothing = self.trust() == LogTrust::Empty
             && self.configured.is_empty()
             && self.log.last_log_id().is_none();
@@ -232,7 +238,7 @@ impl Voter {
     }
 
     /// Fails unless this node may accept entries from the leader with `vote`.
-    pub(super) async fn confirm_leader(&self, vote: &Vote<NodeId>) -> io::Result<()> {
+    pub(super) async fn confirm_leader(&self, vote: &Vote) -> io::Result<()> {
         let (term, me) = (term_of(vote), self.view.me);
         let voters: BTreeSet<BrokerId> = match self.trust() {
             LogTrust::Complete => return Ok(()),
@@ -261,7 +267,7 @@ impl Voter {
     }
 
     /// Whether the leader with `vote` does not count this node as a voter, as when a cluster grows.
-    async fn is_observer_of(&self, vote: &Vote<NodeId>) -> bool {
+    async fn is_observer_of(&self, vote: &Vote) -> bool {
         let status = self.view.call::<QuorumStatus>(candidate_of(vote), &Request::Status).await;
         status.is_ok_and(|it| it.observers.iter().any(|observer| observer.id == self.view.me))
     }
@@ -278,7 +284,7 @@ impl Voter {
     }
 
     /// Waits until openraft has processed everything that was sent to it.
-    async fn drain(&self) -> Result<(), Fatal<NodeId>> {
+    async fn drain(&self) -> Result<(), Fatal<TypeConfig>> {
         self.raft.with_raft_state(|_| ()).await
     }
 
@@ -321,8 +327,24 @@ impl Voter {
         }
     }
 
-    async fn run_timer(&self) -> Result<(), Fatal<NodeId>> {
-        let mut role = self.raft.server_metrics();
+    /// Waits until the vote, the leader or the membership differs from that in `known`.
+    async fn role_changed(&self, known: &Metrics) -> Result<(), Fatal<TypeConfig>> {
+        let mut metrics = self.raft.server_metrics();
+        loop {
+            let has_changed = {
+                let now = metrics.borrow_and_update();
+                (now.vote, now.state, now.current_leader)
+                    != (known.vote, known.state, known.current_leader)
+                    || now.membership_config.log_id() != known.membership_config.log_id()
+            };
+            if has_changed {
+                return Ok(());
+            }
+            metrics.changed().await.map_err(|_| Fatal::Stopped)?;
+        }
+    }
+
+    async fn run_timer(&self) -> Result<(), Fatal<TypeConfig>> {
         let mut pre_votes: FuturesUnordered<BoxFuture<PreVoteResult>> = FuturesUnordered::new();
         let mut result: Option<PreVoteResult> = None;
         loop {
@@ -350,7 +372,7 @@ impl Voter {
                         pre_votes.extend(voters.iter().map(|id| self.request_pre_vote(round, *id)));
                     }
                     ElectionOutput::Campaign => {
-                        self.raft.trigger().elect().await?;
+                        self.raft.trigger().elect(false).await?;
                         self.drain().await?;
                         self.view.timer.lock().on_own_vote_saved(monotonic_ms());
                     }
@@ -364,7 +386,7 @@ impl Voter {
             let pause = Duration::from_millis(pause_ms.unwrap_or(0));
             tokio::select! {
                 biased;
-                changed = role.changed() => changed.map_err(|_| Fatal::Stopped)?,
+                changed = self.role_changed(&metrics) => changed?,
                 Some(next) = pre_votes.next() => result = Some(next),
                 () = self.view.timer_changed.notified() => {}
                 () = tokio::time::sleep(pause), if pause_ms.is_some() => {}

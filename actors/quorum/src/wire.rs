@@ -26,11 +26,6 @@
 use std::io;
 
 use bytes::Bytes;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
-};
-use openraft::{LogId, SnapshotMeta, StoredMembership, Vote};
 use ottla_metadata::{
     CodecError, EntryError, LogEntry, MetadataLevel, MetadataRecord, decode_entry, encode_entry,
 };
@@ -41,8 +36,9 @@ use self::DecodeError::Malformed;
 use super::chunks::Chunk;
 use super::lease::LeaseToken;
 use super::types::{
-    Entry, NodeId, TypeConfig, candidate_of, epoch_of, from_log_entry, from_membership, log_id,
-    node_id, offset_of, term_of, to_log_entry, to_membership,
+    AppendEntriesRequest, Entry, LogId, SnapshotMeta, StoredMembership, Vote, VoteRequest,
+    VoteResponse, candidate_of, epoch_of, from_log_entry, from_membership, log_id, node_id,
+    offset_of, term_of, to_log_entry, to_membership,
 };
 use super::write::Outcome;
 use super::{Proposed, QuorumRole, RoleChangeError};
@@ -51,13 +47,13 @@ use super::{Proposed, QuorumRole, RoleChangeError};
 #[derive(Debug)]
 pub(super) enum Request {
     Vote {
-        request: VoteRequest<NodeId>,
+        request: VoteRequest,
         /// The voters in the candidate's membership.
         voters: Option<Vec<BrokerId>>,
     },
     Probe(Probe),
     Append(Append),
-    Snapshot(InstallSnapshotRequest<TypeConfig>),
+    Snapshot(SnapshotChunk),
     Write(Write),
     Status,
     SetRole {
@@ -70,14 +66,14 @@ pub(super) enum Request {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Probe {
     pub(super) sender: BrokerId,
-    pub(super) last_log_id: Option<LogId<NodeId>>,
+    pub(super) last_log_id: Option<LogId>,
     /// The sender's current term, if it asks for a pre-vote.
     pub(super) pre_vote_term: Option<u64>,
 }
 
 #[derive(Debug)]
 pub(super) struct ProbeResponse {
-    pub(super) state: VoteResponse<NodeId>,
+    pub(super) state: VoteResponse,
     /// Whether the pre-vote is granted.
     pub(super) granted: Option<bool>,
 }
@@ -85,7 +81,7 @@ pub(super) struct ProbeResponse {
 /// An AppendEntries request.
 #[derive(Debug)]
 pub(super) struct Append {
-    pub(super) request: AppendEntriesRequest<TypeConfig>,
+    pub(super) request: AppendEntriesRequest,
     /// The token of the follower's previous response.
     pub(super) token: LeaseToken,
     pub(super) has_majority: bool,
@@ -93,11 +89,32 @@ pub(super) struct Append {
     pub(super) chunk: Option<Chunk>,
 }
 
+/// What a follower did with an AppendEntries request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum AppendOutcome {
+    Success,
+    /// Its log lacks the previous log id.
+    Conflict,
+    HigherVote(Vote),
+}
+
 #[derive(Debug)]
 pub(super) struct AppendResponse {
-    pub(super) response: AppendEntriesResponse<NodeId>,
+    pub(super) outcome: AppendOutcome,
     pub(super) token: LeaseToken,
     pub(super) accepts_chunks: bool,
+}
+
+/// A part of a snapshot.
+#[derive(Debug)]
+pub(super) struct SnapshotChunk {
+    pub(super) vote: Vote,
+    pub(super) meta: SnapshotMeta,
+    /// With the vote, it identifies the bytes of the snapshot.
+    pub(super) id: String,
+    pub(super) position: u64,
+    pub(super) data: Bytes,
+    pub(super) is_last: bool,
 }
 
 /// A proposal.
@@ -177,25 +194,25 @@ fn tag(number: u32, put: impl FnOnce(&mut Writer)) -> (u32, Writer) {
     (number, field)
 }
 
-fn put_vote(out: &mut Writer, vote: &Vote<NodeId>) {
+fn put_vote(out: &mut Writer, vote: &Vote) {
     out.i64(term_of(vote).cast_signed());
     out.i32(candidate_of(vote).0);
     out.bool(vote.is_committed());
 }
 
-fn read_vote(fields: &mut Fields<'_>) -> Read<Vote<NodeId>> {
+fn read_vote(fields: &mut Fields<'_>) -> Read<Vote> {
     let (term, node) = (fields.i64()?.cast_unsigned(), BrokerId(fields.i32()?));
     let node = node_id(node);
     let is_committed = fields.bool()?;
     Ok(if is_committed { Vote::new_committed(term, node) } else { Vote::new(term, node) })
 }
 
-fn put_id(out: &mut Writer, id: Option<&LogId<NodeId>>) {
+fn put_id(out: &mut Writer, id: Option<&LogId>) {
     out.i64(id.map_or(-1, |id| offset_of(id).0));
     out.i64(id.map_or(-1, |id| epoch_of(id).0.into()));
 }
 
-fn read_id(fields: &mut Fields<'_>) -> Read<Option<LogId<NodeId>>> {
+fn read_id(fields: &mut Fields<'_>) -> Read<Option<LogId>> {
     let (offset, epoch) = (fields.i64()?, fields.i64()?);
     let epoch = i32::try_from(epoch).map_err(|_| Malformed)?;
     Ok((offset >= 0).then(|| log_id(Offset(offset), LeaderEpoch(epoch))))
@@ -226,7 +243,7 @@ fn read_bytes<'a>(fields: &mut Fields<'a>) -> Read<&'a [u8]> {
     fields.take(length)
 }
 
-fn put_membership(out: &mut Writer, membership: &StoredMembership<NodeId, openraft::EmptyNode>) {
+fn put_membership(out: &mut Writer, membership: &StoredMembership) {
     let at = membership.log_id();
     put_id(out, at.as_ref());
     let entry = LogEntry::Membership(to_membership(membership.membership()));
@@ -235,7 +252,7 @@ fn put_membership(out: &mut Writer, membership: &StoredMembership<NodeId, openra
     out.bytes(&encode_entry(&entry, offset, epoch, 0));
 }
 
-fn read_membership(fields: &mut Fields<'_>) -> Read<StoredMembership<NodeId, openraft::EmptyNode>> {
+fn read_membership(fields: &mut Fields<'_>) -> Read<StoredMembership> {
     let at = read_id(fields)?;
     match decode_entry(read_bytes(fields)?) {
         Ok((_, _, LogEntry::Membership(voters))) => {
@@ -307,7 +324,7 @@ fn read_vote_request(fields: &mut Fields<'_>) -> Read<Request> {
     })?;
     Ok(match term_of(&vote) {
         0 => Request::Probe(Probe { sender: candidate_of(&vote), last_log_id, pre_vote_term }),
-        _ => Request::Vote { request: VoteRequest { vote, last_log_id }, voters },
+        _ => Request::Vote { request: VoteRequest::new(vote, last_log_id), voters },
     })
 }
 
@@ -355,10 +372,10 @@ impl Request {
                 put_vote(&mut out, &request.vote);
                 put_id(&mut out, request.meta.last_log_id.as_ref());
                 put_membership(&mut out, &request.meta.last_membership);
-                out.string(&request.meta.snapshot_id);
-                out.i64(request.offset.cast_signed());
+                out.string(&request.id);
+                out.i64(request.position.cast_signed());
                 out.bytes(&request.data);
-                out.bool(request.done);
+                out.bool(request.is_last);
             }
             Self::Write(Write { proposer, base, records }) => {
                 out.i8(3);
@@ -390,16 +407,16 @@ impl Request {
         let request = match fields.i8()? {
             0 => return read_vote_request(fields),
             1 => return read_append(fields),
-            2 => Self::Snapshot(InstallSnapshotRequest {
+            2 => Self::Snapshot(SnapshotChunk {
                 vote: read_vote(fields)?,
                 meta: SnapshotMeta {
                     last_log_id: read_id(fields)?,
                     last_membership: read_membership(fields)?,
-                    snapshot_id: fields.string()?,
                 },
-                offset: fields.i64()?.cast_unsigned(),
-                data: read_bytes(fields)?.to_vec(),
-                done: fields.bool()?,
+                id: fields.string()?,
+                position: fields.i64()?.cast_unsigned(),
+                data: Bytes::copy_from_slice(read_bytes(fields)?),
+                is_last: fields.bool()?,
             }),
             3 => return read_write(fields),
             4 => Self::Status,
@@ -470,7 +487,7 @@ impl Response for ProbeResponse {
     }
 }
 
-impl Response for VoteResponse<NodeId> {
+impl Response for VoteResponse {
     fn put(&self, out: &mut Writer) {
         out.bool(self.vote_granted);
         put_vote(out, &self.vote);
@@ -485,14 +502,10 @@ impl Response for VoteResponse<NodeId> {
 
 impl Response for AppendResponse {
     fn put(&self, out: &mut Writer) {
-        match &self.response {
-            AppendEntriesResponse::Success => out.i8(0),
-            AppendEntriesResponse::PartialSuccess(upto) => {
-                out.i8(1);
-                put_id(out, upto.as_ref());
-            }
-            AppendEntriesResponse::Conflict => out.i8(2),
-            AppendEntriesResponse::HigherVote(vote) => {
+        match &self.outcome {
+            AppendOutcome::Success => out.i8(0),
+            AppendOutcome::Conflict => out.i8(2),
+            AppendOutcome::HigherVote(vote) => {
                 out.i8(3);
                 put_vote(out, vote);
             }
@@ -501,14 +514,13 @@ impl Response for AppendResponse {
     }
 
     fn read(fields: &mut Fields<'_>) -> Read<Self> {
-        let response = match fields.i8()? {
-            0 => AppendEntriesResponse::Success,
-            1 => AppendEntriesResponse::PartialSuccess(read_id(fields)?),
-            2 => AppendEntriesResponse::Conflict,
-            3 => AppendEntriesResponse::HigherVote(read_vote(fields)?),
+        let outcome = match fields.i8()? {
+            0 => AppendOutcome::Success,
+            2 => AppendOutcome::Conflict,
+            3 => AppendOutcome::HigherVote(read_vote(fields)?),
             _ => return Err(Malformed),
         };
-        Ok(Self { response, token: read_token(fields)?, accepts_chunks: false })
+        Ok(Self { outcome, token: read_token(fields)?, accepts_chunks: false })
     }
 
     fn tags(&self) -> Tags {
@@ -521,22 +533,22 @@ impl Response for AppendResponse {
     }
 }
 
-/// The response to a chunk of a snapshot. The error is the position that was expected instead; the
-/// leader then starts over.
-pub(super) type SnapshotResponse = Result<InstallSnapshotResponse<NodeId>, u64>;
+/// The response to a chunk of a snapshot: the follower's vote. The error is the position that was
+/// expected instead; the leader then starts over.
+pub(super) type SnapshotResponse = Result<Vote, u64>;
 
 impl Response for SnapshotResponse {
     fn put(&self, out: &mut Writer) {
         out.i8(i8::from(self.is_err()));
         match self {
-            Ok(response) => put_vote(out, &response.vote),
+            Ok(vote) => put_vote(out, vote),
             Err(expected) => out.i64(expected.cast_signed()),
         }
     }
 
     fn read(fields: &mut Fields<'_>) -> Read<Self> {
         match fields.i8()? {
-            0 => Ok(Ok(InstallSnapshotResponse { vote: read_vote(fields)? })),
+            0 => Ok(Ok(read_vote(fields)?)),
             1 => Ok(Err(fields.i64()?.cast_unsigned())),
             _ => Err(Malformed),
         }

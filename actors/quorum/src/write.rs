@@ -9,8 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::Raft;
-use openraft::error::{Fatal, RaftError};
+use openraft::errors::{Fatal, RaftError};
 use openraft::raft::ClientWriteResponse;
 use ottla_metadata::{METADATA_LEVEL_FEATURE, MetadataImage, MetadataLevel, MetadataRecord};
 use ottla_runtime::monotonic_ms;
@@ -21,7 +20,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::state_machine::LatestImage;
 use super::turns::Turns;
-use super::types::{Proposal, TypeConfig, epoch_of, offset_of};
+use super::types::{Proposal, Raft, epoch_of, offset_of};
 use super::view::{Metrics, View, transfer_ms};
 use super::wire::{Request, Write};
 use super::{ConsensusError, Proposed};
@@ -105,7 +104,7 @@ impl Drop for Turn {
 /// Sends this node's proposals to the leader, and appends those of all nodes while it leads.
 #[derive(Clone)]
 pub(super) struct Writer {
-    raft: Raft<TypeConfig>,
+    raft: Raft,
     view: Arc<View>,
     latest: LatestImage,
     queue: Arc<Queue>,
@@ -141,7 +140,7 @@ fn registers_outdated_node(image: &MetadataImage, records: &[MetadataRecord]) ->
 }
 
 impl Writer {
-    pub(super) fn new(raft: Raft<TypeConfig>, view: Arc<View>, latest: LatestImage) -> Self {
+    pub(super) fn new(raft: Raft, view: Arc<View>, latest: LatestImage) -> Self {
         Self { raft, view, latest, queue: Arc::default() }
     }
 

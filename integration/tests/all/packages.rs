@@ -66,10 +66,8 @@ fn the_library_omits_cli_dependencies() {
     let tree = String::from_utf8_lossy(&tree.stdout);
     let has = |name: &&str| tree.lines().any(|line| line.starts_with(name));
     assert!(has(&"ottla-broker"), "{tree}");
-    // clap is not among the unwanted crates, because the library gets it anyway through openraft.
     let unwanted = [
-        "clap_complete",
-        "clap_mangen",
+        "clap",
         "indicatif",
         "mimalloc",
         "ottla-benches",

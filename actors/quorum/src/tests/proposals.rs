@@ -124,7 +124,7 @@ fn a_node_that_starts_from_a_snapshot_ending_in_a_leader_change_can_write() {
         // The same holds if that node leads.
         *cluster.wires.cut_off.lock() = Some(leader);
         sleep(Duration::from_millis(250)).await;
-        node.node.raft.trigger().elect().await.unwrap();
+        node.node.raft.trigger().elect(false).await.unwrap();
         sleep(Duration::from_millis(500)).await;
         assert_eq!(node.leader(), Some(restarted));
         let other = cluster.running(other);
