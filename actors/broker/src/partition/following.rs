@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use actix::{AsyncContext, Context, Handler, Message};
-use ottla_log::follower::{FollowerAction, LogCommand};
+use ottla_log::follower::{FollowerAction, FollowerPosition, LogCommand};
 use ottla_log::partition::{IsrProposal, LongPoll, PartitionError, ReadRequest, ReplicaProgress};
 use ottla_metadata::IsrChange;
 use ottla_runtime::{ReplyPort, monotonic_ms, now, tell};
@@ -47,16 +47,16 @@ pub(crate) struct FollowerWatch {
     pub(crate) watcher: FollowerWatcher,
 }
 
-/// Sent by the partition actor to itself: a follower's log matches that of the leader of `epoch` up
-/// to `end`.
+/// Sent to the partition actor by a request handler, or by itself after a [`FollowerRead`]: a
+/// follower's log matches that of the leader of `epoch` up to `end`.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub(crate) struct FollowerFetched {
-    replica: BrokerId,
-    broker_epoch: Option<i64>,
-    epoch: LeaderEpoch,
-    log_start: Offset,
-    end: Offset,
+    pub(crate) replica: BrokerId,
+    pub(crate) broker_epoch: Option<i64>,
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) log_start: Offset,
+    pub(crate) end: Offset,
 }
 
 /// Sent by a request handler to the partition actor: reply with the followers that can serve a
@@ -242,15 +242,24 @@ impl Handler<IsrProposalCompleted> for PartitionActor {
 impl Handler<Replicate> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, msg: Replicate, _: &mut Context<Self>) {
+    fn handle(&mut self, msg: Replicate, ctx: &mut Context<Self>) {
         let Replicate { command, reply } = msg;
+        let unchanged = self.position_if_unchanged_by(&command);
         let LogCommand { topic_id, epoch, action, committed, leader_start, expired, .. } = command;
         // The topic may have been re-created since the fetch, and leader epochs restart with it.
         if topic_id != self.cell.spec.load().topic_id {
             return reply.send(Err(PartitionError::UnknownTopicId));
         }
         match self.machine.check_following(epoch).and_then(|()| self.log()) {
+            Ok(_) if let Some(position) = unchanged => {
+                let (log_start, log_end) = (position.start, position.end);
+                let progress = ReplicaProgress { log_start, log_end, committed };
+                self.machine.on_replicated(progress, &mut self.out);
+                self.run(ctx);
+                reply.send(Ok(position));
+            }
             Ok(_) => {
+                self.replicated = None;
                 if let FollowerAction::Append(batches) = &action {
                     self.cell.traffic.replicated(batches.len());
                 }
@@ -283,6 +292,9 @@ impl Handler<LogFollowed> for PartitionActor {
         let LogFollowed { epoch, committed, unstable, position, result, reply } = msg;
         self.machine.set_unstable_offsets(unstable);
         let result = result.and_then(|()| self.machine.check_following(epoch));
+        let has_grown = result.is_ok() && position.end > self.machine.bounds().log_end;
+        let is_fetched = has_grown && committed != Offset::NONE;
+        self.replicated = is_fetched.then_some((epoch, position));
         // The bounds must follow the log even if the leader has changed meanwhile, because a later
         // promotion starts from them. A promotion since the action has attached to the log again.
         if self.machine.accepts_replicated() {
@@ -297,6 +309,18 @@ impl Handler<LogFollowed> for PartitionActor {
 }
 
 impl PartitionActor {
+    /// The log's position, if `command` carries only a high watermark. One such command follows
+    /// most batches, and it need not visit the storage actor.
+    fn position_if_unchanged_by(&self, command: &LogCommand) -> Option<FollowerPosition> {
+        let (epoch, position) = self.replicated?;
+        let bounds = self.machine.bounds();
+        let is_current = epoch == command.epoch
+            && (position.start, position.end) == (bounds.log_start, bounds.log_end)
+            && Arc::strong_count(&self.in_flight_actions) == 1;
+        let is_empty = matches!(&command.action, FollowerAction::Append(it) if it.is_empty());
+        (is_current && is_empty && command.leader_start <= position.start).then_some(position)
+    }
+
     /// Proposes an ISR change to the controller.
     pub(super) fn propose_isr_change(&mut self, proposal: IsrProposal) {
         let IsrProposal { leader_epoch, from, to, joining_epoch } = proposal;

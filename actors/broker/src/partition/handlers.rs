@@ -289,6 +289,7 @@ impl Handler<Attached> for PartitionActor {
             // The message is from a storage actor that has since been replaced.
             return;
         }
+        self.replicated = None;
         match msg.log {
             Some(AttachedLog { id: log, bounds, unstable }) => {
                 self.log = Some(log);

@@ -39,10 +39,11 @@ use std::sync::Arc;
 use actix::{Actor, ActorContext, Addr, AsyncContext, Context};
 pub(crate) use follower_sessions::OpenSession;
 pub(crate) use following::{
-    FindReadReplicas, FollowerAbsent, FollowerRead, FollowerWatch, IsrProposalCompleted,
-    IsrProposals, PendingIsrChange, Replicate, ShrinkIsr,
+    FindReadReplicas, FollowerAbsent, FollowerFetched, FollowerRead, FollowerWatch,
+    IsrProposalCompleted, IsrProposals, PendingIsrChange, Replicate, ShrinkIsr,
 };
 use messages::{Append, OpenReply, Stop};
+use ottla_log::follower::FollowerPosition;
 use ottla_log::partition::{
     DEFAULT_MAX_WAITERS, Output, PartitionError, PartitionMachine, ReadView, Verifications,
 };
@@ -108,6 +109,8 @@ pub struct PartitionActor {
     /// Its reference count tracks the writes from the replica fetcher (`Replicate`) that are in
     /// flight: each holds a clone until the log has applied it.
     in_flight_actions: Arc<()>,
+    /// The log's position after its last action, if that appended records from this epoch's leader.
+    replicated: Option<(LeaderEpoch, FollowerPosition)>,
     exit_notice: ExitNotice,
 }
 
@@ -147,6 +150,7 @@ impl PartitionActor {
             proposals,
             marked_epoch: None,
             in_flight_actions: Arc::default(),
+            replicated: None,
             exit_notice,
         }
     }

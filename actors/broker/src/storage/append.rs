@@ -1,12 +1,12 @@
 //! Appends. Those queued in the mailbox for one log are written together: the first append makes
 //! the storage actor send `WriteOut` to itself, and all appends that arrive before that message
-//! join the same write.
+//! join the same write. A log whose appends arrive one by one skips that message.
 
 use actix::{Context, Handler};
 use kafka_protocol::error::ResponseError;
 use ottla_log::partition::SequenceError;
 use ottla_log::storage::{AppendError, AppendInfo, AppendOutcome, ErrorClass};
-use ottla_runtime::{now, tell};
+use ottla_runtime::{monotonic_ms, now, tell};
 use ottla_wire::base::{Bug, Offset, Tick};
 
 use super::StorageActor;
@@ -51,6 +51,10 @@ impl StorageActor {
         };
         slot.inbox.push(msg);
         match (slot.inbox.len(), &self.me) {
+            // A burst shows as a second append within the millisecond, which is gathered again.
+            (1, _) if slot.single_write_ms.is_some_and(|at| at < monotonic_ms()) => {
+                self.write_some(id);
+            }
             (1, Some(me)) => tell(me, WriteOut(id)),
             (MAX_APPENDS_PER_WRITE.., _) | (_, None) => self.write_some(id),
             _ => {}
@@ -132,6 +136,7 @@ impl Slot {
     /// Writes as many queued appends as fit into one write, and replies to them; `outcomes` is an
     /// empty scratch buffer.
     fn write(&mut self, now: Tick, outcomes: &mut Vec<AppendOutcome>) -> Written {
+        self.single_write_ms = (self.inbox.len() == 1).then_some(now.monotonic_ms);
         match self.inbox.len() {
             1 => self.write_one(now),
             _ => self.write_together(now, outcomes),

@@ -106,6 +106,18 @@ fn a_running_follower_keeps_a_tail_that_reaches_below_its_high_watermark() {
 }
 
 #[test]
+fn a_high_watermark_that_arrives_without_records_protects_the_tail_too() {
+    run(async |path| {
+        let rig = Rig::real(path);
+        fill(&rig, 0).await;
+        let position = replicate(&rig, FollowerAction::Append(Default::default()), 8).await;
+        assert_eq!(position.expect("applied").end, Offset(END));
+        assert_eq!(rig.partitions.high_watermark(&name()), Some(Offset(8)));
+        assert_eq!(kept_by(rig, path, diverge_at(7), 7).await, [7, 8, 9]);
+    });
+}
+
+#[test]
 fn the_bounds_follow_a_truncation_that_a_leader_change_has_overtaken() {
     assert_bounds_follow_truncation(BrokerId(2));
     assert_bounds_follow_truncation(BrokerId(-1));

@@ -36,6 +36,8 @@ pub(super) struct Slot {
     pub(super) handles: HandleUse,
     /// The accepted appends that make up the next write.
     pub(super) inbox: Vec<AppendLog>,
+    /// When the last write was, if it had a single append.
+    pub(super) single_write_ms: Option<u64>,
     /// This log's share of the directory's dirty bytes.
     pub(super) dirty: DirtyShare,
     /// Whether the log is in `Sweep::touched`, the list of logs whose checkpoint entries must be
@@ -97,6 +99,7 @@ impl Slot {
             pending_pass: None,
             handles: HandleUse::default(),
             inbox: Vec::new(),
+            single_write_ms: None,
             dirty: DirtyShare::new(dirty),
             touched: false,
             unsynced: false,

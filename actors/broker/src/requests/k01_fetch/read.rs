@@ -14,7 +14,7 @@ use super::super::targets::{self, Target};
 use super::{Limits, Request};
 use crate::node::Node;
 use crate::partition::messages::{Read, Unwatch, Watch};
-use crate::partition::{FetchWait, FetchWatcher, FollowerRead, Tail, TailRead};
+use crate::partition::{FetchWait, FetchWatcher, FollowerFetched, FollowerRead, Tail, TailRead};
 use crate::storage::replies::{ReadOutcome, ReadReply};
 
 /// The maximum number of times that one fetch waits for data. A fetch waits again if it is woken
@@ -42,17 +42,18 @@ impl<'a> FetchRead<'a> {
         Self::begin_with(node, requested, targets, limits, |_| true).await
     }
 
-    /// Reads every partition once. `may_skip_actor` says by index which ones need not see the read.
+    /// Reads every partition once. `is_reported` says by index which partitions already know this
+    /// follower's fetch offset.
     pub(super) async fn begin_with(
         node: &'a Node,
         requested: &'a [FetchRequestPartition],
         targets: Vec<Result<Target, PartitionError>>,
         limits: Limits,
-        may_skip_actor: impl Fn(usize) -> bool,
+        is_reported: impl Fn(usize) -> bool,
     ) -> Option<Self> {
         let found = requested.iter().map(|_| Err(PartitionError::LEADER_UNKNOWN)).collect();
         let mut reading = Self { node, requested, limits, targets, found };
-        reading.read(0..requested.len(), may_skip_actor).await?;
+        reading.read(0..requested.len(), is_reported).await?;
         Some(reading)
     }
 
@@ -177,11 +178,11 @@ impl<'a> FetchRead<'a> {
     async fn read(
         &mut self,
         indexes: impl Iterator<Item = usize>,
-        may_skip_actor: impl Fn(usize) -> bool,
+        is_reported: impl Fn(usize) -> bool,
     ) -> Option<()> {
         let (now_ms, mut for_actors) = (monotonic_ms(), Vec::new());
         for index in indexes {
-            match may_skip_actor(index).then(|| self.read_tail(index, now_ms)).flatten() {
+            match self.read_tail(index, now_ms, is_reported(index)) {
                 Some(outcome) => self.found[index] = Ok(outcome),
                 None => for_actors.push(index),
             }
@@ -199,7 +200,7 @@ impl<'a> FetchRead<'a> {
         Some(())
     }
 
-    fn read_tail(&self, index: usize, now_ms: u64) -> Option<ReadOutcome> {
+    fn read_tail(&self, index: usize, now_ms: u64, is_reported: bool) -> Option<ReadOutcome> {
         let partition = &self.targets[index].as_ref().ok()?.partition;
         let (request, max_bytes) = self.read_request(index);
         let is_consumer = self.limits.replica.is_none();
@@ -208,7 +209,15 @@ impl<'a> FetchRead<'a> {
         let outcome = self.node.partitions.with_tail(partition, |tail| tail.read(&read))??;
         // A follower that was woken without records must report to the partition again, whose actor
         // or leadership may be new.
-        (is_consumer || outcome.records.is_some()).then_some(outcome)
+        let must_report = !is_reported || outcome.records.is_none();
+        let Some(replica) = self.limits.replica.filter(|_| must_report) else {
+            return Some(outcome);
+        };
+        // The tail has checked the epoch and that the logs match, so the report needs no reply.
+        let (epoch, end) = (request.current_leader_epoch, request.fetch_offset);
+        let (broker_epoch, log_start) = (self.limits.broker_epoch, self.requested[index].log_start);
+        let fetched = FollowerFetched { replica, broker_epoch, epoch, log_start, end };
+        (epoch.0 >= 0 && self.node.partitions.report(partition, fetched)).then_some(outcome)
     }
 
     fn ask_actor(&self, index: usize, reply: ReplyPort<ReadReply>) {
