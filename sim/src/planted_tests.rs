@@ -63,7 +63,7 @@ fn options(bug: Bug) -> Options {
         Bug::ReplacedReassignmentDropsReplicas => (3, &[Fault::Reassign]),
         Bug::RecreatedLogLeads => (3, &[Fault::WipePartition]),
         Bug::ResumesBelowExpired => (3, &[Fault::RestoreNode]),
-        Bug::HoleStaysInLog => (3, &[Fault::PowerAll]),
+        Bug::HoleStaysInLog | Bug::LogsNotMerged => (3, &[Fault::PowerAll]),
         Bug::MissingSegmentIgnored => (3, &[Fault::LoseSegments]),
         Bug::PowerLossTakenForRestore => (3, &[Fault::TwoElections]),
         Bug::BootIdTrusted => (3, &[Fault::LoseTail]),

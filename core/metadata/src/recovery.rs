@@ -30,6 +30,15 @@ pub struct ReplicaRecovery {
     pub reports: Vec<ReplicaReport>,
 }
 
+impl ReplicaRecovery {
+    /// Whether several replicas may have lost pages. The elected one must then merge what they have
+    /// kept from beyond those pages.
+    #[must_use]
+    pub fn needs_merge(&self) -> bool {
+        self.awaited.len() > 1
+    }
+}
+
 /// The log of one replica, as recorded in the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaReport {
@@ -285,7 +294,8 @@ impl<'a> PartitionRef<'a> {
         }
     }
 
-    /// The election that ends the recovery, if it is due. Replicas with equal logs form the ISR.
+    /// The election that ends the recovery, if it is due. Replicas with equal logs form the ISR,
+    /// unless a merge may extend the leader's log.
     fn recovery_election(&self) -> Option<PartitionChangeRecord> {
         let is_due = self.unclean_election_enabled()
             || self.needs_recovery() && self.blocking_replicas().is_empty();
@@ -294,6 +304,9 @@ impl<'a> PartitionRef<'a> {
             let has_records =
                 |id: &BrokerId| self.report_of(*id).is_some_and(|it| it.end > it.start);
             isr = self.replicas.iter().copied().find(has_records).map_or(isr, |id| vec![id]);
+        }
+        if self.recovery().needs_merge() {
+            isr.truncate(1);
         }
         let mut record = self.change();
         record.leader = Some(*isr.first().filter(|_| is_due)?);

@@ -126,10 +126,23 @@ fn the_longest_log_leads_in_whichever_order_the_brokers_return() {
             cluster.report(3, 0, 200);
             assert_eq!(cluster.leader(), -1, "broker 2 has not reported");
             cluster.report(2, 0, 200);
-            assert_eq!((cluster.leader(), cluster.isr()), (2, ids(&[2, 3])));
+            // Broker 3 has an equal log, but lacks what the leader may merge into its own.
+            assert_eq!((cluster.leader(), cluster.isr()), (2, ids(&[2])));
             assert_eq!(cluster.0.recovery(TOPIC, 0), None);
         }
     }
+}
+
+#[test]
+fn equal_logs_form_the_isr_if_there_is_nothing_to_merge() {
+    let mut cluster = Cluster::new(1);
+    cluster.fence(&[2, 3]);
+    let before = cluster.clone();
+    cluster.restart(3, LogCondition::Intact, &before);
+    cluster.restart(1, LogCondition::Crashed, &before);
+    cluster.report(3, 0, 10);
+    cluster.report(1, 0, 10);
+    assert_eq!((cluster.leader(), cluster.isr()), (1, ids(&[1, 3])));
 }
 
 #[test]
@@ -407,9 +420,9 @@ fn a_log_that_cannot_be_opened_is_named_and_never_elected() {
 #[test]
 fn an_election_completes_the_reassignment_that_it_satisfies() {
     let mut cluster = all_restarted([1, 2, 3], LogCondition::Incomplete);
-    let operation = PartitionOperation::Reassign { target: Some(ids(&[1, 2])), keeps_count: false };
+    let operation = PartitionOperation::Reassign { target: Some(ids(&[1])), keeps_count: false };
     let reassignment = PartitionAlteration { topic: "t".into(), partition: 0, operation };
     cluster.decide(alter_partitions(&cluster.0, &[reassignment]).records);
     (1..=3).for_each(|id| cluster.report(id, -1, 0));
-    assert_eq!(cluster.0.partition("t", 0).unwrap().replicas, ids(&[1, 2]));
+    assert_eq!(cluster.0.partition("t", 0).unwrap().replicas, ids(&[1]));
 }

@@ -83,6 +83,29 @@ fn after_a_power_loss_on_all_the_last_to_return_is_not_trusted() {
     assert_has(&cluster, TOPIC, 0..LINES);
 }
 
+/// Zeroes a part of each of the partition's batches with these indexes.
+fn lose_pages(data: &Path, batches: &[usize]) {
+    let segment = data.join(format!("{TOPIC}-0/00000000000000000000.log"));
+    let mut content = std::fs::read(&segment).expect("readable");
+    let positions: Vec<_> = BatchIter::new(&content).flatten().map(|it| it.position).collect();
+    batches.iter().for_each(|index| content[positions[*index]..][..40].fill(0));
+    std::fs::write(segment, content).expect("written");
+}
+
+#[test]
+fn replicas_that_lost_different_pages_with_the_power_are_merged() {
+    let mut cluster = cluster_with_records(&options());
+    cut_power(&mut cluster);
+    // The elected log of broker 3 needs a batch from each of the others, and one of its own.
+    for (id, batches) in [(1, &[0, 5, 6][..]), (2, &[1, 3, 5]), (3, &[3, 6])] {
+        lose_pages(&cluster.node(id).data_dir(), batches);
+    }
+    cluster.start_again(&[1, 2, 3]);
+    cluster.wait_for_isr(TOPIC, 3);
+    assert_has(&cluster, TOPIC, 0..LINES);
+    assert!(cluster.node(3).log().contains("merged the replicas' logs after a power loss"));
+}
+
 #[test]
 fn a_recreated_partition_directory_does_not_lead() {
     let mut cluster = cluster_with_records(&options().set("ottla.missing.logs", "make-anew"));

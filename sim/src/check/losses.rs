@@ -3,7 +3,8 @@
 //! A batch that a fault removes from one disk is at risk until every replica has it again. Its loss
 //! is excused only if no replica's disk has it and no broker removed a copy. This takes at least as
 //! many faults as `min.insync.replicas`, and a power loss does not count if the brokers fsync every
-//! write. A copy that a broker has moved to an `.aside` file counts as removed.
+//! write. A copy that a broker has moved to an `.aside` file counts as removed. A batch behind a
+//! lost page must survive if the disks together have all that precedes it.
 //!
 //! Each replica of a compacted partition cleans its log by itself, so a replica counts as having a
 //! batch that its cleaner has rewritten or removed.
@@ -86,7 +87,7 @@ fn header(batch: &[u8]) -> BatchHeader {
 }
 
 /// The intact but unsynced batches that follow a page that a replica has lost, until it has
-/// recovered. They leave the log with that page: their meaning may depend on a lost marker.
+/// recovered. They leave its log with that page: their meaning may depend on a lost marker.
 #[derive(Debug, Default)]
 struct Cuts(BTreeMap<(HostId, TopicPartition), Batches>);
 
@@ -99,6 +100,43 @@ impl Cuts {
         batches.retain(|base, _| cut.is_none_or(|cut| !cut.contains_key(base)));
         batches
     }
+
+    /// Returns the batches that a node has, or will have, in quarantined files.
+    fn quarantined(&self, id: HostId, partition: &TopicPartition, disk: &SimDisk) -> Quarantined {
+        let files = disk.log_files(partition, |suffix| suffix.starts_with(".aside"));
+        let cut = self.0.get(&(id, partition.clone())).cloned().into_iter().flatten();
+        files.iter().flat_map(SegmentFile::batches).chain(cut).collect()
+    }
+}
+
+type Quarantined = BTreeSet<(i64, Bytes)>;
+
+/// Returns the quarantined batches that continue the most recent log without a gap, each with a
+/// replica that has it. Where the leader epoch changes, one disk must have both batches, because
+/// nothing else shows that they were written one after the other.
+fn mergeable(
+    logs: &BTreeMap<HostId, Batches>,
+    quarantined: &BTreeMap<HostId, Quarantined>,
+) -> BTreeMap<Bytes, HostId> {
+    let end = |batch: &[u8]| (header(batch).partition_leader_epoch, header(batch).next_offset().0);
+    let lasts = logs.values().filter_map(Batches::last_key_value);
+    let mut last = lasts.map(|(base, bytes)| (*base, bytes.clone())).max_by_key(|it| end(&it.1));
+    let mut found = BTreeMap::new();
+    loop {
+        let next = last.as_ref().map_or(0, |(_, bytes)| end(bytes).1);
+        let candidates = quarantined.iter().flat_map(|(id, batches)| {
+            let follows = |(_, bytes): &&(i64, Bytes)| {
+                last.as_ref().is_none_or(|it| end(&it.1).0 == end(bytes).0 || batches.contains(it))
+            };
+            let at_next = batches.range((next, Bytes::new())..(next + 1, Bytes::new()));
+            at_next.filter(follows).map(|batch| (*id, batch.clone())).collect::<Vec<_>>()
+        });
+        let Some((id, batch)) = candidates.max_by_key(|(_, batch)| end(&batch.1)) else {
+            return found;
+        };
+        found.insert(batch.1.clone(), id);
+        last = Some(batch);
+    }
 }
 
 /// What is known about a batch that a replica has lost.
@@ -106,6 +144,8 @@ impl Cuts {
 struct Risk {
     /// The replicas that had the batch at the last review; `None` if a fault has hit it since.
     holders: Option<Vec<HostId>>,
+    /// Whether only quarantined files had it then, so that the loss of an earlier batch hits it too.
+    awaits_merge: bool,
 }
 
 /// The part of a partition's state whose change calls for a review.
@@ -176,6 +216,9 @@ impl Losses {
             }
             let batches = Batch::all(&partition, batches);
             let at_risk = self.partitions.entry(partition).or_default();
+            for risk in at_risk.batches.values_mut().filter(|risk| risk.awaits_merge) {
+                (risk.holders, at_risk.reviewed) = (None, None);
+            }
             for batch in batches.filter(|batch| !batch.is_in(&left)) {
                 let risk = at_risk.batches.entry(batch).or_default();
                 risk.holders = None;
@@ -186,6 +229,13 @@ impl Losses {
         let is_harmless = self.syncs && matches!(loss, Loss::Power | Loss::Tail);
         self.faults += usize::from(is_hit && !is_harmless);
         self.review(&observer, env);
+    }
+
+    /// Whether the leader of `partition` may still have to merge batches into its log.
+    pub(crate) fn awaits_merge(&self, partition: &TopicPartition) -> bool {
+        self.partitions
+            .get(partition)
+            .is_some_and(|it| it.batches.values().any(|it| it.awaits_merge))
     }
 
     /// Checks that the recovery of `node` has destroyed no batch that follows a lost page.
@@ -226,7 +276,11 @@ impl Losses {
                 })
             };
             let replicas = image.replicas.iter().filter_map(|id| disk(machine_of(*id)?));
-            let review = Review { replicas: replicas.collect(), may_lose };
+            let replicas: BTreeMap<_, _> = replicas.collect();
+            let disks = observer.disks.iter().filter(|(id, _)| replicas.contains_key(id));
+            let aside = disks.map(|(id, disk)| (*id, self.cuts.quarantined(*id, partition, disk)));
+            let review =
+                Review { mergeable: mergeable(&replicas, &aside.collect()), replicas, may_lose };
             let mut excused = Vec::new();
             at_risk.batches.retain(|batch, risk| {
                 let verdict = review.judge(batch, risk);
@@ -268,6 +322,7 @@ fn excuse(partition: &TopicPartition, batches: &[Batch], env: &Environment) {
 /// The state of one partition at a review.
 struct Review {
     replicas: BTreeMap<HostId, Batches>,
+    mergeable: BTreeMap<Bytes, HostId>,
     /// Whether there were enough faults to destroy every promised copy of a record.
     may_lose: bool,
 }
@@ -286,6 +341,12 @@ impl Review {
     fn judge(&self, batch: &Batch, risk: &mut Risk) -> Verdict {
         let holders = self.replicas.iter().filter(|(_, batches)| batch.is_in(batches));
         let holders: Vec<_> = holders.map(|(id, _)| *id).collect();
+        let source = self.mergeable.get(&batch.bytes).filter(|_| holders.is_empty());
+        risk.awaits_merge = source.is_some();
+        if let Some(source) = source {
+            risk.holders = Some(vec![*source]);
+            return Verdict::AtRisk;
+        }
         if holders.is_empty() {
             // holders that are no longer replicas were dropped on the operator's request
             let mut earlier = risk.holders.iter().flatten();
@@ -317,7 +378,8 @@ mod tests {
     /// Three replicas, of which `holders` have the batch.
     fn review(holders: &[HostId]) -> Review {
         let batches = |id| holders.contains(&id).then(|| (7, batch().bytes)).into_iter().collect();
-        Review { replicas: (1..=3).map(|id| (id, batches(id))).collect(), may_lose: true }
+        let replicas = (1..=3).map(|id| (id, batches(id))).collect();
+        Review { replicas, mergeable: BTreeMap::new(), may_lose: true }
     }
 
     #[test]

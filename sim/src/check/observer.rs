@@ -10,6 +10,7 @@ use ottla_metadata::{MetadataImage, PartitionImage};
 use ottla_wire::base::{BrokerId, LeaderEpoch, TopicPartition};
 
 use super::history::History;
+use super::losses::Losses;
 use crate::disk::SimDisk;
 use crate::environment::Environment;
 use crate::net::HostId;
@@ -109,14 +110,17 @@ impl Observer {
 
     /// Checks that the members of each ISR and ELR have all acknowledged records. This finds a
     /// wrong election even if the cluster notices it in time to lose nothing.
-    pub(crate) fn check_complete_replicas(&self, history: &mut History) {
+    pub(crate) fn check_complete_replicas(&self, history: &mut History, losses: &Losses) {
         let Some(topic) = self.image.topic(TOPIC) else { return };
         for (it, index) in topic.partitions.iter().zip(0..) {
             let complete = it.isr.iter().chain(self.image.elr(topic.id, index));
             let ids = complete.filter_map(|id| machine_of(*id));
             for id in ids.filter(|id| !self.damaged.contains(id)) {
                 let partition = TopicPartition::new(TOPIC, index);
-                if let Some(end) = self.disks.get(&id).and_then(|disk| disk.log_end(&partition)) {
+                let is_merging =
+                    machine_of(it.leader) == Some(id) && losses.awaits_merge(&partition);
+                let end = self.disks.get(&id).and_then(|disk| disk.log_end(&partition));
+                if let Some(end) = end.filter(|_| !is_merging) {
                     history.check_complete(index, id, end);
                 }
             }
@@ -187,7 +191,7 @@ pub(crate) async fn watch(env: &Environment) -> Result<Infallible, String> {
         observer.refresh();
         if checked.replace(observer.image.offset()) != Some(observer.image.offset()) {
             observer.check_partitions()?;
-            observer.check_complete_replicas(&mut env.history.borrow_mut());
+            observer.check_complete_replicas(&mut env.history.borrow_mut(), &env.losses.borrow());
         }
         env.losses.borrow_mut().review(&observer, env);
     }

@@ -1,13 +1,18 @@
-//! Reports the extent of a replica's log, whatever its role.
+//! What an election needs from a replica, whatever its role: the extent of its log, and the
+//! quarantined batches that continue the elected log.
 
 use actix::{Context, Handler, Message};
 use ottla_log::partition::PartitionError;
+use ottla_log::storage::{LogEnd, LogSlice, find_continuation};
 use ottla_metadata::LogExtent;
-use ottla_runtime::ReplyPort;
+use ottla_runtime::{ReplyPort, blocking};
 use ottla_wire::base::{LeaderEpoch, TopicPartition};
 
 use super::{PartitionActor, Partitions, Refusable};
 use crate::storage::FindExtent;
+
+/// The replica id of a fetch for quarantined batches. Older releases take it for a consumer's.
+pub(crate) const SALVAGE_REPLICA_ID: i32 = -4;
 
 /// Sent by the replica manager or a starting broker to the partition actor: reply with the extent
 /// of the log, provided that the partition has reached leader epoch `epoch`.
@@ -50,5 +55,22 @@ impl Partitions {
         let (reply, response) = ReplyPort::oneshot();
         self.send(partition, ReadExtent { epoch, reply });
         response.await
+    }
+
+    /// Finds the quarantined batches of a partition that follow `end`. Their files never change, so
+    /// no actor is involved.
+    pub(crate) async fn salvage(
+        &self,
+        partition: &TopicPartition,
+        end: LogEnd,
+        max_bytes: u32,
+    ) -> Result<Option<LogSlice>, PartitionError> {
+        let dir = self.dir(partition).ok_or(PartitionError::UnknownPartition)?;
+        let path = dir.log_dir().partition_dir(partition);
+        let find = move || find_continuation(&*dir.log_dir().env().disk, &path, end, max_bytes);
+        blocking(find).await.map_err(|_| PartitionError::StorageError)?.or_else(|error| {
+            tracing::warn!(%partition, %error, "cannot read the quarantined records");
+            Ok(None)
+        })
     }
 }

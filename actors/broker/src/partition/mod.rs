@@ -37,6 +37,7 @@ mod wait;
 use std::sync::Arc;
 
 use actix::{Actor, ActorContext, Addr, AsyncContext, Context};
+pub(crate) use extent::SALVAGE_REPLICA_ID;
 pub(crate) use follower_sessions::OpenSession;
 pub(crate) use following::{
     FindReadReplicas, FollowerAbsent, FollowerFetched, FollowerRead, FollowerWatch,

@@ -8,13 +8,16 @@ use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use ottla_config::Settings;
 use ottla_log::storage::Disk;
-use ottla_metadata::{DirectoryAssignment, ImageDelta, MetadataImage, ResourceType};
+use ottla_metadata::{
+    DirectoryAssignment, ImageDelta, MetadataImage, ResourceType, is_internal_topic,
+};
 use ottla_runtime::{ExitNotice, ReplyPort, Supervisor, log_levels};
 use ottla_wire::base::{BrokerId, Offset};
 use uuid::Uuid;
 
 use super::assignments::{Assignments, FetcherStarted, Fetchers, Updates};
 use super::log_reports::LogReporter;
+use super::merge::Merges;
 use super::placement::{LostDirs, Placement};
 use super::plan::{Hosted, Plan, Planner};
 use super::reconcile::reconcile_logs;
@@ -67,6 +70,14 @@ impl ReplicaHandles {
         }
     }
 
+    /// Starts and stops coordinators according to the partitions' current leaderships.
+    fn update_coordinators(&self, image: &MetadataImage, delta: Option<&ImageDelta>) {
+        let host = self.coordinator_host();
+        self.groups.on_image(&host, image, delta);
+        self.transactions.on_image(&host, image, delta);
+        self.persister.on_image(&host, image, delta);
+    }
+
     fn coordinator_host(&self) -> CoordinatorHost {
         CoordinatorHost {
             broker_id: self.broker_id,
@@ -85,8 +96,8 @@ impl ReplicaHandles {
 /// newest image with what is running.
 pub(crate) struct ReplicaManager {
     handles: Arc<ReplicaHandles>,
-    /// The offset of the last image applied.
-    applied: Option<Offset>,
+    /// The last image applied.
+    applied: Option<Arc<MetadataImage>>,
     /// Whether the next delta describes all that has changed since then.
     accepts_delta: bool,
     /// Whether changes may have been missed, so that obsolete logs and offsets may remain.
@@ -95,15 +106,18 @@ pub(crate) struct ReplicaManager {
     /// had not registered.
     has_withheld: bool,
     reporter: LogReporter,
+    merges: Merges,
     assignments: Assignments,
     _exit_notice: ExitNotice,
 }
 
 impl ReplicaManager {
     pub(crate) fn new(handles: ReplicaHandles, exit_notice: ExitNotice) -> Self {
+        let handles = Arc::new(handles);
         Self {
             reporter: LogReporter::new(&handles),
-            handles: Arc::new(handles),
+            merges: Merges::new(Arc::clone(&handles)),
+            handles,
             applied: None,
             accepts_delta: false,
             must_reconcile: false,
@@ -117,11 +131,11 @@ impl ReplicaManager {
         let ApplyImage { image, delta, done } = message;
         // After a restart of this actor or of the controller, an image may arrive after a newer
         // one. Applying it would remove the partitions created in between.
-        if self.applied.is_some_and(|applied| image.offset() < applied) {
+        if self.applied.as_ref().is_some_and(|applied| image.offset() < applied.offset()) {
             self.accepts_delta = false;
             return done.send(Some(ImageApplied::default()));
         }
-        self.applied = Some(image.offset());
+        let before = self.applied.replace(Arc::clone(&image)).unwrap_or_default();
         let is_registered = self.reporter.is_registered_in(&image);
         if is_registered && std::mem::take(&mut self.has_withheld) {
             self.accepts_delta = false;
@@ -141,6 +155,15 @@ impl ReplicaManager {
                 it.features_changed || it.changed_brokers.contains(&self.handles.broker_id)
             });
         let reports = self.reporter.on_image(&image, may_owe_reports);
+        for merge in self.merges.on_plan(&mut plan, &before, &image) {
+            // It starts when the plan has been executed, because `ctx.wait` holds it back.
+            let has_coordinator = is_internal_topic(&merge.partition.topic);
+            ctx.spawn(merge.run().into_actor(self).map(move |(), manager, _| {
+                if let Some(image) = manager.applied.as_ref().filter(|_| has_coordinator) {
+                    manager.handles.update_coordinators(image, None);
+                }
+            }));
+        }
         // Only an image with this process's registration is known to be newer than the disks.
         self.must_reconcile |= plan.is_complete || !plan.close.is_empty();
         let reconciles = is_registered && std::mem::take(&mut self.must_reconcile);
@@ -153,10 +176,7 @@ impl ReplicaManager {
                 handles.groups.reconcile_offsets(&handles.coordinator_host());
             }
             relocate::resume(&handles.relocation(), &image);
-            let host = handles.coordinator_host();
-            handles.groups.on_image(&host, &image, delta.as_ref());
-            handles.transactions.on_image(&host, &image, delta.as_ref());
-            handles.persister.on_image(&host, &image, delta.as_ref());
+            handles.update_coordinators(&image, delta.as_ref());
             done.send(Some(ImageApplied { directories }));
         };
         ctx.wait(applied.into_actor(self));

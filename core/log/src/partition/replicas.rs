@@ -27,7 +27,10 @@ impl<A, W> PartitionMachine<A, W> {
     pub fn check_following(&self, epoch: LeaderEpoch) -> Result<(), PartitionError> {
         match (&self.role, self.log) {
             (_, LogState::Failed) => Err(PartitionError::StorageError),
-            (Role::Following, LogState::Ready) if epoch == self.leadership.epoch => Ok(()),
+            // An elected replica is idle in its own epoch while it merges the others' logs.
+            (Role::Following | Role::Idle, LogState::Ready) if epoch == self.leadership.epoch => {
+                Ok(())
+            }
             _ => Err(self.not_leader()),
         }
     }

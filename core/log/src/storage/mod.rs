@@ -62,6 +62,7 @@ mod page_cache;
 mod partition_log;
 mod real_disk;
 pub mod relocation;
+mod salvage;
 mod scratch_disk;
 mod segment;
 mod shortage;
@@ -104,6 +105,7 @@ pub use partition_log::{
     OffsetMismatch, OffsetQuery, PartitionLog, PartitionLogRules, Replicated,
 };
 pub use real_disk::RealDisk;
+pub use salvage::{LogEnd, find_continuation};
 pub use scratch_disk::ScratchDisk;
 pub use segment::{BatchMeta, BatchVisitor};
 pub use shortage::shortages;

@@ -61,6 +61,8 @@ pub enum Bug {
     BootIdTrusted,
     /// Recovery after a power loss keeps the batches that follow a lost page.
     HoleStaysInLog,
+    /// A leader that is elected after a power loss ignores what the others have kept.
+    LogsNotMerged,
     /// A log that lacks segments counts as complete, and starts at the first file found.
     MissingSegmentIgnored,
     /// An election takes a log that has lost power for an old backup.
@@ -89,7 +91,7 @@ pub enum Bug {
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 39] = [
+    pub const ALL: [Self; 40] = [
         Self::ReadTruncatesLog,
         Self::GapEndsLog,
         Self::RecoveryTruncatesTooMuch,
@@ -117,6 +119,7 @@ impl Bug {
         Self::LaggardLeads,
         Self::BootIdTrusted,
         Self::HoleStaysInLog,
+        Self::LogsNotMerged,
         Self::MissingSegmentIgnored,
         Self::PowerLossTakenForRestore,
         Self::MarkerBeforeCommit,

@@ -19,7 +19,8 @@
 //! All partitions are read concurrently, and each returns a range of a log file. If that is less
 //! than `min_bytes`, the fetch asks each partition to notify it of changes, and reads only the
 //! changed ones again. At the end of a log, neither step needs a message (`partition/tail.rs`).
-//! Followers (`follower.rs`) and versions 0 to 3 (`old_consumer.rs`) are served separately.
+//! Followers (`follower.rs`), versions 0 to 3 (`old_consumer.rs`) and fetches of quarantined
+//! batches (`salvage.rs`) are served separately.
 
 mod budget;
 mod consumer;
@@ -31,6 +32,7 @@ mod old_consumer;
 mod pacing;
 mod read;
 mod replica_selector;
+mod salvage;
 
 use decode::{Parameters, decode};
 pub(super) use encode::Out;
@@ -42,6 +44,7 @@ use ottla_metadata::quota::QuotaKind;
 use ottla_wire::base::BrokerId;
 
 use super::Request;
+use crate::partition::SALVAGE_REPLICA_ID;
 use crate::repair::REPAIR_REPLICA_ID;
 
 /// The first version whose clients read record batches.
@@ -108,6 +111,14 @@ pub(crate) fn handle(mut request: Request) {
                 return deny_follower(request, requested.partitions);
             }
             actix_rt::spawn(Box::pin(follower::serve(request, requested, limits, replica)));
+        });
+    }
+    if parameters.replica_id == SALVAGE_REPLICA_ID && version >= TOPIC_IDS {
+        return request.with_memory(PARTITION_BYTES * requested.partitions.len(), move |request| {
+            if request.authorize(Resource::CLUSTER).is_err() {
+                return deny_follower(request, requested.partitions);
+            }
+            actix_rt::spawn(Box::pin(salvage::serve(request, requested.partitions, limits)));
         });
     }
     if limits.is_repair() && request.authorize(Resource::CLUSTER).is_err() {
