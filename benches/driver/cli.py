@@ -52,30 +52,30 @@ MODULES = {
 }
 NEED_LIBRDKAFKA = {"applications", "callgrind", "quotas", "soak"}
 MATRIX_ROWS = (
-    "rss,x150-p16-acks1,x16-p16-acks1,x1000-p16,single,20MBs-1KB,fsync,tail,p1-1conn,p1-16KB"
+    "startup,rss,x150-p16-acks1,x16-p16-acks1,x1000-p16,64conn,beside,20MBs-1KB,tail,"
+    "p1-1conn,p1-16KB,topics,conns"
 )
 # What `all` runs: the file's name, the arguments, and estimates for two cores of the minutes before
 # the first round and for each round of 10 s.
 PUBLISHED = [
-    ("applications", "applications --floor", 2.5, 3.6),
-    ("applications-3", "applications --floor --nodes 3 --only lz4|1k|5k", 2.5, 1.6),
-    ("matrix", f"matrix --with-nats --readme --quiet 1 --only {MATRIX_ROWS}", 2, 9.5),
+    ("applications", "applications --floor --rounds 2 --only k-", 2.3, 2.6),
+    ("applications-3", "applications --floor --rounds 2 --nodes 3 --only lz4|1k|5k", 2.5, 1.6),
+    ("matrix", f"matrix --with-nats --readme --quiet 1 --only {MATRIX_ROWS}", 2, 8.5),
+    ("failover", "failover", 2.5, 0),
     ("replicated", "replicated", 2, 1.1),
     ("transactions", "transactions", 0.5, 0.8),
-    ("cleaning", "cleaning --rounds 1", 1, 0.8),
     ("tls", "tls", 0.6, 0.9),
+    ("cleaning", "cleaning", 1, 0.8),
+    ("slow-fsync", "slow-fsync", 0.3, 0.4),
+    ("many-partitions", "many-partitions --without-kafka", 0.7, 0.7),
+    ("client-cpu", "client-cpu", 0.1, 0.8),
+    ("cold", "cold --fill 2e9", 0.3, 0.8),
     ("groups", "groups", 4, 1),
-    ("slow-fsync", "slow-fsync --rounds 1", 0.3, 0.4),
-    ("many-partitions", "many-partitions --without-kafka --rounds 1", 0.7, 0.7),
-    ("client-cpu", "client-cpu --rounds 1", 0.1, 0.8),
-    ("streams", "streams", 4, 0),
     ("postgres", "postgres", 4.5, 0),
-    ("acls", "acls --rounds 1", 0.6, 0.5),
+    ("paths", "paths", 0, 0.5),
+    *((name, name, 0.6, 0) for name in ("http", "zookeeper", "sim", "scrub")),
+    ("acls", "acls", 0.6, 0.5),
     ("quotas", "quotas --seconds 15", 2.7, 0),
-    ("failover", "failover", 2.5, 0),
-    ("cold", "cold --rounds 1", 0.3, 0.8),
-    ("paths", "paths --rounds 1", 0, 0.5),
-    *((name, name, 0.6, 0) for name in ("http", "handles", "growth", "sim", "zookeeper", "scrub")),
 ]
 # Removed from the environment, where a broker would take it for an unknown setting.
 OTTLA_BIN = os.environ.pop("OTTLA_BIN", "")
@@ -205,7 +205,7 @@ def measure_all(words: list[str]) -> int:
     due, minutes = [], 0.0
     for file, line, fixed, each in PUBLISHED:
         name, *own = line.split()
-        given = parse(name, ["--name", file, "--rounds", "2", *own, *words])
+        given = parse(name, ["--name", file, "--rounds", "1", *own, *words])
         path = given.out / f"{file}.txt"
         text = path.read_text("utf-8") if path.exists() else ""
         if not (text.startswith(header(given)) and text.endswith(f"{COMPLETE}\n")):
