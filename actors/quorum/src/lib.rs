@@ -8,7 +8,7 @@
 //! | `raft`, `inbound`, `voter`, `write`, `members`, `view` | The running node |
 //! | `election`, `lease`, `rollback`, `turns`, `chunks` | Its decisions, without I/O |
 //! | `network`, `wire` | Requests to other nodes, and their encoding |
-//! | `log_store`, `state_machine`, `snapshots`, `runtime` | openraft's storage and tasks |
+//! | `log_store`, `state_machine`, `snapshots`, `runtime`, `watch` | openraft's storage and tasks |
 //! | `quorum_state`, `checkpoint`, `log_lock`, `retry` | Small files, and helpers for storage |
 
 mod checkpoint;
@@ -31,6 +31,7 @@ mod turns;
 mod types;
 mod view;
 mod voter;
+mod watch;
 mod wire;
 mod write;
 

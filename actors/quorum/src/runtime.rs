@@ -9,6 +9,8 @@ use openraft_rt_tokio::TokioRuntime as Tokio;
 use ottla_runtime::random;
 use rand_core::TryRng;
 
+use super::watch::OrderedWatch;
+
 #[derive(Debug)]
 pub(super) struct OnCore;
 
@@ -41,7 +43,7 @@ impl AsyncRuntime for OnCore {
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <Tokio as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = RuntimeRng;
     type Mpsc = <Tokio as AsyncRuntime>::Mpsc;
-    type Watch = <Tokio as AsyncRuntime>::Watch;
+    type Watch = OrderedWatch;
     type Oneshot = <Tokio as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <Tokio as AsyncRuntime>::Mutex<T>;
 
