@@ -101,9 +101,17 @@ impl Cuts {
         batches
     }
 
-    /// Returns the batches that a node has, or will have, in quarantined files.
-    fn quarantined(&self, id: HostId, partition: &TopicPartition, disk: &SimDisk) -> Quarantined {
-        let files = disk.log_files(partition, |suffix| suffix.starts_with(".aside"));
+    /// Returns the batches that a node has, or will have, in quarantined files beyond its `log`.
+    fn quarantined(
+        &self,
+        id: HostId,
+        partition: &TopicPartition,
+        disk: &SimDisk,
+        log: &Batches,
+    ) -> Quarantined {
+        let end = log.last_key_value().map_or(0, |(_, last)| header(last).next_offset().0);
+        let mut files = disk.log_files(partition, |suffix| suffix.starts_with(".aside"));
+        files.retain(|file| file.base > end);
         let cut = self.0.get(&(id, partition.clone())).cloned().into_iter().flatten();
         files.iter().flat_map(SegmentFile::batches).chain(cut).collect()
     }
@@ -277,8 +285,9 @@ impl Losses {
             };
             let replicas = image.replicas.iter().filter_map(|id| disk(machine_of(*id)?));
             let replicas: BTreeMap<_, _> = replicas.collect();
-            let disks = observer.disks.iter().filter(|(id, _)| replicas.contains_key(id));
-            let aside = disks.map(|(id, disk)| (*id, self.cuts.quarantined(*id, partition, disk)));
+            let aside = replicas.iter().filter_map(|(id, log)| {
+                Some((*id, self.cuts.quarantined(*id, partition, observer.disks.get(id)?, log)))
+            });
             let review =
                 Review { mergeable: mergeable(&replicas, &aside.collect()), replicas, may_lose };
             let mut excused = Vec::new();

@@ -6,7 +6,7 @@ use ottla_log::partition::PartitionError;
 use ottla_log::storage::{LogEnd, LogSlice, find_continuation};
 use ottla_metadata::LogExtent;
 use ottla_runtime::{ReplyPort, blocking};
-use ottla_wire::base::{LeaderEpoch, TopicPartition};
+use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
 
 use super::{PartitionActor, Partitions, Refusable};
 use crate::storage::FindExtent;
@@ -57,17 +57,19 @@ impl Partitions {
         response.await
     }
 
-    /// Finds the quarantined batches of a partition that follow `end`. Their files never change, so
-    /// no actor is involved.
+    /// Finds the quarantined batches of a partition that follow `end`. `own_end` is where its log
+    /// ended at the election. The files never change, so no actor is involved.
     pub(crate) async fn salvage(
         &self,
         partition: &TopicPartition,
+        own_end: Offset,
         end: LogEnd,
         max_bytes: u32,
     ) -> Result<Option<LogSlice>, PartitionError> {
         let dir = self.dir(partition).ok_or(PartitionError::UnknownPartition)?;
         let path = dir.log_dir().partition_dir(partition);
-        let find = move || find_continuation(&*dir.log_dir().env().disk, &path, end, max_bytes);
+        let find =
+            move || find_continuation(&*dir.log_dir().env().disk, &path, own_end, end, max_bytes);
         blocking(find).await.map_err(|_| PartitionError::StorageError)?.or_else(|error| {
             tracing::warn!(%partition, %error, "cannot read the quarantined records");
             Ok(None)

@@ -3,7 +3,7 @@
 //! Each log then ends at its first lost page, and the longest is elected. Before that replica
 //! leads, it appends what the others, and it itself, have kept from beyond their lost pages.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -71,7 +71,14 @@ impl Merges {
                 && withheld.insert(spec.partition.clone(), term) != Some(term)
             {
                 let (shared, partition) = (Rc::clone(&self.0), spec.partition.clone());
-                begun.push(Merge { shared, partition, topic_id: term.0, epoch: term.1, sources });
+                begun.push(Merge {
+                    shared,
+                    partition,
+                    topic_id: term.0,
+                    epoch: term.1,
+                    sources,
+                    elected_end: OnceCell::new(),
+                });
             }
             if withheld.get(&spec.partition) == Some(&term) {
                 spec.leadership.leader = BrokerId(-1);
@@ -104,6 +111,8 @@ pub(super) struct Merge {
     epoch: LeaderEpoch,
     /// The replicas that may have quarantined batches, this one included.
     sources: Vec<BrokerId>,
+    /// The log end offset before the first append.
+    elected_end: OnceCell<Offset>,
 }
 
 /// The result of asking every source once.
@@ -172,7 +181,8 @@ impl Merge {
             None => return Round::Complete,
         };
         let end = LogEnd { offset: log.end, epoch };
-        let responses = join_all(self.sources.iter().map(|id| self.fetch(*id, end))).await;
+        let own_end = *self.elected_end.get_or_init(|| log.end);
+        let responses = join_all(self.sources.iter().map(|id| self.fetch(*id, own_end, end))).await;
         let runs = responses.iter().flatten().filter_map(|it| Some((end_of(it, end)?, it)));
         let Some((_, records)) = runs.max_by_key(|(end, _)| end.recency()) else {
             return if responses.contains(&None) { Round::Failed } else { Round::Complete };
@@ -197,10 +207,14 @@ impl Merge {
     }
 
     /// The batches of `source` that follow `end`; `None` if it cannot tell now.
-    async fn fetch(&self, source: BrokerId, end: LogEnd) -> Option<Bytes> {
+    async fn fetch(&self, source: BrokerId, own_end: Offset, end: LogEnd) -> Option<Bytes> {
         let Shared { handles, pool, .. } = &*self.shared;
         if source == handles.broker_id {
-            let found = handles.partitions.salvage(&self.partition, end, FETCH_BYTES).await.ok()?;
+            let found = handles
+                .partitions
+                .salvage(&self.partition, own_end, end, FETCH_BYTES)
+                .await
+                .ok()?;
             return found.map_or(Some(Bytes::new()), |it| it.read_to_vec().ok().map(Bytes::from));
         }
         let partition = FetchPartition::default()

@@ -48,18 +48,22 @@ impl LogEnd {
 /// Returns consecutive quarantined batches of the partition directory `dir` that follow `end`, up
 /// to `max_bytes` but at least one. Blocks while it reads the files.
 ///
+/// Only files that start beyond `own_end`, where the log in `dir` ends, are behind a lost page. The
+/// others hold records that a leader has overruled, and those must not come back.
+///
 /// # Errors
 /// The directory or a file cannot be read.
 pub fn find_continuation(
     disk: &dyn Disk,
     dir: &Path,
+    own_end: Offset,
     end: LogEnd,
     max_bytes: u32,
 ) -> Result<Option<LogSlice>, StorageError> {
     let mut found = Vec::new();
     for entry in disk.list(dir).map_err(|error| StorageError::io("list", dir, error))? {
         let FileKind::Aside(base) = names::classify(&entry.name) else { continue };
-        if base <= end.offset {
+        if own_end < base && base <= end.offset {
             let (path, size) = (dir.join(&entry.name), entry.len.min(MAX_SIZE.into()) as u32);
             let file = disk.open(&path, OpenMode::Read);
             let run = file.and_then(|file| scan(file, base, size, end, max_bytes));
@@ -130,7 +134,7 @@ mod tests {
     /// The offsets and epochs of the batches that continue a log.
     fn continuation(disk: &CrashDisk, offset: i64, epoch: i32, max_bytes: u32) -> Vec<(i64, i32)> {
         let end = LogEnd { offset: Offset(offset), epoch: LeaderEpoch(epoch) };
-        let slice = find_continuation(disk, Path::new("/t-0"), end, max_bytes).unwrap();
+        let slice = find_continuation(disk, Path::new("/t-0"), Offset(4), end, max_bytes).unwrap();
         let bytes = slice.map(|it| it.read_to_vec().unwrap()).unwrap_or_default();
         let headers = BatchIter::new(&bytes).map(|batch| batch.unwrap().header);
         headers.map(|it| (it.base_offset.0, it.partition_leader_epoch.0)).collect()
@@ -155,6 +159,13 @@ mod tests {
         assert_eq!(continuation(&disk, 6, 1, 1_000), [(6, 3)]);
         assert_eq!(continuation(&disk, 6, 2, 1_000), [], "the logs diverge before the end");
         assert_eq!(continuation(&disk, 8, 3, 1_000), [], "epoch 4 may have begun earlier");
+    }
+
+    #[test]
+    fn a_tail_that_was_truncated_for_a_leader_does_not_come_back() {
+        let disk = CrashDisk::new();
+        write(&disk, 4, ".aside", &[1, 1]);
+        assert_eq!(continuation(&disk, 4, 1, 1_000), []);
     }
 
     #[test]

@@ -1,11 +1,13 @@
 //! Serves a newly elected leader the quarantined batches that continue its log.
 
 use ottla_log::partition::{FetchRequestPartition, PartitionError};
-use ottla_log::storage::LogEnd;
+use ottla_log::storage::{LogEnd, LogSlice};
+use ottla_wire::base::{LeaderEpoch, TopicPartition};
 
 use super::super::targets;
 use super::encode::{FetchResponseData, PartitionResponse};
 use super::{Limits, Request};
+use crate::partition::Partitions;
 
 /// Serves one fetch. The fetch offset and the last fetched epoch are the end of the leader's log.
 pub(super) async fn serve(request: Request, wanted: Vec<FetchRequestPartition>, limits: Limits) {
@@ -13,13 +15,13 @@ pub(super) async fn serve(request: Request, wanted: Vec<FetchRequestPartition>, 
     for FetchRequestPartition { topic, partition, fetch_offset, last_fetched_epoch, .. } in wanted {
         let end = LogEnd { offset: fetch_offset, epoch: last_fetched_epoch };
         let found = match targets::by_ref(&image, &topic, partition) {
-            Ok(it) => request.node.partitions.salvage(&it.partition, end, limits.max_bytes).await,
+            Ok(it) => find(&request.node.partitions, &it.partition, end, limits.max_bytes).await,
             Err(error) => Err(error),
         };
         partitions.push(PartitionResponse {
             topic: Some(topic),
             index: partition,
-            error: found.as_ref().err().map_or(0, |error: &PartitionError| error.code().code()),
+            error: found.as_ref().err().map_or(0, |error| error.code().code()),
             records: found.ok().flatten(),
             ..PartitionResponse::default()
         });
@@ -27,4 +29,16 @@ pub(super) async fn serve(request: Request, wanted: Vec<FetchRequestPartition>, 
     let response = FetchResponseData { partitions, ..FetchResponseData::default() };
     let segments = response.encode(request.header.version, request.header.correlation_id);
     request.reply.send(segments);
+}
+
+async fn find(
+    partitions: &Partitions,
+    partition: &TopicPartition,
+    end: LogEnd,
+    max_bytes: u32,
+) -> Result<Option<LogSlice>, PartitionError> {
+    // The leader asks again after a storage error, as it must while the log is opening.
+    let own = partitions.extent(partition, LeaderEpoch::NONE).await;
+    let own = own.map_err(|_| PartitionError::StorageError)?;
+    partitions.salvage(partition, own.end, end, max_bytes).await
 }
