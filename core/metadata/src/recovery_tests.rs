@@ -126,23 +126,12 @@ fn the_longest_log_leads_in_whichever_order_the_brokers_return() {
             cluster.report(3, 0, 200);
             assert_eq!(cluster.leader(), -1, "broker 2 has not reported");
             cluster.report(2, 0, 200);
-            // Broker 3 has an equal log, but lacks what the leader may merge into its own.
-            assert_eq!((cluster.leader(), cluster.isr()), (2, ids(&[2])));
+            // After a power loss, broker 3 lacks what the leader may merge into its log.
+            let isr = if condition == LogCondition::Crashed { ids(&[2, 3]) } else { ids(&[2]) };
+            assert_eq!((cluster.leader(), cluster.isr()), (2, isr));
             assert_eq!(cluster.0.recovery(TOPIC, 0), None);
         }
     }
-}
-
-#[test]
-fn equal_logs_form_the_isr_if_there_is_nothing_to_merge() {
-    let mut cluster = Cluster::new(1);
-    cluster.fence(&[2, 3]);
-    let before = cluster.clone();
-    cluster.restart(3, LogCondition::Intact, &before);
-    cluster.restart(1, LogCondition::Crashed, &before);
-    cluster.report(3, 0, 10);
-    cluster.report(1, 0, 10);
-    assert_eq!((cluster.leader(), cluster.isr()), (1, ids(&[1, 3])));
 }
 
 #[test]

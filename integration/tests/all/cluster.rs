@@ -19,8 +19,6 @@ fn producer(cluster: &OttlaCluster, topic: &str) -> Child {
     let mut kcat = tools::kcat().expect("kcat is there");
     kcat.args(["-b", &cluster.bootstrap(), "-P", "-t", topic, "-K", ":"]);
     kcat.args(["-X", "acks=all", "-X", "enable.idempotence=true", "-X", "linger.ms=5"]);
-    // kcat reads its input in blocks, which would make only three batches of a `send`.
-    kcat.args(["-X", "batch.num.messages=40"]);
     kcat.stdin(Stdio::piped()).spawn().expect("kcat runs")
 }
 

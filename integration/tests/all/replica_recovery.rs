@@ -95,6 +95,8 @@ fn lose_pages(data: &Path, batches: &[usize]) {
 #[test]
 fn replicas_that_lost_different_pages_with_the_power_are_merged() {
     let mut cluster = cluster_with_records(&options());
+    // kcat reads its input in blocks, so each call makes about three batches.
+    (1..4).for_each(|call| send(&mut cluster, TOPIC, call * LINES, |_| {}));
     cut_power(&mut cluster);
     // The elected log of broker 3 needs a batch from each of the others, and one of its own.
     for (id, batches) in [(1, &[0, 5, 6][..]), (2, &[1, 3, 5]), (3, &[3, 6])] {
@@ -102,7 +104,7 @@ fn replicas_that_lost_different_pages_with_the_power_are_merged() {
     }
     cluster.start_again(&[1, 2, 3]);
     cluster.wait_for_isr(TOPIC, 3);
-    assert_has(&cluster, TOPIC, 0..LINES);
+    assert_has(&cluster, TOPIC, 0..4 * LINES);
     assert!(cluster.node(3).log().contains("merged the replicas' logs after a power loss"));
 }
 

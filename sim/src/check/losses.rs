@@ -152,7 +152,7 @@ fn mergeable(
 struct Risk {
     /// The replicas that had the batch at the last review; `None` if a fault has hit it since.
     holders: Option<Vec<HostId>>,
-    /// Whether only quarantined files had it then, so that the loss of an earlier batch hits it too.
+    /// Whether only quarantined files had it then, so that it depends on the batches before it.
     awaits_merge: bool,
 }
 

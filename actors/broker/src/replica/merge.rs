@@ -149,7 +149,7 @@ impl Merge {
             }
         }
         if restored > 0 {
-            tracing::info!(%partition, offsets = restored, "merged the replicas' logs after a power loss");
+            tracing::info!(%partition, restored, "merged the replicas' logs after a power loss");
         }
         if let Some(spec) = self.withheld_spec() {
             let mut spec = PartitionSpec::clone(&spec);
