@@ -117,8 +117,8 @@ impl Observer {
             let ids = complete.filter_map(|id| machine_of(*id));
             for id in ids.filter(|id| !self.damaged.contains(id)) {
                 let partition = TopicPartition::new(TOPIC, index);
-                let is_merging =
-                    machine_of(it.leader) == Some(id) && losses.awaits_merge(&partition);
+                // The elected replica is alone in the ISR, also if it fails during its merge.
+                let is_merging = it.isr.len() == 1 && losses.awaits_merge(&partition);
                 let end = self.disks.get(&id).and_then(|disk| disk.log_end(&partition));
                 if let Some(end) = end.filter(|_| !is_merging) {
                     history.check_complete(index, id, end);

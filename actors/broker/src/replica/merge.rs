@@ -88,19 +88,25 @@ impl Merges {
     }
 }
 
-/// The replicas to ask, if the election of `spec` ends a recovery in which any log may lack pages.
-fn sources(
-    spec: &PartitionSpec,
-    before: &MetadataImage,
-    image: &MetadataImage,
-) -> Option<Vec<BrokerId>> {
+/// The replicas that a merge asks.
+struct Sources {
+    /// Those that may have quarantined batches, this one included.
+    replicas: Vec<BrokerId>,
+    /// Whether to wait for one that does not respond.
+    are_awaited: bool,
+}
+
+/// The sources, if the election of `spec` ends a recovery. After a mere crash there is something to
+/// merge only if that crash interrupted a merge, so nobody is waited for.
+fn sources(spec: &PartitionSpec, before: &MetadataImage, image: &MetadataImage) -> Option<Sources> {
     let recovery = before.recovery(spec.topic_id, spec.partition.partition)?;
     let is_present = |id: &BrokerId| {
         let report = recovery.reports.iter().find(|report| report.replica == *id);
         report.map_or(image.is_alive(*id), |report| report.log.is_some())
     };
-    let sources = spec.leadership.replicas.iter().copied().filter(is_present).collect();
-    (recovery.needs_merge() && !Bug::LogsNotMerged.is_planted()).then_some(sources)
+    let replicas = spec.leadership.replicas.iter().copied().filter(is_present).collect();
+    let sources = Sources { replicas, are_awaited: recovery.needs_merge() };
+    (!recovery.awaited.is_empty() && !Bug::LogsNotMerged.is_planted()).then_some(sources)
 }
 
 /// The merge of one partition.
@@ -109,8 +115,7 @@ pub(super) struct Merge {
     pub(super) partition: TopicPartition,
     topic_id: TopicId,
     epoch: LeaderEpoch,
-    /// The replicas that may have quarantined batches, this one included.
-    sources: Vec<BrokerId>,
+    sources: Sources,
     /// The log end offset before the first append.
     elected_end: OnceCell<Offset>,
 }
@@ -125,8 +130,8 @@ enum Round {
 }
 
 impl Merge {
-    /// Extends the log as far as possible, and then lets the partition lead. A source that does not
-    /// respond is waited for as long as a lagging follower would be.
+    /// Extends the log as far as possible, and then lets the partition lead. An awaited source gets
+    /// as much time as a lagging follower.
     pub(super) async fn run(self) {
         let Self { shared, partition, .. } = &self;
         let patience_ms = shared.handles.settings.replica_lag_time_max_ms.unsigned_abs();
@@ -137,6 +142,7 @@ impl Merge {
                     (progress_ms, restored) = (monotonic_ms(), restored + count)
                 }
                 Round::Complete => break,
+                Round::Failed if !self.sources.are_awaited => break,
                 Round::Failed if monotonic_ms() < progress_ms + patience_ms => sleep(BACKOFF).await,
                 Round::Failed => {
                     tracing::warn!(
@@ -182,7 +188,8 @@ impl Merge {
         };
         let end = LogEnd { offset: log.end, epoch };
         let own_end = *self.elected_end.get_or_init(|| log.end);
-        let responses = join_all(self.sources.iter().map(|id| self.fetch(*id, own_end, end))).await;
+        let responses =
+            join_all(self.sources.replicas.iter().map(|id| self.fetch(*id, own_end, end))).await;
         let runs = responses.iter().flatten().filter_map(|it| Some((end_of(it, end)?, it)));
         let Some((_, records)) = runs.max_by_key(|(end, _)| end.recency()) else {
             return if responses.contains(&None) { Round::Failed } else { Round::Complete };
