@@ -260,8 +260,11 @@ impl MetadataImage {
         if r.isr.is_some() {
             self.set_elr(key, &r.elr);
         }
-        if has_leader || r.recovery.is_some() {
+        if r.recovery.is_some() {
             self.set_recovery(key, r.recovery.as_ref().filter(|_| !has_leader));
+        } else if has_leader && self.recoveries.contains_key(&key) {
+            let partition = self.partition_ref(r.topic_id, r.partition_id);
+            self.set_recovery(key, partition.and_then(|it| it.recovery_during_merge()).as_ref());
         }
         delta.changed_partitions.entry(name).or_default().insert(r.partition_id);
         Ok(())

@@ -55,6 +55,11 @@ pub(super) fn remove_from_isr(
     lost: &[BrokerId],
 ) -> Option<MetadataRecord> {
     let image = partition.image;
+    let is_affected = partition.replicas.iter().any(|id| gone.contains(id));
+    if partition.is_merging() && is_affected && partition.replicas.len() > 1 {
+        let record = partition.interrupt_merge(partition.recovery());
+        return Some(MetadataRecord::PartitionChange(record));
+    }
     let mut record = partition.change();
     if partition.needs_recovery() {
         partition.set_isr(&mut record, &[], lost);

@@ -38,6 +38,8 @@ impl MetadataLevel {
     pub const SCHEMAS: Self = Self(5);
     /// Adds consumer, share and streams groups, whose records an older coordinator would skip.
     pub const GROUP_PROTOCOLS: Self = Self(5);
+    /// Adds the merge of logs after a power loss, which an older leader would skip.
+    pub const LOG_MERGE: Self = Self(5);
     /// The highest level that this build reads and writes.
     pub const LATEST: Self = Self::SCHEMAS;
 

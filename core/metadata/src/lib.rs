@@ -27,6 +27,7 @@ mod leaders;
 mod level;
 mod log_extent;
 mod loss;
+mod merge;
 mod names;
 mod nodes;
 mod partition_ref;
@@ -81,6 +82,7 @@ pub use leaders::{
 pub use level::{METADATA_LEVEL_FEATURE, MetadataLevel, upgrade_level};
 pub use log_extent::{EpochStart, LogExtent};
 pub use loss::{LogCondition, LossReport, register_with_losses};
+pub use merge::{PendingMerge, end_merges};
 pub use names::{
     CLUSTER_METADATA, CONNECT_CONFIGS, CONSUMER_OFFSETS, INTERNAL_TOPICS, InternalTopic,
     InvalidTopicName, SERVICE_TOPICS, SHARE_GROUP_STATE, TRANSACTION_STATE, is_internal_topic,

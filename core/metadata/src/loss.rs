@@ -180,7 +180,8 @@ impl Loss<'_> {
         let can_recover = partition.image.metadata_level() >= MetadataLevel::REPLICA_RECOVERY;
         let is_last = partition.complete_replicas().any(|id| id == self.broker)
             && !partition.complete_replicas().any(|id| self.yields_to(partition, id));
-        if can_recover && (is_last || partition.isr == lost || partition.needs_recovery()) {
+        let is_recovering = partition.needs_recovery() || partition.is_merging();
+        if can_recover && (is_last || partition.isr == lost || is_recovering) {
             return Some(self.require_recovery(partition));
         }
         if is_last {
@@ -218,6 +219,9 @@ impl Loss<'_> {
         } else if was_relied_on && !recovery.awaited.contains(&self.broker) {
             recovery.awaited.push(self.broker);
             recovery.expected.clone_from(&self.complete_before);
+        }
+        if partition.is_merging() {
+            return MetadataRecord::PartitionChange(partition.interrupt_merge(recovery));
         }
         let mut record = partition.change();
         record.leader = partition.has_leader().then_some(BrokerId(-1));

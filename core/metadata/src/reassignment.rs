@@ -115,11 +115,11 @@ fn elect_leader(
 }
 
 /// Adds an election to `draft`, and completes the reassignment that the new ISR may satisfy. No ISR
-/// change would follow to do that.
+/// change would follow to do that. A merge comes first, because it needs the replicas that leave.
 pub(super) fn push_election(draft: &mut Draft, election: PartitionChangeRecord) {
     let (topic_id, index) = (election.topic_id, election.partition_id);
     draft.push(MetadataRecord::PartitionChange(election));
-    let partition = draft.image.partition_ref(topic_id, index);
+    let partition = draft.image.partition_ref(topic_id, index).filter(|it| !it.is_merging());
     if let Some(record) = partition.and_then(|it| maybe_complete_reassignment(it, &it.isr)) {
         draft.push(record);
     }

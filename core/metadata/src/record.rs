@@ -170,7 +170,7 @@ pub struct PartitionRecord {
     pub partition_epoch: i32,
     /// The log directory of each replica, in the order of `replicas`.
     pub directories: Vec<Uuid>,
-    /// The recovery state of a leaderless partition. Only set in snapshots.
+    /// The recovery state of a leaderless or merging partition. Only set in snapshots.
     pub recovery: Option<ReplicaRecovery>,
 }
 
@@ -224,7 +224,7 @@ pub struct PartitionChangeRecord {
     pub leader_recovery_state: Option<i8>,
     /// The new log directories.
     pub directories: Option<Vec<Uuid>>,
-    /// The new recovery state, from metadata level 2 on. Ignored if the partition has a leader.
+    /// The new recovery state, from metadata level 2 on. With a leader, any value clears it.
     pub recovery: Option<ReplicaRecovery>,
     /// A replica whose [`IsrExit`] becomes suspect, from metadata level 2 on.
     pub suspect: Option<Suspect>,

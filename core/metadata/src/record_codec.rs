@@ -327,7 +327,7 @@ fn recovery_field(recovery: &ReplicaRecovery) -> (u32, Writer) {
         }
         w.no_tagged();
     });
-    w.no_tagged();
+    w.tagged(recovery.merge_start.iter().map(|start| (0, field(|w| w.i64(start.0)))).collect());
     (RECOVERY_TAG, w)
 }
 
@@ -339,8 +339,14 @@ fn read_recovery(r: &mut Reader<'_>) -> Result<ReplicaRecovery, CodecError> {
         r.no_tagged()?;
         Ok(ReplicaReport { replica, log })
     })?;
-    r.no_tagged()?;
-    Ok(ReplicaRecovery { awaited, expected, reports })
+    let mut merge_start = None;
+    r.tagged(|tag, r| {
+        if tag == 0 {
+            merge_start = Some(Offset(r.i64()?));
+        }
+        Ok(())
+    })?;
+    Ok(ReplicaRecovery { awaited, expected, reports, merge_start })
 }
 
 fn field(write: impl FnOnce(&mut Writer)) -> Writer {

@@ -6,7 +6,7 @@
 //! (see `loss.rs`), the ISR is empty, and the replica with the most recent log is elected as soon
 //! as no absent replica can be better.
 
-use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicId, TopicPartition};
+use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, TopicId, TopicPartition};
 use uuid::Uuid;
 
 use super::decision::Draft;
@@ -17,7 +17,8 @@ use super::partition_ref::PartitionRef;
 use super::reassignment::push_election;
 use super::record::{MetadataRecord, PartitionChangeRecord};
 
-/// What is known about the replicas of a leaderless partition. Electing a leader clears it.
+/// What is known about the replicas of a leaderless partition. Electing a leader clears it, at once
+/// or after a merge (see `merge.rs`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaRecovery {
     /// The replicas that must report even if they are down, because they may have committed records
@@ -28,15 +29,8 @@ pub struct ReplicaRecovery {
     pub expected: Vec<BrokerId>,
     /// The latest report of each replica.
     pub reports: Vec<ReplicaReport>,
-}
-
-impl ReplicaRecovery {
-    /// Whether several replicas may have lost pages. The elected one must then merge what they have
-    /// kept from beyond those pages.
-    #[must_use]
-    pub fn needs_merge(&self) -> bool {
-        self.awaited.len() > 1
-    }
+    /// Where the elected log ended before a merge extended it, even if that merge was interrupted.
+    pub merge_start: Option<Offset>,
 }
 
 /// The log of one replica, as recorded in the metadata.
@@ -82,7 +76,7 @@ pub struct LogReport {
 }
 
 impl MetadataImage {
-    /// The recovery state of a leaderless partition, if it has any.
+    /// The recovery state of a leaderless or merging partition, if it has any.
     #[must_use]
     pub fn recovery(&self, topic_id: TopicId, partition: i32) -> Option<&ReplicaRecovery> {
         self.recoveries.get(&PartitionKey { topic_id, partition })
@@ -134,6 +128,10 @@ impl MetadataImage {
     }
 
     fn recovering(&self) -> impl Iterator<Item = PartitionRef<'_>> {
+        self.with_recovery().filter(|it| !it.has_leader())
+    }
+
+    pub(super) fn with_recovery(&self) -> impl Iterator<Item = PartitionRef<'_>> {
         self.recoveries.keys().filter_map(|key| self.partition_ref(key.topic_id, key.partition))
     }
 }
@@ -183,7 +181,7 @@ impl<'a> PartitionRef<'a> {
         reports.iter().find(|report| report.replica == replica)
     }
 
-    fn report_of(&self, replica: BrokerId) -> Option<&'a LogExtent> {
+    pub(super) fn report_of(&self, replica: BrokerId) -> Option<&'a LogExtent> {
         self.report(replica)?.log.as_ref()
     }
 
@@ -200,7 +198,7 @@ impl<'a> PartitionRef<'a> {
         })
     }
 
-    fn is_available(&self, replica: BrokerId) -> bool {
+    pub(super) fn is_available(&self, replica: BrokerId) -> bool {
         self.is_online(replica) && !self.is_unreadable(replica)
     }
 
@@ -244,6 +242,7 @@ impl<'a> PartitionRef<'a> {
         let best = self.most_recent(self.registered_replicas().collect());
         let is_best_absent = best.iter().all(|id| !self.is_available(*id));
         let blocks = |id: &BrokerId| match self.report_of(*id) {
+            Some(_) if self.needs_merge() && awaited.contains(id) => true,
             Some(_) => is_best_absent && best.contains(id),
             None => awaited.contains(id),
         };
@@ -305,7 +304,7 @@ impl<'a> PartitionRef<'a> {
                 |id: &BrokerId| self.report_of(*id).is_some_and(|it| it.end > it.start);
             isr = self.replicas.iter().copied().find(has_records).map_or(isr, |id| vec![id]);
         }
-        if self.recovery().needs_merge() {
+        if self.needs_merge() {
             isr.truncate(1);
         }
         let mut record = self.change();

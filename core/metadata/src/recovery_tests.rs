@@ -75,6 +75,10 @@ impl Cluster {
         self.decide(recover_replicas(&self.0, BrokerId(1), Uuid::nil(), &[]));
     }
 
+    fn end_merge(&mut self) {
+        self.decide(end_merges(&self.0, &self.0.pending_merges(BrokerId(self.leader()))));
+    }
+
     fn leader(&self) -> i32 {
         self.0.partition("t", 0).unwrap().leader.0
     }
@@ -129,9 +133,60 @@ fn the_longest_log_leads_in_whichever_order_the_brokers_return() {
             // After a power loss, broker 3 lacks what the leader may merge into its log.
             let isr = if condition == LogCondition::Crashed { ids(&[2, 3]) } else { ids(&[2]) };
             assert_eq!((cluster.leader(), cluster.isr()), (2, isr));
+            assert_eq!(cluster.0.is_merging(TOPIC, 0), condition != LogCondition::Crashed);
+            cluster.end_merge();
             assert_eq!(cluster.0.recovery(TOPIC, 0), None);
         }
     }
+}
+
+/// Broker 2 is elected after a power loss on all, and has yet to merge.
+fn merging() -> Cluster {
+    let mut cluster = all_restarted([1, 2, 3], LogCondition::Incomplete);
+    [(1, 50), (2, 200), (3, 100)].into_iter().for_each(|(id, end)| cluster.report(id, 0, end));
+    cluster
+}
+
+#[test]
+fn a_merge_is_repeated_if_any_replica_stops_or_crashes() {
+    for (id, condition) in [1, 2].into_iter().flat_map(|id| {
+        [LogCondition::Intact, LogCondition::Crashed, LogCondition::Incomplete].map(|it| (id, it))
+    }) {
+        let mut cluster = merging();
+        let (before, stale) = (cluster.clone(), cluster.0.pending_merges(BrokerId(2)));
+        if condition == LogCondition::Intact {
+            cluster.decide(controlled_shutdown(&cluster.0, BrokerId(id)));
+            assert_eq!(cluster.blocking(), ids(&[id]));
+        }
+        cluster.restart(id, condition, &before);
+        assert_eq!((cluster.leader(), cluster.isr()), (-1, ids(&[])));
+        assert_eq!(cluster.0.elr(TOPIC, 0), []);
+        [(1, 50), (2, 230), (3, 100)].into_iter().for_each(|(id, end)| cluster.report(id, 0, end));
+        assert_eq!(end_merges(&cluster.0, &stale), []);
+        let [merge] = cluster.0.pending_merges(BrokerId(2)).try_into().unwrap();
+        assert_eq!((merge.start, merge.sources), (Some(Offset(200)), ids(&[1, 2, 3])));
+    }
+}
+
+#[test]
+fn a_merge_needs_a_replica_that_stopped_after_its_report() {
+    let mut cluster = all_restarted([1, 2, 3], LogCondition::Incomplete);
+    cluster.report(1, 0, 50);
+    cluster.fence(&[1]);
+    cluster.report(2, 0, 200);
+    cluster.report(3, 0, 100);
+    assert_eq!((cluster.leader(), cluster.blocking()), (-1, ids(&[1])));
+}
+
+#[test]
+fn with_unclean_elections_a_merge_uses_the_live_replicas() {
+    let mut cluster = merging();
+    cluster.configure("unclean.leader.election.enable", "true");
+    assert!(!cluster.0.has_due_recovery());
+    cluster.fence(&[1]);
+    cluster.report(2, 0, 200);
+    cluster.report(3, 0, 100);
+    assert_eq!(cluster.0.pending_merges(BrokerId(2))[0].sources, ids(&[2, 3]));
 }
 
 #[test]
@@ -413,5 +468,7 @@ fn an_election_completes_the_reassignment_that_it_satisfies() {
     let reassignment = PartitionAlteration { topic: "t".into(), partition: 0, operation };
     cluster.decide(alter_partitions(&cluster.0, &[reassignment]).records);
     (1..=3).for_each(|id| cluster.report(id, -1, 0));
+    assert_eq!(cluster.0.pending_merges(BrokerId(1))[0].sources, ids(&[1, 2, 3]));
+    cluster.end_merge();
     assert_eq!(cluster.0.partition("t", 0).unwrap().replicas, ids(&[1]));
 }

@@ -92,20 +92,42 @@ fn lose_pages(data: &Path, batches: &[usize]) {
     std::fs::write(segment, content).expect("written");
 }
 
-#[test]
-fn replicas_that_lost_different_pages_with_the_power_are_merged() {
+/// A stopped cluster whose most recent log, that of broker 3, needs a batch from each of the others
+/// and one of its own.
+fn cluster_with_lost_pages() -> OttlaCluster {
     let mut cluster = cluster_with_records(&options());
     // kcat reads its input in blocks, so each call makes about three batches.
     (1..4).for_each(|call| send(&mut cluster, TOPIC, call * LINES, |_| {}));
     cut_power(&mut cluster);
-    // The elected log of broker 3 needs a batch from each of the others, and one of its own.
     for (id, batches) in [(1, &[0, 5, 6][..]), (2, &[1, 3, 5]), (3, &[3, 6])] {
         lose_pages(&cluster.node(id).data_dir(), batches);
     }
+    cluster
+}
+
+#[test]
+fn replicas_that_lost_different_pages_with_the_power_are_merged() {
+    let mut cluster = cluster_with_lost_pages();
     cluster.start_again(&[1, 2, 3]);
     cluster.wait_for_isr(TOPIC, 3);
     assert_has(&cluster, TOPIC, 0..4 * LINES);
     assert!(cluster.node(3).log().contains("merged the replicas' logs after a power loss"));
+}
+
+#[test]
+fn a_merge_survives_a_paused_source_and_a_restart_of_the_elected_replica() {
+    let mut cluster = cluster_with_lost_pages();
+    restart_without_3(&mut cluster);
+    cluster.node(1).signal(Signal::STOP);
+    cluster.start_again(&[3]);
+    wait_for_line("--election-type unclean` broker=1", || {
+        cluster.node(2).log() + &cluster.node(3).log()
+    });
+    cluster.node(3).stop();
+    cluster.node(1).signal(Signal::CONT);
+    cluster.start_again(&[3]);
+    cluster.wait_for_isr(TOPIC, 3);
+    assert_has(&cluster, TOPIC, 0..4 * LINES);
 }
 
 #[test]

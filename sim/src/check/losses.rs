@@ -239,13 +239,6 @@ impl Losses {
         self.review(&observer, env);
     }
 
-    /// Whether the leader of `partition` may still have to merge batches into its log.
-    pub(crate) fn awaits_merge(&self, partition: &TopicPartition) -> bool {
-        self.partitions
-            .get(partition)
-            .is_some_and(|it| it.batches.values().any(|it| it.awaits_merge))
-    }
-
     /// Checks that the recovery of `node` has destroyed no batch that follows a lost page.
     pub(crate) fn on_recovered(&mut self, node: HostId, disk: &SimDisk) -> Result<(), String> {
         let own: Vec<_> = self.cuts.0.keys().filter(|(id, _)| *id == node).cloned().collect();

@@ -10,7 +10,6 @@ use ottla_metadata::{MetadataImage, PartitionImage};
 use ottla_wire::base::{BrokerId, LeaderEpoch, TopicPartition};
 
 use super::history::History;
-use super::losses::Losses;
 use crate::disk::SimDisk;
 use crate::environment::Environment;
 use crate::net::HostId;
@@ -110,15 +109,14 @@ impl Observer {
 
     /// Checks that the members of each ISR and ELR have all acknowledged records. This finds a
     /// wrong election even if the cluster notices it in time to lose nothing.
-    pub(crate) fn check_complete_replicas(&self, history: &mut History, losses: &Losses) {
+    pub(crate) fn check_complete_replicas(&self, history: &mut History) {
         let Some(topic) = self.image.topic(TOPIC) else { return };
         for (it, index) in topic.partitions.iter().zip(0..) {
             let complete = it.isr.iter().chain(self.image.elr(topic.id, index));
             let ids = complete.filter_map(|id| machine_of(*id));
             for id in ids.filter(|id| !self.damaged.contains(id)) {
                 let partition = TopicPartition::new(TOPIC, index);
-                // The elected replica is alone in the ISR, also if it fails during its merge.
-                let is_merging = it.isr.len() == 1 && losses.awaits_merge(&partition);
+                let is_merging = self.image.is_merging(topic.id, index);
                 let end = self.disks.get(&id).and_then(|disk| disk.log_end(&partition));
                 if let Some(end) = end.filter(|_| !is_merging) {
                     history.check_complete(index, id, end);
@@ -191,7 +189,7 @@ pub(crate) async fn watch(env: &Environment) -> Result<Infallible, String> {
         observer.refresh();
         if checked.replace(observer.image.offset()) != Some(observer.image.offset()) {
             observer.check_partitions()?;
-            observer.check_complete_replicas(&mut env.history.borrow_mut(), &env.losses.borrow());
+            observer.check_complete_replicas(&mut env.history.borrow_mut());
         }
         env.losses.borrow_mut().review(&observer, env);
     }

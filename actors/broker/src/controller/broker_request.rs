@@ -2,9 +2,9 @@
 //! and giving up leadership.
 
 use ottla_metadata::{
-    DirectoryAssignment, Handover, IsrChange, LogReport, MetadataImage, MetadataRecord, alter_isr,
-    assign_directories, controlled_shutdown, elect_preferred_leaders, hand_over, recover_replicas,
-    resign_in_dirs, resign_user_topics_in_dirs,
+    DirectoryAssignment, Handover, IsrChange, LogReport, MetadataImage, MetadataRecord,
+    PendingMerge, alter_isr, assign_directories, controlled_shutdown, elect_preferred_leaders,
+    end_merges, hand_over, recover_replicas, resign_in_dirs, resign_user_topics_in_dirs,
 };
 use ottla_wire::base::BrokerId;
 use uuid::Uuid;
@@ -23,6 +23,8 @@ pub(crate) enum BrokerRequest {
         /// The reports.
         reports: Vec<LogReport>,
     },
+    /// Starts to lead the partitions whose logs this broker has merged.
+    EndMerges(Vec<PendingMerge>),
     /// Gives up leadership of the partitions in log directories that reject writes.
     ResignInDirs {
         /// The directories that reject all writes.
@@ -54,6 +56,7 @@ impl BrokerRequest {
             Self::ReportLogs { incarnation, reports } => {
                 recover_replicas(image, broker, *incarnation, reports)
             }
+            Self::EndMerges(merges) => end_merges(image, merges),
             Self::ResignInDirs { full, low } => {
                 let mut records = resign_in_dirs(image, broker, full);
                 records.extend(resign_user_topics_in_dirs(image, broker, low));

@@ -1,9 +1,11 @@
 //! What an election needs from a replica, whatever its role: the extent of its log, and the
 //! quarantined batches that continue the elected log.
 
+use std::sync::Arc;
+
 use actix::{Context, Handler, Message};
 use ottla_log::partition::PartitionError;
-use ottla_log::storage::{LogEnd, LogSlice, find_continuation};
+use ottla_log::storage::{LogEnd, LogSlice};
 use ottla_metadata::LogExtent;
 use ottla_runtime::{ReplyPort, blocking};
 use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
@@ -11,7 +13,7 @@ use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
 use super::{PartitionActor, Partitions, Refusable};
 use crate::storage::FindExtent;
 
-/// The replica id of a fetch for quarantined batches. Older releases take it for a consumer's.
+/// The replica id of a fetch for quarantined batches.
 pub(crate) const SALVAGE_REPLICA_ID: i32 = -4;
 
 /// Sent by the replica manager or a starting broker to the partition actor: reply with the extent
@@ -68,8 +70,9 @@ impl Partitions {
     ) -> Result<Option<LogSlice>, PartitionError> {
         let dir = self.dir(partition).ok_or(PartitionError::UnknownPartition)?;
         let path = dir.log_dir().partition_dir(partition);
+        let salvager = Arc::clone(&self.salvager);
         let find =
-            move || find_continuation(&*dir.log_dir().env().disk, &path, own_end, end, max_bytes);
+            move || salvager.find(&*dir.log_dir().env().disk, &path, own_end, end, max_bytes);
         blocking(find).await.map_err(|_| PartitionError::StorageError)?.or_else(|error| {
             tracing::warn!(%partition, %error, "cannot read the quarantined records");
             Ok(None)

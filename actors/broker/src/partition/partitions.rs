@@ -133,6 +133,7 @@ pub struct Partitions {
     relocations: Relocations,
     validation: Arc<Validation>,
     pub(super) removed_totals: RemovedTotals,
+    pub(super) salvager: Arc<ottla_log::storage::Salvager>,
 }
 
 impl Partitions {
@@ -153,6 +154,7 @@ impl Partitions {
             proposals,
             relocations,
             removed_totals,
+            salvager: Arc::default(),
         })
     }
 

@@ -1,6 +1,7 @@
 //! The replica manager: applies each metadata image to this broker.
 
 use std::path::PathBuf;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use actix::prelude::*;
@@ -8,16 +9,14 @@ use arc_swap::ArcSwap;
 use futures_util::future::join_all;
 use ottla_config::Settings;
 use ottla_log::storage::Disk;
-use ottla_metadata::{
-    DirectoryAssignment, ImageDelta, MetadataImage, ResourceType, is_internal_topic,
-};
+use ottla_metadata::{DirectoryAssignment, ImageDelta, MetadataImage, ResourceType};
 use ottla_runtime::{ExitNotice, ReplyPort, Supervisor, log_levels};
 use ottla_wire::base::{BrokerId, Offset};
 use uuid::Uuid;
 
 use super::assignments::{Assignments, FetcherStarted, Fetchers, Updates};
 use super::log_reports::LogReporter;
-use super::merge::Merges;
+use super::merge::Merger;
 use super::placement::{LostDirs, Placement};
 use super::plan::{Hosted, Plan, Planner};
 use super::reconcile::reconcile_logs;
@@ -106,7 +105,7 @@ pub(crate) struct ReplicaManager {
     /// had not registered.
     has_withheld: bool,
     reporter: LogReporter,
-    merges: Merges,
+    merger: Rc<Merger>,
     assignments: Assignments,
     _exit_notice: ExitNotice,
 }
@@ -116,7 +115,7 @@ impl ReplicaManager {
         let handles = Arc::new(handles);
         Self {
             reporter: LogReporter::new(&handles),
-            merges: Merges::new(Arc::clone(&handles)),
+            merger: Merger::new(Arc::clone(&handles)),
             handles,
             applied: None,
             accepts_delta: false,
@@ -135,7 +134,7 @@ impl ReplicaManager {
             self.accepts_delta = false;
             return done.send(Some(ImageApplied::default()));
         }
-        let before = self.applied.replace(Arc::clone(&image)).unwrap_or_default();
+        self.applied = Some(Arc::clone(&image));
         let is_registered = self.reporter.is_registered_in(&image);
         if is_registered && std::mem::take(&mut self.has_withheld) {
             self.accepts_delta = false;
@@ -155,15 +154,7 @@ impl ReplicaManager {
                 it.features_changed || it.changed_brokers.contains(&self.handles.broker_id)
             });
         let reports = self.reporter.on_image(&image, may_owe_reports);
-        for merge in self.merges.on_plan(&mut plan, &before, &image) {
-            // It starts when the plan has been executed, because `ctx.wait` holds it back.
-            let has_coordinator = is_internal_topic(&merge.partition.topic);
-            ctx.spawn(merge.run().into_actor(self).map(move |(), manager, _| {
-                if let Some(image) = manager.applied.as_ref().filter(|_| has_coordinator) {
-                    manager.handles.update_coordinators(image, None);
-                }
-            }));
-        }
+        let merges = self.merger.on_image(&image);
         // Only an image with this process's registration is known to be newer than the disks.
         self.must_reconcile |= plan.is_complete || !plan.close.is_empty();
         let reconciles = is_registered && std::mem::take(&mut self.must_reconcile);
@@ -182,6 +173,9 @@ impl ReplicaManager {
         ctx.wait(applied.into_actor(self));
         if let Some(reports) = reports {
             ctx.spawn(reports.into_actor(self));
+        }
+        if let Some(merges) = merges {
+            ctx.spawn(merges.into_actor(self));
         }
     }
 

@@ -1,31 +1,32 @@
 //! Merges the replicas' logs after all of them have lost power.
 //!
 //! Each log then ends at its first lost page, and the longest is elected. Before that replica
-//! leads, it appends what the others, and it itself, have kept from beyond their lost pages.
+//! leads, it appends what the others, and it itself, have kept from beyond their lost pages. The
+//! metadata lists the merges that are pending, and interrupts one whose replica is fenced.
 
-use std::cell::{OnceCell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::Cell;
+use std::future::ready;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt, stream};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use ottla_log::follower::{FollowerAction, LogCommand};
 use ottla_log::storage::LogEnd;
-use ottla_metadata::MetadataImage;
-use ottla_runtime::{ReplyPort, monotonic_ms, sleep};
-use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, TopicId, TopicPartition};
+use ottla_metadata::{MetadataImage, PendingMerge};
+use ottla_runtime::{ReplyPort, blocking, monotonic_ms, sleep};
+use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset};
 use ottla_wire::record::BatchIter;
-use tokio::sync::Semaphore;
 
 use super::ReplicaHandles;
-use super::plan::Plan;
+use crate::controller::BrokerRequest;
 use crate::interbroker::{CLIENT_ID, Connector, Pool};
-use crate::partition::{PartitionSpec, Replicate, SALVAGE_REPLICA_ID};
+use crate::partition::{Replicate, SALVAGE_REPLICA_ID};
 
 /// The first version of Fetch with a replica state.
 const FETCH_VERSION: i16 = 15;
@@ -36,213 +37,174 @@ const BACKOFF: Duration = Duration::from_millis(100);
 /// The number of partitions that fetch at a time, which bounds the memory for responses.
 const MAX_CONCURRENT: usize = 16;
 
-/// The part of the replica manager that withholds a leadership until its log is merged.
-pub(super) struct Merges(Rc<Shared>);
-
-struct Shared {
+/// The part of the replica manager that finishes this broker's pending merges.
+pub(super) struct Merger {
     handles: Arc<ReplicaHandles>,
     pool: Pool,
-    turns: Semaphore,
-    /// The topic id and leader epoch of each withheld leadership.
-    withheld: RefCell<BTreeMap<TopicPartition, (TopicId, LeaderEpoch)>>,
+    is_running: Cell<bool>,
 }
 
-impl Merges {
-    pub(super) fn new(handles: Arc<ReplicaHandles>) -> Self {
+/// A replica whose log or response is missing, so that the merge has to be tried again.
+struct Unavailable(BrokerId);
+
+impl Merger {
+    pub(super) fn new(handles: Arc<ReplicaHandles>) -> Rc<Self> {
         let connector = Connector::new(&handles.settings, &handles.image, &handles.controller);
-        let (pool, turns) = (Pool::new(connector, CLIENT_ID), Semaphore::new(MAX_CONCURRENT));
-        Self(Rc::new(Shared { handles, pool, turns, withheld: RefCell::default() }))
+        Rc::new(Self { handles, pool: Pool::new(connector, CLIENT_ID), is_running: false.into() })
     }
 
-    /// Withholds the leaderships of `plan` whose logs must be merged first. Returns the merges that
-    /// the step from the image `before` to `image` begins.
-    pub(super) fn on_plan(
-        &self,
-        plan: &mut Plan,
-        before: &MetadataImage,
+    /// Returns the work that an applied image calls for, unless it is already in progress.
+    pub(super) fn on_image(
+        self: &Rc<Self>,
         image: &MetadataImage,
-    ) -> Vec<Merge> {
-        let (me, mut begun) = (self.0.handles.broker_id, Vec::new());
-        let mut withheld = self.0.withheld.borrow_mut();
-        let specs = plan.host.iter_mut().map(|hosted| &mut hosted.spec);
-        for spec in specs.filter(|spec| spec.leadership.leader == me) {
-            let term = (spec.topic_id, spec.leadership.epoch);
-            if let Some(sources) = sources(spec, before, image)
-                && withheld.insert(spec.partition.clone(), term) != Some(term)
-            {
-                let (shared, partition) = (Rc::clone(&self.0), spec.partition.clone());
-                begun.push(Merge {
-                    shared,
-                    partition,
-                    topic_id: term.0,
-                    epoch: term.1,
-                    sources,
-                    elected_end: OnceCell::new(),
-                });
+    ) -> Option<impl Future<Output = ()> + use<>> {
+        let has_work = !self.pending(image).is_empty();
+        (has_work && !self.is_running.replace(true)).then(|| Rc::clone(self).run())
+    }
+
+    /// An election before this process has registered was its predecessor's.
+    fn pending(&self, image: &MetadataImage) -> Vec<PendingMerge> {
+        let ReplicaHandles { broker_id, incarnation_id, .. } = *self.handles;
+        let is_registered =
+            image.broker(broker_id).is_some_and(|it| it.incarnation_id == incarnation_id);
+        if is_registered { image.pending_merges(broker_id) } else { Vec::new() }
+    }
+
+    /// Merges until the newest image has no pending merge. Only `unclean.leader.election.enable`
+    /// ends the wait for a replica.
+    async fn run(self: Rc<Self>) {
+        let patience_ms = self.handles.settings.replica_lag_time_max_ms.unsigned_abs();
+        let mut deadline_ms = monotonic_ms() + patience_ms;
+        loop {
+            let image = self.handles.image.load_full();
+            let merges = self.pending(&image);
+            if merges.is_empty() {
+                return self.is_running.set(false);
             }
-            if withheld.get(&spec.partition) == Some(&term) {
-                spec.leadership.leader = BrokerId(-1);
+            let is_overdue = monotonic_ms() >= deadline_ms;
+            let results = stream::iter(merges).map(|it| self.finish(it, is_overdue));
+            let ended: Vec<_> = results.buffered(MAX_CONCURRENT).filter_map(ready).collect().await;
+            if is_overdue || !ended.is_empty() {
+                deadline_ms = monotonic_ms() + patience_ms;
+            }
+            if !ended.is_empty() {
+                // After a failure, the next pass finds the same merges complete.
+                self.handles.controller.try_request(BrokerRequest::EndMerges(ended)).await;
+            }
+            if self.handles.image.load().offset() == image.offset() {
+                sleep(BACKOFF).await;
             }
         }
-        begun
     }
-}
 
-/// The replicas that a merge asks.
-struct Sources {
-    /// Those that may have quarantined batches, this one included.
-    replicas: Vec<BrokerId>,
-    /// Whether to wait for one that does not respond.
-    are_awaited: bool,
-}
+    /// Returns the merge if it has ended.
+    async fn finish(&self, mut merge: PendingMerge, is_overdue: bool) -> Option<PendingMerge> {
+        while let Err(Unavailable(source)) = self.extend(&merge).await {
+            if !is_overdue || !gives_up(&self.handles.image.load(), &merge, source) {
+                return None;
+            }
+            if source == self.handles.broker_id {
+                break;
+            }
+            merge.sources.retain(|id| *id != source);
+        }
+        Some(merge)
+    }
 
-/// The sources, if the election of `spec` ends a recovery. After a mere crash there is something to
-/// merge only if that crash interrupted a merge, so nobody is waited for.
-fn sources(spec: &PartitionSpec, before: &MetadataImage, image: &MetadataImage) -> Option<Sources> {
-    let recovery = before.recovery(spec.topic_id, spec.partition.partition)?;
-    let is_present = |id: &BrokerId| {
-        let report = recovery.reports.iter().find(|report| report.replica == *id);
-        report.map_or(image.is_alive(*id), |report| report.log.is_some())
-    };
-    let replicas = spec.leadership.replicas.iter().copied().filter(is_present).collect();
-    let sources = Sources { replicas, are_awaited: recovery.needs_merge() };
-    (!recovery.awaited.is_empty() && !Bug::LogsNotMerged.is_planted()).then_some(sources)
-}
-
-/// The merge of one partition.
-pub(super) struct Merge {
-    shared: Rc<Shared>,
-    pub(super) partition: TopicPartition,
-    topic_id: TopicId,
-    epoch: LeaderEpoch,
-    sources: Sources,
-    /// The log end offset before the first append.
-    elected_end: OnceCell<Offset>,
-}
-
-/// The result of asking every source once.
-enum Round {
-    /// The log has grown by these offsets.
-    Extended(i64),
-    Complete,
-    /// The log or a source is not available.
-    Failed,
-}
-
-impl Merge {
-    /// Extends the log as far as possible, and then lets the partition lead. An awaited source gets
-    /// as much time as a lagging follower.
-    pub(super) async fn run(self) {
-        let Self { shared, partition, .. } = &self;
-        let patience_ms = shared.handles.settings.replica_lag_time_max_ms.unsigned_abs();
-        let (mut progress_ms, mut restored) = (monotonic_ms(), 0);
-        while self.withheld_spec().is_some() {
-            match self.round().await {
-                Round::Extended(count) => {
-                    (progress_ms, restored) = (monotonic_ms(), restored + count)
+    /// Extends one log as far as possible.
+    async fn extend(&self, merge: &PendingMerge) -> Result<(), Unavailable> {
+        let PendingMerge { partition, topic_id, leader_epoch: epoch, .. } = merge;
+        let (partitions, me) = (&self.handles.partitions, self.handles.broker_id);
+        let mut first_end = None;
+        while self.handles.image.load().is_pending(merge) && !Bug::LogsNotMerged.is_planted() {
+            let log = partitions.extent(partition, *epoch).await.map_err(|_| Unavailable(me))?;
+            let last_epoch = match log.epochs.last() {
+                Some(last) => last.epoch,
+                None if log.start == log.end => LeaderEpoch::NONE,
+                // Without epochs, nothing shows that a batch continues this log.
+                None => break,
+            };
+            let end = LogEnd { offset: log.end, epoch: last_epoch };
+            let start = *first_end.get_or_insert(log.end.min(merge.start.unwrap_or(log.end)));
+            let Some(records) = self.continuation(merge, start, end).await? else {
+                let restored = log.end.0 - start.0;
+                if restored > 0 {
+                    tracing::info!(%partition, restored, "merged the replicas' logs after a power loss");
                 }
-                Round::Complete => break,
-                Round::Failed if !self.sources.are_awaited => break,
-                Round::Failed if monotonic_ms() < progress_ms + patience_ms => sleep(BACKOFF).await,
-                Round::Failed => {
-                    tracing::warn!(
-                        %partition,
-                        "leading without a response from every replica: records that only a \
-                         .log.aside file has are not restored"
-                    );
-                    break;
-                }
-            }
+                break;
+            };
+            let command = LogCommand {
+                partition: partition.clone(),
+                topic_id: *topic_id,
+                epoch: *epoch,
+                action: FollowerAction::Append(records),
+                committed: Offset::NONE,
+                leader_start: Offset::NONE,
+                expired: None,
+            };
+            let (reply, applied) = ReplyPort::oneshot();
+            partitions.send(partition, Replicate { command, reply });
+            applied.await.ok().filter(|it| it.end > end.offset).ok_or(Unavailable(me))?;
         }
-        if restored > 0 {
-            tracing::info!(%partition, restored, "merged the replicas' logs after a power loss");
-        }
-        if let Some(spec) = self.withheld_spec() {
-            let mut spec = PartitionSpec::clone(&spec);
-            spec.leadership.leader = shared.handles.broker_id;
-            shared.handles.partitions.update(spec);
-        }
-        let mut withheld = shared.withheld.borrow_mut();
-        if withheld.get(partition) == Some(&(self.topic_id, self.epoch)) {
-            withheld.remove(partition);
-        }
+        Ok(())
     }
 
-    /// The partition's spec, unless it has been deleted or has had another election.
-    fn withheld_spec(&self) -> Option<Arc<PartitionSpec>> {
-        let spec = self.shared.handles.partitions.spec(&self.partition);
-        spec.filter(|it| (it.topic_id, it.leadership.epoch) == (self.topic_id, self.epoch))
+    /// The most recent batches that follow `end`. Every source must respond, because the batches of
+    /// one may be an uncommitted tail that those of another have replaced.
+    async fn continuation(
+        &self,
+        merge: &PendingMerge,
+        start: Offset,
+        end: LogEnd,
+    ) -> Result<Option<Bytes>, Unavailable> {
+        let ask = async |source: &BrokerId| match *source == self.handles.broker_id {
+            true => self.read_own(merge, start, end).await.ok_or(Unavailable(*source)),
+            false => self.fetch(*source, merge, end).await.ok_or(Unavailable(*source)),
+        };
+        let responses = try_join_all(merge.sources.iter().map(ask)).await?;
+        let runs = responses.into_iter().filter_map(|it| Some((end_of(&it, end)?, it)));
+        Ok(runs.max_by_key(|(end, _)| end.recency()).map(|(_, records)| records))
     }
 
-    async fn round(&self) -> Round {
-        let _turn = self.shared.turns.acquire().await;
-        let partitions = &self.shared.handles.partitions;
-        let Ok(log) = partitions.extent(&self.partition, self.epoch).await else {
-            return Round::Failed;
-        };
-        let epoch = match log.epochs.last() {
-            Some(last) => last.epoch,
-            None if log.start == log.end => LeaderEpoch::NONE,
-            // Without epochs, nothing shows that a batch continues this log.
-            None => return Round::Complete,
-        };
-        let end = LogEnd { offset: log.end, epoch };
-        let own_end = *self.elected_end.get_or_init(|| log.end);
-        let responses =
-            join_all(self.sources.replicas.iter().map(|id| self.fetch(*id, own_end, end))).await;
-        let runs = responses.iter().flatten().filter_map(|it| Some((end_of(it, end)?, it)));
-        let Some((_, records)) = runs.max_by_key(|(end, _)| end.recency()) else {
-            return if responses.contains(&None) { Round::Failed } else { Round::Complete };
-        };
-        let command = LogCommand {
-            partition: self.partition.clone(),
-            topic_id: self.topic_id,
-            epoch: self.epoch,
-            action: FollowerAction::Append(records.clone()),
-            committed: Offset::NONE,
-            leader_start: Offset::NONE,
-            expired: None,
-        };
-        let (reply, applied) = ReplyPort::oneshot();
-        partitions.send(&self.partition, Replicate { command, reply });
-        match applied.await {
-            Ok(position) if position.end > end.offset => {
-                Round::Extended(position.end.0 - end.offset.0)
-            }
-            _ => Round::Failed,
-        }
+    async fn read_own(&self, merge: &PendingMerge, start: Offset, end: LogEnd) -> Option<Bytes> {
+        let found = self.handles.partitions.salvage(&merge.partition, start, end, FETCH_BYTES);
+        let Some(slice) = found.await.ok()? else { return Some(Bytes::new()) };
+        blocking(move || slice.read_to_vec()).await.ok()?.ok().map(Bytes::from)
     }
 
     /// The batches of `source` that follow `end`; `None` if it cannot tell now.
-    async fn fetch(&self, source: BrokerId, own_end: Offset, end: LogEnd) -> Option<Bytes> {
-        let Shared { handles, pool, .. } = &*self.shared;
-        if source == handles.broker_id {
-            let found = handles
-                .partitions
-                .salvage(&self.partition, own_end, end, FETCH_BYTES)
-                .await
-                .ok()?;
-            return found.map_or(Some(Bytes::new()), |it| it.read_to_vec().ok().map(Bytes::from));
-        }
+    async fn fetch(&self, source: BrokerId, merge: &PendingMerge, end: LogEnd) -> Option<Bytes> {
         let partition = FetchPartition::default()
-            .with_partition(self.partition.partition)
+            .with_partition(merge.partition.partition)
             .with_fetch_offset(end.offset.0)
             .with_last_fetched_epoch(end.epoch.0);
-        let topic = FetchTopic::default().with_topic_id(self.topic_id);
+        let topic = FetchTopic::default().with_topic_id(merge.topic_id);
         let request = FetchRequest::default()
             .with_replica_state(ReplicaState::default().with_replica_id(SALVAGE_REPLICA_ID.into()))
             .with_max_bytes(FETCH_BYTES.cast_signed())
             .with_session_epoch(-1)
             .with_topics(vec![topic.with_partitions(vec![partition])]);
-        let response = pool.call(source, FETCH_VERSION..=FETCH_VERSION, &request, FETCH_TIMEOUT);
-        let topics = response.await.ok()?.responses.into_iter();
-        let data = topics.flat_map(|topic| topic.partitions).next()?;
+        let versions = FETCH_VERSION..=FETCH_VERSION;
+        let response = self.pool.call(source, versions, &request, FETCH_TIMEOUT).await.ok()?;
+        let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next()?;
         match ResponseError::try_from_code(data.error_code) {
-            Some(ResponseError::KafkaStorageError | ResponseError::UnknownTopicOrPartition) => None,
-            // Any other error is from an older release, which keeps no such batches.
-            _ => Some(data.records.unwrap_or_default()),
+            // A log that has failed has nothing to offer.
+            None | Some(ResponseError::KafkaStorageError) => Some(data.records.unwrap_or_default()),
+            Some(_) => None,
         }
     }
+}
+
+/// Logs an overdue merge, and returns whether it ends without `source`.
+fn gives_up(image: &MetadataImage, merge: &PendingMerge, source: BrokerId) -> bool {
+    let (partition, broker) = (&merge.partition, source.0);
+    let gives_up = image.allows_unclean(merge.topic_id, partition.partition);
+    let action = match gives_up {
+        true => "leading without the records that only it has",
+        false => "waiting for it, unless the topic gets unclean.leader.election.enable=true",
+    };
+    tracing::warn!(%partition, broker, "cannot merge a replica's log after a power loss; {action}");
+    gives_up
 }
 
 /// The end of the log after `records`, if they start at `end`.

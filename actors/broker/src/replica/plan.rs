@@ -133,7 +133,12 @@ impl Planner<'_> {
         let image = topic.partitions.get(usize::try_from(index).ok()?)?;
         let at = image.replicas.iter().position(|id| *id == self.broker)?;
         let leadership = Leadership {
-            leader: image.leader,
+            // An elected replica leads only once it has merged the logs.
+            leader: if self.image.is_merging(topic.id, index) {
+                BrokerId(-1)
+            } else {
+                image.leader
+            },
             epoch: image.leader_epoch,
             replicas: image.replicas.clone(),
             isr: image.isr.clone(),

@@ -105,7 +105,7 @@ pub use partition_log::{
     OffsetMismatch, OffsetQuery, PartitionLog, PartitionLogRules, Replicated,
 };
 pub use real_disk::RealDisk;
-pub use salvage::{LogEnd, find_continuation};
+pub use salvage::{LogEnd, Salvager};
 pub use scratch_disk::ScratchDisk;
 pub use segment::{BatchMeta, BatchVisitor};
 pub use shortage::shortages;

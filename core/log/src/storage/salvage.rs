@@ -3,15 +3,20 @@
 //! After a power loss a log ends at its first lost page, and its later batches are in `.log.aside`
 //! files. They are usable again once another replica has supplied all that precedes them.
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_wire::base::{LeaderEpoch, Offset};
 use ottla_wire::record::BatchHeader;
+use parking_lot::Mutex;
 
 use super::names::{self, FileKind};
 use super::segment::{MAX_SIZE, Part, ScanStart, SegmentScanner};
 use super::{Disk, DiskFile, LogSlice, OpenMode, StorageError};
+
+/// The most files whose scan positions are remembered.
+const MAX_BOOKMARKS: usize = 1_024;
 
 /// The end of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,44 +50,62 @@ impl LogEnd {
     }
 }
 
-/// Returns consecutive quarantined batches of the partition directory `dir` that follow `end`, up
-/// to `max_bytes` but at least one. Blocks while it reads the files.
-///
-/// Only files that start beyond `own_end`, where the log in `dir` ends, are behind a lost page. The
-/// others hold records that a leader has overruled, and those must not come back.
-///
-/// # Errors
-/// The directory or a file cannot be read.
-pub fn find_continuation(
-    disk: &dyn Disk,
-    dir: &Path,
-    own_end: Offset,
-    end: LogEnd,
-    max_bytes: u32,
-) -> Result<Option<LogSlice>, StorageError> {
-    let mut found = Vec::new();
-    for entry in disk.list(dir).map_err(|error| StorageError::io("list", dir, error))? {
-        let FileKind::Aside(base) = names::classify(&entry.name) else { continue };
-        if own_end < base && base <= end.offset {
-            let (path, size) = (dir.join(&entry.name), entry.len.min(MAX_SIZE.into()) as u32);
-            let file = disk.open(&path, OpenMode::Read);
-            let run = file.and_then(|file| scan(file, base, size, end, max_bytes));
-            found.extend(run.map_err(|error| StorageError::io("read", &path, error))?);
+/// Searches quarantined files. Remembers where it stopped in each, because they have no index and a
+/// merge reads them piece by piece.
+#[derive(Default)]
+pub struct Salvager(Mutex<BTreeMap<(PathBuf, u32), ScanStart>>);
+
+impl Salvager {
+    /// Returns consecutive quarantined batches of the partition directory `dir` that follow `end`,
+    /// up to `max_bytes` but at least one. Blocks while it reads the files.
+    ///
+    /// Only files that start beyond `own_end`, where the log in `dir` ends, are behind a lost page.
+    /// The others hold records that a leader has overruled, and those must not come back.
+    ///
+    /// # Errors
+    /// The directory or a file cannot be read.
+    pub fn find(
+        &self,
+        disk: &dyn Disk,
+        dir: &Path,
+        own_end: Offset,
+        end: LogEnd,
+        max_bytes: u32,
+    ) -> Result<Option<LogSlice>, StorageError> {
+        let mut found = Vec::new();
+        for entry in disk.list(dir).map_err(|error| StorageError::io("list", dir, error))? {
+            let FileKind::Aside(base) = names::classify(&entry.name) else { continue };
+            if base <= own_end || end.offset < base {
+                continue;
+            }
+            let key = (dir.join(&entry.name), entry.len.min(MAX_SIZE.into()) as u32);
+            let (path, size) = &key;
+            let bookmark = self.0.lock().remove(&key).filter(|it| it.offset < end.offset);
+            let mut start = bookmark.unwrap_or(ScanStart::of_segment(base));
+            let file = disk.open(path, OpenMode::Read);
+            let run = file.and_then(|file| scan(file, base, *size, &mut start, end, max_bytes));
+            found.extend(run.map_err(|error| StorageError::io("read", path, error))?);
+            let mut bookmarks = self.0.lock();
+            if bookmarks.len() == MAX_BOOKMARKS {
+                bookmarks.clear();
+            }
+            bookmarks.insert(key, start);
         }
+        Ok(found.into_iter().max_by_key(|(end, _)| end.recency()).map(|(_, slice)| slice))
     }
-    Ok(found.into_iter().max_by_key(|(end, _)| end.recency()).map(|(_, slice)| slice))
 }
 
-/// Returns the batches of one file that follow `end`, and the end of the last.
+/// Returns the batches of one file that follow `end`, and the end of the last. Advances `start` to
+/// the last batch before `end`.
 fn scan(
     file: Arc<dyn DiskFile>,
     base: Offset,
     size: u32,
+    start: &mut ScanStart,
     end: LogEnd,
     max_bytes: u32,
 ) -> std::io::Result<Option<(LogEnd, LogSlice)>> {
-    let mut scanner =
-        SegmentScanner::new(Arc::clone(&file), base, ScanStart::of_segment(base), size, None);
+    let mut scanner = SegmentScanner::new(Arc::clone(&file), base, *start, size, None);
     let mut slice = LogSlice { file, position: 0, length: 0, segment_base_offset: base };
     let mut previous = None;
     while let Some(part) = scanner.next()? {
@@ -100,6 +123,8 @@ fn scan(
             (slice.position, slice.length) = (position, bytes);
         } else if header.base_offset >= end.offset {
             break;
+        } else {
+            *start = ScanStart { position: batch.position, offset: header.base_offset };
         }
         previous = Some(LogEnd::after(header));
     }
@@ -134,7 +159,11 @@ mod tests {
     /// The offsets and epochs of the batches that continue a log.
     fn continuation(disk: &CrashDisk, offset: i64, epoch: i32, max_bytes: u32) -> Vec<(i64, i32)> {
         let end = LogEnd { offset: Offset(offset), epoch: LeaderEpoch(epoch) };
-        let slice = find_continuation(disk, Path::new("/t-0"), Offset(4), end, max_bytes).unwrap();
+        let find = |it: &Salvager| it.find(disk, Path::new("/t-0"), Offset(4), end, max_bytes);
+        let salvager = Salvager::default();
+        let (first, slice) = (find(&salvager).unwrap(), find(&salvager).unwrap());
+        let range = |it: &LogSlice| (it.position, it.length);
+        assert_eq!(first.as_ref().map(range), slice.as_ref().map(range), "from the bookmark");
         let bytes = slice.map(|it| it.read_to_vec().unwrap()).unwrap_or_default();
         let headers = BatchIter::new(&bytes).map(|batch| batch.unwrap().header);
         headers.map(|it| (it.base_offset.0, it.partition_leader_epoch.0)).collect()

@@ -104,26 +104,21 @@ pub(crate) fn handle(mut request: Request) {
             actix_rt::spawn(old_consumer::serve(request, requested.partitions, limits));
         });
     }
+    let is_salvage = parameters.replica_id == SALVAGE_REPLICA_ID && version >= TOPIC_IDS;
+    let is_broker = limits.replica.is_some() || is_salvage || limits.is_repair();
+    let bytes = PARTITION_BYTES * requested.partitions.len();
+    if is_broker && request.authorize(Resource::CLUSTER).is_err() {
+        return request.with_memory(bytes, move |it| deny_follower(it, requested.partitions));
+    }
     if let Some(replica) = limits.replica {
-        let bytes = PARTITION_BYTES * requested.partitions.len();
         return request.with_memory(bytes, move |request| {
-            if request.authorize(Resource::CLUSTER).is_err() {
-                return deny_follower(request, requested.partitions);
-            }
             actix_rt::spawn(Box::pin(follower::serve(request, requested, limits, replica)));
         });
     }
-    if parameters.replica_id == SALVAGE_REPLICA_ID && version >= TOPIC_IDS {
-        return request.with_memory(PARTITION_BYTES * requested.partitions.len(), move |request| {
-            if request.authorize(Resource::CLUSTER).is_err() {
-                return deny_follower(request, requested.partitions);
-            }
+    if is_salvage {
+        return request.with_memory(bytes, move |request| {
             actix_rt::spawn(Box::pin(salvage::serve(request, requested.partitions, limits)));
         });
-    }
-    if limits.is_repair() && request.authorize(Resource::CLUSTER).is_err() {
-        let bytes = PARTITION_BYTES * requested.partitions.len();
-        return request.with_memory(bytes, move |it| deny_follower(it, requested.partitions));
     }
     match request.node.fetch_sessions.begin(requested) {
         Ok(context) => {

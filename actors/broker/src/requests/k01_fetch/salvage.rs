@@ -37,8 +37,6 @@ async fn find(
     end: LogEnd,
     max_bytes: u32,
 ) -> Result<Option<LogSlice>, PartitionError> {
-    // The leader asks again after a storage error, as it must while the log is opening.
-    let own = partitions.extent(partition, LeaderEpoch::NONE).await;
-    let own = own.map_err(|_| PartitionError::StorageError)?;
+    let own = partitions.extent(partition, LeaderEpoch::NONE).await?;
     partitions.salvage(partition, own.end, end, max_bytes).await
 }
