@@ -95,7 +95,8 @@ impl PartitionActor {
             _ => 0,
         };
         let ack = AckPort { acks, deadline_ms, leader_epoch: context.leader_epoch, reply };
-        let context = AppendContext { expected_offset, bumps_epoch, ..context };
+        let first_sequence = conditions.is_new_producer.then_some(0).or(context.first_sequence);
+        let context = AppendContext { expected_offset, bumps_epoch, first_sequence, ..context };
         self.tell_log(move |log| AppendLog { log, records, context, ack });
     }
 

@@ -66,6 +66,8 @@ pub struct AppendConditions {
     /// Whether the batch or marker is of transaction version 2, in which each transaction has a
     /// producer epoch of its own (KIP-890).
     pub bumps_epoch: bool,
+    /// Whether the producer must start at sequence 0 if the log does not know it.
+    pub is_new_producer: bool,
 }
 
 /// Asks a transaction coordinator whether a partition is part of a producer's transaction, or adds

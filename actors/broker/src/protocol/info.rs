@@ -13,6 +13,7 @@ use ottla_wire::base::Principal;
 use parking_lot::Mutex;
 
 use super::Listener;
+use super::first_batches::FirstBatches;
 use crate::access::TokenDigest;
 use crate::changes::ManualCommitLimiter;
 use crate::login::uses_sasl;
@@ -63,6 +64,8 @@ pub(crate) struct ConnectionInfo {
     embedded: OnceLock<EmbeddedClient>,
     /// What the ACLs have recently allowed the peer.
     pub(crate) grants: Mutex<GrantCache>,
+    /// The first batches of producers that are not written yet.
+    pub(crate) first_batches: Mutex<FirstBatches>,
     /// The memory budget that replaces the clients' budget on this connection, if any.
     budget: OnceLock<Arc<MemoryBudget>>,
     /// The digest of the token with which the peer claims to be a node.
@@ -106,6 +109,7 @@ impl ConnectionInfo {
             principal: OnceLock::new(),
             embedded: OnceLock::new(),
             grants: Mutex::default(),
+            first_batches: Mutex::default(),
             budget: OnceLock::new(),
             node_token: OnceLock::new(),
             tls_socket: OnceLock::new(),

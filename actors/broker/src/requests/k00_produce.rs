@@ -44,13 +44,14 @@ use ottla_wire::record::Records;
 
 use super::conversion::convert;
 use super::fan_out::WINDOW;
+use super::first_batch::{FirstBatch, topic_hash};
 use super::message_sets::MessageSet;
 use super::offload::run_on_worker;
 use super::targets::{self, Target};
 use super::{Request, advertise};
 use crate::node::Node;
 use crate::partition::messages::{Append, AppendConditions};
-use crate::protocol::Segment;
+use crate::protocol::{ConnectionInfo, Segment};
 use crate::storage::replies::{AppendRejected, AppendReply};
 
 /// The first version that allows only record batches.
@@ -104,6 +105,11 @@ fn handle_single(request: Request, single: SingleProduce) {
         (version < ZSTD && is_zstd(&records)).then(no_zstd)
     };
     let (origin, records) = (origin(&request), Records::from(records));
+    let place = || match &topic {
+        ProducedTopic::Name(name) => (topic_hash(name), partition),
+        ProducedTopic::Id(id) => (topic_hash(id.as_bytes()), partition),
+    };
+    let first_batch = FirstBatch::of(&request.session, &records, place);
     let is_large = refusal.is_none() && needs_offload(&records);
     if is_large {
         request.session.hold_next();
@@ -138,6 +144,7 @@ fn handle_single(request: Request, single: SingleProduce) {
     let timeout_ms = u32::try_from(timeout_ms).unwrap_or(0);
     let append =
         Append { records, acks, timeout_ms, origin, conditions: Default::default(), reply };
+    let append = FirstBatch::guard(first_batch, append);
     if is_large {
         return append_checked(node, version, vec![(target, append)]);
     }
@@ -230,12 +237,15 @@ fn handle_any(mut request: Request) {
     }
     let mut batches = Vec::with_capacity(count);
     for topic in &mut topic_data {
+        let hash =
+            topic_hash(if by_id { topic.topic_id.as_bytes() } else { topic.name.as_bytes() });
         for partition in &mut topic.partition_data {
             let target = match by_id {
                 true => request.target_by_id(&image, topic.topic_id, partition.index),
                 false => request.target_by_name(&image, &topic.name, partition.index),
             };
-            batches.push(Batch { target, records: partition.records.take().unwrap_or_default() });
+            let records = partition.records.take().unwrap_or_default();
+            batches.push(Batch { target, place: (hash, partition.index), records });
         }
     }
     let timeout_ms = u32::try_from(timeout_ms).unwrap_or(0);
@@ -258,15 +268,15 @@ fn handle_any(mut request: Request) {
         };
         conditions = node.transactions.append_conditions(id.as_str().into(), mode, added);
     }
-    let options = AppendOptions { version, acks, timeout_ms, origin, conditions };
+    let options = AppendOptions { session, version, acks, timeout_ms, origin, conditions };
     if count > MAX_UNCHECKED_BATCHES && repeats_a_partition(&batches) {
-        session.hold_next();
+        options.session.hold_next();
         actix_rt::spawn(async move { done(append_in_windows(node, batches, options).await) });
         return;
     }
     let appends = options.appends(batches, Join::ports(count, done));
     if is_old || appends.iter().any(|(_, append)| needs_offload(&append.records)) {
-        session.hold_next();
+        options.session.hold_next();
         return append_checked(node, version, appends);
     }
     for (target, append) in appends {
@@ -277,11 +287,14 @@ fn handle_any(mut request: Request) {
 /// The records for one partition.
 struct Batch {
     target: Result<Target, PartitionError>,
+    /// The hash of the topic's name or id, and the partition.
+    place: (u64, i32),
     records: Bytes,
 }
 
 /// The parameters shared by all appends of a request.
 struct AppendOptions {
+    session: Arc<ConnectionInfo>,
     version: i16,
     acks: i16,
     timeout_ms: u32,
@@ -304,8 +317,9 @@ impl AppendOptions {
                 return None;
             }
             let (records, conditions) = (batch.records.into(), self.conditions.clone());
+            let first_batch = FirstBatch::of(&self.session, &records, || batch.place);
             let append = Append { records, acks, timeout_ms, origin, conditions, reply };
-            Some((batch.target, append))
+            Some((batch.target, FirstBatch::guard(first_batch, append)))
         });
         appends.collect()
     }

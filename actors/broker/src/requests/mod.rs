@@ -14,6 +14,7 @@ mod conversion;
 pub(crate) mod delegation;
 mod denied;
 mod fan_out;
+mod first_batch;
 mod group_call;
 mod k00_produce;
 mod k01_fetch;

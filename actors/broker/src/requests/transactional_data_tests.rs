@@ -305,3 +305,27 @@ fn an_administrator_can_abort_only_with_current_epochs() {
         assert_eq!(client.latest(1).await, 3);
     });
 }
+
+#[test]
+fn a_batch_does_not_overtake_the_refused_first_batch_of_its_producer() {
+    with_internals(&[], |_, mut client, _| async move {
+        // A request with a transactional id does not take the fast path.
+        for (version, name) in [(3, "general"), (9, "single")] {
+            let topic = Topic { name, id: TopicId::nil() };
+            let batch = |sequence| {
+                let request = produce(version, &topic, 0, -1, idempotent(2, 7, 0, sequence));
+                request.with_transactional_id((version == 3).then(|| StrBytes::from(ID).into()))
+            };
+            let unknown = Err(ResponseError::UnknownTopicOrPartition);
+            assert_eq!(client.write(version, &batch(0)).await, unknown);
+            client.create(name, 1).await;
+            let out_of_order = Err(ResponseError::OutOfOrderSequenceNumber);
+            assert_eq!(client.write(version, &batch(2)).await, out_of_order);
+            assert_eq!(client.write(version, &batch(0)).await, Ok(0));
+            assert_eq!(client.write(version, &batch(2)).await, Ok(2));
+            // A producer that the log may have forgotten still starts anywhere.
+            let forgotten = produce(version, &topic, 0, -1, idempotent(2, 8, 0, 40));
+            assert_eq!(client.write(version, &forgotten).await, Ok(4));
+        }
+    });
+}

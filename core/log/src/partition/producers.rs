@@ -421,27 +421,32 @@ impl ProducerStates {
         self.producers.values().any(|state| state.coordinator_epoch >= 0)
     }
 
-    /// Validates a transactional batch, apart from the sequence of a known producer. An unknown
-    /// producer must start at `first_sequence`, if that is given.
-    pub(crate) fn check_transactional(
+    /// Validates that an unknown producer starts at the sequence `first`.
+    pub(crate) fn check_start(
         &self,
         batch: &ProducerBatch,
-        first_sequence: Option<i32>,
+        first: i32,
     ) -> Result<(), SequenceError> {
         let (producer_id, incoming) = (batch.producer_id, batch.base_sequence);
-        match (self.producers.get(&producer_id), first_sequence) {
-            (Some(known), _) if batch.producer_epoch < known.epoch => {
+        if incoming == first || self.producers.contains_key(&producer_id) {
+            return Ok(());
+        }
+        let last_sequence = first.saturating_sub(1);
+        Err(SequenceError::OutOfOrder { producer_id, last_sequence, incoming })
+    }
+
+    /// Validates a transactional batch, apart from its sequence.
+    pub(crate) fn check_transactional(&self, batch: &ProducerBatch) -> Result<(), SequenceError> {
+        let producer_id = batch.producer_id;
+        match self.producers.get(&producer_id) {
+            Some(known) if batch.producer_epoch < known.epoch => {
                 Err(known.fenced(producer_id, batch.producer_epoch))
             }
-            (Some(known), _) if known.current_txn_first_offset.is_some() => {
+            Some(known) if known.current_txn_first_offset.is_some() => {
                 match batch.producer_epoch == known.epoch {
                     true => Ok(()),
                     false => Err(SequenceError::EarlierTransactionOpen { producer_id }),
                 }
-            }
-            (None, Some(first)) if incoming != first => {
-                let last_sequence = first.saturating_sub(1);
-                Err(SequenceError::OutOfOrder { producer_id, last_sequence, incoming })
             }
             _ if self.open.len() >= self.max_producers / 2 => {
                 Err(SequenceError::TooManyTransactions)

@@ -180,14 +180,11 @@ fn open_transactions_are_never_evicted_and_are_limited_instead() {
     let mut states = ProducerStates::bounded(DAY, 100);
     let begin = |id| ProducerBatch { transactional: true, ..batch(id, 0, 0, id, 1) };
     for id in 0..50 {
-        assert_eq!(states.check_transactional(&begin(id), None), Ok(()));
+        assert_eq!(states.check_transactional(&begin(id)), Ok(()));
         states.apply(&begin(id));
     }
-    assert_eq!(
-        states.check_transactional(&begin(50), None),
-        Err(SequenceError::TooManyTransactions)
-    );
-    assert_eq!(states.check_transactional(&begin(49), None), Ok(()));
+    assert_eq!(states.check_transactional(&begin(50)), Err(SequenceError::TooManyTransactions));
+    assert_eq!(states.check_transactional(&begin(49)), Ok(()));
     for id in 50..1000 {
         states.apply(&batch(id, 0, 0, id, 1));
         assert!(states.len() <= 100);

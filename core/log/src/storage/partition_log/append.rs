@@ -43,7 +43,7 @@ pub struct AppendContext {
     pub expected_offset: Option<Offset>,
     /// Whether the coordinator has confirmed that a client's batch belongs to an open transaction.
     pub is_verified: bool,
-    /// The sequence at which a transactional producer must start if the log does not know it.
+    /// The sequence at which the producer must start if the log does not know it.
     pub first_sequence: Option<i32>,
     /// Whether a marker is of transaction version 2, and so has the epoch after its transaction's.
     pub bumps_epoch: bool,
@@ -265,9 +265,11 @@ impl PartitionLog {
         producer: &ProducerBatch,
         context: AppendContext,
     ) -> Result<(), AppendError> {
+        if let Some(first) = context.first_sequence {
+            self.producers.check_start(producer, first).map_err(AppendError::Sequence)?;
+        }
         if producer.transactional {
-            let allowed = self.producers.check_transactional(producer, context.first_sequence);
-            allowed.map_err(AppendError::Sequence)?;
+            self.producers.check_transactional(producer).map_err(AppendError::Sequence)?;
         }
         let log_end = self.log.log_end_offset();
         let check = |expected, record| match expected == log_end {
