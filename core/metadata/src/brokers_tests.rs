@@ -64,7 +64,8 @@ fn a_lost_directory_moves_leaders_and_its_return_brings_them_back() {
     assert_eq!(leaders(&lost), [(1, 0), (2, 1)]);
     let lost = after(&image, &log_dirs_failed(&image, BrokerId(1), vec![DIR_B]));
     assert_eq!(leaders(&lost), [(-1, 1), (1, 0)]);
-    let view = lost.partition_view(&lost.topic("t").unwrap().partitions[0], "X");
+    let topic = lost.topic("t").unwrap();
+    let view = lost.partition_view(topic.id, 0, &topic.partitions[0], "X");
     assert_eq!(view.leader, BrokerId(-1));
     let back = register_broker(&lost, registration(vec![DIR_A, DIR_B]), false, 1);
     assert_eq!(leaders(&after(&lost, &back)), [(1, 2), (1, 0)]);

@@ -56,7 +56,7 @@ pub(super) fn remove_from_isr(
 ) -> Option<MetadataRecord> {
     let image = partition.image;
     let is_affected = partition.replicas.iter().any(|id| gone.contains(id));
-    if partition.is_merging() && is_affected && partition.replicas.len() > 1 {
+    if partition.is_merging() && is_affected {
         let record = partition.interrupt_merge(partition.recovery());
         return Some(MetadataRecord::PartitionChange(record));
     }

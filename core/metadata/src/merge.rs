@@ -65,11 +65,9 @@ pub fn end_merges(image: &MetadataImage, merges: &[PendingMerge]) -> Vec<Metadat
     let mut draft = Draft::new(image);
     for merge in merges.iter().filter(|merge| image.is_pending(merge)) {
         let found = image.partition_ref(merge.topic_id, merge.partition.partition);
-        let Some(partition) = found else { continue };
-        let mut record = partition.change();
-        record.leader = Some(partition.leader);
-        record.recovery = Some(ReplicaRecovery::default());
-        push_election(&mut draft, record);
+        if let Some(partition) = found {
+            push_election(&mut draft, partition.end_merge());
+        }
     }
     draft.records
 }
@@ -91,6 +89,13 @@ impl PartitionRef<'_> {
         let end = self.report_of(self.leader).map(|log| log.end);
         recovery.merge_start = recovery.merge_start.into_iter().chain(end).min();
         Some(recovery)
+    }
+
+    pub(super) fn end_merge(&self) -> PartitionChangeRecord {
+        let mut record = self.change();
+        record.leader = Some(self.leader);
+        record.recovery = Some(ReplicaRecovery::default());
+        record
     }
 
     /// Interrupts the merge. The elected replica may lack records, so it does not enter the ELR.

@@ -84,6 +84,9 @@ fn elect_leader(
     unclean: bool,
 ) -> Result<PartitionChangeRecord, ApiError> {
     let partition = find(image, topic, index)?;
+    if unclean && partition.is_merging() {
+        return Ok(partition.end_merge());
+    }
     let mut record = partition.change();
     let preferred = partition.replicas.first().copied().unwrap_or(BrokerId(-1));
     let done = if unclean { partition.has_leader() } else { partition.leader == preferred };
@@ -115,11 +118,11 @@ fn elect_leader(
 }
 
 /// Adds an election to `draft`, and completes the reassignment that the new ISR may satisfy. No ISR
-/// change would follow to do that. A merge comes first, because it needs the replicas that leave.
+/// change would follow to do that.
 pub(super) fn push_election(draft: &mut Draft, election: PartitionChangeRecord) {
     let (topic_id, index) = (election.topic_id, election.partition_id);
     draft.push(MetadataRecord::PartitionChange(election));
-    let partition = draft.image.partition_ref(topic_id, index).filter(|it| !it.is_merging());
+    let partition = draft.image.partition_ref(topic_id, index);
     if let Some(record) = partition.and_then(|it| maybe_complete_reassignment(it, &it.isr)) {
         draft.push(record);
     }
@@ -148,7 +151,10 @@ fn reassign(
             return Err(ApiError::new(ResponseError::NoReassignmentInProgress, text));
         }
         return try_set_replicas(partition, &before, &partition.isr).ok_or_else(|| {
-            let text = "cannot cancel the reassignment: no original replica is in the ISR";
+            let text = match partition.is_merging() {
+                true => "cannot cancel the reassignment while the replicas' logs are merged",
+                false => "cannot cancel the reassignment: no original replica is in the ISR",
+            };
             ApiError::new(ResponseError::InvalidReplicaAssignment, text)
         });
     };
@@ -197,6 +203,10 @@ fn try_set_replicas(
         |id: &BrokerId| !partition.replicas.contains(id) || partition.adding_replicas.contains(id);
     let isr: Vec<_> = isr.iter().copied().filter(|id| target.contains(id)).collect();
     if isr.is_empty() || target.iter().any(|id| is_new(id) && !isr.contains(id)) {
+        return None;
+    }
+    // A merge needs the replicas that would leave.
+    if partition.is_merging() {
         return None;
     }
     // Lowering the replication factor must not drop in-sync replicas in favour of lagging ones.

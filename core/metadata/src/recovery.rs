@@ -230,12 +230,16 @@ impl<'a> PartitionRef<'a> {
         self.registered_replicas().filter(is_excluded).map(absent).max()
     }
 
+    /// An ELR member has every committed record, so neither an absent replica nor a merge is needed.
+    fn has_available_elr(&self) -> bool {
+        self.elr().iter().any(|id| self.is_available(*id))
+    }
+
     fn blocking_replicas(&self) -> Vec<BrokerId> {
         if !self.needs_recovery() {
             return self.complete_replicas().filter(|id| !self.is_available(*id)).collect();
         }
-        // An ELR member has every committed record, so no absent replica is needed.
-        if self.elr().iter().any(|id| self.is_available(*id)) {
+        if self.has_available_elr() {
             return Vec::new();
         }
         let awaited = self.recovery().awaited;
@@ -304,10 +308,12 @@ impl<'a> PartitionRef<'a> {
                 |id: &BrokerId| self.report_of(*id).is_some_and(|it| it.end > it.start);
             isr = self.replicas.iter().copied().find(has_records).map_or(isr, |id| vec![id]);
         }
-        if self.needs_merge() {
+        let mut record = self.change();
+        if self.needs_merge() && self.has_available_elr() {
+            record.recovery = Some(ReplicaRecovery::default());
+        } else if self.needs_merge() {
             isr.truncate(1);
         }
-        let mut record = self.change();
         record.leader = Some(*isr.first().filter(|_| is_due)?);
         self.set_isr(&mut record, &isr, &self.replicas);
         Some(record)

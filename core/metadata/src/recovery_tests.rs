@@ -179,6 +179,32 @@ fn a_merge_needs_a_replica_that_stopped_after_its_report() {
 }
 
 #[test]
+fn an_elr_member_makes_a_merge_needless() {
+    let mut cluster = Cluster::new(2);
+    cluster.fence(&[3, 2]);
+    let before = cluster.clone();
+    cluster.restart(1, LogCondition::Incomplete, &before);
+    cluster.restart(2, LogCondition::Intact, &before);
+    cluster.report(1, 0, 50);
+    cluster.report(2, 0, 60);
+    assert_eq!((cluster.leader(), cluster.0.recovery(TOPIC, 0)), (2, None));
+}
+
+#[test]
+fn a_merge_delays_a_reassignment_until_an_unclean_election_ends_it() {
+    let mut cluster = merging();
+    let mut alter = |operation| {
+        let alteration = PartitionAlteration { topic: "t".into(), partition: 0, operation };
+        cluster.decide(alter_partitions(&cluster.0, &[alteration]).records);
+        let partition = cluster.0.partition("t", 0).unwrap();
+        (partition.replicas.len(), cluster.0.is_merging(TOPIC, 0))
+    };
+    let reassign = PartitionOperation::Reassign { target: Some(ids(&[2])), keeps_count: false };
+    assert_eq!(alter(reassign), (3, true));
+    assert_eq!(alter(PartitionOperation::ElectLeader { unclean: true }), (1, false));
+}
+
+#[test]
 fn with_unclean_elections_a_merge_uses_the_live_replicas() {
     let mut cluster = merging();
     cluster.configure("unclean.leader.election.enable", "true");

@@ -1,7 +1,7 @@
 //! The cluster metadata as reported to clients that connect through one listener.
 
 use kafka_protocol::error::ResponseError;
-use ottla_wire::base::BrokerId;
+use ottla_wire::base::{BrokerId, TopicId};
 use uuid::Uuid;
 
 use super::image::{MetadataImage, PartitionImage};
@@ -21,15 +21,22 @@ pub struct PartitionView {
 }
 
 impl MetadataImage {
-    /// How `partition` looks to clients of `listener`.
+    /// How `partition`, which is `index` of `topic_id`, looks to clients of `listener`.
     #[must_use]
-    pub fn partition_view(&self, partition: &PartitionImage, listener: &str) -> PartitionView {
+    pub fn partition_view(
+        &self,
+        topic_id: TopicId,
+        index: i32,
+        partition: &PartitionImage,
+        listener: &str,
+    ) -> PartitionView {
         let replicas = partition.replicas.iter().enumerate();
         let offline = replicas
             .filter(|(at, id)| self.is_offline(**id, partition.directories.get(*at), listener))
             .map(|(_, id)| *id)
             .collect();
         let leader = self.broker(partition.leader).filter(|b| !b.fenced);
+        let leader = leader.filter(|_| !self.is_merging(topic_id, index));
         let (error, leader) = match leader {
             None => (Some(ResponseError::LeaderNotAvailable), BrokerId(-1)),
             Some(broker) if broker.endpoint(listener).is_none() => {

@@ -40,8 +40,11 @@ async fn attempt(shared: &Shared) -> Result<(), Box<dyn Error>> {
     for transaction in &open {
         shared.own_sessions.reclaim(shared, &transaction.id).await?;
     }
-    let topic = image.topic(TRANSACTION_STATE);
-    match topic.is_none_or(|topic| topic.partitions.iter().all(|it| it.has_leader())) {
+    let is_led = image.topic(TRANSACTION_STATE).is_none_or(|topic| {
+        let mut partitions = topic.partitions.iter().zip(0..);
+        partitions.all(|(it, index)| it.has_leader() && !image.is_merging(topic.id, index))
+    });
+    match is_led {
         true => Ok(()),
         false => Err("some transactional ids have no coordinator".into()),
     }

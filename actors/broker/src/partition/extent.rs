@@ -73,9 +73,9 @@ impl Partitions {
         let salvager = Arc::clone(&self.salvager);
         let find =
             move || salvager.find(&*dir.log_dir().env().disk, &path, own_end, end, max_bytes);
-        blocking(find).await.map_err(|_| PartitionError::StorageError)?.or_else(|error| {
+        blocking(find).await.map_err(|_| PartitionError::StorageError)?.map_err(|error| {
             tracing::warn!(%partition, %error, "cannot read the quarantined records");
-            Ok(None)
+            PartitionError::StorageError
         })
     }
 }

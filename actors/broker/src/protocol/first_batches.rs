@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use ottla_wire::base::ProducerId;
 
 /// How long a refused first batch is remembered. Each retry starts this time again.
-const RETAIN_MS: u64 = 30_000;
+const RETAIN_MS: u64 = 10_000;
 const MAX_BATCHES: usize = 16_384;
 
 /// A producer, the hash of a topic's name or id, and a partition. The topic may not exist yet.
@@ -46,8 +46,8 @@ impl FirstBatches {
         Some(key)
     }
 
-    /// Forgets a first batch that is written or will not be retried.
-    pub(crate) fn forget(&mut self, key: &FirstBatchKey) {
+    /// Notes that the partition has a batch of the producer.
+    pub(crate) fn on_written(&mut self, key: &FirstBatchKey) {
         self.0.remove(key);
     }
 }
@@ -66,7 +66,7 @@ mod tests {
             assert!(batches.on_batch(|| key(partition), 5, || 1).is_some());
         }
         assert_eq!(batches.on_batch(|| key(2), 5, || 1), None);
-        batches.forget(&key(0));
+        batches.on_written(&key(0));
         assert_eq!(batches.on_batch(|| key(0), 5, || 1), None);
         assert_eq!(batches.on_batch(|| key(1), 5, || RETAIN_MS), None);
         assert!(batches.0.is_empty());

@@ -154,7 +154,7 @@ impl ReplicaManager {
                 it.features_changed || it.changed_brokers.contains(&self.handles.broker_id)
             });
         let reports = self.reporter.on_image(&image, may_owe_reports);
-        let merges = self.merger.on_image(&image);
+        let merges = is_registered.then(|| self.merger.on_image(&image)).flatten();
         // Only an image with this process's registration is known to be newer than the disks.
         self.must_reconcile |= plan.is_complete || !plan.close.is_empty();
         let reconciles = is_registered && std::mem::take(&mut self.must_reconcile);

@@ -4,24 +4,25 @@
 //! leads, it appends what the others, and it itself, have kept from beyond their lost pages. The
 //! metadata lists the merges that are pending, and interrupts one whose replica is fenced.
 
-use std::cell::Cell;
-use std::future::ready;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::StreamExt;
 use futures_util::future::try_join_all;
-use futures_util::{StreamExt, stream};
-use kafka_protocol::error::ResponseError;
+use futures_util::stream::FuturesUnordered;
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use ottla_log::follower::{FollowerAction, LogCommand};
 use ottla_log::storage::LogEnd;
 use ottla_metadata::{MetadataImage, PendingMerge};
 use ottla_runtime::{ReplyPort, blocking, monotonic_ms, sleep};
-use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset};
+use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, TopicId};
 use ottla_wire::record::BatchIter;
+use tokio::sync::Semaphore;
 
 use super::ReplicaHandles;
 use crate::controller::BrokerRequest;
@@ -36,12 +37,18 @@ const BACKOFF: Duration = Duration::from_millis(100);
 
 /// The number of partitions that fetch at a time, which bounds the memory for responses.
 const MAX_CONCURRENT: usize = 16;
+/// The most merges that one request to the controller ends.
+const MAX_ENDED: usize = 1_024;
 
 /// The part of the replica manager that finishes this broker's pending merges.
 pub(super) struct Merger {
     handles: Arc<ReplicaHandles>,
     pool: Pool,
-    is_running: Cell<bool>,
+    turns: Semaphore,
+    /// The topic id, partition and leader epoch of the pending merges that have begun.
+    begun: RefCell<BTreeSet<(TopicId, i32, LeaderEpoch)>>,
+    /// Until when a broker that has not responded is not asked, so that it takes no more turns.
+    silent_until_ms: RefCell<BTreeMap<BrokerId, u64>>,
 }
 
 /// A replica whose log or response is missing, so that the merge has to be tried again.
@@ -50,65 +57,48 @@ struct Unavailable(BrokerId);
 impl Merger {
     pub(super) fn new(handles: Arc<ReplicaHandles>) -> Rc<Self> {
         let connector = Connector::new(&handles.settings, &handles.image, &handles.controller);
-        Rc::new(Self { handles, pool: Pool::new(connector, CLIENT_ID), is_running: false.into() })
+        let (pool, turns) = (Pool::new(connector, CLIENT_ID), Semaphore::new(MAX_CONCURRENT));
+        let (begun, silent_until_ms) = Default::default();
+        Rc::new(Self { handles, pool, turns, begun, silent_until_ms })
     }
 
-    /// Returns the work that an applied image calls for, unless it is already in progress.
+    /// Returns the work for the merges that `image` adds. It must hold this process's registration.
     pub(super) fn on_image(
         self: &Rc<Self>,
         image: &MetadataImage,
     ) -> Option<impl Future<Output = ()> + use<>> {
-        let has_work = !self.pending(image).is_empty();
-        (has_work && !self.is_running.replace(true)).then(|| Rc::clone(self).run())
+        let key = |it: &PendingMerge| (it.topic_id, it.partition.partition, it.leader_epoch);
+        let mut merges = image.pending_merges(self.handles.broker_id);
+        let begun = self.begun.replace(merges.iter().map(key).collect());
+        merges.retain(|merge| !begun.contains(&key(merge)));
+        (!merges.is_empty()).then(|| Rc::clone(self).run(merges))
     }
 
-    /// An election before this process has registered was its predecessor's.
-    fn pending(&self, image: &MetadataImage) -> Vec<PendingMerge> {
-        let ReplicaHandles { broker_id, incarnation_id, .. } = *self.handles;
-        let is_registered =
-            image.broker(broker_id).is_some_and(|it| it.incarnation_id == incarnation_id);
-        if is_registered { image.pending_merges(broker_id) } else { Vec::new() }
+    async fn run(self: Rc<Self>, merges: Vec<PendingMerge>) {
+        let finishing: FuturesUnordered<_> = merges.into_iter().map(|it| self.finish(it)).collect();
+        let mut finished = finishing.ready_chunks(MAX_ENDED);
+        while let Some(merges) = finished.next().await {
+            self.handles.controller.request(BrokerRequest::EndMerges(merges)).await;
+        }
     }
 
-    /// Merges until the newest image has no pending merge. Only `unclean.leader.election.enable`
-    /// ends the wait for a replica.
-    async fn run(self: Rc<Self>) {
+    /// Retries a merge until it is complete or no longer pending. Only
+    /// `unclean.leader.election.enable` limits the wait for a replica.
+    async fn finish(&self, mut merge: PendingMerge) -> PendingMerge {
         let patience_ms = self.handles.settings.replica_lag_time_max_ms.unsigned_abs();
-        let mut deadline_ms = monotonic_ms() + patience_ms;
-        loop {
-            let image = self.handles.image.load_full();
-            let merges = self.pending(&image);
-            if merges.is_empty() {
-                return self.is_running.set(false);
-            }
-            let is_overdue = monotonic_ms() >= deadline_ms;
-            let results = stream::iter(merges).map(|it| self.finish(it, is_overdue));
-            let ended: Vec<_> = results.buffered(MAX_CONCURRENT).filter_map(ready).collect().await;
-            if is_overdue || !ended.is_empty() {
-                deadline_ms = monotonic_ms() + patience_ms;
-            }
-            if !ended.is_empty() {
-                // After a failure, the next pass finds the same merges complete.
-                self.handles.controller.try_request(BrokerRequest::EndMerges(ended)).await;
-            }
-            if self.handles.image.load().offset() == image.offset() {
-                sleep(BACKOFF).await;
-            }
-        }
-    }
-
-    /// Returns the merge if it has ended.
-    async fn finish(&self, mut merge: PendingMerge, is_overdue: bool) -> Option<PendingMerge> {
+        let mut deadline_ms = None;
         while let Err(Unavailable(source)) = self.extend(&merge).await {
-            if !is_overdue || !gives_up(&self.handles.image.load(), &merge, source) {
-                return None;
+            if monotonic_ms() >= *deadline_ms.get_or_insert(monotonic_ms() + patience_ms) {
+                deadline_ms = None;
+                match gives_up(&self.handles.image.load(), &merge, source) {
+                    true if source == self.handles.broker_id => break,
+                    true => merge.sources.retain(|id| *id != source),
+                    false => {}
+                }
             }
-            if source == self.handles.broker_id {
-                break;
-            }
-            merge.sources.retain(|id| *id != source);
+            sleep(BACKOFF).await;
         }
-        Some(merge)
+        merge
     }
 
     /// Extends one log as far as possible.
@@ -117,6 +107,7 @@ impl Merger {
         let (partitions, me) = (&self.handles.partitions, self.handles.broker_id);
         let mut first_end = None;
         while self.handles.image.load().is_pending(merge) && !Bug::LogsNotMerged.is_planted() {
+            let _turn = self.turns.acquire().await;
             let log = partitions.extent(partition, *epoch).await.map_err(|_| Unavailable(me))?;
             let last_epoch = match log.epochs.last() {
                 Some(last) => last.epoch,
@@ -174,6 +165,10 @@ impl Merger {
 
     /// The batches of `source` that follow `end`; `None` if it cannot tell now.
     async fn fetch(&self, source: BrokerId, merge: &PendingMerge, end: LogEnd) -> Option<Bytes> {
+        let asked_ms = monotonic_ms();
+        if self.silent_until_ms.borrow().get(&source).is_some_and(|until| asked_ms < *until) {
+            return None;
+        }
         let partition = FetchPartition::default()
             .with_partition(merge.partition.partition)
             .with_fetch_offset(end.offset.0)
@@ -185,13 +180,13 @@ impl Merger {
             .with_session_epoch(-1)
             .with_topics(vec![topic.with_partitions(vec![partition])]);
         let versions = FETCH_VERSION..=FETCH_VERSION;
-        let response = self.pool.call(source, versions, &request, FETCH_TIMEOUT).await.ok()?;
+        let Ok(response) = self.pool.call(source, versions, &request, FETCH_TIMEOUT).await else {
+            // For as long again as this call took.
+            self.silent_until_ms.borrow_mut().insert(source, 2 * monotonic_ms() - asked_ms);
+            return None;
+        };
         let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next()?;
-        match ResponseError::try_from_code(data.error_code) {
-            // A log that has failed has nothing to offer.
-            None | Some(ResponseError::KafkaStorageError) => Some(data.records.unwrap_or_default()),
-            Some(_) => None,
-        }
+        (data.error_code == 0).then(|| data.records.unwrap_or_default())
     }
 }
 
@@ -201,7 +196,9 @@ fn gives_up(image: &MetadataImage, merge: &PendingMerge, source: BrokerId) -> bo
     let gives_up = image.allows_unclean(merge.topic_id, partition.partition);
     let action = match gives_up {
         true => "leading without the records that only it has",
-        false => "waiting for it, unless the topic gets unclean.leader.election.enable=true",
+        false => {
+            "waiting for it; `ottla leader-election --election-type unclean` gives up its records"
+        }
     };
     tracing::warn!(%partition, broker, "cannot merge a replica's log after a power loss; {action}");
     gives_up

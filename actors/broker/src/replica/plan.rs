@@ -133,18 +133,18 @@ impl Planner<'_> {
         let image = topic.partitions.get(usize::try_from(index).ok()?)?;
         let at = image.replicas.iter().position(|id| *id == self.broker)?;
         let leadership = Leadership {
-            // An elected replica leads only once it has merged the logs.
-            leader: if self.image.is_merging(topic.id, index) {
-                BrokerId(-1)
-            } else {
-                image.leader
-            },
+            leader: image.leader,
             epoch: image.leader_epoch,
             replicas: image.replicas.clone(),
             isr: image.isr.clone(),
         };
         let mut spec = spec.partition(partition(topic, index), leadership);
         spec.is_stale_from_kafka = image.is_stale_from_kafka(self.broker);
+        if self.image.is_merging(topic.id, index) {
+            spec.leadership.leader = BrokerId(-1);
+            // The next power loss must not end the log within the files that it was merged from.
+            Arc::make_mut(&mut spec.log).flush_messages = 1;
+        }
         if !image.adding_replicas.is_empty() {
             let present = image.replicas.iter().filter(|id| !image.adding_replicas.contains(id));
             let has_elr = !self.image.elr(topic.id, index).is_empty();

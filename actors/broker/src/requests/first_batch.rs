@@ -3,6 +3,7 @@
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
 
+use kafka_protocol::error::ResponseError;
 use ottla_runtime::{ReplyPort, monotonic_ms};
 use ottla_wire::record::Records;
 
@@ -11,12 +12,7 @@ use crate::protocol::{ConnectionInfo, FirstBatchKey};
 use crate::storage::replies::AppendReply;
 
 /// A first batch that is not written yet.
-pub(super) struct FirstBatch {
-    session: Arc<ConnectionInfo>,
-    key: FirstBatchKey,
-    /// Whether the request has that batch itself, not a later one.
-    is_in_request: bool,
-}
+pub(super) struct FirstBatch(Arc<ConnectionInfo>, FirstBatchKey);
 
 impl FirstBatch {
     /// The unwritten first batch that `records` are or follow. `place` returns the topic's hash and
@@ -30,18 +26,23 @@ impl FirstBatch {
         let header = records.header().filter(|header| header.has_producer_id())?;
         let key = || (header.producer_id, place());
         let key = session.first_batches.lock().on_batch(key, header.base_sequence, monotonic_ms)?;
-        Some(Self { session: Arc::clone(session), key, is_in_request: header.base_sequence == 0 })
+        Some(Self(Arc::clone(session), key))
     }
 
     /// Makes the log refuse `append` unless it starts or continues the producer's sequence.
     #[inline]
     pub(super) fn guard(this: Option<Self>, mut append: Append) -> Append {
-        let Some(Self { session, key, is_in_request }) = this else { return append };
+        let Some(Self(session, key)) = this else { return append };
         append.conditions.is_new_producer = true;
         let reply = append.reply;
-        let reply = ReplyPort::new(move |result: AppendReply| {
-            if result.as_ref().err().is_none_or(|it| is_in_request && !it.code.is_retriable()) {
-                session.first_batches.lock().forget(&key);
+        let reply = ReplyPort::new(move |mut result: AppendReply| {
+            match &mut result {
+                Ok(_) => session.first_batches.lock().on_written(&key),
+                // Every producer retries on this code, while librdkafka may take the other as fatal.
+                Err(rejected) if rejected.code == ResponseError::OutOfOrderSequenceNumber => {
+                    rejected.code = ResponseError::NotEnoughReplicas;
+                }
+                Err(_) => {}
             }
             reply.send(result);
         });

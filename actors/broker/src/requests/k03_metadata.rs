@@ -327,7 +327,7 @@ impl View<'_> {
         partition: &PartitionImage,
         index: i32,
     ) -> MetadataResponsePartition {
-        let mut view = self.image.partition_view(partition, self.listener);
+        let mut view = self.image.partition_view(topic.id, index, partition, self.listener);
         if self.node.partitions.is_offline(&topic.name, index) {
             // The partition is offline on this broker. No other broker knows that and there is no
             // other leader, so report the error in this response.

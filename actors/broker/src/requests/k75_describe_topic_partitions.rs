@@ -168,7 +168,7 @@ fn describe(
     let partitions: Vec<Partition> = rest
         .take(remaining)
         .map(|(partition, index)| {
-            let view = image.partition_view(partition, listener);
+            let view = image.partition_view(topic.id, index, partition, listener);
             Partition::default()
                 .with_error_code(view.error.map_or(0, |error| error.code()))
                 .with_partition_index(index)

@@ -319,8 +319,8 @@ fn a_batch_does_not_overtake_the_refused_first_batch_of_its_producer() {
             let unknown = Err(ResponseError::UnknownTopicOrPartition);
             assert_eq!(client.write(version, &batch(0)).await, unknown);
             client.create(name, 1).await;
-            let out_of_order = Err(ResponseError::OutOfOrderSequenceNumber);
-            assert_eq!(client.write(version, &batch(2)).await, out_of_order);
+            let retry = Err(ResponseError::NotEnoughReplicas);
+            assert_eq!(client.write(version, &batch(2)).await, retry);
             assert_eq!(client.write(version, &batch(0)).await, Ok(0));
             assert_eq!(client.write(version, &batch(2)).await, Ok(2));
             // A producer that the log may have forgotten still starts anywhere.
