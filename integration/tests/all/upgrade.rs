@@ -188,6 +188,35 @@ fn a_cluster_is_upgraded_node_by_node_under_load() {
 
 #[test]
 #[ignore = "needs the previous release: run .ci/upgrade"]
+fn a_node_that_fell_behind_gets_a_snapshot_from_the_other_release() {
+    let options = replicated().binary(previous_release());
+    let mut cluster = OttlaCluster::start(3, &options);
+    let bootstrap = cluster.bootstrap();
+    for topic in [LOADED, MOVED] {
+        command_output(&format!("topics --create --topic {topic}"), &bootstrap);
+    }
+    let catch_up = |cluster: &mut OttlaCluster, topic: &str, binary| {
+        cluster.node(3).stop();
+        command_output(
+            &format!("topics --create --topic {topic} --replica-assignment 1:2"),
+            &bootstrap,
+        );
+        // The others purge their logs, so only a snapshot has that topic.
+        (0..2).for_each(|_| fill_metadata_log(cluster, 1));
+        cluster.node(3).set_binary(binary);
+        cluster.node(3).start_again();
+        cluster.wait_for_isr(LOADED, 3);
+        let address = cluster.node(3).bootstrap();
+        wait_for_line(topic, || command_output("topics --list", &address));
+    };
+    catch_up(&mut cluster, "from-old", None);
+    replace_binary(&mut cluster, 3, Some(previous_release()));
+    (1..=2).for_each(|id| replace_binary(&mut cluster, id, None));
+    catch_up(&mut cluster, "from-new", Some(previous_release()));
+}
+
+#[test]
+#[ignore = "needs the previous release: run .ci/upgrade"]
 fn a_controller_of_the_previous_release_holds_the_level_and_gets_no_replicas() {
     let options = replicated().binary(previous_release());
     let mut cluster = OttlaCluster::start_single(&options);
