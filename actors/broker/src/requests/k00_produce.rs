@@ -317,7 +317,11 @@ impl AppendOptions {
                 return None;
             }
             let (records, conditions) = (batch.records.into(), self.conditions.clone());
-            let first_batch = FirstBatch::of(&self.session, &records, || batch.place);
+            // In a transaction of version 2, every producer has to start at sequence 0 anyway.
+            let first_batch = match conditions.bumps_epoch {
+                true => None,
+                false => FirstBatch::of(&self.session, &records, || batch.place),
+            };
             let append = Append { records, acks, timeout_ms, origin, conditions, reply };
             Some((batch.target, FirstBatch::guard(first_batch, append)))
         });
