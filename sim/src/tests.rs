@@ -59,6 +59,28 @@ fn three_brokers_hold_whatever_happens_to_them() {
     }
 }
 
+/// Runs the seed as `ottla sim --minutes 0.35` does.
+fn assert_seed_holds(seed: u64, machines: u8, faults: &[Fault]) {
+    let length = Duration::from_secs(21);
+    assert_no_violations(seed, &Options { length, machines, ..options(faults, ALL) });
+}
+
+#[test]
+fn a_replica_that_returns_to_an_unregistered_broker_keeps_its_directory() {
+    assert_seed_holds(330, 5, &FAULTS.map(|(_, fault)| fault));
+}
+
+#[test]
+fn a_replica_that_compacted_records_which_the_leader_lacks_is_copied_again() {
+    assert_seed_holds(379, 5, &FAULTS.map(|(_, fault)| fault));
+}
+
+#[test]
+fn a_log_that_lost_a_page_before_its_start_offset_is_merged() {
+    use Fault::{Cut, Kill, Pause, Power, PowerAll, Reassign, Restart, StopAll};
+    assert_seed_holds(615, 3, &[PowerAll, Restart, Kill, Power, StopAll, Cut, Reassign, Pause]);
+}
+
 #[test]
 fn groups_and_queues_hold_under_all_faults_and_are_reproducible() {
     let all = options(&FAULTS.map(|(_, fault)| fault), &[Workload::Groups, Workload::Queues]);

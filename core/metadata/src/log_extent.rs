@@ -28,6 +28,13 @@ impl LogExtent {
     /// The number of epochs that a replica reports.
     pub const MAX_EPOCHS: usize = 8;
 
+    /// The offset after the last record. An empty log has none, even if it starts above zero: a
+    /// lost page before the log start offset leaves it so, with its records in a quarantined file.
+    #[must_use]
+    pub fn records_end(&self) -> Offset {
+        if self.start < self.end { self.end } else { Offset::ZERO }
+    }
+
     /// The leader epoch of the last record.
     pub(super) fn last_epoch(&self) -> Option<LeaderEpoch> {
         self.epochs.last().map(|entry| entry.epoch)

@@ -9,6 +9,7 @@ use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
 use super::decision::Draft;
 use super::image::MetadataImage;
 use super::level::MetadataLevel;
+use super::log_extent::LogExtent;
 use super::partition_ref::PartitionRef;
 use super::reassignment::push_election;
 use super::record::{MetadataRecord, PartitionChangeRecord};
@@ -86,7 +87,7 @@ impl PartitionRef<'_> {
     /// The recovery state that remains after the election of the current leader.
     pub(super) fn recovery_during_merge(&self) -> Option<ReplicaRecovery> {
         let mut recovery = self.needs_merge().then(|| self.recovery())?;
-        let end = self.report_of(self.leader).map(|log| log.end);
+        let end = self.report_of(self.leader).map(LogExtent::records_end);
         recovery.merge_start = recovery.merge_start.into_iter().chain(end).min();
         Some(recovery)
     }

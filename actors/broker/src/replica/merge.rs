@@ -105,7 +105,7 @@ impl Merger {
     async fn extend(&self, merge: &PendingMerge) -> Result<(), Unavailable> {
         let PendingMerge { partition, topic_id, leader_epoch: epoch, .. } = merge;
         let (partitions, me) = (&self.handles.partitions, self.handles.broker_id);
-        let mut first_end = None;
+        let (mut first_end, mut restored) = (None, 0);
         while self.handles.image.load().is_pending(merge) && !Bug::LogsNotMerged.is_planted() {
             let _turn = self.turns.acquire().await;
             let log = partitions.extent(partition, *epoch).await.map_err(|_| Unavailable(me))?;
@@ -116,9 +116,9 @@ impl Merger {
                 None => break,
             };
             let end = LogEnd { offset: log.end, epoch: last_epoch };
-            let start = *first_end.get_or_insert(log.end.min(merge.start.unwrap_or(log.end)));
+            let start = *first_end.get_or_insert(log.records_end());
+            let start = merge.start.map_or(start, |earlier| earlier.min(start));
             let Some(records) = self.continuation(merge, start, end).await? else {
-                let restored = log.end.0 - start.0;
                 if restored > 0 {
                     tracing::info!(%partition, restored, "merged the replicas' logs after a power loss");
                 }
@@ -135,7 +135,8 @@ impl Merger {
             };
             let (reply, applied) = ReplyPort::oneshot();
             partitions.send(partition, Replicate { command, reply });
-            applied.await.ok().filter(|it| it.end > end.offset).ok_or(Unavailable(me))?;
+            let applied = applied.await.ok().filter(|it| it.end > end.offset);
+            restored += applied.ok_or(Unavailable(me))?.end.0 - end.offset.0;
         }
         Ok(())
     }

@@ -55,7 +55,7 @@ impl<'a> Placement<'a> {
     }
 
     /// The directory of `partition`: the one requested by AlterReplicaLogDirs, else the one that
-    /// held it at startup, else the assigned one, else the one with the fewest logs
+    /// holds its log or held it at startup, else the assigned one, else the one with the fewest logs
     /// (`LogManager.nextLogDirs`). `None` if that directory is offline.
     pub(super) fn choose(
         &mut self,
@@ -67,7 +67,14 @@ impl<'a> Placement<'a> {
             let has = |dir: &Arc<StorageDir>| dir.log_dir().has_partition_dir(partition);
             dir.is_online() && self.storage.dirs().iter().all(|dir| matches!(has(dir), Ok(false)))
         });
-        let found = self.storage.dir_at_startup(partition).filter(|dir| dir.is_online());
+        let at_startup = self.storage.dir_at_startup(partition).filter(|dir| dir.is_online());
+        // A replica that was removed before this process had registered has left its log behind.
+        let holds = |dir: &&Arc<StorageDir>| {
+            dir.is_online() && matches!(dir.log_dir().has_partition_dir(partition), Ok(true))
+        };
+        let dirs = Some(self.storage.dirs()).filter(|dirs| dirs.len() > 1);
+        let holder = dirs.and_then(|dirs| at_startup.into_iter().chain(dirs).find(holds));
+        let found = holder.or(at_startup);
         let dir = match preferred.as_ref().or(found) {
             Some(found) => found,
             None if !assigned.is_nil() && !self.lost.contains(assigned, self.storage) => {

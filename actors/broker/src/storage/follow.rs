@@ -5,7 +5,7 @@
 
 use actix::{Context, Handler, Message};
 use ottla_log::follower::{FollowerAction, FollowerPosition};
-use ottla_log::storage::{Expired, LogDir, StorageError, Truncation, TruncationReason};
+use ottla_log::storage::{Checkpoint, Expired, LogDir, StorageError, Truncation, TruncationReason};
 use ottla_runtime::{ReplyPort, now};
 use ottla_wire::base::{Bug, LeaderEpoch, Offset, Tick};
 
@@ -223,7 +223,7 @@ impl Slot {
             }
             FollowerAction::Truncate(epoch, end) => {
                 let common = self.log.truncation_offset(*epoch, *end);
-                self.truncate(dir, common, TruncationReason::Diverged)
+                self.truncate_diverged(dir, common)
             }
             FollowerAction::TruncateFullyAndStartAt(at) => {
                 self.truncate_fully(dir, *at, TruncationReason::OutOfRange)
@@ -237,6 +237,21 @@ impl Slot {
             Ok(())
         });
         Followed { message, result, rolled }
+    }
+
+    /// Truncates to the `common` offset. If the records after it were committed and have been used
+    /// for compaction, the earlier values of their keys are missing, so the log starts again.
+    fn truncate_diverged(&mut self, dir: &LogDir, common: Offset) -> Result<(), StorageError> {
+        let cleaned = dir.checkpoint(Checkpoint::Cleaner, self.log.log().partition());
+        let has_gaps = Some(common) < cleaned.min(self.high_watermark.get());
+        self.truncate(dir, common, TruncationReason::Diverged)?;
+        if has_gaps {
+            let (start, cause) =
+                (self.log.log().log_start_offset(), TruncationReason::CompactedPastLeader);
+            self.log.truncate_fully_and_start_at(dir, now(), start, cause)?;
+            self.commits.truncated(start);
+        }
+        Ok(())
     }
 
     fn truncate(

@@ -38,5 +38,5 @@ async fn find(
     max_bytes: u32,
 ) -> Result<Option<LogSlice>, PartitionError> {
     let own = partitions.extent(partition, LeaderEpoch::NONE).await?;
-    partitions.salvage(partition, own.end, end, max_bytes).await
+    partitions.salvage(partition, own.records_end(), end, max_bytes).await
 }

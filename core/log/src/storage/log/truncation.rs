@@ -22,6 +22,8 @@ pub enum TruncationReason {
     StartsInsideBatch,
     /// The leader has removed tombstones or markers that the log has not copied.
     MissedTombstones,
+    /// Compaction has removed records in favour of later ones that the leader does not have.
+    CompactedPastLeader,
     /// A future replica does not match the log that it copies.
     FutureReplica,
     /// A snapshot covers more than the whole metadata log.
@@ -42,6 +44,9 @@ impl fmt::Display for TruncationReason {
             Self::MissedTombstones => {
                 "it is copied again, because the leader has removed tombstones or transaction \
                  markers that it lacks (do not produce its records again: some are deleted)"
+            }
+            Self::CompactedPastLeader => {
+                "it is copied again, because it was compacted with records that the leader lacks"
             }
             Self::FutureReplica => "this future replica does not match the current log",
             Self::BehindSnapshot => "a snapshot replaces all of it",
