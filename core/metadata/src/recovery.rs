@@ -230,7 +230,7 @@ impl<'a> PartitionRef<'a> {
         self.registered_replicas().filter(is_excluded).map(absent).max()
     }
 
-    /// An ELR member has every committed record, so neither an absent replica nor a merge is needed.
+    /// An ELR member has every committed record, so no absent replica or merge is needed.
     fn has_available_elr(&self) -> bool {
         self.elr().iter().any(|id| self.is_available(*id))
     }

@@ -120,9 +120,7 @@ fn a_merge_survives_a_paused_source_and_a_restart_of_the_elected_replica() {
     restart_without_3(&mut cluster);
     cluster.node(1).signal(Signal::STOP);
     cluster.start_again(&[3]);
-    wait_for_line("--election-type unclean` broker=1", || {
-        cluster.node(2).log() + &cluster.node(3).log()
-    });
+    wait_for_line("broker fenced broker=1", || cluster.node(2).log() + &cluster.node(3).log());
     cluster.node(3).stop();
     cluster.node(1).signal(Signal::CONT);
     cluster.start_again(&[3]);

@@ -120,7 +120,11 @@ impl Merger {
             let start = merge.start.map_or(start, |earlier| earlier.min(start));
             let Some(records) = self.continuation(merge, start, end).await? else {
                 if restored > 0 {
-                    tracing::info!(%partition, restored, "merged the replicas' logs after a power loss");
+                    tracing::info!(
+                        %partition,
+                        restored,
+                        "merged the replicas' logs after a power loss"
+                    );
                 }
                 break;
             };

@@ -55,8 +55,8 @@ impl<'a> Placement<'a> {
     }
 
     /// The directory of `partition`: the one requested by AlterReplicaLogDirs, else the one that
-    /// holds its log or held it at startup, else the assigned one, else the one with the fewest logs
-    /// (`LogManager.nextLogDirs`). `None` if that directory is offline.
+    /// holds its log or held it at startup, else the assigned one, else the one with the fewest
+    /// logs (`LogManager.nextLogDirs`). `None` if that directory is offline.
     pub(super) fn choose(
         &mut self,
         partition: &TopicPartition,

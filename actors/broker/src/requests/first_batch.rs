@@ -38,7 +38,7 @@ impl FirstBatch {
         let reply = ReplyPort::new(move |mut result: AppendReply| {
             match &mut result {
                 Ok(_) => session.first_batches.lock().on_written(&key),
-                // Every producer retries on this code, while librdkafka may take the other as fatal.
+                // Producers retry on this code, while librdkafka may take the other as fatal.
                 Err(rejected) if rejected.code == ResponseError::OutOfOrderSequenceNumber => {
                     rejected.code = ResponseError::NotEnoughReplicas;
                 }
