@@ -12,7 +12,12 @@ use crate::protocol::{ConnectionInfo, FirstBatchKey};
 use crate::storage::replies::AppendReply;
 
 /// A first batch that is not written yet.
-pub(super) struct FirstBatch(Arc<ConnectionInfo>, FirstBatchKey);
+pub(super) struct FirstBatch {
+    session: Arc<ConnectionInfo>,
+    key: FirstBatchKey,
+    /// Whether the request has a later batch, not the first one itself.
+    is_later: bool,
+}
 
 impl FirstBatch {
     /// The unwritten first batch that `records` are or follow. `place` returns the topic's hash and
@@ -26,21 +31,21 @@ impl FirstBatch {
         let header = records.header().filter(|header| header.has_producer_id())?;
         let key = || (header.producer_id, place());
         let key = session.first_batches.lock().on_batch(key, header.base_sequence, monotonic_ms)?;
-        Some(Self(Arc::clone(session), key))
+        Some(Self { session: Arc::clone(session), key, is_later: header.base_sequence != 0 })
     }
 
     /// Makes the log refuse `append` unless it starts or continues the producer's sequence.
     #[inline]
     pub(super) fn guard(this: Option<Self>, mut append: Append) -> Append {
-        let Some(Self(session, key)) = this else { return append };
+        let Some(Self { session, key, is_later }) = this else { return append };
         append.conditions.is_new_producer = true;
         let reply = append.reply;
         let reply = ReplyPort::new(move |mut result: AppendReply| {
             match &mut result {
                 Ok(_) => session.first_batches.lock().on_written(&key),
                 // Producers retry on this code, while librdkafka may take the other as fatal.
-                Err(rejected) if rejected.code == ResponseError::OutOfOrderSequenceNumber => {
-                    rejected.code = ResponseError::NotEnoughReplicas;
+                Err(it) if is_later && it.code == ResponseError::OutOfOrderSequenceNumber => {
+                    it.code = ResponseError::NotEnoughReplicas;
                 }
                 Err(_) => {}
             }

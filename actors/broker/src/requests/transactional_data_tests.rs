@@ -326,6 +326,9 @@ fn a_batch_does_not_overtake_the_refused_first_batch_of_its_producer() {
             // A producer that the log may have forgotten still starts anywhere.
             let forgotten = produce(version, &topic, 0, -1, idempotent(2, 8, 0, 40));
             assert_eq!(client.write(version, &forgotten).await, Ok(4));
+            let restarted = produce(version, &topic, 0, -1, idempotent(2, 8, 0, 0));
+            let out_of_order = Err(ResponseError::OutOfOrderSequenceNumber);
+            assert_eq!(client.write(version, &restarted).await, out_of_order);
         }
     });
 }
