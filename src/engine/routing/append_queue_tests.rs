@@ -198,6 +198,15 @@ fn appends_behind_an_invalid_one_continue_in_a_new_producer_epoch() {
 }
 
 #[test]
+fn the_append_after_a_refused_first_batch_starts_a_new_producer_epoch() {
+    let (mut fixture, remote) = (Fixture::new(), leader(false, 0));
+    (0..2).for_each(|_| fixture.append(remote));
+    let refused = rejected(ResponseError::NotEnoughReplicas, WriteStatus::NotWritten);
+    assert_eq!(fixture.forward(remote, vec![refused]), [(0, 0)]);
+    assert_eq!(fixture.forward(remote, vec![Ok(info(0))]), [(1, 0)]);
+}
+
+#[test]
 fn a_batch_in_doubt_keeps_its_sequence_until_it_has_a_result() {
     let (mut fixture, remote) = (Fixture::new(), leader(false, 0));
     (0..3).for_each(|_| fixture.append(remote));

@@ -46,8 +46,8 @@ impl FirstBatches {
         Some(key)
     }
 
-    /// Notes that the partition has a batch of the producer.
-    pub(crate) fn on_written(&mut self, key: &FirstBatchKey) {
+    /// Forgets a first batch that is written, or that its producer will not retry.
+    pub(crate) fn forget(&mut self, key: &FirstBatchKey) {
         self.0.remove(key);
     }
 }
@@ -66,7 +66,7 @@ mod tests {
             assert!(batches.on_batch(|| key(partition), 5, || 1).is_some());
         }
         assert_eq!(batches.on_batch(|| key(2), 5, || 1), None);
-        batches.on_written(&key(0));
+        batches.forget(&key(0));
         assert_eq!(batches.on_batch(|| key(0), 5, || 1), None);
         assert_eq!(batches.on_batch(|| key(1), 5, || RETAIN_MS), None);
         assert!(batches.0.is_empty());

@@ -42,9 +42,13 @@ impl FirstBatch {
         let reply = append.reply;
         let reply = ReplyPort::new(move |mut result: AppendReply| {
             match &mut result {
-                Ok(_) => session.first_batches.lock().on_written(&key),
+                Ok(_) => session.first_batches.lock().forget(&key),
+                // The producer reports this batch as failed, and some continue with their sequence.
+                Err(it) if !is_later && !it.code.is_retriable() => {
+                    session.first_batches.lock().forget(&key);
+                }
                 // Producers retry on this code, while librdkafka may take the other as fatal.
-                Err(it) if is_later && it.code == ResponseError::OutOfOrderSequenceNumber => {
+                Err(it) if it.code == ResponseError::OutOfOrderSequenceNumber => {
                     it.code = ResponseError::NotEnoughReplicas;
                 }
                 Err(_) => {}

@@ -332,3 +332,13 @@ fn a_batch_does_not_overtake_the_refused_first_batch_of_its_producer() {
         }
     });
 }
+
+#[test]
+fn a_first_batch_that_cannot_be_retried_does_not_block_the_next() {
+    with_internals(&[("message.max.bytes", "500")], |_, mut client, topic| async move {
+        let first = produce(9, &topic, 0, -1, idempotent(200, 7, 0, 0));
+        assert_eq!(client.write(9, &first).await, Err(ResponseError::MessageTooLarge));
+        let next = produce(9, &topic, 0, -1, idempotent(2, 7, 0, 200));
+        assert_eq!(client.write(9, &next).await, Ok(0));
+    });
+}

@@ -219,8 +219,9 @@ impl<W> Queue<W> {
     }
 
     /// Removes a waiting batch.
-    pub(super) fn withdraw(&mut self, number: u64) {
-        self.waiting.retain(|batch| batch.number() != number);
+    pub(super) fn withdraw(&mut self, number: u64) -> Option<Batch<W>> {
+        let index = self.waiting.iter().position(|batch| batch.number() == number)?;
+        self.waiting.remove(index)
     }
 
     /// Notes a sequence error, which is expected only while an older batch is being retried.

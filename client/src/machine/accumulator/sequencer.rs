@@ -60,7 +60,11 @@ impl Sequencer {
 
     /// Forgets a batch that has its final result.
     pub fn complete(&mut self, number: u64, is_written: bool) {
-        self.queue.is_known_to_leader |= self.queue.take_sent(number).is_some() && is_written;
-        self.queue.withdraw(number);
+        let batch = self.queue.take_sent(number).or_else(|| self.queue.withdraw(number));
+        if batch.is_some_and(|it| it.sequence.is_some()) {
+            self.queue.is_known_to_leader |= is_written;
+            // A failed batch leaves a gap in the sequence.
+            self.queue.needs_epoch_bump |= !is_written;
+        }
     }
 }
