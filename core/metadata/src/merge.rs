@@ -7,7 +7,7 @@
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
 
 use super::decision::Draft;
-use super::image::MetadataImage;
+use super::image::{MetadataImage, PartitionImage};
 use super::level::MetadataLevel;
 use super::log_extent::LogExtent;
 use super::partition_ref::PartitionRef;
@@ -51,11 +51,21 @@ impl MetadataImage {
             && self.partition_ref(topic_id, partition).is_some_and(|it| it.has_leader())
     }
 
+    /// Whether the partition has a leader that serves clients, which it does not while it merges.
+    #[must_use]
+    pub fn is_online(&self, topic_id: TopicId, index: i32, partition: &PartitionImage) -> bool {
+        partition.has_leader() && self.recovery(topic_id, index).is_none()
+    }
+
     /// Whether no other election has followed the one that began `merge`.
     #[must_use]
     pub fn is_pending(&self, merge: &PendingMerge) -> bool {
+        self.merging_partition(merge).is_some()
+    }
+
+    fn merging_partition(&self, merge: &PendingMerge) -> Option<PartitionRef<'_>> {
         let partition = self.partition_ref(merge.topic_id, merge.partition.partition);
-        partition.is_some_and(|it| it.leader_epoch == merge.leader_epoch && it.is_merging())
+        partition.filter(|it| it.leader_epoch == merge.leader_epoch && it.is_merging())
     }
 }
 
@@ -64,11 +74,8 @@ impl MetadataImage {
 #[must_use]
 pub fn end_merges(image: &MetadataImage, merges: &[PendingMerge]) -> Vec<MetadataRecord> {
     let mut draft = Draft::new(image);
-    for merge in merges.iter().filter(|merge| image.is_pending(merge)) {
-        let found = image.partition_ref(merge.topic_id, merge.partition.partition);
-        if let Some(partition) = found {
-            push_election(&mut draft, partition.end_merge());
-        }
+    for partition in merges.iter().filter_map(|merge| image.merging_partition(merge)) {
+        push_election(&mut draft, partition.end_merge());
     }
     draft.records
 }

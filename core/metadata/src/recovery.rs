@@ -131,6 +131,11 @@ impl MetadataImage {
         self.with_recovery().filter(|it| !it.has_leader())
     }
 
+    /// The partitions whose logs are being compared or merged.
+    pub fn recovering_partitions(&self) -> impl Iterator<Item = TopicPartition> {
+        self.with_recovery().map(|it| TopicPartition::new(&*it.topic.name, it.index))
+    }
+
     pub(super) fn with_recovery(&self) -> impl Iterator<Item = PartitionRef<'_>> {
         self.recoveries.keys().filter_map(|key| self.partition_ref(key.topic_id, key.partition))
     }

@@ -36,7 +36,7 @@ impl MetadataImage {
             .map(|(_, id)| *id)
             .collect();
         let leader = self.broker(partition.leader).filter(|b| !b.fenced);
-        let leader = leader.filter(|_| !self.is_merging(topic_id, index));
+        let leader = leader.filter(|_| self.is_online(topic_id, index, partition));
         let (error, leader) = match leader {
             None => (Some(ResponseError::LeaderNotAvailable), BrokerId(-1)),
             Some(broker) if broker.endpoint(listener).is_none() => {

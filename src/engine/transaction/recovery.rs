@@ -42,7 +42,7 @@ async fn attempt(shared: &Shared) -> Result<(), Box<dyn Error>> {
     }
     let is_led = image.topic(TRANSACTION_STATE).is_none_or(|topic| {
         let mut partitions = topic.partitions.iter().zip(0..);
-        partitions.all(|(it, index)| it.has_leader() && !image.is_merging(topic.id, index))
+        partitions.all(|(it, index)| image.is_online(topic.id, index, it))
     });
     match is_led {
         true => Ok(()),

@@ -78,8 +78,15 @@ impl Change<'_> {
 
     fn partition_events(self) -> BTreeMap<Event, Affected> {
         let mut events: BTreeMap<Event, Affected> = BTreeMap::new();
+        let mut changed = self.delta.changed_partitions.clone();
+        if !self.delta.changed_brokers.is_empty() {
+            // Fencing a replica that has not reported yet blocks a recovery without changing it.
+            for it in self.after.recovering_partitions() {
+                changed.entry(it.topic).or_default().insert(it.partition);
+            }
+        }
         // Internal topics come last, or their 50 partitions would fill every list.
-        let mut topics: Vec<_> = self.delta.changed_partitions.iter().collect();
+        let mut topics: Vec<_> = changed.iter().collect();
         topics.sort_by_key(|(topic, _)| is_internal_topic(topic));
         for (topic, indexes) in topics {
             let Some(id) = self.before.topic(topic).map(|topic| topic.id) else { continue };

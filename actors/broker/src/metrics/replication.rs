@@ -104,7 +104,7 @@ impl ClusterView {
             cluster.topics.push((Arc::clone(&topic.name), topic.partitions.len()));
             for (index, known) in (0..).zip(&topic.partitions) {
                 cluster.imbalanced += usize::from(known.replicas.first() != Some(&known.leader));
-                if !known.has_leader() || image.is_merging(topic.id, index) {
+                if !image.is_online(topic.id, index, known) {
                     let partition = TopicPartition::new(Arc::clone(&topic.name), index);
                     cluster.offline.push(PartitionState::new(partition, known, 1));
                 }

@@ -62,16 +62,14 @@ impl<'a> Placement<'a> {
         partition: &TopicPartition,
         assigned: Uuid,
     ) -> Option<Arc<StorageDir>> {
+        let has_log = |dir: &StorageDir| dir.log_dir().has_partition_dir(partition).ok();
         let preferred = self.relocations.take_preferred_dir(partition).filter(|dir| {
             // An existing log stays in its directory.
-            let has = |dir: &Arc<StorageDir>| dir.log_dir().has_partition_dir(partition);
-            dir.is_online() && self.storage.dirs().iter().all(|dir| matches!(has(dir), Ok(false)))
+            dir.is_online() && self.storage.dirs().iter().all(|dir| has_log(dir) == Some(false))
         });
         let at_startup = self.storage.dir_at_startup(partition).filter(|dir| dir.is_online());
         // A replica that was removed before this process had registered has left its log behind.
-        let holds = |dir: &&Arc<StorageDir>| {
-            dir.is_online() && matches!(dir.log_dir().has_partition_dir(partition), Ok(true))
-        };
+        let holds = |dir: &&Arc<StorageDir>| dir.is_online() && has_log(dir) == Some(true);
         let dirs = Some(self.storage.dirs()).filter(|dirs| dirs.len() > 1);
         let holder = dirs.and_then(|dirs| at_startup.into_iter().chain(dirs).find(holds));
         let found = holder.or(at_startup);
@@ -91,5 +89,28 @@ impl<'a> Placement<'a> {
         };
         *self.logs.entry(dir.id()).or_default() += 1;
         Some(Arc::clone(dir))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_log::storage::RealDisk;
+
+    use super::*;
+    use crate::partition::testing::Rig;
+
+    #[actix::test]
+    async fn a_replica_is_placed_where_its_log_was_left_since_startup() {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let paths = dirs.each_ref().map(tempfile::TempDir::path);
+        let rig = Rig::over(Arc::new(RealDisk), &paths, Default::default());
+        let lost = LostDirs::default();
+        let mut placement = Placement::new(&rig.storage, rig.partitions.relocations(), &lost, &[]);
+        for index in 0..2 {
+            std::fs::create_dir(paths[1].join(format!("t-{index}"))).unwrap();
+            let chosen = placement.choose(&TopicPartition::new("t", index), Uuid::nil());
+            assert_eq!(chosen.unwrap().log_dir().path(), paths[1]);
+        }
+        assert!(rig.close().await);
     }
 }

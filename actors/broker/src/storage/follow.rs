@@ -205,9 +205,11 @@ impl Slot {
                     return Ok(());
                 }
                 let begun = match (self.log.begins_inside(records), self.log.ends_inside(records)) {
-                    (Some(at), _) => {
-                        self.truncate_fully(dir, at, TruncationReason::StartsInsideBatch)
-                    }
+                    (Some(at), _) => self.truncate_fully(
+                        dir,
+                        at,
+                        self.truncation(TruncationReason::StartsInsideBatch),
+                    ),
                     (None, Some(at)) => self.truncate(dir, at, TruncationReason::Diverged),
                     (None, None) => Ok(()),
                 };
@@ -226,7 +228,7 @@ impl Slot {
                 self.truncate_diverged(dir, common)
             }
             FollowerAction::TruncateFullyAndStartAt(at) => {
-                self.truncate_fully(dir, *at, TruncationReason::OutOfRange)
+                self.truncate_fully(dir, *at, self.truncation(TruncationReason::OutOfRange))
             }
         });
         let result = result.and_then(|()| {
@@ -246,10 +248,9 @@ impl Slot {
         let has_gaps = Some(common) < cleaned.min(self.high_watermark.get());
         self.truncate(dir, common, TruncationReason::Diverged)?;
         if has_gaps {
-            let (start, cause) =
-                (self.log.log().log_start_offset(), TruncationReason::CompactedPastLeader);
-            self.log.truncate_fully_and_start_at(dir, now(), start, cause)?;
-            self.commits.truncated(start);
+            // The leader has the remaining records, so no copy of them is kept.
+            let start = self.log.log().log_start_offset();
+            self.truncate_fully(dir, start, TruncationReason::CompactedPastLeader.into())?;
         }
         Ok(())
     }
@@ -269,9 +270,9 @@ impl Slot {
         &mut self,
         dir: &LogDir,
         start: Offset,
-        reason: TruncationReason,
+        cause: Truncation,
     ) -> Result<(), StorageError> {
-        self.log.truncate_fully_and_start_at(dir, now(), start, self.truncation(reason))?;
+        self.log.truncate_fully_and_start_at(dir, now(), start, cause)?;
         self.commits.truncated(start);
         Ok(())
     }

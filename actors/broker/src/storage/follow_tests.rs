@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ottla_log::follower::{FollowerAction, LogCommand};
 use ottla_log::partition::Leadership;
+use ottla_log::storage::Checkpoint;
 use ottla_runtime::{ReplyFuture, ReplyPort, now};
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicPartition};
 use ottla_wire::record::{BatchBuilder, BatchIter, Compression};
@@ -101,6 +102,19 @@ fn a_running_follower_keeps_a_tail_that_reaches_below_its_high_watermark() {
             let rig = Rig::real(path);
             fill(&rig, 8).await;
             assert_eq!(kept_by(rig, path, action, end).await, expected);
+        });
+    }
+}
+
+#[test]
+fn a_follower_that_compacted_with_diverged_records_copies_its_log_again() {
+    for (cleaned, end) in [(7, 7), (8, 0)] {
+        run(async |path| {
+            let rig = Rig::real(path);
+            fill(&rig, END).await;
+            let dir = rig.storage.dirs()[0].log_dir();
+            dir.update_checkpoint(Checkpoint::Cleaner, &name(), Some(Offset(cleaned)));
+            assert_eq!(kept_by(rig, path, diverge_at(7), end).await, [7, 8, 9]);
         });
     }
 }
