@@ -149,6 +149,15 @@ impl OttlaProcess {
         self.options.data.clone().unwrap_or_else(|| self.dir.path().join("data"))
     }
 
+    /// Deletes the high watermark checkpoint of a killed broker, as if it had never been written.
+    /// With that file, the broker would notice a lost tail and skip its offsets.
+    pub fn lose_high_watermarks(&self) {
+        let removed = std::fs::remove_file(self.data_dir().join("replication-offset-checkpoint"));
+        if let Err(error) = removed {
+            assert_eq!(error.kind(), std::io::ErrorKind::NotFound, "{error}");
+        }
+    }
+
     /// Everything the broker has logged, across restarts.
     pub fn log(&self) -> String {
         self.child.output()

@@ -96,10 +96,7 @@ impl Member {
 
 #[test]
 fn records_that_replace_a_lost_tail_are_delivered() {
-    // With a checkpoint of the high watermark, the broker would skip the lost offsets.
-    let options =
-        OttlaOptions::default().set("replica.high.watermark.checkpoint.interval.ms", 3_600_000);
-    let mut broker = start(options.set("ottla.metrics.listener", "127.0.0.1:0"));
+    let mut broker = start(OttlaOptions::default().set("ottla.metrics.listener", "127.0.0.1:0"));
     let segment = broker.data_dir().join("t-0/00000000000000000000.log");
     produce(&broker, 3);
     let kept = std::fs::metadata(&segment).unwrap().len();
@@ -108,6 +105,7 @@ fn records_that_replace_a_lost_tail_are_delivered() {
     assert_eq!(member.acquire(), [(0, 5, 1)]);
     member.accept(1, 5);
     broker.kill();
+    broker.lose_high_watermarks();
     std::fs::File::options().write(true).open(segment).unwrap().set_len(kept).unwrap();
     broker.start_again();
     produce(&broker, 5);

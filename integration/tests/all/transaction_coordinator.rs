@@ -426,6 +426,7 @@ fn a_transaction_that_lost_its_marker_keeps_its_outcome_when_the_producer_contin
 fn lose_power(broker: &mut OttlaProcess, lose: impl FnOnce(&Path)) {
     broker.kill();
     std::fs::write(broker.data_dir().join(".boot"), "earlier").expect("written");
+    broker.lose_high_watermarks();
     lose(&broker.data_dir());
     broker.start_again();
 }
@@ -480,9 +481,7 @@ fn a_transaction_of_version_1_that_lost_its_marker_keeps_its_outcome() {
 
 #[test]
 fn a_lost_marker_of_version_1_is_restored_from_any_coordinator() {
-    // After a checkpoint the offset of the lost marker would be skipped.
-    let options = options().set("replica.high.watermark.checkpoint.interval.ms", 600_000);
-    let mut cluster = OttlaCluster::start(3, &stall_tolerant(options));
+    let mut cluster = OttlaCluster::start(3, &stall_tolerant(options()));
     let (port, bootstrap) = (cluster.node(1).port(), cluster.node(1).bootstrap());
     // These ids belong to different partitions, so local and remote coordinators are asked.
     let names = ["a", "b", "c"];

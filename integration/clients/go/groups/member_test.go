@@ -31,7 +31,7 @@ func (s *scenario) open(l library, topic string, config settings) *member {
 		closing := time.Now().UnixMicro()
 		m.call(request{Do: "close"})
 		// franz-go's last callback omits what it was about to revoke when it was closed.
-		if l.name == franz.name {
+		if l.name == franz.name || l.name == librdkafka.name {
 			s.revokeRest(m, closing)
 		}
 	})
@@ -41,6 +41,13 @@ func (s *scenario) open(l library, topic string, config settings) *member {
 
 func (m *member) call(r request) reply {
 	answer := m.consumer(r)
+	// Closed during a rebalance, librdkafka leaves the group before it calls back to revoke, so the
+	// next owner can report first. The ownership ends with revokeRest instead.
+	if r.Do == "close" && m.library == librdkafka.name {
+		answer.Changes = slices.DeleteFunc(answer.Changes, func(c change) bool {
+			return c.Kind == "revoked"
+		})
+	}
 	m.s.addChanges(m, answer.Changes)
 	if answer.Error != "" {
 		m.s.Logf("%s, %s: %s", m.library, r.Do, answer.Error)
