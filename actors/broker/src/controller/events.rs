@@ -291,7 +291,11 @@ fn log_partitions(event: Event, affected: &Affected, is_active: bool) {
 
 #[cfg(test)]
 mod tests {
-    use ottla_wire::base::LeaderEpoch;
+    use ottla_metadata::{
+        MetadataRecord, PartitionRecord, RegisterBrokerRecord, ReplicaRecovery, ReplicaReport,
+        TopicRecord,
+    };
+    use ottla_wire::base::{LeaderEpoch, TopicId};
 
     use super::*;
 
@@ -324,6 +328,42 @@ mod tests {
         assert_eq!(reassignment_events(&moving, &start), [Event::ReassignmentCancelled]);
         let reordered = reassignment_events(&start, &partition(&[2, 1], &[], &[]));
         assert_eq!(reordered, [Event::ReassignmentStarted, Event::ReassignmentCompleted]);
+    }
+
+    #[test]
+    fn fencing_a_replica_that_has_not_reported_names_it_as_awaited() {
+        let register = |id, fenced| {
+            let (broker_id, broker_epoch) = (BrokerId(id), i64::from(fenced));
+            let record =
+                RegisterBrokerRecord { broker_id, broker_epoch, fenced, ..Default::default() };
+            MetadataRecord::RegisterBroker(record)
+        };
+        let topic_id = TopicId::from_u128(7);
+        let reports = vec![ReplicaReport { replica: BrokerId(1), log: None }];
+        let recovering = PartitionRecord {
+            partition_id: 0,
+            topic_id,
+            replicas: ids(&[1, 2]),
+            isr: Vec::new(),
+            elr: Vec::new(),
+            isr_exits: Vec::new(),
+            removing_replicas: Vec::new(),
+            adding_replicas: Vec::new(),
+            leader: BrokerId(-1),
+            leader_recovery_state: 0,
+            leader_epoch: LeaderEpoch(1),
+            partition_epoch: 1,
+            directories: vec![uuid::Uuid::nil(); 2],
+            recovery: Some(ReplicaRecovery { awaited: ids(&[2]), reports, ..Default::default() }),
+        };
+        let topic = MetadataRecord::Topic(TopicRecord { name: "t".into(), topic_id });
+        let records =
+            [register(1, false), register(2, false), topic, MetadataRecord::Partition(recovering)];
+        let (before, _) = MetadataImage::default().apply(&records).unwrap();
+        let (after, delta) = before.apply(&[register(2, true)]).unwrap();
+        let events = Change { before: &before, after: &after, delta: &delta }.partition_events();
+        let awaited = Event::AwaitingBroker { broker: BrokerId(2) };
+        assert_eq!(events.into_keys().collect::<Vec<_>>(), [awaited]);
     }
 
     #[test]
