@@ -3,6 +3,7 @@
 //! One metadata entry can change thousands of partitions, so partitions with the same event and
 //! cause share one line.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use ottla_metadata::{BrokerImage, ImageDelta, MetadataImage, PartitionImage, is_internal_topic};
@@ -78,11 +79,11 @@ impl Change<'_> {
 
     fn partition_events(self) -> BTreeMap<Event, Affected> {
         let mut events: BTreeMap<Event, Affected> = BTreeMap::new();
-        let mut changed = self.delta.changed_partitions.clone();
+        let mut changed = Cow::Borrowed(&self.delta.changed_partitions);
         if !self.delta.changed_brokers.is_empty() {
             // Fencing a replica that has not reported yet blocks a recovery without changing it.
             for it in self.after.recovering_partitions() {
-                changed.entry(it.topic).or_default().insert(it.partition);
+                changed.to_mut().entry(it.topic).or_default().insert(it.partition);
             }
         }
         // Internal topics come last, or their 50 partitions would fill every list.
