@@ -65,7 +65,7 @@ impl Environment {
             ledger: RefCell::new(Ledger::new(config.guaranteed_tombstone_ms())),
             jobs: RefCell::default(),
             observer: RefCell::default(),
-            losses: RefCell::new(Losses::new(config.syncs)),
+            losses: RefCell::new(Losses::new(config.syncs, topology.is_cluster())),
             config,
             topology,
             actions: RefCell::default(),

@@ -57,7 +57,8 @@ fn two_replicas_fail(plan: &[Event]) -> bool {
 
 impl RunConfig {
     /// Derives the settings. Enables fsync if the machine faults could otherwise lose every
-    /// replica of an acknowledged record, unless an outage is planned for that very purpose.
+    /// replica of an acknowledged record, unless an outage is planned for that very purpose. For
+    /// a single broker, odd seeds are such outages.
     pub(crate) fn draw(seed: u64, plan: &[Event], options: &Options) -> Self {
         let machines = options.machines;
         let mut rng = fastrand::Rng::with_seed(seed ^ 0x7368_6170);
@@ -66,8 +67,8 @@ impl RunConfig {
         let checkpoint_ms = [100, 60_000][rng.usize(..2)];
         let losses = plan.iter().filter(|event| event.fault.loses_data()).count();
         let is_outage = |event: &Event| matches!(event.fault, Fault::LoseTail | Fault::PowerAll);
-        let syncs = (losses > usize::from(machines > 1) || two_replicas_fail(plan))
-            && !plan.iter().any(is_outage);
+        let has_outage = plan.iter().any(is_outage) || machines == 1 && !seed.is_multiple_of(2);
+        let syncs = (losses > usize::from(machines > 1) || two_replicas_fail(plan)) && !has_outage;
         let fetchers = [1, 1, 1, 3][rng.usize(..4)];
         let polls_offsets = machines > 1 && rng.u8(..6) == 0;
         let has = |fault| plan.iter().any(|event| event.fault == fault);

@@ -245,6 +245,7 @@ impl MetadataImage {
         r: &PartitionChangeRecord,
         delta: &mut ImageDelta,
     ) -> Result<(), ApplyError> {
+        let was_merging = self.is_merging(r.topic_id, r.partition_id);
         let topic = self.topic_mut(r.topic_id)?;
         let name = topic.name.clone();
         let partition = usize::try_from(r.partition_id)
@@ -254,17 +255,28 @@ impl MetadataImage {
                 name: name.clone(),
                 partition: r.partition_id,
             })?;
-        merge(partition, r);
+        // A replica that merges is not in sync yet, so its time in the ISR is no evidence.
+        let earlier_exits = partition.isr_exits.clone();
+        merge(partition, r, was_merging);
         let has_leader = partition.has_leader();
         let key = PartitionKey { topic_id: r.topic_id, partition: r.partition_id };
         if r.isr.is_some() {
             self.set_elr(key, &r.elr);
         }
         if r.recovery.is_some() {
-            self.set_recovery(key, r.recovery.as_ref().filter(|_| !has_leader));
+            let remains = |it: &&ReplicaRecovery| !has_leader || !it.awaited.is_empty();
+            self.set_recovery(key, r.recovery.as_ref().filter(remains));
         } else if has_leader && self.recoveries.contains_key(&key) {
             let partition = self.partition_ref(r.topic_id, r.partition_id);
             self.set_recovery(key, partition.and_then(|it| it.recovery_during_merge()).as_ref());
+        }
+        if self.is_merging(r.topic_id, r.partition_id)
+            && let Some(partition) =
+                self.topic_mut(r.topic_id)?.partitions.get_mut(r.partition_id as usize)
+        {
+            partition
+                .isr_exits
+                .extend(earlier_exits.into_iter().find(|it| it.replica == partition.leader));
         }
         delta.changed_partitions.entry(name).or_default().insert(r.partition_id);
         Ok(())
@@ -355,10 +367,10 @@ impl MetadataImage {
 /// Applies a partition change, like Kafka's `PartitionRegistration.merge`: setting the leader bumps
 /// the leader epoch, and any change bumps the partition epoch. Epochs read from disk may have any
 /// value, so they saturate instead of wrapping.
-fn merge(partition: &mut PartitionImage, r: &PartitionChangeRecord) {
+fn merge(partition: &mut PartitionImage, r: &PartitionChangeRecord, was_merging: bool) {
     if let Some(isr) = &r.isr {
         for replica in std::mem::replace(&mut partition.isr, isr.clone()) {
-            if !isr.contains(&replica) {
+            if !isr.contains(&replica) && !was_merging {
                 let directory = partition.directory_of(replica);
                 let partition_epoch = partition.partition_epoch;
                 let exit = IsrExit { replica, partition_epoch, directory, suspect_after: None };

@@ -38,7 +38,7 @@ impl PartitionRef<'_> {
             |dirs: &[Uuid]| directory.is_nil() || dirs.is_empty() || dirs.contains(&directory);
         if !self.image.broker(replica).is_some_and(|broker| has_directory(&broker.log_dirs)) {
             Evidence::Lost
-        } else if self.complete_replicas().any(|id| id == replica) {
+        } else if self.complete_replicas().any(|id| id == replica) && !self.is_merged_by(replica) {
             Evidence::Complete
         } else if let Some(exit) = exit {
             Evidence::InSyncUntil(exit.partition_epoch)

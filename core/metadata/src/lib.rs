@@ -25,6 +25,7 @@ mod internal_topics;
 mod invariants;
 mod leaders;
 mod level;
+mod lineage;
 mod log_extent;
 mod loss;
 mod merge;
@@ -80,7 +81,8 @@ pub use leaders::{
     hand_over,
 };
 pub use level::{METADATA_LEVEL_FEATURE, MetadataLevel, upgrade_level};
-pub use log_extent::{EpochStart, LogExtent};
+pub use lineage::Lineage;
+pub use log_extent::{EpochRange, EpochStart, LogExtent};
 pub use loss::{LogCondition, LossReport, register_with_losses};
 pub use merge::{PendingMerge, end_merges};
 pub use names::{

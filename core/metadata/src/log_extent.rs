@@ -13,6 +13,19 @@ pub struct LogExtent {
     pub high_watermark: Offset,
     /// The newest leader epochs that have records, oldest first; empty if the log is.
     pub epochs: Vec<EpochStart>,
+    /// The batches that survived a power loss behind a lost page, beyond `end`; oldest first.
+    pub pending: Vec<EpochRange>,
+}
+
+/// Offsets that the leader of one epoch wrote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EpochRange {
+    /// The leader epoch.
+    pub epoch: LeaderEpoch,
+    /// The first offset.
+    pub start: Offset,
+    /// The exclusive end.
+    pub end: Offset,
 }
 
 /// The first offset of a leader epoch in a log.
@@ -28,11 +41,24 @@ impl LogExtent {
     /// The number of epochs that a replica reports.
     pub const MAX_EPOCHS: usize = 8;
 
-    /// The offset after the last record. An empty log has none, even if it starts above zero: a
-    /// lost page before the log start offset leaves it so, with its records in a quarantined file.
-    #[must_use]
-    pub fn records_end(&self) -> Offset {
-        if self.start < self.end { self.end } else { Offset::ZERO }
+    /// The offsets of each of `epochs`.
+    pub(super) fn ranges(&self) -> impl Iterator<Item = EpochRange> {
+        let ends = self.epochs.iter().skip(1).map(|next| next.start).chain([self.end]);
+        let range =
+            |(it, end): (&EpochStart, _)| EpochRange { epoch: it.epoch, start: it.start, end };
+        self.epochs.iter().zip(ends).map(range)
+    }
+
+    /// The log as it would be if no page before its pending batches had been lost.
+    pub(super) fn with_pending(&self) -> Self {
+        let mut whole = Self { pending: Vec::new(), ..self.clone() };
+        for &EpochRange { epoch, start, end } in &self.pending {
+            if whole.last_epoch() < Some(epoch) {
+                whole.epochs.push(EpochStart { epoch, start });
+            }
+            whole.end = end;
+        }
+        whole
     }
 
     /// The leader epoch of the last record.

@@ -4,7 +4,7 @@
 //! reports the condition of its logs, and the entry that registers it also demotes those replicas,
 //! so that no follower ever truncates to a log that lacks committed records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_wire::base::{BrokerId, Bug, TopicPartition};
@@ -44,6 +44,8 @@ pub struct LossReport {
     pub logs: BTreeMap<TopicPartition, LogCondition>,
     /// The condition of all other logs.
     pub others: LogCondition,
+    /// The logs with batches behind a lost page. They are at best incomplete.
+    pub pending: BTreeSet<TopicPartition>,
     /// The metadata as the broker's previous process knew it.
     pub previous: Arc<MetadataImage>,
     /// The nodes that the active controller currently hears from. The metadata does not tell yet
@@ -60,11 +62,21 @@ impl LossReport {
 
     fn is_intact(&self) -> bool {
         self.logs.values().chain([&self.others]).all(|it| *it == LogCondition::Intact)
+            && self.pending.is_empty()
+    }
+
+    /// Whether an only replica has to merge its pending batches before it leads again.
+    fn must_merge(&self, partition: PartitionRef<'_>, broker: BrokerId) -> bool {
+        partition.replicas == [broker]
+            && partition.image.metadata_level() >= MetadataLevel::LOG_MERGE
+            && self.pending.contains(&name_of(partition))
     }
 
     fn condition_of(&self, partition: PartitionRef<'_>) -> LogCondition {
-        let name = TopicPartition::new(Arc::clone(&partition.topic.name), partition.index);
-        match self.logs.get(&name).copied().unwrap_or(self.others) {
+        let name = name_of(partition);
+        let pending = self.pending.contains(&name).then_some(LogCondition::Incomplete);
+        match self.logs.get(&name).copied().unwrap_or(self.others).max(pending.unwrap_or_default())
+        {
             LogCondition::Incomplete if Bug::PowerLossIgnored.is_planted() => LogCondition::Intact,
             LogCondition::Incomplete if Bug::PowerLossTakenForRestore.is_planted() => {
                 LogCondition::Restored
@@ -100,7 +112,9 @@ pub fn register_with_losses(
 ) -> Vec<MetadataRecord> {
     let (broker, unclean) = (registration.broker_id, !losses.is_intact());
     let mut draft = Draft::new(image);
-    for partition in image.partition_refs().filter(|it| unclean && is_replicated_on(*it, broker)) {
+    let is_affected =
+        |it: &PartitionRef<'_>| is_replicated_on(*it, broker) || losses.must_merge(*it, broker);
+    for partition in image.partition_refs().filter(|it| unclean && is_affected(it)) {
         let condition = losses.condition_of(partition);
         let loss = Loss {
             broker,
@@ -113,7 +127,7 @@ pub fn register_with_losses(
             draft.push(record);
         }
     }
-    // An only replica leads again without an election, whatever it has lost.
+    // An only replica leads again, whatever it has lost.
     let is_behind = |partition: PartitionRef<'_>| {
         *partition.topic.name == *TRANSACTION_STATE
             && partition.replicas == [broker]
@@ -137,6 +151,10 @@ pub(super) fn resign_leader(partition: PartitionRef<'_>) -> Option<MetadataRecor
         running: &[],
     }
     .demote(partition)
+}
+
+fn name_of(partition: PartitionRef<'_>) -> TopicPartition {
+    TopicPartition::new(Arc::clone(&partition.topic.name), partition.index)
 }
 
 fn is_replicated_on(partition: PartitionRef<'_>, broker: BrokerId) -> bool {

@@ -1,19 +1,20 @@
-//! The merge that follows an election after several replicas may have lost pages.
+//! The merge that follows an election if a replica has batches behind a lost page.
 //!
-//! The elected replica first appends what the replicas have kept from beyond their lost pages. The
-//! partition keeps its recovery state until that replica ends the merge, so no failure can skip it.
-//! If any replica fails meanwhile, the logs are compared again.
+//! The logs are ranked with those pending batches, which gives their [`Lineage`]. The replica with
+//! the longest intact part of it is elected, and appends the rest before it leads. The partition
+//! keeps its recovery state until that replica ends the merge, so no failure can skip it. If any
+//! replica fails meanwhile, the logs are compared again.
 
-use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
+use ottla_wire::base::{BrokerId, LeaderEpoch, TopicId, TopicPartition};
 
 use super::decision::Draft;
 use super::image::{MetadataImage, PartitionImage};
-use super::level::MetadataLevel;
+use super::lineage::Lineage;
 use super::log_extent::LogExtent;
 use super::partition_ref::PartitionRef;
 use super::reassignment::push_election;
 use super::record::{MetadataRecord, PartitionChangeRecord};
-use super::recovery::ReplicaRecovery;
+use super::recovery::{ReplicaRecovery, ReplicaReport};
 
 /// A merge that an elected replica has to finish before it leads.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,9 +25,9 @@ pub struct PendingMerge {
     pub topic_id: TopicId,
     /// The leader epoch of the election.
     pub leader_epoch: LeaderEpoch,
-    /// See [`ReplicaRecovery::merge_start`].
-    pub start: Option<Offset>,
-    /// The available replicas, the elected one included.
+    /// The log that the merge is to produce.
+    pub lineage: Lineage,
+    /// The other replicas that have pending batches.
     pub sources: Vec<BrokerId>,
 }
 
@@ -38,8 +39,8 @@ impl MetadataImage {
             partition: TopicPartition::new(&*it.topic.name, it.index),
             topic_id: it.topic.id,
             leader_epoch: it.leader_epoch,
-            start: it.recovery().merge_start,
-            sources: it.replicas.iter().copied().filter(|id| it.is_available(*id)).collect(),
+            lineage: it.lineage(it.replicas.clone()),
+            sources: it.merge_sources().collect(),
         };
         self.with_recovery().filter(|it| it.leader == broker).map(pending).collect()
     }
@@ -85,18 +86,66 @@ impl PartitionRef<'_> {
         self.image.is_merging(self.topic.id, self.index)
     }
 
-    /// Whether several replicas may have lost pages, so that the elected one must merge.
+    pub(super) fn is_merged_by(&self, replica: BrokerId) -> bool {
+        self.leader == replica && self.is_merging()
+    }
+
+    /// Whether any replica has reported pending batches.
+    pub(super) fn has_pending(&self) -> bool {
+        self.replicas.iter().any(|id| self.has_pending_on(*id))
+    }
+
+    fn has_pending_on(&self, replica: BrokerId) -> bool {
+        self.report_of(replica).is_some_and(|log| !log.pending.is_empty())
+    }
+
+    fn merge_sources(&self) -> impl Iterator<Item = BrokerId> {
+        self.replicas.iter().copied().filter(|id| *id != self.leader && self.has_pending_on(*id))
+    }
+
+    /// Whether pending batches may be the last copies of committed records.
     pub(super) fn needs_merge(&self) -> bool {
-        self.image.recovery(self.topic.id, self.index).is_some_and(|it| it.awaited.len() > 1)
-            && self.image.metadata_level() >= MetadataLevel::LOG_MERGE
+        self.image.recovery(self.topic.id, self.index).is_some_and(|it| !it.awaited.is_empty())
+            && self.has_pending()
+            && (self.has_leader() || !self.has_available_elr())
+    }
+
+    /// The lineage of the logs that `replicas` have reported.
+    fn lineage(&self, mut replicas: Vec<BrokerId>) -> Lineage {
+        let mut ranked = Vec::new();
+        while let Some(&best) = self.most_recent(&replicas).first() {
+            ranked.extend(self.report_of(best));
+            replicas.retain(|id| *id != best);
+        }
+        Lineage::of(ranked)
+    }
+
+    /// Of `replicas`, the one with the longest intact part of their lineage. It needs nothing but
+    /// pending batches from the others, and no cleaner has removed a tombstone from those.
+    pub(super) fn merge_base(&self, replicas: Vec<BrokerId>) -> Option<BrokerId> {
+        let lineage = self.lineage(replicas.clone());
+        let common_end = |id: &BrokerId| self.report_of(*id).map(|log| lineage.common_end(log));
+        replicas.into_iter().rev().max_by_key(common_end)
     }
 
     /// The recovery state that remains after the election of the current leader.
     pub(super) fn recovery_during_merge(&self) -> Option<ReplicaRecovery> {
         let mut recovery = self.needs_merge().then(|| self.recovery())?;
-        let end = self.report_of(self.leader).map(LogExtent::records_end);
-        recovery.merge_start = recovery.merge_start.into_iter().chain(end).min();
+        recovery.reports.retain(|report| self.is_available(report.replica));
         Some(recovery)
+    }
+
+    /// Lets the elected replica merge what it has, without waiting for the others. If it was not
+    /// waiting for any, ends the merge.
+    pub(super) fn force_merge(&self) -> PartitionChangeRecord {
+        let mut record = self.end_merge();
+        if self.merge_sources().next().is_some() {
+            let pending = self.lineage(self.replicas.clone()).ranges().to_vec();
+            let log = Some(LogExtent { pending, ..LogExtent::default() });
+            let reports = vec![ReplicaReport { replica: self.leader, log }];
+            record.recovery = Some(ReplicaRecovery { reports, ..self.recovery() });
+        }
+        record
     }
 
     pub(super) fn end_merge(&self) -> PartitionChangeRecord {

@@ -85,7 +85,7 @@ fn elect_leader(
 ) -> Result<PartitionChangeRecord, ApiError> {
     let partition = find(image, topic, index)?;
     if unclean && partition.is_merging() {
-        return Ok(partition.end_merge());
+        return Ok(partition.force_merge());
     }
     let mut record = partition.change();
     let preferred = partition.replicas.first().copied().unwrap_or(BrokerId(-1));

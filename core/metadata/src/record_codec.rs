@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::acl::{Acl, Operation, PatternType, Permission, ResourceKind};
 use super::codec::{CodecError, Reader, Writer};
 use super::level::{METADATA_LEVEL_FEATURE, MetadataLevel};
-use super::log_extent::{EpochStart, LogExtent};
+use super::log_extent::{EpochRange, EpochStart, LogExtent};
 use super::record::{
     BrokerEndpoint, BrokerRegistrationChangeRecord, ClientQuotaRecord, ConfigRecord, IsrExit,
     MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord, Suspect,
@@ -295,6 +295,9 @@ fn read_isr_exits(r: &mut Reader<'_>) -> Result<Vec<IsrExit>, CodecError> {
     })
 }
 
+/// The tag of a replica report's pending batches.
+const PENDING_TAG: u32 = 0;
+
 fn log_extent(w: &mut Writer, log: &LogExtent) {
     w.i64(log.start.0);
     w.i64(log.end.0);
@@ -312,6 +315,23 @@ fn read_log_extent(r: &mut Reader<'_>) -> Result<LogExtent, CodecError> {
         high_watermark: Offset(r.i64()?),
         epochs: r
             .list(|r| Ok(EpochStart { epoch: LeaderEpoch(r.i32()?), start: Offset(r.i64()?) }))?,
+        pending: Vec::new(),
+    })
+}
+
+fn pending_field(log: &LogExtent) -> Option<(u32, Writer)> {
+    let range = |w: &mut Writer, range: &EpochRange| {
+        w.i32(range.epoch.0);
+        w.i64(range.start.0);
+        w.i64(range.end.0);
+    };
+    (!log.pending.is_empty()).then(|| (PENDING_TAG, field(|w| w.list(&log.pending, range))))
+}
+
+fn read_pending(r: &mut Reader<'_>) -> Result<Vec<EpochRange>, CodecError> {
+    r.list(|r| {
+        let epoch = LeaderEpoch(r.i32()?);
+        Ok(EpochRange { epoch, start: Offset(r.i64()?), end: Offset(r.i64()?) })
     })
 }
 
@@ -325,9 +345,9 @@ fn recovery_field(recovery: &ReplicaRecovery) -> (u32, Writer) {
         if let Some(log) = log {
             log_extent(w, log);
         }
-        w.no_tagged();
+        w.tagged(log.iter().filter_map(pending_field).collect());
     });
-    w.tagged(recovery.merge_start.iter().map(|start| (0, field(|w| w.i64(start.0)))).collect());
+    w.no_tagged();
     (RECOVERY_TAG, w)
 }
 
@@ -335,18 +355,17 @@ fn read_recovery(r: &mut Reader<'_>) -> Result<ReplicaRecovery, CodecError> {
     let (awaited, expected) = (read_brokers(r)?, read_brokers(r)?);
     let reports = r.list(|r| {
         let replica = BrokerId(r.i32()?);
-        let log = if r.bool()? { Some(read_log_extent(r)?) } else { None };
-        r.no_tagged()?;
+        let mut log = if r.bool()? { Some(read_log_extent(r)?) } else { None };
+        r.tagged(|tag, r| {
+            if let Some(log) = log.as_mut().filter(|_| tag == PENDING_TAG) {
+                log.pending = read_pending(r)?;
+            }
+            Ok(())
+        })?;
         Ok(ReplicaReport { replica, log })
     })?;
-    let mut merge_start = None;
-    r.tagged(|tag, r| {
-        if tag == 0 {
-            merge_start = Some(Offset(r.i64()?));
-        }
-        Ok(())
-    })?;
-    Ok(ReplicaRecovery { awaited, expected, reports, merge_start })
+    r.no_tagged()?;
+    Ok(ReplicaRecovery { awaited, expected, reports })
 }
 
 fn field(write: impl FnOnce(&mut Writer)) -> Writer {

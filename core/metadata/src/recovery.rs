@@ -6,7 +6,7 @@
 //! (see `loss.rs`), the ISR is empty, and the replica with the most recent log is elected as soon
 //! as no absent replica can be better.
 
-use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, TopicId, TopicPartition};
+use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicId, TopicPartition};
 use uuid::Uuid;
 
 use super::decision::Draft;
@@ -29,8 +29,6 @@ pub struct ReplicaRecovery {
     pub expected: Vec<BrokerId>,
     /// The latest report of each replica.
     pub reports: Vec<ReplicaReport>,
-    /// Where the elected log ended before a merge extended it, even if that merge was interrupted.
-    pub merge_start: Option<Offset>,
 }
 
 /// The log of one replica, as recorded in the metadata.
@@ -158,7 +156,13 @@ pub fn recover_replicas(
         let Some(partition) = found.filter(|it| it.expects_report(broker)) else { continue };
         let mut recovery = partition.recovery();
         recovery.reports.retain(|report| report.replica != broker);
-        recovery.reports.push(ReplicaReport { replica: broker, log: log.clone() });
+        let mut log = log.clone();
+        if let Some(log) =
+            log.as_mut().filter(|_| image.metadata_level() < MetadataLevel::LOG_MERGE)
+        {
+            log.pending.clear();
+        }
+        recovery.reports.push(ReplicaReport { replica: broker, log });
         let mut record = partition.change();
         record.recovery = Some(recovery);
         draft.push(MetadataRecord::PartitionChange(record));
@@ -209,7 +213,7 @@ impl<'a> PartitionRef<'a> {
 
     fn expects_report(&self, replica: BrokerId) -> bool {
         !self.has_leader()
-            && self.replicas.len() > 1
+            && (self.replicas.len() > 1 || self.needs_recovery())
             && self.replicas.contains(&replica)
             && self.image.metadata_level() >= MetadataLevel::REPLICA_RECOVERY
             && self.is_online(replica)
@@ -236,7 +240,7 @@ impl<'a> PartitionRef<'a> {
     }
 
     /// An ELR member has every committed record, so no absent replica or merge is needed.
-    fn has_available_elr(&self) -> bool {
+    pub(super) fn has_available_elr(&self) -> bool {
         self.elr().iter().any(|id| self.is_available(*id))
     }
 
@@ -248,7 +252,7 @@ impl<'a> PartitionRef<'a> {
             return Vec::new();
         }
         let awaited = self.recovery().awaited;
-        let best = self.most_recent(self.registered_replicas().collect());
+        let best = self.most_recent(&self.registered_replicas().collect::<Vec<_>>());
         let is_best_absent = best.iter().all(|id| !self.is_available(*id));
         let blocks = |id: &BrokerId| match self.report_of(*id) {
             Some(_) if self.needs_merge() && awaited.contains(id) => true,
@@ -266,9 +270,11 @@ impl<'a> PartitionRef<'a> {
     /// replica's log may date from before the other left the ISR, its records may have been
     /// overwritten since, and only its own high watermark shows that they were committed. Records
     /// below any candidate's log start offset were deleted on purpose and do not count.
-    fn most_recent(&self, candidates: Vec<BrokerId>) -> Vec<BrokerId> {
-        let reported = candidates.into_iter().filter_map(|id| Some((id, self.report_of(id)?)));
-        let mut reported: Vec<_> = reported.collect();
+    pub(super) fn most_recent(&self, candidates: &[BrokerId]) -> Vec<BrokerId> {
+        let compared = if self.needs_merge() { LogExtent::with_pending } else { LogExtent::clone };
+        let logs = candidates.iter().filter_map(|id| Some((*id, compared(self.report_of(*id)?))));
+        let logs: Vec<_> = logs.collect();
+        let mut reported: Vec<_> = logs.iter().map(|(id, log)| (*id, log)).collect();
         self.drop_stale_from_kafka(&mut reported);
         let Some(start) = reported.iter().map(|(_, log)| log.start).max() else {
             return Vec::new();
@@ -290,20 +296,20 @@ impl<'a> PartitionRef<'a> {
         ranks.filter(|(_, rank)| Some(*rank) == best).map(|(id, _)| id).collect()
     }
 
-    /// Of the available replicas that are not `excluded`, returns those with the most recent log;
-    /// none until all of them have reported.
+    /// Of the available replicas that are not `excluded`, returns those with the most recent log,
+    /// or the one that is to merge the logs; none until all of them have reported.
     pub(super) fn most_recent_available(&self, excluded: &[BrokerId]) -> Vec<BrokerId> {
         let replicas = self.replicas.iter().copied();
         let available: Vec<_> =
             replicas.filter(|id| self.is_available(*id) && !excluded.contains(id)).collect();
         match available.iter().all(|id| self.report_of(*id).is_some()) {
-            true => self.most_recent(available),
+            true if self.needs_merge() => self.merge_base(available).into_iter().collect(),
+            true => self.most_recent(&available),
             false => Vec::new(),
         }
     }
 
-    /// The election that ends the recovery, if it is due. Replicas with equal logs form the ISR,
-    /// unless a merge may extend the leader's log.
+    /// The election that ends the recovery, if it is due. Replicas with equal logs form the ISR.
     fn recovery_election(&self) -> Option<PartitionChangeRecord> {
         let is_due = self.unclean_election_enabled()
             || self.needs_recovery() && self.blocking_replicas().is_empty();
@@ -314,10 +320,9 @@ impl<'a> PartitionRef<'a> {
             isr = self.replicas.iter().copied().find(has_records).map_or(isr, |id| vec![id]);
         }
         let mut record = self.change();
-        if self.needs_merge() && self.has_available_elr() {
+        if self.has_pending() && !self.needs_merge() {
+            // The election empties the ELR, which would make a merge seem necessary.
             record.recovery = Some(ReplicaRecovery::default());
-        } else if self.needs_merge() {
-            isr.truncate(1);
         }
         record.leader = Some(*isr.first().filter(|_| is_due)?);
         self.set_isr(&mut record, &isr, &self.replicas);

@@ -79,6 +79,11 @@ impl Cluster {
         self.decide(end_merges(&self.0, &self.0.pending_merges(BrokerId(self.leader()))));
     }
 
+    fn merge(&self) -> PendingMerge {
+        let [merge] = self.0.pending_merges(BrokerId(self.leader())).try_into().unwrap();
+        merge
+    }
+
     fn leader(&self) -> i32 {
         self.0.partition("t", 0).unwrap().leader.0
     }
@@ -95,7 +100,20 @@ impl Cluster {
 fn extent(start: i64, epoch: i32, end: i64) -> LogExtent {
     let (start, end) = (Offset(start), Offset(end));
     let epochs = (epoch >= 0).then_some(EpochStart { epoch: LeaderEpoch(epoch), start });
-    LogExtent { start, end, high_watermark: end, epochs: epochs.into_iter().collect() }
+    LogExtent {
+        start,
+        end,
+        high_watermark: end,
+        epochs: epochs.into_iter().collect(),
+        pending: Vec::new(),
+    }
+}
+
+/// A log of epoch 0 that ends at `end`, with pending batches of `epoch`.
+fn with_hole(end: i64, epoch: i32, pending: std::ops::Range<i64>) -> LogExtent {
+    let (start, until) = (Offset(pending.start), Offset(pending.end));
+    let pending = vec![EpochRange { epoch: LeaderEpoch(epoch), start, end: until }];
+    LogExtent { pending, high_watermark: Offset::ZERO, ..extent(0, 0, end) }
 }
 
 /// All brokers have restarted at once, in the given order.
@@ -130,21 +148,70 @@ fn the_longest_log_leads_in_whichever_order_the_brokers_return() {
             cluster.report(3, 0, 200);
             assert_eq!(cluster.leader(), -1, "broker 2 has not reported");
             cluster.report(2, 0, 200);
-            // After a power loss, broker 3 lacks what the leader may merge into its log.
-            let isr = if condition == LogCondition::Crashed { ids(&[2, 3]) } else { ids(&[2]) };
-            assert_eq!((cluster.leader(), cluster.isr()), (2, isr));
-            assert_eq!(cluster.0.is_merging(TOPIC, 0), condition != LogCondition::Crashed);
-            cluster.end_merge();
+            assert_eq!((cluster.leader(), cluster.isr()), (2, ids(&[2, 3])));
             assert_eq!(cluster.0.recovery(TOPIC, 0), None);
         }
     }
 }
 
+fn report_holes(cluster: &mut Cluster) {
+    cluster.report_log(1, with_hole(50, 0, 60..300));
+    cluster.report(2, 0, 200);
+    cluster.report_log(3, with_hole(100, 0, 110..250));
+}
+
 /// Broker 2 is elected after a power loss on all, and has yet to merge.
 fn merging() -> Cluster {
     let mut cluster = all_restarted([1, 2, 3], LogCondition::Incomplete);
-    [(1, 50), (2, 200), (3, 100)].into_iter().for_each(|(id, end)| cluster.report(id, 0, end));
+    report_holes(&mut cluster);
+    assert_eq!((cluster.isr(), cluster.merge().sources), (ids(&[2]), ids(&[1, 3])));
     cluster
+}
+
+#[test]
+fn the_replica_with_the_longest_intact_part_of_the_most_recent_log_merges() {
+    for (epoch_start, leader) in [(95, 1), (70, 2)] {
+        let mut cluster = all_restarted([1, 2, 3], LogCondition::Incomplete);
+        cluster.report_log(1, LogExtent { high_watermark: Offset::ZERO, ..extent(0, 0, 120) });
+        let mut follower = extent(0, 0, 90);
+        if epoch_start < 90 {
+            follower.epochs.push(EpochStart { epoch: LeaderEpoch(1), start: Offset(epoch_start) });
+        }
+        cluster.report_log(2, follower);
+        cluster.report_log(3, with_hole(50, 1, 95..200));
+        let ends: Vec<_> = cluster.merge().lineage.ranges().iter().map(|it| it.end.0).collect();
+        assert_eq!((cluster.leader(), ends), (leader, vec![epoch_start, 200]));
+    }
+}
+
+#[test]
+fn being_elected_to_merge_does_not_make_a_stale_tail_committed() {
+    let mut cluster = all_restarted([1, 2, 3], LogCondition::Incomplete);
+    for _ in 0..2 {
+        cluster.report(1, 0, 120);
+        cluster.report(2, 0, 10);
+        cluster.report_log(3, with_hole(50, 1, 95..200));
+        let ends: Vec<_> = cluster.merge().lineage.ranges().iter().map(|it| it.end.0).collect();
+        assert_eq!((cluster.leader(), ends), (1, vec![95, 200]));
+        cluster.restart(2, LogCondition::Crashed, &cluster.clone());
+    }
+}
+
+#[test]
+fn an_only_replica_with_pending_batches_merges_before_it_leads() {
+    let mut cluster = Cluster::new(1);
+    let operation = PartitionOperation::Reassign { target: Some(ids(&[1])), keeps_count: false };
+    let reassignment = PartitionAlteration { topic: "t".into(), partition: 0, operation };
+    cluster.decide(alter_partitions(&cluster.0, &[reassignment]).records);
+    let MetadataRecord::RegisterBroker(record) = broker(1, None) else { panic!() };
+    let pending = [TopicPartition::new("t", 0)].into();
+    let losses = LossReport { pending, ..LossReport::default() };
+    cluster.decide(register_with_losses(&cluster.0, record, &losses, 1));
+    assert_eq!(cluster.leader(), -1);
+    cluster.report_log(1, with_hole(50, 0, 60..300));
+    assert_eq!(cluster.merge().sources, []);
+    cluster.end_merge();
+    assert_eq!((cluster.isr(), cluster.0.recovery(TOPIC, 0)), (ids(&[1]), None));
 }
 
 #[test]
@@ -161,19 +228,18 @@ fn a_merge_is_repeated_if_any_replica_stops_or_crashes() {
         cluster.restart(id, condition, &before);
         assert_eq!((cluster.leader(), cluster.isr()), (-1, ids(&[])));
         assert_eq!(cluster.0.elr(TOPIC, 0), []);
-        [(1, 50), (2, 230), (3, 100)].into_iter().for_each(|(id, end)| cluster.report(id, 0, end));
+        report_holes(&mut cluster);
         assert_eq!(end_merges(&cluster.0, &stale), []);
-        let [merge] = cluster.0.pending_merges(BrokerId(2)).try_into().unwrap();
-        assert_eq!((merge.start, merge.sources), (Some(Offset(200)), ids(&[1, 2, 3])));
+        assert_eq!(cluster.merge().lineage, before.merge().lineage);
     }
 }
 
 #[test]
 fn a_merge_needs_a_replica_that_stopped_after_its_report() {
     let mut cluster = all_restarted([1, 2, 3], LogCondition::Incomplete);
-    cluster.report(1, 0, 50);
+    cluster.report_log(1, with_hole(50, 0, 60..220));
     cluster.fence(&[1]);
-    cluster.report(2, 0, 200);
+    cluster.report_log(2, with_hole(200, 0, 230..300));
     cluster.report(3, 0, 100);
     assert_eq!((cluster.leader(), cluster.blocking()), (-1, ids(&[1])));
 }
@@ -185,13 +251,13 @@ fn an_elr_member_makes_a_merge_needless() {
     let before = cluster.clone();
     cluster.restart(1, LogCondition::Incomplete, &before);
     cluster.restart(2, LogCondition::Intact, &before);
-    cluster.report(1, 0, 50);
+    cluster.report_log(1, with_hole(50, 0, 55..70));
     cluster.report(2, 0, 60);
     assert_eq!((cluster.leader(), cluster.0.recovery(TOPIC, 0)), (2, None));
 }
 
 #[test]
-fn a_merge_delays_a_reassignment_until_an_unclean_election_ends_it() {
+fn a_merge_delays_a_reassignment_and_an_unclean_election_drops_its_sources() {
     let mut cluster = merging();
     let mut alter = |operation| {
         let alteration = PartitionAlteration { topic: "t".into(), partition: 0, operation };
@@ -201,7 +267,11 @@ fn a_merge_delays_a_reassignment_until_an_unclean_election_ends_it() {
     };
     let reassign = PartitionOperation::Reassign { target: Some(ids(&[2])), keeps_count: false };
     assert_eq!(alter(reassign), (3, true));
-    assert_eq!(alter(PartitionOperation::ElectLeader { unclean: true }), (1, false));
+    assert_eq!(alter(PartitionOperation::ElectLeader { unclean: true }), (3, true));
+    let forced = cluster.merge();
+    assert_eq!((forced.lineage, forced.sources), (merging().merge().lineage, ids(&[])));
+    cluster.end_merge();
+    assert_eq!(cluster.0.partition("t", 0).unwrap().replicas, ids(&[2]));
 }
 
 #[test]
@@ -211,8 +281,8 @@ fn with_unclean_elections_a_merge_uses_the_live_replicas() {
     assert!(!cluster.0.has_due_recovery());
     cluster.fence(&[1]);
     cluster.report(2, 0, 200);
-    cluster.report(3, 0, 100);
-    assert_eq!(cluster.0.pending_merges(BrokerId(2))[0].sources, ids(&[2, 3]));
+    cluster.report_log(3, with_hole(100, 0, 110..250));
+    assert_eq!(cluster.merge().sources, ids(&[3]));
 }
 
 #[test]
@@ -494,7 +564,5 @@ fn an_election_completes_the_reassignment_that_it_satisfies() {
     let reassignment = PartitionAlteration { topic: "t".into(), partition: 0, operation };
     cluster.decide(alter_partitions(&cluster.0, &[reassignment]).records);
     (1..=3).for_each(|id| cluster.report(id, -1, 0));
-    assert_eq!(cluster.0.pending_merges(BrokerId(1))[0].sources, ids(&[1, 2, 3]));
-    cluster.end_merge();
     assert_eq!(cluster.0.partition("t", 0).unwrap().replicas, ids(&[1]));
 }

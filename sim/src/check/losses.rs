@@ -3,8 +3,8 @@
 //! A batch that a fault removes from one disk is at risk until every replica has it again. Its loss
 //! is excused only if no replica's disk has it and no broker removed a copy. This takes at least as
 //! many faults as `min.insync.replicas`, and a power loss does not count if the brokers fsync every
-//! write. A copy that a broker has moved to an `.aside` file counts as removed. A batch behind a
-//! lost page must survive if the disks together have all that precedes it.
+//! write. A copy behind a lost page or in an `.aside` file excuses nothing: its disk has the
+//! batch, but no consumer gets it.
 //!
 //! Each replica of a compacted partition cleans its log by itself, so a replica counts as having a
 //! batch that its cleaner has rewritten or removed.
@@ -35,13 +35,18 @@ pub(crate) enum Loss {
     Files,
 }
 
-/// The batches of one disk, for each partition whose records are checked.
-pub(crate) struct Contents(Vec<(TopicPartition, Batches)>);
+/// The log and the pending batches on one disk, for each partition whose records are checked.
+pub(crate) struct Contents(Vec<(TopicPartition, Batches, Quarantined)>);
 
 impl Contents {
     pub(crate) fn of(disk: &SimDisk, config: &RunConfig) -> Self {
         let all = topics::all_partitions(config).into_iter();
-        Self(all.map(|partition| (partition.clone(), disk.batches(&partition))).collect())
+        let contents = |partition: TopicPartition| {
+            let pending = disk.log_files(&partition, |suffix| suffix.starts_with(".aside.pending"));
+            let pending = pending.iter().flat_map(SegmentFile::batches).collect();
+            (partition.clone(), disk.batches(&partition), pending)
+        };
+        Self(all.map(contents).collect())
     }
 }
 
@@ -69,6 +74,10 @@ impl Batch {
             || self.gap_start.is_some() && self.is_cleaned_in(batches)
     }
 
+    fn is_among(&self, quarantined: &Quarantined) -> bool {
+        quarantined.contains(&(self.base, self.bytes.clone()))
+    }
+
     /// Whether `batches` has what a cleaner leaves of this batch: a part of it, or a gap.
     fn is_cleaned_in(&self, batches: &Batches) -> bool {
         let previous = batches.range(..self.base).next_back();
@@ -87,7 +96,7 @@ fn header(batch: &[u8]) -> BatchHeader {
 }
 
 /// The intact but unsynced batches that follow a page that a replica has lost, until it has
-/// recovered. They leave its log with that page: their meaning may depend on a lost marker.
+/// recovered. They leave its log with that page.
 #[derive(Debug, Default)]
 struct Cuts(BTreeMap<(HostId, TopicPartition), Batches>);
 
@@ -101,17 +110,9 @@ impl Cuts {
         batches
     }
 
-    /// Returns the batches that a node has, or will have, in quarantined files beyond its `log`.
-    fn quarantined(
-        &self,
-        id: HostId,
-        partition: &TopicPartition,
-        disk: &SimDisk,
-        log: &Batches,
-    ) -> Quarantined {
-        let end = log.last_key_value().map_or(0, |(_, last)| header(last).next_offset().0);
-        let mut files = disk.log_files(partition, |suffix| suffix.starts_with(".aside"));
-        files.retain(|file| file.base > end);
+    /// Returns the batches that a node has, or will have, in quarantined files.
+    fn quarantined(&self, id: HostId, partition: &TopicPartition, disk: &SimDisk) -> Quarantined {
+        let files = disk.log_files(partition, |suffix| suffix.starts_with(".aside"));
         let cut = self.0.get(&(id, partition.clone())).cloned().into_iter().flatten();
         files.iter().flat_map(SegmentFile::batches).chain(cut).collect()
     }
@@ -119,41 +120,11 @@ impl Cuts {
 
 type Quarantined = BTreeSet<(i64, Bytes)>;
 
-/// Returns the quarantined batches that continue the most recent log without a gap, each with a
-/// replica that has it. Where the leader epoch changes, one disk must have both batches, because
-/// nothing else shows that they were written one after the other.
-fn mergeable(
-    logs: &BTreeMap<HostId, Batches>,
-    quarantined: &BTreeMap<HostId, Quarantined>,
-) -> BTreeMap<Bytes, HostId> {
-    let end = |batch: &[u8]| (header(batch).partition_leader_epoch, header(batch).next_offset().0);
-    let lasts = logs.values().filter_map(Batches::last_key_value);
-    let mut last = lasts.map(|(base, bytes)| (*base, bytes.clone())).max_by_key(|it| end(&it.1));
-    let mut found = BTreeMap::new();
-    loop {
-        let next = last.as_ref().map_or(0, |(_, bytes)| end(bytes).1);
-        let candidates = quarantined.iter().flat_map(|(id, batches)| {
-            let follows = |(_, bytes): &&(i64, Bytes)| {
-                last.as_ref().is_none_or(|it| end(&it.1).0 == end(bytes).0 || batches.contains(it))
-            };
-            let at_next = batches.range((next, Bytes::new())..(next + 1, Bytes::new()));
-            at_next.filter(follows).map(|batch| (*id, batch.clone())).collect::<Vec<_>>()
-        });
-        let Some((id, batch)) = candidates.max_by_key(|(_, batch)| end(&batch.1)) else {
-            return found;
-        };
-        found.insert(batch.1.clone(), id);
-        last = Some(batch);
-    }
-}
-
 /// What is known about a batch that a replica has lost.
 #[derive(Debug, Default)]
 struct Risk {
     /// The replicas that had the batch at the last review; `None` if a fault has hit it since.
     holders: Option<Vec<HostId>>,
-    /// Whether only quarantined files had it then, so that it depends on the batches before it.
-    awaits_merge: bool,
 }
 
 /// The part of a partition's state whose change calls for a review.
@@ -193,9 +164,15 @@ pub(crate) struct Losses {
 }
 
 impl Losses {
-    pub(crate) fn new(syncs: bool) -> Self {
+    pub(crate) fn new(syncs: bool, is_cluster: bool) -> Self {
         let (partitions, cuts) = Default::default();
-        Self { partitions, cuts, syncs, faults: 0, fewest_copies: MIN_ISR }
+        Self {
+            partitions,
+            cuts,
+            syncs,
+            faults: 0,
+            fewest_copies: if is_cluster { MIN_ISR } else { 1 },
+        }
     }
 
     /// Records that the operator is about to ask for only `copies` copies of acknowledged records.
@@ -213,7 +190,7 @@ impl Losses {
         env: &Environment,
     ) {
         let (observer, mut is_hit) = (env.observer.borrow(), false);
-        for (partition, batches) in before.0 {
+        for (partition, batches, pending) in before.0 {
             let replica = (node, partition.clone());
             self.cuts.0.remove(&replica);
             let mut left = self.cuts.recoverable(node, &partition, &observer);
@@ -222,17 +199,27 @@ impl Losses {
             {
                 self.cuts.0.insert(replica, left.split_off(&cut));
             }
-            let batches = Batch::all(&partition, batches);
+            let disk = observer.disks.get(&node);
+            let aside =
+                disk.map(|it| self.cuts.quarantined(node, &partition, it)).unwrap_or_default();
+            let pending = pending.difference(&aside).cloned();
+            let is_compacted = is_compacted(&partition);
+            let pending = pending.map(|(base, bytes)| Batch {
+                base,
+                bytes,
+                gap_start: is_compacted.then_some(base),
+            });
+            let lost = Batch::all(&partition, batches).chain(pending);
             let at_risk = self.partitions.entry(partition).or_default();
-            for risk in at_risk.batches.values_mut().filter(|risk| risk.awaits_merge) {
-                (risk.holders, at_risk.reviewed) = (None, None);
-            }
-            for batch in batches.filter(|batch| !batch.is_in(&left)) {
-                let risk = at_risk.batches.entry(batch).or_default();
-                risk.holders = None;
-                at_risk.reviewed = None;
+            for batch in lost.filter(|batch| !batch.is_in(&left)) {
+                at_risk.batches.entry(batch).or_default().holders = None;
                 is_hit = true;
             }
+            for (batch, risk) in &mut at_risk.batches {
+                let is_gone = !batch.is_in(&left) && !batch.is_among(&aside);
+                risk.holders.take_if(|holders| is_gone && holders.contains(&node));
+            }
+            at_risk.reviewed = None;
         }
         let is_harmless = self.syncs && matches!(loss, Loss::Power | Loss::Tail);
         self.faults += usize::from(is_hit && !is_harmless);
@@ -278,11 +265,10 @@ impl Losses {
             };
             let replicas = image.replicas.iter().filter_map(|id| disk(machine_of(*id)?));
             let replicas: BTreeMap<_, _> = replicas.collect();
-            let aside = replicas.iter().filter_map(|(id, log)| {
-                Some((*id, self.cuts.quarantined(*id, partition, observer.disks.get(id)?, log)))
+            let aside = replicas.keys().filter_map(|id| {
+                Some((*id, self.cuts.quarantined(*id, partition, observer.disks.get(id)?)))
             });
-            let review =
-                Review { mergeable: mergeable(&replicas, &aside.collect()), replicas, may_lose };
+            let review = Review { aside: aside.collect(), replicas, may_lose };
             let mut excused = Vec::new();
             at_risk.batches.retain(|batch, risk| {
                 let verdict = review.judge(batch, risk);
@@ -324,7 +310,7 @@ fn excuse(partition: &TopicPartition, batches: &[Batch], env: &Environment) {
 /// The state of one partition at a review.
 struct Review {
     replicas: BTreeMap<HostId, Batches>,
-    mergeable: BTreeMap<Bytes, HostId>,
+    aside: BTreeMap<HostId, Quarantined>,
     /// Whether there were enough faults to destroy every promised copy of a record.
     may_lose: bool,
 }
@@ -342,13 +328,11 @@ enum Verdict {
 impl Review {
     fn judge(&self, batch: &Batch, risk: &mut Risk) -> Verdict {
         let holders = self.replicas.iter().filter(|(_, batches)| batch.is_in(batches));
-        let holders: Vec<_> = holders.map(|(id, _)| *id).collect();
-        let source = self.mergeable.get(&batch.bytes).filter(|_| holders.is_empty());
-        risk.awaits_merge = source.is_some();
-        if let Some(source) = source {
-            risk.holders = Some(vec![*source]);
-            return Verdict::AtRisk;
+        let mut holders: Vec<_> = holders.map(|(id, _)| *id).collect();
+        if holders.len() == self.replicas.len() {
+            return Verdict::NotExcused;
         }
+        holders.extend(self.aside.iter().filter(|(_, it)| batch.is_among(it)).map(|(id, _)| *id));
         if holders.is_empty() {
             // holders that are no longer replicas were dropped on the operator's request
             let mut earlier = risk.holders.iter().flatten();
@@ -358,9 +342,6 @@ impl Review {
             } else {
                 Verdict::NotExcused
             };
-        }
-        if holders.len() == self.replicas.len() {
-            return Verdict::NotExcused;
         }
         risk.holders = Some(holders);
         Verdict::AtRisk
@@ -381,7 +362,7 @@ mod tests {
     fn review(holders: &[HostId]) -> Review {
         let batches = |id| holders.contains(&id).then(|| (7, batch().bytes)).into_iter().collect();
         let replicas = (1..=3).map(|id| (id, batches(id))).collect();
-        Review { replicas, mergeable: BTreeMap::new(), may_lose: true }
+        Review { replicas, aside: BTreeMap::new(), may_lose: true }
     }
 
     #[test]
@@ -410,5 +391,12 @@ mod tests {
         assert_eq!(review(&[3]).judge(&batch(), &mut risk), Verdict::AtRisk);
         // replica 3 truncates the last copy
         assert_eq!(review(&[]).judge(&batch(), &mut risk), Verdict::NotExcused);
+    }
+
+    #[test]
+    fn a_batch_in_a_quarantined_file_is_not_excused() {
+        let aside = [(2, [(7, batch().bytes)].into())].into();
+        let review = Review { aside, ..review(&[]) };
+        assert_eq!(review.judge(&batch(), &mut Risk::default()), Verdict::AtRisk);
     }
 }

@@ -250,13 +250,11 @@ impl Machine {
 
     /// Replaces the disk with one that may lack data, and tells the checker.
     fn replace_disk(&mut self, loss: Loss, new: impl FnOnce(&Self) -> SimDisk) {
-        let before =
-            self.env.topology.is_cluster().then(|| Contents::of(&self.disk, &self.env.config));
+        let before = Contents::of(&self.disk, &self.env.config);
         self.set_disk(new(self));
         self.env.observer.borrow_mut().damaged.insert(self.host_id);
-        if let Some(before) = before {
-            self.env.losses.borrow_mut().on_fault(loss, self.host_id, before, &self.env);
-        }
+        self.env.observer.borrow_mut().refresh();
+        self.env.losses.borrow_mut().on_fault(loss, self.host_id, before, &self.env);
     }
 
     /// Lets the operator change the files of the stopped broker.

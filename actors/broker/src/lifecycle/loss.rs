@@ -1,7 +1,7 @@
 //! Judges the condition of a starting broker's logs. The registration reports it, so that no
 //! follower copies a replica that has fewer records than it acknowledged.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::{Either, join_all};
@@ -11,6 +11,7 @@ use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, TopicPartition};
 use uuid::Uuid;
 
 use crate::capped_list::CappedList;
+use crate::controller::BrokerRequest;
 use crate::node::Node;
 
 /// A node counts as running if it was heard this recently. Missing one only costs a comparison of
@@ -101,14 +102,26 @@ pub(super) async fn assess(node: &Node, previous: Arc<MetadataImage>) -> LossRep
     }
     let has_crashed = logs.values().chain([&others]).any(|it| *it == LogCondition::Crashed);
     let running = if has_crashed { running_nodes(node).await } else { Vec::new() };
-    LossReport { logs, others, previous, running }
+    LossReport { logs, others, pending: unreported_pending(node), previous, running }
 }
 
 /// Judges the logs of a broker outside a cluster, which has only its directories to go by.
-pub(super) fn assess_standalone(node: &Node) -> LossReport {
+pub(super) async fn assess_standalone(node: &Node) -> LossReport {
+    if node.storage.may_have_pending() {
+        // Applying the metadata opens the logs.
+        node.controller.request(BrokerRequest::CatchUp).await;
+    }
     let dirs = node.storage.dirs().iter();
     let worst = dirs.map(|dir| DirEvidence::of(dir.log_dir()).condition(false)).max();
-    LossReport::uniform(worst.unwrap_or_default())
+    LossReport {
+        pending: unreported_pending(node),
+        ..LossReport::uniform(worst.unwrap_or_default())
+    }
+}
+
+fn unreported_pending(node: &Node) -> BTreeSet<TopicPartition> {
+    let dirs = node.storage.dirs().iter();
+    dirs.flat_map(|dir| dir.log_dir().progress().unreported_pending()).collect()
 }
 
 /// The nodes that the active controller has just heard from.

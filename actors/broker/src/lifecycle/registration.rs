@@ -1,23 +1,29 @@
 //! Registers a starting node, and reports what it may have lost since its previous run.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ottla_config::SecurityProtocol;
-use ottla_metadata::{BrokerEndpoint, RegisterBrokerRecord};
-use ottla_runtime::blocking;
+use ottla_metadata::{BrokerEndpoint, LossReport, RegisterBrokerRecord};
+use ottla_runtime::{blocking, monotonic_ms, sleep};
 use uuid::Uuid;
 
 use super::loss;
 use crate::controller::{BrokerRequest, ControllerError};
 use crate::node::Node;
 
+/// How long a merge may delay the start. It goes on afterwards, with its partition offline.
+const MAX_MERGE_WAIT_MS: u64 = 10_000;
+const MERGE_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
 /// Registers this process under `node.incarnation_id`.
 pub(super) async fn register(node: &Node) -> Result<(), ControllerError> {
     if node.controller.cluster().is_none() {
         node.previous_image.store(None);
-        let losses = loss::assess_standalone(node);
-        node.controller.register_broker(registration(node), losses).await?;
+        let losses = loss::assess_standalone(node).await;
+        report(node, losses).await?;
         finish_takeover(node).await;
+        await_merges(node).await;
         return Ok(());
     }
     // The logs are judged against all committed metadata, which this also opens.
@@ -25,10 +31,30 @@ pub(super) async fn register(node: &Node) -> Result<(), ControllerError> {
     // Until now the image may have lacked ACLs, so the authorizer has used the one from the disk.
     let previous = node.previous_image.swap(None).unwrap_or_default();
     let losses = loss::assess(node, previous).await;
-    node.controller.register_broker(registration(node), losses).await?;
+    report(node, losses).await?;
     record_incarnation(node).await;
     finish_takeover(node).await;
     Ok(())
+}
+
+async fn report(node: &Node, losses: LossReport) -> Result<(), ControllerError> {
+    node.controller.register_broker(registration(node), losses).await?;
+    node.storage.dirs().iter().for_each(|dir| dir.log_dir().progress().on_reported());
+    Ok(())
+}
+
+/// Waits for a single broker's merges, so that its first clients find every partition online.
+async fn await_merges(node: &Node) {
+    let is_merging = || node.image.load().recovering_partitions().next().is_some();
+    if !is_merging() {
+        return;
+    }
+    let deadline_ms = monotonic_ms() + MAX_MERGE_WAIT_MS;
+    while is_merging() && monotonic_ms() < deadline_ms {
+        sleep(MERGE_POLL_INTERVAL).await;
+    }
+    // An image is published before the partitions have applied it.
+    node.controller.request(BrokerRequest::CatchUp).await;
 }
 
 async fn finish_takeover(node: &Node) {

@@ -1,19 +1,17 @@
-//! What an election needs from a replica, whatever its role: the extent of its log, and the
-//! quarantined batches that continue the elected log.
-
-use std::sync::Arc;
+//! What an election needs from a replica, whatever its role: the extent of its log, and its
+//! pending batches.
 
 use actix::{Context, Handler, Message};
 use ottla_log::partition::PartitionError;
-use ottla_log::storage::{LogEnd, LogSlice};
-use ottla_metadata::LogExtent;
+use ottla_log::storage::LogSlice;
+use ottla_metadata::{EpochRange, LogExtent};
 use ottla_runtime::{ReplyPort, blocking};
-use ottla_wire::base::{LeaderEpoch, Offset, TopicPartition};
+use ottla_wire::base::{LeaderEpoch, TopicPartition};
 
 use super::{PartitionActor, Partitions, Refusable};
-use crate::storage::FindExtent;
+use crate::storage::{ExtentReply, FindExtent};
 
-/// The replica id of a fetch for quarantined batches.
+/// The replica id of a fetch for pending batches.
 pub(crate) const SALVAGE_REPLICA_ID: i32 = -4;
 
 /// Sent by the replica manager or a starting broker to the partition actor: reply with the extent
@@ -22,7 +20,7 @@ pub(crate) const SALVAGE_REPLICA_ID: i32 = -4;
 #[rtype(result = "()")]
 pub(crate) struct ReadExtent {
     epoch: LeaderEpoch,
-    reply: ReplyPort<Result<LogExtent, PartitionError>>,
+    reply: ReplyPort<ExtentReply>,
 }
 
 impl Refusable for ReadExtent {
@@ -54,27 +52,32 @@ impl Partitions {
         partition: &TopicPartition,
         epoch: LeaderEpoch,
     ) -> Result<LogExtent, PartitionError> {
+        Ok(self.extent_and_pending(partition, epoch).await?.0)
+    }
+
+    /// Like [`Self::extent`], with the index of the log's pending batches.
+    pub(crate) async fn extent_and_pending(
+        &self,
+        partition: &TopicPartition,
+        epoch: LeaderEpoch,
+    ) -> ExtentReply {
         let (reply, response) = ReplyPort::oneshot();
         self.send(partition, ReadExtent { epoch, reply });
         response.await
     }
 
-    /// Finds the quarantined batches of a partition that follow `end`. `own_end` is where its log
-    /// ended at the election. The files never change, so no actor is involved.
-    pub(crate) async fn salvage(
+    /// Finds the first pending batches of a partition that are in `wanted`.
+    pub(crate) async fn find_pending(
         &self,
         partition: &TopicPartition,
-        own_end: Offset,
-        end: LogEnd,
-        max_bytes: u32,
+        wanted: EpochRange,
     ) -> Result<Option<LogSlice>, PartitionError> {
+        let (_, pending) = self.extent_and_pending(partition, LeaderEpoch::NONE).await?;
+        let Some(pending) = pending else { return Ok(None) };
         let dir = self.dir(partition).ok_or(PartitionError::UnknownPartition)?;
-        let path = dir.log_dir().partition_dir(partition);
-        let salvager = Arc::clone(&self.salvager);
-        let find =
-            move || salvager.find(&*dir.log_dir().env().disk, &path, own_end, end, max_bytes);
+        let find = move || pending.find(&*dir.log_dir().env().disk, wanted);
         blocking(find).await.map_err(|_| PartitionError::StorageError)?.map_err(|error| {
-            tracing::warn!(%partition, %error, "cannot read the quarantined records");
+            tracing::warn!(%partition, %error, "cannot read the pending batches");
             PartitionError::StorageError
         })
     }

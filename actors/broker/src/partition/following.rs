@@ -289,12 +289,12 @@ impl Handler<LogFollowed> for PartitionActor {
     type Result = ();
 
     fn handle(&mut self, msg: LogFollowed, ctx: &mut Context<Self>) {
-        let LogFollowed { epoch, committed, unstable, position, result, reply } = msg;
+        let LogFollowed { epoch, committed, unstable, position, has_pending, result, reply } = msg;
         self.machine.set_unstable_offsets(unstable);
         let result = result.and_then(|()| self.machine.check_following(epoch));
         let has_grown = result.is_ok() && position.end > self.machine.bounds().log_end;
         let is_fetched = has_grown && committed != Offset::NONE;
-        self.replicated = is_fetched.then_some((epoch, position));
+        self.replicated = (is_fetched && !has_pending).then_some((epoch, position));
         // The bounds must follow the log even if the leader has changed meanwhile, because a later
         // promotion starts from them. A promotion since the action has attached to the log again.
         if self.machine.accepts_replicated() {

@@ -133,7 +133,6 @@ pub struct Partitions {
     relocations: Relocations,
     validation: Arc<Validation>,
     pub(super) removed_totals: RemovedTotals,
-    pub(super) salvager: Arc<ottla_log::storage::Salvager>,
 }
 
 impl Partitions {
@@ -154,7 +153,6 @@ impl Partitions {
             proposals,
             relocations,
             removed_totals,
-            salvager: Arc::default(),
         })
     }
 

@@ -144,8 +144,9 @@ impl ReplicaManager {
         self.reconfigure(&image, delta.as_ref());
         let mut plan = self.plan(&image, delta.as_ref());
         if !is_registered {
-            self.has_withheld |= plan.has_replicated();
-            plan.withhold_leadership(self.handles.broker_id);
+            let may_merge = self.handles.storage.may_have_pending();
+            self.has_withheld |= may_merge || plan.has_replicated();
+            plan.withhold_leadership(self.handles.broker_id, may_merge);
             // If the metadata was restored from a backup, the logs are newer than this image.
             plan.close.append(&mut plan.delete);
         }

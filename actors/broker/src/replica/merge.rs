@@ -1,7 +1,7 @@
 //! Merges the replicas' logs after all of them have lost power.
 //!
-//! Each log then ends at its first lost page, and the longest is elected. Before that replica
-//! leads, it appends what the others, and it itself, have kept from beyond their lost pages. The
+//! Each log then ends at its first lost page. Before the elected replica leads, it fetches the
+//! pending batches that it lacks from the others, and appends them together with its own. The
 //! metadata lists the merges that are pending, and interrupts one whose replica is fenced.
 
 use std::cell::RefCell;
@@ -12,14 +12,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use ottla_log::follower::{FollowerAction, LogCommand};
-use ottla_log::storage::LogEnd;
-use ottla_metadata::{MetadataImage, PendingMerge};
-use ottla_runtime::{ReplyPort, blocking, monotonic_ms, sleep};
+use ottla_metadata::{EpochRange, MetadataImage, PendingMerge};
+use ottla_runtime::{ReplyPort, monotonic_ms, sleep};
 use ottla_wire::base::{BrokerId, Bug, LeaderEpoch, Offset, TopicId};
 use ottla_wire::record::BatchIter;
 use tokio::sync::Semaphore;
@@ -87,7 +85,7 @@ impl Merger {
     async fn finish(&self, mut merge: PendingMerge) -> PendingMerge {
         let patience_ms = self.handles.settings.replica_lag_time_max_ms.unsigned_abs();
         let mut deadline_ms = None;
-        while let Err(Unavailable(source)) = self.extend(&merge).await {
+        while let Err(Unavailable(source)) = self.merge(&merge).await {
             if monotonic_ms() >= *deadline_ms.get_or_insert(monotonic_ms() + patience_ms) {
                 deadline_ms = None;
                 match gives_up(&self.handles.image.load(), &merge, source) {
@@ -101,83 +99,83 @@ impl Merger {
         merge
     }
 
-    /// Extends one log as far as possible.
-    async fn extend(&self, merge: &PendingMerge) -> Result<(), Unavailable> {
-        let PendingMerge { partition, topic_id, leader_epoch: epoch, .. } = merge;
-        let (partitions, me) = (&self.handles.partitions, self.handles.broker_id);
-        let (mut first_end, mut restored) = (None, 0);
-        while self.handles.image.load().is_pending(merge) && !Bug::LogsNotMerged.is_planted() {
-            let _turn = self.turns.acquire().await;
-            let log = partitions.extent(partition, *epoch).await.map_err(|_| Unavailable(me))?;
-            let last_epoch = match log.epochs.last() {
-                Some(last) => last.epoch,
-                None if log.start == log.end => LeaderEpoch::NONE,
-                // Without epochs, nothing shows that a batch continues this log.
-                None => break,
-            };
-            let end = LogEnd { offset: log.end, epoch: last_epoch };
-            let start = *first_end.get_or_insert(log.records_end());
-            let start = merge.start.map_or(start, |earlier| earlier.min(start));
-            let Some(records) = self.continuation(merge, start, end).await? else {
-                if restored > 0 {
-                    tracing::info!(
-                        %partition,
-                        restored,
-                        "merged the replicas' logs after a power loss"
-                    );
-                }
-                break;
-            };
-            let command = LogCommand {
-                partition: partition.clone(),
-                topic_id: *topic_id,
-                epoch: *epoch,
-                action: FollowerAction::Append(records),
-                committed: Offset::NONE,
-                leader_start: Offset::NONE,
-                expired: None,
-            };
-            let (reply, applied) = ReplyPort::oneshot();
-            partitions.send(partition, Replicate { command, reply });
-            let applied = applied.await.ok().filter(|it| it.end > end.offset);
-            restored += applied.ok_or(Unavailable(me))?.end.0 - end.offset.0;
+    /// Merges one log. A source that fails does not keep the others from being asked, so that an
+    /// unclean election gives up only its records.
+    async fn merge(&self, merge: &PendingMerge) -> Result<(), Unavailable> {
+        let _turn = self.turns.acquire().await;
+        if !self.handles.image.load().is_pending(merge) || Bug::LogsNotMerged.is_planted() {
+            return Ok(());
+        }
+        let log = self.handles.partitions.extent(&merge.partition, merge.leader_epoch).await;
+        let log = log.map_err(|_| Unavailable(self.handles.broker_id))?;
+        let common_end = merge.lineage.common_end(&log);
+        if let Some(last) = log.epochs.last().filter(|_| common_end < log.end) {
+            self.apply(merge, FollowerAction::Truncate(last.epoch, common_end)).await?;
+        }
+        let mut result = Ok(());
+        for source in &merge.sources {
+            result = result.and(self.fill_gaps(merge, *source).await);
+        }
+        result?;
+        self.apply(merge, FollowerAction::Merge(merge.lineage.clone())).await
+    }
+
+    /// Copies the pending batches of `source` that this replica lacks.
+    async fn fill_gaps(&self, merge: &PendingMerge, source: BrokerId) -> Result<(), Unavailable> {
+        let own = self.handles.partitions.extent_and_pending(&merge.partition, merge.leader_epoch);
+        let (log, pending) = own.await.map_err(|_| Unavailable(self.handles.broker_id))?;
+        let mut next = log.end;
+        for gap in pending.unwrap_or_default().gaps(&merge.lineage, log.end) {
+            next = next.max(gap.start);
+            // A response may reach into later gaps.
+            let end = merge.lineage.end_of(gap.epoch).unwrap_or(gap.end);
+            while next < gap.end {
+                let fetched = self.fetch(source, merge, EpochRange { start: next, ..gap }).await;
+                let mut records = fetched.ok_or(Unavailable(source))?;
+                let batches = BatchIter::new(&records).map_while(Result::ok);
+                let batches = batches.take_while(|it| it.header.next_offset() <= end);
+                let Some(last) = batches.last().filter(|it| it.header.next_offset() > next) else {
+                    break;
+                };
+                next = last.header.next_offset();
+                records.truncate(last.position + last.bytes.len());
+                self.apply(merge, FollowerAction::AddPending(records)).await?;
+            }
         }
         Ok(())
     }
 
-    /// The most recent batches that follow `end`. Every source must respond, because the batches of
-    /// one may be an uncommitted tail that those of another have replaced.
-    async fn continuation(
-        &self,
-        merge: &PendingMerge,
-        start: Offset,
-        end: LogEnd,
-    ) -> Result<Option<Bytes>, Unavailable> {
-        let ask = async |source: &BrokerId| match *source == self.handles.broker_id {
-            true => self.read_own(merge, start, end).await.ok_or(Unavailable(*source)),
-            false => self.fetch(*source, merge, end).await.ok_or(Unavailable(*source)),
+    async fn apply(&self, merge: &PendingMerge, action: FollowerAction) -> Result<(), Unavailable> {
+        let command = LogCommand {
+            partition: merge.partition.clone(),
+            topic_id: merge.topic_id,
+            epoch: merge.leader_epoch,
+            action,
+            committed: Offset::NONE,
+            leader_start: Offset::NONE,
+            expired: None,
         };
-        let responses = try_join_all(merge.sources.iter().map(ask)).await?;
-        let runs = responses.into_iter().filter_map(|it| Some((end_of(&it, end)?, it)));
-        Ok(runs.max_by_key(|(end, _)| end.recency()).map(|(_, records)| records))
+        let (reply, applied) = ReplyPort::oneshot();
+        self.handles.partitions.send(&merge.partition, Replicate { command, reply });
+        applied.await.map(drop).map_err(|_| Unavailable(self.handles.broker_id))
     }
 
-    async fn read_own(&self, merge: &PendingMerge, start: Offset, end: LogEnd) -> Option<Bytes> {
-        let found = self.handles.partitions.salvage(&merge.partition, start, end, FETCH_BYTES);
-        let Some(slice) = found.await.ok()? else { return Some(Bytes::new()) };
-        blocking(move || slice.read_to_vec()).await.ok()?.ok().map(Bytes::from)
-    }
-
-    /// The batches of `source` that follow `end`; `None` if it cannot tell now.
-    async fn fetch(&self, source: BrokerId, merge: &PendingMerge, end: LogEnd) -> Option<Bytes> {
+    /// The first pending batches of `source` from the start of `wanted` on, in its epoch; `None` if
+    /// it cannot tell now.
+    async fn fetch(
+        &self,
+        source: BrokerId,
+        merge: &PendingMerge,
+        wanted: EpochRange,
+    ) -> Option<Bytes> {
         let asked_ms = monotonic_ms();
         if self.silent_until_ms.borrow().get(&source).is_some_and(|until| asked_ms < *until) {
             return None;
         }
         let partition = FetchPartition::default()
             .with_partition(merge.partition.partition)
-            .with_fetch_offset(end.offset.0)
-            .with_last_fetched_epoch(end.epoch.0);
+            .with_fetch_offset(wanted.start.0)
+            .with_last_fetched_epoch(wanted.epoch.0);
         let topic = FetchTopic::default().with_topic_id(merge.topic_id);
         let request = FetchRequest::default()
             .with_replica_state(ReplicaState::default().with_replica_id(SALVAGE_REPLICA_ID.into()))
@@ -207,11 +205,4 @@ fn gives_up(image: &MetadataImage, merge: &PendingMerge, source: BrokerId) -> bo
     };
     tracing::warn!(%partition, broker, "cannot merge a replica's log after a power loss; {action}");
     gives_up
-}
-
-/// The end of the log after `records`, if they start at `end`.
-fn end_of(records: &[u8], end: LogEnd) -> Option<LogEnd> {
-    let mut headers = BatchIter::new(records).map_while(Result::ok).map(|it| it.header).peekable();
-    headers.peek().filter(|first| first.base_offset == end.offset)?;
-    headers.last().map(|last| LogEnd::after(&last))
 }

@@ -27,10 +27,11 @@ pub(super) struct Plan {
 
 impl Plan {
     /// Treats the replicated partitions that `broker` leads as leaderless. Until a process has
-    /// registered, the leaderships are those of its predecessor, whose records it may lack.
-    pub(super) fn withhold_leadership(&mut self, broker: BrokerId) {
+    /// registered, the leaderships are those of its predecessor, whose records it may lack. With
+    /// `includes_sole`, the same goes for only replicas, which may have to merge first.
+    pub(super) fn withhold_leadership(&mut self, broker: BrokerId, includes_sole: bool) {
         for leadership in self.host.iter_mut().map(|hosted| &mut hosted.spec.leadership) {
-            if leadership.leader == broker && leadership.is_replicated() {
+            if leadership.leader == broker && (includes_sole || leadership.is_replicated()) {
                 leadership.leader = BrokerId(-1);
             }
         }
@@ -142,8 +143,6 @@ impl Planner<'_> {
         spec.is_stale_from_kafka = image.is_stale_from_kafka(self.broker);
         if self.image.is_merging(topic.id, index) {
             spec.leadership.leader = BrokerId(-1);
-            // The next power loss must not end the log within the files that it was merged from.
-            Arc::make_mut(&mut spec.log).flush_messages = 1;
         }
         if !image.adding_replicas.is_empty() {
             let present = image.replicas.iter().filter(|id| !image.adding_replicas.contains(id));

@@ -5,9 +5,10 @@
 use actix::{Context, Handler};
 use kafka_protocol::error::ResponseError;
 use ottla_log::partition::SequenceError;
-use ottla_log::storage::{AppendError, AppendInfo, AppendOutcome, ErrorClass};
+use ottla_log::storage::{AppendError, AppendInfo, AppendOutcome, ErrorClass, has_abort_marker};
 use ottla_runtime::{monotonic_ms, now, tell};
 use ottla_wire::base::{Bug, Offset, Tick};
+use ottla_wire::record::Records;
 
 use super::StorageActor;
 use super::data::NOT_OPEN;
@@ -76,7 +77,7 @@ impl StorageActor {
         if slot.inbox.iter().any(|append| append.context.origin.is_client()) {
             self.appending.note(now);
         }
-        if should_offload {
+        if should_offload || slot.has_queued_abort() && self.close_later.is_none() {
             return self.offload(id, OffloadTask::Write);
         }
         let work = self.dir.slow_disk_detector().begin(now);
@@ -141,6 +142,12 @@ impl Slot {
             1 => self.write_one(now),
             _ => self.write_together(now, outcomes),
         }
+    }
+
+    /// Whether a queued append is an abort marker, whose write waits for an fsync.
+    pub(super) fn has_queued_abort(&self) -> bool {
+        let mut internal = self.inbox.iter().filter(|it| !it.context.origin.is_client());
+        internal.any(|it| matches!(&it.records, Records::Untrusted(it) if has_abort_marker(it)))
     }
 
     /// Writes all queued appends.

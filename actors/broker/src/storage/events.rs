@@ -112,6 +112,8 @@ pub(crate) struct LogFollowed {
     pub(crate) unstable: UnstableOffsets,
     /// Where the log is now. An action that failed may have changed it too.
     pub(crate) position: FollowerPosition,
+    /// Whether the log has pending batches, so that it must learn when it has caught up.
+    pub(crate) has_pending: bool,
     pub(crate) result: Result<(), PartitionError>,
     pub(crate) reply: ReplyPort<ReplicateReply>,
 }

@@ -5,7 +5,9 @@
 
 use actix::{Context, Handler, Message};
 use ottla_log::follower::{FollowerAction, FollowerPosition};
-use ottla_log::storage::{Checkpoint, Expired, LogDir, StorageError, Truncation, TruncationReason};
+use ottla_log::storage::{
+    Checkpoint, Expired, LogDir, StorageError, Truncation, TruncationReason, has_abort_marker,
+};
 use ottla_runtime::{ReplyPort, now};
 use ottla_wire::base::{Bug, LeaderEpoch, Offset, Tick};
 
@@ -79,19 +81,19 @@ impl StorageActor {
         if !msg.writes {
             return;
         }
-        let flush =
-            match slot.log.end_copy().and_then(|()| slot.log.mark_lost_tail(now(), msg.epoch)) {
-                Ok(None) => return,
-                Ok(Some(info)) => {
-                    let reply = ReplyPort::new(drop);
-                    let ack = AckPort { acks: 1, deadline_ms: 0, leader_epoch: msg.epoch, reply };
-                    slot.respond_in_order(LogAppended { result: Ok(info), ack, batch: None })
-                }
-                Err(error) => {
-                    self.read_failed(msg.log, error);
-                    return;
-                }
-            };
+        let ready = slot.log.end_copy().and_then(|()| slot.log.settle_pending(true));
+        let flush = match ready.and_then(|()| slot.log.mark_lost_tail(now(), msg.epoch)) {
+            Ok(None) => return,
+            Ok(Some(info)) => {
+                let reply = ReplyPort::new(drop);
+                let ack = AckPort { acks: 1, deadline_ms: 0, leader_epoch: msg.epoch, reply };
+                slot.respond_in_order(LogAppended { result: Ok(info), ack, batch: None })
+            }
+            Err(error) => {
+                self.read_failed(msg.log, error);
+                return;
+            }
+        };
         self.sweep.touched(msg.log, slot);
         self.handles.used(msg.log, &mut self.slots);
         if flush {
@@ -117,9 +119,9 @@ impl StorageActor {
             msg.reply = ReplyPort::new(move |_| reply.send(Err(NOT_OPEN)));
             (msg.action, msg.committed) = (FollowerAction::ReportPosition, Offset::NONE);
         }
-        // Truncation waits for fsyncs and may copy a segment, so every action that may truncate
-        // runs on a worker thread.
-        if slot.may_truncate(&msg) || should_offload {
+        // Truncation waits for fsyncs and may copy a segment, so every action that may truncate or
+        // fsync runs on a worker thread.
+        if slot.may_truncate(&msg) || slot.may_sync(&msg) || should_offload {
             return self.offload(id, OffloadTask::Follow(Box::new(msg)));
         }
         let work = self.dir.slow_disk_detector().begin(now);
@@ -150,6 +152,7 @@ impl StorageActor {
             committed,
             unstable,
             position,
+            has_pending: slot.log.pending().is_some(),
             result,
             reply,
         });
@@ -169,7 +172,10 @@ impl Slot {
     /// Whether applying a follower action may truncate the log.
     pub(super) fn may_truncate(&self, message: &FollowLog) -> bool {
         let truncates = match &message.action {
-            FollowerAction::Truncate(..) | FollowerAction::TruncateFullyAndStartAt(_) => true,
+            FollowerAction::Truncate(..)
+            | FollowerAction::TruncateFullyAndStartAt(_)
+            | FollowerAction::AddPending(_)
+            | FollowerAction::Merge(_) => true,
             FollowerAction::Append(records) => {
                 self.log.ends_inside(records).is_some()
                     || !records.is_empty() && !self.log.matches_source(message.expired)
@@ -177,6 +183,12 @@ impl Slot {
             FollowerAction::ReportPosition => self.distrusts_tail(message),
         };
         truncates || self.log.log().lost_tail_start().is_some()
+    }
+
+    /// Whether applying a follower action waits for an fsync even if it does not truncate.
+    pub(super) fn may_sync(&self, message: &FollowLog) -> bool {
+        self.log.pending().is_some()
+            || matches!(&message.action, FollowerAction::Append(it) if has_abort_marker(it))
     }
 
     /// Whether to truncate to the high watermark before fetching. Without leader epochs, that is
@@ -191,7 +203,9 @@ impl Slot {
         let (now, mut rolled) = (now(), false);
         // If records at the end of the log were lost in a power failure, first truncate to where
         // the loss begins, so that they are fetched from the leader again.
-        let lost_end = self.log.log().lost_tail_start();
+        let is_merge =
+            matches!(message.action, FollowerAction::AddPending(_) | FollowerAction::Merge(_));
+        let lost_end = self.log.log().lost_tail_start().filter(|_| !is_merge);
         let begun =
             lost_end.map_or(Ok(()), |end| self.truncate(dir, end, TruncationReason::LostTail));
         let result = begun.and_then(|()| match &message.action {
@@ -230,8 +244,24 @@ impl Slot {
             FollowerAction::TruncateFullyAndStartAt(at) => {
                 self.truncate_fully(dir, *at, self.truncation(TruncationReason::OutOfRange))
             }
+            FollowerAction::AddPending(records) => self.log.add_pending(records),
+            FollowerAction::Merge(lineage) => {
+                // The flush that follows a roll also advances the recovery point.
+                rolled = true;
+                let cause = self.truncation(TruncationReason::Diverged);
+                self.log.merge_pending(dir, now, lineage, cause)?;
+                self.commits.distrust_below(self.log.log().log_end_offset());
+                Ok(())
+            }
         });
         let result = result.and_then(|()| {
+            if !is_merge {
+                let is_at_end =
+                    matches!(&message.action, FollowerAction::Append(it) if it.is_empty());
+                self.log.settle_pending(
+                    is_at_end && message.committed <= self.log.log().log_end_offset(),
+                )?;
+            }
             let start = message.leader_start.min(self.log.log().log_end_offset());
             if start > self.log.log().log_start_offset() {
                 self.log.advance_log_start(start)?;

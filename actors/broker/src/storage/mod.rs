@@ -56,7 +56,7 @@ use actix::{Actor, Addr, Context};
 pub(crate) use cleaning::{AssessLogs, ListCompactedLogs, PlanCleaning};
 pub(crate) use damaged_logs::{DamagedLog, DamagedLogs};
 pub(crate) use dir::{OfflineWatch, StorageDir};
-pub(crate) use extent::FindExtent;
+pub(crate) use extent::{ExtentReply, FindExtent};
 pub(crate) use follow::{BeginEpoch, FollowLog};
 use jobs::Jobs;
 pub use listing::DirListing;

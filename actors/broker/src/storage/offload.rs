@@ -146,7 +146,13 @@ impl OffloadJob {
     /// Runs on the worker thread.
     pub(super) fn run(mut self, task: OffloadTask) -> (Self, OffloadResult) {
         let begun = now();
-        let work = self.claim.dir.slow_disk_detector().begin(begun);
+        // Waiting for an fsync is no sign that the kernel throttles writes.
+        let syncs = match &task {
+            OffloadTask::Write => self.slot.has_queued_abort(),
+            OffloadTask::Follow(message) => self.slot.may_sync(message),
+            _ => false,
+        };
+        let work = (!syncs).then(|| self.claim.dir.slow_disk_detector().begin(begun));
         let done = without_blocking(|| match task {
             OffloadTask::Write => OffloadResult::Written(self.slot.write_all(&mut Vec::new())),
             OffloadTask::Retain => OffloadResult::Retained(self.slot.retain(begun)),
@@ -165,7 +171,9 @@ impl OffloadJob {
                 OffloadResult::Swapped(self.slot.swap_log(&self.claim.dir, *swap))
             }
         });
-        self.claim.dir.slow_disk_detector().end(work);
+        if let Some(work) = work {
+            self.claim.dir.slow_disk_detector().end(work);
+        }
         (self, done)
     }
 }

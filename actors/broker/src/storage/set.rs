@@ -129,6 +129,13 @@ impl Storage {
         &self.dirs
     }
 
+    /// Whether a log may have pending batches that the metadata does not know of.
+    #[must_use]
+    pub(crate) fn may_have_pending(&self) -> bool {
+        let mut dirs = self.dirs.iter().map(|dir| dir.log_dir());
+        dirs.any(|dir| !dir.was_clean() && !dir.partitions().is_empty())
+    }
+
     /// The directory with this `directory.id`.
     #[must_use]
     pub(crate) fn dir(&self, id: Uuid) -> Option<&Arc<StorageDir>> {

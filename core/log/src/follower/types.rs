@@ -5,6 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest};
+use ottla_metadata::Lineage;
 use ottla_wire::base::{BrokerId, LeaderEpoch, Offset, TopicId, TopicPartition};
 use ottla_wire::codec::reason;
 
@@ -83,6 +84,10 @@ pub enum FollowerAction {
     Truncate(LeaderEpoch, Offset),
     /// Discard the whole log and restart at this offset, where the leader's log starts.
     TruncateFullyAndStartAt(Offset),
+    /// Keep these pending batches of another replica for a merge.
+    AddPending(Bytes),
+    /// Append the pending batches of this lineage.
+    Merge(Lineage),
 }
 
 /// An action for one local log. Its result is the log's new [`FollowerPosition`].

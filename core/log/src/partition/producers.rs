@@ -264,10 +264,26 @@ impl ProducerState {
             let known = self.epoch != ProducerEpoch::NONE;
             return if batch.base_sequence != 0 && known { out_of_order } else { Ok(()) };
         }
-        if known_before && !in_sequence(self.last_sequence(), batch.base_sequence) {
+        let is_next = in_sequence(self.last_sequence(), batch.base_sequence);
+        if known_before && !is_next && !self.has_gap_for(batch) {
             return out_of_order;
         }
         Ok(())
+    }
+
+    /// Whether `batch` is the retry of one that a power loss took from between retained ones, or
+    /// the next new batch after such a retry. Rejecting the retry would make the producer send the
+    /// surviving batches again in a new epoch.
+    fn has_gap_for(&self, batch: &ProducerBatch) -> bool {
+        // Positions relative to the batch's first sequence, across a wrap-around.
+        let position = |sequence: i32| sequence.wrapping_sub(batch.base_sequence) << 1 >> 1;
+        let before =
+            self.batches().iter().map(|it| position(it.last_sequence)).filter(|it| *it < 0);
+        let rest = self.batches().iter().filter(|it| position(it.last_sequence) >= 0);
+        match (before.max(), rest.map(|it| position(it.first_sequence())).min()) {
+            (Some(_), Some(next)) => batch.offset_delta < next,
+            (previous, _) => previous == Some(-1),
+        }
     }
 }
 
@@ -401,7 +417,6 @@ impl ProducerStates {
 
     /// The state of one producer.
     #[must_use]
-    #[cfg(test)]
     pub(crate) fn get(&self, producer: ProducerId) -> Option<&ProducerState> {
         self.producers.get(&producer)
     }

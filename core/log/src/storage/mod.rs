@@ -60,9 +60,9 @@ mod metadata;
 pub mod names;
 mod page_cache;
 mod partition_log;
+mod pending;
 mod real_disk;
 pub mod relocation;
-mod salvage;
 mod scratch_disk;
 mod segment;
 mod shortage;
@@ -102,10 +102,10 @@ pub use metadata::{
 };
 pub use partition_log::{
     AppendContext, AppendError, AppendInfo, AppendOrigin, AppendOutcome, FoundOffset, LogRead,
-    OffsetMismatch, OffsetQuery, PartitionLog, PartitionLogRules, Replicated,
+    OffsetMismatch, OffsetQuery, PartitionLog, PartitionLogRules, Replicated, has_abort_marker,
 };
+pub use pending::PendingBatches;
 pub use real_disk::RealDisk;
-pub use salvage::{LogEnd, Salvager};
 pub use scratch_disk::ScratchDisk;
 pub use segment::{BatchMeta, BatchVisitor};
 pub use shortage::shortages;

@@ -26,6 +26,11 @@ pub(crate) const SWAP: &str = ".swap";
 /// Added to a segment file whose records were removed from the log by recovery or a truncation, but
 /// are kept on disk (quarantined).
 pub(crate) const ASIDE: &str = ".aside";
+/// Added to a file with batches from behind a lost page, which a merge may put back in the log.
+pub(crate) const PENDING: &str = ".aside.pending";
+/// The file with a log's unsynced abort markers. In a log directory, an empty file of this name
+/// says that its logs keep one.
+pub(crate) const ABORT_JOURNAL: &str = "ottla.aborts";
 /// Suffix of a partition directory that is scheduled for deletion.
 pub(crate) const DELETE_DIR: &str = "-delete";
 /// Suffix of a future replica's directory, which a move between log directories is filling.
@@ -74,6 +79,8 @@ pub(crate) enum FileKind {
     Swap,
     /// A quarantined segment that is no longer part of the log.
     Aside(Offset),
+    /// A quarantined file whose batches may return to the log.
+    Pending(Offset),
     /// Any other file.
     Other,
 }
@@ -101,6 +108,9 @@ pub(crate) fn classify(name: &str) -> FileKind {
         TIME_INDEX => FileKind::TimeIndex(offset),
         TXN_INDEX => FileKind::TxnIndex(offset),
         SNAPSHOT => FileKind::Snapshot(offset),
+        _ if suffix.strip_prefix(LOG).is_some_and(|rest| rest.starts_with(PENDING)) => {
+            FileKind::Pending(offset)
+        }
         _ if suffix.strip_prefix(LOG).is_some_and(|rest| rest.starts_with(ASIDE)) => {
             FileKind::Aside(offset)
         }

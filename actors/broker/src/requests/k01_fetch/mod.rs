@@ -19,7 +19,7 @@
 //! All partitions are read concurrently, and each returns a range of a log file. If that is less
 //! than `min_bytes`, the fetch asks each partition to notify it of changes, and reads only the
 //! changed ones again. At the end of a log, neither step needs a message (`partition/tail.rs`).
-//! Followers (`follower.rs`), versions 0 to 3 (`old_consumer.rs`) and fetches of quarantined
+//! Followers (`follower.rs`), versions 0 to 3 (`old_consumer.rs`) and fetches of pending
 //! batches (`salvage.rs`) are served separately.
 
 mod budget;
@@ -117,7 +117,7 @@ pub(crate) fn handle(mut request: Request) {
     }
     if is_salvage {
         return request.with_memory(bytes, move |request| {
-            actix_rt::spawn(Box::pin(salvage::serve(request, requested.partitions, limits)));
+            actix_rt::spawn(Box::pin(salvage::serve(request, requested.partitions)));
         });
     }
     match request.node.fetch_sessions.begin(requested) {

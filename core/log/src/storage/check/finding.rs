@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use ottla_wire::base::{Offset, TopicPartition};
 
 use crate::partition::SnapshotError;
-use crate::storage::{Problem, StorageError};
+use crate::storage::{Problem, StorageError, names};
 
 /// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -187,6 +187,10 @@ impl FindingKind {
             Self::OffsetGap { .. } => {
                 "no action needed if the topic is or was compacted, or if you deleted segments: \
                  consumers skip the gap"
+            }
+            Self::Quarantined { file, .. } if file.to_string_lossy().contains(names::PENDING) => {
+                "keep the file and start all replicas: the broker puts these records back into \
+                 the log, or fetches them from the leader"
             }
             Self::Quarantined { file, .. } => {
                 return Cow::Owned(format!(

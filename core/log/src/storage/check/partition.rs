@@ -78,7 +78,9 @@ fn list(context: &Context<'_>, dir: &Path) -> Result<Files, StorageError> {
             FileKind::Index(base) => drop(files.indexes.insert(base)),
             FileKind::TimeIndex(base) => drop(files.time_indexes.insert(base)),
             FileKind::Snapshot(base) => drop(files.snapshots.insert(base)),
-            FileKind::Aside(_) => files.aside.push((entry.name.clone(), entry.len)),
+            FileKind::Aside(_) | FileKind::Pending(_) => {
+                files.aside.push((entry.name.clone(), entry.len))
+            }
             // The broker removes leftovers of an interrupted deletion or cleaning.
             FileKind::TxnIndex(_)
             | FileKind::Deleted

@@ -61,6 +61,8 @@ pub struct LogDir {
     meta: MetaProperties,
     was_clean: bool,
     boot: boot::Boot,
+    /// Whether the previous process kept abort journals.
+    has_abort_journals: bool,
     previous_incarnation: Option<Incarnation>,
     /// The incarnation id of this process, once it has registered with a cluster.
     incarnation: OnceLock<Uuid>,
@@ -163,6 +165,11 @@ impl LogDir {
         if is_current == Some(false) {
             discard_manifests(&*disk, path, &partitions)?;
         }
+        let has_abort_journals = is_current != Some(false)
+            && disk.exists(&path.join(names::ABORT_JOURNAL)).unwrap_or(false);
+        if !has_abort_journals {
+            begin_abort_journals(&*disk, path, &*lock, was_clean || partitions.is_empty(), &boot);
+        }
         let at = Checkpoint::LogStart.index();
         if let Some((starts, changed)) =
             checkpoints.entries.get_mut(at).zip(checkpoints.changed.get_mut(at))
@@ -195,6 +202,7 @@ impl LogDir {
             meta,
             was_clean,
             boot,
+            has_abort_journals,
             unopened: Mutex::new(unopened),
             partitions,
             is_taken_over,
@@ -322,6 +330,7 @@ impl LogDir {
             is_start_recorded: self.previous_incarnation.is_some() && !self.is_taken_over,
             clean: self.was_clean,
             lost_power: self.boot.lost_power(),
+            has_abort_journal: self.has_abort_journals,
             end: point.max(high).unwrap_or(Offset::ZERO),
         }
     }
@@ -463,10 +472,10 @@ impl LogDir {
 
     /// Writes the clean shutdown marker. Call it last, after every log has been closed,
     /// checkpointed and synced. No marker is written if the directory is offline, or if logs that
-    /// needed recovery were never opened.
+    /// needed recovery were never opened or never reported.
     pub fn mark_clean(&self, broker_epoch: i64) -> Result<(), StorageError> {
         self.write_checkpoints()?;
-        let unopened = self.unopened.lock().len();
+        let unopened = self.unopened.lock().len() + self.progress.unreported_pending().len();
         if unopened > 0 {
             let dir = self.path.display();
             tracing::warn!(%dir, unopened, "no clean shutdown marker: logs were not recovered");
@@ -653,6 +662,21 @@ fn discard_manifests(
         }
     }
     Ok(())
+}
+
+/// Marks the directory as one whose unsynced abort markers are all in a journal, once those that an
+/// earlier release has written are durable. After a failure, the next start tries again.
+fn begin_abort_journals(
+    disk: &dyn Disk,
+    dir: &Path,
+    lock: &dyn DirLock,
+    is_synced: bool,
+    boot: &boot::Boot,
+) {
+    // The logs of an interrupted recovery must not pass for journaled ones at the next start.
+    if is_synced || !boot.lost_power() && lock.sync_file_system().is_ok() {
+        drop(layout::write_atomically(disk, &dir.join(names::ABORT_JOURNAL), &[]));
+    }
 }
 
 /// Durably removes the clean shutdown marker and returns whether it existed. This must happen

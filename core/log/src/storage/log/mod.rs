@@ -15,6 +15,7 @@
 //! whole segment and builds new indexes next to the old ones. Later reads skip the corrupt range,
 //! and a fetch inside that range fails until it is repaired from another replica (`repair`).
 
+mod abort_journal;
 mod aborted;
 mod append;
 mod close;
@@ -90,8 +91,18 @@ pub struct LogState {
     /// Whether the machine has rebooted since the directory was last used, so that any unsynced
     /// data may be missing. A process crash alone loses nothing.
     pub lost_power: bool,
+    /// Whether the process that wrote the log kept an abort journal. Without one, the batches behind
+    /// a lost page cannot be merged.
+    pub has_abort_journal: bool,
     /// The highest offset that the log is known to have reached.
     pub end: Offset,
+}
+
+impl LogState {
+    /// Whether batches behind a lost page become pending.
+    fn keeps_pending(self) -> bool {
+        self.lost_power && self.has_abort_journal
+    }
 }
 
 impl Default for LogState {
@@ -103,6 +114,7 @@ impl Default for LogState {
             is_start_recorded: false,
             clean: false,
             lost_power: false,
+            has_abort_journal: false,
             end: Offset::ZERO,
         }
     }
@@ -278,6 +290,11 @@ impl Log {
     pub fn size_in_bytes(&self) -> u64 {
         let closed: u64 = self.closed.iter().map(|segment| u64::from(segment.size())).sum();
         closed + u64::from(self.active.size())
+    }
+
+    /// The file system that holds the log.
+    pub(crate) fn disk(&self) -> &Arc<dyn Disk> {
+        &self.env.disk
     }
 
     /// The log directory's health, shared by its logs.

@@ -1,5 +1,6 @@
 //! The recovery progress of a log directory.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -30,6 +31,8 @@ pub struct RecoveryProgress {
     bytes_truncated: AtomicU64,
     /// The logs that were truncated or found damaged.
     incomplete: Mutex<HashSet<TopicPartition>>,
+    /// The logs with pending batches, until the broker has registered and so reported them.
+    pending: Mutex<BTreeSet<TopicPartition>>,
 }
 
 impl RecoveryProgress {
@@ -61,6 +64,21 @@ impl RecoveryProgress {
     #[must_use]
     pub fn is_incomplete(&self, partition: &TopicPartition) -> bool {
         self.incomplete.lock().contains(partition)
+    }
+
+    /// The logs with pending batches that the metadata does not know of.
+    #[must_use]
+    pub fn unreported_pending(&self) -> BTreeSet<TopicPartition> {
+        self.pending.lock().clone()
+    }
+
+    /// Records that the broker has reported [`Self::unreported_pending`].
+    pub fn on_reported(&self) {
+        self.pending.lock().clear();
+    }
+
+    pub(crate) fn found_pending(&self, partition: &TopicPartition) {
+        self.pending.lock().insert(partition.clone());
     }
 
     pub(super) fn log_is_open(&self, log: &Log, recovery: &Recovery) {

@@ -16,7 +16,7 @@ use super::Log;
 use crate::storage::index::LogLocation;
 use crate::storage::names::{self, FileKind};
 use crate::storage::segment::{Segment, unused_quarantine_path};
-use crate::storage::{DiskFile, LogEnv, OpenMode, StorageError};
+use crate::storage::{DiskFile, LogEnv, OpenMode, PendingBatches, StorageError};
 
 /// The buffer size for copying.
 const COPY_CHUNK: u64 = 1 << 20;
@@ -38,10 +38,10 @@ pub(super) struct KeptFile {
 }
 
 /// The bytes to copy into a quarantined file.
-struct Source<'a> {
-    file: &'a dyn DiskFile,
-    path: &'a Path,
-    bytes: std::ops::Range<u64>,
+pub(super) struct Source<'a> {
+    pub(super) file: &'a dyn DiskFile,
+    pub(super) path: &'a Path,
+    pub(super) bytes: std::ops::Range<u64>,
 }
 
 impl Log {
@@ -72,15 +72,58 @@ impl Log {
     pub(crate) fn copy_quarantined_to(&self, future: &Self) -> Result<(), StorageError> {
         let listed = self.env.disk.list(&self.dir);
         for entry in listed.map_err(|error| StorageError::io("list", &self.dir, error))? {
-            let FileKind::Aside(first_offset) = names::classify(&entry.name) else { continue };
+            let (first_offset, ending) = match names::classify(&entry.name) {
+                FileKind::Aside(offset) => (offset, names::ASIDE),
+                FileKind::Pending(offset) => (offset, names::PENDING),
+                _ => continue,
+            };
             let path = self.dir.join(&entry.name);
             let file = self.env.disk.open(&path, OpenMode::Read);
             let file = file.map_err(|error| StorageError::io("open", &path, error))?;
             let source = Source { file: &*file, path: &path, bytes: 0..entry.len };
             let target = LogLocation { disk: &*future.env.disk, dir: &future.dir };
-            write_quarantined(&future.env, target, first_offset, &source)?;
+            write_quarantined(&future.env, target, first_offset, &source, ending)?;
         }
         Ok(())
+    }
+
+    /// Writes a pending file with `records` of another replica, without an fsync.
+    pub(crate) fn write_pending(
+        &self,
+        first: Offset,
+        records: &[u8],
+    ) -> Result<PathBuf, StorageError> {
+        self.env.health.check()?;
+        let location = LogLocation { disk: &*self.env.disk, dir: &self.dir };
+        let path = unused_quarantine_path(location, first, names::PENDING)?;
+        let file = location.disk.open(&path, OpenMode::Truncate);
+        let written = file.and_then(|file| file.write_at(&[IoSlice::new(records)], 0));
+        // Each retry would leave another partial file.
+        let written = written.inspect_err(|_| drop(location.disk.remove_file(&path)));
+        self.poison(written.map_err(|error| StorageError::io("write", &path, error)))?;
+        self.env.health.record_written(records.len());
+        Ok(path)
+    }
+
+    /// Deletes the files of `pending`, or `keeps` them as `.log.aside` files. Blocks on fsync.
+    pub(crate) fn retire_pending(
+        &self,
+        pending: &PendingBatches,
+        keeps: bool,
+    ) -> Result<(), StorageError> {
+        let location = LogLocation { disk: &*self.env.disk, dir: &self.dir };
+        for (base, path) in pending.files() {
+            let retired = match keeps {
+                true => location
+                    .disk
+                    .rename(path, &unused_quarantine_path(location, *base, names::ASIDE)?),
+                false => location.disk.remove_file(path),
+            };
+            if let Some(error) = retired.err().filter(|it| it.kind() != io::ErrorKind::NotFound) {
+                return self.poison(Err(StorageError::io("retire", path, error)));
+            }
+        }
+        self.check_synced(location.disk.sync_dir(&self.dir))
     }
 }
 
@@ -112,7 +155,7 @@ fn copy_tail(
         Err(StorageError::Corrupt { .. }) => (base, 0),
         Err(error) => return Err(error),
     };
-    copy_range(env, location, base, position..segment.size(), first_offset)
+    copy_range(env, location, base, position..segment.size(), first_offset, names::ASIDE)
 }
 
 /// Copies `bytes` of the segment at `base`, which start with the batch at `first_offset`.
@@ -122,20 +165,22 @@ pub(super) fn copy_range(
     base: Offset,
     bytes: std::ops::Range<u32>,
     first_offset: Offset,
+    ending: &str,
 ) -> Result<Option<KeptFile>, StorageError> {
     let Some(file) = open_if_present(location, base)? else { return Ok(None) };
     let bytes = u64::from(bytes.start)..u64::from(bytes.end);
     let source = Source { file: &*file, path: &location.path(base, names::LOG), bytes };
-    let path = write_quarantined(env, location, first_offset, &source)?;
+    let path = write_quarantined(env, location, first_offset, &source, ending)?;
     Ok(Some(KeptFile { first_offset, path }))
 }
 
 /// Durably writes a new quarantined file. It gets its name only when it is complete.
-fn write_quarantined(
+pub(super) fn write_quarantined(
     env: &LogEnv,
     location: LogLocation<'_>,
     first_offset: Offset,
     source: &Source<'_>,
+    ending: &str,
 ) -> Result<PathBuf, StorageError> {
     let bytes = source.bytes.end.saturating_sub(source.bytes.start);
     // Check for space first. Otherwise every retry of a copy that cannot fit would fill the disk
@@ -153,7 +198,7 @@ fn write_quarantined(
     let suffix = [names::LOG, names::ASIDE, names::DELETED].concat();
     let partial = location.path(first_offset, &suffix);
     let written = copy(env, source, &partial).and_then(|()| {
-        let path = unused_quarantine_path(location, first_offset)?;
+        let path = unused_quarantine_path(location, first_offset, ending)?;
         let renamed = env.disk.rename(&partial, &path);
         renamed.map_err(|error| StorageError::io("rename", &partial, error))?;
         Ok(path)

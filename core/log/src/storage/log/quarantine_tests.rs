@@ -144,7 +144,7 @@ fn files(disk: &CrashDisk, dir: &str, kind: fn(FileKind) -> bool) -> BTreeMap<Pa
 }
 
 fn kept(disk: &CrashDisk) -> BTreeMap<PathBuf, Vec<u8>> {
-    files(disk, HOME, |kind| matches!(kind, FileKind::Aside(_)))
+    files(disk, HOME, |kind| matches!(kind, FileKind::Aside(_) | FileKind::Pending(_)))
 }
 
 fn segments(disk: &CrashDisk) -> BTreeMap<PathBuf, Vec<u8>> {

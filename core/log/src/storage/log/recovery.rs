@@ -3,8 +3,9 @@
 //! A power loss may take any unsynced page, and the recovered log must be a prefix of what was
 //! written, because a lost batch may be the marker that gives later ones their meaning. So the log
 //! then ends at the first invalid or missing batch above the recovery point, and the valid ones
-//! after it are quarantined in `.log.aside` files. The crash of a process can only tear the last
-//! write. Any other defect is damage to data that was complete: it stays in place, to be repaired.
+//! after it become [pending](crate::storage::PendingBatches). The crash of a process can only tear
+//! the last write. Any other defect is damage to data that was complete: it stays in place, to be
+//! repaired.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
@@ -344,6 +345,10 @@ impl<'a> Opening<'a> {
     ) -> Result<(), StorageError> {
         let location = self.location();
         let (mut kept, mut old_end) = (Vec::new(), None);
+        let ending = match reason {
+            TruncationReason::RecordsLost => ending_behind_hole(self.open),
+            _ => names::ASIDE,
+        };
         while self.segments.len() > keep {
             let Some(mut segment) = self.segments.pop_back() else { break };
             self.recovery.removed_segments += 1;
@@ -356,7 +361,7 @@ impl<'a> Opening<'a> {
             if old_end.is_none() {
                 old_end = Some(segment.readable_end(location));
             }
-            kept.push(KeptFile { first_offset, path: segment.quarantine(location)? });
+            kept.push(KeptFile { first_offset, path: segment.quarantine(location, ending)? });
         }
         if let Some(old_end) = old_end {
             let (partition, cause) = (&self.open.partition, reason.into());
@@ -421,6 +426,9 @@ impl<'a> Opening<'a> {
                 log.flushed(job.run()?);
             }
         }
+        if !open.state.clean {
+            log.recover_abort_journal(open.state.keeps_pending())?;
+        }
         log.validate();
         log.log_all_corruption();
         Ok(log)
@@ -457,6 +465,10 @@ impl Opening<'_> {
     }
 }
 
+fn ending_behind_hole(open: &OpenLog<'_>) -> &'static str {
+    if open.state.keeps_pending() { names::PENDING } else { names::ASIDE }
+}
+
 /// Quarantines the batches that follow `hole` in the segment of `size` bytes at `base`.
 fn keep_after(
     open: &OpenLog<'_>,
@@ -466,12 +478,15 @@ fn keep_after(
 ) -> Result<(), StorageError> {
     let Some(next) = hole.next else { return Ok(()) };
     let location = LogLocation { disk: &*open.env.disk, dir: open.dir };
-    if let Some(kept) = copy_range(&open.env, location, base, hole.end..size, next)? {
+    if let Some(kept) =
+        copy_range(&open.env, location, base, hole.end..size, next, ending_behind_hole(open))?
+    {
         tracing::warn!(
             partition = %open.partition,
-            "a power loss destroyed the unsynced offsets {} to {}, so the log ends there. Later \
-             records were kept; read them with `ottla dump-log --print-data-log --files {}`",
-            hole.from, next.plus(-1), kept.path.display()
+            file = %kept.path.display(),
+            "a power loss destroyed the unsynced offsets {} to {}, so the log ends there; the \
+             later records were kept in a file",
+            hole.from, next.plus(-1)
         );
     }
     Ok(())

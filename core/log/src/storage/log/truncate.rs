@@ -8,8 +8,8 @@ use ottla_wire::base::{Offset, Tick};
 use super::Log;
 use super::quarantine::{KeptFile, KeptTail};
 use super::truncation::{Truncated, Truncation};
-use crate::storage::StorageError;
 use crate::storage::segment::Segment;
+use crate::storage::{StorageError, names};
 
 impl Log {
     /// Truncates the batch that contains `offset` and all later ones. Returns whether there were
@@ -33,6 +33,7 @@ impl Log {
             return Ok(true);
         }
         self.begin_truncation()?;
+        self.clear_abort_journal()?;
         let (cause, old_end) = (cause.into(), self.next_offset);
         let mut kept = self.keep_if_committed(offset, cause)?;
         let removes = self.active.base_offset() > offset;
@@ -110,6 +111,7 @@ impl Log {
     ) -> Result<(), StorageError> {
         self.env.health.check()?;
         self.begin_truncation()?;
+        self.clear_abort_journal()?;
         let (cause, old_end) = (cause.into(), self.next_offset);
         let mut kept = self.keep_if_committed(offset, cause)?;
         let reuses_name = self.base_offsets().any(|base| base == offset);
@@ -168,7 +170,8 @@ impl Log {
         }
         self.open_files.retain(|base| *base != first_offset);
         let (location, _, _) = self.parts();
-        kept.files.push(KeptFile { first_offset, path: segment.quarantine(location)? });
+        kept.files
+            .push(KeptFile { first_offset, path: segment.quarantine(location, names::ASIDE)? });
         Ok(())
     }
 

@@ -313,7 +313,10 @@ impl PartitionLog {
         let meta = assign_offsets(checked, &mut producer, self.log.log_end_offset(), epoch);
         let header = checked.header.encode();
         let parts = [IoSlice::new(&header), IoSlice::new(&checked.payload)];
-        let written = self.write_batches(now, &parts, &[meta], epoch, meta.base_offset);
+        let abort = marker.filter(|it| !it.commit).map(|_| checked.to_bytes()).unwrap_or_default();
+        let write =
+            |log: &mut Self| log.write_batches(now, &parts, &[meta], epoch, meta.base_offset);
+        let written = self.with_journal(&abort, write);
         let written = written.inspect_err(|_| self.producers.on_rejected(&producer))?;
         let transactions = if let Some(marker) = marker {
             let mut aborted = Vec::new();

@@ -10,7 +10,7 @@ use ottla_wire::record::{
 };
 
 use super::gather::{NextBatch, PendingWrite};
-use super::{AppendInfo, BatchMeta, PartitionLog, StorageError};
+use super::{AppendInfo, BatchMeta, PartitionLog, StorageError, abort_markers};
 use crate::partition::ProducerBatch;
 use crate::storage::{LogDir, Truncation};
 
@@ -128,7 +128,12 @@ impl PartitionLog {
         // a replica that has older, diverging records in the gap would never be told to truncate.
         let is_compacted = self.log.config().compact;
         let start = if is_compacted { self.log.log_end_offset() } else { first.base_offset };
-        let written = self.write_batches(now, &[IoSlice::new(batches)], &metas, epoch, start)?;
+        let has_abort = producers.iter().any(|(_, marker)| marker.is_some_and(|it| !it.commit));
+        let aborts =
+            abort_markers(if has_abort { batches } else { &[] }).collect::<Vec<_>>().concat();
+        let write =
+            |log: &mut Self| log.write_batches(now, &[IoSlice::new(batches)], &metas, epoch, start);
+        let written = self.with_journal(&aborts, write)?;
         if !Bug::FollowerSkipsProducerState.is_planted() {
             let mut aborted = Vec::new();
             for (batch, marker) in &producers {
@@ -215,7 +220,10 @@ impl PartitionLog {
         let mut epochs: Vec<_> =
             newest.map(|it| EpochStart { epoch: it.epoch, start: it.start_offset }).collect();
         epochs.reverse();
-        LogExtent { start, end, high_watermark: high_watermark.min(end), epochs }
+        let high_watermark = high_watermark.min(end);
+        let mut extent = LogExtent { start, end, high_watermark, epochs, pending: Vec::new() };
+        extent.pending = self.pending.as_ref().map(|it| it.ranges(&extent)).unwrap_or_default();
+        extent
     }
 
     /// The offset up to which this log may match the leader's. `epoch` is the leader's largest

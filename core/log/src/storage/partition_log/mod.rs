@@ -12,6 +12,7 @@ mod append;
 mod expired;
 mod follow;
 mod gather;
+mod merge;
 mod open;
 mod queries;
 mod repair;
@@ -28,12 +29,12 @@ pub use append::{AppendContext, AppendError, AppendInfo, AppendOrigin, OffsetMis
 pub use follow::Replicated;
 pub use gather::AppendOutcome;
 use ottla_wire::base::{LeaderEpoch, Offset, Tick};
-use ottla_wire::record::ValidationRules;
+use ottla_wire::record::{BatchIter, Marker, ValidationRules};
 pub use queries::{FoundOffset, LogRead, OffsetQuery};
 
 use super::{
-    Appended, BatchMeta, EpochStart, Expired, FlushJob, Flushed, Log, LogConfig, Recovery, Retired,
-    ScanDecision, ScanResult, StorageError, TruncationReason,
+    Appended, BatchMeta, EpochStart, Expired, FlushJob, Flushed, Log, LogConfig, PendingBatches,
+    Recovery, Retired, ScanDecision, ScanResult, StorageError, TruncationReason,
 };
 use crate::partition::{
     LeaderEpochCache, LogBounds, ProducerStates, UnstableOffsets, encode_snapshot,
@@ -80,6 +81,18 @@ pub struct PartitionLog {
     /// harmless and ignored on read. So they are only dropped when the file has to be rewritten
     /// anyway, because replacing a file can block for as long as the disk is busy.
     has_old_epochs: bool,
+    pending: Option<Arc<PendingBatches>>,
+}
+
+/// Whether appending `records` blocks on an fsync of the abort journal.
+#[must_use]
+pub fn has_abort_marker(records: &[u8]) -> bool {
+    abort_markers(records).next().is_some()
+}
+
+fn abort_markers(records: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let batches = BatchIter::new(records).map_while(Result::ok);
+    batches.filter(|it| Marker::parse(it).is_some_and(|it| !it.commit)).map(|it| it.bytes)
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -401,6 +414,19 @@ impl PartitionLog {
         // longer replay gives the same state.
         snapshot.or_else(StorageError::ignore_if_transient)?;
         Ok(written)
+    }
+
+    /// Runs `write`, which appends the abort markers `aborts`, once the journal has them.
+    fn with_journal(
+        &mut self,
+        aborts: &[u8],
+        write: impl FnOnce(&mut Self) -> Result<Appended, StorageError>,
+    ) -> Result<Appended, StorageError> {
+        if aborts.is_empty() {
+            return write(self);
+        }
+        let entries = self.log.journal_aborts(aborts)?;
+        write(self).or_else(|error| self.log.withdraw_aborts(&entries).and(Err(error)))
     }
 
     fn write_epochs(&mut self) -> Result<(), StorageError> {

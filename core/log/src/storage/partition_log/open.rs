@@ -13,7 +13,9 @@ use crate::partition::{
     LeaderEpochCache, ProducerBatch, ProducerStates, UnstableOffsets, decode_snapshot,
 };
 use crate::storage::names::{self, FileKind};
-use crate::storage::{BatchVisitor, DirEntry, Expired, Log, OpenLog, read_leader_epochs};
+use crate::storage::{
+    BatchVisitor, DirEntry, Expired, Log, OpenLog, PendingBatches, read_leader_epochs,
+};
 
 /// The largest snapshot that is read.
 const MAX_SNAPSHOT: usize = 64 << 20;
@@ -57,6 +59,7 @@ impl PartitionLog {
             changed: false,
             epochs_dirty: false,
             has_old_epochs: false,
+            pending: None,
         })
     }
 
@@ -127,6 +130,7 @@ impl PartitionLog {
             changed,
             epochs_dirty: false,
             has_old_epochs: false,
+            pending: load_pending(open, &files)?,
         };
         this.load_expired(open, &files)?;
         this.drop_stray_snapshots(scanned_from)?;
@@ -236,6 +240,18 @@ fn load_epochs(
         }
         Err(error) => Err(error),
     }
+}
+
+/// Indexes the pending files. `files` is the listing from before the recovery, which may add some.
+fn load_pending(
+    open: &OpenLog<'_>,
+    files: &[DirEntry],
+) -> Result<Option<Arc<PendingBatches>>, StorageError> {
+    let (disk, dir) = (&*open.env.disk, open.dir);
+    let listed = open.state.lost_power.then(|| disk.list(dir)).transpose();
+    let listed = listed.map_err(|error| StorageError::io("list", dir, error))?;
+    let pending = PendingBatches::scan(disk, dir, listed.as_deref().unwrap_or(files))?;
+    Ok(pending.map(Arc::new).inspect(|_| open.progress.found_pending(&open.partition)))
 }
 
 /// Whether a partition's files include a leader epoch checkpoint.

@@ -358,6 +358,7 @@ impl Play {
             is_start_recorded: false,
             clean,
             lost_power: survival != Survival::Written,
+            has_abort_journal: false,
             end: log.recovery_point(),
         };
         self.log = open(&self.disk, state);

@@ -134,10 +134,11 @@ impl Segment {
     pub(crate) fn quarantine(
         &mut self,
         location: LogLocation<'_>,
+        ending: &str,
     ) -> Result<PathBuf, StorageError> {
         self.release();
         let from = location.path(self.base_offset, names::LOG);
-        let to = unused_quarantine_path(location, self.base_offset)?;
+        let to = unused_quarantine_path(location, self.base_offset, ending)?;
         let renamed = location.disk.rename(&from, &to);
         renamed.map_err(|error| StorageError::io("rename", &from, error))?;
         for suffix in [names::INDEX, names::TIME_INDEX, names::TXN_INDEX, names::SNAPSHOT] {
@@ -186,13 +187,14 @@ impl Segment {
     }
 }
 
-/// The first of `<offset>.log.aside`, `.aside.1`, `.aside.2` and so on that does not exist, so that
-/// no quarantined file is ever replaced.
+/// The first of `<offset>.log<ending>`, `<ending>.1`, `<ending>.2` and so on that does not exist, so
+/// that no quarantined file is ever replaced.
 pub(crate) fn unused_quarantine_path(
     location: LogLocation<'_>,
     first_offset: Offset,
+    ending: &str,
 ) -> Result<PathBuf, StorageError> {
-    let suffix = [names::LOG, names::ASIDE].concat();
+    let suffix = [names::LOG, ending].concat();
     let mut path = location.path(first_offset, &suffix);
     let mut number = 0_u64;
     while location.disk.exists(&path).map_err(|error| StorageError::io("stat", &path, error))? {

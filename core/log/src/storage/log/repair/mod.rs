@@ -182,7 +182,8 @@ impl Log {
         for segment in unsynced.filter(|it| it.size() > 0) {
             self.sync_file(segment.base_offset(), names::LOG)?;
         }
-        self.synced(&self.dir, self.env.disk.sync_dir(&self.dir))
+        let mut dirs = self.dir.ancestors().take(2);
+        self.check_synced(dirs.try_for_each(|dir| self.env.disk.sync_dir(dir)))
     }
 
     /// Syncs one file of the segment at `base`. Blocks.

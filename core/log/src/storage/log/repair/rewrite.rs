@@ -234,7 +234,9 @@ impl Rewrite {
 
     fn quarantine(&self, dropped: Dropped) -> Result<(), StorageError> {
         let (Dropped { segment, first_offset, bytes }, log) = (dropped, &self.plan.snapshot);
-        if let Some(kept) = copy_range(&log.0.env, log.location(), segment, bytes, first_offset)? {
+        if let Some(kept) =
+            copy_range(&log.0.env, log.location(), segment, bytes, first_offset, names::ASIDE)?
+        {
             tracing::warn!(
                 partition = %log.partition(), file = %kept.path.display(),
                 "kept records that the source of a repair lacks; it has probably compacted them"

@@ -1,0 +1,261 @@
+//! Merges [pending batches](PendingBatches) into the log of a replica that is about to lead.
+//!
+//! An empty batch takes the offsets that no replica has. They hold no abort marker, because the
+//! abort journal has those, so a transaction that ended among them was committed.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use ottla_metadata::{EpochRange, Lineage, is_internal_topic};
+use ottla_wire::base::{LeaderEpoch, Offset, Tick};
+use ottla_wire::record::{
+    BatchBuilder, BatchHeader, BatchIter, Compression, Marker, write_empty_batch,
+};
+
+use super::{PartitionLog, StorageError};
+use crate::partition::{ProducerBatch, ProducerStates, SequenceVerdict};
+use crate::storage::{Disk, LogDir, PendingBatches, Truncation, TruncationReason};
+
+/// The commit markers to write again, by offset.
+type Commits = BTreeMap<Offset, Marker>;
+
+/// The batches of a lineage, in order.
+struct Reader {
+    disk: Arc<dyn Disk>,
+    pending: Arc<PendingBatches>,
+    lineage: Lineage,
+    next: Offset,
+}
+
+impl Reader {
+    /// Returns the next adjacent batches, with the header of the first.
+    fn read(&mut self, dir: &LogDir) -> Result<Option<(BatchHeader, Vec<u8>)>, StorageError> {
+        for range in self.lineage.ranges() {
+            let wanted = EpochRange { start: range.start.max(self.next), ..*range };
+            let Some(slice) = self.pending.find(&*self.disk, wanted)? else { continue };
+            let bytes =
+                slice.read_to_vec().map_err(|it| StorageError::io("read", dir.path(), it))?;
+            let mut headers = BatchIter::new(&bytes).map_while(Result::ok).map(|it| it.header);
+            let Some(first) = headers.next() else { continue };
+            self.next = headers.last().unwrap_or(first).next_offset();
+            return Ok(Some((first, bytes)));
+        }
+        Ok(None)
+    }
+}
+
+/// A dry run of a merge, which follows the producers through it.
+struct Review {
+    producers: ProducerStates,
+    /// The lost offsets that are still free.
+    gaps: Vec<Range<Offset>>,
+    commits: Commits,
+}
+
+impl Review {
+    /// Commits the open transaction of the producer of `batch`, if `batch` is of a later one.
+    fn restore_commit(&mut self, batch: &ProducerBatch) -> Option<()> {
+        let state = self.producers.get(batch.producer_id)?;
+        state.current_txn_first_offset?;
+        // A transaction's own marker may have the next epoch.
+        if batch.producer_epoch.0 <= state.epoch().0.saturating_add(batch.control.into()) {
+            return None;
+        }
+        let last = state.last_batch()?.last_offset;
+        let gap = self.gaps.iter_mut().find(|gap| last < gap.start && !gap.is_empty())?;
+        let base_offset = gap.start;
+        gap.start = base_offset.plus(1);
+        let marker = Marker {
+            producer_id: batch.producer_id,
+            producer_epoch: state.epoch(),
+            coordinator_epoch: state.coordinator_epoch.max(0),
+            commit: true,
+        };
+        self.producers.apply_marker(&ProducerBatch { base_offset, ..*batch }, &marker);
+        self.commits.insert(base_offset, marker);
+        Some(())
+    }
+}
+
+impl PartitionLog {
+    /// The batches behind a lost page, if there are any.
+    #[must_use]
+    pub fn pending(&self) -> Option<&Arc<PendingBatches>> {
+        self.pending.as_ref()
+    }
+
+    /// Adds pending batches of another replica, which keeps them until the merge has ended.
+    ///
+    /// # Errors
+    /// Fails on a log directory error.
+    pub fn add_pending(&mut self, records: &[u8]) -> Result<(), StorageError> {
+        let Ok(first) = BatchHeader::parse(records) else { return Ok(()) };
+        let path = self.log.write_pending(first.base_offset, records)?;
+        let pending = Arc::make_mut(self.pending.get_or_insert_default());
+        pending.add(&**self.log.disk(), &path, first.base_offset)
+    }
+
+    /// Gives the pending batches up if a leader's log has replaced them, or `has_caught_up` with
+    /// that log. Until then the log is kept durable, because it shows which of them are stale.
+    /// Blocks on fsync, if there are pending batches.
+    ///
+    /// # Errors
+    /// Fails on a log directory error.
+    pub fn settle_pending(&mut self, has_caught_up: bool) -> Result<(), StorageError> {
+        let Some(pending) = &self.pending else { return Ok(()) };
+        self.log.sync_records()?;
+        if has_caught_up || self.extent(Offset::ZERO).pending.is_empty() {
+            self.log.retire_pending(pending, true)?;
+            self.pending = None;
+        }
+        Ok(())
+    }
+
+    /// Appends the pending batches that belong to `lineage`, of which this log must be a prefix.
+    /// Blocks on reading them and on fsync. May be repeated after a failure.
+    ///
+    /// # Errors
+    /// Fails on a log directory error.
+    pub fn merge_pending(
+        &mut self,
+        dir: &LogDir,
+        now: Tick,
+        lineage: &Lineage,
+        cause: Truncation,
+    ) -> Result<(), StorageError> {
+        let Some(pending) = self.pending.clone() else { return Ok(()) };
+        let (start, reached) = (self.log.log_start_offset(), self.log.log_end_offset());
+        let lost_tail = self.log.lost_tail_start();
+        self.truncate_in(dir, now, lost_tail.unwrap_or(reached), TruncationReason::LostTail)?;
+        let mut lineage = lineage.clone();
+        let commits = loop {
+            match self.review(dir, self.reader(&pending, &lineage), cause.high_watermark)? {
+                Ok(commits) => break commits,
+                Err(stale) => {
+                    lineage.discard_from(stale);
+                    self.truncate_in(dir, now, stale, cause)?;
+                }
+            }
+        };
+        let (from, mut lost) = (self.log.log_end_offset(), 0);
+        let mut reader = self.reader(&pending, &lineage);
+        while let Some((first, records)) = reader.read(dir)? {
+            if let Some(base) = self.begins_inside(&records) {
+                let cause = TruncationReason::StartsInsideBatch;
+                self.truncate_fully_and_start_at(dir, now, base, cause)?;
+            }
+            // The later epoch makes a follower truncate what it has at these offsets.
+            lost += self.skip_to(now, first.base_offset, first.partition_leader_epoch, &commits)?;
+            if let Some(damage) = self.append_as_follower(now, &records)?.corruption {
+                let error = io::Error::new(io::ErrorKind::InvalidData, damage);
+                return Err(StorageError::io("merge a pending file in", dir.path(), error));
+            }
+        }
+        if let Some(epoch) = lost_tail.and(self.last_epoch()) {
+            lost += self.skip_to(now, reached, epoch, &commits)?;
+        }
+        self.advance_log_start(start.min(self.log.log_end_offset()))?;
+        self.log.sync_records()?;
+        self.log.retire_pending(&pending, !pending.is_within(&lineage))?;
+        self.pending = None;
+        let (partition, restored) =
+            (self.log.partition(), self.log.log_end_offset().0 - from.0 - lost);
+        match lost {
+            0 => {
+                tracing::info!(%partition, restored, "merged the replicas' logs after a power loss")
+            }
+            _ => tracing::warn!(
+                %partition, restored, lost,
+                "merged the replicas' logs after a power loss; consumers skip the lost offsets"
+            ),
+        }
+        Ok(())
+    }
+
+    fn reader(&self, pending: &Arc<PendingBatches>, lineage: &Lineage) -> Reader {
+        let (disk, pending) = (Arc::clone(self.log.disk()), Arc::clone(pending));
+        Reader { disk, pending, lineage: lineage.clone(), next: self.log.log_end_offset() }
+    }
+
+    /// Finds the commit markers that are lost. The inner error is the offset of a batch that a
+    /// later leader has written again, so that it and the rest of its epoch were not committed.
+    fn review(
+        &self,
+        dir: &LogDir,
+        mut reader: Reader,
+        committed: Offset,
+    ) -> Result<Result<Commits, Offset>, StorageError> {
+        let producers = self.producers.clone();
+        let mut review = Review { producers, gaps: Vec::new(), commits: Commits::new() };
+        let mut end = reader.next;
+        // A coordinator gives all its batches the same sequence.
+        let has_sequences = !is_internal_topic(&self.log.partition().topic);
+        while let Some((first, records)) = reader.read(dir)? {
+            review.gaps.push(std::mem::replace(&mut end, reader.next)..first.base_offset);
+            let is_stale = |offset: Offset| {
+                let mut older = reader
+                    .lineage
+                    .ranges()
+                    .iter()
+                    .filter(|it| it.epoch < first.partition_leader_epoch);
+                has_sequences
+                    && committed <= offset
+                    && older.any(|it| (it.start..it.end).contains(&offset))
+            };
+            for stored in BatchIter::new(&records).map_while(Result::ok) {
+                let batch = ProducerBatch::from(&stored.header);
+                review.restore_commit(&batch);
+                if let Some(marker) = Marker::parse(&stored) {
+                    review.producers.apply_marker(&batch, &marker);
+                } else if let Ok(SequenceVerdict::Duplicate(seen)) =
+                    review.producers.check(&[batch])
+                    && is_stale(seen.first_offset())
+                {
+                    return Ok(Err(seen.first_offset()));
+                } else {
+                    review.producers.apply(&batch);
+                }
+            }
+        }
+        Ok(Ok(review.commits))
+    }
+
+    /// Fills the offsets up to `end` with `commits` and empty batches, and returns their number.
+    fn skip_to(
+        &mut self,
+        now: Tick,
+        end: Offset,
+        partition_leader_epoch: LeaderEpoch,
+        commits: &Commits,
+    ) -> Result<i64, StorageError> {
+        let start = self.log.log_end_offset();
+        let (mut batches, mut base_offset) = (Vec::new(), start);
+        while base_offset < end {
+            let (batch, count) = match commits.get(&base_offset) {
+                Some(marker) => (marker.to_batch(now.wall_ms), 1),
+                None => {
+                    let empty = BatchBuilder::new().into_bytes(Compression::None);
+                    (empty, i32::try_from(end.0 - base_offset.0).unwrap_or(i32::MAX))
+                }
+            };
+            let header = BatchHeader::parse(&batch).expect("the batch was just built");
+            let last_offset_delta = count - 1;
+            let header =
+                BatchHeader { base_offset, partition_leader_epoch, last_offset_delta, ..header };
+            match batch.get(BatchHeader::SIZE..).filter(|records| !records.is_empty()) {
+                // The checksum covers neither the base offset nor the leader epoch.
+                Some(records) => batches.extend([&header.encode(), records].concat()),
+                None => _ = write_empty_batch(&header, &mut batches),
+            }
+            base_offset = header.next_offset();
+        }
+        self.append_as_follower(now, &batches)?;
+        Ok(base_offset.0 - start.0)
+    }
+}
+
+#[cfg(test)]
+#[path = "merge_tests.rs"]
+mod tests;

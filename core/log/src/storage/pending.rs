@@ -1,0 +1,182 @@
+//! Pending batches: those that survived a power loss behind a lost page.
+//!
+//! Recovery ends a log at its first lost page and moves the later batches to `.log.aside.pending`
+//! files. If no replica is known to be complete, the elected one merges these files of all replicas
+//! into its log. Otherwise they become ordinary `.log.aside` files.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use ottla_metadata::{EpochRange, Lineage, LogExtent};
+use ottla_wire::base::Offset;
+use ottla_wire::record::BatchIter;
+
+use super::names::{self, FileKind};
+use super::segment::{MAX_SIZE, Part, ScanStart, SegmentScanner};
+use super::{DirEntry, Disk, LogSlice, OpenMode, StorageError};
+
+/// The size from which a run takes no more batches. A run is read whole.
+const RUN_BYTES: u32 = 1 << 20;
+
+/// Batches of one leader epoch that are adjacent both in a file and in their offsets.
+#[derive(Clone, Debug)]
+struct Run {
+    path: Arc<Path>,
+    position: u32,
+    bytes: u32,
+    range: EpochRange,
+}
+
+/// An index of one replica's pending files. They never change, and may overlap.
+#[derive(Clone, Debug, Default)]
+pub struct PendingBatches {
+    /// Each file with the offset in its name.
+    files: Vec<(Offset, Arc<Path>)>,
+    /// The runs of all files, by first offset.
+    runs: Vec<Run>,
+}
+
+impl PendingBatches {
+    /// Indexes the pending ones of the `files` in `dir`; `None` if there are none. Blocks while it
+    /// reads them.
+    pub(super) fn scan(
+        disk: &dyn Disk,
+        dir: &Path,
+        files: &[DirEntry],
+    ) -> Result<Option<Self>, StorageError> {
+        let mut pending = Self::default();
+        for file in files {
+            if let FileKind::Pending(base) = names::classify(&file.name) {
+                pending.add(disk, &dir.join(&file.name), base)?;
+            }
+        }
+        Ok((!pending.files.is_empty()).then_some(pending))
+    }
+
+    /// Indexes one more file, whose offsets are not below `base`.
+    pub(super) fn add(
+        &mut self,
+        disk: &dyn Disk,
+        path: &Path,
+        base: Offset,
+    ) -> Result<(), StorageError> {
+        let path = Arc::from(path);
+        let runs = runs_of(disk, &path, base).map_err(|it| StorageError::io("read", &path, it))?;
+        self.runs.extend(runs);
+        self.runs.sort_by_key(|run| run.range.start);
+        self.files.push((base, path));
+        Ok(())
+    }
+
+    pub(super) fn files(&self) -> &[(Offset, Arc<Path>)] {
+        &self.files
+    }
+
+    /// The pending offsets that continue `log`. Where the files of several power losses contradict
+    /// each other, the later leader epoch counts; where they contradict the log, the log does.
+    pub(super) fn ranges(&self, log: &LogExtent) -> Vec<EpochRange> {
+        let last_epoch = log.epochs.last().map(|it| it.epoch);
+        let mut by_epoch = BTreeMap::new();
+        for range in self.runs.iter().map(|it| it.range).filter(|it| Some(it.epoch) >= last_epoch) {
+            let known = by_epoch.entry(range.epoch).or_insert(range);
+            known.end = known.end.max(range.end);
+        }
+        let mut ranges: Vec<EpochRange> = Vec::new();
+        for range in by_epoch.into_values() {
+            if last_epoch.is_some_and(|last| last < range.epoch) && range.start < log.end {
+                break;
+            }
+            ranges.iter_mut().for_each(|older| older.end = older.end.min(range.start));
+            ranges.push(EpochRange { start: range.start.max(log.end), ..range });
+        }
+        ranges.retain(|range| range.start < range.end);
+        ranges
+    }
+
+    /// Whether a log that is merged along `lineage` has all of these batches.
+    pub(super) fn is_within(&self, lineage: &Lineage) -> bool {
+        let covers = |it: &EpochRange, run: EpochRange| it.epoch == run.epoch && run.end <= it.end;
+        self.runs.iter().all(|run| lineage.ranges().iter().any(|it| covers(it, run.range)))
+    }
+
+    /// The parts of `lineage` from offset `from` on that these files lack.
+    #[must_use]
+    pub fn gaps(&self, lineage: &Lineage, from: Offset) -> Vec<EpochRange> {
+        let mut gaps = Vec::new();
+        for &EpochRange { epoch, start, end } in lineage.ranges() {
+            let mut start = start.max(from);
+            for run in self.runs.iter().map(|it| it.range).filter(|it| it.epoch == epoch) {
+                gaps.push(EpochRange { epoch, start, end: run.start.min(end) });
+                start = start.max(run.end);
+            }
+            gaps.push(EpochRange { epoch, start, end });
+        }
+        gaps.retain(|gap| gap.start < gap.end);
+        gaps
+    }
+
+    /// Finds the first adjacent batches that end inside `wanted`. Blocks while it reads them.
+    ///
+    /// # Errors
+    /// A file cannot be read.
+    pub fn find(
+        &self,
+        disk: &dyn Disk,
+        wanted: EpochRange,
+    ) -> Result<Option<LogSlice>, StorageError> {
+        let overlaps = |run: &&Run| {
+            let EpochRange { epoch, start, end } = run.range;
+            epoch == wanted.epoch && start.max(wanted.start) < end.min(wanted.end)
+        };
+        let Some(run) = self.runs.iter().find(overlaps) else { return Ok(None) };
+        run.find(disk, wanted).map_err(|error| StorageError::io("read", &run.path, error))
+    }
+}
+
+impl Run {
+    fn find(&self, disk: &dyn Disk, wanted: EpochRange) -> io::Result<Option<LogSlice>> {
+        let file = disk.open(&self.path, OpenMode::Read)?;
+        let (position, segment_base_offset) = (self.position.into(), self.range.start);
+        let mut slice = LogSlice { file, position, length: self.bytes, segment_base_offset };
+        let bytes = slice.read_to_vec()?;
+        slice.length = 0;
+        for batch in BatchIter::new(&bytes) {
+            let batch = batch.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+            match batch.header.next_offset() {
+                next if next <= wanted.start => slice.position += batch.bytes.len() as u64,
+                next if next <= wanted.end => slice.length += batch.bytes.len() as u32,
+                _ => break,
+            }
+        }
+        Ok((!slice.is_empty()).then_some(slice))
+    }
+}
+
+fn runs_of(disk: &dyn Disk, path: &Arc<Path>, base: Offset) -> io::Result<Vec<Run>> {
+    let file = disk.open(path, OpenMode::Read)?;
+    let size = file.len()?.min(MAX_SIZE.into()) as u32;
+    let mut scanner = SegmentScanner::new(file, base, ScanStart::of_segment(base), size, None);
+    let mut runs: Vec<Run> = Vec::new();
+    while let Some(part) = scanner.next()? {
+        let Part::Batch(batch) = part else { continue };
+        let (header, position) = (batch.header, batch.position);
+        let (epoch, start) = (header.partition_leader_epoch, header.base_offset);
+        let (end, bytes) = (header.next_offset(), header.size_in_bytes() as u32);
+        match runs.last_mut() {
+            Some(run)
+                if (run.range.epoch, run.range.end) == (epoch, start)
+                    && run.position + run.bytes == position
+                    && run.bytes < RUN_BYTES =>
+            {
+                (run.range.end, run.bytes) = (end, run.bytes + bytes);
+            }
+            _ => {
+                let range = EpochRange { epoch, start, end };
+                runs.push(Run { path: Arc::clone(path), position, bytes, range });
+            }
+        }
+    }
+    Ok(runs)
+}
